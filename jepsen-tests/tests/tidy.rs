@@ -14,13 +14,14 @@ mod links;
 mod modules;
 
 /// The workspace crates that each workspace crate may have as normal dependencies.
-const DIRECTION: [(&str, &[&str]); 21] = [
+const DIRECTION: [(&str, &[&str]); 22] = [
     ("candor-mock-upstream", &[]),
     ("candor-proto", &[]),
     ("candor-store", &[]),
     ("candor-verify", &[]),
     ("candor-ledger", &["candor-verify"]),
-    ("candor-verifier", &["candor-verify"]),
+    ("candor-report", &["candor-ledger", "candor-records"]),
+    ("candor-verifier", &["candor-report", "candor-verify"]),
     (
         "candor-node",
         &["candor-proto", "candor-ledger", "candor-store"],
@@ -39,6 +40,7 @@ const DIRECTION: [(&str, &[&str]); 21] = [
             "candor-http",
             "candor-ledger",
             "candor-records",
+            "candor-report",
             "candor-store",
         ],
     ),
@@ -95,6 +97,7 @@ const DIRECTION: [(&str, &[&str]); 21] = [
             "candor-ledger",
             "candor-client",
             "candor-records",
+            "candor-report",
             "candor-store",
         ],
     ),

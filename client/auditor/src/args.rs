@@ -46,12 +46,15 @@ pub enum Command {
 /// fingerprints, hashes, ordinals and links between the entries. Keys embedded in the file are
 /// never trusted.
 ///
+/// For a report of the console, it also verifies that the list of cases is complete, and that the
+/// page's text follows from the entries.
+///
 /// Pass --tenant, --subject and --origin to reject evidence that is authentic but about something
 /// other than what you requested.
 #[derive(Debug, clap::Args)]
 #[command(after_long_help = EXIT_STATUS)]
 pub struct VerifyArgs {
-    /// The evidence file, or `-` for standard input.
+    /// The evidence file or the console's report, or `-` for standard input.
     pub(crate) evidence: PathBuf,
 
     #[command(flatten)]
@@ -67,13 +70,18 @@ pub struct VerifyArgs {
     pub(crate) tenant: Option<String>,
 
     /// Reject evidence about any other subject: `fingerprint:sha3-256:<hex>`, `decision:<id>`,
-    /// `model:<name>/<version>` or `ledger`. A bare digest is treated as a fingerprint.
+    /// `model:<name>/<version>` or `ledger`. A bare digest is treated as a fingerprint. For a report:
+    /// `decision:<id>`, `person:<pseudonym>` or `period:<from>..<to>`, separated by spaces.
     #[arg(long)]
     pub(crate) subject: Option<String>,
 
     /// Reject evidence from a log with any other origin.
     #[arg(long)]
     pub(crate) origin: Option<String>,
+
+    /// Reject a report that accepts the approvals of any other actor (repeatable).
+    #[arg(long = "approver", value_name = "ACTOR")]
+    pub(crate) approvers: Vec<String>,
 
     /// Require a property in addition to the file's own claims.
     #[arg(long, value_enum)]

@@ -36,9 +36,7 @@ pub(crate) fn run(
     let mut expected = args.index.expected(&file.tenant, args.subject.as_deref())?;
     expected.origin.clone_from(&args.origin);
     expected.tenant.clone_from(&args.tenant);
-    if let Some(source) = &args.index.replay {
-        replay(&ledger_args(args, source)?, &file, policy, &mut expected)?;
-    }
+    replay(args, &file.note, policy, &mut expected)?;
     let report = verify_index_evidence(&file, policy, &expected, &outside::options(&args.since)?);
 
     let (mut records, mut matches) = (Records::new(output), Vec::new());
@@ -78,14 +76,19 @@ fn ledger_args(args: &VerifyArgs, source: &Path) -> Result<LedgerArgs, ReadError
     Ok(ledger)
 }
 
-/// Replays a ledger that must contain the file's checkpoint, and notes the result in `expected`.
-fn replay(
-    source: &LedgerArgs,
-    file: &IndexEvidence,
+/// Replays the ledger in `--replay`, which must contain the file's checkpoint, and notes the result
+/// in `expected`.
+pub(crate) fn replay(
+    args: &VerifyArgs,
+    note: &str,
     policy: &Policy,
     expected: &mut ExpectedIndex,
 ) -> Result<(), ReadError> {
-    let note = Note::parse(file.note.as_bytes()).ok();
+    let Some(source) = &args.index.replay else {
+        return Ok(());
+    };
+    let source = &ledger_args(args, source)?;
+    let note = Note::parse(note.as_bytes()).ok();
     let Some(Checkpoint {
         origin, size, root, ..
     }) = note.and_then(|it| Checkpoint::parse(&it.text).ok())

@@ -13,7 +13,9 @@ use crate::read::ReadError;
 
 /// Options for a file from `candor record find --evidence`.
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]
-#[command(next_help_heading = "Complete answers (files from `candor record find --evidence`)")]
+#[command(
+    next_help_heading = "Complete answers (reports, and files from `candor record find --evidence`)"
+)]
 pub(crate) struct IndexArgs {
     /// Reject a file about any other person. If the tenant has used a tenant key, also pass
     /// --pseudonym or that key.

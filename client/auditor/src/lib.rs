@@ -8,6 +8,7 @@ use std::process::ExitCode;
 pub mod anchors;
 mod archive;
 mod args;
+mod bundle;
 mod complete;
 mod directory;
 mod entries;

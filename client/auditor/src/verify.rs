@@ -8,6 +8,7 @@ use candor_ledger::verify::{ExpectedEvidence, verify_evidence_file};
 
 use crate::CommandResult;
 use crate::args::{Output, Requirement, VerifyArgs};
+use crate::bundle;
 use crate::complete;
 use crate::outside;
 use crate::read::{self, ReadError};
@@ -18,8 +19,15 @@ use crate::trust::TrustSummary;
 pub(crate) fn run(args: &VerifyArgs, output: Output) -> CommandResult {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
     let text = read::text(&args.evidence, EVIDENCE_LEN_MAX)?;
+    if !args.approvers.is_empty() && !candor_report::is_html(&text) {
+        let problem = "--approver applies only to a report; to judge an export, use `mandates`";
+        return Err(ReadError::new(&args.evidence, problem));
+    }
     if is_index_evidence(text.as_bytes()) {
         return complete::run(args, text.as_bytes(), (&policy, &trust), output);
+    }
+    if candor_report::is_html(&text) {
+        return bundle::run(args, &text, (&policy, &trust), output);
     }
     args.index.require_unused(&args.evidence)?;
     let file = EvidenceFile::parse(text.as_bytes())

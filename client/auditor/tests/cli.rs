@@ -15,6 +15,8 @@ use tempfile::TempDir;
 mod operator;
 #[path = "../../../ledger/tests/common/pack.rs"]
 mod pack;
+#[path = "cli/report.rs"]
+mod report;
 #[path = "../../../ledger/tests/common/sample.rs"]
 mod sample;
 #[path = "../../../ledger/tests/common/witnessed.rs"]

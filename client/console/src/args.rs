@@ -76,7 +76,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         args: QueryArgs,
     },
-    /// Write an HTML compliance report on a case, a person or a period, with embedded evidence.
+    /// Write a report on a case, a person or a period: one HTML file that `candor-audit` verifies.
     Report {
         #[command(flatten)]
         args: ReportArgs,

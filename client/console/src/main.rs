@@ -38,6 +38,7 @@ use bucket::recent::Uploader;
 use governance::Judge;
 use monitoring::{drift, fairness};
 use replica::{CheckResult, POLL_INTERVAL, Replica};
+use reports::Sources;
 use retention::Rules;
 use sql::guard::STACK_BYTES;
 use sql::output::{self, Format};
@@ -124,11 +125,18 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         }
         Command::Report { args, out } => {
             replica.refresh().await?;
-            let engine = Engine::new(REPORT_LIMITS)?;
-            let report = args
-                .report(&replica.client, &engine, &replica.snapshot()?, folder)
-                .await?;
-            std::fs::write(&out, report)
+            let sources = Sources {
+                client: &replica.client,
+                engine: &Engine::new(REPORT_LIMITS)?,
+                snapshot: &replica.snapshot()?,
+                folder,
+                config: &config,
+            };
+            let report = args.report(&sources).await?;
+            for warning in &report.warnings {
+                eprintln!("warning: {warning}");
+            }
+            std::fs::write(&out, report.html)
                 .with_context(|| format!("cannot write `{}`", out.display()))?;
             eprintln!("wrote `{}`: open it in a browser", out.display());
             Ok(())

@@ -11,6 +11,8 @@ const OUTCOMES = {
   ],
   "could not check": ["unknown", "Could not check", "This is no proof of anything, good or bad."],
 };
+const PROVED_REPORT =
+  "The report lists every case in its scope, and its text follows from the ledger. Read “Not proved” below for what this leaves open.";
 const VERDICTS = {
   "proved": ["good", "Proved"],
   "refuted": ["bad", "Refuted"],
@@ -74,6 +76,7 @@ function facts(report) {
     ["Tenant", report.tenant || "none: the ledger itself"],
     ["Ledger", report.origin],
     ["As of", `${report.size} entries`],
+    ...(report.id ? [["Report ID", report.id]] : []),
   ];
   return element("dl", "", rows.flatMap(([term, value]) => [element("dt", "", term), element("dd", "", value)]));
 }
@@ -99,12 +102,14 @@ function showReport(report) {
   const [style, title, meaning] = OUTCOMES[report.outcome];
   const lines = report.problem ? [report.problem] : report.outside.map(sentence);
   if (report.timestamps > 0) lines.push("This page cannot check the file's time stamps, and has ignored them.");
-  showStatus(style, element("h2", "", title), paragraph(meaning), ...lines.map((line) => paragraph(line)));
+  const isProvedReport = report.id && report.outcome === "proved";
+  showStatus(style, element("h2", "", title), paragraph(isProvedReport ? PROVED_REPORT : meaning), ...lines.map((line) => paragraph(line)));
   if (report.problem) return;
   const findings = report.findings.map(({ text, code }) => element("span", "", `${text} `, element("code", "", `[${code}]`)));
   byId("report").replaceChildren(
     ...(findings.length ? [section("What is wrong", list(findings))] : []),
     section("What the file claims", facts(report), report.claims.map(judgement), entries(report)),
+    ...(report.not_proved.length ? [section("Not proved", list(report.not_proved))] : []),
     section("The three tests", report.tests.map(judgement)),
     section("Signatures", report.checkpoints.map(judgement), paragraph("Your policy trusts these key sets:"), list(report.keysets)),
     section("Not checked on this page", list(unchecked(report))),
@@ -132,7 +137,7 @@ async function update() {
 
 async function isPolicy(file) {
   const start = await file.slice(0, 4096).text().catch(() => "{");
-  return !start.trimStart().startsWith("{");
+  return !/^[{<]/.test(start.trimStart());
 }
 
 async function drop(files) {

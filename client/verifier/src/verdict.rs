@@ -1,7 +1,8 @@
 //! Passes the files to the trusted core, as `candor-audit verify` does. It decides nothing itself.
 
+use candor_report::{Bundle, Expected, is_html};
 use candor_verify::digest::TaggedDigest;
-use candor_verify::entry::Subject;
+use candor_verify::entry::{Entry, Subject};
 use candor_verify::evidence::{EVIDENCE_LEN_MAX, EvidenceFile};
 use candor_verify::fingerprint::Fingerprint;
 use candor_verify::ids::Seq;
@@ -11,7 +12,7 @@ use candor_verify::index::{
 use candor_verify::outside::{AuditOptions, OutsideReport};
 use candor_verify::policy::{POLICY_LEN_MAX, Policy};
 use candor_verify::text;
-use candor_verify::verify::{ExpectedEvidence, Report, verify_evidence_file};
+use candor_verify::verify::{ExpectedEvidence, Judgement, Report, verify_evidence_file};
 
 /// The two files, and what the reader asked for.
 pub(crate) struct Request {
@@ -28,8 +29,10 @@ pub(crate) struct Verified {
     pub(crate) policy: Policy,
     pub(crate) report: Report,
     pub(crate) outside: OutsideReport,
-    /// What a completeness proof states.
-    pub(crate) completeness: Option<String>,
+    /// The statements of a completeness proof or a report, with their verdicts.
+    pub(crate) statements: Vec<(String, Judgement)>,
+    /// For a report, its ID and the things that stay unproved.
+    pub(crate) bundle: Option<(String, Vec<String>)>,
     pub(crate) entries: Vec<(Seq, String)>,
     /// The number of RFC 3161 tokens in the file, which the core cannot verify by itself.
     pub(crate) timestamps: usize,
@@ -42,6 +45,10 @@ pub(crate) fn verify(request: &Request) -> Result<Verified, String> {
         .map_err(|problem| format!("The trust policy cannot be read: {problem}"))?;
     let unreadable = |problem| format!("The evidence cannot be read: {problem}");
     let text = read(&request.evidence, EVIDENCE_LEN_MAX).map_err(unreadable)?;
+    if is_html(&text) {
+        let bundle = Bundle::parse(&text).map_err(unreadable)?;
+        return verify_report(&text, &bundle, policy, request);
+    }
     if is_index_evidence(text.as_bytes()) {
         let file = IndexEvidence::parse(text.as_bytes()).map_err(|e| unreadable(e.to_string()))?;
         return verify_completeness(file, policy, request);
@@ -73,7 +80,8 @@ fn verify_evidence(file: EvidenceFile, policy: Policy, request: &Request) -> Ver
         policy,
         report,
         outside,
-        completeness: None,
+        statements: Vec::new(),
+        bundle: None,
         entries: entries.map(|entry| (entry.index, entry.line)).collect(),
         timestamps: file.outside.timestamps.len(),
     }
@@ -98,13 +106,40 @@ fn verify_completeness(
         .map(|entry| (entry.index, entry.line));
     Ok(Verified {
         policy,
+        statements: vec![(index.statement, index.report.tests.complete.clone())],
+        bundle: None,
         report: index.report,
         outside: index.outside,
-        completeness: Some(index.statement),
         entries: entries
             .filter(|(seq, _)| matches.binary_search(seq).is_ok())
             .collect(),
         timestamps: file.outside.timestamps.len(),
+    })
+}
+
+fn verify_report(
+    page: &str,
+    bundle: &Bundle,
+    policy: Policy,
+    request: &Request,
+) -> Result<Verified, String> {
+    let mut expected = Expected::default();
+    expected.index.origin.clone_from(&request.origin);
+    expected.index.tenant.clone_from(&request.tenant);
+    expected.require_complete = request.require_complete;
+    expected.add_subject(request.subject.as_deref().unwrap_or_default())?;
+    let options = AuditOptions::default();
+    let verified = candor_report::verify(page, bundle, &policy, &expected, &options)?;
+    let entries = verified.cases.iter().flat_map(|case| &case.entries);
+    let line = |entry: &Entry| (entry.seq, String::from_utf8_lossy(&entry.encode()).into());
+    Ok(Verified {
+        policy,
+        entries: entries.map(line).collect(),
+        report: verified.report,
+        outside: verified.outside,
+        statements: verified.statements,
+        bundle: Some((verified.id, verified.not_proved)),
+        timestamps: verified.timestamps,
     })
 }
 

@@ -25,8 +25,9 @@ fn report(verified: &Verified) -> Value {
     let report = &verified.report;
     let claims = report.claims.iter();
     let claims = claims.map(|claim| judgement(&claim.statement, &claim.judgement));
-    let completeness = verified.completeness.iter();
-    let completeness = completeness.map(|stated| judgement(stated, &report.tests.complete));
+    let statements = verified.statements.iter();
+    let statements = statements.map(|(statement, verdict)| judgement(statement, verdict));
+    let (id, not_proved) = verified.bundle.clone().unwrap_or_default();
     let entries = verified.entries.iter().take(ENTRIES_MAX);
     let entries = entries.map(|(seq, line)| object([("seq", number(seq)), ("line", text(line))]));
     object([
@@ -36,7 +37,9 @@ fn report(verified: &Verified) -> Value {
         ("subject", text(&report.subject)),
         ("size", number(report.size)),
         ("outside", list(verified.outside.summary())),
-        ("claims", list(claims.chain(completeness))),
+        ("claims", list(claims.chain(statements))),
+        ("id", id.into()),
+        ("not_proved", list(not_proved)),
         ("tests", tests(&report.tests)),
         ("checkpoints", list(report.notes.iter().map(checkpoint))),
         ("findings", list(report.findings.iter().map(finding))),

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use candor_ledger::text;
+use candor_report::Table;
 use serde::Deserialize;
 
 use crate::sql::{Tables, number};
@@ -21,11 +22,11 @@ const LAWS: [(&str, &str); 4] = [
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Law {
-    pub(crate) name: String,
+    name: String,
     /// The edition of the text that the duties are based on.
-    pub(crate) source: String,
+    source: String,
     /// The version of this file.
-    pub(crate) version: String,
+    version: String,
     duty: Vec<Duty>,
 }
 
@@ -50,15 +51,6 @@ struct Duty {
     none: Option<String>,
 }
 
-/// A duty and the evidence for it.
-pub(crate) struct DutyResult {
-    pub(crate) section: String,
-    pub(crate) since: Option<String>,
-    pub(crate) requirement: String,
-    pub(crate) found: String,
-    pub(crate) lacking: Option<String>,
-}
-
 impl Law {
     /// Lists the built-in laws: the name that selects each, and its title.
     pub(crate) fn built_in() -> anyhow::Result<Vec<(&'static str, String)>> {
@@ -80,34 +72,43 @@ impl Law {
     }
 
     /// Runs the query of each duty.
-    pub(crate) async fn evaluate(&self, tables: &Tables) -> anyhow::Result<Vec<DutyResult>> {
-        let mut results = Vec::new();
+    pub(crate) async fn evaluate(&self, tables: &Tables) -> anyhow::Result<Table> {
+        let mut table = Table::default();
+        table.title.clone_from(&self.name);
+        table.remark = format!("{}. Mapping version {}.", self.source, self.version);
+        table.columns = ["Section", "Requirement", "Evidence"]
+            .map(str::to_owned)
+            .into();
         for duty in &self.duty {
             let result = duty.evaluate(tables).await;
-            results.push(result.with_context(|| format!("{}, {}", self.name, duty.section))?);
+            table
+                .rows
+                .push(result.with_context(|| format!("{}, {}", self.name, duty.section))?);
         }
-        Ok(results)
+        Ok(table)
     }
 }
 
 impl Duty {
-    async fn evaluate(&self, tables: &Tables) -> anyhow::Result<DutyResult> {
+    /// Returns the duty's row in the report.
+    async fn evaluate(&self, tables: &Tables) -> anyhow::Result<Vec<String>> {
         let batches = tables.query(&self.sql, Vec::new(), None).await?;
         let number = |name| anyhow::Ok(number(&batches, name)?.unwrap_or(0));
         let (found, lacking) = (number("found")?, number("lacking")?);
         let fill_in = |sentence: &str, number: i64| sentence.replace("{}", &number.to_string());
         let none = || self.none.as_deref().unwrap_or("Not evidenced.").to_owned();
         let gap = self.lacking.as_deref().filter(|_| lacking > 0);
-        Ok(DutyResult {
-            section: self.section.clone(),
-            since: self.since.clone(),
-            requirement: self.requirement.clone(),
-            found: if found > 0 {
-                fill_in(&self.found, found)
-            } else {
-                none()
-            },
-            lacking: gap.map(|sentence| fill_in(sentence, lacking)),
-        })
+        let section = match &self.since {
+            Some(since) => format!("{}, applicable from {since}", self.section),
+            None => self.section.clone(),
+        };
+        let found = if found > 0 {
+            fill_in(&self.found, found)
+        } else {
+            none()
+        };
+        let gap = gap.map(|sentence| format!(" {}", fill_in(sentence, lacking)));
+        let evidence = found + &gap.unwrap_or_default();
+        Ok(vec![section, self.requirement.clone(), evidence])
     }
 }

@@ -1,37 +1,40 @@
-//! Self-contained HTML reports on a case, a person or a period, with embedded evidence.
+//! Reports on a case, a person or a period. This module gathers their entries and proofs, and
+//! [`candor_report`] renders them.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, ensure};
-use askama::Template;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use candor_client::{Client, Story};
-use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::escape::escaped;
+use anyhow::{Context as _, anyhow, bail, ensure};
+use candor_client::Client;
+use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
-use candor_records::mandate::{Answer, Finding, Judgement, Question};
-use clap::Args;
-use datafusion::arrow::array::{AsArray as _, RecordBatch};
-use datafusion::arrow::compute::cast;
-use datafusion::arrow::datatypes::DataType;
+use candor_ledger::outside::AuditOptions;
+use candor_ledger::verify::Fault;
+use candor_report::{
+    Bundle, Completeness, DETAILED_MAX, ENTRIES_MAX, Expected, Gap, Outline, REPORT_LEN_MAX,
+};
+use clap::{Args, ValueEnum};
 use futures::{StreamExt as _, TryStreamExt as _};
 
+mod annex;
+mod assemble;
+mod case;
 mod explanations;
 pub(crate) mod law;
 mod person;
+mod proof;
 pub(crate) mod table;
 pub(crate) mod verdict;
 
-use crate::governance::{Judge, Summary, Tally, findings_table};
+use crate::governance::Judge;
 use crate::replica::Snapshot;
-use crate::reports::table::{COUNTED_MAX, Table};
-use crate::reports::verdict::{CaseVerdict, Verdict, governed};
-use crate::sql::saved::{self, SavedQuery};
+use crate::sql::saved::SavedQuery;
 use crate::sql::{Engine, Scope, Tables};
+use annex::Annexes;
+use assemble::Assembler;
 use law::Law;
 use person::Person;
+use proof::Basis;
 
 /// Selects the cases that a report covers.
 const CASES: SavedQuery = SavedQuery {
@@ -39,19 +42,19 @@ const CASES: SavedQuery = SavedQuery {
     sql: include_str!("cases.sql"),
 };
 
-/// The maximum number of cases shown in detail. Each embeds about 50 KB of evidence.
-const DETAILED_MAX: usize = 50;
+/// The number of cases in a report whose scope has too many entries for one file.
+const NEWEST_CASES: usize = 1_000;
 
-/// The number of cases fetched concurrently.
+/// Three rounds of heads at the anchor's default interval.
+const WAIT_SECONDS: u64 = 180;
+
+/// The number of requests in flight.
 const CONCURRENT_FETCHES: usize = 8;
 
 /// Lists the cases, newest first. Those with a decision record come before the others.
 const CASE_IDS_SQL: &str = "SELECT decision FROM entries WHERE decision IS NOT NULL AND kind IS NOT NULL GROUP BY decision \
      ORDER BY MAX(CASE WHEN kind = 'decision' THEN 1 ELSE 0 END) DESC, \
      MAX(CASE WHEN kind = 'decision' THEN LEAST(occurred, time) END) DESC, MAX(seq) DESC";
-
-const DECISIONS_SQL: &str = "SELECT LEAST(occurred, time) AS occurred, time, time > LEAST(occurred, time) + INTERVAL '1 day' AS late, \
-     decision, model, model_version, prediction, policy FROM decisions ORDER BY 1 DESC, seq DESC";
 
 /// The cases to select.
 #[derive(Args, Default)]
@@ -85,44 +88,44 @@ pub(crate) struct ReportArgs {
     /// Also write each case's evidence to this directory, for `candor-audit verify`.
     #[arg(long, value_name = "DIR")]
     evidence: Option<PathBuf>,
+    /// Leave out the proof of completeness. For a period, that proof puts the entries of all cases
+    /// that were recorded since it began into the file.
+    #[arg(long)]
+    pub(crate) no_proof: bool,
+    /// Include something that a report on a person leaves out by default (repeatable).
+    #[arg(long, value_enum, value_name = "WHAT", requires = "person")]
+    pub(crate) disclose: Vec<Disclosure>,
+    /// How long to wait for a checker to cosign the proof of completeness. The default is 180.
+    #[arg(long, value_name = "SECONDS")]
+    wait: Option<u64>,
 }
 
-#[derive(Template)]
-#[template(path = "report.html")]
-struct ReportPage {
-    title: String,
-    style: String,
-    origin: String,
-    as_of: String,
-    /// The number of cases, up to the counting limit.
-    count: String,
-    /// A notice that only some cases are shown in detail.
-    notice: Option<String>,
-    governed: Verdict,
-    tables: Vec<Table>,
-    laws: Vec<(Law, Vec<law::DutyResult>)>,
-    cases: Vec<Case>,
-    cases_come_first: bool,
+/// A part of a report on a person that tells something about other people.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Disclosure {
+    /// Approvals whose mandates name the staff who may decide and review.
+    Mandates,
+    /// A proof of completeness with hashes of other people's unkeyed pseudonyms, from which a reader
+    /// can confirm a guessed name.
+    Neighbours,
 }
 
-struct Case {
-    name: String,
-    article: String,
-    verdict: Option<CaseVerdict>,
-    /// Whether records about other people are withheld.
-    is_shared: bool,
-    file: String,
-    evidence: String,
-    /// The records in whose contents an explanation was found.
-    explained: Vec<Seq>,
+/// The places that a report is made from.
+pub(crate) struct Sources<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) engine: &'a Engine,
+    pub(crate) snapshot: &'a Snapshot,
+    /// The console's directory.
+    pub(crate) folder: &'a Path,
+    /// The cluster's `client.toml`, which has the address of the index.
+    pub(crate) config: &'a Path,
 }
 
-/// The results of judging all cases of a report.
-#[derive(Default)]
-struct Judged {
-    tally: Tally,
-    violations: Vec<(String, Finding)>,
-    explained: BTreeSet<Seq>,
+/// A finished report.
+pub(crate) struct Report {
+    pub(crate) html: String,
+    /// The things that its sender should know. The page states them too.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl CaseFilter {
@@ -165,243 +168,184 @@ impl CaseFilter {
         Ok(Scope { condition, params })
     }
 
-    fn describe(&self) -> String {
-        let mut scope = match (&self.case, &self.person) {
-            (Some(case), _) => format!("case {case}"),
-            (None, Some(person)) => format!("decisions about {person}"),
-            (None, None) => "decisions".to_owned(),
+    fn report_scope(&self, client: &Client) -> candor_report::Scope {
+        let text = |value: &Option<String>| {
+            let text = value.as_deref().map(str::trim);
+            text.filter(|text| !text.is_empty()).map(str::to_owned)
         };
-        for (word, day) in [(" from ", &self.since), (" through ", &self.until)] {
-            if let Some(day) = day {
-                scope.push_str(word);
-                scope.push_str(day);
-            }
-        }
+        let mut scope = candor_report::Scope::default();
+        (scope.case, scope.person) = (text(&self.case), text(&self.person));
+        (scope.since, scope.until) = (text(&self.since), text(&self.until));
+        scope.pseudonym = self.person(client).and_then(Person::into_keyed);
         scope
     }
 }
 
 impl ReportArgs {
-    /// Renders the report as a standalone HTML page. `folder` is the console's directory.
-    pub(crate) async fn report(
-        &self,
-        client: &Client,
-        engine: &Engine,
-        snapshot: &Snapshot,
-        folder: &Path,
-    ) -> anyhow::Result<String> {
+    /// Makes the report, and verifies it before anybody can send it.
+    pub(crate) async fn report(&self, sources: &Sources<'_>) -> anyhow::Result<Report> {
+        let (client, snapshot) = (sources.client, sources.snapshot);
+        let person = self.filter.person.as_deref();
+        ensure!(
+            person.is_none_or(|name| !name.trim().is_empty()),
+            "`--person` is empty"
+        );
         let laws = self.law.iter().map(|name| Law::load(name));
         let laws = laws.collect::<anyhow::Result<Vec<_>>>()?;
-        let scope = Some(self.filter.scope(client)?);
-        let tables = engine
-            .tables(snapshot, Some(client.tenant()), scope)
-            .await?;
-        let judge = Judge::load(&tables, snapshot, folder).await?;
-        // With `--evidence`, every case is needed.
-        let max_rows = self.evidence.is_none().then_some(COUNTED_MAX);
-        let ids = cases(&tables.query(CASE_IDS_SQL, Vec::new(), max_rows).await?)?;
+        let (tenant, condition) = (Some(client.tenant()), Some(self.filter.scope(client)?));
+        let tables = sources.engine.tables(snapshot, tenant, condition).await?;
+        let judge = Judge::load(&tables, snapshot, sources.folder).await?;
+        let (scope, ids) = (self.filter.report_scope(client), case_ids(&tables).await?);
         ensure!(
             !ids.is_empty(),
-            "no records found for {}: check that the names are spelled as recorded and that \
-                 the tenant key is the same",
-            self.filter.describe()
+            "no records found for {scope}: check that the names are spelled as recorded and that \
+             the tenant key is the same"
         );
-        let count = ids.len();
-        let read = if max_rows.is_none() {
-            count
-        } else {
-            DETAILED_MAX
+        let assembler = Assembler {
+            client,
+            tables: &tables,
+            scope: &scope,
+            args: self,
+            ids: &ids,
+            approvers: &judge.approvers,
         };
-        let read = futures::stream::iter(ids.into_iter().take(read).enumerate());
-        let read = read.map(|(index, id)| self.case(client, &judge, id, index < DETAILED_MAX));
-        let cases = read
-            .buffered(CONCURRENT_FETCHES)
-            .try_filter_map(async |case| Ok(case));
-        let cases: Vec<_> = cases.try_collect().await?;
-        let notice = (count > cases.len()).then(|| {
-            let detailed = cases.len();
-            format!(
-                "The {detailed} most recent cases are shown in detail. For the others, request a \
-                 shorter period or a report per case."
-            )
-        });
-        let mut judged = self.judge(client, &judge, &tables).await?;
-        judged
-            .explained
-            .extend(cases.iter().flat_map(|case| &case.explained));
-        tables.register("explained", explanations::to_table(judged.explained)?)?;
-        tables.register("verdicts", judged.tally.to_table()?)?;
-        let violations = Table::of("Violations", &[findings_table(&judged.violations)?])?;
-        let mut evaluated = Vec::new();
-        for law in laws {
-            let duties = law.evaluate(&tables).await?;
-            evaluated.push((law, duties));
-        }
-        let page = ReportPage {
-            title: escape(&self.filter.describe()),
-            style: [include_str!("../../templates/console.css"), Story::STYLE].concat(),
-            origin: client.origin().to_owned(),
-            as_of: snapshot.as_of(),
-            count: match count {
-                1 => "1 case".to_owned(),
-                COUNTED_MAX if max_rows.is_some() => "1,000 or more cases".to_owned(),
-                count => format!("{count} cases"),
+        let (mut bundle, outline) = self.bundle(sources, assembler).await?;
+        let annexes = Annexes {
+            client,
+            tables: &tables,
+            judge: &judge,
+            filter: &self.filter,
+            laws,
+            explained: self
+                .add_details(client, &mut bundle, (&outline, &ids))
+                .await?,
+        };
+        annexes.add_to(&mut bundle).await?;
+        Ok(Report {
+            html: tokio::task::block_in_place(|| render(&bundle, client))?,
+            warnings: warnings(&bundle, &outline),
+        })
+    }
+
+    fn wait(&self) -> u64 {
+        self.wait.unwrap_or(WAIT_SECONDS)
+    }
+
+    /// Assembles the most that fits: everything, all cases without the proof, or the newest cases.
+    async fn bundle(
+        &self,
+        sources: &Sources<'_>,
+        mut assembler: Assembler<'_>,
+    ) -> anyhow::Result<(Bundle, Outline)> {
+        let (snapshot, ids) = (sources.snapshot, assembler.ids);
+        let request = (assembler.scope, self);
+        let basis = Basis::request(sources.client, (snapshot, sources.config), request).await?;
+        let gap = match basis.completeness {
+            Completeness::Missing(gap) => gap,
+            _ => match assembler.bundle(basis).await? {
+                Some(complete) => return Ok(complete),
+                None => Gap::TooLarge,
             },
-            notice,
-            governed: governed(&judged.tally),
-            tables: summary_tables(&tables, violations).await?,
-            laws: evaluated,
-            cases,
-            cases_come_first: self.filter.case.is_some() || self.filter.person.is_some(),
         };
-        Ok(page.render()?)
-    }
-
-    async fn judge(
-        &self,
-        client: &Client,
-        judge: &Judge,
-        tables: &Tables,
-    ) -> anyhow::Result<Judged> {
-        let mut judged = Judged::default();
-        let add = |id: &str, case: &[&Entry], mut judgement: Judgement| {
-            restrict(&mut judgement, &self.filter.withheld(client, case));
-            if judgement.findings.is_empty() {
-                return;
+        for count in [ids.len(), NEWEST_CASES] {
+            assembler.ids = ids.get(..count).unwrap_or(ids);
+            let basis = Basis::without_proof(snapshot, gap);
+            if let Some((mut bundle, outline)) = assembler.bundle(basis).await? {
+                bundle.withheld.older_cases = ids.len() - assembler.ids.len();
+                return Ok((bundle, outline));
             }
-            judged.tally.add(Summary::of(&judgement));
-            judged.explained.extend(explanations::visible(case));
-            let findings = judgement.findings.into_iter();
-            let violations =
-                findings.filter(|one| one.answer == Answer::No && one.question.is_binding());
-            let room = COUNTED_MAX - judged.violations.len();
-            judged
-                .violations
-                .extend(violations.take(room).map(|one| (id.to_owned(), one)));
-        };
-        judge
-            .each_case(tables, self.filter.query(client)?, add)
-            .await?;
-        Ok(judged)
+        }
+        bail!("the cases have more than {ENTRIES_MAX} entries: request a shorter period")
     }
 
-    /// Fetches a case's timeline and judgement, and returns whether records were withheld.
-    async fn story(
+    /// Adds contents and evidence files to the cases that are shown in detail, and writes the files
+    /// of all if requested. Returns the records in whose contents an explanation was found.
+    async fn add_details(
         &self,
         client: &Client,
-        judge: &Judge,
-        id: &str,
-    ) -> anyhow::Result<(Story, Judgement, bool)> {
-        let subject = Subject::Decision(id.to_owned());
-        // Contents about other people must not even be read.
-        let reads_all = self.contents && self.filter.person.is_none();
-        let mut story = client.story(&subject, reads_all).await?;
-        let mut judgement = story.judge(&judge.approvers);
-        let entries: Vec<_> = story.trail.entries.iter().map(|one| &one.entry).collect();
-        let withheld = self.filter.withheld(client, &entries);
-        if !withheld.is_empty() {
-            restrict(&mut judgement, &withheld);
-            person::withhold(&mut story, &withheld);
+        bundle: &mut Bundle,
+        (outline, all): (&Outline, &[String]),
+    ) -> anyhow::Result<BTreeSet<Seq>> {
+        let detailed: BTreeSet<_> = outline.cases.iter().take(DETAILED_MAX).collect();
+        let mut ids = detailed.clone();
+        if self.evidence.is_some() {
+            ids.extend(all);
         }
-        if self.filter.person.is_some() {
-            person::omit_mandates(&mut story);
+        let fetches = ids.into_iter();
+        let fetches = fetches.map(|id| case::fetch(client, self, id, detailed.contains(id)));
+        let fetches = fetches.collect();
+        let (mut explained, unverified) = (BTreeSet::new(), &mut bundle.unverified);
+        for details in concurrently(fetches).await?.into_iter().flatten() {
+            explained.extend(details.explained);
+            unverified.contents.extend(details.contents);
+            unverified.attachments.insert(details.id, details.evidence);
         }
-        if self.contents && !reads_all {
-            person::read_contents(client, &mut story).await?;
-        }
-        Ok((story, judgement, !withheld.is_empty()))
+        Ok(explained)
     }
+}
 
-    /// Fetches one case and writes its evidence file if requested. Returns the case only if it is
-    /// shown in detail.
-    async fn case(
-        &self,
-        client: &Client,
-        judge: &Judge,
-        id: String,
-        is_detailed: bool,
-    ) -> anyhow::Result<Option<Case>> {
-        let story = self.story(client, judge, &id).await;
-        let (story, judgement, is_shared) = story.with_context(|| format!("case `{id}`"))?;
-        let evidence = if is_shared {
-            person::evidence(&story)?.render()
-        } else {
-            story.trail.evidence(&[])?.render()
+/// Runs some requests at a time, and returns their results in order.
+async fn concurrently<T>(
+    requests: Vec<impl Future<Output = anyhow::Result<T>>>,
+) -> anyhow::Result<Vec<T>> {
+    let results = futures::stream::iter(requests).buffered(CONCURRENT_FETCHES);
+    results.try_collect().await
+}
+
+async fn case_ids(tables: &Tables) -> anyhow::Result<Vec<String>> {
+    let mut ids = Vec::new();
+    let add = |[id]: [Option<&str>; 1]| {
+        ids.extend(id.map(str::to_owned));
+        Ok(())
+    };
+    tables.each_row(CASE_IDS_SQL, Vec::new(), add).await?;
+    Ok(ids)
+}
+
+fn render(bundle: &Bundle, client: &Client) -> anyhow::Result<String> {
+    let html = bundle.render().map_err(|finding| anyhow!("{finding}"))?;
+    ensure!(
+        html.len() <= REPORT_LEN_MAX,
+        "the report would have {} bytes, the limit is {REPORT_LEN_MAX}: request a shorter period, \
+         or leave out the contents or the proof",
+        html.len()
+    );
+    let (expected, options) = (Expected::default(), AuditOptions::default());
+    let verified = candor_report::verify(&html, bundle, client.policy(), &expected, &options);
+    let findings = verified
+        .map_err(|problem| anyhow!(problem))?
+        .report
+        .findings;
+    // The recipient's policy may differ from this client's, so only contradictions count.
+    match findings.iter().find(|it| it.fault >= Fault::NotUnderstood) {
+        Some(finding) => Err(anyhow!("{finding}")).context("the report does not verify"),
+        None => Ok(html),
+    }
+}
+
+fn warnings(bundle: &Bundle, outline: &Outline) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if let Completeness::Missing(gap) = bundle.completeness {
+        let remedy = match gap {
+            Gap::NoIndex => "; set `index` in the client configuration",
+            Gap::Neighbours => "; pass `--disclose neighbours` to accept that",
+            _ => "",
         };
-        let sanitize = |char: char| {
-            if char.is_ascii_alphanumeric() {
-                char
-            } else {
-                '-'
-            }
-        };
-        // Different IDs can sanitize to the same name, so the sequence number is added.
-        let seq = story.trail.entries.first().map(|event| event.entry.seq.0);
-        let letters: String = id.chars().take(60).map(sanitize).collect();
-        let file = format!("{letters}-{}.json", seq.unwrap_or_default());
-        if let Some(folder) = &self.evidence {
-            let path = folder.join(&file);
-            let write = || {
-                std::fs::create_dir_all(folder)?;
-                std::fs::write(&path, &evidence)
-            };
-            write().with_context(|| format!("cannot write `{}`", path.display()))?;
-        }
-        if !is_detailed {
-            return Ok(None);
-        }
-        Ok(Some(Case {
-            name: escape(&id),
-            article: story.article()?,
-            verdict: CaseVerdict::of(&judgement),
-            is_shared,
-            explained: explanations::read(&story).collect(),
-            file,
-            evidence: STANDARD.encode(evidence),
-        }))
+        let reason = gap.reason();
+        warnings.push(format!(
+            "the report has no proof of completeness: {reason}{remedy}"
+        ));
     }
-}
-
-/// Removes the findings that could rest on withheld records. Their questions become "not evidenced".
-fn restrict(judgement: &mut Judgement, withheld: &BTreeSet<Seq>) {
-    if !withheld.is_empty() {
-        let is_own =
-            |one: &Finding| one.question == Question::Approved && !withheld.contains(&one.entry);
-        judgement.findings.retain(is_own);
+    if let older @ 1.. = bundle.withheld.older_cases {
+        warnings.push(format!(
+            "older cases that did not fit into the report: {older}"
+        ));
     }
-}
-
-fn escape(text: &str) -> String {
-    escaped(text).to_string()
-}
-
-/// Builds the report's tables, omitting empty ones.
-async fn summary_tables(tables: &Tables, violations: Table) -> anyhow::Result<Vec<Table>> {
-    let counts = Table::from_saved_query(tables, &saved::find("counts")?).await?;
-    let mut all = vec![violations, counts];
-    let decisions = tables
-        .query(DECISIONS_SQL, Vec::new(), Some(COUNTED_MAX))
-        .await?;
-    all.push(Table::of("Decisions, newest first", &decisions)?);
-    for name in ["overrides", "waiting-for-review"] {
-        all.push(Table::from_saved_query(tables, &saved::find(name)?).await?);
+    if let others @ 1.. = outline.other_cases {
+        warnings.push(format!(
+            "cases outside the scope whose entries are in the file for its proof: {others}; \
+             `--no-proof` leaves them out"
+        ));
     }
-    all.retain(|table| !table.rows.is_empty());
-    for cell in all
-        .iter_mut()
-        .flat_map(|table| table.rows.iter_mut().flatten())
-    {
-        // A standalone file cannot link to console pages.
-        cell.case = None;
-    }
-    Ok(all)
-}
-
-fn cases(batches: &[RecordBatch]) -> anyhow::Result<Vec<String>> {
-    let mut cases = Vec::new();
-    for column in batches.iter().filter_map(|batch| batch.columns().first()) {
-        let ids = cast(column, &DataType::Utf8)?;
-        cases.extend(ids.as_string::<i32>().iter().flatten().map(str::to_owned));
-    }
-    Ok(cases)
+    warnings
 }

@@ -6,9 +6,10 @@
 use std::collections::BTreeSet;
 
 use candor_client::{Client, Story};
-use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::entry::{Body, Entry};
 use candor_ledger::evidence::{Claim, Evidence};
 use candor_ledger::ids::Seq;
+use candor_ledger::index::{By, Name};
 use candor_records::privacy;
 use candor_records::view::{Record, value_text};
 
@@ -34,6 +35,11 @@ impl Person {
         }
     }
 
+    /// Returns the keyed pseudonym, if the client has a tenant key.
+    pub(super) fn into_keyed(self) -> Option<String> {
+        (Name::person(&self.keyed).by() == By::KeyedPerson).then_some(self.keyed)
+    }
+
     /// Returns the entries of a case that must not be disclosed.
     pub(super) fn withheld(&self, case: &[&Entry]) -> BTreeSet<Seq> {
         let is_own = |entry: &Entry| {
@@ -55,26 +61,9 @@ impl Person {
     }
 }
 
-/// Removes entries from a timeline, with the models and cached results that they refer to.
-pub(super) fn withhold(story: &mut Story, withheld: &BTreeSet<Seq>) {
-    let entries = &mut story.trail.entries;
-    entries.retain(|event| !withheld.contains(&event.entry.seq));
-    let records = entries.iter().filter_map(|event| Record::of(&event.entry));
-    let models: BTreeSet<_> = records.filter_map(|record| record.text("model")).collect();
-    story.models.retain(|event| match &event.entry.subject {
-        Subject::Model(model) => models.contains(model.name.as_str()),
-        _ => false,
-    });
-    story.results.clear();
-}
-
-/// Removes the mandates from a timeline, because they name staff.
-pub(super) fn omit_mandates(story: &mut Story) {
-    for event in &mut story.models {
-        if let Body::RecordAdd(record) = &mut event.entry.body {
-            record.record.remove("mandate");
-        }
-    }
+/// Returns whether an entry is an approval whose mandate lists who may decide or review.
+pub(super) fn names_staff(entry: &Entry) -> bool {
+    Record::of(entry).is_some_and(|record| record.field("mandate.authorities.0").is_some())
 }
 
 /// Reads the contents of the remaining records only.

@@ -4,13 +4,14 @@ use anyhow::anyhow;
 use askama::Template;
 use axum::extract::{Query, State};
 use axum::response::Response;
+use clap::ValueEnum as _;
 
 use super::Shared;
 use super::error::{PageError, PageResult, render};
 use super::queries::file;
 use super::session::User;
-use crate::reports::ReportArgs;
 use crate::reports::law::Law;
+use crate::reports::{Disclosure, ReportArgs, Sources};
 
 #[derive(Template)]
 #[template(path = "reports.html")]
@@ -38,18 +39,27 @@ pub(super) async fn report(
             "since" => args.filter.since = text,
             "until" => args.filter.until = text,
             "contents" => args.contents = true,
+            "no_proof" => args.no_proof = true,
+            "disclose" => {
+                let disclosure = Disclosure::from_str(&value, false);
+                args.disclose
+                    .push(disclosure.map_err(|error| anyhow!(error))?);
+            }
             // Any other name would be read as a file on the server.
             "law" if laws.iter().any(|(law, _)| *law == value) => args.law.push(value.into()),
             "law" => return Err(anyhow!("unknown law `{value}`").into()),
             _ => {}
         }
     }
-    let snapshot = console.replica.snapshot()?;
-    let report = args
-        .report(&user.client, &console.engine, &snapshot, &console.folder)
-        .await?;
+    let sources = Sources {
+        client: &user.client,
+        engine: &console.engine,
+        snapshot: &console.replica.snapshot()?,
+        folder: &console.folder,
+        config: &console.config,
+    };
     Ok(file(
-        report.into(),
+        args.report(&sources).await?.html.into(),
         "text/html; charset=utf-8",
         "report.html",
     ))

@@ -1,0 +1,113 @@
+//! `candor-audit verify` on a report of the console.
+
+use candor_ledger::escape::escaped;
+use candor_ledger::policy::Policy;
+use candor_ledger::verify::Judgement;
+use candor_records::mandate::Answer;
+use candor_report::{Bundle, CaseSummary, Expected, Verification, verify};
+use serde_json::{Value, json};
+
+use crate::args::{Output, Requirement, VerifyArgs};
+use crate::read::{self, ReadError};
+use crate::records::{Checked, Records};
+use crate::report::{self, TextReport};
+use crate::trust::TrustSummary;
+use crate::{CommandResult, complete, outside};
+
+pub(crate) fn run(
+    args: &VerifyArgs,
+    page: &str,
+    (policy, trust): (&Policy, &TrustSummary),
+    output: Output,
+) -> CommandResult {
+    let unreadable = |problem| ReadError::new(&args.evidence, problem);
+    let bundle = Bundle::parse(page).map_err(unreadable)?;
+    let mut expected = Expected::default();
+    expected.index = args.index.expected(&bundle.tenant, None)?;
+    expected.index.origin.clone_from(&args.origin);
+    expected.index.tenant.clone_from(&args.tenant);
+    expected.approvers.clone_from(&args.approvers);
+    expected.require_complete = args.require == Some(Requirement::Complete);
+    let subject = expected.add_subject(args.subject.as_deref().unwrap_or_default());
+    subject.map_err(|problem| ReadError::new("--subject".as_ref(), problem))?;
+    complete::replay(args, &bundle.note, policy, &mut expected.index)?;
+    let options = outside::options(&args.since)?;
+    let verified = verify(page, &bundle, policy, &expected, &options).map_err(unreadable)?;
+
+    let mut records = Records::new(output);
+    for entry in verified.cases.iter().flat_map(|case| &case.entries) {
+        if let Some(checked) = Checked::of(entry) {
+            records.add(entry.seq, checked);
+        }
+    }
+    read::print(&match output {
+        Output::Json => format!("{:#}\n", to_json(&verified, trust, &records)),
+        Output::Text => to_text(&verified, trust, &records),
+    });
+    Ok(verified.report.outcome.exit_code())
+}
+
+fn to_text(verified: &Verification, trust: &TrustSummary, records: &Records) -> String {
+    let (mut page, report) = (TextReport::default(), &verified.report);
+    page.line("report", escaped(&report.subject));
+    page.line("", &verified.id);
+    for (statement, judgement) in &verified.statements {
+        page.judgement("claim", statement, judgement);
+    }
+    for (at, item) in verified.not_proved.iter().enumerate() {
+        let label = if at == 0 { "not proved" } else { "" };
+        page.line(label, format_args!("- {item}"));
+    }
+    page.gap();
+    page.outside(&verified.outside);
+    page.line("log", escaped(&report.origin));
+    page.trust(trust);
+    for note in &report.notes {
+        page.note(note);
+    }
+    page.tests(&report.tests);
+    page.findings(&report.findings);
+    page.text.push_str(&records.to_text());
+    page.caveats(&report.caveats);
+    page.outcome(report.outcome);
+    page.text
+}
+
+fn to_json(verified: &Verification, trust: &TrustSummary, records: &Records) -> Value {
+    let report = &verified.report;
+    let claim = |(statement, judgement): &(String, Judgement)| {
+        json!({
+            "statement": statement,
+            "verdict": judgement.verdict.as_str(),
+            "reasons": judgement.reasons,
+        })
+    };
+    let case = |case: &CaseSummary| {
+        json!({
+            "decision": case.id,
+            "entries": case.entries.iter().map(|entry| entry.seq.0).collect::<Vec<_>>(),
+            "governed": case.governed.map(Answer::name),
+        })
+    };
+    json!({
+        "report": "candor.audit.report.v1",
+        "outcome": report.outcome.as_str(),
+        "exit_code": report.outcome.exit_code(),
+        "id": verified.id,
+        "origin": report.origin,
+        "tenant": report.tenant,
+        "scope": report.subject,
+        "until": verified.as_of.map(|time| time.to_string()),
+        "size": report.size.0,
+        "claims": verified.statements.iter().map(claim).collect::<Vec<_>>(),
+        "not_proved": verified.not_proved,
+        "cases": verified.cases.iter().map(case).collect::<Vec<_>>(),
+        "trust": trust.to_json(),
+        "outside": report::outside_json(&verified.outside),
+        "checkpoints": report.notes.iter().map(report::note_json).collect::<Vec<_>>(),
+        "tests": report::tests_json(&report.tests),
+        "records": records.to_json(),
+        "findings": report.findings.iter().map(report::finding_json).collect::<Vec<_>>(),
+        "caveats": report.caveats,
+    })
+}

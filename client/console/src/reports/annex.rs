@@ -1,0 +1,96 @@
+//! The parts of a report that come from the console's queries, and that no verifier checks.
+
+use std::collections::BTreeSet;
+
+use candor_client::Client;
+use candor_ledger::entry::Entry;
+use candor_ledger::ids::Seq;
+use candor_records::mandate::{Answer, Finding, Judgement, Question};
+use candor_report::Bundle;
+
+use super::law::Law;
+use super::table::{COUNTED_MAX, Table};
+use super::{CaseFilter, explanations};
+use crate::governance::{Judge, Summary, Tally, findings_table};
+use crate::sql::{Tables, saved};
+
+/// The inputs of the annexes.
+pub(super) struct Annexes<'a> {
+    pub(super) client: &'a Client,
+    pub(super) tables: &'a Tables,
+    pub(super) judge: &'a Judge,
+    pub(super) filter: &'a CaseFilter,
+    pub(super) laws: Vec<Law>,
+    /// The records in whose contents an explanation was found.
+    pub(super) explained: BTreeSet<Seq>,
+}
+
+impl Annexes<'_> {
+    pub(super) async fn add_to(mut self, bundle: &mut Bundle) -> anyhow::Result<()> {
+        let mut all = Vec::new();
+        // The page's own judgements then leave something out.
+        let is_partial = !bundle.withheld.models.is_empty() || bundle.withheld.older_cases > 0;
+        if is_partial || !self.laws.is_empty() {
+            let (tally, findings) = self.judge_all().await?;
+            let explained = explanations::to_table(std::mem::take(&mut self.explained))?;
+            self.tables.register("explained", explained)?;
+            self.tables.register("verdicts", tally.to_table()?)?;
+            if is_partial {
+                all.push(Table::of("Answers for all cases", &[tally.to_table()?])?);
+                all.push(Table::of("Findings", &[findings_table(&findings)?])?);
+            }
+        }
+        for name in ["counts", "overrides", "waiting-for-review"] {
+            all.push(Table::from_saved_query(self.tables, &saved::find(name)?).await?);
+        }
+        let filled = all.into_iter().filter(|table| !table.rows.is_empty());
+        bundle.unverified.tables = filled.map(plain).collect();
+        for law in &self.laws {
+            let duties = law.evaluate(self.tables).await?;
+            bundle.unverified.laws.push(duties);
+        }
+        Ok(())
+    }
+
+    /// Returns the answers, and the findings to list: all for a person, and otherwise violations.
+    async fn judge_all(&mut self) -> anyhow::Result<(Tally, Vec<(String, Finding)>)> {
+        let (client, filter, explained) = (self.client, self.filter, &mut self.explained);
+        let (mut tally, mut listed) = (Tally::default(), Vec::new());
+        let add = |id: &str, case: &[&Entry], mut judgement: Judgement| {
+            restrict(&mut judgement, &filter.withheld(client, case));
+            if judgement.findings.is_empty() {
+                return;
+            }
+            tally.add(Summary::of(&judgement));
+            explained.extend(explanations::visible(case));
+            let findings = judgement.findings.into_iter().filter(|one| {
+                filter.person.is_some() || (one.answer == Answer::No && one.question.is_binding())
+            });
+            let room = COUNTED_MAX - listed.len();
+            listed.extend(findings.take(room).map(|one| (id.to_owned(), one)));
+        };
+        let cases = filter.query(client)?;
+        self.judge.each_case(self.tables, cases, add).await?;
+        Ok((tally, listed))
+    }
+}
+
+/// Removes the findings that could rest on withheld records. Their questions become "not evidenced".
+fn restrict(judgement: &mut Judgement, withheld: &BTreeSet<Seq>) {
+    if !withheld.is_empty() {
+        let is_own =
+            |one: &Finding| one.question == Question::Approved && !withheld.contains(&one.entry);
+        judgement.findings.retain(is_own);
+    }
+}
+
+fn plain(table: Table) -> candor_report::Table {
+    let mut plain = candor_report::Table::default();
+    if table.rows.len() < table.count {
+        plain.remark = format!("Only the first {} rows are shown.", table.rows.len());
+    }
+    let rows = table.rows.into_iter();
+    let rows = rows.map(|row| row.into_iter().map(|cell| cell.text).collect());
+    (plain.title, plain.columns, plain.rows) = (table.title, table.heading, rows.collect());
+    plain
+}

@@ -1,0 +1,241 @@
+//! Collects the entries of a report, with their proofs.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use candor_client::{AnchorOptions, AuditTrail, Client, Error, RangeItem};
+use candor_ledger::entry::{Entry, Model, Subject};
+use candor_ledger::export::hidden_line;
+use candor_ledger::ids::Seq;
+use candor_ledger::index::Name;
+use candor_ledger::tree::leaf_hash;
+use candor_report::{Bundle, Completeness, ENTRIES_MAX, ModelName, Outline, Scope, Span};
+
+use super::proof::Basis;
+use super::{Disclosure, ReportArgs, concurrently, person};
+use crate::sql::Tables;
+
+/// Entries that are at most this far apart share one proof. The hashes between them take about as
+/// much room as a second one.
+const SPAN_GAP_MAX: u64 = 24;
+
+/// The inputs of a bundle.
+pub(super) struct Assembler<'a> {
+    pub(super) client: &'a Client,
+    /// The replica's entries in scope.
+    pub(super) tables: &'a Tables,
+    pub(super) scope: &'a Scope,
+    pub(super) args: &'a ReportArgs,
+    /// The IDs of the cases to start from. The proof may add others.
+    pub(super) ids: &'a [String],
+    pub(super) approvers: &'a [String],
+}
+
+impl Assembler<'_> {
+    /// Returns `None` if the report would have more than [`ENTRIES_MAX`] entries.
+    pub(super) async fn bundle(&self, basis: Basis) -> anyhow::Result<Option<(Bundle, Outline)>> {
+        let note = basis.checkpoint.note().encode();
+        let mut bundle = Bundle::new(self.client.tenant(), self.scope.clone(), basis.last, note);
+        bundle.completeness = basis.completeness.clone();
+        let mut wanted = self.replicated(basis.last).await?;
+        wanted.extend(&basis.entries);
+        let (mut shown, mut read) = (BTreeSet::new(), BTreeSet::new());
+        let (mut cases, mut has_models) = (self.ids.to_vec(), false);
+        // New entries can bring further cases into scope, and those bring models.
+        let outline = loop {
+            cases.retain(|id| !self.scope.is_period() && read.insert(id.clone()));
+            wanted.append(&mut self.case_entries(&cases, &mut bundle).await?);
+            wanted.retain(|seq| shown.insert(*seq));
+            if shown.len() > ENTRIES_MAX {
+                return Ok(None);
+            }
+            let spans = ranges(&wanted).into_iter();
+            let spans = spans.map(|it| self.span(it, &wanted, &basis)).collect();
+            bundle.spans.append(&mut concurrently(spans).await?);
+            let outline = bundle.outline();
+            let outline = outline.map_err(|finding| anyhow!("a proof is invalid: {finding}"))?;
+            let is_read = |id| self.scope.is_period() || read.contains(id);
+            let is_settled = outline.lacking.is_subset(&shown) && outline.cases.iter().all(is_read);
+            if is_settled && has_models {
+                break outline;
+            }
+            (wanted, cases) = (outline.lacking, outline.cases);
+            if is_settled {
+                wanted = self.model_entries(&outline.models, &mut bundle).await?;
+                has_models = true;
+            }
+        };
+        let shown = *shown.first().unwrap_or(&basis.last)..=*shown.last().unwrap_or(&basis.last);
+        self.anchor(&mut bundle, &basis, shown).await?;
+        Ok(Some((bundle, outline)))
+    }
+
+    /// Returns the replica's entries about the cases. For a person it returns only cached results,
+    /// because a pruned replica may not show that a case is shared.
+    async fn replicated(&self, last: Seq) -> anyhow::Result<BTreeSet<Seq>> {
+        let ids: BTreeSet<_> = self.ids.iter().map(String::as_str).collect();
+        let mut seqs = BTreeSet::new();
+        if self.scope.person.is_some() {
+            let sql = "SELECT line FROM entries WHERE op = 'cache.write'";
+            let add = |entry: Entry| {
+                seqs.extend((self.scope.is_own(&entry) != Some(false)).then_some(entry.seq));
+            };
+            self.tables.each_entry(sql, Vec::new(), add).await?;
+        } else {
+            let add = |[seq, id]: [Option<&str>; 2]| {
+                if id.is_some_and(|id| ids.contains(id)) {
+                    seqs.insert(Seq(seq.unwrap_or_default().parse()?));
+                }
+                Ok(())
+            };
+            let sql = "SELECT seq, decision FROM entries";
+            self.tables.each_row(sql, Vec::new(), add).await?;
+        }
+        seqs.retain(|seq| *seq <= last);
+        Ok(seqs)
+    }
+
+    async fn case_entries(
+        &self,
+        ids: &[String],
+        bundle: &mut Bundle,
+    ) -> anyhow::Result<BTreeSet<Seq>> {
+        let subjects = ids.iter().cloned().map(Subject::Decision).collect();
+        let mut seqs = BTreeSet::new();
+        for trail in self.trails(subjects).await? {
+            let entries: Vec<_> = trail.entries.iter().map(|event| &event.entry).collect();
+            let withheld = self.args.filter.withheld(self.client, &entries);
+            if let (Subject::Decision(id), false) = (&trail.subject, withheld.is_empty()) {
+                bundle.withheld.cases.insert(id.clone());
+            }
+            let disclosed = entries.iter().map(|entry| entry.seq);
+            seqs.extend(disclosed.filter(|seq| seq.0 <= bundle.last && !withheld.contains(seq)));
+        }
+        Ok(seqs)
+    }
+
+    /// Returns the models' events, and notes in the bundle who of their actors may approve.
+    async fn model_entries(
+        &self,
+        used: &BTreeSet<ModelName>,
+        bundle: &mut Bundle,
+    ) -> anyhow::Result<BTreeSet<Seq>> {
+        let named = used.iter().filter_map(|model| {
+            let (name, version) = (model.name.clone(), model.version.clone()?);
+            let is_possible = Name::model(&name, Some(&version)).is_possible();
+            is_possible.then_some(Subject::Model(Model { name, version }))
+        });
+        let mut subjects: BTreeSet<_> = named.collect();
+        let add = |entry: Entry| {
+            if matches!(&entry.subject, Subject::Model(it) if used.iter().any(|name| name.covers(it)))
+            {
+                subjects.insert(entry.subject);
+            }
+        };
+        let sql = "SELECT line FROM lifecycle";
+        self.tables.each_entry(sql, Vec::new(), add).await?;
+        let with_staff = self.args.disclose.contains(&Disclosure::Mandates);
+        let is_private = |entry: &Entry| {
+            self.scope.is_own(entry) == Some(false) || (!with_staff && person::names_staff(entry))
+        };
+        let (mut seqs, mut approvers) = (BTreeSet::new(), BTreeSet::new());
+        for trail in self.trails(subjects.into_iter().collect()).await? {
+            let entries = trail.entries.iter().map(|event| &event.entry);
+            let entries: Vec<_> = entries.filter(|it| it.seq.0 <= bundle.last).collect();
+            if self.scope.person.is_some() && entries.iter().any(|entry| is_private(entry)) {
+                bundle.withheld.models.insert(trail.subject.to_string());
+                continue;
+            }
+            seqs.extend(entries.iter().map(|entry| entry.seq));
+            let actors = entries.iter().map(|entry| &entry.actor);
+            approvers.extend(actors.filter(|it| self.approvers.contains(it)).cloned());
+        }
+        bundle.approvers = (!self.approvers.is_empty()).then_some(approvers);
+        Ok(seqs)
+    }
+
+    /// Reads the lifecycles of the subjects that have entries. A model that was never registered
+    /// has none.
+    async fn trails(&self, subjects: Vec<Subject>) -> anyhow::Result<Vec<AuditTrail>> {
+        let trails = concurrently(subjects.iter().map(|it| self.trail(it)).collect()).await?;
+        Ok(trails.into_iter().flatten().collect())
+    }
+
+    async fn trail(&self, subject: &Subject) -> anyhow::Result<Option<AuditTrail>> {
+        let subject = subject.to_string();
+        let trail = match self.client.auditlog(&subject).await {
+            Err(error) if error.code() == "UNKNOWN_FINGERPRINT" => Ok(None),
+            trail => trail.map(Some),
+        };
+        trail.with_context(|| format!("cannot read `{subject}`"))
+    }
+
+    /// Proves a range, and replaces every entry that is not wanted by its hash.
+    async fn span(
+        &self,
+        range: RangeInclusive<Seq>,
+        wanted: &BTreeSet<Seq>,
+        basis: &Basis,
+    ) -> anyhow::Result<Span> {
+        let (first, last) = range.into_inner();
+        let mut reader = self
+            .client
+            .range(first, last, Arc::clone(&basis.checkpoint))?;
+        let (mut lines, mut seq) = (Vec::new(), first);
+        while let Some(page) = reader.page().await? {
+            for item in page {
+                lines.push(match (item, wanted.contains(&seq)) {
+                    (RangeItem::Entry(line), true) => String::from_utf8(line.into())?,
+                    (RangeItem::Entry(line), false) => hidden_line(leaf_hash(&line)),
+                    // A range can hide the index's records, which have another tenant.
+                    (RangeItem::Hidden(_), true) => {
+                        String::from_utf8(self.client.receipt(seq).await?.line)?
+                    }
+                    (RangeItem::Hidden(leaf), false) => hidden_line(leaf),
+                });
+                seq.0 += 1;
+            }
+        }
+        Ok(Span::new(first, lines, reader.frontier(), reader.path()))
+    }
+
+    /// Attaches heads and time stamps. A proof from the index counts only with a checker's head.
+    async fn anchor(
+        &self,
+        bundle: &mut Bundle,
+        Basis { checkpoint, .. }: &Basis,
+        shown: RangeInclusive<Seq>,
+    ) -> anyhow::Result<()> {
+        let (client, mut options) = (self.client, AnchorOptions::default());
+        let changes = client.membership_changes(checkpoint).await?;
+        if matches!(bundle.completeness, Completeness::Index { .. })
+            && !client.stored_heads(1).await?.is_empty()
+        {
+            options.wait = Some(Duration::from_secs(self.args.wait()));
+        }
+        let waited = client.outside_proofs(checkpoint, &changes, shown.clone(), &options);
+        let proofs = match waited.await {
+            Err(error @ Error::NotWitnessed { .. }) => {
+                eprintln!("warning: the report will not be proved complete: {error}");
+                options.wait = None;
+                let existing = client.outside_proofs(checkpoint, &changes, shown, &options);
+                existing.await?
+            }
+            proofs => proofs?,
+        };
+        bundle.outside = proofs.render();
+        let changes = changes.iter().map(|it| String::from_utf8(it.encode()));
+        bundle.changes = changes.collect::<Result<_, _>>()?;
+        Ok(())
+    }
+}
+
+fn ranges(seqs: &BTreeSet<Seq>) -> Vec<RangeInclusive<Seq>> {
+    let seqs: Vec<_> = seqs.iter().copied().collect();
+    let close = seqs.chunk_by(|one, next| next.0 - one.0 <= SPAN_GAP_MAX);
+    let ranges = close.filter_map(|close| Some(*close.first()?..=*close.last()?));
+    ranges.collect()
+}

@@ -1,0 +1,325 @@
+//! The data in a report. The verifier trusts none of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use candor_ledger::evidence::EVIDENCE_LEN_MAX;
+use candor_ledger::ids::Seq;
+use candor_ledger::index::{LEAF_LEN, Leaf, RunProof, Slice};
+use candor_ledger::text::{base64, parse_base64};
+use candor_ledger::tree::NodeHash;
+use candor_ledger::verify::{Fault, Finding};
+use serde::{Deserialize, Serialize};
+
+use crate::Failure;
+use crate::scope::Scope;
+
+/// The maximum size of a report in bytes.
+pub const REPORT_LEN_MAX: usize = EVIDENCE_LEN_MAX;
+
+/// The most entries that a producer puts into a report. More would rarely fit its size limit.
+pub const ENTRIES_MAX: usize = 100_000;
+
+/// The version of the page's markup and wording. See the test `layout`.
+pub(crate) const LAYOUT: u32 = 1;
+
+pub(crate) const DATA_START: &str = "<script type=\"application/json\" id=\"candor.report.v1\">";
+pub(crate) const DATA_END: &str = "</script>";
+
+/// Everything from which a report is rendered.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Bundle {
+    pub(crate) layout: u32,
+    /// The tenant that owns the cases.
+    pub tenant: String,
+    /// The cases that were requested.
+    pub scope: Scope,
+    /// The last entry that the report accounts for.
+    pub last: u64,
+    /// The checkpoint that all spans lead to.
+    pub note: String,
+    /// The receipts of changes of members and keys, oldest first.
+    pub changes: Vec<String>,
+    /// Witnessed heads, time stamps and links, as a file of their own.
+    pub outside: String,
+    /// The entries, with their proofs.
+    pub spans: Vec<Span>,
+    /// The proof that no case is missing, or the reason why there is none.
+    pub completeness: Completeness,
+    /// The actors whose approvals count. `None` if the producer has no such list.
+    pub approvers: Option<BTreeSet<String>>,
+    /// The parts that were left out on purpose.
+    pub withheld: Withheld,
+    /// The parts that rest on the producer's word.
+    pub unverified: Unverified,
+}
+
+/// Consecutive positions of the ledger, proved together like an export.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Span {
+    pub(crate) from: u64,
+    pub(crate) lines: Vec<String>,
+    pub(crate) frontier: Packed,
+    pub(crate) path: Packed,
+}
+
+/// The evidence that a report's list of cases is complete.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Completeness {
+    /// Slices of the index.
+    Index {
+        /// For a period, an entry that was recorded before it began.
+        before: Option<u64>,
+        /// The runs from entry 0 on.
+        runs: Vec<RunSlices>,
+    },
+    /// There is none.
+    Missing(Gap),
+}
+
+/// The producer's reason for leaving out the proof of completeness.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Gap {
+    /// No index service is configured.
+    NoIndex,
+    /// The index service gave no proof.
+    Unavailable,
+    /// The proof would exceed the limits of a report.
+    TooLarge,
+    /// The proof would let the reader test guesses about other people.
+    Neighbours,
+    /// The report was requested without it.
+    NotRequested,
+}
+
+/// A [`RunProof`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RunSlices {
+    pub(crate) record: u64,
+    pub(crate) slices: Vec<PackedSlice>,
+}
+
+/// A [`Slice`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PackedSlice {
+    start: u64,
+    leaves: Packed,
+    frontier: Packed,
+    path: Packed,
+}
+
+/// Bytes, in base64.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(crate) struct Packed(pub(crate) Vec<u8>);
+
+/// The parts that a report leaves out on purpose.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Withheld {
+    /// In a report on a person, the cases that also concern other people.
+    pub cases: BTreeSet<String>,
+    /// In a report on a person, the subjects of the models whose events name staff.
+    pub models: BTreeSet<String>,
+    /// The number of older cases that did not fit into the report.
+    pub older_cases: usize,
+}
+
+/// The parts of a report that no verifier checks. The page marks each of them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Unverified {
+    /// Decrypted contents of records.
+    pub contents: Vec<Content>,
+    /// Results of queries.
+    pub tables: Vec<Table>,
+    /// The evidence for each selected law.
+    pub laws: Vec<Table>,
+    /// Evidence files by decision ID. Each can be verified by itself.
+    pub attachments: BTreeMap<String, String>,
+}
+
+/// A decrypted content of a record.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Content {
+    pub(crate) seq: u64,
+    pub(crate) role: String,
+    pub(crate) media_type: String,
+    pub(crate) value: Packed,
+}
+
+/// A table of plain text.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Table {
+    /// The heading above the table.
+    pub title: String,
+    /// A remark below the heading; may be empty.
+    pub remark: String,
+    /// The names of the columns.
+    pub columns: Vec<String>,
+    /// The cells, row by row.
+    pub rows: Vec<Vec<String>>,
+}
+
+/// Returns whether a file is a page, as opposed to the JSON of other evidence.
+pub fn is_html(text: &str) -> bool {
+    text.trim_start().starts_with('<')
+}
+
+impl Bundle {
+    /// Starts a bundle without entries, on a checkpoint that covers the entry `last`.
+    pub fn new(tenant: &str, scope: Scope, last: Seq, note: String) -> Self {
+        Self {
+            layout: LAYOUT,
+            tenant: tenant.to_owned(),
+            scope,
+            last: last.0,
+            note,
+            changes: Vec::new(),
+            outside: candor_ledger::outside::OutsideProofs::default().render(),
+            spans: Vec::new(),
+            completeness: Completeness::Missing(Gap::NotRequested),
+            approvers: None,
+            withheld: Withheld::default(),
+            unverified: Unverified::default(),
+        }
+    }
+
+    /// Reads the bundle in a report. Nothing is verified.
+    ///
+    /// # Errors
+    /// Describes why the page has no readable bundle.
+    pub fn parse(page: &str) -> Result<Self, String> {
+        let data = page.split_once(DATA_START);
+        let data = data.and_then(|(_, rest)| rest.split_once(DATA_END));
+        let (data, _) = data.ok_or(
+            "this page has no report data of version 1: it is cut off, from another release, or \
+             no report; if it has links to evidence files, save and verify those",
+        )?;
+        serde_json::from_str(data).map_err(|error| format!("invalid report data: {error}"))
+    }
+
+    /// Returns the bundle as JSON that cannot end the element around it.
+    pub(crate) fn to_json(&self) -> String {
+        let json = serde_json::to_string(self).expect("invariant: all keys are strings");
+        json.replace('<', "\\u003c")
+    }
+}
+
+impl Span {
+    /// Creates a span. A line is an entry, or [`candor_ledger::export::hidden_line`] of its hash.
+    pub fn new(from: Seq, lines: Vec<String>, frontier: &[NodeHash], path: &[NodeHash]) -> Self {
+        Self {
+            from: from.0,
+            lines,
+            frontier: Packed::of_hashes(frontier),
+            path: Packed::of_hashes(path),
+        }
+    }
+}
+
+impl Completeness {
+    /// Packs the proofs of the index service.
+    pub fn index(before: Option<Seq>, runs: &[RunProof]) -> Self {
+        let slice = |slice: &Slice| PackedSlice {
+            start: slice.start,
+            leaves: Packed(slice.leaves.iter().flat_map(|it| it.to_bytes()).collect()),
+            frontier: Packed::of_hashes(&slice.frontier),
+            path: Packed::of_hashes(&slice.path),
+        };
+        let run = |run: &RunProof| RunSlices {
+            record: run.record.0,
+            slices: run.slices.iter().map(slice).collect(),
+        };
+        Self::Index {
+            before: before.map(|seq| seq.0),
+            runs: runs.iter().map(run).collect(),
+        }
+    }
+}
+
+impl Gap {
+    /// Returns the reason as a clause.
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::NoIndex => "no index service is configured",
+            Self::Unavailable => "the index service gave no proof",
+            Self::TooLarge => "the proof would be too large for one report",
+            Self::Neighbours => "the proof would let its reader test guesses about other people",
+            Self::NotRequested => "the report was requested without it",
+        }
+    }
+}
+
+impl Content {
+    /// Creates a content.
+    pub fn new(seq: Seq, role: &str, media_type: &str, value: &[u8]) -> Self {
+        Self {
+            seq: seq.0,
+            role: role.to_owned(),
+            media_type: media_type.to_owned(),
+            value: Packed(value.to_vec()),
+        }
+    }
+}
+
+impl PackedSlice {
+    pub(crate) fn unpack(&self) -> Result<Slice, Failure> {
+        let mut slice = Slice::default();
+        slice.start = self.start;
+        let leaves = self.leaves.chunks::<LEAF_LEN>()?.iter();
+        slice.leaves = leaves.map(Leaf::from_bytes).collect();
+        (slice.frontier, slice.path) = (self.frontier.hashes()?, self.path.hashes()?);
+        Ok(slice)
+    }
+}
+
+impl Packed {
+    fn of_hashes(hashes: &[NodeHash]) -> Self {
+        Self(hashes.iter().flat_map(|hash| hash.0).collect())
+    }
+
+    pub(crate) fn hashes(&self) -> Result<Vec<NodeHash>, Failure> {
+        Ok(self.chunks()?.iter().copied().map(NodeHash).collect())
+    }
+
+    fn chunks<const N: usize>(&self) -> Result<&[[u8; N]], Failure> {
+        match self.0.as_chunks() {
+            (chunks, []) => Ok(chunks),
+            _ => Err(unreadable(format!("a proof is no multiple of {N} bytes"))),
+        }
+    }
+}
+
+impl TryFrom<String> for Packed {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        parse_base64(&text).map(Self).ok_or("expected base64")
+    }
+}
+
+impl From<Packed> for String {
+    fn from(packed: Packed) -> Self {
+        base64(&packed.0)
+    }
+}
+
+/// Returns the finding for data that is malformed. Untrusted text in `problem` must be escaped.
+pub(crate) fn unreadable(problem: impl Into<String>) -> Failure {
+    let finding = Finding::new(Fault::NotUnderstood, "not-readable", "the file", problem);
+    Box::new(finding)
+}

@@ -1,0 +1,286 @@
+//! Selects and judges the cases in a bundle's entries.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use candor_ledger::entry::{Body, Entry, Model, Subject};
+use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
+use candor_ledger::verify::{Fault, Finding, quoted};
+use candor_records::mandate::{Answer, Approvals, Judgement, Question, judge};
+use candor_records::view::Record;
+
+use crate::bundle::Bundle;
+use crate::entries::Entries;
+use crate::{Failure, completeness};
+
+/// The number of cases whose timelines a report shows. It lists and proves all.
+pub const DETAILED_MAX: usize = 50;
+
+/// A model as a record names it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct ModelName {
+    /// The model's name.
+    pub name: String,
+    /// Its version. Without one, the events of all versions matter.
+    pub version: Option<String>,
+}
+
+/// The state of a bundle that is being assembled.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Outline {
+    /// The IDs of the cases in scope, in the report's order.
+    pub cases: Vec<String>,
+    /// The models that they use.
+    pub models: BTreeSet<ModelName>,
+    /// The entries that the proof of completeness needs and the bundle lacks.
+    pub lacking: BTreeSet<Seq>,
+    /// The number of cases that are in the file for the proof only.
+    pub other_cases: usize,
+}
+
+/// The entries with one decision ID.
+#[derive(Default)]
+pub(crate) struct Case<'b> {
+    pub(crate) id: &'b str,
+    pub(crate) entries: Vec<&'b Entry>,
+    /// The results that were cached for the decision.
+    pub(crate) results: Vec<&'b Entry>,
+    /// `None` if the case has nothing to judge, or an approval is withheld.
+    pub(crate) judgement: Option<Judgement>,
+    pub(crate) has_withheld_approval: bool,
+}
+
+/// A bundle's entries, sorted into cases.
+pub(crate) struct Selection<'b> {
+    pub(crate) bundle: &'b Bundle,
+    pub(crate) entries: &'b Entries,
+    pub(crate) period: RangeInclusive<Micros>,
+    /// The time of the last entry that the report accounts for.
+    pub(crate) as_of: Micros,
+    /// The cases in scope. The newest decision is first.
+    pub(crate) cases: Vec<Case<'b>>,
+    /// The cases that are in the file for the proof only.
+    pub(crate) other_cases: Vec<Case<'b>>,
+    /// The entries about the model versions that the cases use.
+    pub(crate) lifecycles: BTreeMap<&'b Model, Vec<&'b Entry>>,
+}
+
+impl Bundle {
+    /// Returns the cases that the bundle has so far, and what they still need.
+    ///
+    /// # Errors
+    /// The first proof that does not hold.
+    pub fn outline(&self) -> Result<Outline, Box<Finding>> {
+        let entries = Entries::of(self)?;
+        let selection = Selection::of(self, &entries)?;
+        let mut lacking = completeness::required(&selection)?;
+        lacking.retain(|seq| !entries.by_seq.contains_key(seq));
+        Ok(Outline {
+            cases: selection.cases.iter().map(|it| it.id.to_owned()).collect(),
+            models: selection.models(),
+            lacking,
+            other_cases: selection.other_cases.len(),
+        })
+    }
+}
+
+impl ModelName {
+    /// Returns whether the events of a model version bear on records with this name.
+    pub fn covers(&self, model: &Model) -> bool {
+        self.name == model.name && self.version.iter().all(|it| *it == model.version)
+    }
+}
+
+impl<'b> Selection<'b> {
+    /// Sorts the entries into cases, without judging them.
+    pub(crate) fn of(bundle: &'b Bundle, entries: &'b Entries) -> Result<Self, Failure> {
+        let mut selection = Self {
+            bundle,
+            entries,
+            period: bundle.scope.check()?,
+            as_of: entries.require(Seq(bundle.last))?.time,
+            cases: Vec::new(),
+            other_cases: Vec::new(),
+            lifecycles: BTreeMap::new(),
+        };
+        let mut cases: BTreeMap<&str, Case<'_>> = BTreeMap::new();
+        for entry in selection.own_entries() {
+            match (&entry.subject, decision_of(entry)) {
+                (Subject::Model(model), _) => {
+                    selection.lifecycles.entry(model).or_default().push(entry);
+                }
+                (Subject::Decision(id), _) => cases.entry(id).or_default().entries.push(entry),
+                (_, Some(id)) => cases.entry(id).or_default().results.push(entry),
+                _ => {}
+            }
+        }
+        let cases = cases.into_iter().map(|(id, case)| Case { id, ..case });
+        (selection.cases, selection.other_cases) = cases.partition(|it| selection.is_in_scope(it));
+        selection.cases.sort_by_cached_key(Case::order);
+        let used = selection.models();
+        let is_used = |model: &Model| used.iter().any(|name| name.covers(model));
+        selection.lifecycles.retain(|model, _| is_used(model));
+        Ok(selection)
+    }
+
+    /// Judges every case, with the same function as the console and `candor-audit mandates`.
+    pub(crate) fn judged(mut self) -> Self {
+        let mut approvals = Approvals::default();
+        for entry in self.lifecycles.values().flatten() {
+            approvals.add(entry);
+        }
+        // A list from which no actor is left must not read as no list. No actor has the name "".
+        let approvers = self.bundle.approvers.iter();
+        let approvers = approvers.flat_map(|all| all.iter().cloned().chain([String::new()]));
+        let approvers: Vec<_> = approvers.collect();
+        let withheld = &self.bundle.withheld;
+        let subjects = withheld.models.iter().map(|it| Subject::parse(it));
+        let models = subjects.filter_map(|subject| match subject {
+            Ok(Subject::Model(model)) => Some(model),
+            _ => None,
+        });
+        let models: Vec<_> = models.collect();
+        for case in &mut self.cases {
+            let is_withheld = |name: ModelName| models.iter().any(|model| name.covers(model));
+            let has_withheld_approval = case.models().any(is_withheld);
+            case.has_withheld_approval = has_withheld_approval;
+            let mut judgement = judge(&case.entries, &approvals, &approvers, self.as_of);
+            // The other answers could rest on the records that are left out.
+            if withheld.cases.contains(case.id) {
+                let findings = &mut judgement.findings;
+                findings.retain(|one| one.question == Question::Approved);
+            }
+            let is_judged = !has_withheld_approval && !judgement.findings.is_empty();
+            case.judgement = is_judged.then_some(judgement);
+        }
+        self
+    }
+
+    /// Returns the tenant's entries that the report accounts for.
+    pub(crate) fn own_entries(&self) -> impl Iterator<Item = &'b Entry> + use<'b> {
+        let (bundle, entries) = (self.bundle, self.entries);
+        let entries = entries.by_seq.range(..=Seq(bundle.last));
+        let entries = entries.map(|(_, entry)| entry);
+        entries.filter(move |entry| entry.tenant == bundle.tenant)
+    }
+
+    pub(crate) fn models(&self) -> BTreeSet<ModelName> {
+        self.cases.iter().flat_map(Case::models).collect()
+    }
+
+    /// Returns the worst answer of all cases.
+    pub(crate) fn governed(&self) -> Answer {
+        let unknown = (self.bundle.withheld.older_cases > 0).then_some(Answer::NotEvidenced);
+        let answers = self.cases.iter().filter_map(Case::governed).chain(unknown);
+        answers.max().unwrap_or(Answer::NotEvidenced)
+    }
+
+    /// Returns a finding for each case or model with a gap in its entries that is not accounted for.
+    pub(crate) fn gaps(&self) -> impl Iterator<Item = Finding> {
+        let shared = &self.bundle.withheld.cases;
+        let cases = self.cases.iter().filter(|case| !shared.contains(case.id));
+        let lifecycles = cases.map(|case| &case.entries);
+        let lifecycles = lifecycles.chain(self.lifecycles.values());
+        lifecycles.filter_map(|entries| {
+            let (after, _) = entries.iter().zip(1..).find(|(entry, n)| entry.n != *n)?;
+            let subject = quoted(&after.subject.to_string());
+            let problem = format!("an earlier entry about {subject} is not in the report");
+            let fault = Fault::PolicyNotMet;
+            Some(Finding::at(fault, "entries-missing", after.seq, problem))
+        })
+    }
+
+    /// Returns the first entry that does not belong into a report on a case or a person.
+    pub(crate) fn unrelated(&self) -> Option<Seq> {
+        let scope = &self.bundle.scope;
+        let cases = self.cases.iter().chain(&self.other_cases);
+        let cases = cases.filter(|case| match scope.person {
+            Some(_) => self.is_about_the_person(case),
+            None => scope.case.as_deref() == Some(case.id),
+        });
+        let related = cases.flat_map(|case| case.entries.iter().chain(&case.results));
+        let related = related.chain(self.lifecycles.values().flatten());
+        let related: BTreeSet<_> = related.map(|entry| entry.seq).collect();
+        let mut entries = self.entries.by_seq.values();
+        let unrelated = entries.find(|entry| {
+            let is_own = scope.person.as_ref().and_then(|_| scope.is_own(entry));
+            entry.tenant == self.bundle.tenant
+                && !is_own.unwrap_or_else(|| related.contains(&entry.seq))
+        });
+        Some(unrelated.filter(|_| !scope.is_period())?.seq)
+    }
+
+    fn is_about_the_person(&self, case: &Case<'_>) -> bool {
+        let mut entries = case.entries.iter();
+        entries.any(|entry| self.bundle.scope.is_own(entry) == Some(true))
+    }
+
+    /// Applies the rule of the console's `cases.sql`.
+    fn is_in_scope(&self, case: &Case<'_>) -> bool {
+        let scope = &self.bundle.scope;
+        let is_housekeeping = |record: &Record<'_>| record.is("erasure") || record.is("removal");
+        let has_decision = case.decisions().next().is_some();
+        // A case without a decision record is dated by its other records.
+        let dates_case = |record: &Record<'_>| {
+            if has_decision {
+                return record.is("decision");
+            }
+            scope.case.is_some() || !is_housekeeping(record)
+        };
+        let mut times = case.records().filter(dates_case).map(Record::occurred);
+        scope.case.iter().all(|id| id == case.id)
+            && times.any(|time| self.period.contains(&time))
+            && (scope.person.is_none() || self.is_about_the_person(case))
+    }
+}
+
+impl<'b> Case<'b> {
+    fn records(&self) -> impl Iterator<Item = Record<'b>> {
+        self.entries.iter().filter_map(|entry| Record::of(entry))
+    }
+
+    fn decisions(&self) -> impl Iterator<Item = Record<'b>> {
+        self.records().filter(|record| record.is("decision"))
+    }
+
+    /// Returns the newest decision, or else the first record.
+    pub(crate) fn main_record(&self) -> Option<Record<'b>> {
+        let newest = self.decisions().max_by_key(|record| record.occurred());
+        newest.or_else(|| self.records().next())
+    }
+
+    /// Returns `None` if the case has nothing to judge.
+    pub(crate) fn governed(&self) -> Option<Answer> {
+        let withheld = self.has_withheld_approval.then_some(Answer::NotEvidenced);
+        self.judgement
+            .as_ref()
+            .map(Judgement::governed)
+            .or(withheld)
+    }
+
+    fn order(&self) -> Reverse<(Option<Micros>, Option<Seq>)> {
+        let decided = self.decisions().map(Record::occurred).max();
+        Reverse((decided, self.entries.last().map(|entry| entry.seq)))
+    }
+
+    fn models(&self) -> impl Iterator<Item = ModelName> {
+        self.records().filter_map(|record| {
+            Some(ModelName {
+                name: record.text("model")?.to_owned(),
+                version: record.text("model_version").map(str::to_owned),
+            })
+        })
+    }
+}
+
+/// Returns the decision for which a result was cached.
+fn decision_of(entry: &Entry) -> Option<&str> {
+    match &entry.body {
+        Body::Write(write) => write.told.decision.as_deref(),
+        _ => None,
+    }
+}

@@ -1,0 +1,119 @@
+//! Derives from the index which entries a complete report must have.
+//!
+//! For a case or a person, those are the entries under its names. The index has no name for a time,
+//! so a period is proved from the list of all decision entries. A decision counts as having occurred
+//! no later than it was recorded. A case with no entry since the period began is therefore outside
+//! it, and every other case must be in the file, so that the verifier can date it.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use candor_ledger::ids::Seq;
+use candor_ledger::index::{By, Group, LEAF_LEN, Leaf, Name, Run, SliceError};
+use candor_ledger::verify::Finding;
+
+use crate::Failure;
+use crate::bundle::{Completeness, RunSlices, unreadable};
+use crate::cases::Selection;
+
+/// Returns the entries that the index requires, given that its runs are correct.
+pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failure> {
+    let bundle = selection.bundle;
+    let Completeness::Index { before, runs } = &bundle.completeness else {
+        return Ok(BTreeSet::new());
+    };
+    let leaves = listed(selection, runs)?;
+    if !bundle.scope.is_period() {
+        return Ok(leaves.iter().map(|leaf| leaf.seq()).collect());
+    }
+    let before = before.map(Seq);
+    if let Some(seq) = before
+        && selection.entries.require(seq)?.time >= *selection.period.start()
+    {
+        let problem = "the proof starts after this entry, which is not older than the period";
+        return Err(Box::new(Finding::tampered("index-gap", seq, problem)));
+    }
+    let group = Group::of(&bundle.tenant, By::Decision);
+    let (mut required, mut of_decisions) = (BTreeSet::new(), BTreeSet::new());
+    let cases = leaves.chunk_by(|one, next| key(*one) == key(*next));
+    for case in cases.filter(|case| case.iter().all(|leaf| leaf.group() == group)) {
+        let seqs = case.iter().map(|leaf| leaf.seq());
+        if seqs.clone().max() > before {
+            required.extend(seqs.clone());
+        }
+        of_decisions.extend(seqs);
+    }
+    // A model's own events are among those that name it and no decision.
+    for model in selection.models() {
+        let name = Name::model(&model.name, model.version.as_deref());
+        let bounds = Leaf::bounds(&bundle.tenant, &name, &(Seq(0)..=Seq(bundle.last)));
+        required.extend(within(&leaves, &bounds).filter(|seq| !of_decisions.contains(seq)));
+    }
+    Ok(required)
+}
+
+/// Verifies the runs, and returns their leaves for the entries up to the report's last, in order.
+fn listed(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<Leaf>, Failure> {
+    let (bundle, last) = (selection.bundle, Seq(selection.bundle.last));
+    let bounds = bundle.scope.bounds(&bundle.tenant, last);
+    let names = bundle.scope.names();
+    let (mut listed, mut next) = (Vec::new(), Seq(0));
+    for proof in runs {
+        let record = Seq(proof.record);
+        let refuted = |code, problem: &str| Box::new(Finding::tampered(code, record, problem));
+        let run = Run::of(selection.entries.require(record)?).and_then(Result::ok);
+        let run = run.ok_or_else(|| refuted("index-not-committed", "this is no index record"))?;
+        if run.from != next {
+            return Err(gap(next));
+        }
+        if proof.slices.len() != bounds.len() {
+            return Err(unreadable("the index's slices do not fit the scope"));
+        }
+        for (at, (slice, bounds)) in proof.slices.iter().zip(&bounds).enumerate() {
+            let slice = slice.unpack()?;
+            let leaves = slice.verify(&run, bounds);
+            let leaves = leaves.map_err(|error| refuted(code(error), &error.to_string()))?;
+            if names.get(at).is_some_and(Name::is_wildcard) && !leaves.is_empty() {
+                let problem = "the report says that the tenant has no keyed pseudonym, but it has";
+                return Err(refuted("keyed-pseudonyms", problem));
+            }
+            // The last guard of a group has the greatest position.
+            let is_entry =
+                |leaf: &&Leaf| leaf.seq() <= last && **leaf != leaf.group().first_guard();
+            listed.extend(leaves.iter().filter(is_entry));
+        }
+        next = Seq(run.to.0 + 1);
+    }
+    // Ending within a run would drop the newest cases from a genuine report.
+    if next.0 != last.0 + 1 {
+        return Err(gap(next.min(last)));
+    }
+    listed.sort_unstable();
+    Ok(listed)
+}
+
+fn within(leaves: &[Leaf], bounds: &RangeInclusive<Leaf>) -> impl Iterator<Item = Seq> {
+    let first = leaves.partition_point(|leaf| leaf < bounds.start());
+    let rest = leaves.iter().skip(first);
+    let inside = rest.take_while(|leaf| bounds.contains(leaf));
+    inside.map(|leaf| leaf.seq())
+}
+
+/// Returns a leaf without its position, which identifies its name.
+fn key(leaf: Leaf) -> Option<[u8; LEAF_LEN - 8]> {
+    leaf.to_bytes().first_chunk().copied()
+}
+
+fn code(error: SliceError) -> &'static str {
+    match error {
+        SliceError::OutOfOrder => "index-false",
+        SliceError::NotEnclosed => "index-not-enclosed",
+        _ => "index-not-committed",
+    }
+}
+
+fn gap(seq: Seq) -> Failure {
+    let problem =
+        "the index's runs must cover exactly the report's entries, and stop doing so here";
+    Box::new(Finding::tampered("index-gap", seq, problem))
+}

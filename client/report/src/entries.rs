@@ -1,0 +1,76 @@
+//! Checks a bundle's entries against its checkpoint, whoever vouches for that.
+
+use std::collections::BTreeMap;
+
+use candor_ledger::checkpoint::Checkpoint;
+use candor_ledger::entry::Entry;
+use candor_ledger::export::parse_hidden;
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::note::Note;
+use candor_ledger::tree::{Frontier, leaf_hash, verify_consistency};
+use candor_ledger::verify::entries::unreadable as unreadable_entry;
+use candor_ledger::verify::{Fault, Finding};
+
+use crate::Failure;
+use crate::bundle::{Bundle, Span, unreadable};
+
+/// The entries that a checkpoint commits to, each at its position.
+pub(crate) struct Entries {
+    pub(crate) checkpoint: Checkpoint,
+    pub(crate) by_seq: BTreeMap<Seq, Entry>,
+}
+
+impl Entries {
+    pub(crate) fn of(bundle: &Bundle) -> Result<Self, Failure> {
+        let note = Note::parse(bundle.note.as_bytes()).ok();
+        let checkpoint = note.and_then(|note| Checkpoint::parse(&note.text).ok());
+        let mut entries = Self {
+            checkpoint: checkpoint.ok_or_else(|| unreadable("the checkpoint is malformed"))?,
+            by_seq: BTreeMap::new(),
+        };
+        for span in &bundle.spans {
+            entries.check_committed(span)?;
+            let lines = span.lines.iter().map(String::as_bytes).zip(span.from..);
+            for (line, seq) in lines.filter(|(line, _)| parse_hidden(line).is_none()) {
+                entries.by_seq.insert(Seq(seq), parse(line, Seq(seq))?);
+            }
+        }
+        Ok(entries)
+    }
+
+    /// Returns an entry that the proof needs.
+    pub(crate) fn require(&self, seq: Seq) -> Result<&Entry, Failure> {
+        self.by_seq.get(&seq).ok_or_else(|| not_shown(seq))
+    }
+
+    fn check_committed(&self, span: &Span) -> Result<(), Failure> {
+        let refuted = |error: String| {
+            let place = format!("the entries from {}", span.from);
+            let problem = format!("they do not match the checkpoint: {error}");
+            Finding::new(Fault::Tampered, "range-not-committed", place, problem)
+        };
+        let tree = Frontier::from_nodes(TreeSize(span.from), span.frontier.hashes()?);
+        let mut tree = tree.map_err(|error| refuted(error.to_string()))?;
+        for line in span.lines.iter().map(String::as_bytes) {
+            tree.push(parse_hidden(line).unwrap_or_else(|| leaf_hash(line)));
+        }
+        let (Checkpoint { size, root, .. }, path) = (&self.checkpoint, span.path.hashes()?);
+        verify_consistency(tree.size(), &tree.root(), *size, root, &path)
+            .map_err(|error| Box::new(refuted(error.to_string())))
+    }
+}
+
+fn parse(line: &[u8], seq: Seq) -> Result<Entry, Failure> {
+    let entry = Entry::parse(line).map_err(|error| unreadable_entry(seq, &error))?;
+    if entry.seq != seq {
+        let problem = "the entry's `seq` does not match its position in the tree";
+        let finding = Finding::tampered("entry-seq", seq, problem);
+        return Err(Box::new(finding.diff(seq, entry.seq)));
+    }
+    Ok(entry)
+}
+
+pub(crate) fn not_shown(seq: Seq) -> Failure {
+    let problem = "the proof needs this entry, but the report does not have it";
+    Box::new(Finding::tampered("entry-hidden", seq, problem))
+}

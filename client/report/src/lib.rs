@@ -1,0 +1,29 @@
+//! Reports: one HTML file that a person reads and a program verifies.
+//!
+//! The file ends with its [`Bundle`]: a scope, ledger entries, and their proofs. Everything before
+//! that is computed from the bundle, so [`verify`] renders it again and compares the bytes. No HTML
+//! is parsed, and no markup can hide or replace a statement.
+//!
+//! The console, `candor-audit` and the browser verifier all use this crate. It has no clock, files
+//! or network. `ledger/FORMAT.md` specifies the file.
+#![forbid(unsafe_code)]
+
+mod bundle;
+mod cases;
+mod completeness;
+mod entries;
+mod page;
+mod scope;
+mod verdict;
+
+pub use bundle::{
+    Bundle, Completeness, Content, ENTRIES_MAX, Gap, REPORT_LEN_MAX, Span, Table, Unverified,
+    Withheld, is_html,
+};
+pub use cases::{DETAILED_MAX, ModelName, Outline};
+pub use page::evidence_file_name;
+pub use scope::{Expected, Scope};
+pub use verdict::{CaseSummary, Verification, verify};
+
+/// A reason why a bundle cannot be used.
+type Failure = Box<candor_ledger::verify::Finding>;

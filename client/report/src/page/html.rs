@@ -1,0 +1,86 @@
+//! Writes markup. It uses no template engine, because the bytes are part of a verified format and
+//! must not change with a library.
+
+use std::fmt::{self, Write as _};
+
+use candor_ledger::escape::escaped;
+use candor_records::mandate::Answer;
+
+/// A page that is being written.
+#[derive(Default)]
+pub(super) struct Html(pub(super) String);
+
+/// Displays untrusted text so that it is neither markup nor invisible. Backslashes stay, so text
+/// that is already [`escaped`] looks the same.
+pub(super) struct Text<'t>(pub(super) &'t str);
+
+/// Displays an answer as a badge.
+pub(super) struct Badge(pub(super) Answer);
+
+impl Html {
+    /// Adds a line of trusted markup.
+    pub(super) fn line(&mut self, markup: impl fmt::Display) {
+        writeln!(self.0, "{markup}").expect("invariant: writing to a string cannot fail");
+    }
+
+    /// Adds an element with untrusted text. `tag` may have attributes.
+    pub(super) fn text(&mut self, tag: &str, text: &str) {
+        let name = tag.split(' ').next().unwrap_or(tag);
+        self.line(format_args!("<{tag}>{}</{name}>", Text(text)));
+    }
+
+    /// Adds labels and values, which may have several lines.
+    pub(super) fn facts<'f>(&mut self, facts: impl IntoIterator<Item = (&'f str, &'f str)>) {
+        self.line("<dl>");
+        for (label, value) in facts {
+            let lines: Vec<_> = value.lines().map(|it| Text(it).to_string()).collect();
+            let (label, value) = (Text(label), lines.join("<br>"));
+            self.line(format_args!("<dt>{label}</dt><dd>{value}</dd>"));
+        }
+        self.line("</dl>");
+    }
+
+    /// Adds a table whose cells are markup.
+    pub(super) fn table(
+        &mut self,
+        label: &str,
+        columns: &[impl AsRef<str>],
+        rows: impl IntoIterator<Item = Vec<String>>,
+    ) {
+        self.line(format_args!(
+            "<div class=\"scrolls\" tabindex=\"0\" role=\"group\" aria-label=\"{}\"><table>",
+            Text(label)
+        ));
+        let columns: Vec<_> = columns.iter().map(|it| cell(it.as_ref())).collect();
+        let columns = columns.join("</th><th>");
+        self.line(format_args!("<thead><tr><th>{columns}</th></tr></thead>"));
+        for row in rows {
+            self.line(format_args!("<tr><td>{}</td></tr>", row.join("</td><td>")));
+        }
+        self.line("</table></div>");
+    }
+}
+
+/// Returns the markup for untrusted text.
+pub(super) fn cell(text: &str) -> String {
+    Text(text).to_string()
+}
+
+impl fmt::Display for Text<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.chars().try_for_each(|char| match char {
+            '&' => f.write_str("&amp;"),
+            '<' => f.write_str("&lt;"),
+            '>' => f.write_str("&gt;"),
+            '"' => f.write_str("&quot;"),
+            ' '..='~' => f.write_char(char),
+            _ => escaped(char.encode_utf8(&mut [0; 4])).fmt(f),
+        })
+    }
+}
+
+impl fmt::Display for Badge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "<b class=\"badge {}\">{}</b>", self.0.name(), self.0)
+    }
+}

@@ -1,0 +1,200 @@
+//! The parts of a report that tell what happened: cases and approvals.
+
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::ids::Seq;
+use candor_ledger::text::base64;
+use candor_records::mandate::{Judgement, Question};
+use candor_records::timeline::{Step, Timeline, describe_content, missing_chapters, seconds};
+use candor_records::view::Record;
+
+use super::NOT_VERIFIED;
+use super::html::{Badge, Html, Text, cell};
+use crate::bundle::Content;
+use crate::cases::{Case, DETAILED_MAX, Selection};
+
+/// Returns the name of a case's evidence file. Different IDs can have the same letters, so it ends
+/// with the position of the case's first entry.
+pub fn evidence_file_name(id: &str, first: Option<Seq>) -> String {
+    let letters = id.chars().take(60);
+    let letters = letters.map(|it| if it.is_ascii_alphanumeric() { it } else { '-' });
+    format!(
+        "{}-{}.json",
+        letters.collect::<String>(),
+        first.unwrap_or_default()
+    )
+}
+
+pub(super) fn cases(page: &mut Html, selection: &Selection<'_>) {
+    if selection.cases.len() > DETAILED_MAX {
+        page.line(format_args!(
+            "<p class=\"notice\">The {DETAILED_MAX} most recent cases are shown in detail. The \
+             list at the end has the others too, and the file has their entries.</p>"
+        ));
+    }
+    for (one, number) in selection.cases.iter().zip(1..=DETAILED_MAX) {
+        page.line(format_args!(
+            "<section class=\"case\" id=\"case-{number}\">"
+        ));
+        case(page, selection, one);
+        page.line("</section>");
+    }
+}
+
+fn case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
+    let bundle = selection.bundle;
+    page.text("h2", &format!("Case {}", case.id));
+    let is_shared = bundle.withheld.cases.contains(case.id);
+    if is_shared {
+        page.line(
+            "<p class=\"notice\">This case also concerns other people. Only the records that name \
+             this person are shown.</p>",
+        );
+    }
+    let mut timeline = Timeline::default();
+    timeline.entries.clone_from(&case.entries);
+    timeline.results.clone_from(&case.results);
+    let chapters = timeline.chapters_with_provenance();
+    for chapter in &chapters {
+        page.text("h3", chapter.heading);
+        for one in &chapter.steps {
+            let entry = selection.entries.by_seq.get(&one.seq);
+            let contents = bundle.unverified.contents.iter();
+            let contents = contents.filter(|content| entry.is_some_and(|it| has(it, content)));
+            step(page, one, &contents.collect::<Vec<_>>());
+        }
+    }
+    let missing = missing_chapters(&chapters);
+    if !is_shared && !missing.is_empty() {
+        page.text("h3", "Not evidenced");
+        page.text("p", &missing.join(" "));
+    }
+    if case.governed().is_some() {
+        page.text("h3", "Was it within what was approved?");
+    }
+    if let Some(own) = &case.judgement {
+        judgement(page, own);
+    } else if case.has_withheld_approval {
+        page.line(
+            "<p>The model's approval names staff and is left out, so this file cannot show the \
+             answer. The console's own answer is under &quot;Further figures&quot;.</p>",
+        );
+    }
+    if let Some(evidence) = bundle.unverified.attachments.get(case.id) {
+        let file = evidence_file_name(case.id, case.entries.first().map(|entry| entry.seq));
+        page.line(format_args!(
+            "<p class=\"download\"><a download=\"{file}\" href=\"data:application/json;base64,{}\">\
+             Download the evidence for this case alone: {file}</a></p>",
+            base64(evidence.as_bytes())
+        ));
+    }
+}
+
+fn has(entry: &Entry, content: &Content) -> bool {
+    let has_role = |record: Record<'_>| record.body.content.contains_key(&content.role);
+    entry.seq.0 == content.seq && Record::of(entry).is_some_and(has_role)
+}
+
+fn step(page: &mut Html, step: &Step, contents: &[&Content]) {
+    let depth = step.depth.min(5);
+    page.line(format_args!("<div class=\"step\" data-depth=\"{depth}\">"));
+    page.text("p class=\"what\"", &step.headline);
+    page.text(
+        "p class=\"quiet\"",
+        &format!("{}, entry {}", step.time, step.seq),
+    );
+    if !step.details.is_empty() {
+        page.facts(
+            step.details
+                .iter()
+                .map(|(label, value)| (&**label, &**value)),
+        );
+    }
+    if !contents.is_empty() {
+        page.line(format_args!(
+            "<div class=\"unverified\"><p>Contents {NOT_VERIFIED}</p>"
+        ));
+        let describe = |it: &&Content| describe_content(&it.role, &it.media_type, &it.value.0);
+        let details: Vec<_> = contents.iter().flat_map(describe).collect();
+        page.facts(details.iter().map(|(label, value)| (&**label, &**value)));
+        page.line("</div>");
+    }
+    page.line("</div>");
+}
+
+fn judgement(page: &mut Html, judgement: &Judgement) {
+    page.line("<dl class=\"judgement\">");
+    let governed = Badge(judgement.governed());
+    page.line(format_args!("<dt>Governed?</dt><dd>{governed}</dd>"));
+    for question in Question::ALL {
+        let answer = judgement.answer(question);
+        page.line(format_args!("<dt>{question}</dt><dd>"));
+        if question.is_binding() {
+            page.line(Badge(answer));
+        } else {
+            page.line(format_args!("<b class=\"badge\">{answer}</b>"));
+        }
+        for finding in judgement
+            .findings
+            .iter()
+            .filter(|it| it.question == question)
+        {
+            let text = if finding.answer == answer {
+                finding.to_string()
+            } else {
+                format!("{}, {finding}", finding.answer)
+            };
+            page.text("p", &text);
+        }
+        page.line("</dd>");
+    }
+    page.line("</dl>");
+}
+
+/// Lists the events of the models, which the judgements cite by entry.
+pub(super) fn approvals(page: &mut Html, selection: &Selection<'_>) {
+    let mut timeline = Timeline::default();
+    timeline.models = selection.lifecycles.values().flatten().copied().collect();
+    let chapters = timeline.chapters_with_provenance();
+    if chapters.is_empty() {
+        return;
+    }
+    page.line("<section>\n<h2>Approvals and mandates</h2>");
+    let approvers = selection.bundle.approvers.as_ref();
+    let remark = match approvers.map(|all| all.iter().cloned().collect::<Vec<_>>()) {
+        None => "The console has no list of the actors who may approve.".to_owned(),
+        Some(all) if all.is_empty() => "The console accepts none of these approvers.".to_owned(),
+        Some(all) => format!("The console accepts the approvals of: {}.", all.join(", ")),
+    };
+    page.text("p class=\"quiet\"", &remark);
+    if !selection.bundle.scope.is_period() {
+        page.line("<p class=\"quiet\">This file cannot rule out later events of these models.</p>");
+    }
+    for one in chapters.iter().flat_map(|chapter| &chapter.steps) {
+        step(page, one, &[]);
+    }
+    page.line("</section>");
+}
+
+/// Lists the entries that name the person and belong to no case, such as cached responses.
+pub(super) fn other_entries(page: &mut Html, selection: &Selection<'_>) {
+    let scope = &selection.bundle.scope;
+    let is_other = |entry: &&Entry| {
+        !matches!(entry.subject, Subject::Decision(_)) && scope.is_own(entry) == Some(true)
+    };
+    let rows = selection.own_entries().filter(is_other).map(|entry| {
+        let (seq, subject) = (entry.seq.to_string(), entry.subject.to_string());
+        vec![
+            seq,
+            seconds(entry.time),
+            entry.op().to_string(),
+            cell(&subject),
+        ]
+    });
+    let rows: Vec<_> = rows.collect();
+    if !rows.is_empty() {
+        let title = "Other entries about this person";
+        page.line(format_args!("<section>\n<h2>{}</h2>", Text(title)));
+        page.table(title, &["Entry", "Recorded", "Operation", "Subject"], rows);
+        page.line("</section>");
+    }
+}

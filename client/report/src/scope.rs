@@ -1,0 +1,197 @@
+//! The cases that a report is about, and the comparison with those that an auditor asked for.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::ids::Seq;
+use candor_ledger::index::{By, ExpectedIndex, Group, Leaf, Name, names};
+use candor_ledger::time::Micros;
+use candor_ledger::verify::{Fault, Finding, quoted};
+use candor_records::privacy::pseudonym;
+use serde::{Deserialize, Serialize};
+
+use crate::Failure;
+use crate::bundle::unreadable;
+
+const ALL_TIME: RangeInclusive<Micros> = Micros(0)..=Micros::MAX;
+
+/// Selects cases. A case must meet every condition that is set.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Scope {
+    /// A decision ID.
+    pub case: Option<String>,
+    /// A person's name as recorded.
+    pub person: Option<String>,
+    /// That person's pseudonym under the tenant key, if there is one.
+    pub pseudonym: Option<String>,
+    /// The first day or time of a decision.
+    pub since: Option<String>,
+    /// The last day or time of a decision.
+    pub until: Option<String>,
+}
+
+/// The report that the auditor asked for. Any other one is rejected, even if it is genuine.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Expected {
+    /// The log, tenant, names and replay, as for index evidence.
+    pub index: ExpectedIndex,
+    /// The period.
+    pub period: Option<RangeInclusive<Micros>>,
+    /// The actors whose approvals the auditor accepts. If empty, the report's list is used.
+    pub approvers: Vec<String>,
+    /// Whether every case and model must be proved to have no further entries.
+    pub require_complete: bool,
+}
+
+impl Scope {
+    /// The kinds of names that a report on neither a person nor a case lists in full.
+    pub const GROUPS: [By; 2] = [By::Decision, By::Model];
+
+    /// Returns the names under which the index lists the scope's entries. Without any, the proof
+    /// is about [`Scope::GROUPS`].
+    pub fn names(&self) -> Vec<Name> {
+        let Some(person) = &self.person else {
+            return Vec::from_iter(self.case.as_deref().map(Name::decision));
+        };
+        let keyed = self.pseudonym.as_deref().map(Name::person);
+        let mut names = vec![
+            keyed.unwrap_or_else(Name::any_keyed_person),
+            Name::person(&pseudonym(person, |digest| digest)),
+        ];
+        names.dedup();
+        names
+    }
+
+    /// Returns the bounds of each slice in a run's proof.
+    pub(crate) fn bounds(&self, tenant: &str, last: Seq) -> Vec<RangeInclusive<Leaf>> {
+        let names = self.names();
+        if names.is_empty() {
+            let groups = Self::GROUPS.map(|by| Group::of(tenant, by));
+            return groups.map(|it| it.first_guard()..=it.last_guard()).into();
+        }
+        let bounds = |name| Leaf::bounds(tenant, name, &(Seq(0)..=last));
+        names.iter().map(bounds).collect()
+    }
+
+    /// Returns whether the scope is limited by time alone.
+    pub fn is_period(&self) -> bool {
+        self.case.is_none() && self.person.is_none()
+    }
+
+    /// Returns whether an entry names the scope's person, or `None` if it names nobody.
+    pub fn is_own(&self, entry: &Entry) -> Option<bool> {
+        let person = names(entry).into_iter().find(is_person)?;
+        Some(self.names().contains(&person))
+    }
+
+    /// Returns the period, after checking that every condition is one that entries can meet. The
+    /// absence of anything else would be trivial.
+    pub(crate) fn check(&self) -> Result<RangeInclusive<Micros>, Failure> {
+        let is_keyed = |text: &String| {
+            TaggedDigest::parse_tagged(text).is_some() && Name::person(text).by() == By::KeyedPerson
+        };
+        let is_valid = self.case.iter().all(|id| Name::decision(id).is_possible())
+            && self.pseudonym.iter().all(is_keyed)
+            && (self.person.is_some() || self.pseudonym.is_none());
+        let period = parse_period(self.since.as_deref(), self.until.as_deref());
+        let period = period.filter(|_| is_valid);
+        period.ok_or_else(|| unreadable("the scope has an invalid ID, pseudonym or period"))
+    }
+}
+
+impl fmt::Display for Scope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.case {
+            Some(case) => write!(f, "case {case}")?,
+            None => f.write_str("decisions")?,
+        }
+        let conditions = [
+            ("about", &self.person),
+            ("from", &self.since),
+            ("through", &self.until),
+        ];
+        for (word, value) in conditions {
+            if let Some(value) = value {
+                write!(f, " {word} {value}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Expected {
+    /// Adds the conditions in a text, which are separated by spaces.
+    ///
+    /// # Errors
+    /// Names the first one that is not `decision:ID`, `person:PSEUDONYM` or `period:FROM..TO`.
+    pub fn add_subject(&mut self, text: &str) -> Result<(), String> {
+        for term in text.split_whitespace() {
+            self.add_term(term).ok_or_else(|| {
+                format!(
+                    "invalid subject {} for a report: expected decision:ID, person:PSEUDONYM or \
+                     period:FROM..TO",
+                    quoted(term)
+                )
+            })?;
+        }
+        Ok(())
+    }
+
+    fn add_term(&mut self, term: &str) -> Option<()> {
+        let names = &mut self.index.names;
+        match (Subject::parse(term), term.split_once(':')?) {
+            (Ok(Subject::Decision(id)), _) => names.push(Name::decision(&id)),
+            (_, ("person", text)) => {
+                names.push(Name::person(&TaggedDigest::parse_tagged(text)?.to_string()));
+            }
+            (_, ("period", text)) => {
+                let bounds: [&str; 2] = text.split_once("..")?.into();
+                let [since, until] = bounds.map(|it| Some(it).filter(|it| !it.is_empty()));
+                self.period = Some(parse_period(since, until)?);
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    pub(crate) fn has_scope(&self) -> bool {
+        !self.index.names.is_empty() || self.period.is_some()
+    }
+
+    /// Returns a finding unless the scope is the requested one. A further condition in the report
+    /// counts as a difference, because it would hide cases.
+    pub(crate) fn compare(&self, scope: &Scope) -> Option<Finding> {
+        let (asked, mut own) = (&self.index.names, scope.names());
+        own.extend(scope.case.as_deref().map(Name::decision));
+        let period = self.period.clone().unwrap_or(ALL_TIME);
+        let is_same = asked.iter().all(|it| own.contains(it) || it.is_wildcard())
+            && scope.case.is_some() == asked.iter().any(|it| it.by() == By::Decision)
+            && scope.person.is_some() == asked.iter().any(is_person)
+            && scope.check().is_ok_and(|own| own == period);
+        let other = |code, problem| Finding::new(Fault::OtherQuestion, code, "scope", problem);
+        if self.has_scope() && !is_same {
+            let scope = quoted(&scope.to_string());
+            let problem = format!("this is a report on {scope}, which is not what you requested");
+            return Some(other("other-scope", problem));
+        }
+        let problem = "the person has a keyed pseudonym, and nothing shows that it is this one: \
+             supply the tenant key, or that pseudonym from a source that you trust";
+        let is_unknown = asked.iter().any(|it| !own.contains(it));
+        is_unknown.then(|| other("keyed-pseudonym-unknown", problem.to_owned()))
+    }
+}
+
+fn is_person(name: &Name) -> bool {
+    matches!(name.by(), By::Person | By::KeyedPerson)
+}
+
+fn parse_period(since: Option<&str>, until: Option<&str>) -> Option<RangeInclusive<Micros>> {
+    let since = since.map_or(Ok(*ALL_TIME.start()), Micros::parse_typed);
+    let until = until.map_or(Ok(*ALL_TIME.end()), Micros::parse_typed_end);
+    Some(since.ok()?..=until.ok()?)
+}

@@ -1,0 +1,373 @@
+//! The verdict on a report.
+
+use candor_ledger::entry::Entry;
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::index::is_indexed;
+use candor_ledger::outside::{AuditOptions, OutsideProofs, OutsideReport};
+use candor_ledger::policy::Policy;
+use candor_ledger::receipt::Receipt;
+use candor_ledger::time::Micros;
+use candor_ledger::verify::outside::for_outcome;
+use candor_ledger::verify::{
+    CheckpointVerdict, Fault, Finding, Judgement, NOT_AUDITED, Outcome, Report, Tests, Verdict,
+    quoted, verify_checkpoint,
+};
+use candor_records::mandate::Answer;
+use candor_records::timeline::seconds;
+
+use crate::bundle::{Bundle, Completeness, LAYOUT, unreadable};
+use crate::cases::Selection;
+use crate::entries::{Entries, not_shown};
+use crate::scope::Expected;
+use crate::{Failure, completeness, page};
+
+/// As in index evidence.
+const CHANGES_MAX: usize = 2_048;
+
+/// The result of verifying a report. Untrusted text in its sentences is escaped.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Verification {
+    /// The outcome, tests, findings and caveats. Its `subject` is the scope, and it has no claims.
+    pub report: Report,
+    /// The outside evidence for the checkpoint.
+    pub outside: OutsideReport,
+    /// The digest of the report's data, which its page also states.
+    pub id: String,
+    /// Each statement of the report, with its verdict.
+    pub statements: Vec<(String, Judgement)>,
+    /// The things that stay unproved even if the outcome is "proved".
+    pub not_proved: Vec<String>,
+    /// The cases in scope. Rely on them only if the outcome is "proved".
+    pub cases: Vec<CaseSummary>,
+    /// The time up to which the report accounts for entries.
+    pub as_of: Option<Micros>,
+    /// The number of RFC 3161 tokens in the file.
+    pub timestamps: usize,
+}
+
+/// One case of a report.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct CaseSummary {
+    /// The decision ID.
+    pub id: String,
+    /// The entries about it.
+    pub entries: Vec<Entry>,
+    /// Whether it was within what was approved; `None` if it has nothing to judge.
+    pub governed: Option<Answer>,
+}
+
+/// Verifies a report. `bundle` is the result of [`Bundle::parse`] for `page`.
+///
+/// INV-10: the outcome is "proved" only if there is no finding, and a list of cases that is not
+/// proved complete is one.
+///
+/// # Errors
+/// Describes a malformed receipt or outside proof.
+pub fn verify(
+    page: &str,
+    bundle: &Bundle,
+    policy: &Policy,
+    expected: &Expected,
+    options: &AuditOptions,
+) -> Result<Verification, String> {
+    let (changes, proofs) = signed_parts(bundle)?;
+    let entries = Entries::of(bundle);
+    let shown = entries.as_ref().ok().map(|entries| &entries.by_seq);
+    let needed = shown.and_then(|shown| shown.last_key_value()?.0.size_including());
+    let (note, needed) = (bundle.note.as_bytes(), needed.unwrap_or(TreeSize(1)));
+    let signed = verify_checkpoint(note, &changes, &proofs, needed, policy, options);
+    let mut findings = [&*signed.findings, &expected.index.replay_findings].concat();
+
+    let selection = entries.as_ref().map_err(Clone::clone);
+    let selection = selection.and_then(|entries| Selection::of(bundle, entries));
+    let selection = selection.map_err(|finding| findings.push(*finding)).ok();
+    let selection = selection.map(Selection::judged);
+    let data = bundle.to_json();
+    if let Some(selection) = &selection {
+        findings.extend(check_listed(selection).err().map(|finding| *finding));
+        findings.extend(selection.gaps());
+        findings.extend(selection.unrelated().map(unrelated));
+        findings.extend(compare_page(page, selection, &data));
+    }
+    let trusted = signed.checkpoint.is_some();
+    let intact = intact(&findings, trusted);
+    let other_questions = selection.as_ref().map(|it| unmet(it, expected));
+    findings.extend(other_questions.unwrap_or_default());
+    let vouched = vouched(bundle, &signed, expected);
+    if let Err(finding) = &vouched {
+        findings.push((**finding).clone());
+    }
+    let tests = Tests {
+        complete: complete(&findings, vouched.ok()),
+        tamper_evident: intact,
+        independently_verifiable: signed.note.judgement.clone(),
+    };
+    let outcome = Outcome::of(&findings);
+    let selection = selection.as_ref();
+    Ok(Verification {
+        id: page::id(&data),
+        statements: selection.map_or_else(Vec::new, |it| statements(it, &tests)),
+        not_proved: selection.map_or_else(Vec::new, |it| not_proved(it, expected)),
+        cases: selection.map_or_else(Vec::new, summaries),
+        as_of: selection.map(|selection| selection.as_of),
+        timestamps: proofs.timestamps.len(),
+        report: Report {
+            outcome,
+            origin: bundle.note.lines().next().unwrap_or_default().to_owned(),
+            tenant: bundle.tenant.clone(),
+            subject: bundle.scope.to_string(),
+            size: signed.note.size.unwrap_or_default(),
+            notes: vec![signed.note],
+            claims: Vec::new(),
+            tests,
+            findings,
+            caveats: caveats(expected, &signed.outside),
+        },
+        outside: for_outcome(signed.outside, outcome),
+    })
+}
+
+fn signed_parts(bundle: &Bundle) -> Result<(Vec<Receipt>, OutsideProofs), String> {
+    if bundle.changes.len() > CHANGES_MAX {
+        return Err(format!("`changes` has more than {CHANGES_MAX} receipts"));
+    }
+    let changes = bundle.changes.iter();
+    let changes = changes.map(|text| Receipt::parse(text.as_bytes()));
+    let changes = changes.collect::<Result<_, _>>();
+    let proofs = OutsideProofs::parse(bundle.outside.as_bytes());
+    Ok((
+        changes.map_err(|error| format!("invalid `changes`: {error}"))?,
+        proofs.map_err(|error| format!("invalid `outside`: {error}"))?,
+    ))
+}
+
+/// Requires every entry that the index lists, and withholding only where it has a reason.
+fn check_listed(selection: &Selection<'_>) -> Result<(), Failure> {
+    let bundle = selection.bundle;
+    let withheld = &bundle.withheld;
+    let hides_people = !withheld.cases.is_empty() || !withheld.models.is_empty();
+    let has_proof = matches!(bundle.completeness, Completeness::Index { .. });
+    if (hides_people && bundle.scope.person.is_none()) || (withheld.older_cases > 0 && has_proof) {
+        let problem = "the report withholds entries that its scope and proof require";
+        let finding = Finding::new(Fault::Tampered, "entry-hidden", "withheld", problem);
+        return Err(Box::new(finding));
+    }
+    if !is_indexed(&bundle.tenant) {
+        return Err(unreadable("the tenant has no cases"));
+    }
+    let mut required = completeness::required(selection)?.into_iter();
+    let lacking = required.find(|seq| !selection.entries.by_seq.contains_key(seq));
+    lacking.map_or(Ok(()), |seq| Err(not_shown(seq)))
+}
+
+fn unrelated(seq: Seq) -> Finding {
+    let problem = "this entry is about another case, person or model than the report";
+    Finding::tampered("entry-unrelated", seq, problem)
+}
+
+fn compare_page(page: &str, selection: &Selection<'_>, data: &str) -> Option<Finding> {
+    let layout = selection.bundle.layout;
+    if layout != LAYOUT {
+        let problem = "this verifier cannot check the text of a page with this layout: use the \
+             verifier of the release that made the report";
+        let finding = Finding::new(Fault::NotUnderstood, "layout-unknown", "the page", problem);
+        return Some(finding.diff(LAYOUT, layout));
+    }
+    let rendered = page::render(selection, data);
+    if rendered == page {
+        return None;
+    }
+    let bytes = rendered.bytes().zip(page.bytes());
+    let same = bytes.take_while(|(own, other)| own == other);
+    let (at, line) = same.fold((0, 1_u64), |(at, line), (byte, _)| {
+        (at + 1, line + u64::from(byte == b'\n'))
+    });
+    let excerpt = |text: &str| {
+        let (_, rest) = text.split_at(text.floor_char_boundary(at));
+        quoted(rest.lines().next().unwrap_or_default())
+    };
+    let problem = "the page differs from what its entries give: it was edited, or saved again by \
+         a browser";
+    let place = format!("line {line}");
+    let finding = Finding::new(Fault::Tampered, "text-changed", place, problem);
+    Some(finding.diff(excerpt(&rendered), excerpt(page)))
+}
+
+/// Returns the ways in which the report differs from the auditor's request.
+fn unmet(selection: &Selection<'_>, expected: &Expected) -> Vec<Finding> {
+    let (bundle, index) = (selection.bundle, &expected.index);
+    let other = |code, place, problem| Finding::new(Fault::OtherQuestion, code, place, problem);
+    let mut findings = Vec::from_iter(expected.compare(&bundle.scope));
+    let origin = &selection.entries.checkpoint.origin;
+    for (code, place, wanted, found) in [
+        ("other-origin", "origin", &index.origin, origin),
+        ("other-tenant", "tenant", &index.tenant, &bundle.tenant),
+    ] {
+        if let Some(wanted) = wanted.as_ref().filter(|wanted| *wanted != found) {
+            let finding = other(code, place, "this is not the one that you requested");
+            findings.push(finding.diff(quoted(wanted), quoted(found)));
+        }
+    }
+    // Later entries can have the same time as the last one covered.
+    if let Some(required) = index.until.filter(|time| selection.as_of <= *time) {
+        let finding = other("range-not-covered", "range", "the report ends too early");
+        findings.push(finding.diff(format_args!("a time after {required}"), selection.as_of));
+    }
+    let uses_models = !bundle.scope.is_period() && !selection.models().is_empty();
+    if expected.require_complete && (uses_models || bundle.scope.person.is_some()) {
+        let problem = "you require that no entry is missing, but this report cannot rule out later \
+             entries about a model or a person's cases: request a report on a period";
+        let fault = Fault::PolicyNotMet;
+        findings.push(Finding::new(fault, "not-complete", "scope", problem));
+    }
+    let mut approvers = bundle.approvers.iter().flatten();
+    let foreign = approvers.find(|actor| !expected.approvers.contains(actor));
+    if let Some(actor) = foreign.filter(|_| !expected.approvers.is_empty()) {
+        let problem = "the judgements accept an approver whom you do not";
+        let finding = other("other-approver", "approvers", problem);
+        findings.push(finding.diff(quoted(&expected.approvers.join(", ")), quoted(actor)));
+    }
+    findings
+}
+
+/// Returns who has recomputed the index. A checker vouches for the records below its head's size.
+fn vouched(
+    bundle: &Bundle,
+    signed: &CheckpointVerdict,
+    expected: &Expected,
+) -> Result<String, Failure> {
+    let unmet = |code, place, problem: String| {
+        Box::new(Finding::new(Fault::PolicyNotMet, code, place, problem))
+    };
+    let runs = match &bundle.completeness {
+        Completeness::Index { runs, .. } => runs,
+        Completeness::Missing(gap) => {
+            let reason = gap.reason();
+            let problem =
+                format!("the report has no proof that it is complete, and says: {reason}");
+            return Err(unmet("not-complete", "the list of cases", problem));
+        }
+    };
+    let covers_runs = |size: TreeSize| runs.iter().all(|run| size.covers(Seq(run.record)));
+    let checkers = signed.outside.checkers.iter();
+    let checkers = checkers.filter(|checker| covers_runs(checker.size));
+    let mut names: Vec<_> = checkers
+        .map(|checker| format!("the checker {}", escaped(&checker.name)))
+        .collect();
+    let tree = signed.checkpoint.as_ref().map(|it| (it.size, it.root));
+    if tree.is_some() && expected.index.replayed == tree {
+        names.push("your own replay of the ledger".to_owned());
+    }
+    if names.is_empty() {
+        let problem = "completeness is the operator's word: no checker in the policy has cosigned \
+             this index, and you have not replayed the ledger";
+        return Err(unmet(
+            "index-not-recomputed",
+            "the index",
+            problem.to_owned(),
+        ));
+    }
+    Ok(format!(
+        "the index was recomputed by {}",
+        names.join(" and ")
+    ))
+}
+
+fn intact(findings: &[Finding], is_trusted: bool) -> Judgement {
+    Judgement::of_most_severe(findings).unwrap_or_else(|| match findings.first() {
+        None if is_trusted => Judgement::new(
+            Verdict::Proved,
+            "every entry is unchanged and at its committed position, and rendering them gives \
+             exactly this page",
+        ),
+        Some(finding) if is_trusted => Judgement::new(Verdict::NotProved, finding.to_string()),
+        _ => Judgement::new(
+            Verdict::NotProved,
+            "the policy does not accept the checkpoint",
+        ),
+    })
+}
+
+fn complete(findings: &[Finding], vouched: Option<String>) -> Judgement {
+    Judgement::of_most_severe(findings).unwrap_or_else(|| match (findings, vouched) {
+        ([], Some(reason)) => Judgement::new(Verdict::Proved, reason),
+        _ => Judgement {
+            verdict: Verdict::NotProved,
+            reasons: findings.iter().take(3).map(ToString::to_string).collect(),
+        },
+    })
+}
+
+fn statements(selection: &Selection<'_>, tests: &Tests) -> Vec<(String, Judgement)> {
+    let (bundle, count) = (selection.bundle, page::count(selection.cases.len(), "case"));
+    let (tenant, as_of) = (quoted(&bundle.tenant), seconds(selection.as_of));
+    let judged = |test: &Judgement, reason: &str| match test.verdict {
+        Verdict::Proved => Judgement::new(Verdict::Proved, reason),
+        _ => Judgement::new(Verdict::NotProved, "see the findings"),
+    };
+    let mut statements = vec![
+        (
+            format!("tenant {tenant} has exactly {count} in this scope, as recorded up to {as_of}"),
+            judged(&tests.complete, &tests.complete.reasons.join("; ")),
+        ),
+        (
+            "the page's list, timelines, approvals and judgements follow from its entries".into(),
+            judged(
+                &tests.tamper_evident,
+                &format!("they give: Governed? {}", selection.governed()),
+            ),
+        ),
+    ];
+    if bundle.scope.is_period() {
+        statements.push((
+            "no approval, withdrawal or evaluation of the models is missing".into(),
+            judged(&tests.complete, "the index lists no other"),
+        ));
+    }
+    statements
+}
+
+fn not_proved(selection: &Selection<'_>, expected: &Expected) -> Vec<String> {
+    let (bundle, asked) = (selection.bundle, &expected.index.names);
+    let mut items = page::limits(selection);
+    if bundle.scope.pseudonym.is_some() && bundle.scope.names().iter().any(|it| !asked.contains(it))
+    {
+        items.push(
+            "that the pseudonym belongs to the person who is named: only the tenant key shows that"
+                .to_owned(),
+        );
+    }
+    if bundle.approvers.is_some() && expected.approvers.is_empty() {
+        items.push("that the approvers whom the report accepts were entitled to approve".into());
+    }
+    items
+}
+
+fn summaries(selection: &Selection<'_>) -> Vec<CaseSummary> {
+    let summaries = selection.cases.iter().map(|case| CaseSummary {
+        id: case.id.to_owned(),
+        entries: case.entries.iter().copied().cloned().collect(),
+        governed: case.governed(),
+    });
+    summaries.collect()
+}
+
+fn caveats(expected: &Expected, outside: &OutsideReport) -> Vec<String> {
+    let caveats = [
+        (
+            !expected.has_scope(),
+            "the report chose its scope, and nothing compared it with the one that you meant",
+        ),
+        (
+            expected.index.tenant.is_none(),
+            "the report chose the tenant, and nothing compared it with the one that you meant",
+        ),
+        (true, NOT_AUDITED),
+    ];
+    let applying = caveats.into_iter().filter(|(applies, _)| *applies);
+    let applying = applying.map(|(_, caveat)| caveat.to_owned());
+    applying.chain(outside.caveats.iter().cloned()).collect()
+}
