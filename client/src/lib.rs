@@ -110,7 +110,7 @@ pub use proof::misbehaviour::{ContradictingEntry, Misbehaviour};
 pub use proof::unproven::Unproven;
 pub use range::{RangeBoundary, RangeItem, RangeReader};
 pub use record::deduplicate::Deduplicator;
-pub use record::erase::{ErasedValue, Erasure, Remaining, RemainingReason};
+pub use record::erase::{ErasedValue, Erasure, ErasurePreview, Remaining, RemainingReason};
 pub use record::waiting::{ErasureGuard, WaitingRecord};
 pub use record::{NextPage, SearchPage};
 pub use request::fields::{

@@ -177,8 +177,11 @@ impl Client {
         }))
     }
 
-    /// Reads the stamped note and one authority's token.
-    pub(super) async fn read_timestamp(
+    /// Reads the stamped note and one authority's token. Neither is verified.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn read_timestamp(
         &self,
         stamp: &StoredTimestamp,
         authority: &str,

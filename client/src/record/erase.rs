@@ -27,6 +27,16 @@ pub struct Erasure {
     pub remaining: Vec<Remaining>,
 }
 
+/// The effect that an erasure would have.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ErasurePreview {
+    /// The contents and cached outputs that it would erase, each as its subject and a description.
+    pub erasable: Vec<(Subject, String)>,
+    /// What would still exist, and why.
+    pub remaining: Vec<Remaining>,
+}
+
 /// One erased content or cached output.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -112,31 +122,26 @@ impl Client {
             .record(self)
             .await?;
         let mut eraser = Eraser::new(self, reason, approver, WaitFor::Committed);
-        eraser.pseudonyms = Some([
-            self.pseudonym(person),
-            privacy::pseudonym(person, |digest| digest),
-        ]);
-        let search = Search {
-            person: Some(person.to_owned()),
-            ..Search::default()
-        };
-        let found = self.find_all(&search).await?;
-        let records = found
-            .iter()
-            .filter(|item| matches!(item.entry.body, Body::RecordAdd(_)));
-        for subject in records
-            .map(|item| &item.entry.subject)
-            .collect::<BTreeSet<_>>()
-        {
-            eraser.subject(subject, &[]).await?;
-        }
-        for item in &found {
-            eraser.cached_output(&item.entry).await?;
-        }
+        eraser.person(person).await?;
         if !eraser.result.erased.is_empty() {
             self.read_barrier().await?;
         }
         Ok(eraser.result)
+    }
+
+    /// Lists what [`Client::erase_person`] would erase now. It changes and records nothing. A value
+    /// that a held subject of someone else shares is listed, although the nodes would keep it.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn preview_person_erasure(&self, person: &str) -> Result<ErasurePreview, Error> {
+        let mut eraser = Eraser::new(self, "", "", WaitFor::Committed);
+        eraser.dry_run = Some(Vec::new());
+        eraser.person(person).await?;
+        Ok(ErasurePreview {
+            erasable: eraser.dry_run.unwrap_or_default(),
+            remaining: eraser.result.remaining,
+        })
     }
 
     /// Erases a decision's contents and the cached outputs of its calls, or the latest output of a
@@ -217,6 +222,8 @@ struct Eraser<'e> {
     /// Decisions under a hold, whose cached outputs must stay too.
     held: BTreeSet<String>,
     seen_outputs: BTreeSet<[u8; 32]>,
+    /// If set, values are listed here instead of being erased.
+    dry_run: Option<Vec<(Subject, String)>>,
     result: Erasure,
 }
 
@@ -235,8 +242,33 @@ impl<'e> Eraser<'e> {
             pseudonyms: None,
             held,
             seen_outputs,
+            dry_run: None,
             result,
         }
+    }
+
+    async fn person(&mut self, person: &str) -> Result<(), Error> {
+        self.pseudonyms = Some([
+            self.client.pseudonym(person),
+            privacy::pseudonym(person, |digest| digest),
+        ]);
+        let search = Search {
+            person: Some(person.to_owned()),
+            ..Search::default()
+        };
+        let found = self.client.find_all(&search).await?;
+        let subjects: BTreeSet<_> = found
+            .iter()
+            .filter(|item| matches!(item.entry.body, Body::RecordAdd(_)))
+            .map(|item| &item.entry.subject)
+            .collect();
+        for subject in subjects {
+            self.subject(subject, &[]).await?;
+        }
+        for item in &found {
+            self.cached_output(&item.entry).await?;
+        }
+        Ok(())
     }
 
     async fn subject(&mut self, subject: &Subject, roles: &[String]) -> Result<(), Error> {
@@ -368,6 +400,10 @@ impl<'e> Eraser<'e> {
         digest: [u8; 32],
         description: String,
     ) -> Result<(), Error> {
+        if let Some(erasable) = &mut self.dry_run {
+            erasable.push((subject.clone(), description));
+            return Ok(());
+        }
         match self
             .client
             .erase(subject, digest, self.reason, self.approver, self.options)
