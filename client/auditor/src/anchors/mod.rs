@@ -7,12 +7,13 @@
 //! ```
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::escape::escaped;
 use candor_ledger::note::Note;
-use candor_ledger::outside::TimestampError;
+use candor_ledger::outside::{TimestampError, VerifiedTimestamp};
+use candor_ledger::policy::TimestampAuthority;
 use candor_ledger::replay::{LedgerReport, Replay};
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, Outcome};
@@ -49,11 +50,27 @@ pub(crate) struct AnchorArgs {
     to: Option<Day>,
 }
 
-/// The days that have an anchor, and the days that must have one.
-pub(crate) struct Coverage {
+/// The contents of a directory or bucket of anchors, checked without the ledger.
+#[derive(Default)]
+pub struct Anchors {
+    /// The checkpoints, oldest first, each after the name of its file.
+    pub checkpoints: Vec<(String, Checkpoint)>,
+    /// The valid tokens: the name of the file, the stamped note, and the result.
+    pub timestamps: Vec<(String, Vec<u8>, VerifiedTimestamp)>,
+    /// The days that have an anchor.
+    pub days: BTreeSet<Day>,
+    /// The files that were changed, are misdated or are missing.
+    pub findings: Vec<Finding>,
+    /// Caveats, such as how far the location protects its files.
+    pub remarks: Vec<String>,
     place: String,
-    anchored: BTreeSet<Day>,
+    /// The first day that must have an anchor.
     from: Option<Day>,
+}
+
+/// The anchors, and the last day that must have one.
+pub(crate) struct Coverage {
+    anchors: Anchors,
     to: Day,
 }
 
@@ -67,51 +84,96 @@ impl AnchorArgs {
         let Some(location) = &self.location else {
             return Ok(None);
         };
-        let wanted = |day| self.to.is_none_or(|to| day <= to);
-        let listing = source::read(location, wanted)?;
-        let place = escaped(location.to_string_lossy().trim_end_matches('/')).to_string();
-        let mut check = Check {
-            place: &place,
-            replay,
-            from: self.from,
-            anchored: BTreeSet::new(),
-            ignored: BTreeSet::new(),
-        };
-        for day in listing.files.chunk_by(|a, b| a.day == b.day) {
-            check.day(day);
+        let authorities = replay.policy().timestamp_authorities();
+        let mut anchors = Anchors::read(location, authorities, self.from, self.to)?;
+        for (place, checkpoint) in &anchors.checkpoints {
+            replay.push_anchor(place, checkpoint);
         }
-        let anchored = check.anchored;
-        if let (Some(first), Some(last)) = (anchored.first(), anchored.last()) {
-            let (count, protection) = (anchored.len(), listing.protection);
-            replay.remark(format!(
-                "daily anchors in {place}: {count}, from {first} to {last}; {protection}"
-            ));
+        for (place, note, stamp) in anchors.timestamps.drain(..) {
+            replay.push_timestamp(&place, &note, stamp);
         }
-        Ok(Some(Coverage {
-            place,
-            anchored,
-            from: self.from,
-            to: self.to.unwrap_or(Day::of(now).previous()),
-        }))
+        for finding in anchors.findings.drain(..) {
+            replay.report(finding);
+        }
+        for remark in anchors.remarks.drain(..) {
+            replay.remark(remark);
+        }
+        let to = self.to.unwrap_or(Day::of(now).previous());
+        Ok(Some(Coverage { anchors, to }))
     }
 }
 
 impl Coverage {
     /// Adds a finding for each run of days without an anchor. `founded` is the time of the genesis.
     pub(crate) fn finish(&self, report: &mut LedgerReport, founded: Option<Micros>) {
+        report
+            .findings
+            .extend(self.anchors.missing(founded, self.to));
+        report.outcome = Outcome::of(&report.findings);
+    }
+}
+
+impl Anchors {
+    /// Reads a directory or bucket, and reports the days missing between its first anchor and
+    /// yesterday. The caller must still compare the checkpoints with the ledger. This blocks.
+    ///
+    /// # Errors
+    /// Describes why the location cannot be read.
+    pub fn inspect(
+        location: &Path,
+        authorities: &[TimestampAuthority],
+        now: Micros,
+    ) -> Result<Self, String> {
+        let anchors = Self::read(location, authorities, None, None);
+        let mut anchors = anchors.map_err(|error| error.to_string())?;
+        let missing = anchors.missing(None, Day::of(now).previous());
+        anchors.findings.extend(missing);
+        Ok(anchors)
+    }
+
+    fn read(
+        location: &Path,
+        authorities: &[TimestampAuthority],
+        from: Option<Day>,
+        to: Option<Day>,
+    ) -> Result<Self, ReadError> {
+        let listing = source::read(location, |day| to.is_none_or(|to| day <= to))?;
+        let mut check = Check {
+            authorities,
+            anchors: Self {
+                place: escaped(location.to_string_lossy().trim_end_matches('/')).to_string(),
+                from,
+                ..Self::default()
+            },
+            ignored: BTreeSet::new(),
+        };
+        for day in listing.files.chunk_by(|a, b| a.day == b.day) {
+            check.day(day);
+        }
+        let mut anchors = check.anchors;
+        if let (Some(first), Some(last)) = (anchors.days.first(), anchors.days.last()) {
+            let (place, count) = (&anchors.place, anchors.days.len());
+            anchors.remarks.push(format!(
+                "daily anchors in {place}: {count}, from {first} to {last}; {}",
+                listing.protection
+            ));
+        }
+        Ok(anchors)
+    }
+
+    fn missing(&self, founded: Option<Micros>, to: Day) -> Vec<Finding> {
         let founded = founded.map(|time| Day::of(time.plus_millis(GRACE_MS)));
-        let problems = match self.anchored.first() {
+        let problems = match self.days.first() {
             None => vec!["there is no anchor, so nothing was checked".to_owned()],
             Some(first) => {
                 let from = self.from.unwrap_or(founded.unwrap_or(*first).min(*first));
-                let gaps = gaps(&self.anchored, from, self.to).into_iter();
+                let gaps = gaps(&self.days, from, to).into_iter();
                 gaps.map(describe_gap).collect()
             }
         };
         let finding =
             |problem| Finding::new(Fault::PolicyNotMet, "anchor-missing", &self.place, problem);
-        report.findings.extend(problems.into_iter().map(finding));
-        report.outcome = Outcome::of(&report.findings);
+        problems.into_iter().map(finding).collect()
     }
 }
 
@@ -140,16 +202,14 @@ fn describe_gap((first, last): (Day, Day)) -> String {
     format!("no anchor for {days}: until the next one, the operator could rewrite new entries")
 }
 
-struct Check<'a, 'p> {
-    place: &'a str,
-    replay: &'a mut Replay<'p>,
-    from: Option<Day>,
-    anchored: BTreeSet<Day>,
+struct Check<'a> {
+    authorities: &'a [TimestampAuthority],
+    anchors: Anchors,
     /// The reasons for which tokens were ignored; each is stated once.
     ignored: BTreeSet<String>,
 }
 
-impl Check<'_, '_> {
+impl Check<'_> {
     /// Checks all versions of one day's files.
     fn day(&mut self, files: &[AnchorFile]) {
         let (mut notes, mut tokens) = (Vec::new(), Vec::new());
@@ -192,7 +252,7 @@ impl Check<'_, '_> {
         distinct
     }
 
-    /// Makes a checkpoint a known root of the replay. Returns `false` if the file is not one.
+    /// Adds a day's checkpoint. Returns `false` if the file is not one.
     fn checkpoint(&mut self, file: &AnchorFile, bytes: &[u8]) -> bool {
         let note = Note::parse(bytes).ok();
         let Some(checkpoint) = note.and_then(|note| Checkpoint::parse(&note.text).ok()) else {
@@ -200,7 +260,8 @@ impl Check<'_, '_> {
             self.report(Fault::NotUnderstood, "anchor-malformed", file, problem);
             return false;
         };
-        self.replay.push_anchor(&self.place_of(file), &checkpoint);
+        let place = self.place_of(file);
+        self.anchors.checkpoints.push((place, checkpoint.clone()));
         // Without these checks, missing days could be filled in later, or with an old checkpoint.
         let is_on_time = |uploaded: Micros| {
             file.day.start() <= uploaded.plus_millis(GRACE_MS)
@@ -217,11 +278,11 @@ impl Check<'_, '_> {
                 format!("the bucket received it on another day, at {uploaded}")
             }
             _ => {
-                self.anchored.insert(file.day);
+                self.anchors.days.insert(file.day);
                 return true;
             }
         };
-        if self.from.is_none_or(|from| from <= file.day) {
+        if self.anchors.from.is_none_or(|from| from <= file.day) {
             self.report(Fault::PolicyNotMet, "anchor-misdated", file, problem);
         }
         true
@@ -233,10 +294,9 @@ impl Check<'_, '_> {
             return self.report(Fault::PolicyNotMet, "anchor-missing", file, problem);
         };
         let place = self.place_of(file);
-        let authorities = self.replay.policy().timestamp_authorities();
-        let verdict = TIMESTAMP_VERIFIER.map(|verify| verify(token, note, authorities));
+        let verdict = TIMESTAMP_VERIFIER.map(|verify| verify(token, note, self.authorities));
         let reason = match verdict {
-            Some(Ok(stamp)) => return self.replay.push_timestamp(&place, note, stamp),
+            Some(Ok(stamp)) => return self.anchors.timestamps.push((place, note.to_vec(), stamp)),
             Some(Err(TimestampError::Invalid(problem))) => {
                 return self.report(Fault::Tampered, "timestamp-invalid", file, problem);
             }
@@ -244,18 +304,19 @@ impl Check<'_, '_> {
             None => "this program was built without the `timestamps` feature".to_owned(),
         };
         if self.ignored.insert(reason.clone()) {
-            self.replay
-                .remark(format!("ignored time stamps such as {place}: {reason}"));
+            self.anchors
+                .remarks
+                .push(format!("ignored time stamps such as {place}: {reason}"));
         }
     }
 
     fn report(&mut self, fault: Fault, code: &'static str, file: &AnchorFile, problem: String) {
         let finding = Finding::new(fault, code, self.place_of(file), problem);
-        self.replay.report(finding);
+        self.anchors.findings.push(finding);
     }
 
     fn place_of(&self, file: &AnchorFile) -> String {
-        format!("{}/{}", self.place, escaped(&file.name))
+        format!("{}/{}", self.anchors.place, escaped(&file.name))
     }
 }
 
