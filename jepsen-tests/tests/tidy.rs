@@ -36,6 +36,7 @@ const DIRECTION: [(&str, &[&str]); 22] = [
     (
         "candor-console",
         &[
+            "candor-audit",
             "candor-client",
             "candor-http",
             "candor-ledger",

@@ -9,6 +9,7 @@ use crate::monitoring::Selection;
 use crate::monitoring::fairness::Analysis;
 use crate::reports::{CaseFilter, ReportArgs};
 use crate::sql::output::Format;
+use crate::web::OutsideArgs;
 
 /// Query the records in a Candor ledger with SQL, dashboards and reports.
 ///
@@ -104,6 +105,8 @@ pub(crate) enum Command {
         /// `claim` (the claim that identifies a user; default `email`) and `assume_email_verified`.
         #[arg(long, value_name = "FILE")]
         oidc: Option<PathBuf>,
+        #[command(flatten)]
+        outside: OutsideArgs,
     },
 }
 

@@ -151,7 +151,12 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
             let args = QueryArgs { params, ..args };
             run_query(&replica, saved_query.sql, Some(saved_query), args).await
         }
-        Command::Serve { listen, link, oidc } => {
+        Command::Serve {
+            listen,
+            link,
+            oidc,
+            outside,
+        } => {
             let provider = oidc.as_deref().map(Provider::read).transpose()?;
             let (folder, listener) = (folder.clone(), listen.bind().await?);
             let options = ServerOptions {
@@ -160,6 +165,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
                 config,
                 bucket,
                 provider,
+                outside,
             };
             web::serve(options, listener, link).await
         }
@@ -245,12 +251,21 @@ async fn run_retention(
             eprintln!("{}", snapshot.as_of());
         }
         RetentionCommand::Erase { approver } => {
-            let outcome = rules.erase(&tables, &replica.client, &approver).await?;
+            let progress = |done: usize, total| {
+                if done.is_multiple_of(1_000) {
+                    eprintln!("processed {done} of {total} records");
+                }
+            };
+            let client = &replica.client;
+            let outcome = rules.erase(&tables, client, &approver, progress).await?;
             println!(
                 "records erased: {}; skipped because of a legal hold: {}",
                 outcome.records, outcome.held
             );
-            if let Some(until) = rules.prune_replica(replica, &tables, &approver).await? {
+            if let Some(until) = rules
+                .prune_replica(replica, &tables, client, &approver)
+                .await?
+            {
                 println!(
                     "removed the first {until} entries from this replica; they remain in the ledger"
                 );

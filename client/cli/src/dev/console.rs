@@ -7,6 +7,7 @@ use anyhow::{Context as _, bail};
 use tokio::process::Command;
 
 use super::directory::DevDirectory;
+use super::outside::WITNESSED_POLICY;
 use super::programs;
 
 const NAME: &str = "candor-console";
@@ -25,11 +26,18 @@ pub(super) async fn run(program: PathBuf, folder: &DevDirectory) -> anyhow::Resu
         "127.0.0.1:{}",
         folder.base_port().saturating_add(PORT_OFFSET)
     );
+    // A cluster that never ran with an anchor has no such policy.
+    let policy = Some(folder.path(WITNESSED_POLICY)).filter(|path| path.exists());
     let exit = Command::new(&program)
         .args(["serve", "--link", "--listen", &listen, "--config"])
         .arg(folder.path("client.toml"))
         .arg("--folder")
         .arg(folder.path("console"))
+        .args(
+            policy
+                .iter()
+                .flat_map(|path| ["--auditor-policy".as_ref(), path.as_os_str()]),
+        )
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .status()

@@ -1,10 +1,10 @@
 //! Retention rules for record contents: finding expired contents and erasing them.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context as _, bail, ensure};
 use candor_client::{ChangeOptions, Client, NewRecord};
+use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_ledger::text;
@@ -13,7 +13,10 @@ use datafusion::arrow::array::{AsArray as _, RecordBatch};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, UInt64Type};
 use futures::StreamExt as _;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+
+pub(crate) mod forecast;
+pub(crate) mod schedule;
 
 use crate::replica::{CheckResult, Replica, now};
 use crate::sql::{Tables, number};
@@ -33,10 +36,10 @@ const CASE: &str = "retention";
 /// Selects the digests of erased contents.
 const ERASED: &str = "SELECT DISTINCT content FROM entries WHERE op = 'value.erase'";
 
-const DAY_MICROS: u64 = 86_400 * 1_000_000;
+pub(crate) const DAY_MICROS: u64 = 86_400 * 1_000_000;
 
 /// The retention periods required by common regulations.
-const PRESETS: [Preset; 7] = [
+pub(crate) const PRESETS: [Preset; 7] = [
     Preset::new(
         "eu-ai-act-logs",
         184,
@@ -72,32 +75,32 @@ const PRESETS: [Preset; 7] = [
     ),
 ];
 
-struct Preset {
-    name: &'static str,
-    days: u32,
-    source: &'static str,
+pub(crate) struct Preset {
+    pub(crate) name: &'static str,
+    pub(crate) days: u32,
+    pub(crate) source: &'static str,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Rules {
-    #[serde(default)]
-    rule: Vec<Rule>,
     /// The age in days after which segments are pruned from the replica.
     #[serde(alias = "copy_days")]
-    replica_days: Option<u32>,
+    pub(crate) replica_days: Option<u32>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) rule: Vec<Rule>,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-struct Rule {
-    preset: Option<String>,
-    name: Option<String>,
-    days: Option<u32>,
-    #[serde(default)]
-    at_most: bool,
+pub(crate) struct Rule {
+    pub(crate) preset: Option<String>,
+    pub(crate) name: Option<String>,
+    pub(crate) days: Option<u32>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) at_most: bool,
     #[serde(rename = "where")]
-    condition: Option<String>,
+    pub(crate) condition: Option<String>,
 }
 
 /// A record whose contents are due for erasure.
@@ -113,6 +116,8 @@ pub(crate) struct EraseOutcome {
     pub(crate) records: usize,
     pub(crate) held: usize,
     pub(crate) failed: usize,
+    /// The error of the first record that failed.
+    pub(crate) error: Option<String>,
 }
 
 impl Preset {
@@ -148,6 +153,15 @@ impl Rules {
             anyhow::Ok(rules)
         };
         read().with_context(|| format!("`{}`", path.display()))
+    }
+
+    pub(crate) fn to_toml(&self) -> anyhow::Result<String> {
+        Ok(toml::to_string(self)?)
+    }
+
+    /// Returns a digest that identifies the rules, whatever the layout of their file.
+    pub(crate) fn digest(&self) -> anyhow::Result<String> {
+        Ok(hex::encode(sha256_parts(&[self.to_toml()?.as_bytes()])))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -195,17 +209,22 @@ impl Rules {
         by: Micros,
         max_rows: Option<usize>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
-        let rules = self
-            .rule
-            .iter()
-            .map(Rule::sql)
-            .collect::<anyhow::Result<Vec<_>>>()?;
-        if rules.is_empty() {
+        if self.rule.is_empty() {
             return Ok(Vec::new());
         }
-        let rules = rules.join("\nUNION ALL\n");
+        let sql = format!("{} ORDER BY k.until, r.seq", self.due_sql(columns)?);
+        let by = vec![("by".to_owned(), by.to_string())];
+        tables.query_composed(&sql, by, max_rows).await
+    }
+
+    /// Returns a query for the records that are due by the time `$by`. It needs at least one rule.
+    fn due_sql(&self, columns: &str) -> anyhow::Result<String> {
+        let rules = self.rule.iter().map(Rule::sql);
+        let rules = rules
+            .collect::<anyhow::Result<Vec<_>>>()?
+            .join("\nUNION ALL\n");
         // Take the shortest `at_most` rule and the longest other rule, then the later of the two.
-        let sql = format!(
+        Ok(format!(
             "SELECT {columns} FROM (
                SELECT *, ROW_NUMBER() OVER (PARTITION BY seq ORDER BY until DESC) AS place
                FROM (
@@ -222,35 +241,29 @@ impl Rules {
                SELECT subject, action, approver, actor, ROW_NUMBER() OVER (PARTITION BY subject ORDER BY seq DESC) AS place
                FROM holds
              ) AS h ON h.subject = r.subject AND h.place = 1 AND (h.action IS DISTINCT FROM 'lift')
-             WHERE k.place = 1 AND e.content IS NULL AND k.until <= CAST($by AS TIMESTAMPTZ)
-             ORDER BY k.until, r.seq"
-        );
-        let by = vec![("by".to_owned(), by.to_string())];
-        tables.query_composed(&sql, by, max_rows).await
+             WHERE k.place = 1 AND e.content IS NULL AND k.until <= CAST($by AS TIMESTAMPTZ)"
+        ))
     }
 
     /// Erases the due contents on all nodes. If interrupted, the next run continues with the
-    /// remainder.
+    /// remainder. `progress` receives the number of records processed, and their total.
     pub(crate) async fn erase(
         &self,
         tables: &Tables,
         client: &Client,
         approver: &str,
+        progress: impl Fn(usize, usize) + Send,
     ) -> anyhow::Result<EraseOutcome> {
         let columns = "r.subject, r.seq, k.rule";
         let due = parse_due(&self.query(tables, columns, now(), None).await?)?;
-        let (total, tried) = (due.len(), AtomicUsize::new(0));
+        let total = due.len();
         if total > 0 {
             // The response also raises the client's minimum ledger position, so no lagging node can
             // omit a hold.
             record_removal(client, approver, "texts", total.try_into()?).await?;
         }
-        let erased = futures::stream::iter(due).map(async |due: DueRecord| {
+        let erased = futures::stream::iter(due).map(|due: DueRecord| async move {
             let is_erased = due.erase(client, approver).await;
-            let tried = tried.fetch_add(1, Ordering::Relaxed) + 1;
-            if tried.is_multiple_of(1_000) {
-                eprintln!("processed {tried} of {total} records");
-            }
             is_erased.with_context(|| format!("contents of entry {}", due.seq))
         });
         let mut outcome = EraseOutcome::default();
@@ -262,8 +275,10 @@ impl Rules {
                 Err(error) => {
                     outcome.failed += 1;
                     eprintln!("erasure failed: {error:#}");
+                    outcome.error.get_or_insert_with(|| format!("{error:#}"));
                 }
             }
+            progress(outcome.records + outcome.held + outcome.failed, total);
         }
         Ok(outcome)
     }
@@ -274,6 +289,7 @@ impl Rules {
         &self,
         replica: &Replica,
         tables: &Tables,
+        client: &Client,
         approver: &str,
     ) -> anyhow::Result<Option<Seq>> {
         let Some(days) = self.replica_days else {
@@ -304,7 +320,7 @@ impl Rules {
         if let CheckResult::Invalid(error) = replica.check().await? {
             bail!(error);
         }
-        record_removal(&replica.client, approver, "copy", until.0).await?;
+        record_removal(client, approver, "copy", until.0).await?;
         replica.remove(until)?;
         Ok(Some(until))
     }
@@ -354,7 +370,7 @@ impl Rule {
     }
 
     /// Validates the rule, and returns its name and its retention period in days.
-    fn days(&self) -> anyhow::Result<(&str, u32)> {
+    pub(crate) fn days(&self) -> anyhow::Result<(&str, u32)> {
         let preset = self.preset()?;
         let name = self.name.as_deref().or(preset.map(|preset| preset.name));
         let name = name.context("a rule needs a `name` or a `preset`")?;

@@ -36,10 +36,10 @@ mod panels;
 mod queries;
 pub(crate) mod range;
 mod report;
-mod retention;
 mod search;
 mod session;
 mod storage;
+mod tasks;
 mod trace;
 mod unit;
 
@@ -52,6 +52,7 @@ use crate::sql::{Engine, Limits};
 use error::PageError;
 pub(crate) use oidc::Provider;
 use session::{Sessions, User};
+pub(crate) use tasks::OutsideArgs;
 
 /// Security headers for every response. Pages load nothing from other origins.
 const HEADERS: [(HeaderName, &str); 5] = [
@@ -95,6 +96,7 @@ struct Console {
     analyses: fairness::Runs,
     /// The IDs of the submitted review forms, so that a duplicate records nothing.
     submitted_forms: tokio::sync::Mutex<BTreeSet<String>>,
+    tasks: tasks::Tasks,
 }
 
 /// The status of the background tasks.
@@ -117,6 +119,7 @@ pub(crate) struct ServerOptions {
     pub(crate) config: PathBuf,
     pub(crate) bucket: Option<Uploader>,
     pub(crate) provider: Option<Provider>,
+    pub(crate) outside: OutsideArgs,
 }
 
 /// Serves until SIGTERM or Ctrl-C, and then lets the requests in flight finish.
@@ -131,7 +134,9 @@ pub(crate) async fn serve(
         config,
         bucket,
         provider,
+        outside,
     } = options;
+    let tasks = tasks::Tasks::new(outside, &replica.client)?;
     let mut stop = std::pin::pin!(candor_http::stop_signal()?);
     // The first refresh can take hours. It writes files atomically, so it can stop at any point.
     tokio::select! {
@@ -155,7 +160,9 @@ pub(crate) async fn serve(
         summaries: tokio::sync::Mutex::default(),
         analyses: fairness::Runs::default(),
         submitted_forms: tokio::sync::Mutex::default(),
+        tasks,
     });
+    tasks::start(&console);
     let served = listener.serve(app(&console), stop);
     let follow = Arc::clone(&console);
     tokio::spawn(async move { follow.follow().await });
@@ -200,8 +207,8 @@ fn app(console: &Arc<Console>) -> Router {
         .route("/sql", get(queries::sql))
         .route("/reports", get(report::form_page))
         .route("/report", get(report::report))
-        .route("/retention", get(retention::page).post(retention::hold))
         .route("/storage", get(storage::page))
+        .merge(tasks::routes())
         .route("/checks", get(checks::checks))
         .route("/drill", get(checks::drill))
         .route("/style.css", get(style))
@@ -221,7 +228,12 @@ async fn not_found(_: User) -> PageError {
 }
 
 async fn style() -> Response {
-    let style = [include_str!("../../templates/console.css"), Story::STYLE].concat();
+    let style = [
+        include_str!("../../templates/console.css"),
+        include_str!("../../templates/tasks/tasks.css"),
+        Story::STYLE,
+    ]
+    .concat();
     let kind = [(header::CONTENT_TYPE, "text/css; charset=utf-8")];
     (kind, style).into_response()
 }

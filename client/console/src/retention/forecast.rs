@@ -1,0 +1,93 @@
+//! What the retention rules would erase now, and soon.
+
+use candor_ledger::time::Micros;
+use datafusion::arrow::array::RecordBatch;
+
+use super::{DAY_MICROS, Rules};
+use crate::replica::now;
+use crate::sql::Tables;
+
+/// The number of days that a forecast looks ahead.
+const LOOKAHEAD_DAYS: u64 = 90;
+
+/// The number of records that a forecast lists.
+const LISTED_MAX: usize = 1_000;
+
+#[derive(Default)]
+pub(crate) struct Forecast {
+    pub(crate) warnings: Vec<String>,
+    /// The counts of each rule that decides about at least one record.
+    by_rule: Vec<(String, Counts)>,
+    pub(crate) total: Counts,
+    /// The records that are due first.
+    pub(crate) records: Vec<RecordBatch>,
+}
+
+/// Numbers of records with contents.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Counts {
+    /// Due, and not under a hold.
+    pub(crate) due: u64,
+    /// Due for more than a week, and not under a hold.
+    pub(crate) overdue: u64,
+    /// Due, but under a hold.
+    pub(crate) held: u64,
+    /// Not due yet.
+    pub(crate) soon: u64,
+}
+
+impl Forecast {
+    pub(crate) async fn of(rules: &Rules, tables: &Tables) -> anyhow::Result<Self> {
+        let mut forecast = Self {
+            warnings: rules.check(tables).await?,
+            ..Self::default()
+        };
+        if rules.rule.is_empty() {
+            return Ok(forecast);
+        }
+        let (now, day) = (now(), DAY_MICROS);
+        let by = Micros(now.0 + LOOKAHEAD_DAYS * day);
+        let sql = format!(
+            "SELECT rule, COUNT(CASE WHEN is_due AND NOT is_held THEN 1 END) AS due,
+               COUNT(CASE WHEN is_overdue AND NOT is_held THEN 1 END) AS overdue,
+               COUNT(CASE WHEN is_due AND is_held THEN 1 END) AS held,
+               COUNT(CASE WHEN NOT is_due THEN 1 END) AS soon
+             FROM ({}) AS due GROUP BY rule",
+            rules.due_sql(&format!(
+                "k.rule, k.until <= CAST('{now}' AS TIMESTAMPTZ) AS is_due,
+                 k.until <= CAST('{}' AS TIMESTAMPTZ) AS is_overdue, h.subject IS NOT NULL AS is_held",
+                Micros(now.0.saturating_sub(7 * day))
+            ))?
+        );
+        let add = |[rule, due, overdue, held, soon]: [Option<&str>; 5]| {
+            let number = |text: Option<&str>| text.unwrap_or("0").parse();
+            let counts = Counts {
+                due: number(due)?,
+                overdue: number(overdue)?,
+                held: number(held)?,
+                soon: number(soon)?,
+            };
+            forecast.add(rule.unwrap_or_default(), counts);
+            Ok(())
+        };
+        let params = vec![("by".to_owned(), by.to_string())];
+        tables.each_row(&sql, params, add).await?;
+        if !forecast.by_rule.is_empty() {
+            forecast.records = rules.due(tables, by, Some(LISTED_MAX)).await?;
+        }
+        Ok(forecast)
+    }
+
+    pub(crate) fn of_rule(&self, name: &str) -> Counts {
+        let found = self.by_rule.iter().find(|(rule, _)| rule == name);
+        found.map(|(_, counts)| *counts).unwrap_or_default()
+    }
+
+    fn add(&mut self, rule: &str, counts: Counts) {
+        self.by_rule.push((rule.to_owned(), counts));
+        self.total.due += counts.due;
+        self.total.overdue += counts.overdue;
+        self.total.held += counts.held;
+        self.total.soon += counts.soon;
+    }
+}

@@ -1,0 +1,241 @@
+//! Answers a person's request for access: what is held, the report, and the record of the answer.
+
+use std::collections::BTreeSet;
+
+use anyhow::{anyhow, ensure};
+use askama::Template;
+use axum::Form;
+use axum::extract::{Query, State};
+use axum::response::Redirect;
+use candor_client::{ChangeOptions, Client, NewRecord, Search};
+use candor_ledger::entry::{Body, Subject};
+use candor_ledger::time::Micros;
+use candor_records::privacy;
+use candor_records::view::Record;
+use serde::Deserialize;
+
+use super::status::Status;
+use super::submission::{Done, Guard, Outcome, Submission};
+use super::{count, counted, grouped, shown, time};
+use crate::replica::{format_time, now};
+use crate::sql::Tables;
+use crate::web::Shared;
+use crate::web::error::{PageError, PageResult, render};
+use crate::web::session::User;
+
+/// The reason code of a record of kind `access` that answers a request.
+const REASON: &str = "access-request";
+
+/// The number of cases and of answered requests that are listed.
+const LISTED_MAX: usize = 100;
+
+const CASES_SQL: &str = "
+    SELECT r.decision, MIN(LEAST(r.occurred, r.time)) AS occurred, COUNT(*) AS records,
+      last_value(r.model ORDER BY r.seq) FILTER (WHERE r.model IS NOT NULL) AS model,
+      last_value(r.prediction ORDER BY r.seq) FILTER (WHERE r.prediction IS NOT NULL) AS prediction,
+      COUNT(r.content) - COUNT(e.content) AS stored, COUNT(e.content) AS erased
+    FROM entries AS r
+    LEFT JOIN (SELECT DISTINCT content FROM entries WHERE op = 'value.erase') AS e ON e.content = r.content
+    WHERE r.person IN ($keyed, $unkeyed) AND r.decision IS NOT NULL
+    GROUP BY r.decision ORDER BY 2 DESC";
+
+#[derive(Template)]
+#[template(path = "tasks/access.html")]
+struct Page {
+    outcome: Option<Outcome>,
+    person: String,
+    held: Option<Held>,
+    answered: Vec<Answered>,
+    today: String,
+    guard: Guard,
+    as_of: String,
+}
+
+/// The data about one person.
+#[derive(Default)]
+struct Held {
+    cases: Vec<Case>,
+    case_count: u64,
+    records: u64,
+    stored: u64,
+    erased: u64,
+    cached_answers: String,
+}
+
+struct Case {
+    id: String,
+    occurred: String,
+    model: String,
+    prediction: String,
+    records: u64,
+    contents: &'static str,
+}
+
+struct Answered {
+    id: String,
+    time: String,
+    received: String,
+    what: String,
+    approver: String,
+    actor: String,
+}
+
+#[derive(Deserialize)]
+pub(super) struct PersonForm {
+    #[serde(default)]
+    pub(super) person: String,
+}
+
+pub(super) async fn page(
+    State(console): Shared,
+    user: User,
+    Query(done): Query<Done>,
+    Form(form): Form<PersonForm>,
+) -> PageResult {
+    let person = Some(form.person.trim()).filter(|person| !person.is_empty());
+    let view = console.view().await?;
+    let held = match person {
+        Some(person) => Some(Held::of(&view.tables, &user.client, person).await?),
+        None => None,
+    };
+    render(&Page {
+        outcome: done.outcome(&console, &user),
+        person: person.unwrap_or_default().to_owned(),
+        held,
+        answered: answered_requests(&user.client, person).await?,
+        today: day(now()),
+        guard: Guard::new(&user),
+        as_of: view.snapshot.as_of(),
+    })
+}
+
+/// Records the answer in a case of its own, which names the person by pseudonym.
+pub(super) async fn answered(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Redirect, PageError> {
+    let record = record_of(&submission)?;
+    let client = submission.user.client.clone();
+    let client = client.with_permanent_fields(&["received".to_owned()]);
+    let change = async move {
+        let entry = client.add_record(record, ChangeOptions::default()).await?;
+        let (seq, actor) = (entry.seq(), &entry.entry.actor);
+        let text = format!("The answer is recorded in entry {seq}, under the actor {actor}.");
+        Ok(Outcome::new(Status::Ok, text))
+    };
+    submission.once(&console, "/access-request", change).await
+}
+
+fn record_of(submission: &Submission) -> anyhow::Result<NewRecord> {
+    let form = &submission.fields;
+    let (person, what) = (form.get("person"), form.get("what"));
+    ensure!(!person.is_empty(), "Enter the person's identifier.");
+    ensure!(
+        ["report", "report-with-contents", "nothing-held", "refused"].contains(&what),
+        "Choose what the person was sent."
+    );
+    let received = Micros::parse_typed(form.get("received"));
+    let received = received.map_err(|_| anyhow!("Enter a date such as 2026-05-14."))?;
+    // The officer's day may be ahead of UTC.
+    ensure!(
+        received <= now().plus_millis(86_400_000),
+        "The request cannot have been received in the future."
+    );
+    let fields = serde_json::json!({
+        "approver": form.word_without("approver", person)?, "person": person, "reader": "data-subject",
+        "reason_code": REASON, "received": day(received), "what": what,
+    });
+    let subject = Subject::Decision(format!("{REASON}-{:.12}", submission.key));
+    let schema = candor_records::schema_of("access");
+    let record = NewRecord::new(subject, "access", &schema, &fields.to_string())?;
+    Ok(match form.optional("note") {
+        Some(note) => record.with("note", "text/plain; charset=utf-8", note),
+        None => record,
+    })
+}
+
+async fn answered_requests(client: &Client, person: Option<&str>) -> anyhow::Result<Vec<Answered>> {
+    let search = Search {
+        kind: Some("access".to_owned()),
+        person: person.map(str::to_owned),
+        ..Search::default()
+    };
+    let found = client.find_records(&search).await?.entries;
+    let records = found.iter().filter_map(|item| Record::of(&item.entry));
+    let answers = records.filter(|record| record.text("reason_code") == Some(REASON));
+    let answers = answers.filter_map(|record| {
+        let Subject::Decision(id) = &record.entry.subject else {
+            return None;
+        };
+        Some(Answered {
+            id: id.clone(),
+            time: format_time(record.entry.time),
+            received: shown(record.text("received")),
+            what: shown(record.text("what")).replace('-', " "),
+            approver: shown(record.text("approver")),
+            actor: record.entry.actor.clone(),
+        })
+    });
+    Ok(answers.take(LISTED_MAX).collect())
+}
+
+impl Held {
+    async fn of(tables: &Tables, client: &Client, person: &str) -> anyhow::Result<Self> {
+        let mut held = Self::default();
+        let params = vec![
+            ("keyed".to_owned(), client.pseudonym(person)),
+            ("unkeyed".to_owned(), privacy::pseudonym(person, |it| it)),
+        ];
+        tables
+            .each_row(CASES_SQL, params, |row| held.add(row))
+            .await?;
+        let search = Search {
+            person: Some(person.to_owned()),
+            ..Search::default()
+        };
+        let found = client.find_records(&search).await?;
+        let entries = found.entries.iter().map(|item| &item.entry);
+        let writes = entries.filter(|entry| matches!(entry.body, Body::Write(_)));
+        let answers: BTreeSet<_> = writes.map(|entry| &entry.subject).collect();
+        let more = if found.next.is_some() { " or more" } else { "" };
+        held.cached_answers = format!("{}{more}", answers.len());
+        Ok(held)
+    }
+
+    fn add(&mut self, row: [Option<&str>; 7]) -> anyhow::Result<()> {
+        let [id, occurred, records, model, prediction, stored, erased] = row;
+        let (records, stored, erased) = (count(records)?, count(stored)?, count(erased)?);
+        self.case_count += 1;
+        self.records += records;
+        self.stored += stored;
+        self.erased += erased;
+        if self.cases.len() < LISTED_MAX {
+            self.cases.push(Case {
+                id: id.unwrap_or_default().to_owned(),
+                occurred: format_time(time(occurred)?),
+                model: shown(model),
+                prediction: shown(prediction),
+                records,
+                contents: match (stored, erased) {
+                    (0, 0) => "None",
+                    (0, _) => "Erased",
+                    (_, 0) => "Stored",
+                    _ => "Partly erased",
+                },
+            });
+        }
+        Ok(())
+    }
+
+    /// Says how many cases the table omits.
+    fn omitted(&self) -> Option<String> {
+        let omitted = self
+            .case_count
+            .checked_sub(self.cases.len().try_into().ok()?)?;
+        (omitted > 0).then(|| counted(omitted, "older case"))
+    }
+}
+
+fn day(time: Micros) -> String {
+    format!("{:.10}", time.to_string())
+}

@@ -1,0 +1,245 @@
+//! Erases a person, as `candor erase --person` does, after a preview.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use askama::Template;
+use axum::Form;
+use axum::extract::{Query, State};
+use axum::response::Redirect;
+use candor_client::{Client, Erasure, ErasurePreview, Remaining, RemainingReason};
+use candor_ledger::entry::Subject;
+use candor_records::privacy;
+
+use super::access::PersonForm;
+use super::counted;
+use super::status::Status;
+use super::submission::{Done, Guard, Outcome, Submission};
+use crate::web::Shared;
+use crate::web::error::{PageError, PageResult, render};
+use crate::web::session::User;
+
+/// The number of rows or lines in one list.
+const LISTED_MAX: usize = 200;
+
+const PREVIEW_TIMEOUT: Duration = Duration::from_mins(1);
+
+const NOT_FOUND: &str = "The identifier must match the recorded one exactly, and the console \
+    needs the tenant key under which it was recorded.";
+
+#[derive(Template)]
+#[template(path = "tasks/erase.html")]
+struct Page {
+    outcome: Option<Outcome>,
+    person: String,
+    preview: Option<Preview>,
+    permanent: Vec<String>,
+    guard: Guard,
+}
+
+struct Preview {
+    rows: Vec<Row>,
+    subjects: usize,
+    contents: usize,
+    cached_answers: usize,
+    held: usize,
+}
+
+/// The effect on one case or cached answer.
+#[derive(Default)]
+struct Row {
+    name: String,
+    url: String,
+    erased: Vec<String>,
+    hold: Option<String>,
+    stays: Vec<String>,
+}
+
+pub(super) async fn page(
+    State(console): Shared,
+    user: User,
+    Query(done): Query<Done>,
+    Form(form): Form<PersonForm>,
+) -> PageResult {
+    let person = form.person.trim();
+    let mut preview = None;
+    if !person.is_empty() {
+        let found = user.client.preview_person_erasure(person);
+        let found = tokio::time::timeout(PREVIEW_TIMEOUT, found).await;
+        let found = found.context("This identifier has too many cases for a preview")?;
+        preview = Some(Preview::of(found?)?);
+    }
+    render(&Page {
+        outcome: done.outcome(&console, &user),
+        person: person.to_owned(),
+        preview,
+        permanent: permanent(&user.client),
+        guard: Guard::new(&user),
+    })
+}
+
+pub(super) async fn confirm(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Redirect, PageError> {
+    let (form, client) = (&submission.fields, submission.user.client.clone());
+    let person = form.optional("person");
+    let person = person.context("Enter the person's identifier.")?;
+    form.require_confirmation()?;
+    let reason = form.word_without("reason", &person)?;
+    let approver = form.word_without("approver", &person)?;
+    let change = async move {
+        match client.erase_person(&person, &reason, &approver).await {
+            Ok(erasure) => Ok(outcome(&erasure, &client)),
+            Err(error) if error.code() == "PERMISSION_DENIED" => Err(error.into()),
+            Err(error) => Err(anyhow!(
+                "The erasure did not finish, and may have erased some of the data. It is safe to \
+                 repeat. The cause: {error}"
+            )),
+        }
+    };
+    submission.once(&console, "/erase", change).await
+}
+
+fn outcome(erasure: &Erasure, client: &Client) -> Outcome {
+    let erased = counted(erasure.erased.len(), "value");
+    let (status, text) = match (erasure.erased.first(), erasure.remaining.is_empty()) {
+        _ if erasure.is_blocked() => (
+            Status::Failed,
+            format!(
+                "The erasure is incomplete: a legal hold blocks part of it. Erased {erased}. \
+                 Repeat the erasure after the hold is lifted."
+            ),
+        ),
+        (Some(first), _) => {
+            let actor = &first.recorded.entry.actor;
+            let text = format!("Erased {erased} on all nodes, under the actor {actor}.");
+            (Status::Ok, text)
+        }
+        (None, true) => (Status::Attention, format!("Nothing was found. {NOT_FOUND}")),
+        (None, false) => (Status::Attention, "Nothing was left to erase.".to_owned()),
+    };
+    let remaining = |reason| {
+        let items = erasure.remaining.iter().filter(|it| it.reason == reason);
+        let line = |it: &Remaining| format!("{}: {}", name(&it.subject), it.description);
+        cut(items.map(line).collect())
+    };
+    let erased = erasure.erased.iter().map(|value| {
+        let entry = &value.recorded.entry;
+        let (name, what, seq) = (name(&entry.subject), &value.description, entry.seq);
+        format!("{name}: {what}, erased in entry {seq}")
+    });
+    let details = vec![
+        (
+            "Kept under a legal hold",
+            remaining(RemainingReason::LegalHold),
+        ),
+        ("Erased", cut(erased.collect())),
+        (
+            "Kept for other people",
+            remaining(RemainingReason::OtherPerson),
+        ),
+        (
+            "What stays",
+            [permanent(client), remaining(RemainingReason::Permanent)].concat(),
+        ),
+    ];
+    Outcome {
+        status,
+        text: format!(
+            "{text} The request is in the ledger, so records that still wait in a gateway's \
+             journal will arrive without their contents."
+        ),
+        details,
+    }
+}
+
+/// Lists what no erasure removes.
+fn permanent(client: &Client) -> Vec<String> {
+    let pseudonym = if has_tenant_key(client) {
+        "The person's pseudonym is permanent. Only holders of the tenant key can link it to the \
+         person, unless it was recorded before the tenant had a key."
+    } else {
+        "The person's pseudonym is permanent. This tenant has no key, so anyone who can read the \
+         ledger can test likely names against it."
+    };
+    [
+        "Ledger entries and their proofs are permanent, with fields such as the case ID, the \
+         model and the result.",
+        pseudonym,
+        "The erasure itself is permanent, with its reason, approver and actor.",
+        "Earlier backups and downloaded reports keep their copies. Expire them separately.",
+    ]
+    .map(str::to_owned)
+    .into()
+}
+
+pub(super) fn has_tenant_key(client: &Client) -> bool {
+    client.pseudonym("") != privacy::pseudonym("", |digest| digest)
+}
+
+fn cut(mut lines: Vec<String>) -> Vec<String> {
+    if lines.len() > LISTED_MAX {
+        let more = lines.split_off(LISTED_MAX).len();
+        lines.push(format!("and {more} more"));
+    }
+    lines
+}
+
+fn name(subject: &Subject) -> String {
+    match subject {
+        Subject::Decision(id) => id.clone(),
+        Subject::Fingerprint(fingerprint) => format!("Cached answer {:.12}", fingerprint.to_hex()),
+        other => other.to_string(),
+    }
+}
+
+impl Preview {
+    fn of(found: ErasurePreview) -> anyhow::Result<Self> {
+        let is_cached = |(subject, _): &&(Subject, _)| matches!(subject, Subject::Fingerprint(_));
+        let cached_answers = found.erasable.iter().filter(is_cached).count();
+        let contents = found.erasable.len() - cached_answers;
+        let mut subjects = BTreeMap::<Subject, Row>::new();
+        for (subject, description) in found.erasable {
+            subjects
+                .entry(subject)
+                .or_default()
+                .erased
+                .push(description);
+        }
+        for item in found.remaining {
+            let row = subjects.entry(item.subject).or_default();
+            match item.reason {
+                RemainingReason::LegalHold => row.hold = Some(item.description),
+                _ => row.stays.push(item.description),
+            }
+        }
+        let mut rows = Vec::new();
+        for (subject, row) in subjects {
+            let url = match &subject {
+                Subject::Fingerprint(it) => format!("/cached-answers/{}", it.to_hex()),
+                Subject::Decision(id) => {
+                    format!("/case?id={}", askama::filters::urlencode_strict(id)?)
+                }
+                other => {
+                    let id = askama::filters::urlencode_strict(other.to_string())?;
+                    format!("/case?id={id}")
+                }
+            };
+            let name = name(&subject);
+            rows.push(Row { name, url, ..row });
+        }
+        rows.sort_by_key(|row| row.hold.is_none());
+        let held = rows.iter().filter(|row| row.hold.is_some()).count();
+        let subjects = rows.len();
+        rows.truncate(LISTED_MAX);
+        Ok(Self {
+            rows,
+            subjects,
+            contents,
+            cached_answers,
+            held,
+        })
+    }
+}

@@ -1,0 +1,187 @@
+//! The tasks of a compliance officer. Each change uses the signed-in user's own token.
+
+use std::borrow::Borrow;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::routing::{get, post};
+use candor_client::{ChangeOptions, Client, NewRecord, Recorded};
+use candor_ledger::entry::Subject;
+use candor_ledger::escape::escaped;
+use candor_ledger::policy::Policy;
+use candor_ledger::time::Micros;
+use serde_json::Value;
+
+mod access;
+mod answers;
+mod cached;
+mod erase;
+mod outside;
+mod prices;
+mod readiness;
+mod retention;
+mod rules;
+mod runs;
+mod savings;
+mod status;
+mod submission;
+
+use super::Console;
+use crate::replica::{format_time, now};
+use cached::Cached;
+
+/// The decision ID and the kind under which changes of settings and retention runs are recorded.
+const CASE: &str = "console-tasks";
+const KIND: &str = "console_task";
+
+/// The interval at which slow figures are computed ahead of the pages that show them.
+const WARM_INTERVAL: Duration = Duration::from_mins(10);
+
+/// The options of `serve` that name evidence from outside the operator.
+#[derive(clap::Args)]
+pub(crate) struct OutsideArgs {
+    /// The trust policy that auditors use, as from `candor anchor policy`. The Witnesses page
+    /// verifies cosignatures and time stamps against it. Default: the policy of `client.toml`.
+    #[arg(long, value_name = "FILE")]
+    auditor_policy: Option<PathBuf>,
+    /// The directory or `s3://bucket/prefix` to which `candor anchor` writes daily anchors. The
+    /// Witnesses page checks them.
+    #[arg(long, value_name = "DIR|BUCKET")]
+    anchors: Option<PathBuf>,
+}
+
+/// The state of the tasks.
+pub(super) struct Tasks {
+    outside_args: OutsideArgs,
+    submissions: submission::Submissions,
+    runs: runs::Runs,
+    /// Serializes changes of the rules, the schedule and the prices.
+    settings: tokio::sync::Mutex<()>,
+    forecast: Cached<crate::retention::forecast::Forecast>,
+    outside: Cached<outside::Outside>,
+    records: Cached<Vec<status::Item>>,
+}
+
+impl OutsideArgs {
+    fn policy(&self, client: &Client) -> anyhow::Result<Policy> {
+        let Some(path) = &self.auditor_policy else {
+            return Ok(client.policy().clone());
+        };
+        let read = || {
+            let text = candor_ledger::text::read(&std::fs::read(path)?)?;
+            anyhow::Ok(Policy::parse(&text)?)
+        };
+        read().map_err(|error| error.context(format!("cannot read `{}`", path.display())))
+    }
+}
+
+impl Tasks {
+    pub(super) fn new(outside_args: OutsideArgs, client: &Client) -> anyhow::Result<Self> {
+        outside_args.policy(client)?;
+        Ok(Self {
+            outside_args,
+            submissions: submission::Submissions::default(),
+            runs: runs::Runs::default(),
+            settings: tokio::sync::Mutex::default(),
+            forecast: Cached::new(),
+            outside: Cached::new(),
+            records: Cached::new(),
+        })
+    }
+}
+
+pub(super) fn routes() -> Router<Arc<Console>> {
+    // Searches for a person are posted, so that the name stays out of the logs of proxies.
+    Router::new()
+        .route("/access-request", get(access::page).post(access::page))
+        .route("/access-request/answered", post(access::answered))
+        .route("/erase", get(erase::page).post(erase::page))
+        .route("/erase/confirm", post(erase::confirm))
+        .route("/retention", get(retention::page).post(retention::hold))
+        .route("/retention/rules", get(rules::page).post(rules::change))
+        .route("/retention/run", post(runs::run_now))
+        .route("/retention/schedule", post(runs::switch))
+        .route("/cached-answers", get(answers::list).post(answers::list))
+        .route("/cached-answers/revoke", post(answers::revoke))
+        .route("/cached-answers/{fingerprint}", get(answers::page))
+        .route("/savings", get(savings::page).post(savings::save))
+        .route("/witnesses", get(outside::page))
+        .route("/readiness", get(readiness::page))
+}
+
+/// Starts the background work: the retention schedule, and the figures that take long.
+pub(super) fn start(console: &Arc<Console>) {
+    tokio::spawn(runs::follow_schedule(Arc::clone(console)));
+    let console = Arc::clone(console);
+    tokio::spawn(async move {
+        loop {
+            drop(Box::pin(readiness::groups(&console)).await);
+            tokio::time::sleep(WARM_INTERVAL).await;
+        }
+    });
+}
+
+/// Records a task under the client's actor. All fields are permanent.
+async fn record_task(client: &Client, task: &str, mut fields: Value) -> anyhow::Result<Recorded> {
+    let mut names = Vec::new();
+    if let Some(fields) = fields.as_object_mut() {
+        fields.insert("task".to_owned(), task.into());
+        names.extend(fields.keys().cloned());
+    }
+    let (subject, schema) = (
+        Subject::Decision(CASE.to_owned()),
+        candor_records::schema_of(KIND),
+    );
+    let record = NewRecord::new(subject, KIND, &schema, &fields.to_string())?;
+    let client = client.clone().with_permanent_fields(&names);
+    Ok(client.add_record(record, ChangeOptions::default()).await?)
+}
+
+/// Prepares recorded text for display.
+fn shown(text: Option<&str>) -> String {
+    escaped(text.unwrap_or_default()).to_string()
+}
+
+/// Parses a count that a query returned. Null is 0.
+fn count(text: Option<&str>) -> anyhow::Result<u64> {
+    Ok(text.unwrap_or("0").parse()?)
+}
+
+/// Parses a time that a query returned.
+fn time(text: Option<&str>) -> anyhow::Result<Micros> {
+    Ok(Micros::parse_typed(text.unwrap_or_default())?)
+}
+
+/// Formats a number with separators, such as `7,214`.
+fn grouped(number: impl Borrow<u64>) -> String {
+    let digits = number.borrow().to_string();
+    let mut text = String::new();
+    for (at, digit) in digits.chars().enumerate() {
+        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+/// Formats a number of things, such as `1 case` or `7,214 cases`.
+fn counted(number: impl TryInto<u64>, noun: &str) -> String {
+    match number.try_into().unwrap_or(u64::MAX) {
+        1 => format!("1 {noun}"),
+        number => format!("{} {noun}s", grouped(number)),
+    }
+}
+
+/// Formats a past time with its age.
+fn with_age(time: Micros) -> String {
+    let age = match now().as_seconds().saturating_sub(time.as_seconds()) {
+        ..60 => "less than a minute".to_owned(),
+        seconds @ ..7_200 => counted(seconds / 60, "minute"),
+        seconds @ ..172_800 => counted(seconds / 3_600, "hour"),
+        seconds => counted(seconds / 86_400, "day"),
+    };
+    format!("{age} ago ({})", format_time(time))
+}

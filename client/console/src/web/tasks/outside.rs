@@ -1,0 +1,387 @@
+//! Verifies the evidence from outside the operator: cosignatures, time stamps and daily anchors.
+//!
+//! Nothing that `candor anchor` stored is taken on trust. Each signature must be by a key of the
+//! auditors' policy, over a tree that the ledger provably extends.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use askama::Template;
+use axum::extract::State;
+use candor_audit::anchors::Anchors;
+use candor_client::{Client, StoredHead, StoredTimestamp};
+use candor_ledger::head::Head;
+use candor_ledger::note::Note;
+use candor_ledger::outside::{Observations, TimestampError};
+use candor_ledger::policy::{Policy, Witness};
+use candor_ledger::time::Micros;
+use candor_ledger::tree::verify_consistency;
+use candor_ledger::verify::Fault;
+use futures::{StreamExt as _, TryStreamExt as _};
+
+use super::cached::Dated;
+use super::status::{Item, Status};
+use super::{counted, grouped, shown, time, with_age};
+use crate::replica::{format_time, now};
+use crate::web::error::{PageResult, render};
+use crate::web::session::User;
+use crate::web::{Console, Shared};
+
+/// Twice the default interval of heads on an idle ledger, and of time stamps.
+const AGE_MAX_MILLIS: u64 = 2 * 3_600_000;
+
+/// The clock error that is tolerated in a witness.
+const SKEW_MAX_MILLIS: u64 = 300_000;
+
+/// The stored heads that are read: first a few, and more if those lack a witness.
+const HEAD_PAGES: [usize; 2] = [16, 1_000];
+
+const CONCURRENT_PROOFS: usize = 16;
+
+const INVESTIGATE: &str = "Tell your auditor, and have them run `candor-audit ledger`. The \
+    ledger was restored or rewritten, or this evidence was changed.";
+
+const FORKED: &str = "is not part of this ledger's history";
+
+#[derive(Template)]
+#[template(path = "tasks/witnesses.html")]
+struct Page {
+    outside: Arc<Outside>,
+    earlier: Option<String>,
+    as_of: String,
+}
+
+/// Witnesses, time stamps and daily anchors, in this order.
+pub(super) struct Outside(pub(super) [Section; 3]);
+
+pub(super) struct Section {
+    pub(super) summary: Item,
+    purpose: &'static str,
+    /// One item for each party or problem.
+    items: Vec<Item>,
+}
+
+type Check = (Status, String);
+
+struct Checker<'c> {
+    console: &'c Console,
+    client: &'c Client,
+    policy: Policy,
+}
+
+pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
+    let outside = check(&console).await?;
+    render(&Page {
+        earlier: outside.earlier().map(format_time),
+        outside: outside.value,
+        as_of: console.replica.snapshot()?.as_of(),
+    })
+}
+
+pub(super) async fn check(console: &Arc<Console>) -> anyhow::Result<Dated<Outside>> {
+    let shared = Arc::clone(console);
+    let compute = async move {
+        let client = &shared.replica.client;
+        let checker = Checker {
+            console: &shared,
+            client,
+            policy: shared.tasks.outside_args.policy(client)?,
+        };
+        Ok(checker.run().await)
+    };
+    console.tasks.outside.get(String::new(), compute).await
+}
+
+impl Checker<'_> {
+    async fn run(&self) -> Outside {
+        let (mut witnesses, mut stamps, mut anchors) = (Vec::new(), Vec::new(), Vec::new());
+        let (cosigned, stamped, anchored) = tokio::join!(
+            self.witnesses(&mut witnesses),
+            self.timestamps(&mut stamps),
+            self.anchors(&mut anchors),
+        );
+        let mut sections = [
+            Section {
+                summary: Item::of("Witnesses", cosigned).next_step(
+                    "An operator runs `candor anchor` with witnesses, and gives the console the \
+                     auditors' policy with `--auditor-policy`.",
+                ),
+                purpose: "A witness cosigns only a ledger that extends the one it saw before, so \
+                          there can be only one history.",
+                items: witnesses,
+            },
+            Section {
+                summary: Item::of("Time stamps", stamped).next_step(
+                    "An operator runs `candor anchor` with a time-stamp authority, and adds it to \
+                     the auditors' policy.",
+                ),
+                purpose: "An RFC 3161 authority certifies that entries existed by a certain time.",
+                items: stamps,
+            },
+            Section {
+                summary: Item::of("Daily anchors", anchored).next_step(
+                    "An operator has `candor anchor` write to the auditor's bucket each day, and \
+                     names it to the console with `--anchors`.",
+                ),
+                purpose: "A checkpoint in the auditor's own storage shows that nothing was \
+                          rewritten since that day.",
+                items: anchors,
+            },
+        ];
+        for Section { summary, .. } in &mut sections {
+            if summary.status == Status::Failed {
+                summary.next_step = INVESTIGATE;
+            }
+        }
+        Outside(sections)
+    }
+
+    /// Returns the ledger's tree. Call it after reading a claim, which may be of a very recent tree.
+    async fn newest(&self) -> anyhow::Result<Head> {
+        Ok(Head::of(self.client.checkpoint(None).await?.checkpoint()))
+    }
+
+    /// Returns whether `newest` extends `tree`. The SDK's own check would blame the node for a
+    /// mismatch, and stop replicating from it.
+    async fn extends(&self, newest: &Head, tree: &Head) -> anyhow::Result<bool> {
+        if tree.origin != newest.origin || tree.size > newest.size || tree.size.0 == 0 {
+            return Ok(false);
+        }
+        let path = self.client.consistency_path(tree.size, newest.size).await?;
+        Ok(verify_consistency(tree.size, &tree.root, newest.size, &newest.root, &path).is_ok())
+    }
+
+    async fn witnesses(&self, items: &mut Vec<Item>) -> anyhow::Result<Check> {
+        let (listed, mut heads) = (self.policy.witnesses(), Vec::new());
+        for limit in HEAD_PAGES {
+            heads = self.client.stored_heads(limit).await?;
+            let is_found = |witness| newest_of(&heads, witness).is_some();
+            if heads.len() < limit || listed.iter().all(is_found) {
+                break;
+            }
+        }
+        let (newest, mut recent) = (self.newest().await?, Observations::default());
+        for witness in &listed {
+            let check = match newest_of(&heads, witness) {
+                Some(stored) => self.witness(witness, stored, &newest, &mut recent).await?,
+                None => (
+                    Status::Attention,
+                    "None of the latest 1,000 stored heads has its cosignature.".to_owned(),
+                ),
+            };
+            items.push(Item::new(&shown(Some(&witness.name)), check));
+        }
+        let worst = items.iter().map(|item| item.status).max();
+        let lines = heads.iter().flat_map(|stored| &stored.note.signatures);
+        let others = lines.filter(|line| {
+            line.name != newest.origin && !listed.iter().any(|witness| witness.key.names(line))
+        });
+        for name in others.map(|line| &line.name).collect::<BTreeSet<_>>() {
+            let text = "A stored head names it, but the policy has no key to verify that.";
+            items.push(Item::new(
+                &shown(Some(name)),
+                (Status::Unknown, text.to_owned()),
+            ));
+        }
+        let text = |status, text: &str| (status, text.to_owned());
+        Ok(match (worst, recent.witnessed(&self.policy)) {
+            (None, _) => text(
+                Status::Attention,
+                "The policy lists no witness. The operator alone could have made this ledger.",
+            ),
+            (Some(Status::Failed), _) => text(
+                Status::Failed,
+                "A stored cosignature is invalid, or contradicts this ledger.",
+            ),
+            (_, None) => text(
+                Status::Attention,
+                "Too few of the policy's witnesses have recently cosigned the latest entries.",
+            ),
+            (_, Some(size)) => (
+                Status::Ok,
+                format!(
+                    "Enough of the policy's witnesses have cosigned the first {} of {} entries, \
+                     within the last two hours.",
+                    grouped(size.0),
+                    grouped(newest.size.0)
+                ),
+            ),
+        })
+    }
+
+    /// Verifies a witness's newest cosignature, and adds it to `recent` if it is valid and recent.
+    async fn witness(
+        &self,
+        witness: &Witness,
+        stored: &StoredHead,
+        newest: &Head,
+        recent: &mut Observations,
+    ) -> anyhow::Result<Check> {
+        let verified = match self.policy.check_head(&stored.note) {
+            Ok(verified) => verified,
+            Err(error) => return Ok((Status::Failed, format!("Its head is invalid: {error}."))),
+        };
+        let mut cosignatures = verified.cosignatures.into_iter();
+        let Some(own) = cosignatures.find(|one| one.name == witness.name) else {
+            return Ok((Status::Failed, "Its cosignature is invalid.".to_owned()));
+        };
+        let (head, entries) = (&verified.head, grouped(verified.head.size.0));
+        if !self.extends(newest, head).await? {
+            return Ok((
+                Status::Failed,
+                format!("Its head of {entries} entries {FORKED}."),
+            ));
+        }
+        let role = if witness.is_checker {
+            "Replayed and cosigned"
+        } else {
+            "Cosigned"
+        };
+        let (time, now) = (
+            Micros::from_millis(own.time_unix_s.saturating_mul(1_000)),
+            now(),
+        );
+        if own.time_unix_s == 0 || time > now.plus_millis(SKEW_MAX_MILLIS) {
+            let text = format!("{role} {entries} entries, but states no time or a future one.");
+            return Ok((Status::Attention, text));
+        }
+        let text = format!("{role} {entries} entries, {}.", with_age(time));
+        if time.plus_millis(AGE_MAX_MILLIS) < now {
+            return Ok((Status::Attention, text));
+        }
+        // An operator could have an old head cosigned again and again.
+        let check = self.pass_if_covered(head, text).await?;
+        if check.0.is_ok() {
+            recent.add_head(head.size, &[own]);
+        }
+        Ok(check)
+    }
+
+    async fn timestamps(&self, items: &mut Vec<Item>) -> anyhow::Result<Check> {
+        let (_, Some(stamp)) = self.client.last_timestamp().await? else {
+            let text = "No time stamp is stored. Only the operator's clock dates the entries.";
+            return Ok((Status::Attention, text.to_owned()));
+        };
+        let names: Vec<_> = stamp.authorities().collect();
+        for name in names {
+            items.push(Item::new(
+                &shown(Some(name)),
+                self.token(&stamp, name).await?,
+            ));
+        }
+        let has = |status| items.iter().find(|item| item.status == status);
+        let found = has(Status::Failed)
+            .or(has(Status::Ok))
+            .or(has(Status::Attention));
+        Ok(match found {
+            Some(item) => (item.status, format!("{}: {}", item.title, item.evidence)),
+            None => (
+                Status::Unknown,
+                "No authority of the policy vouches for the newest time stamp.".to_owned(),
+            ),
+        })
+    }
+
+    async fn token(&self, stamp: &StoredTimestamp, authority: &str) -> anyhow::Result<Check> {
+        let (note, token) = self.client.read_timestamp(stamp, authority).await?;
+        let authorities = self.policy.timestamp_authorities();
+        let verified = match candor_audit::timestamp::verify(&token, note.as_bytes(), authorities) {
+            Ok(verified) => verified,
+            Err(TimestampError::Invalid(problem)) => {
+                return Ok((Status::Failed, format!("The token is invalid: {problem}.")));
+            }
+            Err(other) => return Ok((Status::Unknown, format!("Not verified: {other}."))),
+        };
+        let tree = Head::parse_prefix(&Note::parse(note.as_bytes())?.text)?;
+        let entries = grouped(tree.size.0);
+        if !self.extends(&self.newest().await?, &tree).await? {
+            let text = format!("Its checkpoint of {entries} entries {FORKED}.");
+            return Ok((Status::Failed, text));
+        }
+        let text = format!("Stamped {entries} entries, {}.", with_age(verified.time));
+        // An idle ledger gets no new token, so a token's own age says nothing.
+        self.pass_if_covered(&tree, text).await
+    }
+
+    /// Passes unless an entry after the tree has waited too long for a newer one.
+    async fn pass_if_covered(&self, tree: &Head, text: String) -> anyhow::Result<Check> {
+        let sql = format!("SELECT MIN(time) FROM entries WHERE seq >= {}", tree.size);
+        let (view, mut waiting) = (self.console.view().await?, None);
+        let set = |[first]: [Option<&str>; 1]| {
+            waiting = first.map(|first| time(Some(first))).transpose()?;
+            Ok(())
+        };
+        view.tables.each_row(&sql, Vec::new(), set).await?;
+        Ok(match waiting {
+            Some(since) if since.plus_millis(AGE_MAX_MILLIS) < now() => {
+                let since = format_time(since);
+                let text = format!("{text} The entries since {since} are not covered.");
+                (Status::Attention, text)
+            }
+            _ => (Status::Ok, text),
+        })
+    }
+
+    async fn anchors(&self, items: &mut Vec<Item>) -> anyhow::Result<Check> {
+        let Some(location) = self.console.tasks.outside_args.anchors.clone() else {
+            let text = "The console was given no location, so it cannot tell whether any exist.";
+            return Ok((Status::Unknown, text.to_owned()));
+        };
+        let authorities = self.policy.timestamp_authorities().to_vec();
+        let read = move || Anchors::inspect(&location, &authorities, now());
+        let anchors = tokio::task::spawn_blocking(read).await?;
+        let anchors = anchors.map_err(anyhow::Error::msg)?;
+        for finding in &anchors.findings {
+            let status = match finding.fault {
+                Fault::Tampered => Status::Failed,
+                _ => Status::Attention,
+            };
+            let text = format!("{}: {}.", finding.place, shown(Some(&finding.problem)));
+            items.push(Item::new(finding.code, (status, text)));
+        }
+        let newest = &self.newest().await?;
+        let trees = anchors.checkpoints.iter();
+        let trees: Vec<_> = trees
+            .map(|(place, it)| (place.clone(), Head::of(it)))
+            .collect();
+        let proofs = futures::stream::iter(trees).map(|(place, tree)| async move {
+            anyhow::Ok((!self.extends(newest, &tree).await?).then_some(place))
+        });
+        let forked: Vec<_> = proofs.buffered(CONCURRENT_PROOFS).try_collect().await?;
+        for place in forked.into_iter().flatten() {
+            let check = (Status::Failed, format!("{place} {FORKED}."));
+            items.push(Item::new("anchor-inconsistent", check));
+        }
+        let Some((_, last)) = anchors.checkpoints.last() else {
+            return Ok((Status::Attention, "The location has no anchor.".to_owned()));
+        };
+        let status = items.iter().map(|item| item.status).max();
+        let verdict = match status {
+            None => "The ledger is consistent with each, and no day is missing since the first"
+                .to_owned(),
+            Some(_) => format!("Found {}", counted(items.len(), "problem")),
+        };
+        let text = format!(
+            "{} with {}; the newest was sealed {}. {verdict}. Note on {}.",
+            counted(anchors.days.len(), "anchored day"),
+            counted(anchors.timestamps.len(), "verified time stamp"),
+            with_age(last.sealed),
+            anchors
+                .remarks
+                .iter()
+                .rev()
+                .cloned()
+                .collect::<Vec<_>>()
+                .join("; ")
+        );
+        Ok((status.unwrap_or(Status::Ok), text))
+    }
+}
+
+/// Returns the newest head that claims to have a witness's cosignature.
+fn newest_of<'h>(heads: &'h [StoredHead], witness: &Witness) -> Option<&'h StoredHead> {
+    heads.iter().find(|stored| {
+        let mut lines = stored.note.signatures.iter();
+        lines.any(|line| witness.key.names(line))
+    })
+}

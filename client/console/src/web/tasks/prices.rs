@@ -1,0 +1,106 @@
+//! The user's own token prices, stored in the console's directory.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use candor_ledger::digest::sha256_parts;
+use candor_ledger::escape::escaped;
+use serde::{Deserialize, Serialize};
+
+use super::submission::Fields;
+use crate::replica::store::write_atomically;
+
+const FILE: &str = "prices.toml";
+
+const PRICE_MAX: f64 = 1e9;
+
+#[derive(Clone, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Prices {
+    #[serde(default)]
+    pub(super) currency: String,
+    #[serde(default)]
+    pub(super) model: BTreeMap<String, Price>,
+}
+
+/// The prices of a million tokens.
+#[derive(Clone, Copy, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Price {
+    pub(super) input: f64,
+    pub(super) output: f64,
+}
+
+impl Prices {
+    pub(super) fn read(folder: &Path) -> anyhow::Result<Self> {
+        let path = folder.join(FILE);
+        let read = || {
+            let prices: Self = match std::fs::read(&path) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => Self::default(),
+                bytes => toml::from_str(&candor_ledger::text::read(&bytes?)?)?,
+            };
+            let mut all = prices.model.values().flat_map(|it| [it.input, it.output]);
+            ensure!(all.all(is_valid), "a price is negative or too large");
+            Ok(prices)
+        };
+        read().with_context(|| format!("cannot read `{}`", path.display()))
+    }
+
+    pub(super) fn write(&self, folder: &Path) -> anyhow::Result<()> {
+        let path = folder.join(FILE);
+        write_atomically(&path, toml::to_string(self)?.as_bytes())
+            .with_context(|| format!("cannot write `{}`", path.display()))
+    }
+
+    pub(super) fn digest(&self) -> anyhow::Result<String> {
+        let text = toml::to_string(self)?;
+        Ok(hex::encode(sha256_parts(&[text.as_bytes()])))
+    }
+
+    /// Applies a form. Models that it does not list keep their prices.
+    pub(super) fn apply(&mut self, form: &Fields) -> anyhow::Result<()> {
+        let currency = form.get("currency").to_ascii_uppercase();
+        ensure!(
+            currency.len() == 3 && currency.bytes().all(|byte| byte.is_ascii_uppercase()),
+            "Enter the currency as three letters, such as USD or EUR."
+        );
+        self.currency = currency;
+        for at in (1_usize..).take_while(|at| form.has(&format!("model-{at}"))) {
+            let field = |name| form.get(&format!("{name}-{at}"));
+            let model = field("model");
+            match (field("input"), field("output")) {
+                ("", "") => self.model.remove(model),
+                ("", _) | (_, "") => bail!(
+                    "Enter both prices of `{}`, or neither. A price can be 0.",
+                    escaped(model)
+                ),
+                (input, output) => {
+                    let (input, output) = (parse(input)?, parse(output)?);
+                    self.model.insert(model.to_owned(), Price { input, output })
+                }
+            };
+        }
+        Ok(())
+    }
+}
+
+impl Price {
+    pub(super) fn of(self, [input, output]: [f64; 2]) -> f64 {
+        (input * self.input + output * self.output) / 1e6
+    }
+}
+
+fn parse(text: &str) -> anyhow::Result<f64> {
+    let price = text.parse().ok().filter(|price| is_valid(*price));
+    price.ok_or_else(|| {
+        anyhow!(
+            "`{}` is not a price: enter a number such as 2.5.",
+            escaped(text)
+        )
+    })
+}
+
+fn is_valid(price: f64) -> bool {
+    price.is_sign_positive() && price <= PRICE_MAX
+}

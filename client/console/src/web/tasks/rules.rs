@@ -1,0 +1,241 @@
+//! The editor for retention rules. Rules are saved only after their effect was shown.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context as _, anyhow, ensure};
+use askama::Template;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
+use candor_client::Client;
+use candor_ledger::digest::sha256_parts;
+use candor_ledger::escape::escaped;
+
+use super::record_task;
+use super::retention::Plan;
+use super::status::Status;
+use super::submission::{Fields, Guard, Outcome, Submission, require_erase_right};
+use crate::replica::store::write_atomically;
+use crate::retention::{FILE, PRESETS, Rule, Rules, schedule};
+use crate::web::error::{PageError, PageResult, render};
+use crate::web::session::User;
+use crate::web::{Console, Shared};
+
+const RULES_MAX: usize = 50;
+
+/// A hundred years. Far longer periods overflow the timestamps of queries.
+const DAYS_MAX: u32 = 36_525;
+
+/// The directory that keeps every version of the rules file, named by its SHA-256.
+const HISTORY: &str = "retention-history";
+
+#[derive(Template)]
+#[template(path = "tasks/rules.html")]
+struct Page {
+    rows: Vec<Row>,
+    replica_days: String,
+    /// The digest of the file that the user started from.
+    base: String,
+    error: Option<String>,
+    preview: Option<Plan>,
+    is_scheduled: bool,
+    guard: Guard,
+}
+
+/// A rule as it was typed.
+#[derive(Clone, Default, PartialEq)]
+struct Row {
+    preset: String,
+    name: String,
+    days: String,
+    at_most: bool,
+    condition: String,
+}
+
+pub(super) async fn page(State(console): Shared, user: User) -> PageResult {
+    let base = digest(&stored(&console.folder)?);
+    let rules = Rules::read(&console.folder);
+    let error = rules.as_ref().err();
+    let error = error.map(|error| format!("The stored rules are invalid: {error:#}"));
+    let rules = rules.unwrap_or_default();
+    let rows = rules.rule.iter().map(Row::of).collect();
+    let days = rules.replica_days.map(|days| days.to_string());
+    let page = Page::new(&console, &user, rows, days.unwrap_or_default(), base);
+    render(&Page { error, ..page })
+}
+
+/// Shows the effect of the posted rules, or saves them if that was shown.
+pub(super) async fn change(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Response, PageError> {
+    let form = &submission.fields;
+    let (rows, base) = (Row::all_of(form), form.get("base").to_owned());
+    let rules = parse(&rows, form.get("replica-days"));
+    if let Ok(rules) = &rules
+        && form.get("save") == rules.digest()?
+    {
+        let client = submission.user.client.clone();
+        let change = save(Arc::clone(&console), client, rules.clone(), base);
+        let saved = submission.once(&console, "/retention", change).await?;
+        return Ok(saved.into_response());
+    }
+    let days = form.get("replica-days").to_owned();
+    let mut page = Page::new(&console, &submission.user, rows, days, base);
+    match async { Plan::of(&console, &rules?).await }.await {
+        Ok(plan) => page.preview = Some(plan),
+        Err(error) => page.error = Some(format!("{error:#}")),
+    }
+    let status = match page.error {
+        Some(_) => StatusCode::UNPROCESSABLE_ENTITY,
+        None => StatusCode::OK,
+    };
+    Ok((status, render(&page)?).into_response())
+}
+
+async fn save(
+    console: Arc<Console>,
+    client: Client,
+    rules: Rules,
+    base: String,
+) -> anyhow::Result<Outcome> {
+    require_erase_right(&client).await?;
+    // A posted digest does not prove that the conditions were ever checked.
+    super::retention::forecast(&console, &rules).await?;
+    let (folder, _changing) = (&console.folder, console.tasks.settings.lock().await);
+    let (former, text) = (stored(folder)?, rules.to_toml()?);
+    ensure!(
+        digest(&former) == base,
+        "Someone changed the rules while you edited them, and nothing was saved. Open the editor \
+         again."
+    );
+    let history = folder.join(HISTORY);
+    let unwritable = || format!("cannot write to `{}`", folder.display());
+    std::fs::create_dir_all(&history).with_context(unwritable)?;
+    for version in [former.as_slice(), text.as_bytes()] {
+        let path = history.join(format!("{}.toml", digest(version)));
+        if !version.is_empty() {
+            write_atomically(&path, version).with_context(unwritable)?;
+        }
+    }
+    // Conditions stay out of the ledger, because they may name a person.
+    let mut periods = Vec::new();
+    for rule in &rules.rule {
+        let ((name, days), bound) = (rule.days()?, if rule.at_most { "<=" } else { ">=" });
+        periods.push(format!("{name}{bound}{days}d"));
+    }
+    let fields = serde_json::json!({
+        "periods": periods, "replica_days": rules.replica_days, "rules_sha256": rules.digest()?,
+    });
+    // In this order, no rule ever takes effect without its record.
+    let entry = record_task(&client, "retention_rules_saved", fields).await?;
+    write_atomically(&folder.join(FILE), text.as_bytes()).with_context(unwritable)?;
+    let (seq, actor) = (entry.seq(), &entry.entry.actor);
+    let text = format!("The rules are saved. Recorded in entry {seq}, under the actor {actor}.");
+    Ok(Outcome::new(Status::Ok, text))
+}
+
+fn stored(folder: &Path) -> anyhow::Result<Vec<u8>> {
+    let path = folder.join(FILE);
+    match std::fs::read(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
+        bytes => bytes.with_context(|| format!("cannot read `{}`", path.display())),
+    }
+}
+
+fn digest(bytes: &[u8]) -> String {
+    hex::encode(sha256_parts(&[bytes]))
+}
+
+fn parse(rows: &[Row], replica_days: &str) -> anyhow::Result<Rules> {
+    ensure!(
+        rows.len() <= RULES_MAX,
+        "The editor takes at most {RULES_MAX} rules."
+    );
+    let rules = (1..).zip(rows);
+    let rules =
+        rules.map(|(at, row): (usize, _)| row.parse().with_context(|| format!("Rule {at}")));
+    Ok(Rules {
+        rule: rules.collect::<anyhow::Result<_>>()?,
+        replica_days: parse_days(replica_days)?,
+    })
+}
+
+fn parse_days(text: &str) -> anyhow::Result<Option<u32>> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let days = text.parse().ok().filter(|days| *days <= DAYS_MAX);
+    let invalid = || {
+        anyhow!(
+            "`{}` is not a number of days from 0 to {DAYS_MAX}",
+            escaped(text)
+        )
+    };
+    days.map(Some).ok_or_else(invalid)
+}
+
+impl Page {
+    fn new(
+        console: &Console,
+        user: &User,
+        mut rows: Vec<Row>,
+        replica_days: String,
+        base: String,
+    ) -> Self {
+        rows.push(Row::default());
+        let state = schedule::State::read(&console.folder);
+        Self {
+            rows,
+            replica_days,
+            base,
+            error: None,
+            preview: None,
+            is_scheduled: state.is_ok_and(|state| state.schedule.is_some()),
+            guard: Guard::new(user),
+        }
+    }
+}
+
+impl Row {
+    fn of(rule: &Rule) -> Self {
+        Self {
+            preset: rule.preset.clone().unwrap_or_default(),
+            name: rule.name.clone().unwrap_or_default(),
+            days: rule.days.map(|days| days.to_string()).unwrap_or_default(),
+            at_most: rule.at_most,
+            condition: rule.condition.clone().unwrap_or_default(),
+        }
+    }
+
+    /// Returns the rows of a form that are neither empty nor removed.
+    fn all_of(form: &Fields) -> Vec<Self> {
+        let numbers = (1_usize..).take_while(|at| form.has(&format!("name-{at}")));
+        let kept = numbers.filter(|at| !form.has(&format!("remove-{at}")));
+        let rows = kept.map(|at| {
+            let field = |name| form.get(&format!("{name}-{at}")).to_owned();
+            Self {
+                preset: field("preset"),
+                name: field("name"),
+                days: field("days"),
+                at_most: field("bound") == "maximum",
+                condition: field("where").replace("\r\n", "\n"),
+            }
+        });
+        rows.filter(|row| *row != Self::default()).collect()
+    }
+
+    fn parse(&self) -> anyhow::Result<Rule> {
+        let optional = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+        let rule = Rule {
+            preset: optional(&self.preset),
+            name: optional(&self.name),
+            days: parse_days(&self.days)?,
+            at_most: self.at_most,
+            condition: optional(&self.condition),
+        };
+        rule.days()?;
+        Ok(rule)
+    }
+}

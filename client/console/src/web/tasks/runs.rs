@@ -1,0 +1,337 @@
+//! Retention runs: started by a user with their own token, or by the schedule with the console's.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use axum::extract::State;
+use axum::response::Redirect;
+use candor_client::Client;
+use serde_json::json;
+use tokio::sync::OwnedMutexGuard;
+
+use super::status::Status;
+use super::submission::{Fields, Outcome, Submission, replicate, require_erase_right};
+use super::{counted, record_task};
+use crate::replica::{CheckResult, format_time, now};
+use crate::retention::Rules;
+use crate::retention::schedule::{self, Run, Schedule, next_hour};
+use crate::sql::{Engine, Limits};
+use crate::web::error::PageError;
+use crate::web::{Console, Shared};
+
+/// The interval at which the schedule is compared with the clock.
+const TICK: Duration = Duration::from_secs(20);
+
+/// How long the browser waits for a run, which then continues in the background.
+const RESULT_WAIT: Duration = Duration::from_secs(5);
+
+const REPLICATION_TIMEOUT: Duration = Duration::from_mins(10);
+
+const LIMITS: Limits = Limits {
+    memory_bytes: 1 << 30,
+    time: Duration::from_mins(10),
+};
+
+#[derive(Default)]
+pub(super) struct Runs {
+    /// Held by the one run that may be in progress.
+    running: Arc<tokio::sync::Mutex<()>>,
+    /// The number of records that it has processed, and their total.
+    progress: Mutex<Option<(usize, usize)>>,
+    /// Serializes updates of the stored state.
+    file: Mutex<()>,
+    /// Why the last scheduled run could not even be stored in the history.
+    error: Mutex<Option<String>>,
+}
+
+/// A run as the pages show it.
+pub(super) struct RunRow {
+    pub(super) started: String,
+    pub(super) is_scheduled: bool,
+    pub(super) actor: String,
+    pub(super) status: Status,
+    pub(super) state: &'static str,
+    pub(super) result: String,
+}
+
+/// The inputs of a run.
+struct Job {
+    console: Arc<Console>,
+    client: Client,
+    approver: String,
+    /// The digest of the rules that the user saw. `None` for a scheduled run.
+    confirmed_rules: Option<String>,
+    _running: OwnedMutexGuard<()>,
+}
+
+pub(super) async fn run_now(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Redirect, PageError> {
+    let (form, client) = (&submission.fields, submission.user.client.clone());
+    form.require_confirmation()?;
+    let (approver, rules) = (form.word("approver")?, form.get("rules").to_owned());
+    let shared = Arc::clone(&console);
+    let change = async move {
+        require_erase_right(&client).await?;
+        require_same_rules(&Rules::read(&shared.folder)?, &rules)?;
+        let running = Arc::clone(&shared.tasks.runs.running).try_lock_owned();
+        let job = Job {
+            _running: running.map_err(|_| anyhow!("A run is in progress. Wait until it ends."))?,
+            console: shared,
+            client,
+            approver,
+            confirmed_rules: Some(rules),
+        };
+        let Ok(run) = tokio::time::timeout(RESULT_WAIT, tokio::spawn(job.run())).await else {
+            let text = "The run has started. Reload this page to follow it under Runs.";
+            return Ok(Outcome::new(Status::Attention, text.to_owned()));
+        };
+        let row = RunRow::of(&run??, None);
+        let text = format!("{}. {}", row.state, row.result);
+        Ok(Outcome::new(row.status, text))
+    };
+    submission.once(&console, "/retention", change).await
+}
+
+/// Switches the schedule on or off.
+pub(super) async fn switch(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Redirect, PageError> {
+    let (form, client) = (submission.fields.clone(), submission.user.client.clone());
+    let shared = Arc::clone(&console);
+    let change = async move {
+        require_erase_right(&client).await?;
+        let _changing = shared.tasks.settings.lock().await;
+        match form.get("action") {
+            "on" => switch_on(&shared, &client, &form).await,
+            "off" => switch_off(&shared, &client).await,
+            _ => bail!("Choose whether to switch the schedule on or off."),
+        }
+    };
+    submission.once(&console, "/retention", change).await
+}
+
+async fn switch_on(console: &Console, client: &Client, form: &Fields) -> anyhow::Result<Outcome> {
+    form.require_confirmation()?;
+    let approver = form.word("approver")?;
+    let every_days = form.get("every").parse().ok();
+    let every_days = every_days.filter(|days: &u8| [1, 7].contains(days));
+    let every_days = every_days.context("Choose a daily or a weekly schedule.")?;
+    let hour = form.get("hour").parse().ok().filter(|hour: &u8| *hour < 24);
+    let hour = hour.context("Choose an hour from 0 to 23.")?;
+    require_same_rules(&Rules::read(&console.folder)?, form.get("rules"))?;
+    let own = &console.replica.client;
+    require_erase_right(own).await.map_err(|error| {
+        anyhow!(
+            "The schedule stays off. It erases with the console's own token, which needs the right \
+             `write`: ask an operator to add it. The cause: {error:#}"
+        )
+    })?;
+    let fields = json!({ "approver": approver, "every_days": every_days, "hour_utc": hour });
+    let enabled = record_task(client, "retention_schedule_on", fields).await?;
+    // This record shows whose token will erase.
+    let fields = json!({ "enabled_in": enabled.seq().0 });
+    let accepted = record_task(own, "retention_schedule_accepted", fields).await?;
+    let (seq, next) = (enabled.seq(), next_hour(now(), hour));
+    let schedule = Schedule {
+        every_days,
+        hour,
+        approver,
+        acts_as: accepted.entry.actor,
+        enabled_by: enabled.entry.actor,
+        enabled_at: enabled.entry.time,
+        entry: seq.0,
+        next,
+    };
+    update(console, |state| state.schedule = Some(schedule))?;
+    let next = format_time(next);
+    let text = format!("The schedule is on, and first runs at {next}. Recorded in entry {seq}.");
+    Ok(Outcome::new(Status::Ok, text))
+}
+
+async fn switch_off(console: &Console, client: &Client) -> anyhow::Result<Outcome> {
+    // Erasures must stop even if the record fails.
+    update(console, |state| state.schedule = None)?;
+    let entry = record_task(client, "retention_schedule_off", json!({})).await;
+    let entry =
+        entry.map_err(|error| anyhow!("The schedule is off, but not recorded: {error:#}"))?;
+    let (seq, actor) = (entry.seq(), &entry.entry.actor);
+    let text = format!("The schedule is off. Recorded in entry {seq}, under the actor {actor}.");
+    Ok(Outcome::new(Status::Ok, text))
+}
+
+fn require_same_rules(rules: &Rules, digest: &str) -> anyhow::Result<()> {
+    ensure!(
+        rules.digest()? == digest,
+        "The rules have changed since this page was loaded, and nothing was erased. Reload it, and \
+         check what they would erase."
+    );
+    Ok(())
+}
+
+/// Starts each scheduled run when it is due. A run that fell into an outage starts at once.
+pub(super) async fn follow_schedule(console: Arc<Console>) {
+    loop {
+        let error = run_if_due(&console).await.err();
+        let error = error.map(|error| format!("{error:#}"));
+        if let Ok(mut last) = console.tasks.runs.error.lock()
+            && *last != error
+        {
+            if let Some(error) = &error {
+                eprintln!("cannot follow the retention schedule: {error}");
+            }
+            *last = error;
+        }
+        tokio::time::sleep(TICK).await;
+    }
+}
+
+async fn run_if_due(console: &Arc<Console>) -> anyhow::Result<()> {
+    let due = || {
+        let schedule = schedule::State::read(&console.folder)?.schedule;
+        anyhow::Ok(schedule.filter(|schedule| schedule.next <= now()))
+    };
+    if due()?.is_none() {
+        return Ok(());
+    }
+    let running = Arc::clone(&console.tasks.runs.running).lock_owned().await;
+    // It may have been switched off during a user's run.
+    let Some(schedule) = due()? else {
+        return Ok(());
+    };
+    let job = Job {
+        console: Arc::clone(console),
+        client: console.replica.client.clone(),
+        approver: schedule.approver,
+        confirmed_rules: None,
+        _running: running,
+    };
+    if let Some(error) = tokio::spawn(job.run()).await??.error {
+        eprintln!("the scheduled retention run failed: {error}");
+    }
+    Ok(())
+}
+
+fn update(console: &Console, change: impl FnOnce(&mut schedule::State)) -> anyhow::Result<()> {
+    let file = console.tasks.runs.file.lock();
+    let _file = file.unwrap_or_else(PoisonError::into_inner);
+    let mut state = schedule::State::read(&console.folder)?;
+    change(&mut state);
+    state.write(&console.folder)
+}
+
+impl Job {
+    /// Fails only if the history cannot be written. Other errors are part of the result.
+    async fn run(self) -> anyhow::Result<Run> {
+        let mut run = Run {
+            started: now(),
+            is_scheduled: self.confirmed_rules.is_none(),
+            ..Run::default()
+        };
+        self.console.tasks.runs.set_progress(None);
+        update(&self.console, |state| state.start(&run))?;
+        let result = self.erase(&mut run).await;
+        run.error = result.err().map(|error| format!("{error:#}"));
+        run.is_finished = true;
+        update(&self.console, |state| state.finish(&run))?;
+        Ok(run)
+    }
+
+    async fn erase(&self, run: &mut Run) -> anyhow::Result<()> {
+        let (console, client, approver) = (&self.console, &self.client, &self.approver);
+        if let Some((_, CheckResult::Invalid(error))) = console.health().checked {
+            bail!("the replica failed its check: {error}");
+        }
+        let rules = Rules::read(&console.folder)?;
+        ensure!(!rules.is_empty(), "there are no retention rules");
+        if let Some(digest) = &self.confirmed_rules {
+            require_same_rules(&rules, digest)?;
+        }
+        let fields = json!({
+            "approver": approver, "rules_sha256": rules.digest()?, "scheduled": run.is_scheduled,
+        });
+        let recorded = record_task(client, "retention_run", fields).await?;
+        run.actor = recorded.entry.actor;
+        // A missing record could be the one that makes a longer rule apply.
+        let replicated = replicate(Arc::clone(console), client.clone());
+        let replicated = tokio::time::timeout(REPLICATION_TIMEOUT, replicated).await;
+        replicated.context("the replica is behind the ledger")??;
+        let (snapshot, engine) = (console.replica.snapshot()?, Engine::new(LIMITS)?);
+        let tables = engine
+            .tables(&snapshot, Some(client.tenant()), None)
+            .await?;
+        rules.check(&tables).await?;
+        let progress = |done, total| console.tasks.runs.set_progress(Some((done, total)));
+        let outcome = rules.erase(&tables, client, approver, progress).await?;
+        (run.erased, run.held) = (outcome.records, outcome.held);
+        if let Some(error) = outcome.error {
+            bail!(
+                "{} failed, first the {error}",
+                counted(outcome.failed, "record")
+            );
+        }
+        let pruned = rules.prune_replica(&console.replica, &tables, client, approver);
+        pruned.await.map(drop)
+    }
+}
+
+impl Runs {
+    fn set_progress(&self, progress: Option<(usize, usize)>) {
+        *self.progress.lock().unwrap_or_else(PoisonError::into_inner) = progress;
+    }
+
+    /// Returns the runs, newest first.
+    pub(super) fn rows(&self, state: &schedule::State) -> Vec<RunRow> {
+        let progress = *self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.try_lock().is_err().then(|| match progress {
+            Some((done, total)) => format!("Processed {done} of {}.", counted(total, "record")),
+            None => "Finding the records that are due.".to_owned(),
+        });
+        let error = self.error.lock().ok().and_then(|error| error.clone());
+        let unstored = error.map(|error| Run {
+            started: now(),
+            is_scheduled: true,
+            is_finished: true,
+            error: Some(error),
+            ..Run::default()
+        });
+        let runs = unstored.iter().chain(&state.runs);
+        runs.map(|run| RunRow::of(run, running.take())).collect()
+    }
+}
+
+impl RunRow {
+    /// `progress` describes the run if it is the one in progress.
+    fn of(run: &Run, progress: Option<String>) -> Self {
+        let counts = format!(
+            "Erased the contents of {}; skipped {} under a legal hold.",
+            counted(run.erased, "record"),
+            run.held
+        );
+        let (status, state, result) = match (&run.error, progress) {
+            (Some(error), _) => (
+                Status::Failed,
+                "Failed",
+                format!("{counts} Error: {error}."),
+            ),
+            _ if run.is_finished => (Status::Ok, "Finished", counts),
+            (None, Some(progress)) => (Status::Unknown, "Running", progress),
+            (None, None) => (
+                Status::Failed,
+                "Interrupted",
+                "The console stopped during this run. The next one erases the rest.".to_owned(),
+            ),
+        };
+        Self {
+            started: format_time(run.started),
+            is_scheduled: run.is_scheduled,
+            actor: run.actor.clone(),
+            status,
+            state,
+            result,
+        }
+    }
+}

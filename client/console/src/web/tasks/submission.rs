@@ -1,0 +1,251 @@
+//! Forms that change something: their checks, and their results.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use askama::Template;
+use axum::Form;
+use axum::extract::{FromRequest, FromRequestParts as _, Request};
+use axum::http::StatusCode;
+use axum::response::Redirect;
+use candor_client::{ChangeOptions, Client};
+use candor_ledger::digest::sha256_parts;
+use candor_ledger::entry::Subject;
+use candor_ledger::escape::escaped;
+use candor_ledger::fingerprint::name_problem;
+use serde::Deserialize;
+use tokio::sync::OnceCell;
+
+use super::status::Status;
+use crate::web::Console;
+use crate::web::error::PageError;
+use crate::web::session::{User, new_secret};
+
+/// How long a result is remembered. No session lasts longer.
+const LIFETIME: Duration = Duration::from_hours(12);
+
+/// How long a change waits for the replica, so that the next page shows its effect.
+const REPLICATION_WAIT: Duration = Duration::from_secs(3);
+
+/// A posted form whose sender and token were checked.
+pub(super) struct Submission {
+    pub(super) user: User,
+    pub(super) fields: Fields,
+    /// A digest of the session, the form's ID and its values. A duplicate has the same.
+    pub(super) key: String,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Fields(BTreeMap<String, String>);
+
+/// The hidden inputs that every such form has.
+#[derive(Template)]
+#[template(
+    source = r#"<input type="hidden" name="token" value="{{ token }}"><input type="hidden" name="form" value="{{ id }}">"#,
+    ext = "html"
+)]
+pub(super) struct Guard {
+    token: String,
+    id: String,
+}
+
+/// The result of a change, shown on the page that follows it.
+#[derive(Clone, Template)]
+#[template(path = "tasks/outcome.html")]
+pub(super) struct Outcome {
+    pub(super) status: Status,
+    pub(super) text: String,
+    /// Headings, each with its lines.
+    pub(super) details: Vec<(&'static str, Vec<String>)>,
+}
+
+/// The URL parameter that names a result.
+#[derive(Deserialize)]
+pub(super) struct Done {
+    #[serde(default)]
+    done: String,
+}
+
+/// The recent submissions, by key.
+#[derive(Default)]
+pub(super) struct Submissions(Mutex<BTreeMap<String, Arc<Submitted>>>);
+
+struct Submitted {
+    since: Instant,
+    /// The form token of the session that may see the result.
+    owner: String,
+    outcome: OnceCell<Outcome>,
+}
+
+impl FromRequest<Arc<Console>> for Submission {
+    type Rejection = PageError;
+
+    async fn from_request(request: Request, console: &Arc<Console>) -> Result<Self, PageError> {
+        let (mut parts, body) = request.into_parts();
+        let user = User::from_request_parts(&mut parts, console).await?;
+        let form = Form::from_request(Request::from_parts(parts, body), console).await;
+        let Form(mut fields): Form<BTreeMap<String, String>> =
+            form.map_err(|error| PageError::Status(error.status(), error.body_text()))?;
+        user.check_form(fields.get("token").map_or("", String::as_str))?;
+        // Scripts send no ID, and mean each of their requests.
+        fields.entry("form".to_owned()).or_insert_with(new_secret);
+        let key = hex::encode(sha256_parts(&[&serde_json::to_vec(&fields)?]));
+        let fields = Fields(fields);
+        Ok(Self { user, fields, key })
+    }
+}
+
+impl Submission {
+    /// Makes a change once, and redirects to the page that shows its result. The change completes
+    /// even if the browser disconnects. A duplicate waits for it, and repeats it only if it failed.
+    pub(super) async fn once(
+        &self,
+        console: &Arc<Console>,
+        page: &str,
+        change: impl Future<Output = anyhow::Result<Outcome>> + Send + 'static,
+    ) -> Result<Redirect, PageError> {
+        let submitted = console.tasks.submissions.open(self);
+        let (console, client) = (Arc::clone(console), self.user.client.clone());
+        let task = tokio::spawn(async move {
+            submitted.outcome.get_or_try_init(|| change).await?;
+            // The change is made. If the replica lags, pages say which checkpoint they show.
+            drop(tokio::time::timeout(REPLICATION_WAIT, replicate(console, client)).await);
+            anyhow::Ok(())
+        });
+        task.await?.map_err(explain)?;
+        Ok(Redirect::to(&format!("{page}?done={}", self.key)))
+    }
+}
+
+/// Waits until the replica has every entry that the client has seen sealed.
+pub(super) async fn replicate(console: Arc<Console>, client: Client) -> anyhow::Result<()> {
+    let size = client.checkpoint(None).await?.size();
+    loop {
+        console.replica.refresh().await?;
+        if console.replica.snapshot()?.checkpoint.size() >= size {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Turns a node's refusal of a token into a message for its holder.
+pub(super) fn explain(error: anyhow::Error) -> PageError {
+    match error.downcast_ref() {
+        Some(candor_client::Error::Rejected { code, message, .. })
+            if code == "PERMISSION_DENIED" =>
+        {
+            let text = format!(
+                "Your token may not do this, and nothing was changed: {message}. Ask an operator \
+                 for a token with that right, and sign in with it."
+            );
+            PageError::Status(StatusCode::FORBIDDEN, text)
+        }
+        _ => error.into(),
+    }
+}
+
+/// Fails unless the client may erase. The nodes check the right before the request, and no valid
+/// erasure has an empty reason.
+pub(super) async fn require_erase_right(client: &Client) -> anyhow::Result<()> {
+    let subject = Subject::Decision(super::CASE.to_owned());
+    let options = ChangeOptions::default();
+    match client.erase(&subject, [0; 32], "", "", options).await {
+        Err(candor_client::Error::Rejected { code, .. }) if code == "INVALID_FIELD" => Ok(()),
+        Err(error) => Err(error.into()),
+        Ok(_) => anyhow::bail!("a node accepted an erasure without a reason"),
+    }
+}
+
+impl Fields {
+    /// Returns a field without surrounding spaces. It is empty if it is absent.
+    pub(super) fn get(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", |value| value.trim())
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    pub(super) fn optional(&self, name: &str) -> Option<String> {
+        Some(self.get(name).to_owned()).filter(|value| !value.is_empty())
+    }
+
+    /// Returns a field that becomes permanent as one word.
+    pub(super) fn word(&self, name: &str) -> anyhow::Result<String> {
+        let word = self.get(name);
+        match name_problem(word) {
+            Some(problem) => anyhow::bail!("The {name} `{}` {problem}.", escaped(word)),
+            None => Ok(word.to_owned()),
+        }
+    }
+
+    /// Like [`Self::word`], but also refuses a word that would make a person's name permanent.
+    pub(super) fn word_without(&self, name: &str, person: &str) -> anyhow::Result<String> {
+        let squash = |text: &str| {
+            let letters = text.chars().filter(|char| char.is_alphanumeric());
+            letters.collect::<String>().to_lowercase()
+        };
+        let (word, person) = (squash(self.get(name)), squash(person));
+        // A very short ID, such as `17`, is part of many innocent words.
+        let names_person = word == person || (person.len() > 3 && word.contains(&person));
+        anyhow::ensure!(
+            word.is_empty() || !names_person,
+            "The {name} contains the person's identifier, and would stay in the ledger \
+             permanently. Nothing was changed: use other words."
+        );
+        self.word(name)
+    }
+
+    pub(super) fn require_confirmation(&self) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            self.get("confirmed") == "yes",
+            "Nothing was erased: confirm that the erasure cannot be undone."
+        );
+        Ok(())
+    }
+}
+
+impl Guard {
+    pub(super) fn new(user: &User) -> Self {
+        Self {
+            token: user.form_token.clone(),
+            id: new_secret(),
+        }
+    }
+}
+
+impl Outcome {
+    pub(super) fn new(status: Status, text: String) -> Self {
+        Self {
+            status,
+            text,
+            details: Vec::new(),
+        }
+    }
+}
+
+impl Done {
+    pub(super) fn outcome(&self, console: &Console, user: &User) -> Option<Outcome> {
+        let all = console.tasks.submissions.0.lock().ok()?;
+        let own = all.get(&self.done)?;
+        let outcome = own.outcome.get().filter(|_| own.owner == user.form_token);
+        outcome.cloned()
+    }
+}
+
+impl Submissions {
+    fn open(&self, submission: &Submission) -> Arc<Submitted> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, submitted| submitted.since.elapsed() < LIFETIME);
+        let submitted = all.entry(submission.key.clone()).or_insert_with(|| {
+            Arc::new(Submitted {
+                since: Instant::now(),
+                owner: submission.user.form_token.clone(),
+                outcome: OnceCell::new(),
+            })
+        });
+        Arc::clone(submitted)
+    }
+}

@@ -1,0 +1,512 @@
+"""Does a compliance officer's tasks in a browser, and checks their effect with the CLI.
+
+`support.py` describes the set-up. The cluster must run its anchor and watcher. All data is
+synthetic.
+"""
+
+from __future__ import annotations
+
+import http.server
+import json
+import os
+import re
+import signal
+import subprocess
+import threading
+import time
+import unittest
+import uuid
+from collections.abc import Callable
+from pathlib import Path
+from subprocess import DEVNULL
+
+from playwright.sync_api import Locator, Page
+from support import CANDOR, TIMEOUT_S, BrowserTest, run, serve
+
+CLUSTER = Path(os.environ["CANDOR_CONFIG"]).parent
+RIGHTS = {"console": "audit,read,write", "dpo": "audit,read,write", "viewer": "audit,read"}
+OLD = "2020-01-01T00:00:00Z"
+TSA_CONFIG = """[tsa]
+default_tsa = it
+[it]
+serial = serial
+default_policy = 1.2.3.4
+signer_cert = tsa.pem
+signer_key = tsa.key
+signer_digest = sha256
+digests = sha256
+"""
+
+
+def wait_until(condition: Callable[[], object]) -> None:
+    """Polls a condition."""
+    until = time.monotonic() + TIMEOUT_S
+    while not condition():
+        assert time.monotonic() < until, "the condition never held"
+        time.sleep(0.2)
+
+
+def text(page: Page | Locator) -> str:
+    """Returns the visible text of a page or of one element."""
+    element = page.locator("main") if isinstance(page, Page) else page
+    return " ".join(element.inner_text().split())
+
+
+def press(within: Page | Locator, button: str) -> None:
+    """Submits a form, and waits for the next page."""
+    page = within if isinstance(within, Page) else within.page
+    with page.expect_navigation():
+        within.get_by_role("button", name=button, exact=True).click()
+
+
+def fields(form: Locator) -> dict[str, str]:
+    """Returns what a form would send."""
+    return form.evaluate("form => Object.fromEntries(new FormData(form))")
+
+
+def item(page: Page, title: str) -> str:
+    """Returns an item of a checklist, beginning with its status."""
+    heading = page.get_by_role("heading", name=title, exact=True)
+    return text(page.locator(".checklist > li", has=heading))
+
+
+class Authority(http.server.BaseHTTPRequestHandler):
+    """A time-stamp authority made of `openssl ts`."""
+
+    def do_POST(self) -> None:
+        """Responds with a token."""
+        folder = self.server.folder
+        (folder / "query").write_bytes(self.rfile.read(int(self.headers["content-length"])))
+        reply = ["openssl", "ts", "-reply", "-config", "tsa.cnf", "-queryfile", "query"]
+        token = subprocess.run(reply, cwd=folder, capture_output=True, check=True).stdout
+        self.send_response(200)
+        self.send_header("content-length", str(len(token)))
+        self.end_headers()
+        self.wfile.write(token)
+
+    def log_message(self, *_: object) -> None:
+        """Logs nothing."""
+
+
+class Tasks(BrowserTest):
+    """Tests that share a tenant of their own. The signed-in user is `dpo`."""
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        super().setUpClass()
+        cls.tenant = f"t-{uuid.uuid4().hex[:8]}"
+        for actor in RIGHTS:
+            cls.issue(actor)
+        config = (cls.folder / "viewer.toml").read_text()
+        for endpoint in re.findall(r'"http://[^"]*"', re.search("endpoints = .*", config)[0]):
+            one = cls.folder / "one.toml"
+            one.write_text(re.sub("endpoints = .*", f"endpoints = [{endpoint}]", config))
+            find = [CANDOR, "record", "find", "--kind", "model", "--config", str(one)]
+            wait_until(lambda find=find: not subprocess.call(find, stdout=DEVNULL, stderr=DEVNULL))
+        loan = {"model": "credit", "prediction": "declined", "explanation": "Too little income."}
+        call = {"kind": "inference", "decision": "calls", "model": "llm"}
+        tokens = {"input": 2_000_000, "output": 500_000}
+        cls.add(
+            {**loan, "decision": "ada-1", "person": "Ada Example"},
+            {**loan, "decision": "ada-2", "person": "Ada Example", "prediction": "<b>yes</b>"},
+            {**loan, "decision": "bo-1", "person": "bo@example.com"},
+            {**loan, "decision": "bo-2", "person": "bo@example.com"},
+            *(
+                {**loan, "decision": f"old-{at}", "category": "old", "timestamp": OLD}
+                for at in "12"
+            ),
+            {"decision": "unreviewed", "model": "m", "review_required": True, "timestamp": OLD},
+            {**call, "tokens": tokens},
+            {**call, "tokens_saved": tokens, "served_from": "exact"},
+            {**call, "tokens_saved": tokens, "served_from": "semantic"},
+            {**call, "tokens_saved": tokens, "served_from": "exact", "model": "unpriced"},
+        )
+        cls.replica = cls.folder / "replica"
+        cls.console, cls.url, _ = cls.serve(cls.replica, "console")
+        cls.signed_in, cls.viewer = cls.sign_in(cls.url, "dpo"), cls.sign_in(cls.url, "viewer")
+
+    @classmethod
+    def issue(cls, actor: str) -> None:
+        """Issues a token, and writes a configuration that uses it."""
+        token = cls.folder / f"{actor}.token"
+        options = ["--tenant", cls.tenant, "--actor", actor, "--rights", RIGHTS[actor]]
+        run(CANDOR, "keys", "token", "--file", f"{CLUSTER}/tokens", *options, "--out", str(token))
+        endpoints = re.search("endpoints = .*", (CLUSTER / "client.toml").read_text())[0]
+        (cls.folder / f"{actor}.toml").write_text(
+            f'{endpoints}\ntenant = "{cls.tenant}"\ntoken_file = "{token}"\n'
+            f'policy_file = "{CLUSTER}/policy"\n'
+        )
+
+    @classmethod
+    def serve(cls, replica: Path, actor: str, *options: str) -> tuple:
+        """Starts a console with an actor's token."""
+        config = ["--config", str(cls.folder / f"{actor}.toml")]
+        console, url, link = serve(replica, *config, entries=16_384, serve_options=options)
+        cls.addClassCleanup(console.wait)
+        cls.addClassCleanup(console.send_signal, signal.SIGINT)
+        return console, url, link
+
+    @classmethod
+    def sign_in(cls, url: str, actor: str):
+        """Returns a browser context in which the actor is signed in."""
+        context, token = cls.context(), (cls.folder / f"{actor}.token").read_text()
+        response = context.request.post(f"{url}/sign-in", form={"token": token}, max_redirects=0)
+        assert response.status == http.HTTPStatus.SEE_OTHER, response.text()
+        return context
+
+    @classmethod
+    def candor(cls, *arguments: str, code: int = 0) -> str:
+        """Runs the CLI as the actor `console`."""
+        return run(CANDOR, *arguments, "--config", str(cls.folder / "console.toml"), code=code)
+
+    @classmethod
+    def add(cls, *records: dict) -> None:
+        """Imports records."""
+        file = cls.folder / "records.jsonl"
+        file.write_text("".join(json.dumps(record) + "\n" for record in records))
+        cls.candor("record", "import", str(file))
+
+    def records(self, *search: str) -> list[dict]:
+        """Returns the matching ledger entries, newest first."""
+        found = self.candor("record", "find", *search, "--output", "json")
+        return json.JSONDecoder().raw_decode(found)[0]["entries"]
+
+    def contents(self, case: str) -> str:
+        """Returns a case's timeline with its contents."""
+        return self.candor("record", "show", case, "--contents")
+
+    def open(self, path: str, expected: str = "") -> Page:
+        """Opens a page, and reloads it until it has the expected text."""
+        page = self.page()
+
+        def is_loaded() -> bool:
+            self.assertEqual(page.goto(self.url + path).status, 200, text(page))
+            return expected in text(page)
+
+        wait_until(is_loaded)
+        return page
+
+    def assert_guarded(self, form: Locator, right: str = "write", **more: str) -> None:
+        """Checks that a filled form fails from another origin, session or user."""
+        url, sent = self.url + form.get_attribute("action"), fields(form) | more
+        foreign = {"Origin": "http://127.0.0.1:1"}
+        own = self.viewer.request.get(f"{self.url}/retention/rules").text()
+        own = {"token": re.search(r'name="token" value="(\w+)"', own)[1]}
+        for response, message in [
+            (self.signed_in.request.post(url, form=sent, headers=foreign), "from another page"),
+            (self.viewer.request.post(url, form=sent), "from another session"),
+            (self.viewer.request.post(url, form=sent | own), f"may not do this.*`{right}`"),
+        ]:
+            self.assertRegex(response.text(), message)
+            self.assertEqual(response.status, 403)
+
+    def press_twice(self, form: Locator, button: str, **more: str) -> None:
+        """Submits a form, and then its duplicate, which must get the same result."""
+        url, sent = self.url + form.get_attribute("action"), fields(form) | more
+        press(form, button)
+        self.assertEqual(self.signed_in.request.post(url, form=sent).url, form.page.url)
+
+    def hold(self, case: str, action: str) -> None:
+        """Sets or lifts a legal hold."""
+        page = self.open("/retention")
+        form = page.get_by_role("form", name="Legal hold")
+        form.get_by_label("Case").fill(case)
+        form.get_by_label("Action").select_option(action)
+        form.get_by_label("Approver").fill("legal")
+        self.assert_guarded(form)
+        self.press_twice(form, "Submit")
+        self.assertIn("under the actor dpo", text(page))
+
+    def test_an_access_request_is_answered_and_recorded_without_the_name(self) -> None:
+        page = self.open("/access-request")
+        page.get_by_label("identifier").fill("Ada Example")
+        press(page, "Look up")
+        self.assertIn("Cases 2 Records naming the person 2 Records with contents 2", text(page))
+        self.assertIn("credit <b>yes</b> 1 Stored", text(page))
+        self.assertNotIn("bo-1", text(page))
+        self.assert_accessible(page, "access-request")
+        with page.expect_download() as download:
+            page.get_by_role("button", name="Download the report").click()
+        self.assertIn("Too little income.", download.value.path().read_text())
+
+        form = page.locator("form[action$=answered]")
+        form.get_by_label("received").fill("2026-05-14")
+        form.get_by_label("Approver").fill("anna")
+        form.get_by_label("Note").fill("Posted to Ada Example.")
+        self.assert_guarded(form)
+        self.press_twice(form, "Record the answer")
+        self.assertIn("report with contents anna dpo", text(page))
+        [entry] = self.records("--kind", "access", "--person", "Ada Example")
+        self.assertRegex(json.dumps(entry), r'"actor": "dpo".*"received": "2026-05-14"')
+        self.assertNotIn("Ada", json.dumps(entry))
+
+    def test_an_erasure_is_previewed_and_stops_at_a_hold(self) -> None:
+        def preview() -> tuple[Page, Locator]:
+            page = self.open("/erase")
+            page.get_by_label("identifier").fill("bo@example.com")
+            press(page, "Preview")
+            form = page.locator("form[action$=confirm]")
+            form.get_by_label("Approver").fill("anna")
+            form.get_by_label("I understand").check()
+            return page, form
+
+        self.hold("bo-2", "set")
+        page, form = preview()
+        self.assertIn("bo-2 Blocked Nothing", text(page))
+        self.assertRegex(text(page), r"bo-1 Erase key of entry \d+, \w+ of entry")
+        self.assert_accessible(page, "erase")
+        self.assert_guarded(form)
+        for change, message in [
+            ({"reason": "asked-by-BO@example.com"}, "would stay in the ledger"),
+            ({"confirmed": ""}, "Nothing was erased"),
+        ]:
+            sent = self.signed_in.request.post(
+                f"{self.url}/erase/confirm", form=fields(form) | change
+            )
+            self.assertIn(message, sent.text())
+        self.assertIn("Too little income.", self.contents("bo-1"))
+
+        self.press_twice(form, "Erase permanently")
+        self.assertIn("The erasure is incomplete: a legal hold blocks part of it", text(page))
+        self.assertIn("Earlier backups and downloaded reports keep their copies", text(page))
+        self.assert_accessible(page, "erase-result")
+        self.assertIn("with the approval of anna; reason: gdpr-17", self.contents("bo-1"))
+        self.assertIn("Too little income.", self.contents("bo-2"))
+        [request] = self.records("--kind", "erasure")
+        self.assertRegex(json.dumps(request), r'"actor": "dpo".*"erasure_target": "sha3-256:')
+
+        self.hold("bo-2", "lift")
+        self.assertEqual(len(self.records("--kind", "hold", "--decision", "bo-2")), 2)
+        page, form = preview()
+        press(form, "Erase permanently")
+        self.assertIn("Erased 2 values on all nodes, under the actor dpo", text(page))
+        self.assertNotIn("Too little income.", self.contents("bo-2"))
+
+    def test_retention_is_edited_run_and_scheduled(self) -> None:
+        self.hold("old-2", "set")
+        page = self.open("/retention", "No retention rules are configured")
+        self.assertIn("Schedule Off", text(page))
+        page.get_by_role("link", name="Edit the rules").click()
+        page.get_by_label("Regulation").select_option("pci-dss")
+        page.get_by_label("Days", exact=True).fill("30")
+        page.get_by_label("Only cases where").fill("category = 'old'")
+        press(page, "Preview")
+        self.assertIn("less than the 366 days", text(page))
+        page.get_by_label("Days", exact=True).first.fill("400")
+        press(page, "Preview")
+        self.assertIn("pci-dss At least 400 days category = 'old' 1 1 0", text(page))
+        self.assert_accessible(page, "retention-rules")
+        save = page.get_by_role("button", name="Save the rules").get_attribute("value")
+        self.assert_guarded(page.locator("form[action$=rules]"), save=save)
+        self.assertFalse((self.replica / "retention.toml").exists())
+        self.press_twice(page.locator("form[action$=rules]"), "Save the rules", save=save)
+
+        form = page.get_by_role("form", name="Run now")
+        form.get_by_label("Approver").fill("anna")
+        form.get_by_label("I understand").check()
+        self.assert_guarded(form)
+        stale = fields(form) | {"rules": "0"}
+        refused = self.signed_in.request.post(f"{self.url}/retention/run", form=stale)
+        self.assertIn("The rules have changed", refused.text())
+        self.assertIn("Too little income.", self.contents("old-1"))
+        self.press_twice(form, "Erase what is due")
+        page = self.open(
+            "/retention", "Finished User dpo Erased the contents of 1 record; skipped 1"
+        )
+        self.assertIn("reason: retention:pci-dss", self.contents("old-1"))
+        self.assertIn("Too little income.", self.contents("old-2"))
+
+        form = page.get_by_role("form", name="Schedule")
+        form.get_by_label("Approver").fill("nightly")
+        form.get_by_label("I understand").check()
+        self.assert_guarded(form, action="on")
+        self.press_twice(form, "Switch on", action="on")
+        self.assertIn("own token, of the actor console Switched on by dpo", text(page))
+        self.assert_accessible(page, "retention")
+        self.hold("old-2", "lift")
+
+        # A token that has lost its right must fail visibly.
+        page = self.restart_after_the_next_run("viewer", "Failed Schedule")
+        self.assertIn("The last run did not succeed", text(page))
+        self.assertIn("Too little income.", self.contents("old-2"))
+        page = self.restart_after_the_next_run("console", "Finished Schedule console Erased")
+        self.assertRegex(text(page), r"Next run \S+ 03:00:00 UTC")
+        self.assertIn("with the approval of nightly", self.contents("old-2"))
+        self.assert_guarded(page.get_by_role("form", name="Schedule"), action="off")
+        press(page, "Switch off")
+        self.assertIn("Schedule Off", text(page))
+        trail = map(json.dumps, reversed(self.records("--kind", "console_task")))
+        trail = (re.search(r'"actor": "(\w+)".*"task": "retention_(\w+)"', one) for one in trail)
+        self.assertEqual(
+            [" ".join(found.groups()) for found in trail if found],
+            [
+                "dpo rules_saved",
+                "dpo run",
+                "dpo schedule_on",
+                "console schedule_accepted",
+                "console run",
+                "dpo schedule_off",
+            ],
+        )
+
+    def restart_after_the_next_run(self, actor: str, expected: str) -> Page:
+        """Restarts the console as if it had been down when a run was due."""
+        cls = type(self)
+        cls.console.send_signal(signal.SIGINT)
+        cls.console.wait()
+        file = self.replica / "retention-schedule.json"
+        file.write_text(re.sub('"next": ".*"', f'"next": "{OLD}"', file.read_text()))
+        cls.console, cls.url, _ = self.serve(self.replica, actor)
+        cls.signed_in, cls.viewer = self.sign_in(cls.url, "dpo"), self.sign_in(cls.url, "viewer")
+        return self.open("/retention", expected)
+
+    def test_a_cached_answer_lists_who_was_served_and_is_revoked(self) -> None:
+        request, answer = self.folder / "request.json", self.folder / "answer"
+        request.write_text('{"model": "chat", "messages": [{"role": "user", "content": "Hi"}]}')
+        answer.write_text("Hello")
+        key = ["--request", str(request), "--model-version", "1", "--hardware-class", "cpu"]
+        stored = self.candor("set", *key, "--ttl", "1h", str(answer))
+        fingerprint = re.search(r"sha3-256:(\w+)", stored)[1]
+        run(CANDOR, "get", *key, "--config", str(self.folder / "viewer.toml"))
+        read = int(re.search(r"recorded as entry (\d+)", self.candor("get", *key))[1])
+        call = ["--kind", "inference", "--field", "model=chat", "--field", "served_from=exact"]
+        for field in (f"read_seq={read}", f"fingerprint=sha3-256:{fingerprint}"):
+            call += ["--field", field]
+        self.candor("record", "add", "chat-7", *call, "--field", "gateway_caller=help-desk")
+
+        self.open("/cached-answers", fingerprint[:12])
+        page = self.open(f"/cached-answers/{fingerprint}", "console help-desk chat-7")
+        for query, matches in [("' OR TRUE --", 0), (fingerprint[:8], 1), ("chat-7", 1)]:
+            page.goto(f"{self.url}/cached-answers")
+            page.get_by_label("Case, person, trace or fingerprint", exact=True).fill(query)
+            press(page, "Find")
+            self.assertEqual(page.get_by_role("link", name=fingerprint[:12]).count(), matches)
+        self.assert_accessible(page, "cached-answers")
+        page.get_by_role("link", name=fingerprint[:12]).click()
+        with page.expect_download() as download:
+            page.get_by_role("link", name=re.compile("CSV")).click()
+        rows = [row.split(",") for row in download.value.path().read_text().splitlines()]
+        self.assertEqual([row[1] for row in rows], ["served_to", "console", "viewer"])
+        self.assert_accessible(page, "cached-answer")
+
+        form = page.locator("form[action$=revoke]")
+        form.get_by_label("Reason").select_option("incorrect")
+        form.get_by_label("Ticket").fill("INC-7")
+        self.assert_guarded(form)
+        self.press_twice(form, "Revoke")
+        self.assertIn("Revoked dpo incorrect (INC-7)", text(page))
+        self.assertIn("Latest output Revoked", text(page))
+        self.assertIn("miss: revoked", self.candor("get", *key, code=3))
+
+    def test_savings_use_stored_prices_and_name_the_models_without_one(self) -> None:
+        page = self.open("/savings", "Saved Unknown")
+        page.get_by_label("Input price of llm").fill("2.5")
+        page.get_by_label("Output price of llm").fill("10")
+        page.get_by_label("Currency").fill("eur")
+        form = page.locator("main form[action='/savings'][method=post]")
+        self.assert_guarded(form)
+        for price in ("-1", "NaN", "inf", ""):
+            sent = {
+                name: price if value == "2.5" else value for name, value in fields(form).items()
+            }
+            refused = self.signed_in.request.post(f"{self.url}/savings", form=sent)
+            self.assertEqual(refused.status, 422, price)
+        self.press_twice(form, "Save the prices")
+        # One call and two hits, each of 2 * 2.5 + 0.5 * 10.
+        self.assertIn("llm 3 2 66.7% 5,000,000 10.00 EUR 20.00 EUR", text(page))
+        self.assertRegex(text(page), r"they have no price: .*unpriced \(1 hit\)")
+        self.assert_accessible(page, "savings")
+        self.assertIn("Saved 20.00 EUR", self.viewer_text("/savings"))
+        self.assertIn("No model call", self.viewer_text("/savings?until=2021-01-01"))
+        saved = [one for one in self.records("--actor", "dpo") if "prices_saved" in str(one)]
+        self.assertEqual(len(saved), 1)
+
+    def viewer_text(self, path: str) -> str:
+        """Returns a page as another user sees it."""
+        with self.viewer.new_page() as page:
+            page.goto(self.url + path)
+            return text(page)
+
+    def test_readiness_passes_nothing_without_evidence(self) -> None:
+        page = self.open("/readiness", "Last full check")
+        for title, expected in {
+            "The replica matches the ledger": "Passed",
+            "The trust policy pins this ledger": "Passed",
+            "Witnesses": "Needs attention .*lists no witness",
+            "Daily anchors": "Unknown",
+            "No records are missing": "Unknown",
+            "Approvers are named": "Needs attention",
+            "Deciding models have mandates": "Needs attention .*without a mandate: credit",
+            "Cases are within what was approved": "Failed",
+            "No review is overdue": "Failed .*1 decision, of which 1 for more than 30 days",
+            "An old case can be retrieved": "Passed .*of 2020-01-01",
+            "A backup was started recently": "Unknown",
+            "A tenant key protects pseudonyms": "Needs attention",
+            "Retention runs on a schedule": "Needs attention",
+        }.items():
+            self.assertRegex(item(page, title), f"^{expected}")
+        self.assert_accessible(page, "readiness")
+        review = ["--kind", "review", "--field", "action=confirm", "--field", "reviewer=anna"]
+        self.candor("record", "add", "unreviewed", *review)
+        page = self.open("/readiness", "Waiting for review: 0")
+        self.assertRegex(item(page, "No review is overdue"), "^Passed")
+
+    def test_witnesses_time_stamps_and_anchors_are_verified(self) -> None:
+        policy, anchors = self.anchor_once()
+        options = ["--auditor-policy", str(policy), "--anchors", str(anchors)]
+        _, url, _ = self.serve(self.folder / "outside", "viewer", *options)
+        page = self.sign_in(url, "viewer").new_page()
+
+        def wait_for(*expected: str) -> None:
+            wait_until(lambda: page.goto(f"{url}/witnesses") and expected[0] in text(page))
+            for one in expected:
+                self.assertIn(one, text(page))
+
+        wait_for("Witnesses Passed", "Time stamps Passed", "Daily anchors Passed")
+        self.assertRegex(item(page, "watcher"), r"^Passed watcher Replayed and cosigned .* ago")
+        self.assertIn("1 anchored day with 1 verified time stamp", text(page))
+
+        # A checkpoint of another history.
+        [file] = anchors.glob("*.checkpoint")
+        origin, size, root, rest = file.read_text().split("\n", 3)
+        file.write_text("\n".join([origin, size, "AB"[root[0] == "A"] + root[1:], rest]))
+        wait_for("Daily anchors Failed", "is not part of this ledger's history")
+        self.assert_accessible(page, "witnesses")
+
+        # What the ledger claims counts for nothing without the parties' keys.
+        policy.write_text((CLUSTER / "policy").read_text())
+        wait_for("Witnesses Needs attention", "Time stamps Unknown")
+        self.assertRegex(item(page, "watcher.local/checker"), "^Unknown")
+
+    def anchor_once(self) -> tuple[Path, Path]:
+        """Stores a time stamp and a daily anchor. Returns the auditors' policy and the anchors."""
+        folder = self.folder / "anchor"
+        folder.mkdir()
+        (folder / "tsa.cnf").write_text(TSA_CONFIG)
+        (folder / "serial").write_text("01\n")
+        (folder / "empty.cnf").write_text("")
+        certificate = (
+            "openssl req -x509 -config empty.cnf -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+            " -subj /CN=notary -keyout tsa.key -out tsa.pem"
+            " -addext extendedKeyUsage=critical,timeStamping"
+        )
+        subprocess.run(certificate.split(), cwd=folder, capture_output=True, check=True)
+        config = folder / "anchor.toml"
+        with http.server.HTTPServer(("127.0.0.1", 0), Authority) as server:
+            server.folder = folder
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+            config.write_text(
+                f'client = "{CLUSTER}/anchor-client.toml"\nstate = "state"\n'
+                '[daily]\nto = "anchors"\n[[timestamps.authority]]\nname = "notary"\n'
+                f'url = "http://127.0.0.1:{server.server_port}/"\ncertificate = "tsa.pem"\n'
+            )
+            run(CANDOR, "anchor", "--config", str(config), "--once")
+            server.shutdown()
+        trust = ["--config", str(config), "--trust", f"{CLUSTER}/witnessed.policy"]
+        policy = folder / "auditor.policy"
+        policy.write_bytes(subprocess.check_output([CANDOR, "anchor", "policy", *trust]))
+        return policy, folder / "anchors"
+
+
+if __name__ == "__main__":
+    unittest.main()
