@@ -1,6 +1,7 @@
 //! Tests the store against an in-memory model.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
+mod archiving;
 mod crash;
 mod damage;
 mod repairing;
