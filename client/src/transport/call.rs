@@ -305,7 +305,12 @@ impl<'a> Attempts<'a> {
         if failure.missed_deadline() && self.failures.last.is_some() {
             return Err(self.give_up());
         }
-        self.failures.last = Some(failure.to_string());
+        // An attempt that the deadline cut short says less than the error before it.
+        let is_cut_short = matches!(failure, AttemptError::Status { code: None, .. })
+            && Instant::now() >= self.deadline;
+        if !is_cut_short || self.failures.last.is_none() {
+            self.failures.last = Some(failure.to_string());
+        }
         match failure {
             AttemptError::Verification(error) => self.after_rejected_response(error, channel).await,
             AttemptError::Status {
