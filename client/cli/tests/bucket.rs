@@ -1,4 +1,4 @@
-//! `candor backup` and `candor anchor` against third-party programs: S3-compatible servers, a
+//! `candor backup`, `candor anchor` and archives against third-party programs: S3-compatible servers, a
 //! witness and OpenSSL.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
@@ -25,6 +25,8 @@ mod common;
 
 #[path = "anchor/mod.rs"]
 mod anchor;
+#[path = "archive/mod.rs"]
+mod archive;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 /// The access key ID and the secret key for the mock server.

@@ -19,7 +19,7 @@ use self::servers::{Minio, is_waived, wait_for_port, witness};
 use crate::common::{KillOnDrop, candor, free_ports, log, output_text, shell};
 
 mod authority;
-mod servers;
+pub(crate) mod servers;
 
 const PATHS: &str = "client = \"as-anchor.toml\"\nstate = \"state\"\n";
 

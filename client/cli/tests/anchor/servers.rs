@@ -9,12 +9,12 @@ use crate::TIMEOUT;
 use crate::common::{KillOnDrop, log, output_text};
 
 /// Returns whether `CANDOR_CI_WAIVE` names a tool. `.ci/run` reports what was waived.
-pub(super) fn is_waived(tool: &str) -> bool {
+pub(crate) fn is_waived(tool: &str) -> bool {
     let waived = std::env::var("CANDOR_CI_WAIVE").unwrap_or_default();
     waived.split(',').any(|name| name == tool)
 }
 
-pub(super) fn wait_for_port(port: u16) {
+pub(crate) fn wait_for_port(port: u16) {
     let deadline = Instant::now() + TIMEOUT;
     while TcpStream::connect(("127.0.0.1", port)).is_err() {
         assert!(Instant::now() < deadline, "nothing listens on port {port}");
@@ -23,7 +23,7 @@ pub(super) fn wait_for_port(port: u16) {
 }
 
 /// Starts `aics-witness` for the log with this head key, and returns its own verifier key.
-pub(super) fn witness(root: &Path, name: &str, port: u16, head_key: &str) -> (String, KillOnDrop) {
+pub(crate) fn witness(root: &Path, name: &str, port: u16, head_key: &str) -> (String, KillOnDrop) {
     let folder = root.join(name);
     std::fs::create_dir(&folder).unwrap();
     let command = |arguments: String| {
@@ -51,7 +51,7 @@ pub(super) fn witness(root: &Path, name: &str, port: u16, head_key: &str) -> (St
 }
 
 /// A `MinIO` server.
-pub(super) struct Minio {
+pub(crate) struct Minio {
     port: u16,
     _server: KillOnDrop,
 }
@@ -59,7 +59,7 @@ pub(super) struct Minio {
 impl Minio {
     const SECRET: &str = "test-secret";
 
-    pub(super) fn start(root: &Path, port: u16) -> Self {
+    pub(crate) fn start(root: &Path, port: u16) -> Self {
         let server = Command::new("minio")
             .args(["server", "minio", "--certs-dir", "minio-certs", "--address"])
             .arg(format!("127.0.0.1:{port}"))
@@ -80,7 +80,7 @@ impl Minio {
     }
 
     /// Points a command at this server, and at no other.
-    pub(super) fn configure(&self, command: &mut Command) {
+    pub(crate) fn configure(&self, command: &mut Command) {
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("AWS_") {
                 command.env_remove(name);
@@ -99,7 +99,7 @@ impl Minio {
     }
 
     /// Runs Python statements in which `s3` is a client of this server.
-    pub(super) fn python(&self, statements: &str) {
+    pub(crate) fn python(&self, statements: &str) {
         wait_for_port(self.port);
         let python = std::env::var("CANDOR_PYTHON").unwrap_or_else(|_| "python3".to_owned());
         let mut command = Command::new(python);
