@@ -88,17 +88,23 @@ fn is_broken_pipe(error: &anyhow::Error) -> bool {
     error.is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
 }
 
-async fn run(arguments: Arguments) -> anyhow::Result<()> {
-    let static_output = match &arguments.command {
-        Command::ParquetToJson => return parquet_rows::print(),
+/// Returns the output of a command that needs no cluster.
+fn static_output(command: &Command) -> Option<String> {
+    match command {
         Command::Query { name: None, .. } => Some(saved::list()),
         Command::Retention(RetentionCommand::Example) => {
             Some(retention::EXAMPLE.trim_end().to_owned())
         }
         Command::Retention(RetentionCommand::Presets) => Some(retention::presets()),
         _ => None,
-    };
-    if let Some(text) = static_output {
+    }
+}
+
+async fn run(arguments: Arguments) -> anyhow::Result<()> {
+    if matches!(arguments.command, Command::ParquetToJson) {
+        return parquet_rows::print();
+    }
+    if let Some(text) = static_output(&arguments.command) {
         println!("{text}");
         return Ok(());
     }

@@ -123,7 +123,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         // As in `candor feed | head`.
         Err(error) if error.is::<ClosedPipe>() && args.cursor.is_none() => Ok(ExitCode::SUCCESS),
         Err(error) if error.is::<Rejected>() => {
-            error::report(&error, output);
+            error::report(&error, output, false);
             Ok(ExitCode::from(REJECTED))
         }
         Err(error) => Err(error),

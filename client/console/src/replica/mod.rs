@@ -181,9 +181,10 @@ impl Replica {
         };
         Ok(if matches_ledger {
             let as_of = as_of(&checkpoint, self.store.start());
-            CheckResult::Valid(format!(
-                "the {end} stored entries match the ledger, {as_of}"
-            ))
+            CheckResult::Valid(match end.0 {
+                0 => format!("there is no segment to recheck yet, {as_of}"),
+                _ => format!("the {end} stored entries match the ledger, {as_of}"),
+            })
         } else {
             let folder = self.store.folder().display();
             CheckResult::Invalid(format!(
