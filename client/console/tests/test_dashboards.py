@@ -83,8 +83,8 @@ class Dashboards(BrowserTest):
         root, child, leaf, other = (f"{RUN}0000000{at}" for at in range(4))
         spans = [
             {"kind": "tool", "tool": "<i>leaf", "span_id": leaf, "parent_span_id": child},
-            {"kind": "agent", "agent_id": "planner", "span_id": root},
-            {"kind": "agent", "agent_id": "worker", "span_id": child, "parent_span_id": root},
+            {"kind": "agent", "agent": "planner", "span_id": root},
+            {"kind": "agent", "agent": "worker", "span_id": child, "parent_span_id": root},
             {"kind": "tool", "tool": "other", "span_id": other, "parent_span_id": root},
         ]
         decision = {"model": MODEL, "prediction": "no", "occurred": "2019-03-02T10:00:00Z"}
@@ -234,7 +234,7 @@ class Dashboards(BrowserTest):
         self.assertCountEqual(tree, [["planner", 1], ["worker", 2], ["<i>leaf", 3], ["other", 2]])
         self.assert_accessible(page, "/trace")
         seq = page.get_by_role("link", name="worker").get_attribute("href").split("=")[1]
-        self.assertIn('"agent_id": "worker"', search(f"#{seq}"))
+        self.assertIn('"agent": "worker"', search(f"#{seq}"))
         until = time.monotonic() + TIMEOUT_S
         while "cache.write" not in search(fingerprint):
             self.assertLess(time.monotonic(), until)

@@ -41,6 +41,7 @@ PAGES = [
     "/dashboards/reviews",
     "/dashboards/calls",
     "/dashboards/cache",
+    "/dashboards/semantic",
     "/dashboards/models",
     "/entries?range=24h",
     "/entry?seq=0",

@@ -72,14 +72,14 @@ fn a_forged_report_is_refused_although_its_text_fits_its_data() {
     type Forgery = (&'static str, i32, &'static str, fn(&mut Value));
     let forgeries: [Forgery; 14] = [
         ("period", 1, "entry-hidden", |it| {
-            hide(it, "decision:loan-2")
+            hide(it, "decision:loan-2");
         }),
         // Without its date, nothing shows that this case is outside the period.
         ("period", 1, "entry-hidden", |it| {
-            hide(it, "decision:loan-4")
+            hide(it, "decision:loan-4");
         }),
         ("period", 1, "entry-hidden", |it| {
-            hide(it, "second-approval")
+            hide(it, "second-approval");
         }),
         ("period", 1, "index-gap", |it| {
             hide(it, "decision:loan-2");
@@ -99,10 +99,10 @@ fn a_forged_report_is_refused_although_its_text_fits_its_data() {
             it["scope"]["person"] = json!("ann");
         }),
         ("person", 1, "entry-hidden", |it| {
-            hide(it, "decision:loan-3")
+            hide(it, "decision:loan-3");
         }),
         ("person", 4, "entries-missing", |it| {
-            hide(it, "first-approval")
+            hide(it, "first-approval");
         }),
         ("period", 1, "entry-unrelated", |it| {
             it["scope"]["case"] = json!("loan-1");
@@ -110,7 +110,7 @@ fn a_forged_report_is_refused_although_its_text_fits_its_data() {
         }),
         // An earlier end would drop the newest cases.
         ("period", 1, "index-gap", |it| {
-            it["last"] = it["spans"][0]["from"].clone()
+            it["last"] = it["spans"][0]["from"].clone();
         }),
         ("person", 1, "index-not-enclosed", |it| {
             it["scope"]["pseudonym"] = json!(format!("hmac-sha3-256:{}", "0".repeat(64)));

@@ -11,13 +11,12 @@ const DAY: u64 = 24 * HOUR;
 /// The most periods in a chart. It lets 90 days be shown by day.
 const PERIODS_MAX: u64 = 92;
 
-const WIDTHS: [(u64, &str); 8] = [
+const WIDTHS: [(u64, &str); 7] = [
     (MINUTE, "minute"),
     (5 * MINUTE, "5 minutes"),
     (15 * MINUTE, "15 minutes"),
     (HOUR, "hour"),
-    (3 * HOUR, "3 hours"),
-    (6 * HOUR, "6 hours"),
+    (2 * HOUR, "2 hours"),
     (DAY, "day"),
     (7 * DAY, "week"),
 ];
