@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import boto3
+import boto3  # type: ignore[import-untyped]
 
 FILE_ENTRIES = 65_536
 FILES = 2
@@ -86,7 +86,7 @@ def wait_for(condition: Callable[[], object], what: str) -> None:
 
 def status(port: int = 7401) -> dict[str, Any]:
     done = run(f"cluster status --output json --node 127.0.0.1:{port}")
-    return json.loads(done.stdout or "{}")
+    return dict(json.loads(done.stdout or "{}"))
 
 
 def configure(name: str, archive: str = "", node_id: int = 1) -> list[str]:
@@ -167,7 +167,7 @@ def size(path: str) -> int:
 
 def wait_until_archived() -> None:
     def archived() -> bool:
-        return status().get("storage", {}).get("archive", {}).get("objects") == FILES
+        return bool(status().get("storage", {}).get("archive", {}).get("objects") == FILES)
 
     wait_for(archived, "archiving")
 
@@ -179,7 +179,7 @@ def rebuild_state(name: str, archive: str = "") -> str:
         log, opened = Path(f"{name}.log"), re.compile(r"ledger opened.* state=(.*) origin=Rebuilt")
         wait_for(lambda: opened.search(log.read_text()), "the rebuild")
         wait_for(status, name)
-        return opened.findall(log.read_text())[0]
+        return str(opened.findall(log.read_text())[0])
 
 
 def evidence(name: str) -> list[str]:
@@ -258,7 +258,7 @@ def kill_at_each_step(objects: list[str]) -> None:
     shelf.mkdir()
     index = [ledger / "archived" / name.replace("jsonl.gz", "index.tmp") for name in objects]
     entries = [ledger / "entries" / entry_file("killed", n).name for n in range(FILES)]
-    steps = [
+    steps: list[tuple[str, str | Path]] = [
         ("fsync,fdatasync", f"{shelf / objects[0]}#1"),
         ("link,linkat", shelf / objects[0]),
         ("fsync,fdatasync", shelf),
