@@ -632,6 +632,7 @@ mod tests {
         );
         assert_eq!(config.limits, LimitsSection::default());
         assert_eq!(config.access, AccessSection::default());
+        assert_eq!(config.archive, ArchiveSection::default());
         assert_eq!(config.values, ValuesSection::default());
         assert_eq!(config.raft, RaftSection::default());
         assert_eq!(config.state, StateSection::default());
@@ -649,7 +650,7 @@ mod tests {
             .collect();
         assert_eq!(
             keys.len(),
-            36,
+            39,
             "a key is missing from the example: {keys:?}"
         );
     }

@@ -2,7 +2,6 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::thread::sleep;
@@ -444,15 +443,16 @@ fn start_with_sample(folder: &Path, base_port: &str, line: &str) -> KillOnDrop {
     serving
 }
 
-/// Stops `candor dev` with a signal, and waits until its nodes have released their ports.
-fn stop(mut serving: KillOnDrop, signal: &str, base_port: u16) {
+/// Stops `candor dev` with a signal, and waits until its nodes have released their directories.
+fn stop(mut serving: KillOnDrop, signal: &str, folder: &Path) {
     shell(
         Path::new("."),
         &format!("kill -{signal} {}", serving.0.id()),
     );
     serving.0.wait().unwrap();
     let deadline = Instant::now() + TIMEOUT;
-    while (1..=9).any(|offset| TcpListener::bind(("127.0.0.1", base_port + offset)).is_err()) {
+    let lock = |node| fs::File::open(folder.join(format!(".candor-dev/node-{node}/lock"))).unwrap();
+    while (1..=3).any(|node| lock(node).try_lock().is_err()) {
         assert!(Instant::now() < deadline, "the nodes are still running");
         sleep(Duration::from_millis(50));
     }
@@ -485,7 +485,7 @@ fn the_sample_survives_a_kill_has_one_violation_and_spares_a_cluster_in_use() {
     wait_for(&mut serving.0, folder, "the first decisions", || {
         sample_records(folder).len() > 100
     });
-    stop(serving, "KILL", base_port);
+    stop(serving, "KILL", folder);
     assert!(!read(folder, "err").contains("loaded"), "killed too late");
 
     let serving = start_with_sample(folder, &port, "serving;");
@@ -500,7 +500,7 @@ fn the_sample_survives_a_kill_has_one_violation_and_spares_a_cluster_in_use() {
     assert!(audit.contains("not evidenced, 1 no"), "{audit}");
     assert!(audit.contains("synthetic-loan-2500"), "{audit}");
     let added = candor("record add mine --field model=mine");
-    stop(serving, "INT", base_port);
+    stop(serving, "INT", folder);
 
     // As after an interruption, with a record of the user's own since then.
     let state = read(folder, ".candor-dev/sample.json").replace("true", "false");

@@ -7,11 +7,10 @@ use candor_ledger::ids::Seq;
 use candor_ledger::index::{LEAF_LEN, Leaf, RunProof, Slice};
 use candor_ledger::text::{base64, parse_base64};
 use candor_ledger::tree::NodeHash;
-use candor_ledger::verify::{Fault, Finding};
 use serde::{Deserialize, Serialize};
 
-use crate::Failure;
 use crate::scope::Scope;
+use crate::{Failure, unreadable};
 
 /// The maximum size of a report in bytes.
 pub const REPORT_LEN_MAX: usize = EVIDENCE_LEN_MAX;
@@ -316,10 +315,4 @@ impl From<Packed> for String {
     fn from(packed: Packed) -> Self {
         base64(&packed.0)
     }
-}
-
-/// Returns the finding for data that is malformed. Untrusted text in `problem` must be escaped.
-pub(crate) fn unreadable(problem: impl Into<String>) -> Failure {
-    let finding = Finding::new(Fault::NotUnderstood, "not-readable", "the file", problem);
-    Box::new(finding)
 }

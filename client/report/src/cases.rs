@@ -11,9 +11,9 @@ use candor_ledger::verify::{Fault, Finding, quoted};
 use candor_records::mandate::{Answer, Approvals, Judgement, Question, judge};
 use candor_records::view::Record;
 
+use crate::Failure;
 use crate::bundle::Bundle;
 use crate::entries::Entries;
-use crate::{Failure, completeness};
 
 /// The number of cases whose timelines a report shows. It lists and proves all.
 pub const DETAILED_MAX: usize = 50;
@@ -26,20 +26,6 @@ pub struct ModelName {
     pub name: String,
     /// Its version. Without one, the events of all versions matter.
     pub version: Option<String>,
-}
-
-/// The state of a bundle that is being assembled.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Outline {
-    /// The IDs of the cases in scope, in the report's order.
-    pub cases: Vec<String>,
-    /// The models that they use.
-    pub models: BTreeSet<ModelName>,
-    /// The entries that the proof of completeness needs and the bundle lacks.
-    pub lacking: BTreeSet<Seq>,
-    /// The number of cases that are in the file for the proof only.
-    pub other_cases: usize,
 }
 
 /// The entries with one decision ID.
@@ -67,25 +53,6 @@ pub(crate) struct Selection<'b> {
     pub(crate) other_cases: Vec<Case<'b>>,
     /// The entries about the model versions that the cases use.
     pub(crate) lifecycles: BTreeMap<&'b Model, Vec<&'b Entry>>,
-}
-
-impl Bundle {
-    /// Returns the cases that the bundle has so far, and what they still need.
-    ///
-    /// # Errors
-    /// The first proof that does not hold.
-    pub fn outline(&self) -> Result<Outline, Box<Finding>> {
-        let entries = Entries::of(self)?;
-        let selection = Selection::of(self, &entries)?;
-        let mut lacking = completeness::required(&selection)?;
-        lacking.retain(|seq| !entries.by_seq.contains_key(seq));
-        Ok(Outline {
-            cases: selection.cases.iter().map(|it| it.id.to_owned()).collect(),
-            models: selection.models(),
-            lacking,
-            other_cases: selection.other_cases.len(),
-        })
-    }
 }
 
 impl ModelName {

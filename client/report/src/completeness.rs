@@ -12,9 +12,9 @@ use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Group, LEAF_LEN, Leaf, Name, Run, SliceError};
 use candor_ledger::verify::Finding;
 
-use crate::Failure;
-use crate::bundle::{Completeness, RunSlices, unreadable};
+use crate::bundle::{Completeness, RunSlices};
 use crate::cases::Selection;
+use crate::{Failure, unreadable};
 
 /// Returns the entries that the index requires, given that its runs are correct.
 pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failure> {

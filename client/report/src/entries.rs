@@ -11,8 +11,8 @@ use candor_ledger::tree::{Frontier, leaf_hash, verify_consistency};
 use candor_ledger::verify::entries::unreadable as unreadable_entry;
 use candor_ledger::verify::{Fault, Finding};
 
-use crate::Failure;
-use crate::bundle::{Bundle, Span, unreadable};
+use crate::bundle::{Bundle, Span};
+use crate::{Failure, unreadable};
 
 /// The entries that a checkpoint commits to, each at its position.
 pub(crate) struct Entries {

@@ -12,18 +12,28 @@ mod bundle;
 mod cases;
 mod completeness;
 mod entries;
+mod outline;
 mod page;
 mod scope;
 mod verdict;
+
+use candor_ledger::verify::{Fault, Finding};
 
 pub use bundle::{
     Bundle, Completeness, Content, ENTRIES_MAX, Gap, REPORT_LEN_MAX, Span, Table, Unverified,
     Withheld, is_html,
 };
-pub use cases::{DETAILED_MAX, ModelName, Outline};
+pub use cases::{DETAILED_MAX, ModelName};
+pub use outline::Outline;
 pub use page::evidence_file_name;
 pub use scope::{Expected, Scope};
 pub use verdict::{CaseSummary, Verification, verify};
 
 /// A reason why a bundle cannot be used.
-type Failure = Box<candor_ledger::verify::Finding>;
+type Failure = Box<Finding>;
+
+/// Returns the finding for data that is malformed. Untrusted text in `problem` must be escaped.
+fn unreadable(problem: impl Into<String>) -> Failure {
+    let finding = Finding::new(Fault::NotUnderstood, "not-readable", "the file", problem);
+    Box::new(finding)
+}

@@ -12,8 +12,7 @@ use candor_ledger::verify::{Fault, Finding, quoted};
 use candor_records::privacy::pseudonym;
 use serde::{Deserialize, Serialize};
 
-use crate::Failure;
-use crate::bundle::unreadable;
+use crate::{Failure, unreadable};
 
 const ALL_TIME: RangeInclusive<Micros> = Micros(0)..=Micros::MAX;
 

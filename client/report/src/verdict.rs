@@ -16,11 +16,11 @@ use candor_ledger::verify::{
 use candor_records::mandate::Answer;
 use candor_records::timeline::seconds;
 
-use crate::bundle::{Bundle, Completeness, LAYOUT, unreadable};
+use crate::bundle::{Bundle, Completeness, LAYOUT};
 use crate::cases::Selection;
 use crate::entries::{Entries, not_shown};
 use crate::scope::Expected;
-use crate::{Failure, completeness, page};
+use crate::{Failure, completeness, page, unreadable};
 
 /// As in index evidence.
 const CHANGES_MAX: usize = 2_048;

@@ -56,6 +56,8 @@ pub fn class_of(error: &Error, f: F, tries: Tries) -> Class {
         // Served and verified, but not readable by this caller.
         | Error::NotOpened { .. }
         | Error::NotText { .. }
+        // Only a wait for witnesses ended, which no recorded operation does.
+        | Error::NotWitnessed { .. }
         | Error::OutcomeUnknown { .. }
         // The read has an entry, but nothing was returned to compare it with.
         | Error::Stale { .. }

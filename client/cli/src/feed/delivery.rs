@@ -5,8 +5,9 @@ use std::time::Duration;
 use super::Arguments;
 use super::cursor::{Cursor, CursorFile};
 use super::line::{Kind, Line};
+use super::outcome::Outcome;
 use super::retry::{Backoff, Shutdown};
-use super::sink::{Outcome, Sink};
+use super::sink::Sink;
 
 /// With its attributes, a batch then usually fits the 1 MiB that nginx allows by default.
 const BATCH_LEN_MAX: usize = 512 << 10;

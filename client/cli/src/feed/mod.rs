@@ -18,6 +18,7 @@ mod file;
 mod follower;
 mod line;
 mod otlp;
+mod outcome;
 mod position;
 mod retry;
 mod sink;

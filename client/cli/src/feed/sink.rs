@@ -1,33 +1,18 @@
 //! The destinations of the feed.
 
 use std::io::{self, Write as _};
-use std::time::Duration;
 
 use anyhow::Context as _;
 
 use super::file::LineFile;
 use super::line::Line;
 use super::otlp::Exporter;
+use super::outcome::Outcome;
 
 pub(super) enum Sink {
     Stdout,
     File(LineFile),
     Otlp(Box<Exporter>),
-}
-
-/// A destination's response to one batch.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
-    Accepted,
-    /// The same batch may succeed later, but not before `retry_after`.
-    Unavailable {
-        reason: String,
-        retry_after: Duration,
-    },
-    /// A smaller batch may succeed.
-    TooLarge(String),
-    /// Some or all of the records were refused, and must not be retried.
-    Rejected(String),
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -10,8 +10,8 @@ use datafusion::arrow::datatypes::{DataType, Float64Type, UInt64Type};
 use futures::future::try_join_all;
 
 use super::buckets::Buckets;
-use super::queries::View;
 use super::range::Range;
+use super::view::View;
 use crate::replica::now;
 use crate::sql::number;
 

@@ -3,8 +3,8 @@
 use datafusion::arrow::array::RecordBatch;
 
 use super::frame::{Frame, url};
-use super::queries::View;
 use super::unit::{Unit, grouped};
+use super::view::View;
 use crate::reports::table::{Cell, Controls, SortLink, Table};
 use crate::sql::window::{Source, Window};
 

@@ -42,6 +42,7 @@ mod storage;
 mod tasks;
 mod trace;
 mod unit;
+mod view;
 
 use crate::bucket::recent::Uploader;
 use crate::governance::Summaries;

@@ -10,8 +10,8 @@ use super::figures::{CALLS, DECISIONS, Figures, LATENCY, OVERALL_LATENCY, REVIEW
 use super::findings::Answers;
 use super::frame::Frame;
 use super::panels::Tile;
-use super::queries::View;
 use super::session::User;
+use super::view::View;
 use super::{Console, Shared};
 use crate::replica::{CheckResult, format_time};
 use crate::reports::table::Table;

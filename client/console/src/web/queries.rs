@@ -7,15 +7,14 @@ use axum::http::header;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use datafusion::arrow::array::RecordBatch;
 
+use super::Shared;
 use super::error::{PageError, PageResult, render};
 use super::frame::{Frame, RANGE_PARAMS, url};
 use super::listing::{Listing, ROWS_ALONE, ROWS_BESIDE};
 use super::range::Range;
 use super::session::User;
-use super::{Console, Shared};
-use crate::replica::Snapshot;
+use super::view::View;
 use crate::reports::table::Table;
-use crate::sql::Tables;
 use crate::sql::output::csv;
 use crate::sql::saved::{self, Parameter, SavedQuery};
 use crate::sql::window::Source;
@@ -39,12 +38,6 @@ struct QueryPage {
 #[template(path = "queries.html")]
 struct QueryListPage {
     queries: [SavedQuery; saved::ALL.len()],
-}
-
-/// The tables of the console's tenant at one snapshot.
-pub(super) struct View {
-    pub(super) snapshot: Snapshot,
-    pub(super) tables: Tables,
 }
 
 /// An input for a parameter of a saved query.
@@ -245,16 +238,6 @@ pub(super) fn file(bytes: Vec<u8>, content_type: &'static str, name: &str) -> Re
         ),
     ];
     (headers, bytes).into_response()
-}
-
-impl Console {
-    /// Returns a view of the entries of the console's tenant.
-    pub(super) async fn view(&self) -> anyhow::Result<View> {
-        let snapshot = self.replica.snapshot()?;
-        let tenant = self.replica.client.tenant();
-        let tables = self.engine.tables(&snapshot, Some(tenant), None).await?;
-        Ok(View { snapshot, tables })
-    }
 }
 
 impl View {

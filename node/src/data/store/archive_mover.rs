@@ -16,11 +16,11 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{NodeHash, leaf_hashes, verify_consistency};
 
-use super::super::lengths::{bytes_of, u64_of};
-use super::super::locks::{locked, write_locked};
-use super::super::{ENTRY_BYTES_MAX, LedgerReader, StoreError, marker, names};
-use super::index::IndexBuilder;
-use super::{Archived, ArchivedFile, object, write_notice};
+use super::archive::index::IndexBuilder;
+use super::archive::{Archived, ArchivedFile, object, write_notice};
+use super::lengths::{bytes_of, u64_of};
+use super::locks::{locked, write_locked};
+use super::{ENTRY_BYTES_MAX, LedgerReader, StoreError, marker, names};
 use crate::env::{Disk, MODE_PUBLIC};
 
 /// A name that no object has, to test the access to an empty archive.

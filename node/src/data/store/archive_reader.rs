@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::ids::{Seq, TreeSize};
 
-use super::super::files::LedgerFiles;
-use super::super::lengths::bytes_of;
-use super::super::locks::locked;
-use super::super::{LedgerReader, StoreError, names};
-use super::cache::Cache;
-use super::{ArchiveError, ArchiveStatus, DOWNLOADS_MAX, Output, Remote, object};
+use super::archive::cache::Cache;
+use super::archive::{ArchiveStatus, DOWNLOADS_MAX, Output, Remote, object};
+use super::files::LedgerFiles;
+use super::lengths::bytes_of;
+use super::locks::locked;
+use super::{ArchiveError, LedgerReader, StoreError, names};
 use crate::env::{Disk, Objects};
 
 /// The number of blocks that one request fetches for a scan: 2 MiB of entries.
@@ -52,7 +52,7 @@ impl<D: Disk> LedgerReader<D> {
         // A listing fails if a file is archived meanwhile.
         let list = || self.0.disk.list(names::ENTRIES);
         let files = list().or_else(|_| list()).unwrap_or_default();
-        let tree = super::super::tree::files(self.size().0, self.0.tree.per_file());
+        let tree = super::tree::files(self.size().0, self.0.tree.per_file());
         let packs = self.0.values.lengths();
         [
             files.iter().map(|file| file.len).sum(),
@@ -117,7 +117,7 @@ impl<D: Disk> LedgerReader<D> {
 impl<D: Disk> LedgerFiles<D> {
     /// Reads archived entries of one block from memory: at least one, then as many as are below
     /// `until` and within `bytes_max`. The caller verifies them against the tree.
-    pub(in crate::data::store) fn archived_run(
+    pub(super) fn archived_run(
         &self,
         from: u64,
         until: u64,

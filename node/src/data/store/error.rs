@@ -116,13 +116,49 @@ pub enum StoreError {
     },
     /// Archived entries cannot be read. The local files are intact.
     #[error(transparent)]
-    Archive(#[from] super::ArchiveError),
+    Archive(#[from] ArchiveError),
     /// A read or write failed. After a failed write, the process must end.
     #[error(transparent)]
     Io(#[from] io::Error),
     /// An earlier write or fsync failed, so the files' contents are unknown until a restart.
     #[error("an earlier write to the ledger failed: restart the node to recover")]
     Stopped,
+}
+
+/// An error reading archived entries. It never means that this node's own files are damaged.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ArchiveError {
+    /// The entry's block is not in memory, and the caller did not wait for it.
+    #[error("entry {seq} is archived and has not been fetched yet")]
+    NotLoaded {
+        /// The entry.
+        seq: u64,
+        /// Whether the read continues after that entry.
+        is_scan: bool,
+    },
+    /// The node has archived files, but no archive.
+    #[error("the first {0} entries are archived, but `archive.location` is not set")]
+    NotConfigured(u64),
+    /// The archive failed or timed out.
+    #[error("the archive `{location}` is unavailable: {problem}")]
+    Unavailable {
+        /// The configured location.
+        location: String,
+        /// The cause.
+        problem: String,
+    },
+    /// An object is missing or does not hold the ledger's entries.
+    #[error("the archived object `{object}` (entries {first} to {last}) {problem}")]
+    Damaged {
+        /// The object, with its location.
+        object: String,
+        /// Its first entry.
+        first: u64,
+        /// Its last entry.
+        last: u64,
+        /// What is wrong, as a predicate.
+        problem: String,
+    },
 }
 
 impl StoreError {

@@ -26,6 +26,8 @@
 //! [`MarkerWriter::write`] waits for the device.
 
 mod archive;
+mod archive_mover;
+mod archive_reader;
 mod checkpoint_index;
 mod checkpoints;
 mod diagnose;
@@ -55,11 +57,10 @@ mod tree;
 mod value_cache;
 mod values;
 
-pub use self::archive::ArchiveError;
-pub(crate) use self::archive::Mover;
+pub(crate) use self::archive_mover::Mover;
 pub use self::checkpoint_index::{CheckpointIndex, CheckpointMeta};
 pub use self::entries::{ENTRIES_PER_FILE, ENTRY_BYTES_MAX};
-pub use self::error::StoreError;
+pub use self::error::{ArchiveError, StoreError};
 pub(crate) use self::files::ERASED;
 pub use self::files::Layout;
 pub use self::install::{InstallError, InstallTarget};

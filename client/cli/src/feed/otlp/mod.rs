@@ -12,7 +12,7 @@ use prost::Message as _;
 use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderValue};
 
 use super::line::Line;
-use super::sink::Outcome;
+use super::outcome::Outcome;
 
 mod records;
 mod response;

@@ -11,7 +11,7 @@ use prost::Message as _;
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use serde::Deserialize;
 
-use crate::feed::sink::Outcome;
+use crate::feed::outcome::Outcome;
 
 const BODY_LEN_MAX: usize = 64 << 10;
 const EXCERPT_LEN: usize = 400;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-pub(super) struct Cache<V> {
+pub(in crate::data::store) struct Cache<V> {
     capacity: usize,
     weight: usize,
     tick: u64,
@@ -18,7 +18,7 @@ struct Slot<V> {
 }
 
 impl<V: Clone> Cache<V> {
-    pub(super) fn new(capacity: usize) -> Self {
+    pub(in crate::data::store) fn new(capacity: usize) -> Self {
         Self {
             capacity,
             weight: 0,
@@ -28,7 +28,7 @@ impl<V: Clone> Cache<V> {
         }
     }
 
-    pub(super) fn get(&mut self, key: u64) -> Option<V> {
+    pub(in crate::data::store) fn get(&mut self, key: u64) -> Option<V> {
         let slot = self.slots.get_mut(&key)?;
         self.tick += 1;
         self.by_use.remove(&slot.used);
@@ -38,7 +38,7 @@ impl<V: Clone> Cache<V> {
     }
 
     /// Adds a value, after evicting as many others as it needs.
-    pub(super) fn insert(&mut self, key: u64, value: V, weight: usize) {
+    pub(in crate::data::store) fn insert(&mut self, key: u64, value: V, weight: usize) {
         self.remove(key);
         while self.weight + weight > self.capacity
             && let Some((_, oldest)) = self.by_use.pop_first()
@@ -59,11 +59,11 @@ impl<V: Clone> Cache<V> {
         );
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(in crate::data::store) fn clear(&mut self) {
         *self = Self::new(self.capacity);
     }
 
-    pub(super) fn remove(&mut self, key: u64) {
+    pub(in crate::data::store) fn remove(&mut self, key: u64) {
         if let Some(slot) = self.slots.remove(&key) {
             self.by_use.remove(&slot.used);
             self.weight -= slot.weight;

@@ -26,22 +26,22 @@ const MAGIC: [u8; 8] = *b"CANDORAX";
 const FORMAT: u32 = 1;
 
 #[derive(Debug, Default)]
-pub(super) struct Index {
-    pub(super) blocks: Vec<Block>,
+pub(in crate::data::store) struct Index {
+    pub(in crate::data::store) blocks: Vec<Block>,
     /// The entries that apply and the sealer may read: changes to the ledger itself, and the seals
     /// through which those are found.
-    pub(super) resident: BTreeMap<u64, Vec<u8>>,
-    pub(super) last_time: Micros,
+    pub(in crate::data::store) resident: BTreeMap<u64, Vec<u8>>,
+    pub(in crate::data::store) last_time: Micros,
 }
 
 /// One gzip member of an object.
 #[derive(Debug)]
-pub(super) struct Block {
-    pub(super) entries: Range<u64>,
+pub(in crate::data::store) struct Block {
+    pub(in crate::data::store) entries: Range<u64>,
     /// Its position in the object.
-    pub(super) bytes: Range<u64>,
+    pub(in crate::data::store) bytes: Range<u64>,
     /// The SHA3-256 of those bytes.
-    pub(super) digest: [u8; 32],
+    pub(in crate::data::store) digest: [u8; 32],
 }
 
 /// A value that an archived `cache.write` names. Listing these lets retention run without the
@@ -55,12 +55,12 @@ pub(crate) struct Output {
 }
 
 impl Index {
-    pub(super) fn object_len(&self) -> u64 {
+    pub(in crate::data::store) fn object_len(&self) -> u64 {
         self.blocks.last().map_or(0, |block| block.bytes.end)
     }
 
     /// Returns the position of the block that holds an entry of this file.
-    pub(super) fn position(&self, seq: u64) -> usize {
+    pub(in crate::data::store) fn position(&self, seq: u64) -> usize {
         self.blocks.partition_point(|it| it.entries.end <= seq)
     }
 
@@ -76,7 +76,7 @@ impl Index {
 }
 
 /// Builds an index from an object's blocks, in order.
-pub(super) struct IndexBuilder {
+pub(in crate::data::store) struct IndexBuilder {
     first: u64,
     index: Index,
     outputs: BTreeMap<String, BTreeMap<[u8; 32], Micros>>,
@@ -88,7 +88,7 @@ pub(super) struct IndexBuilder {
 }
 
 impl IndexBuilder {
-    pub(super) fn new(first: u64, permanent: BTreeSet<u64>) -> Self {
+    pub(in crate::data::store) fn new(first: u64, permanent: BTreeSet<u64>) -> Self {
         Self {
             first,
             index: Index::default(),
@@ -100,12 +100,12 @@ impl IndexBuilder {
     }
 
     /// Returns the first entry of the next block.
-    pub(super) fn next_seq(&self) -> u64 {
+    pub(in crate::data::store) fn next_seq(&self) -> u64 {
         let last = self.index.blocks.last();
         last.map_or(self.first, |block| block.entries.end)
     }
 
-    pub(super) fn add(&mut self, compressed: &[u8], entries: &[Vec<u8>]) {
+    pub(in crate::data::store) fn add(&mut self, compressed: &[u8], entries: &[Vec<u8>]) {
         // Parse only the candidates. A record's fields can contain the same text.
         let finders = [&br#""op":"ledger."#[..], br#""op":"cache.write""#].map(Finder::new);
         for (seq, line) in (self.next_seq()..).zip(entries) {
@@ -151,7 +151,7 @@ impl IndexBuilder {
     }
 
     /// Returns the contents of the index file.
-    pub(super) fn finish(mut self) -> Vec<u8> {
+    pub(in crate::data::store) fn finish(mut self) -> Vec<u8> {
         // A search from a seal in the next file ends here.
         self.index.resident.extend(self.last_seal);
         let mut body = Writer::default();
@@ -179,7 +179,7 @@ impl IndexBuilder {
 }
 
 /// Decodes the index at `path`, of the file that starts at entry `first`.
-pub(super) fn decode(
+pub(in crate::data::store) fn decode(
     path: &str,
     first: u64,
     bytes: &[u8],

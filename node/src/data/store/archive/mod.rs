@@ -12,14 +12,12 @@
 //! proof depends on the archive, and every fetched entry is checked against its local leaf.
 //!
 //! No ordinary read waits for the archive. If it needs a block that is not in memory, it fails with
-//! [`ArchiveError::NotLoaded`]; a caller that can wait uses `LedgerReader::fetching` (`read.rs`).
+//! [`ArchiveError::NotLoaded`]; a caller that can wait uses `LedgerReader::fetching`.
 //! The entries that apply and the sealer read are also in the index, and never need the archive.
 
-mod cache;
-mod index;
-mod moving;
-mod object;
-mod read;
+pub(super) mod cache;
+pub(super) mod index;
+pub(super) mod object;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,56 +28,19 @@ use candor_ledger::time::Micros;
 use self::cache::Cache;
 use self::index::Index;
 pub(crate) use self::index::Output;
-pub(crate) use self::moving::Mover;
 use super::lengths::{bytes_of, u64_of};
 use super::locks::{locked, read_locked, write_locked};
-use super::{StoreError, names};
+use super::{ArchiveError, StoreError, names};
 use crate::env::{Disk, MODE_PUBLIC, Objects};
 
 /// The number of indexes held in memory, of about 15 kB each.
 const INDEXES_MAX: usize = 256;
 /// The maximum number of concurrent downloads for readers.
-const DOWNLOADS_MAX: usize = 16;
+pub(super) const DOWNLOADS_MAX: usize = 16;
 
 /// Replaces the first entry file once it is archived. An auditor of an earlier release takes this
 /// for an entry of a newer version, and says so before it reports the archived entries as missing.
 const NOTICE: &[u8] = b"{\"archived\":\"see ../archived\",\"v\":2}\n";
-
-/// An error reading archived entries. It never means that this node's own files are damaged.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ArchiveError {
-    /// The entry's block is not in memory, and the caller did not wait for it.
-    #[error("entry {seq} is archived and has not been fetched yet")]
-    NotLoaded {
-        /// The entry.
-        seq: u64,
-        /// Whether the read continues after that entry.
-        is_scan: bool,
-    },
-    /// The node has archived files, but no archive.
-    #[error("the first {0} entries are archived, but `archive.location` is not set")]
-    NotConfigured(u64),
-    /// The archive failed or timed out.
-    #[error("the archive `{location}` is unavailable: {problem}")]
-    Unavailable {
-        /// The configured location.
-        location: String,
-        /// The cause.
-        problem: String,
-    },
-    /// An object is missing or does not hold the ledger's entries.
-    #[error("the archived object `{object}` (entries {first} to {last}) {problem}")]
-    Damaged {
-        /// The object, with its location.
-        object: String,
-        /// Its first entry.
-        first: u64,
-        /// Its last entry.
-        last: u64,
-        /// What is wrong, as a predicate.
-        problem: String,
-    },
-}
 
 /// What a node has archived, and the health of its archive.
 #[derive(Clone, Debug, Default)]
@@ -101,38 +62,38 @@ pub(crate) struct ArchiveStatus {
 
 /// The archived files of one ledger. They are always its first ones.
 pub(super) struct Archived {
-    per_file: u64,
+    pub(super) per_file: u64,
     /// The number of archived entries. It grows before the local files are deleted.
-    size: AtomicU64,
-    files: RwLock<Vec<ArchivedFile>>,
-    indexes: Mutex<Cache<Arc<Index>>>,
-    remote: OnceLock<Remote>,
-    health: Mutex<Health>,
+    pub(super) size: AtomicU64,
+    pub(super) files: RwLock<Vec<ArchivedFile>>,
+    pub(super) indexes: Mutex<Cache<Arc<Index>>>,
+    pub(super) remote: OnceLock<Remote>,
+    pub(super) health: Mutex<Health>,
 }
 
-struct ArchivedFile {
+pub(super) struct ArchivedFile {
     /// The name of the object and of the index, without their extensions.
-    stem: String,
-    index_bytes: u64,
+    pub(super) stem: String,
+    pub(super) index_bytes: u64,
     /// The object's length and the time of its last entry, once the index has been read.
-    summary: Option<(u64, Micros)>,
+    pub(super) summary: Option<(u64, Micros)>,
 }
 
 /// The connection to the archive.
-struct Remote {
-    objects: Arc<dyn Objects>,
+pub(super) struct Remote {
+    pub(super) objects: Arc<dyn Objects>,
     /// The entries of recently fetched blocks, by their first entry.
-    blocks: Mutex<Cache<Arc<Vec<Vec<u8>>>>>,
+    pub(super) blocks: Mutex<Cache<Arc<Vec<Vec<u8>>>>>,
     /// Readers of neighbouring blocks take the same lock, so they share one download.
-    downloads: [futures::lock::Mutex<()>; DOWNLOADS_MAX],
+    pub(super) downloads: [futures::lock::Mutex<()>; DOWNLOADS_MAX],
 }
 
 #[derive(Default)]
-struct Health {
-    locked: Option<bool>,
-    unavailable: Option<String>,
-    damaged: BTreeMap<u64, String>,
-    fetched_bytes: u64,
+pub(super) struct Health {
+    pub(super) locked: Option<bool>,
+    pub(super) unavailable: Option<String>,
+    pub(super) damaged: BTreeMap<u64, String>,
+    pub(super) fetched_bytes: u64,
 }
 
 impl Archived {
@@ -183,18 +144,18 @@ impl Archived {
         Ok(())
     }
 
-    fn stem(&self, first: u64) -> String {
+    pub(super) fn stem(&self, first: u64) -> String {
         let files = read_locked(&self.files);
         let file = files.get(self.number(first));
         file.expect("invariant: the file is archived").stem.clone()
     }
 
-    fn number(&self, first: u64) -> usize {
+    pub(super) fn number(&self, first: u64) -> usize {
         usize::try_from(first / self.per_file).unwrap_or(usize::MAX)
     }
 
     /// Returns the index of an archived file.
-    fn index<D: Disk>(&self, disk: &D, first: u64) -> Result<Arc<Index>, StoreError> {
+    pub(super) fn index<D: Disk>(&self, disk: &D, first: u64) -> Result<Arc<Index>, StoreError> {
         let cached = locked(&self.indexes).get(first);
         if let Some(index) = cached {
             return Ok(index);
@@ -205,7 +166,7 @@ impl Archived {
     }
 
     /// Reads an index from the disk, and returns it with the outputs that it lists.
-    fn read_index<D: Disk>(
+    pub(super) fn read_index<D: Disk>(
         &self,
         disk: &D,
         first: u64,
@@ -220,13 +181,17 @@ impl Archived {
         Ok((index, outputs))
     }
 
-    fn remote(&self) -> Result<&Remote, ArchiveError> {
+    pub(super) fn remote(&self) -> Result<&Remote, ArchiveError> {
         let remote = self.remote.get();
         remote.ok_or_else(|| ArchiveError::NotConfigured(self.size()))
     }
 
     /// Records whether the archive responded.
-    fn observe<T>(&self, remote: &Remote, result: std::io::Result<T>) -> Result<T, ArchiveError> {
+    pub(super) fn observe<T>(
+        &self,
+        remote: &Remote,
+        result: std::io::Result<T>,
+    ) -> Result<T, ArchiveError> {
         let result = result.map_err(|error| ArchiveError::Unavailable {
             location: remote.objects.location().to_owned(),
             problem: error.to_string(),
@@ -236,7 +201,7 @@ impl Archived {
     }
 
     /// Reads a range of an object; `None` if there is no such object.
-    async fn download(
+    pub(super) async fn download(
         &self,
         stem: &str,
         range: std::ops::Range<u64>,
@@ -249,7 +214,12 @@ impl Archived {
     }
 
     /// Records that an object is damaged, and returns the error that names it.
-    fn damaged(&self, stem: &str, first: u64, problem: impl Into<String>) -> ArchiveError {
+    pub(super) fn damaged(
+        &self,
+        stem: &str,
+        first: u64,
+        problem: impl Into<String>,
+    ) -> ArchiveError {
         let location = self.remote.get().map_or("", |it| it.objects.location());
         let error = ArchiveError::Damaged {
             object: format!("{}/{}", location.trim_end_matches('/'), names::object(stem)),
@@ -264,7 +234,7 @@ impl Archived {
         error
     }
 
-    fn status(&self) -> ArchiveStatus {
+    pub(super) fn status(&self) -> ArchiveStatus {
         let (files, health) = (read_locked(&self.files), locked(&self.health));
         let summaries = || files.iter().filter_map(|file| file.summary);
         let remote = self.remote();
@@ -286,7 +256,7 @@ impl Archived {
 }
 
 /// Replaces the first entry file with [`NOTICE`], unless that is done.
-fn write_notice<D: Disk>(disk: &D) -> Result<(), StoreError> {
+pub(super) fn write_notice<D: Disk>(disk: &D) -> Result<(), StoreError> {
     let path = names::lines(0);
     if disk.stat(&path)?.map(|stat| stat.len) != Some(bytes_of(NOTICE)) {
         disk.write_durable(&path, NOTICE, MODE_PUBLIC)?;

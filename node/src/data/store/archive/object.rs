@@ -13,10 +13,13 @@ use super::super::ENTRY_BYTES_MAX;
 use super::super::lengths::bytes_of;
 
 /// The uncompressed size up to which a block is filled.
-pub(super) const BLOCK_BYTES: u64 = 256 << 10;
+pub(in crate::data::store) const BLOCK_BYTES: u64 = 256 << 10;
 
 /// Compresses entries as one block at the end of `object`.
-pub(super) fn append_block(object: &mut Vec<u8>, entries: &[Vec<u8>]) -> io::Result<()> {
+pub(in crate::data::store) fn append_block(
+    object: &mut Vec<u8>,
+    entries: &[Vec<u8>],
+) -> io::Result<()> {
     let mut lines = entries.join(&b'\n');
     lines.push(b'\n');
     // Entries are mostly digests, so the higher levels take longer and gain about 6%.
@@ -27,7 +30,7 @@ pub(super) fn append_block(object: &mut Vec<u8>, entries: &[Vec<u8>]) -> io::Res
 
 /// Decompresses the block at the start of `bytes`, and advances past it. Returns `None` if that is
 /// not a block.
-pub(super) fn take_block(bytes: &mut &[u8]) -> Option<Vec<Vec<u8>>> {
+pub(in crate::data::store) fn take_block(bytes: &mut &[u8]) -> Option<Vec<Vec<u8>>> {
     let len_max = BLOCK_BYTES + ENTRY_BYTES_MAX + 1;
     let mut lines = Vec::new();
     let mut decoder = GzDecoder::new(bytes).take(len_max + 1);

@@ -1,0 +1,44 @@
+//! Tells the producer of a bundle which entries it still needs.
+
+use std::collections::BTreeSet;
+
+use candor_ledger::ids::Seq;
+use candor_ledger::verify::Finding;
+
+use crate::bundle::Bundle;
+use crate::cases::{ModelName, Selection};
+use crate::completeness;
+use crate::entries::Entries;
+
+/// The state of a bundle that is being assembled.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Outline {
+    /// The IDs of the cases in scope, in the report's order.
+    pub cases: Vec<String>,
+    /// The models that they use.
+    pub models: BTreeSet<ModelName>,
+    /// The entries that the proof of completeness needs and the bundle lacks.
+    pub lacking: BTreeSet<Seq>,
+    /// The number of cases that are in the file for the proof only.
+    pub other_cases: usize,
+}
+
+impl Bundle {
+    /// Returns the cases that the bundle has so far, and what they still need.
+    ///
+    /// # Errors
+    /// The first proof that does not hold.
+    pub fn outline(&self) -> Result<Outline, Box<Finding>> {
+        let entries = Entries::of(self)?;
+        let selection = Selection::of(self, &entries)?;
+        let mut lacking = completeness::required(&selection)?;
+        lacking.retain(|seq| !entries.by_seq.contains_key(seq));
+        Ok(Outline {
+            cases: selection.cases.iter().map(|it| it.id.to_owned()).collect(),
+            models: selection.models(),
+            lacking,
+            other_cases: selection.other_cases.len(),
+        })
+    }
+}
