@@ -228,6 +228,9 @@ pub(crate) enum VerificationError {
     /// Two signed statements contradict each other.
     #[error("MISBEHAVIOUR: {0}")]
     Misbehaviour(Box<Misbehaviour>),
+    /// A proof that the response needs could not be fetched. This says nothing against the response.
+    #[error("cannot fetch a consistency proof: {0}")]
+    ProofUnavailable(Error),
     /// The checkpoint is older than the caller allows.
     #[error("STALE: checkpoint of size {received} was sealed at {sealed}")]
     TooOld { received: TreeSize, sealed: Micros },

@@ -370,6 +370,7 @@ impl<'a> Attempts<'a> {
                 let problem = format!("`{}` is behind the known size {known}", channel.uri);
                 self.failures.stale = Some((received, problem));
             }
+            VerificationError::ProofUnavailable(_) => {}
             VerificationError::TooOld { received, sealed } => {
                 let problem = format!("`{}` returned a checkpoint sealed at {sealed}", channel.uri);
                 self.failures.stale = Some((received, problem));

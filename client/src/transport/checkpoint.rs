@@ -40,16 +40,9 @@ impl TreeHead {
         } else {
             (received, self)
         };
+        let (known, shown) = (self.size, received.size);
         verify_consistency(old.size, &old.root, new.size, &new.root, path)
-            .map_err(|_| self.not_linked(received))
-    }
-
-    fn not_linked(self, received: Self) -> Unproven {
-        let (known, received) = (self.size, received.size);
-        Unproven::Consistency {
-            known,
-            shown: received,
-        }
+            .map_err(|_| Unproven::Consistency { known, shown })
     }
 }
 
@@ -169,9 +162,7 @@ impl Inner {
     ) -> Result<(), VerificationError> {
         let path = match sent {
             Some(path) => hashes(path)?,
-            None => consistency_path(channel, known.size, received.size)
-                .await
-                .ok_or_else(|| known.not_linked(received))?,
+            None => consistency_path(channel, known.size, received.size).await?,
         };
         Ok(known.link(received, &path)?)
     }
@@ -213,9 +204,9 @@ async fn consistency_path(
     channel: &NodeChannel,
     first: TreeSize,
     second: TreeSize,
-) -> Option<Vec<NodeHash>> {
+) -> Result<Vec<NodeHash>, VerificationError> {
     if first == second {
-        return Some(Vec::new());
+        return Ok(Vec::new());
     }
     let mut channel = channel.clone();
     channel.timeout = channel.timeout.min(LINK_TIMEOUT);
@@ -225,6 +216,7 @@ async fn consistency_path(
     });
     let response = channel
         .response(channel.audit().get_consistency(request))
-        .await;
-    hashes(&response.ok()?.path).ok()
+        .await
+        .map_err(VerificationError::ProofUnavailable)?;
+    Ok(hashes(&response.path)?)
 }

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
-use candor_client::{Client, Error, Misbehaviour, Unproven};
+use candor_client::{Client, Error, Misbehaviour, Unproven, VerifiedCheckpoint};
 use candor_ledger::ids::Seq;
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
+use tonic::Status;
 
 use crate::mock::{self, Keys, MockCluster, ORIGIN, Shared, lock};
 use crate::{HOUR, assert_code, fields, keys, with_paris};
@@ -306,6 +307,29 @@ async fn a_checkpoint_saved_by_the_caller_is_checked_against_the_log() {
     assert_code(client.consistency(&foreign).await, "UNPROVEN");
 }
 
+/// Returns a trust policy that pins this checkpoint.
+fn pin(checkpoint: &VerifiedCheckpoint) -> String {
+    let (size, root) = (checkpoint.size(), checkpoint.checkpoint().root);
+    format!("{}pin {ORIGIN} {size} {root}\n", keys().policy().to_text())
+}
+
+#[tokio::test]
+async fn a_node_that_cannot_send_a_consistency_proof_is_neither_believed_nor_blamed() {
+    let (cluster, writer) = with_paris().await;
+    let pinned = writer.checkpoint(None).await.unwrap();
+    lock(&cluster).seal();
+    let builder = mock::builder(&[&cluster], &[mock::serve(&cluster).await]);
+    let client = builder.policy(pin(&pinned)).retries_max(3).build().unwrap();
+    lock(&cluster).gate = Some(Box::new(|_, method, _| {
+        (method == "consistency").then(|| Status::unavailable("restarting"))
+    }));
+    let error = assert_code(client.checkpoint(None).await, "UNAVAILABLE");
+    assert!(error.to_string().contains("restarting"), "{error}");
+    assert!(client.endpoint_penalties().is_empty());
+    lock(&cluster).gate = None;
+    assert!(client.checkpoint(None).await.unwrap().size() > pinned.size());
+}
+
 #[tokio::test]
 async fn a_pinned_root_counts_as_a_known_checkpoint() {
     let (cluster, client) = with_paris().await;
@@ -316,10 +340,6 @@ async fn a_pinned_root_counts_as_a_known_checkpoint() {
         .await
         .unwrap();
     let newest = client.checkpoint(None).await.unwrap();
-    let pin = |checkpoint: &candor_client::VerifiedCheckpoint| {
-        let (size, root) = (checkpoint.size(), checkpoint.checkpoint().root);
-        format!("{}pin {ORIGIN} {size} {root}\n", keys().policy().to_text())
-    };
     let endpoints = [mock::serve(&cluster).await];
     let good = mock::builder(&[&cluster], &endpoints)
         .policy(pin(&pinned))

@@ -774,7 +774,9 @@ impl AuditService for Node {
         &self,
         rpc: Rpc<audit::GetConsistencyRequest>,
     ) -> Result<Response<audit::GetConsistencyResponse>, Status> {
-        let path = lock(&self.0).consistency(rpc.get_ref().old_size, rpc.get_ref().new_size);
+        let mut cluster = lock(&self.0);
+        cluster.enter("consistency", None)?;
+        let path = cluster.consistency(rpc.get_ref().old_size, rpc.get_ref().new_size);
         Ok(Response::new(audit::GetConsistencyResponse { path }))
     }
 
