@@ -61,7 +61,14 @@ impl Inner {
             );
             let result = match called.await {
                 Ok(result) => result,
-                Err(error) => {
+                Err(mut error) => {
+                    // The deadline may have cut this round short, which would hide the cause.
+                    if let Error::OutcomeUnknown { last: cause, .. }
+                    | Error::Unavailable { last: cause } = &mut error
+                        && !last.is_empty()
+                    {
+                        *cause = format!("{cause}; before that: {last}");
+                    }
                     let each = pending
                         .iter()
                         .map(|(index, id)| (*index, Err(for_item(&error, *id))));

@@ -342,14 +342,16 @@ async fn a_batch_retries_a_full_queue_until_its_deadline_and_reports_why() {
         })
     };
     let mut sets = Vec::new();
-    for (times, timeout) in [(40, None), (usize::MAX, Some(Duration::from_millis(500)))] {
+    for (times, timeout) in [(40, None), (usize::MAX, Some(Duration::from_secs(2)))] {
         lock(&cluster).gate = Some(full(times));
         let item = SetItem::new(&fields("room?"), "x", HOUR).unwrap();
         sets.extend(client.set_batch(vec![item], None, timeout).await.unwrap());
     }
     let refusal = lock(&cluster).refused(ErrorCode::QueueFull);
-    let refused = assert_code(sets.pop().unwrap(), "UNAVAILABLE").to_string();
-    assert!(refused.contains(refusal.message()), "{refused}");
+    let error = sets.pop().unwrap().unwrap_err();
+    // On a busy machine, the deadline may pass during an attempt.
+    assert!(["UNAVAILABLE", "OUTCOME_UNKNOWN"].contains(&error.code()));
+    assert!(error.to_string().contains(refusal.message()), "{error}");
     assert!(sets.pop().unwrap().is_ok());
 }
 
