@@ -309,6 +309,17 @@ pub fn pseudonym(name: &str, apply_key: impl Fn(TaggedDigest) -> TaggedDigest) -
     apply_key(digest).to_string()
 }
 
+/// Returns whether a text contains a person's identifier, whatever its case and punctuation.
+pub fn mentions(text: &str, person: &str) -> bool {
+    let squash = |text: &str| {
+        let letters = text.chars().filter(|char| char.is_alphanumeric());
+        letters.collect::<String>().to_lowercase()
+    };
+    let (text, person) = (squash(text), squash(person));
+    // A very short ID, such as `17`, is part of many innocent words.
+    !text.is_empty() && (text == person || (person.len() > 3 && text.contains(&person)))
+}
+
 /// Encodes a name for the ledger, which allows only printable ASCII without spaces. Any other name
 /// is percent-encoded: `my model` becomes `my%20model`.
 pub fn encode_name(name: &str) -> String {

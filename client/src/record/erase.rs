@@ -6,6 +6,7 @@ use std::fmt;
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry, RecordAdd, Subject};
 use candor_ledger::escape::escaped;
+use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_records::privacy::{self, PrivacyPolicy, Storage};
 
@@ -110,13 +111,15 @@ impl Client {
     /// Repeating it is safe. Both lists of the result are empty if the ledger does not know the person.
     ///
     /// # Errors
-    /// See [`Error`]. Some values may have been erased before the error.
+    /// Refuses a reason or approver that contains the person's identifier, because both are
+    /// permanent. After other errors, some values may have been erased.
     pub async fn erase_person(
         &self,
         person: &str,
         reason: &str,
         approver: &str,
     ) -> Result<Erasure, Error> {
+        check_request(person, reason, approver)?;
         // This also is a read barrier: searches see only sealed entries, and a node may lag.
         Request::new(self.pseudonym(person), &[], reason, approver)
             .record(self)
@@ -210,6 +213,24 @@ impl Client {
             trail => trail,
         }
     }
+}
+
+fn check_request(person: &str, reason: &str, approver: &str) -> Result<(), FieldError> {
+    let invalid = |field, problem: &str| {
+        let problem = problem.to_owned();
+        Err(FieldError { field, problem })
+    };
+    if person.is_empty() {
+        return invalid("person", "is empty");
+    }
+    for (field, text) in [("reason", reason), ("approver", approver)] {
+        if privacy::mentions(text, person) {
+            let problem = "contains the person's identifier, and would stay in the ledger \
+                           permanently: use other words";
+            return invalid(field, problem);
+        }
+    }
+    Ok(())
 }
 
 struct Eraser<'e> {

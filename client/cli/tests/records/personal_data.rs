@@ -127,6 +127,11 @@ async fn a_person_is_erased_across_a_new_tenant_key_except_under_a_hold() {
         root,
         "record add loans/2 --kind hold --field action=set --field approver=legal",
     );
+    let names_them = "erase --person customer-58213 --reason for-Customer_58213 --approver dpo";
+    assert_contains(
+        &run_failing(root, names_them),
+        &["would stay in the ledger"],
+    );
     let erase = "erase --person C-9 --reason gdpr-17 --approver dpo";
     assert_contains(
         &run_failing(root, erase),

@@ -14,6 +14,7 @@ use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::name_problem;
+use candor_records::privacy;
 use serde::Deserialize;
 use tokio::sync::OnceCell;
 
@@ -175,6 +176,7 @@ impl Fields {
     /// Returns a field that becomes permanent as one word.
     pub(super) fn word(&self, name: &str) -> anyhow::Result<String> {
         let word = self.get(name);
+        anyhow::ensure!(!word.is_empty(), "Enter the {name}.");
         match name_problem(word) {
             Some(problem) => anyhow::bail!("The {name} `{}` {problem}.", escaped(word)),
             None => Ok(word.to_owned()),
@@ -183,15 +185,8 @@ impl Fields {
 
     /// Like [`Self::word`], but also refuses a word that would make a person's name permanent.
     pub(super) fn word_without(&self, name: &str, person: &str) -> anyhow::Result<String> {
-        let squash = |text: &str| {
-            let letters = text.chars().filter(|char| char.is_alphanumeric());
-            letters.collect::<String>().to_lowercase()
-        };
-        let (word, person) = (squash(self.get(name)), squash(person));
-        // A very short ID, such as `17`, is part of many innocent words.
-        let names_person = word == person || (person.len() > 3 && word.contains(&person));
         anyhow::ensure!(
-            word.is_empty() || !names_person,
+            !privacy::mentions(self.get(name), person),
             "The {name} contains the person's identifier, and would stay in the ledger \
              permanently. Nothing was changed: use other words."
         );
