@@ -1,6 +1,6 @@
 //! `candor feed`: sends sealed, verified entries to a log system.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -144,6 +144,15 @@ async fn feed(args: &Arguments) -> anyhow::Result<()> {
         (None, Some(out)) if file.as_ref().is_some_and(|file| file.uses(out)) => {
             return Err(Usage("--out and --cursor must be different files".to_owned()).into());
         }
+        // A mistyped cursor would otherwise append the whole ledger a second time.
+        (None, Some(out)) if stored.is_none() && has_data(out) => {
+            let problem = format!(
+                "the cursor is new, but `{}` is not empty: name the cursor that wrote it, or \
+                 another file",
+                out.display()
+            );
+            return Err(Usage(problem).into());
+        }
         (None, Some(out)) => {
             let confirmed = stored.as_ref().and_then(|cursor| cursor.file_len);
             Sink::File(LineFile::open(out, confirmed)?)
@@ -152,6 +161,10 @@ async fn feed(args: &Arguments) -> anyhow::Result<()> {
     };
     let follower = Follower::new(&client, args, Shutdown::listen()?);
     follower.run(sink, file, stored).await
+}
+
+fn has_data(path: &Path) -> bool {
+    path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0)
 }
 
 /// Returns the local time.

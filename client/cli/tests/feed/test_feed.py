@@ -264,6 +264,9 @@ class Ledger(FeedTest):
         lines = out.read_text().splitlines()
         self.verify(lines)
         self.assertEqual(len(lines), self.position() + 1)
+        self.cursor.unlink()
+        self.assertIn("the cursor is new", self.feed("--out", out, status=2).stderr)
+        self.assertEqual(out.read_text().splitlines(), lines)
 
     def test_following_survives_the_rotation_of_its_file_and_of_the_log_keys(self):
         out, rotated = self.dir / "feed.jsonl", self.dir / "feed.jsonl.1"
