@@ -34,6 +34,7 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
             for file in files {
                 let settings = Settings::read(file)?;
                 settings.check_certificate()?;
+                check_archive(file, &settings)?;
                 unique.add(file, &settings)?;
                 let config = &settings.config;
                 lines.push(format!(
@@ -46,6 +47,17 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
         Command::Example => write_data(EXAMPLE.as_bytes(), false)?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// A node starts without its archive, which may be mounted later, so only this check refuses it.
+fn check_archive(file: &Path, settings: &Settings) -> anyhow::Result<()> {
+    match &settings.config.archive.location {
+        Some(location) if !location.contains("://") && !Path::new(location).is_dir() => bail!(
+            "`{}`: `archive.location` is `{location}`, which is not an existing directory",
+            file.display()
+        ),
+        _ => Ok(()),
+    }
 }
 
 /// The settings that must be unique per node, each with the file that uses it.
