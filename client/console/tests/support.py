@@ -36,6 +36,13 @@ def run(program: str, *arguments: str, code: int = 0) -> str:
     return done.stdout + done.stderr
 
 
+def stdout_of(*command: str, code: int = 0) -> str:
+    """Like `run`, without the progress and warnings on standard error."""
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == code, (command, done.returncode, done.stdout, done.stderr)
+    return done.stdout
+
+
 def add(records: list[dict[str, Any]]) -> None:
     """Imports the records and waits until they are sealed."""
     with tempfile.NamedTemporaryFile("w", suffix=".jsonl") as file:

@@ -29,7 +29,18 @@ from urllib.parse import quote
 import boto3
 import duckdb
 from botocore.exceptions import ClientError
-from support import CANDOR, CONSOLE, TIMEOUT_S, BrowserTest, add, free_port, run, serve, wait_for
+from support import (
+    CANDOR,
+    CONSOLE,
+    TIMEOUT_S,
+    BrowserTest,
+    add,
+    free_port,
+    run,
+    serve,
+    stdout_of,
+    wait_for,
+)
 
 PAGES = [
     "/",
@@ -260,13 +271,8 @@ class Pages(BrowserTest):
             f"version={self.version}",
         )
         replica = ("--folder", str(self.folder / "replica"))
-        done = subprocess.run(
-            [CONSOLE, *replica, *arguments, "--format", "csv"],
-            capture_output=True,
-            text=True,
-            check=True,
-        )
-        cells = [row["prediction"] for row in csv.DictReader(done.stdout.splitlines())]
+        rows = stdout_of(CONSOLE, *replica, *arguments, "--format", "csv")
+        cells = [row["prediction"] for row in csv.DictReader(rows.splitlines())]
         self.assertIn("'=HYPERLINK(1)", cells)
         self.assertIn("';DROP", cells)
 
@@ -428,7 +434,7 @@ class Pages(BrowserTest):
                 "--format",
                 "csv",
             ]
-            rows = [run(CONSOLE, *one).split("as of")[0] for one in (ours, tampered)]
+            rows = [stdout_of(CONSOLE, *one) for one in (ours, tampered)]
             self.assertEqual(*rows)
             both = str(config.with_name("tampered-1.toml"))
             console, url, link = serve(self.folder / "seen", "--config", both)
@@ -596,13 +602,8 @@ class Pages(BrowserTest):
         end = duck.execute("SELECT MAX(seq) + 1 FROM entries").fetchone()
         assert end
         query = sql.format(end[0])
-        own = subprocess.run(
-            [CONSOLE, *replica, "sql", query, "--all-tenants", "--format", "json"],
-            capture_output=True,
-            text=True,
-            check=True,
-        )
-        rows = [json.loads(line) for line in own.stdout.splitlines()]
+        own = stdout_of(CONSOLE, *replica, "sql", query, "--all-tenants", "--format", "json")
+        rows = [json.loads(line) for line in own.splitlines()]
         ours = {tuple(row.get(name) for name in ("model", "kind", "n", "most")) for row in rows}
         self.assertEqual(ours, set(duck.execute(query).fetchall()))
 

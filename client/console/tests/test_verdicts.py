@@ -6,6 +6,7 @@ It needs the same cluster and programs as `test_pages.py`, but no browser.
 from __future__ import annotations
 
 import html
+import itertools
 import json
 import math
 import os
@@ -20,10 +21,11 @@ import urllib.error
 import urllib.parse
 import urllib.request
 import uuid
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import duckdb
-from support import CANDOR, CONSOLE, TIMEOUT_S, run, serve
+from support import CANDOR, CONSOLE, TIMEOUT_S, run, serve, stdout_of
 
 MANDATE = {
     "category": "loan",
@@ -65,13 +67,6 @@ def text(page: str) -> str:
     return " ".join(html.unescape(re.sub(r"(?s)<style>.*?</style>|<[^>]*>", " ", page)).split())
 
 
-def output(*command: str, code: int = 0) -> str:
-    """Runs a command, checks its exit status, and returns its standard output."""
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == code, (command, done.returncode, done.stdout, done.stderr)
-    return done.stdout
-
-
 class Verdicts(unittest.TestCase):
     """Tests that share a tenant of their own, and one console."""
 
@@ -87,7 +82,7 @@ class Verdicts(unittest.TestCase):
         rows = (f"{'approved' if at < 70 else 'declined'},0.{at:02}\r\n" for at in range(100))
         evaluation = cls.write("evaluation.csv", "\ufeffprediction,score\r\n" + "".join(rows))
         derive = ["reference", evaluation, "--bins", "prediction", "--low", "confidence=score"]
-        reference = output(CANDOR, "mandate", *derive)
+        reference = stdout_of(CANDOR, "mandate", *derive)
         terms = [cls.write("mandate.json", json.dumps(MANDATE))]
         terms += ["--reference", cls.write("reference.json", reference)]
         run(CANDOR, "mandate", "approve", "credit/1", *terms, *cls.risk)
@@ -188,7 +183,7 @@ class Verdicts(unittest.TestCase):
 
     def rows(self, *arguments: str) -> list[dict]:
         """Runs a command of the console, and returns its rows."""
-        lines = output(*self.console, *arguments, "--format", "json").splitlines()
+        lines = stdout_of(*self.console, *arguments, "--format", "json").splitlines()
         return [json.loads(line) for line in lines]
 
     def report(self, *arguments: str) -> str:
@@ -202,13 +197,13 @@ class Verdicts(unittest.TestCase):
         run(CANDOR, "export", "--out", export, *self.service)
         audit = [str(Path(CANDOR).with_name("candor-audit")), "mandates", export, *approvers]
         audit += ["--trust", str(self.cluster / "policy"), "--output", "json"]
-        audited = json.loads(output(*audit, code=4))["cases"]
+        audited = json.loads(stdout_of(*audit, code=4))["cases"]
         audited = {case["decision"]: case["judgement"] for case in audited}
         found = self.rows("findings", "--all")
         for case, question in [("good", None), *((c, q) for c, (q, _) in PLANTED.items())]:
             with self.subTest(case):
                 show = [CANDOR, "record", "show", case, *approvers, "--output", "json"]
-                judgement = json.loads(output(*show, *self.service))["judgement"]
+                judgement = json.loads(stdout_of(*show, *self.service))["judgement"]
                 self.assertEqual(judgement, audited[case])
                 keys = ("entry", "question", "answer", "reason")
                 self.assertCountEqual(
@@ -227,7 +222,7 @@ class Verdicts(unittest.TestCase):
         # A tampered export is not judged.
         entries = next(Path(export).glob("entries*"))
         entries.write_text(entries.read_text().replace("deported", "approved"))
-        self.assertEqual(json.loads(output(*audit, code=1))["cases"], [])
+        self.assertEqual(json.loads(stdout_of(*audit, code=1))["cases"], [])
 
     def test_a_later_record_changes_the_verdict_on_a_case_that_was_already_judged(self) -> None:
         self.add([{**GOOD, "decision": "reviewed"}], self.service)
@@ -272,6 +267,42 @@ class Verdicts(unittest.TestCase):
         self.assertEqual((due["decision"], due["held_by"]), ("approved-late", "service"))
         self.await_text("/queries/holds", "approved-late")
         self.assertIn("the rule `nhs` matches no entry", text(self.get("/retention")))
+
+    def test_the_later_of_the_longest_minimum_and_the_shortest_maximum_applies(self) -> None:
+        minimums, maximums = {"a": 30, "b": 10, "c": 200}, {"x": 20, "y": 300, "z": 5}
+        days = minimums | maximums
+        rules = self.replica / "retention.toml"
+        self.addCleanup(rules.unlink)
+        rules.write_text(
+            "".join(
+                f"[[rule]]\nname = '{name}'\ndays = {days[name]}\n"
+                f"at_most = {json.dumps(name in maximums)}\n"
+                f"where = \"purpose LIKE '%{name}%' AND kind = 'inference'\"\n"
+                for name in days
+            )
+        )
+        sizes = range(len(days) + 1)
+        cases = ["".join(names) for size in sizes for names in itertools.combinations(days, size)]
+        occurred = datetime.now(timezone.utc).replace(microsecond=0) - timedelta(days=100)
+        # The rules match the call, and the contents belong to another record of its case.
+        call = {"kind": "inference", "model": "kept"}
+        outcome = {"kind": "outcome", "action": "noted", "explanation": "Due?"}
+        outcome["occurred"] = occurred.isoformat()
+        records = [call | {"decision": f"kept-{case}", "purpose": f"-{case}"} for case in cases]
+        records += [outcome | {"decision": f"kept-{case}"} for case in cases]
+        self.add(records, self.service)
+
+        expected = {}
+        for case in cases[1:]:
+            longest = sorted(set(case) & set(minimums), key=days.get)[-1:]
+            shortest = sorted(set(case) & set(maximums), key=days.get)[:1]
+            rule = max(longest + shortest, key=days.get)
+            if days[rule] < 100:
+                until = occurred + timedelta(days=days[rule])
+                expected[f"kept-{case}"] = (rule, f"{until:%Y-%m-%dT%H:%M:%SZ}")
+        due = self.rows("retention", "due")
+        self.assertEqual({row["decision"]: (row["rule"], row["until"]) for row in due}, expected)
+        self.assertEqual(len(due), len(expected))
 
     def test_a_report_on_a_person_withholds_the_records_of_others(self) -> None:
         evidence = self.folder / "evidence"

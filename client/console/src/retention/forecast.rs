@@ -54,8 +54,8 @@ impl Forecast {
                COUNT(CASE WHEN NOT is_due THEN 1 END) AS soon
              FROM ({}) AS due GROUP BY rule",
             rules.due_sql(&format!(
-                "k.rule, k.until <= CAST('{now}' AS TIMESTAMPTZ) AS is_due,
-                 k.until <= CAST('{}' AS TIMESTAMPTZ) AS is_overdue, h.subject IS NOT NULL AS is_held",
+                "r.rule, r.until <= CAST('{now}' AS TIMESTAMPTZ) AS is_due,
+                 r.until <= CAST('{}' AS TIMESTAMPTZ) AS is_overdue, h.subject IS NOT NULL AS is_held",
                 Micros(now.0.saturating_sub(7 * day))
             ))?
         );

@@ -16,6 +16,7 @@ use futures::StreamExt as _;
 use serde::{Deserialize, Serialize};
 
 pub(crate) mod forecast;
+mod periods;
 pub(crate) mod schedule;
 
 use crate::replica::{CheckResult, Replica, now};
@@ -197,7 +198,7 @@ impl Rules {
         by: Micros,
         max_rows: Option<usize>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
-        let columns = "k.until, k.rule, r.decision, r.kind, LEAST(r.occurred, r.time) AS occurred, r.time, \
+        let columns = "r.until, r.rule, r.decision, r.kind, LEAST(r.occurred, r.time) AS occurred, r.time, \
             CASE WHEN h.subject IS NOT NULL THEN COALESCE(h.approver, h.actor) END AS held_by";
         self.query(tables, columns, by, max_rows).await
     }
@@ -212,36 +213,22 @@ impl Rules {
         if self.rule.is_empty() {
             return Ok(Vec::new());
         }
-        let sql = format!("{} ORDER BY k.until, r.seq", self.due_sql(columns)?);
+        let sql = format!("{} ORDER BY r.until, r.seq", self.due_sql(columns)?);
         let by = vec![("by".to_owned(), by.to_string())];
         tables.query_composed(&sql, by, max_rows).await
     }
 
     /// Returns a query for the records that are due by the time `$by`. It needs at least one rule.
     fn due_sql(&self, columns: &str) -> anyhow::Result<String> {
-        let rules = self.rule.iter().map(Rule::sql);
-        let rules = rules
-            .collect::<anyhow::Result<Vec<_>>>()?
-            .join("\nUNION ALL\n");
-        // Take the shortest `at_most` rule and the longest other rule, then the later of the two.
         Ok(format!(
-            "SELECT {columns} FROM (
-               SELECT *, ROW_NUMBER() OVER (PARTITION BY seq ORDER BY until DESC) AS place
-               FROM (
-                 SELECT *, ROW_NUMBER() OVER (
-                   PARTITION BY seq, at_most ORDER BY CASE WHEN at_most THEN days ELSE -days END
-                 ) AS own_place
-                 FROM ({rules}) AS matched
-               ) AS each_kind
-               WHERE own_place = 1
-             ) AS k
-             JOIN entries AS r ON r.seq = k.seq
+            "SELECT {columns} FROM ({}) AS r
              LEFT JOIN ({ERASED}) AS e ON e.content = r.content
              LEFT JOIN (
                SELECT subject, action, approver, actor, ROW_NUMBER() OVER (PARTITION BY subject ORDER BY seq DESC) AS place
                FROM holds
              ) AS h ON h.subject = r.subject AND h.place = 1 AND (h.action IS DISTINCT FROM 'lift')
-             WHERE k.place = 1 AND e.content IS NULL AND k.until <= CAST($by AS TIMESTAMPTZ)"
+             WHERE e.content IS NULL AND r.until <= CAST($by AS TIMESTAMPTZ)",
+            periods::sql(&self.rule)?
         ))
     }
 
@@ -254,7 +241,7 @@ impl Rules {
         approver: &str,
         progress: impl Fn(usize, usize) + Send,
     ) -> anyhow::Result<EraseOutcome> {
-        let columns = "r.subject, r.seq, k.rule";
+        let columns = "r.subject, r.seq, r.rule";
         let due = parse_due(&self.query(tables, columns, now(), None).await?)?;
         let total = due.len();
         if total > 0 {
@@ -392,18 +379,6 @@ impl Rule {
             );
         }
         Ok((name, days))
-    }
-
-    /// Returns a query for the records of the cases that the rule matches.
-    fn sql(&self) -> anyhow::Result<String> {
-        let (name, days) = self.days()?;
-        let (condition, at_most) = (self.condition.as_deref().unwrap_or("TRUE"), self.at_most);
-        Ok(format!(
-            "SELECT seq, LEAST(occurred, time) + INTERVAL '{days} days' AS until, '{name}' AS rule, {days} AS days, {at_most} AS at_most
-             FROM entries
-             WHERE op = 'record.add' AND content IS NOT NULL
-               AND subject IN (SELECT subject FROM entries WHERE {condition}\n)"
-        ))
     }
 }
 
