@@ -234,6 +234,9 @@ class Tasks(BrowserTest):
         form.get_by_label("Approver").fill("anna")
         form.get_by_label("Note").fill("Posted to Ada Example.")
         self.assert_guarded(form)
+        untrue = fields(form) | {"what": "nothing-held"}
+        sent = self.signed_in.request.post(f"{self.url}/access-request/answered", form=untrue)
+        self.assertIn("Records name this person", sent.text())
         self.press_twice(form, "Record the answer")
         self.assertIn("report with contents anna dpo", text(page))
         [entry] = self.records("--kind", "access", "--person", "Ada Example")

@@ -28,7 +28,7 @@ pub(crate) mod verdict;
 
 use crate::governance::Judge;
 use crate::replica::Snapshot;
-use crate::sql::saved::SavedQuery;
+use crate::sql::saved::{SavedQuery, time_bound};
 use crate::sql::{Engine, Scope, Tables};
 use annex::Annexes;
 use assemble::Assembler;
@@ -148,6 +148,17 @@ impl CaseFilter {
         Ok((CASES.sql, params))
     }
 
+    fn check_period(&self) -> anyhow::Result<()> {
+        let bound = |name, time: &Option<String>| {
+            time_bound(name, time.as_deref().unwrap_or_default().trim())
+        };
+        ensure!(
+            bound("since", &self.since)? <= bound("until", &self.until)?,
+            "the period ends before it starts"
+        );
+        Ok(())
+    }
+
     fn person(&self, client: &Client) -> Option<Person> {
         self.person.as_ref().map(|name| Person::new(client, name))
     }
@@ -190,6 +201,7 @@ impl ReportArgs {
             person.is_none_or(|name| !name.trim().is_empty()),
             "`--person` is empty"
         );
+        self.filter.check_period()?;
         let laws = self.law.iter().map(|name| Law::load(name));
         let laws = laws.collect::<anyhow::Result<Vec<_>>>()?;
         let (tenant, condition) = (Some(client.tenant()), Some(self.filter.scope(client)?));

@@ -6,9 +6,9 @@
 use std::cell::RefCell;
 use std::sync::{Arc, Weak};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
-use datafusion::common::{Result, plan_err};
+use datafusion::common::{DataFusionError, Result, plan_err};
 use datafusion::execution::{SendableRecordBatchStream, SessionState};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::{Optimizer, OptimizerConfig, OptimizerRule};
@@ -80,8 +80,17 @@ pub(super) async fn start(
         CALLER.set(Some(caller));
         drop(sender.send(runtime.block_on(plan)));
     })?;
-    let (plan, context) = planned.await.context("the query could not be planned")??;
+    let planned = planned.await.context("the query could not be planned")?;
+    let (plan, context) = planned.map_err(|error| message_of(&error))?;
     Ok(execute_stream(plan, context)?)
+}
+
+/// Drops the error's source, which its own text repeats.
+fn message_of(error: &DataFusionError) -> anyhow::Error {
+    match error.find_root() {
+        DataFusionError::SQL(syntax, _) => anyhow!("{syntax}"),
+        _ => anyhow!("{error}"),
+    }
 }
 
 /// Makes a query that needs `line` apply its filters first, and decompress only the pages that have

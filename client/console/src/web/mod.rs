@@ -207,7 +207,7 @@ fn app(console: &Arc<Console>) -> Router {
         .route("/dashboards/{name}", get(dashboards::page))
         .route("/sql", get(queries::sql))
         .route("/reports", get(report::form_page))
-        .route("/report", get(report::report))
+        .route("/report", get(report::report).post(report::report))
         .route("/storage", get(storage::page))
         .merge(tasks::routes())
         .route("/checks", get(checks::checks))

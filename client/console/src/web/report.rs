@@ -2,7 +2,8 @@
 
 use anyhow::anyhow;
 use askama::Template;
-use axum::extract::{Query, State};
+use axum::Form;
+use axum::extract::State;
 use axum::response::Response;
 use clap::ValueEnum as _;
 
@@ -25,10 +26,11 @@ pub(super) async fn form_page(_: User) -> PageResult {
     })
 }
 
+/// Takes its fields from a link, or from a posted form, which keeps a person's name out of the URL.
 pub(super) async fn report(
     State(console): Shared,
     user: User,
-    Query(form): Query<Vec<(String, String)>>,
+    Form(form): Form<Vec<(String, String)>>,
 ) -> Result<Response, PageError> {
     let (mut args, laws) = (ReportArgs::default(), Law::built_in()?);
     for (name, value) in form {

@@ -60,6 +60,8 @@ struct Held {
     stored: u64,
     erased: u64,
     cached_answers: String,
+    /// Whether there is more than the answers to earlier requests.
+    has_data: bool,
 }
 
 struct Case {
@@ -115,7 +117,14 @@ pub(super) async fn answered(
     submission: Submission,
 ) -> Result<Redirect, PageError> {
     let record = record_of(&submission)?;
-    let client = submission.user.client.clone();
+    let (form, client) = (&submission.fields, submission.user.client.clone());
+    if form.get("what") == "nothing-held" {
+        let held = Held::of(&console.view().await?.tables, &client, form.get("person")).await?;
+        if held.has_data {
+            let error = "Records name this person, so that answer is wrong. Nothing was changed.";
+            return Err(anyhow!(error).into());
+        }
+    }
     let client = client.with_permanent_fields(&["received".to_owned()]);
     let change = async move {
         let entry = client.add_record(record, ChangeOptions::default()).await?;
@@ -198,6 +207,7 @@ impl Held {
         let writes = entries.filter(|entry| matches!(entry.body, Body::Write(_)));
         let answers: BTreeSet<_> = writes.map(|entry| &entry.subject).collect();
         let more = if found.next.is_some() { " or more" } else { "" };
+        held.has_data |= !answers.is_empty();
         held.cached_answers = format!("{}{more}", answers.len());
         Ok(held)
     }
@@ -205,6 +215,7 @@ impl Held {
     fn add(&mut self, row: [Option<&str>; 7]) -> anyhow::Result<()> {
         let [id, occurred, records, model, prediction, stored, erased] = row;
         let (records, stored, erased) = (count(records)?, count(stored)?, count(erased)?);
+        self.has_data |= !id.is_some_and(|id| id.starts_with(REASON));
         self.case_count += 1;
         self.records += records;
         self.stored += stored;

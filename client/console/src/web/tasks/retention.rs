@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use anyhow::bail;
 use askama::Template;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
@@ -94,7 +95,12 @@ pub(super) async fn hold(
     let record = NewRecord::new(subject, "hold", &schema, &fields.to_string())?;
     let change = async move {
         // This fails unless the case exists: a hold on a mistyped ID would protect nothing.
-        let trail = client.auditlog(&record.subject.to_string()).await?;
+        let trail = match client.auditlog(&record.subject.to_string()).await {
+            Err(error) if error.code() == "UNKNOWN_FINGERPRINT" => {
+                bail!("No case has the ID `{id}`. Nothing was changed.")
+            }
+            trail => trail?,
+        };
         let entry = client.add_record(record, ChangeOptions::default()).await?;
         let (status, text) = match (lifts, trail.hold()) {
             (false, _) => (Status::Ok, format!("{id} is under a legal hold.")),
