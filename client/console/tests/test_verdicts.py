@@ -277,7 +277,7 @@ class Verdicts(unittest.TestCase):
             "".join(
                 f"[[rule]]\nname = '{name}'\ndays = {days[name]}\n"
                 f"at_most = {json.dumps(name in maximums)}\n"
-                f"where = \"purpose LIKE '%{name}%' AND kind = 'inference'\"\n"
+                f"where = \"purpose LIKE '%{name}%' AND kind = 'tool'\"\n"
                 for name in days
             )
         )
@@ -285,7 +285,7 @@ class Verdicts(unittest.TestCase):
         cases = ["".join(names) for size in sizes for names in itertools.combinations(days, size)]
         occurred = datetime.now(timezone.utc).replace(microsecond=0) - timedelta(days=100)
         # The rules match the call, and the contents belong to another record of its case.
-        call = {"kind": "inference", "model": "kept"}
+        call = {"kind": "tool", "tool": "lookup"}
         outcome = {"kind": "outcome", "action": "noted", "explanation": "Due?"}
         outcome["occurred"] = occurred.isoformat()
         records = [call | {"decision": f"kept-{case}", "purpose": f"-{case}"} for case in cases]
