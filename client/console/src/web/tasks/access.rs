@@ -33,7 +33,8 @@ const CASES_SQL: &str = "
     SELECT r.decision, MIN(LEAST(r.occurred, r.time)) AS occurred, COUNT(*) AS records,
       last_value(r.model ORDER BY r.seq) FILTER (WHERE r.model IS NOT NULL) AS model,
       last_value(r.prediction ORDER BY r.seq) FILTER (WHERE r.prediction IS NOT NULL) AS prediction,
-      COUNT(r.content) - COUNT(e.content) AS stored, COUNT(e.content) AS erased
+      COUNT(r.content) - COUNT(e.content) AS stored, COUNT(e.content) AS erased,
+      COUNT(CASE WHEN r.kind = 'access' AND r.reason_code = $reason THEN 1 END) AS answers
     FROM entries AS r
     LEFT JOIN (SELECT DISTINCT content FROM entries WHERE op = 'value.erase') AS e ON e.content = r.content
     WHERE r.person IN ($keyed, $unkeyed) AND r.decision IS NOT NULL
@@ -194,6 +195,7 @@ impl Held {
         let params = vec![
             ("keyed".to_owned(), client.pseudonym(person)),
             ("unkeyed".to_owned(), privacy::pseudonym(person, |it| it)),
+            ("reason".to_owned(), REASON.to_owned()),
         ];
         tables
             .each_row(CASES_SQL, params, |row| held.add(row))
@@ -212,10 +214,19 @@ impl Held {
         Ok(held)
     }
 
-    fn add(&mut self, row: [Option<&str>; 7]) -> anyhow::Result<()> {
-        let [id, occurred, records, model, prediction, stored, erased] = row;
+    fn add(&mut self, row: [Option<&str>; 8]) -> anyhow::Result<()> {
+        let [
+            id,
+            occurred,
+            records,
+            model,
+            prediction,
+            stored,
+            erased,
+            answers,
+        ] = row;
         let (records, stored, erased) = (count(records)?, count(stored)?, count(erased)?);
-        self.has_data |= !id.is_some_and(|id| id.starts_with(REASON));
+        self.has_data |= count(answers)? < records;
         self.case_count += 1;
         self.records += records;
         self.stored += stored;
