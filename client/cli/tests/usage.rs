@@ -371,6 +371,8 @@ fn config_check_reads_referenced_files_and_compares_the_nodes() {
     write("broken.toml", &node(1, 7401, &keys("broken")));
     let filter = keys("tokens") + "[log]\nfilter = \"inof\"\n";
     write("filter.toml", &node(1, 7401, &filter));
+    let archive = keys("tokens") + "[archive]\nlocation = \"unmounted\"\n";
+    write("archive.toml", &node(1, 7401, &archive));
     write("key.toml", "[node]\nid = 1\n模型 = 2\n");
     write("word.toml", &node(1, 7401, "[log]\nformat = \"模型\"\n"));
     let check = |files: &[&str]| {
@@ -393,6 +395,7 @@ fn config_check_reads_referenced_files_and_compares_the_nodes() {
         (&["folder.toml"], "folder"),
         (&["broken.toml"], "line 2"),
         (&["filter.toml"], "`inof`"),
+        (&["archive.toml"], "unmounted`, which is not an existing"),
         (&["key.toml"], "line 3"),
         (&["word.toml"], "模型"),
     ] {

@@ -402,6 +402,7 @@ class Verdicts(unittest.TestCase):
                 {**call, "parent_span_id": "a", "semantic_role": "check", "cost": 2},
                 {**judge, "parent_span_id": "b", "cost": 0.5},
                 {**judge, "parent_span_id": "c"},
+                {**judge, "parent_span_id": "unknown", "cost": 7},
                 {**check, "semantic_result": "served", "verdict": "differs"},
                 {**check, "semantic_result": "served", "verdict": "agrees"},
                 {**base, "kind": "semantic_block", **block},
@@ -443,6 +444,15 @@ class Verdicts(unittest.TestCase):
         )
         doubling = f"WITH t0 AS (SELECT 1 AS n), {', '.join(doubled)} SELECT n FROM t40"
         self.assertIn("more than 1000 subqueries", answer(doubling))
+
+    def test_a_syntax_error_is_stated_once(self) -> None:
+        page = text(self.get("/sql?sql=SELEC+1"))
+        self.assertEqual(page.count("Expected: an SQL statement"), 1, page)
+
+    def test_a_report_on_a_period_that_ends_before_it_starts_is_refused(self) -> None:
+        with self.assertRaises(urllib.error.HTTPError) as refusal:
+            self.get("/report?since=2026-02-01&until=2026-01-01")
+        self.assertIn("the period ends before it starts", refusal.exception.read().decode())
 
     def test_the_timeout_ends_a_query_that_is_still_being_planned(self) -> None:
         # Each level doubles the condition that the planner moves towards the table.
