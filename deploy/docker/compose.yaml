@@ -5,7 +5,7 @@
 name: candor
 
 x-service: &service
-  image: candor:0.1.0
+  image: candor:0.2.0
   build: &build {context: ../.., dockerfile: deploy/docker/Dockerfile}
   restart: unless-stopped
   stop_grace_period: 1m
@@ -31,7 +31,7 @@ x-client: &client
     found: {condition: service_completed_successfully}
 
 x-setup: &setup
-  image: candor-setup:0.1.0
+  image: candor-setup:0.2.0
   build: {<<: *build, target: setup}
   environment: {CANDOR_CONFIG: /cluster/client.toml}
   volumes:
@@ -116,7 +116,7 @@ services:
     volumes: ["anchor:/data", "anchor-credentials:/run/candor:ro", "./anchor.toml:/etc/candor/anchor.toml:ro"]
   backup:
     <<: *client
-    image: candor-setup:0.1.0
+    image: candor-setup:0.2.0
     build: {<<: *build, target: setup}
     entrypoint: [backup]
     command: [run]
