@@ -28,12 +28,12 @@ pub mod tile;
 
 #[doc(inline)]
 pub use candor_verify::{
-    canonical, checkpoint, decimal, digest, entry, escape, evidence, export, fingerprint, head,
-    ids, note, outside, policy, proof, receipt, succession, text, time, tree, verify,
+    anchoring, canonical, checkpoint, decimal, digest, entry, escape, evidence, export,
+    fingerprint, head, ids, note, policy, proof, receipt, succession, text, time, tree, verify,
 };
 
 #[doc(hidden)]
-pub use candor_verify::shown;
+pub use candor_verify::{outside, shown};
 
 /// The former name of [`rules`], with the former names of its items.
 #[doc(hidden)]

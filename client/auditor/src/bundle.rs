@@ -12,7 +12,7 @@ use crate::read::{self, ReadError};
 use crate::records::{Checked, Records};
 use crate::report::{self, TextReport};
 use crate::trust::TrustSummary;
-use crate::{CommandResult, complete, outside};
+use crate::{CommandResult, complete, saved_heads};
 
 pub(crate) fn run(
     args: &VerifyArgs,
@@ -31,7 +31,7 @@ pub(crate) fn run(
     let subject = expected.add_subject(args.subject.as_deref().unwrap_or_default());
     subject.map_err(|problem| ReadError::new("--subject".as_ref(), problem))?;
     complete::replay(args, &bundle.note, policy, &mut expected.index)?;
-    let options = outside::options(&args.since)?;
+    let options = saved_heads::options(&args.since)?;
     let verified = verify(page, &bundle, policy, &expected, &options).map_err(unreadable)?;
 
     let mut records = Records::new(output);

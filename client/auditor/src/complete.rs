@@ -20,7 +20,7 @@ use crate::recompute::Recomputation;
 use crate::records::{Checked, Records};
 use crate::report::{self, TextReport};
 use crate::trust::TrustSummary;
-use crate::{CommandResult, ledger, outside};
+use crate::{CommandResult, ledger, saved_heads};
 
 /// The maximum number of entries in text output. JSON output is not limited.
 const LISTED_MAX: usize = 50;
@@ -37,7 +37,12 @@ pub(crate) fn run(
     expected.origin.clone_from(&args.origin);
     expected.tenant.clone_from(&args.tenant);
     replay(args, &file.note, policy, &mut expected)?;
-    let report = verify_index_evidence(&file, policy, &expected, &outside::options(&args.since)?);
+    let report = verify_index_evidence(
+        &file,
+        policy,
+        &expected,
+        &saved_heads::options(&args.since)?,
+    );
 
     let (mut records, mut matches) = (Records::new(output), Vec::new());
     let listed = report.matches.as_deref().unwrap_or_default();

@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use candor_ledger::anchoring::{OutsideProofs, OutsideReport};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::escape::escaped;
 use candor_ledger::export::check::{ExpectedExport, ExportCheck, ExportReport};
@@ -12,7 +13,6 @@ use candor_ledger::export::{
     GENESIS_FILE, MEMBERS_FILE, OUTSIDE_FILE,
 };
 use candor_ledger::note::NOTE_LEN_MAX;
-use candor_ledger::outside::{OutsideProofs, OutsideReport};
 use candor_ledger::policy::POLICY_LEN_MAX;
 use candor_ledger::receipt::{RECEIPT_LEN_MAX, Receipt};
 use candor_ledger::text::{self, TextError};
@@ -21,10 +21,10 @@ use candor_ledger::verify::{Fault, Finding, Outcome, Verdict};
 use crate::CommandResult;
 use crate::args::{ExportArgs, Output, Requirement};
 use crate::directory::{LineReader, LineStatus};
-use crate::outside;
 use crate::progress::Progress;
 use crate::read::{self, ReadError};
 use crate::report;
+use crate::saved_heads;
 use crate::trust::TrustSummary;
 
 /// Large enough for 2,000 receipts.
@@ -75,7 +75,7 @@ pub(crate) fn check(
     }
     check.follow(&membership_changes(&args.dir.join(MEMBERS_FILE))?);
     let proofs = outside_proofs(&args.dir.join(OUTSIDE_FILE))?;
-    check.outside(proofs, outside::options(&args.since)?);
+    check.outside(proofs, saved_heads::options(&args.since)?);
     for name in DIGESTED_FILES {
         let is_original = |bytes: &[u8]| digests.get(name) == Some(&sha3_256(bytes));
         check.push_file(

@@ -9,8 +9,8 @@ use std::thread;
 use std::time::Duration;
 
 use candor_client::{Environment, Error, Source, TlsFiles};
+use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::outside::OutsideReport;
 use candor_ledger::replay::{LedgerReport, ReadEntry, Replay};
 use tokio::runtime::Runtime;
 

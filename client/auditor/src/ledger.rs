@@ -6,11 +6,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::entry::Params;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::note::NOTE_LEN_MAX;
-use candor_ledger::outside::OutsideReport;
 use candor_ledger::replay::{LedgerReport, Mode, ReadEntry, Replay};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
@@ -23,12 +23,12 @@ use crate::directory::{
     DerivedFile, Difference, LedgerDir, checkpoint_file, entry_file, offsets_file, tree_file,
 };
 use crate::entries::{Chunk, End, Entries, Next, Opener};
-use crate::outside;
 use crate::progress::Progress;
 use crate::read::{self, ReadError};
 use crate::recompute::Recomputation;
 use crate::records::Records;
 use crate::report;
+use crate::saved_heads;
 use crate::trust::TrustSummary;
 #[cfg(feature = "online")]
 use crate::{grpc, tiles};
@@ -51,10 +51,10 @@ pub(crate) fn run(args: &LedgerArgs, output: Output) -> CommandResult {
     };
     let mut replay = Replay::with_mode(&policy, mode);
     if let Some(since) = &args.since {
-        let (place, note) = outside::note(since)?;
+        let (place, note) = saved_heads::note(since)?;
         replay.since(&place, &note);
     }
-    outside::push_heads(&args.heads, &mut replay)?;
+    saved_heads::push_heads(&args.heads, &mut replay)?;
     if let Some(tail) = args.max_unwitnessed {
         replay.allow_unwitnessed(u64::try_from(tail.as_millis()).unwrap_or(u64::MAX));
     }

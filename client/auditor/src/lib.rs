@@ -19,7 +19,6 @@ mod index_args;
 mod ledger;
 mod mandates;
 mod misbehaviour;
-mod outside;
 mod parallel;
 mod policy;
 mod progress;
@@ -27,6 +26,7 @@ mod read;
 mod recompute;
 mod records;
 mod report;
+mod saved_heads;
 #[cfg(feature = "online")]
 mod tiles;
 #[cfg(feature = "timestamps")]

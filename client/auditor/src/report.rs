@@ -6,10 +6,10 @@
 
 use std::fmt::{self, Write as _};
 
+use candor_ledger::anchoring::{Attested, OutsideReport};
 use candor_ledger::escape::escaped;
 use candor_ledger::export::check::ExportReport;
 use candor_ledger::ids::Seq;
-use candor_ledger::outside::{Attested, OutsideReport};
 use candor_ledger::replay::LedgerReport;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Finding, Judgement, NoteReport, Outcome, Report, Tests};

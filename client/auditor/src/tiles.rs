@@ -9,10 +9,10 @@ use std::thread;
 use std::time::Duration;
 
 use candor_client::TlsFiles;
+use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::note::{NOTE_LEN_MAX, Note};
-use candor_ledger::outside::OutsideReport;
 use candor_ledger::replay::{LedgerReport, ReadEntry, Replay};
 use candor_ledger::tile::{
     BUNDLE_LEN_MAX, TILE_LEVELS, TILE_WIDTH, TileId, TileKind, bundle_entries,

@@ -10,10 +10,10 @@ use crate::CommandResult;
 use crate::args::{Output, Requirement, VerifyArgs};
 use crate::bundle;
 use crate::complete;
-use crate::outside;
 use crate::read::{self, ReadError};
 use crate::records::{Checked, Records};
 use crate::report;
+use crate::saved_heads;
 use crate::trust::TrustSummary;
 
 pub(crate) fn run(args: &VerifyArgs, output: Output) -> CommandResult {
@@ -32,7 +32,7 @@ pub(crate) fn run(args: &VerifyArgs, output: Output) -> CommandResult {
     args.index.require_unused(&args.evidence)?;
     let file = EvidenceFile::parse(text.as_bytes())
         .map_err(|error| ReadError::new(&args.evidence, error))?;
-    let options = outside::options(&args.since)?;
+    let options = saved_heads::options(&args.since)?;
     let (mut report, outside) = verify_evidence_file(&file, &policy, &expectations(args), &options);
     if args.require == Some(Requirement::Complete) {
         report = report.require_complete();

@@ -188,7 +188,7 @@ impl Bundle {
             last: last.0,
             note,
             changes: Vec::new(),
-            outside: candor_ledger::outside::OutsideProofs::default().render(),
+            outside: candor_ledger::anchoring::OutsideProofs::default().render(),
             spans: Vec::new(),
             completeness: Completeness::Missing(Gap::NotRequested),
             approvers: None,

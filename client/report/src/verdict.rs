@@ -1,14 +1,14 @@
 //! The verdict on a report.
 
+use candor_ledger::anchoring::{AuditOptions, OutsideProofs, OutsideReport};
 use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::is_indexed;
-use candor_ledger::outside::{AuditOptions, OutsideProofs, OutsideReport};
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
-use candor_ledger::verify::outside::for_outcome;
+use candor_ledger::verify::known_trees::for_outcome;
 use candor_ledger::verify::{
     CheckpointVerdict, Fault, Finding, Judgement, NOT_AUDITED, Outcome, Report, Tests, Verdict,
     quoted, verify_checkpoint,

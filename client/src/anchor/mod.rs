@@ -7,6 +7,9 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use candor_ledger::anchoring::{
+    HEADS_MAX, Link, LinkedHead, LinkedTimestamp, Observations, OutsideProofs,
+};
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::entry::{Entry, Op, Subject};
 use candor_ledger::evidence::{Evidence, EvidenceEntry, EvidenceFile};
@@ -14,9 +17,6 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::note::Note;
-use candor_ledger::outside::{
-    HEADS_MAX, Link, LinkedHead, LinkedTimestamp, Observations, OutsideProofs,
-};
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use tokio::time::Instant;

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use candor_ledger::anchoring::{AuditOptions, OutsideProofs};
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::entry::{Body, Entry, Op, Subject};
 use candor_ledger::head::Head;
@@ -14,7 +15,6 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{
     By, ExpectedIndex, IndexEntry, IndexEvidence, Leaf, Name, RunProof, verify_index_evidence,
 };
-use candor_ledger::outside::{AuditOptions, OutsideProofs};
 use candor_ledger::receipt::Receipt;
 use candor_ledger::tree::leaf_hash;
 use candor_ledger::verify::Fault;

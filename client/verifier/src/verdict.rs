@@ -1,6 +1,7 @@
 //! Passes the files to the trusted core, as `candor-audit verify` does. It decides nothing itself.
 
 use candor_report::{Bundle, Expected, is_html};
+use candor_verify::anchoring::{AuditOptions, OutsideReport};
 use candor_verify::digest::TaggedDigest;
 use candor_verify::entry::{Entry, Subject};
 use candor_verify::evidence::{EVIDENCE_LEN_MAX, EvidenceFile};
@@ -9,7 +10,6 @@ use candor_verify::ids::Seq;
 use candor_verify::index::{
     ExpectedIndex, IndexEvidence, Name, is_index_evidence, verify_index_evidence,
 };
-use candor_verify::outside::{AuditOptions, OutsideReport};
 use candor_verify::policy::{POLICY_LEN_MAX, Policy};
 use candor_verify::text;
 use candor_verify::verify::{ExpectedEvidence, Judgement, Report, verify_evidence_file};

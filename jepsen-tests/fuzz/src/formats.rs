@@ -2,13 +2,13 @@
 
 use std::sync::LazyLock;
 
+use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::canonical;
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::entry::Entry;
 use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::head::Head;
 use candor_ledger::note::Note;
-use candor_ledger::outside::AuditOptions;
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::replay::ReadEntry;

@@ -33,7 +33,7 @@ pub enum RegisterOp {
     Is(Register),
     /// May or may not write this value.
     Maybe(Register),
-    /// Has no effect.
+    /// Changes nothing.
     Nothing,
     /// Writes this output to an empty register.
     Start(String),

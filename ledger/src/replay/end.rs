@@ -1,12 +1,12 @@
 //! The final step of an audit: missing data and the three verdicts.
 
 use super::Replay;
+use candor_verify::anchoring::OutsideReport;
 use candor_verify::digest::ChainHash;
 use candor_verify::ids::{Seq, TreeSize};
-use candor_verify::outside::OutsideReport;
 use candor_verify::time::Micros;
 use candor_verify::tree::NodeHash;
-use candor_verify::verify::outside::for_outcome;
+use candor_verify::verify::known_trees::for_outcome;
 use candor_verify::verify::{
     Fault, Finding, Judgement, NOT_AUDITED, NoteReport, Outcome, Tests, Verdict,
 };

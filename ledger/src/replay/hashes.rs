@@ -4,11 +4,11 @@
 //! roots that the auditor knows. It proves nothing about the entries' contents.
 
 use super::{LedgerReport, Replay};
+use candor_verify::anchoring::OutsideReport;
 use candor_verify::ids::{Seq, TreeSize};
-use candor_verify::outside::OutsideReport;
 use candor_verify::tree::NodeHash;
+use candor_verify::verify::known_trees::for_outcome;
 use candor_verify::verify::notes::check_note;
-use candor_verify::verify::outside::for_outcome;
 use candor_verify::verify::{Fault, Finding, Judgement, Outcome, Tests, Verdict};
 
 impl Replay<'_> {

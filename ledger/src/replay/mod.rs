@@ -31,17 +31,17 @@ use candor_verify::verify::entries::unreadable;
 use candor_verify::verify::lifecycle::chain_broken;
 use candor_verify::verify::{Fault, Finding, NoteReport, quoted};
 
+mod anchoring;
 mod end;
 mod extra;
 mod hashes;
-mod outside;
 mod parse;
 mod state;
 mod trust;
 
+use anchoring::{Authority, KnownRoot, Outside};
 pub use end::LedgerReport;
 use extra::ExtraCheck;
-use outside::{Authority, KnownRoot, Outside};
 pub use parse::{Mode, ReadEntry, RecordText};
 use parse::{Parsed, Read};
 use state::State;
@@ -398,7 +398,7 @@ impl<'p> Replay<'p> {
         };
         match &read.parsed {
             Parsed::Other(other) => self.observe_outside(&other.0),
-            Parsed::Record(record) if outside::is_internal(&record.envelope.caller.tenant) => {
+            Parsed::Record(record) if anchoring::is_internal(&record.envelope.caller.tenant) => {
                 self.observe_outside(&record.to_entry());
             }
             _ => self.outside.require(self.size()),

@@ -19,12 +19,12 @@ use candor_verify::signature::{KeySet, KeySetError, SUITE_1, check_origin};
 mod ed25519;
 mod file;
 mod ml_dsa;
-mod outside;
 mod slh_dsa;
+mod witness_keys;
 
 pub use file::KeyFileError;
 use file::{SecretFile, render};
-pub use outside::{HeadKey, WitnessKey};
+pub use witness_keys::{HeadKey, WitnessKey};
 use zeroize::Zeroizing;
 
 /// An error from signing.

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use candor_ledger::anchoring::LinkedHead;
 use candor_ledger::canonical::Object;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Body, RecordAdd, RulesChange, Subject, reserved};
 use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{IndexEntry, IndexEvidence, Leaf, Name, Run, RunProof, Slice, names};
-use candor_ledger::outside::LinkedHead;
 use candor_ledger::policy::Policy;
 use candor_ledger::rules::{AddRecord, Operation, RULES_V2, Request};
 use candor_ledger::signing::{HeadKey, WitnessKey};

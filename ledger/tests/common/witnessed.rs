@@ -4,13 +4,13 @@
 
 use std::path::Path;
 
+use candor_ledger::anchoring::{Link, LinkedHead, OutsideProofs};
 use candor_ledger::entry::{Body, KeysChange, Subject};
 use candor_ledger::evidence::{Claim, EvidenceFile};
 use candor_ledger::export::{MEMBERS_FILE, OUTSIDE_FILE};
 use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::note::Note;
-use candor_ledger::outside::{Link, LinkedHead, OutsideProofs};
 use candor_ledger::policy::Policy;
 use candor_ledger::proof::TlogProof;
 use candor_ledger::receipt::Receipt;

@@ -22,7 +22,7 @@ mod note_vectors;
 #[cfg(feature = "sign")]
 mod other_implementations;
 #[cfg(feature = "outside-vectors")]
-mod outside;
+mod published;
 #[cfg(all(feature = "sign", feature = "outside-programs"))]
 mod python;
 #[cfg(feature = "sign")]

@@ -1,11 +1,11 @@
 //! Heads, policies of version 2, time stamps and key rotations in the trusted core.
 
+use candor_ledger::anchoring::{
+    AuditOptions, LinkedHead, LinkedTimestamp, OutsideProofs, TimestampError, VerifiedTimestamp,
+};
 use candor_ledger::evidence::{Claim, Evidence, EvidenceFile};
 use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::outside::{
-    AuditOptions, LinkedHead, LinkedTimestamp, OutsideProofs, TimestampError, VerifiedTimestamp,
-};
 use candor_ledger::policy::Policy;
 use candor_ledger::signature::{Algorithm, HeadKey, PublicKey, WitnessKey};
 use candor_ledger::succession::{FollowError, PolicyFollower};

@@ -34,7 +34,9 @@ mod format;
 pub mod tree;
 mod trust;
 
-pub use audit::{evidence, export, outside, proof, receipt, verify};
+#[doc(hidden)]
+pub use audit::anchoring as outside;
+pub use audit::{anchoring, evidence, export, proof, receipt, verify};
 pub use format::{canonical, decimal, digest, escape, fingerprint, ids, text, time};
 pub use trust::{checkpoint, head, note, policy};
 

@@ -9,18 +9,18 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use candor_ledger::anchoring::{TimestampError, VerifiedTimestamp};
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::escape::escaped;
 use candor_ledger::note::Note;
-use candor_ledger::outside::{TimestampError, VerifiedTimestamp};
 use candor_ledger::policy::TimestampAuthority;
 use candor_ledger::replay::{LedgerReport, Replay};
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, Outcome};
 
 use self::source::AnchorFile;
-use crate::outside::TIMESTAMP_VERIFIER;
 use crate::read::ReadError;
+use crate::saved_heads::TIMESTAMP_VERIFIER;
 
 mod day;
 mod source;

@@ -5,7 +5,7 @@
 //! policy.
 
 use aws_lc_rs::digest;
-use candor_ledger::outside::{TimestampError, VerifiedTimestamp};
+use candor_ledger::anchoring::{TimestampError, VerifiedTimestamp};
 use candor_ledger::policy::TimestampAuthority;
 
 use self::asn1::{Hash, Token};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use candor_ledger::outside::TimestampError;
+use candor_ledger::anchoring::TimestampError;
 use candor_ledger::policy::TimestampAuthority;
 use candor_ledger::time::Micros;
 use rustls_pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};

@@ -4,10 +4,10 @@
 use std::fs;
 use std::process::Command;
 
+use candor_ledger::anchoring::OutsideProofs;
 use candor_ledger::canonical::Object;
 use candor_ledger::entry::{Body, ClusterId, RulesChange, Subject, reserved};
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::outside::OutsideProofs;
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::rules::RULES_V2;

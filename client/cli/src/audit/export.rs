@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use candor_client::{Client, RangeItem, VerifiedCheckpoint};
+use candor_ledger::anchoring::OutsideProofs;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::escape::escaped;
 use candor_ledger::export::check::{Bound, ExpectedExport, ExportCheck, ExportReport};
@@ -21,7 +22,6 @@ use candor_ledger::export::{
 };
 use candor_ledger::head::Head;
 use candor_ledger::ids::Seq;
-use candor_ledger::outside::OutsideProofs;
 use clap::Args;
 use serde_json::json;
 

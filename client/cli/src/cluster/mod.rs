@@ -19,9 +19,9 @@ use crate::common::session::{self, Connection, TlsFlags};
 mod add;
 mod clock;
 mod init;
-mod outside;
 mod revoke_token;
 mod status;
+mod third_parties;
 
 /// Timeout for probing a node that may be down.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -116,7 +116,7 @@ Example:
         #[arg(long, alias = "present-only", requires = "trust")]
         current_only: bool,
         #[command(flatten)]
-        outside: outside::OutsideArgs,
+        outside: third_parties::OutsideArgs,
     },
     /// Remove a node permanently. Its ID is never reused.
     Remove {

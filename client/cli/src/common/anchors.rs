@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use candor_client::{AnchorOptions, Client};
+use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::head::Head;
 use candor_ledger::note::Note;
-use candor_ledger::outside::AuditOptions;
 use candor_ledger::text::parse_base64;
 use candor_ledger::verify::{ExpectedEvidence, verify_evidence_file};
 use clap::Args;

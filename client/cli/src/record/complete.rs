@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use candor_client::{Client, Error, IndexOptions, IndexQuery, Recorded, Search};
+use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EVIDENCE_LEN_MAX;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{ExpectedIndex, IndexEvidence, IndexReport, verify_index_evidence};
-use candor_ledger::outside::AuditOptions;
 use clap::Args;
 use serde_json::json;
 

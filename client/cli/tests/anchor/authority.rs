@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use candor_audit::timestamp;
-use candor_ledger::outside::TimestampError;
+use candor_ledger::anchoring::TimestampError;
 use candor_ledger::policy::TimestampAuthority;
 use candor_ledger::time::Micros;
 use rcgen::{

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use candor_client::Client;
+use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
-use candor_ledger::outside::AuditOptions;
 use candor_ledger::verify::Fault;
 use candor_report::{
     Bundle, Completeness, DETAILED_MAX, ENTRIES_MAX, Expected, Gap, Outline, REPORT_LEN_MAX,

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use candor_index::Directory;
+use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::checkpoint::{Checkpoint, assemble_note};
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Body, Entry};
@@ -12,7 +13,6 @@ use candor_ledger::ids::{NodeId, Seq};
 use candor_ledger::index::{
     Builder, ExpectedIndex, IndexEntry, IndexEvidence, MATCHES_MAX, Name, verify_index_evidence,
 };
-use candor_ledger::outside::AuditOptions;
 use candor_ledger::policy::Policy;
 use candor_ledger::signature::{CosignerKey, SigningKeys};
 use candor_ledger::tree::{MemoryNodes, inclusion_path, leaf_hash};

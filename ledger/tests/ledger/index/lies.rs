@@ -1,12 +1,12 @@
 //! An operator with all the log's keys tries to hide a person's records.
 
+use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::canonical::Value;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{
     Checker, ExpectedIndex, IndexError, IndexEvidence, IndexReport, Leaf, Name,
     verify_index_evidence,
 };
-use candor_ledger::outside::AuditOptions;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Outcome, Verdict};
 

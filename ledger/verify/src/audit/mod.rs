@@ -1,10 +1,10 @@
 //! The files that an auditor receives, and their verification.
 
+pub mod anchoring;
 pub mod evidence;
 pub mod export;
 pub(crate) mod follower;
 pub mod index;
-pub mod outside;
 pub mod proof;
 pub mod receipt;
 pub(crate) mod succession;

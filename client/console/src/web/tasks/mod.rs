@@ -18,7 +18,6 @@ mod access;
 mod answers;
 mod cached;
 mod erase;
-mod outside;
 mod prices;
 mod readiness;
 mod retention;
@@ -27,6 +26,7 @@ mod runs;
 mod savings;
 mod status;
 mod submission;
+mod witnesses;
 
 use super::Console;
 use crate::replica::{format_time, now};
@@ -60,7 +60,7 @@ pub(super) struct Tasks {
     /// Serializes changes of the rules, the schedule and the prices.
     settings: tokio::sync::Mutex<()>,
     forecast: Cached<crate::retention::forecast::Forecast>,
-    outside: Cached<outside::Outside>,
+    outside: Cached<witnesses::Outside>,
     records: Cached<Vec<status::Item>>,
 }
 
@@ -107,7 +107,7 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/cached-answers/revoke", post(answers::revoke))
         .route("/cached-answers/{fingerprint}", get(answers::page))
         .route("/savings", get(savings::page).post(savings::save))
-        .route("/witnesses", get(outside::page))
+        .route("/witnesses", get(witnesses::page))
         .route("/readiness", get(readiness::page))
 }
 

@@ -12,7 +12,7 @@ use candor_records::mandate::{Answer, Finding, Question};
 use super::cached::Dated;
 use super::erase::has_tenant_key;
 use super::status::{Item, Status};
-use super::{count, counted, grouped, outside, retention, shown, time, with_age};
+use super::{count, counted, grouped, retention, shown, time, with_age, witnesses};
 use crate::governance::{Judge, Summaries, Tally, approvers};
 use crate::replica::{format_time, now};
 use crate::reports::verdict::Verdict;
@@ -81,7 +81,7 @@ pub(super) async fn groups(console: &Arc<Console>) -> (Groups, Option<Micros>) {
     };
     let records = record_items(Arc::clone(console));
     let records = console.tasks.records.get(String::new(), records);
-    let (outside, records, forecast) = tokio::join!(outside::check(console), records, forecast);
+    let (outside, records, forecast) = tokio::join!(witnesses::check(console), records, forecast);
     let earlier = [
         outside.as_ref().ok().and_then(Dated::earlier),
         records.as_ref().ok().and_then(Dated::earlier),

@@ -48,7 +48,7 @@ pub const GENESIS_FILE: &str = "genesis.receipt";
 /// The receipts of membership changes and key rotations. Each is verified on its own, so `files`
 /// omits this file.
 pub const MEMBERS_FILE: &str = "members.json";
-/// The [`crate::audit::outside::OutsideProofs`] about the checkpoint. `files` omits this file too.
+/// The [`crate::audit::anchoring::OutsideProofs`] about the checkpoint. `files` omits this file too.
 pub const OUTSIDE_FILE: &str = "outside.json";
 /// The exporter's trust policy.
 pub const POLICY_FILE: &str = "policy.txt";

@@ -3,8 +3,8 @@
 use super::file::IndexEvidence;
 use super::listing::Listing;
 use super::name::{By, Name};
-use crate::audit::outside::{AuditOptions, OutsideReport};
-use crate::audit::verify::outside::for_outcome;
+use crate::audit::anchoring::{AuditOptions, OutsideReport};
+use crate::audit::verify::known_trees::for_outcome;
 use crate::audit::verify::{
     Fault, Finding, Judgement, NOT_AUDITED, NoteReport, Outcome, Report, Tests, Verdict,
     mismatches, quoted, verify_checkpoint,

@@ -2,12 +2,12 @@
 //! file's receipts of changes, and its consistency with what is known outside the operator.
 
 use super::entries::{is_about, is_about_the_log};
+use super::known_trees::{History, for_outcome, reject};
 use super::members::{Members, proves_only_changes};
 use super::notes::CheckedNote;
-use super::outside::{History, for_outcome, reject};
 use super::{Fault, Finding, NoteReport, Outcome};
+use crate::audit::anchoring::{AuditOptions, OutsideProofs, OutsideReport};
 use crate::audit::evidence::{Claim, Evidence, EvidenceEntry};
-use crate::audit::outside::{AuditOptions, OutsideProofs, OutsideReport};
 use crate::audit::receipt::Receipt;
 use crate::entry::Entry;
 use crate::format::ids::{Seq, TreeSize};

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use super::Finding;
 use super::entries::is_about_the_log;
+use super::known_trees::History;
 use super::notes::{CheckedNote, check_note, escape_message};
-use super::outside::History;
 use crate::audit::evidence::{Evidence, EvidenceEntry};
 use crate::audit::follower::{FollowError, PolicyFollower};
 use crate::audit::proof::TlogProof;

@@ -6,14 +6,14 @@
 //!
 //! Each step has its own module: checkpoints are checked against the policy (`notes`), entries
 //! against their checkpoint and the format (`entries`), entries against each other (`lifecycle`),
-//! the newest checkpoint against what is known outside the operator (`outside`), and claims against
+//! the newest checkpoint against what is known outside the operator (`known_trees`), and claims against
 //! all of these (`claims`).
 //!
 //! Verification cannot prove that an output was correct, that a caller reported its model
 //! truthfully, that the named actor made the request, or that every event was recorded.
 
+use crate::audit::anchoring::{AuditOptions, OutsideProofs, OutsideReport};
 use crate::audit::evidence::{Claim, Evidence, EvidenceFile};
-use crate::audit::outside::{AuditOptions, OutsideProofs, OutsideReport};
 use crate::format::canonical::QUOTED_CHARS_MAX;
 use crate::format::escape::escaped;
 use crate::trust::policy::Policy;
@@ -23,12 +23,14 @@ mod claims;
 #[doc(hidden)]
 pub mod entries;
 #[doc(hidden)]
+pub mod known_trees;
+#[doc(hidden)]
 pub mod lifecycle;
 pub(crate) mod members;
 #[doc(hidden)]
 pub mod notes;
 #[doc(hidden)]
-pub mod outside;
+pub use known_trees as outside;
 mod report;
 
 pub(crate) use checkpoint::CheckpointAudit;
@@ -115,7 +117,7 @@ fn verify(
         findings,
         caveats,
     };
-    let outside = outside::for_outcome(outside, report.outcome);
+    let outside = known_trees::for_outcome(outside, report.outcome);
     (report, outside)
 }
 

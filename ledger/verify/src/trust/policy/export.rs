@@ -3,8 +3,8 @@
 use core::fmt;
 use std::collections::BTreeSet;
 
-use super::outside::Version2;
 use super::parse::{HEADER, HEADER_V2, NONE, PolicyError};
+use super::third_parties::Version2;
 use super::{Cosigner, Group, Policy, Role, Threshold};
 use crate::format::text::base64;
 

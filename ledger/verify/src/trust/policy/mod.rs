@@ -40,14 +40,14 @@ use crate::trust::signature::Algorithm;
 mod export;
 mod former;
 mod members;
-mod outside;
 mod parse;
 mod quorum;
 mod rotation;
+mod third_parties;
 
 pub use export::C2spExport;
-pub use outside::{GENESIS_SIZE, TimestampAuthority, VerifiedHead, Witness};
 pub use parse::{POLICY_GROUPS_MAX, POLICY_KEYS_MAX, POLICY_LEN_MAX, PolicyError, PolicyProblem};
+pub use third_parties::{GENESIS_SIZE, TimestampAuthority, VerifiedHead, Witness};
 
 // Former names.
 #[doc(hidden)]
@@ -65,7 +65,7 @@ pub struct Policy {
     /// Sorted by ascending size.
     former: Vec<former::Former>,
     distrusted: BTreeSet<Algorithm>,
-    v2: outside::Version2,
+    v2: third_parties::Version2,
 }
 
 /// A root that the auditor knows from an independent source.

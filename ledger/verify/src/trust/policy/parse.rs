@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::former::Former;
-use super::outside::{TimestampAuthority, Version2};
+use super::third_parties::{TimestampAuthority, Version2};
 use super::{Cosigner, Group, Pin, Policy, Role, Threshold};
 use crate::format::ids::{NodeId, TreeSize};
 use crate::format::text::{parse_base64, parse_base64_32, parse_decimal};

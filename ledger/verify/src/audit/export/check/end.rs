@@ -2,10 +2,10 @@
 //! verdicts.
 
 use super::{Bound, ExpectedExport, ExportCheck, ExportReport, GENESIS_FILE, genesis_entry};
+use crate::audit::anchoring::OutsideReport;
 use crate::audit::export::{CHECKPOINT_FILE, Export};
-use crate::audit::outside::OutsideReport;
 use crate::audit::receipt::Receipt;
-use crate::audit::verify::outside::for_outcome;
+use crate::audit::verify::known_trees::for_outcome;
 use crate::audit::verify::{
     Fault, Finding, Judgement, NOT_AUDITED, Outcome, Tests, Verdict, mismatches, quoted,
 };

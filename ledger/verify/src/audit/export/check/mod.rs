@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 
 use super::{Export, GENESIS_FILE, parse_hidden};
-use crate::audit::outside::{AuditOptions, OutsideProofs, Silences};
+use crate::audit::anchoring::{AuditOptions, OutsideProofs, Silences};
 use crate::audit::receipt::Receipt;
 use crate::audit::verify::entries::{
     attestation_problem, fingerprint_problem, seal_problem, unreadable,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::notes::{CheckedNote, escape_message};
 use super::{Fault, Finding, Judgement, NoteReport, Outcome, Verdict};
-use crate::audit::outside::{
+use crate::audit::anchoring::{
     AuditOptions, LinkedHead, LinkedTimestamp, Observations, OutsideProofs, OutsideReport,
     TimestampError,
 };

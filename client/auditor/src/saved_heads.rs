@@ -4,9 +4,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use candor_ledger::anchoring::{AuditOptions, TimestampVerifier};
 use candor_ledger::escape::escaped;
 use candor_ledger::note::NOTE_LEN_MAX;
-use candor_ledger::outside::{AuditOptions, TimestampVerifier};
 use candor_ledger::replay::Replay;
 
 use crate::read::{self, ReadError};

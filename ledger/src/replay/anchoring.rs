@@ -6,17 +6,17 @@
 
 use std::collections::VecDeque;
 
+use candor_verify::anchoring::{Observations, OutsideReport, Silences, VerifiedTimestamp};
 use candor_verify::checkpoint::Checkpoint;
 use candor_verify::entry::{Body, Entry, reserved};
 use candor_verify::head::Head;
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::note::Note;
-use candor_verify::outside::{Observations, OutsideReport, Silences, VerifiedTimestamp};
 use candor_verify::policy::{GENESIS_SIZE, VerifiedHead, WitnessCosignature};
 use candor_verify::text::parse_base64;
 use candor_verify::time::Micros;
 use candor_verify::tree::NodeHash;
-use candor_verify::verify::outside::{
+use candor_verify::verify::known_trees::{
     drop_unwitnessed_caveat, not_cosigned, not_witnessed, read_head, rewritten,
 };
 use candor_verify::verify::{Fault, Finding};
