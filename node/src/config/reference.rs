@@ -65,7 +65,7 @@ fn the_configuration_reference_is_up_to_date() {
     }
     page +=
         "\n## Renamed keys\n\nThe old keys and their environment variables are still accepted. ";
-    page += "Earlier releases accept only the old names.\n\n";
+    page += "Versions up to 0.1.0 (rules 2) accept only the old names.\n\n";
     page += "| Old key | Old environment variable | Current key |\n| --- | --- | --- |\n";
     for (section, current, old) in RENAMED {
         let variable = variable_name(section, old);

@@ -112,7 +112,7 @@ Example:
         #[arg(long, value_name = "FILE")]
         trust: Option<PathBuf>,
         /// Omit the `former` lines, which let the policy verify evidence from before the membership
-        /// changes. Earlier releases cannot parse these lines.
+        /// changes. Versions up to 0.1.0 (rules 2) cannot parse these lines.
         #[arg(long, alias = "present-only", requires = "trust")]
         current_only: bool,
         #[command(flatten)]
@@ -141,7 +141,7 @@ Example:
     },
     /// Activate the latest version of the ledger rules.
     ///
-    /// Every node must run a release that supports them. Older releases cannot join afterward.
+    /// Every node must run 0.1.0 (rules 3) or later. Older nodes cannot join afterward.
     Upgrade,
 }
 
