@@ -1,7 +1,7 @@
 """Tests that the console's reports verify, in the auditor and in the browser alike.
 
 It needs what `support.py` describes, and `$PAGE`: the browser verifier that `build.py` wrote.
-Forged reports that are rendered again are tested in `client/auditor/tests/cli/report.rs`.
+Forged reports that are rendered again are tested in `client/auditor/tests/auditor/cli/report.rs`.
 """
 
 from __future__ import annotations

@@ -12,8 +12,8 @@ use candor_proto::audit_v1::{Acknowledgement, Proof};
 use candor_proto::cache_v1 as wire;
 use candor_proto::cache_v1::get_result::Outcome;
 
-use crate::mock::{self, Keys, MockCluster, Shared, lock};
 use crate::{HOUR, assert_code, fields, keys, with_paris};
+use candor_test_support::mock::{self, Keys, MockCluster, Shared, lock};
 
 type Lie = fn(&mut MockCluster, &mut wire::GetResponse);
 
@@ -99,13 +99,13 @@ const LIES: &[(&str, Lie)] = &[
     ("no write", |_, r| hit(r).write = None),
     ("a write that claims no proof", |_, r| write(r).size = 0),
     ("another prompt's write", |cluster, r| {
-        let other = cluster.entry_of("Capital of Italy?");
+        let other = entry_of(cluster, "Capital of Italy?");
         show_write(cluster, r, other);
         hit(r).value = "Rome".into();
         hit(r).output_hash = tagged_output(cluster, other);
     }),
     ("another tenant's write", |cluster, r| {
-        let other = cluster.other_tenants_write();
+        let other = other_tenants_write(cluster);
         show_write(cluster, r, other);
     }),
     ("an entry that is no write", |cluster, r| {
@@ -243,35 +243,33 @@ fn tagged_output(cluster: &MockCluster, seq: u64) -> String {
     candor_ledger::digest::TaggedDigest::sha3(write.output_hash).to_string()
 }
 
-impl MockCluster {
-    /// Returns the sequence number of this tenant's write for a prompt.
-    fn entry_of(&self, prompt: &str) -> u64 {
-        let wanted = candor_client::Fields::to_fingerprint_fields(&fields(prompt)).unwrap();
-        let is_it = |seq: &u64| match self.entry(*seq).body {
-            Body::Write(write) => write.fields == wanted,
-            _ => false,
-        };
-        (0..self.size()).find(is_it).unwrap()
-    }
+/// Returns the sequence number of this tenant's write for a prompt.
+fn entry_of(cluster: &MockCluster, prompt: &str) -> u64 {
+    let wanted = candor_client::Fields::to_fingerprint_fields(&fields(prompt)).unwrap();
+    let is_it = |seq: &u64| match cluster.entry(*seq).body {
+        Body::Write(write) => write.fields == wanted,
+        _ => false,
+    };
+    (0..cluster.size()).find(is_it).unwrap()
+}
 
-    fn other_tenants_write(&self) -> u64 {
-        (0..self.size())
-            .find(|seq| self.entry(*seq).tenant == "other")
-            .unwrap()
-    }
+fn other_tenants_write(cluster: &MockCluster) -> u64 {
+    (0..cluster.size())
+        .find(|seq| cluster.entry(*seq).tenant == "other")
+        .unwrap()
+}
 
-    /// Sets the same output with the same fields for another tenant.
-    fn set_for_other_tenant(&mut self, of: FingerprintFields) {
-        let wanted = candor_client::Fields::to_fingerprint_fields(&of).unwrap();
-        let millis = self.now.as_millis();
-        let id = format!(
-            "{:08x}-{:04x}-7000-8000-000000000001",
-            millis >> 16,
-            millis & 0xffff
-        );
-        let set = set_of(wanted, b"Paris");
-        self.ask("other", RequestId::parse(&id).unwrap(), set);
-    }
+/// Sets the same output with the same fields for another tenant.
+fn set_for_other_tenant(cluster: &mut MockCluster, of: FingerprintFields) {
+    let wanted = candor_client::Fields::to_fingerprint_fields(&of).unwrap();
+    let millis = cluster.now.as_millis();
+    let id = format!(
+        "{:08x}-{:04x}-7000-8000-000000000001",
+        millis >> 16,
+        millis & 0xffff
+    );
+    let set = set_of(wanted, b"Paris");
+    cluster.ask("other", RequestId::parse(&id).unwrap(), set);
 }
 
 fn set_of(fields: LedgerFields, output: &[u8]) -> Operation {
@@ -298,7 +296,7 @@ async fn every_forged_hit_is_rejected() {
         .set_attested(&fields("Capital of Italy?"), "Rome", HOUR)
         .await
         .unwrap();
-    lock(&cluster).set_for_other_tenant(fields("Capital of France?"));
+    set_for_other_tenant(&mut lock(&cluster), fields("Capital of France?"));
     lock(&cluster).seal();
     let request = fields("Capital of France?");
     for (what, lie) in LIES {

@@ -36,6 +36,6 @@ fn the_former_method_names_still_exist() {
         Source::turn,
         Source::within,
         <Verified>::about,
-        Surroundings::real().with_wall(|| crate::mock::START),
+        Surroundings::real().with_wall(|| candor_test_support::mock::START),
     );
 }

@@ -9,8 +9,8 @@ use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 use tonic::Status;
 
-use crate::mock::{self, Keys, MockCluster, ORIGIN, Shared, lock};
 use crate::{HOUR, assert_code, fields, keys, with_paris};
+use candor_test_support::mock::{self, Keys, MockCluster, ORIGIN, Shared, lock};
 
 /// Creates a client that gives up quickly.
 fn client_in(cluster: &Shared, endpoints: &[String], dir: &Path) -> Client {

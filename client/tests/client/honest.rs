@@ -11,8 +11,8 @@ use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::signature::AttestKey;
 use candor_proto::ErrorCode;
 
-use crate::mock::{self, MockCluster, bytes_from, lock};
 use crate::{HOUR, assert_code, fields, keys, with_paris};
+use candor_test_support::mock::{self, MockCluster, bytes_from, lock};
 
 fn fingerprint(fields: &impl Fields) -> Fingerprint {
     fields.to_fingerprint_fields().unwrap().fingerprint()

@@ -17,7 +17,6 @@ mod dishonest;
 mod exports;
 mod history;
 mod honest;
-mod mock;
 mod point_in_time;
 mod privacy;
 mod range;
@@ -29,7 +28,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use candor_client::{Client, Error, FingerprintFields};
-use mock::{Keys, MockCluster, Shared};
+use candor_test_support::mock::{self, Keys, MockCluster, Shared};
 
 pub const HOUR: Duration = Duration::from_secs(3_600);
 

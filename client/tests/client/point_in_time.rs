@@ -11,8 +11,8 @@ use candor_ledger::time::Micros;
 use candor_proto::cache_v1::get_as_of_response::Outcome;
 use candor_proto::cache_v1::{GetAsOfResponse, MissReason as Wire, PastResult};
 
-use crate::mock::{MockCluster, Shared, lock};
 use crate::{HOUR, assert_code, fields, with_paris};
+use candor_test_support::mock::{MockCluster, Shared, lock};
 
 /// A fixture in which Paris was set, revoked a minute later, and replaced by London.
 struct Fixture {

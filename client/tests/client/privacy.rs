@@ -9,8 +9,8 @@ use candor_client::{
 use candor_ledger::digest::{TaggedDigest, sha3_256, sha256_parts};
 use candor_ledger::entry::{Body, Entry, Write};
 
-use crate::mock::{self, MockCluster, Shared, bytes_from, lock};
 use crate::{HOUR, assert_code, fields, keys};
+use candor_test_support::mock::{self, MockCluster, Shared, bytes_from, lock};
 
 fn key(seed: &str) -> TenantKey {
     TenantKey::generate(mock::TENANT, &mut bytes_from(seed)).unwrap()

@@ -12,8 +12,8 @@ use candor_proto::ErrorCode;
 use candor_proto::audit_v1::ListRangeResponse;
 use candor_proto::audit_v1::range_item::Item;
 
-use crate::mock::{self, MockCluster, Shared, lock};
 use crate::{HOUR, assert_code, fields, keys, with_paris};
+use candor_test_support::mock::{self, MockCluster, Shared, lock};
 
 const OTHER: &str = "globex";
 

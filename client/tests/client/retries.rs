@@ -12,8 +12,8 @@ use hyper_util::rt::TokioIo;
 use tonic::Status;
 use tonic::transport::Uri;
 
-use crate::mock::{self, Gate, MockCluster, lock};
 use crate::{HOUR, assert_code, fields, keys, with_paris};
+use candor_test_support::mock::{self, Gate, MockCluster, lock};
 
 fn ids_of(cluster: &MockCluster, method: &str) -> Vec<RequestId> {
     let of = |(name, id): &(String, RequestId)| (name == method).then_some(*id);

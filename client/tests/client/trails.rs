@@ -11,8 +11,8 @@ use candor_ledger::tree::leaf_hash;
 use candor_proto::ErrorCode;
 use candor_proto::audit_v1::ListLifecycleResponse;
 
-use crate::mock::{self, MockCluster, Shared, lock};
 use crate::{HOUR, assert_code, fields, with_paris};
+use candor_test_support::mock::{self, MockCluster, Shared, lock};
 
 fn subject() -> String {
     let fields = fields("Capital of France?")

@@ -9,6 +9,7 @@ mod crashes;
 mod damage;
 mod harness;
 mod heal;
+mod history;
 mod mass_invalidation;
 mod membership;
 mod range;

@@ -12,7 +12,7 @@ use candor_ledger::time::Micros;
 use candor_ledger::tree::{MemoryNodes, inclusion_path, leaf_hash};
 use candor_ledger::verify::{ExpectedEvidence, Fault, Outcome, Report, Verdict, verify_evidence};
 
-use crate::sample::{ORIGIN, Sample, TENANT, bytes_from, fingerprint};
+use candor_test_support::sample::{ORIGIN, Sample, TENANT, bytes_from, fingerprint};
 
 const OUTPUT: &[u8] = b"the output";
 

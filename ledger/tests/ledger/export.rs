@@ -12,9 +12,9 @@ use candor_ledger::time::Micros;
 use candor_ledger::tree::leaf_hash;
 use candor_ledger::verify::{Outcome, Verdict};
 
-use crate::pack::{Folder, pack};
 use crate::reader::check;
-use crate::sample::{ORIGIN, Sample, TENANT, fingerprint};
+use candor_test_support::pack::{Folder, pack};
+use candor_test_support::sample::{ORIGIN, Sample, TENANT, fingerprint};
 
 const OTHER: &str = "globex";
 

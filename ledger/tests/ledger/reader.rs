@@ -5,7 +5,7 @@ use candor_ledger::export::{DIGESTED_FILES, ENTRIES_FILE, EXPORT_FILE, Export};
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{Fault, Finding};
 
-use crate::pack::Folder;
+use candor_test_support::pack::Folder;
 
 /// Returns `None` if the files cannot be read as an export.
 pub(crate) fn check(

@@ -13,7 +13,7 @@ use candor_ledger::rules::{
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Outcome, Verdict};
 
-use crate::sample::{ORIGIN, Sample, TENANT, fields, fingerprint, request_id};
+use candor_test_support::sample::{ORIGIN, Sample, TENANT, fields, fingerprint, request_id};
 
 /// A ledger with writes, hits, a revocation and three stored checkpoints.
 fn sample_ledger() -> Sample {

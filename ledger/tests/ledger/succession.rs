@@ -14,7 +14,7 @@ use candor_ledger::tree::inclusion_path;
 use candor_ledger::verify::{Outcome, Verdict};
 
 use crate::replay::{audit, codes, files};
-use crate::sample::{ORIGIN, Sample};
+use candor_test_support::sample::{ORIGIN, Sample};
 
 /// Nodes 4, 5 and 6 replace 1, 2 and 3, one at a time. Each change comes with its checkpoint.
 fn replaced() -> (Sample, Vec<(Seq, TreeSize)>) {

@@ -15,8 +15,8 @@ use candor_ledger::verify::{
 };
 use serde_json::Value;
 
-use crate::sample::{Sample, TENANT, fingerprint};
-use crate::witnessed::with_witnesses;
+use candor_test_support::sample::{Sample, TENANT, fingerprint};
+use candor_test_support::witnessed::with_witnesses;
 
 fn vectors() -> Value {
     serde_json::from_str(include_str!("../vectors/outside.json")).unwrap()

@@ -8,6 +8,7 @@
     reason = "test"
 )]
 
+mod access;
 mod aliases;
 mod clock;
 mod faults;

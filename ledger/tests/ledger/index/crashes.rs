@@ -5,8 +5,8 @@ use candor_ledger::ids::Seq;
 use candor_ledger::index::{Builder, Checker, Cover, IndexError, Leaf, Name, Run, names};
 
 use super::disk::Disk;
-use super::indexed::{decide, decide_for, ledger, person, pseudonym, record_run};
-use crate::sample::{Sample, TENANT};
+use candor_test_support::indexed::{decide, decide_for, ledger, person, pseudonym, record_run};
+use candor_test_support::sample::{Sample, TENANT};
 
 /// Appends a seal without signing a checkpoint, which the index does not read.
 fn seal(sample: &mut Sample) {

@@ -11,8 +11,8 @@ use candor_ledger::time::Micros;
 use candor_ledger::verify::{Outcome, Verdict};
 
 use super::disk::Disk;
-use super::indexed::{Indexed, PlainRun, decide_for, person, record_run};
-use crate::sample::TENANT;
+use candor_test_support::indexed::{Indexed, PlainRun, decide_for, person, record_run};
+use candor_test_support::sample::TENANT;
 
 fn verify(ledger: &Indexed, file: &IndexEvidence, expected: &ExpectedIndex) -> IndexReport {
     let file = IndexEvidence::parse(file.render().as_bytes()).unwrap();

@@ -4,6 +4,3 @@ mod crashes;
 mod disk;
 mod lies;
 mod vectors;
-
-#[path = "../../common/indexed.rs"]
-mod indexed;

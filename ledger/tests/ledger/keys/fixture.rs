@@ -5,29 +5,18 @@ use std::collections::BTreeMap;
 use ed25519_dalek::{Signer as _, SigningKey};
 
 use candor_ledger::checkpoint::{Checkpoint, CosignerPublic, assemble_note};
-use candor_ledger::digest::{ChainHash, sha3_256_parts};
+use candor_ledger::digest::ChainHash;
 use candor_ledger::ids::{NodeId, TreeSize};
 use candor_ledger::note::{Note, NoteSignature, VerifierKey, cosigned_message};
 use candor_ledger::signing::{CosignerKey, SigningKeys};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
+pub(crate) use candor_test_support::sample::bytes_from;
 
 pub(crate) const ORIGIN: &str = "log.example/audit";
 
 /// The seal time of the fixture's checkpoints, in seconds.
 pub(crate) const SEALED_S: u64 = 1_747_216_861;
-
-/// The same bytes for the same seed, on every machine.
-pub(crate) fn bytes_from(seed: &str) -> impl FnMut(&mut [u8]) + use<> {
-    let (seed, mut block) = (seed.to_owned(), 0_u64);
-    move |target: &mut [u8]| {
-        for chunk in target.chunks_mut(32) {
-            let bytes = sha3_256_parts(&[seed.as_bytes(), &block.to_be_bytes()]);
-            chunk.copy_from_slice(bytes.get(..chunk.len()).expect("invariant: at most 32"));
-            block += 1;
-        }
-    }
-}
 
 pub(crate) fn log_keys(seed: &str) -> SigningKeys {
     SigningKeys::generate(ORIGIN, &mut bytes_from(seed)).expect("invariant: a good origin")

@@ -11,7 +11,7 @@ use candor_ledger::ids::Seq;
 use serde_json::Value;
 
 use super::python;
-use crate::sample::{Sample, TENANT, fingerprint};
+use candor_test_support::sample::{Sample, TENANT, fingerprint};
 
 #[test]
 fn an_independent_verifier_accepts_evidence_and_rejects_changes() {

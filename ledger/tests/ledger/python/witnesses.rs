@@ -5,8 +5,8 @@ use std::process::Command;
 use candor_ledger::policy::Policy;
 
 use super::python;
-use crate::sample::Sample;
-use crate::witnessed::with_witnesses;
+use candor_test_support::sample::Sample;
+use candor_test_support::witnessed::with_witnesses;
 
 #[test]
 fn the_independent_verifiers_follow_a_witnessed_rotation_and_refuse_a_fork() {

@@ -9,7 +9,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::tree::leaf_hash;
 
 use super::{Case, Folder, OTHER, lines, pack, random, with_lines};
-use crate::sample::{Sample, TENANT, fingerprint};
+use candor_test_support::sample::{Sample, TENANT, fingerprint};
 
 /// Two tenants, results that come and go, and a last checkpoint without the second node.
 pub(crate) fn sample_ledger() -> Sample {

@@ -9,7 +9,7 @@ use candor_ledger::export::ENTRIES_FILE;
 use serde_json::{Map, Value, json};
 
 use super::{Case, pack, random};
-use crate::sample::Sample;
+use candor_test_support::sample::Sample;
 
 const ROUNDS: usize = 300;
 const SEQ: u64 = 9;

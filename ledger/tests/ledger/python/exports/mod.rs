@@ -23,8 +23,8 @@ mod damage;
 mod forms;
 mod violations;
 
-use crate::pack::{Folder, pack};
-use crate::sample::{ORIGIN, Sample};
+use candor_test_support::pack::{Folder, pack};
+use candor_test_support::sample::{ORIGIN, Sample};
 
 const OTHER: &str = "globex";
 

@@ -15,7 +15,7 @@ use candor_ledger::time::Micros;
 use candor_ledger::tree::inclusion_path;
 
 use super::{Case, OTHER, damage, pack};
-use crate::sample::{Sample, TENANT, fingerprint};
+use candor_test_support::sample::{Sample, TENANT, fingerprint};
 
 /// Returns each violation in a full export, and in one that starts after the write.
 pub(crate) fn all() -> Vec<Case> {

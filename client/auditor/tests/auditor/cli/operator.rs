@@ -1,0 +1,260 @@
+//! Audits of an operator who holds every key of the cluster, through evidence, an export and the
+//! whole ledger.
+
+use std::fs;
+use std::process::Command;
+
+use candor_ledger::anchoring::OutsideProofs;
+use candor_ledger::canonical::Object;
+use candor_ledger::entry::{Body, ClusterId, RulesChange, Subject, reserved};
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::policy::Policy;
+use candor_ledger::receipt::Receipt;
+use candor_ledger::rules::RULES_V2;
+use candor_ledger::text::base64;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use candor_test_support::sample::Sample;
+use candor_test_support::witnessed::with_witnesses;
+
+const PROVED: (i64, &str) = (0, "");
+const INPUTS: [[&str; 2]; 3] = [
+    ["verify", "evidence.json"],
+    ["export", "export"],
+    ["ledger", "node"],
+];
+
+/// The files that an operator hands to an auditor.
+struct Files(TempDir);
+
+impl Files {
+    /// Writes the ledger, and evidence and an export of one entry. The heads go into all three.
+    fn new(sample: &Sample, seq: Seq, changes: &[Receipt], heads: &[&str]) -> Self {
+        let files = Self(tempfile::tempdir().unwrap());
+        sample.write_folder(&files.0.path().join("node/ledger"));
+        sample.write_files(files.0.path(), seq, changes, &sample.proofs(heads));
+        if let Some(head) = heads.first() {
+            files.write("witnessed.head", head);
+        }
+        files
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.0.path().join(name), text).unwrap();
+    }
+
+    fn run(&self, input: [&str; 2], policy: &Policy, more: &[&str]) -> String {
+        self.write("policy", &policy.to_text());
+        let mut command = Command::new(env!("CARGO_BIN_EXE_candor-audit"));
+        command.args(input).args(["--trust", "policy"]).args(more);
+        if input[0] == "ledger" && self.0.path().join("witnessed.head").exists() {
+            command.args(["--heads", "."]);
+        }
+        String::from_utf8(command.current_dir(&self.0).output().unwrap().stdout).unwrap()
+    }
+
+    fn report(&self, input: [&str; 2], policy: &Policy, more: &[&str]) -> Value {
+        let more = [more, &["--output", "json"]].concat();
+        serde_json::from_str(&self.run(input, policy, &more)).unwrap()
+    }
+
+    /// Checks the exit status and first finding for the evidence, the export and the ledger.
+    #[track_caller]
+    fn expect(&self, policy: &Policy, more: &[&str], expected: [(i64, &str); 3]) {
+        for (input, expected) in INPUTS.into_iter().zip(expected) {
+            let report = self.report(input, policy, more);
+            assert_eq!(verdict(&report), expected, "{input:?}: {report:#}");
+        }
+    }
+}
+
+fn verdict(report: &Value) -> (i64, &str) {
+    let code = report["findings"][0]["code"].as_str().unwrap_or_default();
+    (report["exit_code"].as_i64().unwrap(), code)
+}
+
+/// Decides two loans and seals. Returns the first decision.
+fn decide(sample: &mut Sample, first: &[u8]) -> Seq {
+    let seq = sample.write("loan-17", first);
+    sample.write("loan-18", b"declined");
+    sample.seal();
+    seq
+}
+
+#[test]
+fn a_second_ledger_with_the_same_keys_is_refused_under_a_pinned_genesis() {
+    let mut genuine = Sample::new("bank");
+    let loan = decide(&mut genuine, b"declined");
+    // The same keys, a clock set back, one loan approved and the other left out.
+    let mut forged = Sample::empty("bank");
+    forged.move_clock(-400 * 86_400);
+    let mut genesis = forged.genesis();
+    genesis.cluster_id = ClusterId([7; 16]);
+    forged.push("", Subject::Ledger, Body::Genesis(Box::new(genesis)));
+    forged.seal();
+    forged.write("loan-17", b"approved");
+    forged.seal();
+    assert_eq!(forged.policy().to_text(), genuine.policy().to_text());
+
+    let forgery = Files::new(&forged, loan, &[], &[]);
+    forgery.expect(&genuine.policy(), &[], [PROVED; 3]);
+    for input in INPUTS {
+        let printed = forgery.run(input, &genuine.policy(), &[]);
+        let first = printed.lines().next().unwrap();
+        assert!(
+            first.contains("the operator alone could have made this ledger"),
+            "{first}"
+        );
+    }
+    let pinned = genuine.pinned_policy();
+    forgery.expect(&pinned, &[], [(1, "history-rewritten"); 3]);
+    Files::new(&genuine, loan, &[], &[]).expect(&pinned, &[], [PROVED; 3]);
+}
+
+#[test]
+fn a_fork_after_the_genesis_is_refused_by_witnesses_alone() {
+    let (mut genuine, mut fork) = (Sample::new("bank"), Sample::new("bank"));
+    let before = genuine.head(genuine.sealed(), &["a", "b"]);
+    let loan = decide(&mut genuine, b"declined");
+    decide(&mut fork, b"approved");
+    let (policy, size) = (with_witnesses(&genuine.policy()), genuine.sealed());
+    let head = genuine.head(size, &["a", "c"]);
+
+    let honest = Files::new(&genuine, loan, &[], &[&head]);
+    honest.expect(&policy, &[], [PROVED; 3]);
+    for input in INPUTS {
+        let outside = &honest.report(input, &policy, &[])["outside"];
+        let summary = serde_json::json!([
+            "these entries are witnessed by a, c",
+            "these entries were recorded no later than 2025-05-14T11:00:01.000000Z, according to a, c",
+            "these entries were replayed by the checker c",
+        ]);
+        assert_eq!(outside["summary"], summary, "{input:?}");
+        assert_eq!(outside["checkers"][0]["size"], size.0);
+    }
+
+    let offer = |heads: &[&str]| Files::new(&fork, loan, &[], heads);
+    offer(&[]).expect(&genuine.pinned_policy(), &[], [PROVED; 3]);
+    let unwitnessed = [(4, "not-witnessed"); 3];
+    offer(&[]).expect(&policy, &[], unwitnessed);
+    offer(&[&before]).expect(&policy, &[], unwitnessed);
+    offer(&[&fork.head(size, &["a", "stranger"])]).expect(&policy, &[], unwitnessed);
+    let contradicted = [
+        (1, "not-consistent"),
+        (1, "not-consistent"),
+        (1, "history-rewritten"),
+    ];
+    offer(&[&head]).expect(&policy, &[], contradicted);
+}
+
+#[test]
+fn a_ledger_is_witnessed_by_the_heads_that_it_stores_except_for_its_newest_entries() {
+    let mut sample = Sample::new("bank");
+    let rules = Body::Rules(RulesChange { rules: RULES_V2 });
+    sample.push_by("operator", Subject::Ledger, rules);
+    let loan = decide(&mut sample, b"declined");
+    let policy = with_witnesses(&sample.pinned_policy());
+    let head = base64(sample.head(sample.sealed(), &["a", "b"]).as_bytes());
+    for note in [head.as_str(), "not a head"] {
+        let record = Object::from([("note", note.into())]);
+        sample.record_of(reserved::TENANT, "decision:head", reserved::HEAD, record);
+    }
+    sample.seal();
+    let audit = |sample: &Sample, more: &[&str]| {
+        Files::new(sample, loan, &[], &[]).report(INPUTS[2], &policy, more)
+    };
+    assert_eq!(verdict(&audit(&sample, &[])), PROVED);
+
+    sample.move_clock(120);
+    sample.write("loan-19", b"approved");
+    sample.seal();
+    assert_eq!(verdict(&audit(&sample, &[])), (4, "not-witnessed"));
+    assert_eq!(
+        verdict(&audit(&sample, &["--max-unwitnessed", "1m"])),
+        (4, "not-witnessed")
+    );
+    let report = audit(&sample, &["--max-unwitnessed", "5m"]);
+    assert_eq!(verdict(&report), PROVED);
+    assert_eq!(
+        report["outside"]["summary"][0],
+        "the entries below 6 are witnessed by a, b; the operator alone could have made the later ones"
+    );
+    // The log was silent for two minutes, and must seal every minute.
+    let silences = report["outside"]["silences"].as_array().unwrap();
+    assert_eq!(
+        silences.iter().map(|it| &it["after"]).collect::<Vec<_>>(),
+        [8]
+    );
+    assert!(report["caveats"].to_string().contains("once: for 120 s"));
+}
+
+#[test]
+fn a_saved_checkpoint_exposes_a_fork_in_evidence_and_exports() {
+    let (mut genuine, mut fork) = (Sample::new("bank"), Sample::new("bank"));
+    decide(&mut genuine, b"declined");
+    decide(&mut fork, b"approved");
+    let (policy, saved) = (genuine.policy(), genuine.notes[&genuine.sealed().0].clone());
+    let files = |sample: &mut Sample| {
+        sample.seal();
+        let loan = sample.write("loan-19", b"approved");
+        sample.seal();
+        let files = Files::new(sample, loan, &[], &[]);
+        files.write("saved", &saved);
+        (files, loan)
+    };
+    let since = ["--since", "saved"];
+    files(&mut genuine).0.expect(&policy, &since, [PROVED; 3]);
+    let (forgery, loan) = files(&mut fork);
+    let rewritten = (1, "history-rewritten");
+    forgery.expect(&policy, &since, [rewritten; 3]);
+    fork.write_files(forgery.0.path(), loan, &[], &OutsideProofs::default());
+    let unlinked = (4, "since-not-linked");
+    forgery.expect(&policy, &since, [unlinked, unlinked, rewritten]);
+}
+
+#[test]
+fn the_first_policy_follows_two_rotations_and_retired_keys_are_refused() {
+    let mut sample = Sample::new("bank");
+    let first = sample.pinned_policy();
+    let changes = [sample.rotate("second"), sample.rotate("third")].concat();
+    let loan = decide(&mut sample, b"declined");
+    let head = sample.head(sample.sealed(), &["a", "b"]);
+    let files = Files::new(&sample, loan, &changes, &[&head]);
+    files.write("saved", &sample.notes[&8]);
+    files.expect(&first, &["--since", "saved"], [PROVED; 3]);
+    files.expect(&with_witnesses(&first), &[], [PROVED; 3]);
+    let unknown = (4, "keyset-not-named");
+    // A policy that names only the current keys skips the receipts, but cannot replay the past.
+    files.expect(&sample.policy(), &[], [PROVED, PROVED, unknown]);
+
+    // Thieves can rotate too, so a rotation must be witnessed even if the entry is older.
+    let mut stolen = Sample::new("bank");
+    let loan = decide(&mut stolen, b"declined");
+    let head = stolen.head(stolen.sealed(), &["a", "b"]);
+    let changes = stolen.rotate("thief");
+    stolen.seal();
+    let files = Files::new(&stolen, loan, &changes, &[&head]);
+    files.expect(
+        &with_witnesses(&first),
+        &[],
+        [unknown, unknown, (4, "not-witnessed")],
+    );
+    let lenient = files.report(
+        INPUTS[2],
+        &with_witnesses(&first),
+        &["--max-unwitnessed", "1h"],
+    );
+    assert_eq!(verdict(&lenient), (4, "not-witnessed"));
+
+    // The first keys go on signing after the size at which they were retired.
+    let mut late = Sample::new("bank");
+    decide(&mut late, b"declined");
+    let loan = late.write("loan-19", b"approved");
+    late.seal();
+    let (old, new) = (late.keys.key_set().id(), Sample::empty("second"));
+    let retired = first
+        .with_rotation(&old, TreeSize(5), new.keys.key_set())
+        .unwrap();
+    Files::new(&late, loan, &[], &[]).expect(&retired, &[], [(4, "keyset-retired"); 3]);
+}

@@ -1,0 +1,583 @@
+//! Runs `candor-audit watch` against honest and dishonest ledgers, and as a witness.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
+
+use candor_ledger::canonical::Object;
+use candor_ledger::digest::sha256_parts;
+use candor_ledger::entry::{
+    Body, Content, Erase, KeysChange, LogKeys, Member, MemberChange, RecordAdd, RulesChange,
+    Subject,
+};
+use candor_ledger::head::Head;
+use candor_ledger::ids::{NodeId, Seq, TreeSize};
+use candor_ledger::note::{Note, NoteSignature, VerifierKey};
+use candor_ledger::rules::{AddRecord, EraseValue, Operation, RULES_V3, Request};
+use candor_ledger::signing::{CosignerKey, HeadKey, SigningKeys};
+use candor_ledger::tree::{consistency_path, root_at};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::{NodeState, TOKEN, serve};
+use candor_test_support::indexed::{self, PlainRun};
+use candor_test_support::sample::{ORIGIN, Sample, TENANT, bytes_from, request_id};
+
+const FOLLOW: [&str; 7] = [
+    "watch",
+    "--state",
+    "state",
+    "--trust",
+    "policy",
+    "--token-file",
+    "token",
+];
+
+/// An auditor's directory, with a policy, a token and the keys of a watcher.
+struct Outsider {
+    dir: TempDir,
+    keys: Value,
+}
+
+/// A running watcher, which is killed with SIGKILL when it is dropped.
+struct Watcher {
+    child: Child,
+    url: String,
+}
+
+fn head_key() -> HeadKey {
+    HeadKey::generate(ORIGIN, &mut bytes_from("head")).unwrap()
+}
+
+impl Outsider {
+    fn of(sample: &Sample) -> Self {
+        let (dir, keys) = (tempfile::tempdir().unwrap(), Value::Null);
+        let head = format!("head {}\n", head_key().verifier_key());
+        let policy = sample.policy().with_lines(&head).unwrap();
+        fs::write(dir.path().join("policy"), policy.to_text()).unwrap();
+        fs::write(dir.path().join("token"), TOKEN).unwrap();
+        let mut outsider = Self { dir, keys };
+        outsider.keys = outsider
+            .run(&["watch", "--state", "state", "--init", "w.example"])
+            .1;
+        outsider
+    }
+
+    fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_candor-audit"));
+        command.current_dir(self.dir.path()).args(arguments);
+        command
+    }
+
+    /// Returns the exit status, and the report or else the error message.
+    fn run(&self, arguments: &[&str]) -> (i32, Value) {
+        let output = self
+            .command(arguments)
+            .args(["--output", "json"])
+            .output()
+            .unwrap();
+        let message = || String::from_utf8_lossy(&output.stderr).into();
+        let report = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| message());
+        (output.status.code().unwrap(), report)
+    }
+
+    fn once(&self, node: NodeState) -> (i32, Value) {
+        self.run(&[&FOLLOW[..], &["--once", &serve(node).0]].concat())
+    }
+
+    #[track_caller]
+    fn assert_follows(&self, sample: &Sample) {
+        let (status, report) = self.once(NodeState::of(sample));
+        assert_eq!(
+            (status, report["size"].as_u64()),
+            (0, Some(sample.sealed().0)),
+            "{report}"
+        );
+    }
+
+    #[track_caller]
+    fn assert_accuses(&self, sample: &Sample, words: &str) {
+        let (status, report) = self.once(NodeState::of(sample));
+        let explanation = report["misbehaviour"].as_str().unwrap_or_default();
+        assert!(status == 1 && explanation.contains(words), "{report}");
+    }
+
+    fn proof(&self) -> String {
+        let name = format!("state/misbehaviour/{}.json", origin_hash());
+        self.dir.path().join(name).display().to_string()
+    }
+
+    /// Checks the misbehaviour file with the first policy, as a third party would.
+    fn check_proof(&self) -> (i32, String) {
+        let (status, report) = self.run(&["misbehaviour", &self.proof(), "--trust", "policy"]);
+        (status, report["verified"].to_string())
+    }
+
+    fn start(&self, arguments: &[&str]) -> Watcher {
+        let mut command = self.command(arguments);
+        command
+            .args(["--listen", "127.0.0.1:0"])
+            .stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let mut log = BufReader::new(child.stderr.take().unwrap())
+            .lines()
+            .map(Result::unwrap);
+        let url = log.find_map(|line| Some(line.split_once("listening on ")?.1.to_owned()));
+        std::thread::spawn(|| log.count());
+        Watcher {
+            child,
+            url: url.unwrap(),
+        }
+    }
+
+    /// Returns which of the watcher's keys cosigned a head.
+    fn signers(&self, head: &Note, response: &str) -> Vec<&'static str> {
+        let lines: Vec<_> = response
+            .lines()
+            .map(|line| NoteSignature::parse(line).unwrap())
+            .collect();
+        let signed = |role: &&str| {
+            let key = VerifierKey::parse(self.keys[role].as_str().unwrap()).unwrap();
+            lines
+                .iter()
+                .any(|line| key.names(line) && key.verify(&head.text, &line.blob).is_ok())
+        };
+        ["checker", "witness"].into_iter().filter(signed).collect()
+    }
+}
+
+impl Watcher {
+    fn agent() -> ureq::Agent {
+        let config = ureq::Agent::config_builder().http_status_as_error(false);
+        config.proxy(None).build().into()
+    }
+
+    fn post(&self, body: &str) -> (u16, String) {
+        let url = format!("{}/add-checkpoint", self.url);
+        let mut response = Self::agent().post(url).send(body).unwrap();
+        (
+            response.status().as_u16(),
+            response.body_mut().read_to_string().unwrap(),
+        )
+    }
+
+    /// Posts a request, and repeats it while the replay has not got that far.
+    fn post_until_replayed(&self, body: &str) -> (u16, String) {
+        let mut responses = std::iter::repeat_with(|| self.post(body)).take(100);
+        responses.find(|(status, _)| *status != 503).unwrap()
+    }
+
+    fn get(&self, path: &str) -> String {
+        let response = Self::agent().get(format!("{}/{path}", self.url)).call();
+        response.unwrap().body_mut().read_to_string().unwrap()
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
+    }
+}
+
+fn origin_hash() -> String {
+    hex::encode(sha256_parts(&[ORIGIN.as_bytes()]))
+}
+
+fn head(sample: &Sample, size: u64) -> Note {
+    let root = root_at(&sample.nodes, TreeSize(size)).unwrap();
+    head_key()
+        .sign(&Head::new(ORIGIN, TreeSize(size), root))
+        .unwrap()
+}
+
+/// Returns the request to cosign a head.
+fn request(sample: &Sample, old: u64, size: u64) -> String {
+    let mut body = format!("old {old}\n");
+    let path = consistency_path(&sample.nodes, TreeSize(old), TreeSize(size));
+    for hash in path.unwrap_or_default() {
+        writeln!(body, "{hash}").unwrap();
+    }
+    format!("{body}\n{}", head(sample, size).encode())
+}
+
+/// Returns a ledger with these outputs from entry 2 on. All such ledgers have the same keys.
+fn history(outputs: &[&str]) -> Sample {
+    let mut sample = Sample::new("watch");
+    for (at, output) in outputs.iter().enumerate() {
+        sample.write(&at.to_string(), output.as_bytes());
+        sample.seal();
+    }
+    sample
+}
+
+#[test]
+fn the_checker_cosigns_only_what_it_replayed_and_nothing_after_a_fork() {
+    let (first, grown) = (history(&["a"]), history(&["a", "declined", "c"]));
+    let outsider = Outsider::of(&first);
+    let (url, node) = serve(NodeState::of(&first));
+    let arguments = [&FOLLOW[..], &[&url]].concat();
+    let watcher = outsider.start(&arguments);
+    let (status, lines) = watcher.post_until_replayed(&request(&first, 0, 4));
+    assert_eq!(status, 200, "{lines}");
+    assert_eq!(
+        outsider.signers(&head(&first, 4), &lines),
+        ["checker", "witness"]
+    );
+    assert_eq!(
+        watcher.post(&request(&grown, 4, 8)).0,
+        503,
+        "the node lacks these entries"
+    );
+    assert_eq!(
+        outsider.run(&[&arguments[..], &["--once"]].concat()).0,
+        3,
+        "the state is locked"
+    );
+
+    // After a kill it needs only the new entries, and knows what it has cosigned.
+    drop(watcher);
+    let mut pruned = NodeState::of(&grown);
+    pruned.lines[..4].fill(Vec::new());
+    *node.lock().unwrap() = pruned;
+    let watcher = outsider.start(&arguments);
+    assert_eq!(
+        watcher.post_until_replayed(&request(&grown, 0, 8)),
+        (409, "4\n".to_owned())
+    );
+    assert_eq!(watcher.post(&request(&grown, 4, 8)).0, 200);
+    assert!(
+        watcher
+            .get("metrics")
+            .contains("\ncandor_watch_replayed_size 8\n")
+    );
+
+    let forged = history(&["a", "approved", "c", "d"]);
+    *node.lock().unwrap() = NodeState::of(&forged);
+    drop(watcher);
+    outsider.assert_accuses(&forged, "rewritten from entry 4 on");
+    assert_eq!(outsider.check_proof().0, 1);
+    *node.lock().unwrap() = NodeState::of(&grown);
+    let watcher = outsider.start(&arguments);
+    assert_eq!(watcher.post(&request(&grown, 8, 8)).0, 422);
+    let alarm = format!("candor_watch_misbehaviour{{origin=\"{ORIGIN}\"}} 1");
+    assert!(watcher.get("metrics").contains(&alarm));
+
+    // A watcher cannot frame a log with notes that agree, or with an invented root.
+    let mut file: Value = serde_json::from_slice(&fs::read(outsider.proof()).unwrap()).unwrap();
+    file["proof"]["smaller"] = forged.notes[&8].as_str().into();
+    fs::write(outsider.proof(), file.to_string()).unwrap();
+    assert!(matches!(outsider.check_proof(), (3, reason) if reason.contains("are consistent")));
+    file["proof"]["root"] = grown.nodes.root().to_string().into();
+    fs::write(outsider.proof(), file.to_string()).unwrap();
+    assert!(matches!(outsider.check_proof(), (3, reason) if reason.contains("path is invalid")));
+}
+
+#[test]
+fn a_head_or_an_older_checkpoint_of_another_history_is_a_fork() {
+    let (genuine, forged) = (history(&["declined", "b"]), history(&["approved"]));
+    let outsider = Outsider::of(&genuine);
+    outsider.assert_follows(&genuine);
+    let (status, _) = outsider.once(NodeState::of(&history(&["declined"])));
+    assert_eq!(status, 0, "a node that lags proves nothing");
+    outsider.assert_accuses(&forged, "two histories");
+    assert_eq!(outsider.check_proof().0, 1);
+
+    // The remembered checkpoint also outlasts a rebuild of the state.
+    fs::remove_file(outsider.proof()).unwrap();
+    fs::remove_dir_all(outsider.dir.path().join("state/replay")).unwrap();
+    outsider.assert_accuses(&history(&["approved", "b", "c"]), "two histories");
+
+    let outsider = Outsider::of(&genuine);
+    let watcher = outsider.start(&[&FOLLOW[..], &[&serve(NodeState::of(&genuine)).0]].concat());
+    assert_eq!(watcher.post_until_replayed(&request(&forged, 0, 4)).0, 422);
+    assert_eq!(outsider.check_proof().0, 1);
+}
+
+#[test]
+fn entries_and_checkpoints_that_the_log_did_not_sign_change_nothing() {
+    let (genuine, mut forged) = (history(&["a", "declined"]), history(&["a", "approved"]));
+    let outsider = Outsider::of(&genuine);
+    outsider.assert_follows(&history(&["a"]));
+    let mut wrong_entries = NodeState::of(&genuine);
+    wrong_entries.lines.clone_from(&forged.lines);
+    assert_eq!(outsider.once(wrong_entries).0, 3);
+    forged.keep_checkpoint(TreeSize(6), &[1]);
+    assert_eq!(outsider.once(NodeState::of(&forged)).0, 4);
+    outsider.assert_follows(&genuine);
+    assert_eq!(outsider.once(NodeState::of(&forged)).0, 4);
+
+    // The stored state is worth nothing under a policy that does not accept it.
+    let policy = outsider.dir.path().join("policy");
+    let pinned = genuine.policy().with_genesis(ORIGIN, forged.nodes.root());
+    for other in [Sample::empty("other keys").policy(), pinned] {
+        fs::write(&policy, other.to_text()).unwrap();
+        assert_eq!(outsider.once(NodeState::of(&genuine)).0, 4);
+    }
+}
+
+/// Replaces all members and rotates the keys twice, then writes this output.
+fn changed(output: &str, mut at_each_stage: impl FnMut(&Sample)) -> Sample {
+    let mut sample = Sample::new("watch");
+    for new in 4..=6 {
+        let key = CosignerKey::generate(ORIGIN, NodeId(new), &mut bytes_from(&new.to_string()));
+        let (key, node) = (key.unwrap(), NodeId(new));
+        let join = MemberChange::Join(Member {
+            node,
+            cosigner: key.public().key,
+        });
+        sample.cosigners.push(key);
+        for change in [join, MemberChange::Leave(NodeId(new - 3))] {
+            sample.push_by("operator", Subject::Ledger, Body::Member(change));
+            sample.seal_by(&[new - 2, new - 1, new]);
+        }
+        if new > 4 {
+            let next =
+                SigningKeys::generate(ORIGIN, &mut bytes_from(&format!("set {new}"))).unwrap();
+            let (keys, reason) = (LogKeys::of(next.key_set()), "scheduled".to_owned());
+            sample.push_by(
+                "operator",
+                Subject::Ledger,
+                Body::Keys(Box::new(KeysChange { keys, reason })),
+            );
+            sample.write(&new.to_string(), b"between the rotation and its seal");
+            sample.seal_by(&[new - 1, new]);
+            sample.keys = next;
+            at_each_stage(&sample);
+        }
+    }
+    sample.write("last", output.as_bytes());
+    sample.seal_by(&[5, 6]);
+    sample
+}
+
+#[test]
+fn the_first_policy_follows_new_members_and_keys_and_still_checks_the_proof() {
+    let outsider = Outsider::of(&Sample::empty("watch"));
+    let mut genuine = changed("declined", |sample| outsider.assert_follows(sample));
+    outsider.assert_follows(&genuine);
+    Outsider::of(&Sample::empty("watch")).assert_follows(&genuine);
+
+    genuine.keys = Sample::empty("watch").keys;
+    genuine.seal_by(&[5, 6]);
+    assert_eq!(
+        outsider.once(NodeState::of(&genuine)).0,
+        4,
+        "the first keys are retired"
+    );
+    outsider.assert_accuses(&changed("approved", |_| ()), "two histories");
+    assert_eq!(outsider.check_proof().0, 1);
+}
+
+fn digest(operation: Operation) -> [u8; 32] {
+    let (tenant, actor) = (TENANT.to_owned(), "alice".to_owned());
+    let request = Request {
+        tenant,
+        actor,
+        request_id: request_id(0, 0),
+        operation,
+    };
+    request.digest().unwrap()
+}
+
+/// Appends a record about the decision `held`, whose content has the digest 7, 7, ...
+fn record(sample: &mut Sample, kind: &str, action: &str) {
+    let content = Content {
+        digest: [7; 32],
+        len: 1,
+        media_type: "text/plain".to_owned(),
+    };
+    let add = AddRecord {
+        subject: Subject::Decision("held".to_owned()),
+        kind: kind.to_owned(),
+        schema: format!("candor.{kind}/1"),
+        record: Object::from([("action", action.into())]),
+        content: (kind != "hold")
+            .then(|| ("prompt".to_owned(), content))
+            .into_iter()
+            .collect(),
+    };
+    let request = digest(Operation::AddRecord(Box::new(add.clone())));
+    let AddRecord {
+        subject,
+        kind,
+        schema,
+        record,
+        content,
+    } = add;
+    let body = RecordAdd {
+        kind,
+        schema,
+        record,
+        content,
+        request,
+    };
+    sample.push(TENANT, subject, Body::RecordAdd(Box::new(body)));
+}
+
+fn erase(sample: &mut Sample) -> Seq {
+    let erase = EraseValue {
+        subject: Subject::Decision("other".to_owned()),
+        digest: [7; 32],
+        reason: "gdpr-17".to_owned(),
+        approver: "dpo".to_owned(),
+    };
+    let request = digest(Operation::Erase(Box::new(erase.clone())));
+    let EraseValue {
+        subject,
+        digest,
+        reason,
+        approver,
+    } = erase;
+    sample.push(
+        TENANT,
+        subject,
+        Body::Erase(Box::new(Erase {
+            digest,
+            reason,
+            approver,
+            request,
+        })),
+    )
+}
+
+#[test]
+fn a_broken_rule_is_named_with_its_entry_and_a_full_audit_confirms_it() {
+    let held = |last_action| {
+        let mut sample = Sample::new("watch");
+        for rules in [2, RULES_V3] {
+            sample.push_by(
+                "operator",
+                Subject::Ledger,
+                Body::Rules(RulesChange { rules }),
+            );
+        }
+        record(&mut sample, "decision", "none");
+        record(&mut sample, "hold", "set");
+        record(&mut sample, "hold", last_action);
+        sample.seal();
+        let outsider = Outsider::of(&sample);
+        outsider.assert_follows(&sample);
+        let seq = erase(&mut sample);
+        sample.seal();
+        (outsider, sample, seq)
+    };
+    let (outsider, lifted, _) = held("lift");
+    outsider.assert_follows(&lifted);
+    let (outsider, broken, seq) = held("set");
+    outsider.assert_accuses(&broken, "under a legal hold");
+    let signed = format!("the log signed entry {seq};");
+    assert!(matches!(outsider.check_proof(), (3, reason) if reason.contains(&signed)));
+
+    // A third party confirms it with a full audit of the same history.
+    let save = [
+        "misbehaviour",
+        &outsider.proof(),
+        "--trust",
+        "policy",
+        "--save-checkpoint",
+        "note",
+    ];
+    outsider.run(&save);
+    let url = serve(NodeState::of(&broken)).0;
+    let audit = [
+        "ledger",
+        &url,
+        "--trust",
+        "policy",
+        "--token-file",
+        "token",
+        "--since",
+        "note",
+    ];
+    let (status, report) = outsider.run(&audit);
+    assert_eq!(
+        (status, report["findings"][0]["seq"].as_u64()),
+        (1, Some(seq.0))
+    );
+}
+
+#[test]
+fn an_index_that_omits_a_record_is_named() {
+    for omitted in [None, Some(0), Some(1), Some(2)] {
+        let mut sample = indexed::ledger("watch");
+        let records = [(); 3].map(|()| indexed::decide(&mut sample, "ann"));
+        sample.seal();
+        let outsider = Outsider::of(&sample);
+        outsider.assert_follows(&sample);
+        let mut run = PlainRun::of(&sample, Seq(0));
+        run.leaves
+            .retain(|leaf| Some(leaf.seq()) != omitted.map(|at: usize| records[at]));
+        let fields = run.run(&sample).to_record();
+        let seq = indexed::record_run(&mut sample, fields);
+        sample.seal();
+        match omitted {
+            None => outsider.assert_follows(&sample),
+            Some(_) => outsider.assert_accuses(&sample, &format!("entry {seq}:")),
+        }
+    }
+}
+
+#[test]
+fn other_logs_are_witnessed_as_the_protocol_specifies() {
+    let (log, fork) = (history(&["a", "b", "c"]), history(&["x", "b", "c"]));
+    let outsider = Outsider::of(&log);
+    let key = head_key().verifier_key().to_string();
+    let list = format!("\u{feff}# A list\r\nlogs/v0\r\n\r\nvkey {key}\r\nqpd 24\r\ncontact me\r\n");
+    fs::write(outsider.dir.path().join("logs"), list).unwrap();
+    let arguments = ["watch", "--state", "state", "--logs", "logs"];
+    let watcher = outsider.start(&arguments);
+    let (status, lines) = watcher.post(&request(&log, 0, 3));
+    assert_eq!(
+        (status, outsider.signers(&head(&log, 3), &lines)),
+        (200, vec!["witness"])
+    );
+    let latest = format!("{}/checkpoint", origin_hash());
+    assert_eq!(watcher.get(&latest), head(&log, 3).encode() + &lines);
+
+    drop(watcher);
+    let watcher = outsider.start(&arguments);
+    let next = request(&log, 3, 6);
+    let stranger = HeadKey::generate(ORIGIN, &mut bytes_from("stranger")).unwrap();
+    let by_stranger = stranger
+        .sign(&Head::of(&log.checkpoint(TreeSize(6))))
+        .unwrap();
+    for (status, body) in [
+        (400, next.replace("old 3", "old 03")),
+        (400, next.replace("old 3", "old 7")),
+        (400, "old 3\n".to_owned()),
+        (404, next.replace(ORIGIN, "another.example")),
+        (403, next.replace("\n6\n", "\n7\n")),
+        (403, format!("old 3\n\n{}", by_stranger.encode())),
+        (409, request(&log, 0, 6)),
+        (409, request(&log, 4, 6)),
+        (422, request(&fork, 3, 6)),
+        (422, format!("old 3\n\n{}", head(&log, 6).encode())),
+        (200, format!("{next}{}\n", by_stranger.signatures[0])),
+        (409, next.clone()),
+        (200, request(&log, 6, 6)),
+    ] {
+        assert_eq!(watcher.post(&body).0, status, "{body}");
+    }
+    assert!(
+        fs::metadata(outsider.proof()).is_err(),
+        "a wrong path proves nothing"
+    );
+
+    assert_eq!(watcher.post(&request(&fork, 6, 6)).0, 422);
+    assert_eq!(watcher.post(&request(&log, 6, 8)).0, 422);
+    assert_eq!(
+        outsider
+            .run(&["misbehaviour", &outsider.proof(), "--log", &key])
+            .0,
+        1
+    );
+    let stranger = stranger.verifier_key().to_string();
+    assert_eq!(
+        outsider
+            .run(&["misbehaviour", &outsider.proof(), "--log", &stranger])
+            .0,
+        4
+    );
+}

@@ -1,0 +1,300 @@
+//! `candor backup`: creating a backup under load, verifying it, and restoring a node from it.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crate::common::{Installed, candor, output_text};
+use candor_client::{Client, FieldsWithParameters, HARDWARE_UNDISCLOSED};
+use candor_local::{Cluster, Setup, WAIT_TIMEOUT};
+use candor_node::principal::Right;
+
+mod erased;
+mod replaced;
+
+const HOUR: Duration = Duration::from_hours(1);
+
+fn fields(seed: u64) -> FieldsWithParameters {
+    let request = format!(r#"{{"model": "m", "seed": {seed}, "messages": []}}"#);
+    FieldsWithParameters::of_request(&request, "1", HARDWARE_UNDISCLOSED).unwrap()
+}
+
+fn output(seed: u64) -> String {
+    format!("output {seed}").repeat(100)
+}
+
+async fn write(client: &Client, seeds: std::ops::Range<u64>) {
+    for seed in seeds {
+        let (fields, output) = (fields(seed), output(seed));
+        let set = client.set_attested(&fields, &output, HOUR).await;
+        set.unwrap();
+    }
+}
+
+/// Starts a cluster with a principal that has the `backup` right, and writes its configuration.
+async fn cluster() -> Cluster {
+    let program = env!("CARGO_BIN_EXE_candor");
+    let setup = Setup::new(program).principal("ops", "backup", &[Right::Backup]);
+    let cluster = setup.bootstrap().await.unwrap();
+    let client = fs::read_to_string(cluster.root().join("client.toml")).unwrap();
+    let backup = client.replace("service-a.token", "backup.token");
+    fs::write(cluster.root().join("backup.toml"), backup).unwrap();
+    cluster
+}
+
+/// Runs a command that must succeed, and returns its output.
+fn run(folder: &Path, arguments: &str) -> String {
+    let output = candor(folder).args(arguments.split(' ')).output().unwrap();
+    assert!(
+        output.status.success(),
+        "{arguments}: {}",
+        output_text(&output)
+    );
+    output_text(&output)
+}
+
+/// Runs a command that must fail, and returns its output.
+fn refused(folder: &Path, arguments: &str) -> String {
+    let output = candor(folder).args(arguments.split(' ')).output().unwrap();
+    assert!(
+        !output.status.success(),
+        "{arguments}: {}",
+        output_text(&output)
+    );
+    output_text(&output)
+}
+
+fn files(folder: &Path) -> Vec<PathBuf> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            paths.extend(files(&path));
+        } else {
+            paths.push(path);
+        }
+    }
+    paths
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_under_load_is_complete_and_one_flipped_bit_is_detected() {
+    let cluster = cluster().await;
+    let root = cluster.root();
+    let client = Arc::new(cluster.client("service-a").unwrap());
+    write(&client, 0..20).await;
+    let stop = Arc::new(AtomicBool::new(false));
+    let writing = tokio::spawn({
+        let (client, stop) = (Arc::clone(&client), Arc::clone(&stop));
+        async move {
+            let mut seed = 1_000;
+            while !stop.load(Ordering::Relaxed) {
+                write(&client, seed..seed + 1).await;
+                seed += 1;
+            }
+        }
+    });
+    let create = "backup create copy --config backup.toml";
+    for seed in 100..105 {
+        let (fields, long) = (fields(seed), output(seed).repeat(7_000));
+        client.set_attested(&fields, &long, HOUR).await.unwrap();
+    }
+    let first = tokio::task::block_in_place(|| {
+        // Interrupt the first run by putting a file where its `entries` directory belongs.
+        fs::create_dir(root.join("copy")).unwrap();
+        fs::write(root.join("copy/entries"), "").unwrap();
+        refused(root, create);
+        fs::remove_file(root.join("copy/entries")).unwrap();
+        let first_file = root.join("copy/checkpoints/000000000000");
+        let written = fs::metadata(&first_file).unwrap().ino();
+        let none = refused(root, "backup verify copy --trust policy");
+        assert!(none.contains("no backup run has completed yet"), "{none}");
+        let first = run(root, create);
+        assert_eq!(
+            fs::metadata(&first_file).unwrap().ino(),
+            written,
+            "the file was rewritten"
+        );
+        first
+    });
+    write(&client, 20..40).await;
+    let second = tokio::task::block_in_place(|| run(root, create));
+    stop.store(true, Ordering::Relaxed);
+    writing.await.unwrap();
+    assert!(
+        first.contains("proved") && second.contains("proved"),
+        "{first}{second}"
+    );
+
+    // Large outputs are split across files, which bounds memory use.
+    let outputs = files(&root.join("copy/values"));
+    assert!(outputs.len() > 2, "{outputs:?}");
+
+    check_flipped_bits_are_detected(root);
+
+    run(
+        root,
+        "backup restore --from copy --folder restored --trust policy",
+    );
+    let again = refused(
+        root,
+        "backup restore --from copy --folder restored --trust policy",
+    );
+    assert!(again.contains("not empty"), "{again}");
+    audit_ledger(root, "restored", "policy");
+}
+
+/// Verifies the backup, then flips one bit in each kind of file and expects an error that names it.
+fn check_flipped_bits_are_detected(root: &Path) {
+    let verify = "backup verify copy --trust policy";
+    let report = run(root, verify);
+    assert!(report.contains("proved"), "{report}");
+    let kinds = ["manifest", "entries/", "checkpoints/", "values/"];
+    let copy = root.join("copy");
+    for kind in kinds {
+        let of_kind = |path: &&PathBuf| {
+            path.strip_prefix(&copy)
+                .unwrap()
+                .to_str()
+                .unwrap()
+                .starts_with(kind)
+        };
+        let paths = files(&copy);
+        let file = paths.iter().filter(of_kind).max().unwrap();
+        let bytes = fs::read(file).unwrap();
+        let mut changed = bytes.clone();
+        changed[bytes.len() / 2] ^= 1;
+        fs::write(file, changed).unwrap();
+        let error = refused(root, verify);
+        let name = file.strip_prefix(root).unwrap().to_str().unwrap();
+        assert!(
+            error.contains(name) && error.contains("corrupt"),
+            "{name}: {error}"
+        );
+        fs::write(file, bytes).unwrap();
+    }
+}
+
+/// Waits until a node can serve.
+async fn ready(root: &Path, node: u64) {
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
+    loop {
+        let config = format!("node-{node}.toml");
+        let health = candor(root).args(["health", "--config", &config]).output();
+        let health = health.unwrap();
+        if health.status.success() {
+            return;
+        }
+        assert!(
+            tokio::time::Instant::now() < deadline,
+            "{}",
+            output_text(&health)
+        );
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Waits until a node's log contains `words`.
+async fn wait_for_log(cluster: &Cluster, node: u64, words: &str) {
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
+    while !cluster.log_text(node).contains(words) {
+        let is_late = tokio::time::Instant::now() > deadline;
+        assert!(!is_late, "node {node} never logged `{words}`");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Builds a client that uses only this node, with the node's current trust policy.
+fn client_of(cluster: &Cluster, node: u64) -> Client {
+    let (root, at) = (cluster.root(), cluster.client_address(node));
+    let policy = format!("cluster --node {at} --token-file operator.token policy --out policy.new");
+    tokio::task::block_in_place(|| run(root, &policy));
+    let client = format!(
+        "endpoints = [\"http://{at}\"]\ntenant = \"acme\"\ntoken_file = \"service-a.token\"\n\
+         policy_file = \"policy.new\"\n"
+    );
+    fs::write(root.join("new.toml"), client).unwrap();
+    Client::from_config(&root.join("new.toml")).unwrap()
+}
+
+async fn assert_cached(client: &Client, seeds: std::ops::Range<u64>) {
+    for seed in seeds {
+        let found: Option<String> = client.get_verified(&fields(seed)).await.unwrap();
+        assert_eq!(found, Some(output(seed)), "{seed}");
+    }
+}
+
+fn audit_ledger(folder: &Path, ledger: &str, policy: &str) {
+    let audit = Installed::copy()
+        .auditor(folder)
+        .args(["ledger", ledger, "--trust", policy])
+        .output()
+        .unwrap();
+    assert!(audit.status.success(), "{}", output_text(&audit));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_node_serves_old_results_accepts_writes_and_adds_a_member() {
+    let mut cluster = cluster().await;
+    write(&cluster.client("service-a").unwrap(), 0..20).await;
+    let root = cluster.root().to_owned();
+    run(&root, "backup create copy --config backup.toml");
+    cluster.stop_all().await.unwrap();
+
+    let node = cluster.create_node().unwrap();
+    let restore = format!("backup restore --from copy --folder node-{node} --trust policy");
+    run(&root, &restore);
+    let early = refused(&root, &format!("node --config node-{node}.toml"));
+    assert!(early.contains("candor node recover"), "{early}");
+    let recover = format!("node recover --config node-{node}.toml");
+    let text = run(&root, &recover);
+    assert!(
+        text.contains("--force-new-cluster") && text.contains("nodes 1, 2, 3"),
+        "{text}"
+    );
+    run(&root, &format!("{recover} --force-new-cluster"));
+    cluster.start(node).await.unwrap();
+    ready(&root, node).await;
+
+    // Before any request, the restored node has no snapshot to send yet.
+    let client = client_of(&cluster, node);
+    let other = cluster.create_node().unwrap();
+    cluster.start(other).await.unwrap();
+    cluster.add(other).await.unwrap();
+    assert_cached(&client, 0..20).await;
+    write(&client, 20..30).await;
+    assert_cached(&client, 0..30).await;
+    client_of(&cluster, node);
+    // The write returns once both nodes have cosigned a checkpoint, which the audit requires.
+    write(&client, 30..31).await;
+    cluster.stop_all().await.unwrap();
+    for node in [node, other] {
+        audit_ledger(&root, &format!("node-{node}"), "policy.new");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_quorum_loss_one_node_recovers_and_a_removed_one_is_rejected() {
+    let mut cluster = cluster().await;
+    write(&cluster.client("service-a").unwrap(), 0..20).await;
+    let root = cluster.root().to_owned();
+    cluster.kill_all().unwrap();
+    let recover = "node recover --config node-2.toml --force-new-cluster";
+    run(&root, recover);
+    cluster.start(2).await.unwrap();
+    ready(&root, 2).await;
+    let client = client_of(&cluster, 2);
+    assert_cached(&client, 0..20).await;
+    write(&client, 20..30).await;
+
+    cluster.start(1).await.unwrap();
+    wait_for_log(&cluster, 1, "was removed from this cluster").await;
+    let busy = refused(&root, recover);
+    assert!(busy.contains("another process is using"), "{busy}");
+    write(&client, 30..40).await;
+    cluster.stop_all().await.unwrap();
+    audit_ledger(&root, "node-2", "policy.new");
+}
