@@ -23,22 +23,26 @@ ROOT = Path(__file__).resolve().parent.parent
 PAGES = [ROOT / "README.md", *ROOT.glob("docs/start/*.md"), *ROOT.glob("docs/guides/*.md")]
 TIMEOUT_SECONDS = 300
 BLOCK = re.compile(
-    r"^(?:<!-- (?P<key>file|exit|not run): (?P<value>[^\n]*) -->\n)?"
+    r"^(?:<!-- (?P<key>file|exit|not run|varies): (?P<value>[^\n]*) -->\n)?"
     r"```(?P<language>\w*)\n(?P<code>.*?)^```\n"
     r"(?:\n*```text\n(?P<output>.*?)^```\n)?",
     re.MULTILINE | re.DOTALL,
 )
-# What differs from run to run.
-VOLATILE = re.compile(
-    r"\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|\+00:00)?)?"  # dates and times
-    r"|\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b"  # UUIDs
-    r"|\b[0-9a-f]{8,}\b"  # digests and ids
-    r"|[A-Za-z0-9+/]{40,}=*"  # base64
-    r"|\b\d[\d,.]* ?(µs|ms|s|min|bytes|B|kB|KiB|MiB)\b"  # durations and sizes
-)
-# The cluster adds seals and access events at its own pace, which shifts entry numbers.
-# So whole numbers may vary; decimals, and digits in names such as `loan-17`, are compared.
-COUNTERS = re.compile(r"(?<![\w.-])\d+(,\d{3})*(?!\w|\.\d)")
+# What differs from run to run, each with the word that stands for it. All other text is compared.
+VOLATILE = [
+    (r"\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|\+00:00)?)?", "<time>"),
+    (r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", "<id>"),
+    (r"(?<!\d\.)\b[0-9a-f]{8,}\b", "<id>"),
+    (r"[A-Za-z0-9+/]{40,}=*", "<base64>"),
+    (r"\b\d[\d,.]* ?(µs|ms|s|min)\b|(?<=latency in milliseconds: )\d+", "<duration>"),
+    (r"\b\d[\d,]*(?= rows per second)", "<rate>"),
+    # The cluster adds seals and access events at its own pace, which shifts positions and sizes.
+    (r"\b(entry|size|as of|keyset +until|(entries|from) \d+ to) +\d+\b", r"\1 <position>"),
+    (r"\b(checkpoint of|sent|replayed +|included +|disclosed +all) ?\d+ entries", r"\1 <size>"),
+    (r"\b\d+ applied, \d+ sealed", "<size>"),
+    # Any two nodes may have cosigned, or all three.
+    (r"\bnodes \d, \d(, \d)?\b|\b[23] nodes(?= and \d+ outside witnesses cosigned)", "<majority>"),
+]
 
 
 class ExampleError(Exception):
@@ -55,6 +59,11 @@ class Example:
     @property
     def status(self) -> int:
         return int(self.block["value"]) if self.block["key"] == "exit" else 0
+
+    @property
+    def varying(self) -> str | None:
+        """The pattern of what else varies in this example's output."""
+        return self.block["value"] if self.block["key"] == "varies" else None
 
     def script(self, stem: Path) -> str:
         """Returns shell commands that leave the output and the exit status beside `stem`."""
@@ -84,19 +93,21 @@ def examples_of(page: Path, text: str) -> Iterator[Example]:
             yield Example(line, block)
 
 
-def normalize(text: str) -> str:
-    text = COUNTERS.sub("N", VOLATILE.sub("N", text))
-    text = re.sub("N(, N)+", "N", text)  # Two nodes may have cosigned, or three.
+def normalize(text: str, varying: str | None = None) -> str:
+    if varying:
+        text = re.sub(varying, "<varies>", text, flags=re.MULTILINE)
+    for pattern, placeholder in VOLATILE:
+        text = re.sub(pattern, placeholder, text)
     # Tables are as wide as their values.
     lines = (re.sub(r"([ ─═-])\1+", r"\1", line).strip() for line in text.splitlines())
     return "".join(f"{line}\n" for line in lines if line)
 
 
-def matches(expected: str, actual: str) -> bool:
+def matches(expected: str, actual: str, varying: str | None = None) -> bool:
     """Compares outputs. A line `...` in the page stands for any number of lines."""
-    lines = normalize(expected).splitlines(keepends=True)
+    lines = normalize(expected, varying).splitlines(keepends=True)
     pattern = "".join("(?:.*\n)*" if line == "...\n" else re.escape(line) for line in lines)
-    return re.fullmatch(pattern, normalize(actual)) is not None
+    return re.fullmatch(pattern, normalize(actual, varying)) is not None
 
 
 @contextlib.contextmanager
@@ -165,16 +176,24 @@ def check(page: Path, programs: Path, update: bool) -> None:
     differences = []
     for example, actual in reversed(list(zip(examples, run(examples, programs), strict=True))):
         expected = example.block["output"]
-        if expected is None or matches(expected, actual):
+        if expected is None or matches(expected, actual, example.varying):
             continue
         start, end = example.block.span("output")
         text = text[:start] + actual.rstrip("\n") + "\n" + text[end:]
-        lines = difflib.ndiff(normalize(expected).splitlines(), normalize(actual).splitlines())
+        shown, printed = (normalize(output, example.varying) for output in (expected, actual))
+        lines = difflib.ndiff(shown.splitlines(), printed.splitlines())
         differences.append(f"line {example.line}: the output differs\n" + "\n".join(lines))
     if update:
         page.write_text(text)
     elif differences:
         raise ExampleError("\n".join(reversed(differences)))
+
+
+def report_success(page: Path, seconds: float) -> None:
+    print(f"ok {page.name} ({seconds:.0f} s)", flush=True)
+    if directory := os.environ.get("CANDOR_CI_TIMES"):
+        with Path(directory, "tests").open("a") as times:
+            print(f"{seconds:.1f} examples of {page.name}", file=times)
 
 
 def main() -> int:
@@ -188,7 +207,7 @@ def main() -> int:
         started = time.monotonic()
         try:
             check(page, arguments.programs.resolve(), arguments.update)
-            print(f"ok {page.name} ({time.monotonic() - started:.0f} s)", flush=True)
+            report_success(page, time.monotonic() - started)
         except (ExampleError, subprocess.TimeoutExpired) as error:
             print(f"FAILED {page}: {error}", flush=True)
             failed = True
