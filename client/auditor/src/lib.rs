@@ -38,6 +38,10 @@ mod watch;
 
 pub use args::{Command, EXIT_STATUS, Output};
 use read::ReadError;
+// For its fuzz target.
+#[cfg(feature = "watch")]
+#[doc(hidden)]
+pub use watch::witness::parse_request as parse_witness_request;
 
 /// The "could not check" exit status, used when a file is unreadable or malformed.
 pub const COULD_NOT_CHECK: u8 = 3;

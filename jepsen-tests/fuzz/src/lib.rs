@@ -3,16 +3,19 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a check fails")]
 
 mod formats;
+mod node;
+mod proofs;
 mod streams;
+#[cfg(test)]
+mod tests;
 
-// These parsers are private to their crates. Including their files also spares the fuzzer an
-// instrumented build of the node, the gateway and the command line.
+// This parser is private to its crate. Including its file also spares the fuzzer an instrumented
+// build of the gateway.
 #[allow(dead_code, unreachable_pub, reason = "only the parser is used")]
 #[path = "../../../client/gateway/src/events.rs"]
 mod events;
-#[allow(dead_code, unreachable_pub, reason = "only the parser is used")]
-#[path = "../../../node/src/data/wal/frame.rs"]
-mod frame;
-#[allow(dead_code, unreachable_pub, reason = "only the parser is used")]
+
 pub use formats::{canonical_json, entry, evidence, note, policy};
-pub use streams::{import, server_sent_events, wal_frame};
+pub use node::{archive_index, command, wal_frame};
+pub use proofs::{export, index_evidence, tile, timestamp, witness_request};
+pub use streams::{import, server_sent_events};

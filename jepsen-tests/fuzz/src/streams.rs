@@ -1,4 +1,4 @@
-//! Files and streams that nodes, gateways and the import read.
+//! Files and streams that gateways and the import read.
 
 use std::io::Write as _;
 use std::ops::ControlFlow;
@@ -9,7 +9,6 @@ use candor_records::privacy::PrivacyPolicy;
 use candor_records::{Mapper, Mapping};
 
 use crate::events::{self, Events};
-use crate::frame::{self, HEADER_LEN, Header, RECORD_HEADER_LEN};
 
 /// Checks that every row of a file becomes a record or an error, as in `candor record import`.
 pub fn import(bytes: &[u8]) -> bool {
@@ -48,55 +47,4 @@ pub fn server_sent_events(bytes: &[u8]) -> bool {
     }
     let has_field = |event: &&Bytes| events::has_id(event) | events::data(event).is_some();
     unchunked.0.iter().filter(has_field).count() > 0
-}
-
-/// Checks that the write-ahead log's headers and records round-trip.
-pub fn wal_frame(bytes: &[u8]) -> bool {
-    // A fuzzer cannot guess checksums, so the input is also tried with correct ones.
-    check_group(&with_checksums(bytes));
-    check_group(bytes)
-}
-
-fn check_group(bytes: &[u8]) -> bool {
-    let Some((head, body)) = bytes.split_first_chunk() else {
-        return false;
-    };
-    let Ok(header) = Header::decode(head) else {
-        return false;
-    };
-    assert_eq!(&header.encode(), head);
-    assert!(header.group_len() > u64::from(header.body_len));
-    let Some(records) = frame::records(&Bytes::copy_from_slice(body), header.records) else {
-        return false;
-    };
-    let mut written = Vec::new();
-    for (start, record) in records {
-        assert_eq!(start, written.len());
-        frame::put_record(&mut written, &record);
-    }
-    assert_eq!(written, body);
-    true
-}
-
-/// Rewrites the checksums of the header and of each record, as far as the lengths fit.
-fn with_checksums(bytes: &[u8]) -> Vec<u8> {
-    const CRC_LEN: usize = 4;
-    let mut group = Vec::new();
-    let mut seal = |head: &[u8], payload: &[u8]| {
-        let (fields, _) = head.split_at(head.len() - CRC_LEN);
-        let crc = crc32c::crc32c_append(crc32c::crc32c(fields), payload);
-        group.extend([fields, &crc.to_be_bytes(), payload].concat());
-    };
-    let Some((head, mut rest)) = bytes.split_at_checked(HEADER_LEN) else {
-        return bytes.to_vec();
-    };
-    seal(head, &[]);
-    while let Some((head, after)) = rest.split_first_chunk::<RECORD_HEADER_LEN>() {
-        let [.., a, b, c, d, _, _, _, _] = *head;
-        let len = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap();
-        let (payload, after) = after.split_at(len.min(after.len()));
-        seal(head, payload);
-        rest = after;
-    }
-    group
 }

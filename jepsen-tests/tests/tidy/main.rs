@@ -115,7 +115,15 @@ const DIRECTION: &[(&str, &[&str])] = &[
         "candor-test-support",
         &["candor-client", "candor-ledger", "candor-proto"],
     ),
-    ("candor-fuzz", &["candor-ledger", "candor-records"]),
+    (
+        "candor-fuzz",
+        &[
+            "candor-audit",
+            "candor-ledger",
+            "candor-node",
+            "candor-records",
+        ],
+    ),
     (
         "candor-sim",
         &[

@@ -40,7 +40,7 @@ mod spool;
 mod state_dir;
 mod store;
 mod tree;
-mod witness;
+pub(crate) mod witness;
 
 use alarm::Alarms;
 use error::WatchError;

@@ -77,7 +77,7 @@ fn parse_note(text: &str) -> Result<(Head, Note), String> {
 }
 
 /// Splits a request into its old size, its consistency path and its note.
-fn parse_request(body: &[u8]) -> Option<(TreeSize, Vec<NodeHash>, &str)> {
+pub fn parse_request(body: &[u8]) -> Option<(TreeSize, Vec<NodeHash>, &str)> {
     let (before, note) = str::from_utf8(body).ok()?.split_once("\n\n")?;
     let mut lines = before.split('\n');
     let size = lines.next()?.strip_prefix("old ")?;

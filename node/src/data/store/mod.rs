@@ -57,6 +57,8 @@ mod tree;
 mod value_cache;
 mod values;
 
+#[doc(hidden)]
+pub use self::archive::index::reencode_archive_index;
 pub(crate) use self::archive_mover::Mover;
 pub use self::checkpoint_index::{CheckpointIndex, CheckpointMeta};
 pub use self::entries::{ENTRIES_PER_FILE, ENTRY_BYTES_MAX};

@@ -32,10 +32,10 @@ use candor_ledger::digest::sha256_parts;
 pub(super) const SECTOR_LEN: u64 = 512;
 
 /// The length of a group header, which never crosses a sector boundary.
-pub(super) const HEADER_LEN: usize = 88;
+pub const HEADER_LEN: usize = 88;
 
 /// The length of a record before its payload.
-pub(super) const RECORD_HEADER_LEN: usize = 17;
+pub const RECORD_HEADER_LEN: usize = 17;
 
 /// The maximum payload of one record: a command of 16 MiB, plus an ample 64 KiB for its Raft
 /// header.
@@ -54,11 +54,11 @@ const _: () = assert!(HEADER_LEN <= 512, "a header must fit in one sector");
 
 /// The header of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Header {
+pub struct Header {
     pub(super) log_id: LogId,
     pub(super) sequence: u64,
-    pub(super) body_len: u32,
-    pub(super) records: u32,
+    pub body_len: u32,
+    pub records: u32,
     pub(super) body_crc: u32,
     pub(super) votes: u64,
     pub(super) previous: Previous,
@@ -74,7 +74,7 @@ pub(super) struct Previous {
 
 /// An error decoding a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HeaderError {
+pub enum HeaderError {
     /// The header is torn, damaged or was never written.
     Bad,
     /// The header has an unsupported version.
@@ -89,7 +89,7 @@ impl From<Malformed> for HeaderError {
 
 /// One record of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Record {
+pub enum Record {
     /// The commit hint; opaque.
     Committed(Bytes),
     /// An entry of the log.
@@ -106,7 +106,7 @@ const COMMITTED: u8 = 3;
 const FLOOR: u8 = 4;
 
 impl Header {
-    pub(super) fn encode(&self) -> [u8; HEADER_LEN] {
+    pub fn encode(&self) -> [u8; HEADER_LEN] {
         let mut bytes = Vec::with_capacity(HEADER_LEN);
         bytes.put_slice(&MAGIC);
         bytes.put_u16(VERSION);
@@ -125,7 +125,7 @@ impl Header {
             .expect("invariant: the fields add up to a header")
     }
 
-    pub(super) fn decode(bytes: &[u8; HEADER_LEN]) -> Result<Self, HeaderError> {
+    pub fn decode(bytes: &[u8; HEADER_LEN]) -> Result<Self, HeaderError> {
         let mut from = Reader::new("group header", bytes);
         if from.array()? != MAGIC {
             return Err(HeaderError::Bad);
@@ -162,7 +162,7 @@ impl Header {
     }
 
     /// Returns the length of the whole group, including padding.
-    pub(super) fn group_len(&self) -> u64 {
+    pub fn group_len(&self) -> u64 {
         let header = u64::try_from(HEADER_LEN).expect("invariant: 88 fits");
         (header + u64::from(self.body_len)).next_multiple_of(SECTOR_LEN)
     }
@@ -173,7 +173,7 @@ impl Header {
 }
 
 /// Appends one record to a body.
-pub(super) fn put_record(body: &mut Vec<u8>, record: &Record) {
+pub fn put_record(body: &mut Vec<u8>, record: &Record) {
     let (kind, number, payload) = match record {
         Record::Committed(payload) => (COMMITTED, 0, payload.as_ref()),
         Record::Entry { index, payload } => (ENTRY, *index, payload.as_ref()),
@@ -191,7 +191,7 @@ pub(super) fn put_record(body: &mut Vec<u8>, record: &Record) {
 }
 
 /// Decodes the records of a body, each with its offset; `None` unless they fill the body exactly.
-pub(super) fn records(body: &Bytes, count: u32) -> Option<Vec<(usize, Record)>> {
+pub fn records(body: &Bytes, count: u32) -> Option<Vec<(usize, Record)>> {
     let mut records = Vec::new();
     let mut at = 0;
     for _ in 0..count {

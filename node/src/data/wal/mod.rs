@@ -21,7 +21,9 @@
 //! A failed write or fsync ends the process, because the contents of the disk are then unknown
 //! until they are read again.
 
-mod frame;
+// Public for its fuzz target.
+#[doc(hidden)]
+pub mod frame;
 mod index;
 mod latency;
 mod recover;

@@ -153,7 +153,11 @@ impl IndexBuilder {
     /// Returns the contents of the index file.
     pub(in crate::data::store) fn finish(mut self) -> Vec<u8> {
         // A search from a seal in the next file ends here.
-        self.index.resident.extend(self.last_seal);
+        self.index.resident.extend(self.last_seal.take());
+        self.encode()
+    }
+
+    fn encode(&self) -> Vec<u8> {
         let mut body = Writer::default();
         body.varint(self.index.last_time.0);
         body.varint_count(self.index.blocks.len());
@@ -196,6 +200,18 @@ pub(in crate::data::store) fn decode(
             known: FORMAT,
         },
     })
+}
+
+/// Decodes an index and encodes it again, for the fuzz target.
+pub fn reencode_archive_index(bytes: &[u8]) -> Option<Vec<u8>> {
+    let (index, outputs) = decode("", 0, bytes).ok()?;
+    let mut builder = IndexBuilder::new(0, BTreeSet::new());
+    builder.index = index;
+    for output in outputs {
+        let of_tenant = builder.outputs.entry(output.tenant).or_default();
+        of_tenant.insert(output.hash, output.expires);
+    }
+    Some(builder.encode())
 }
 
 fn decode_body(first: u64, mut body: Reader<'_>) -> Result<(Index, Vec<Output>), Malformed> {
