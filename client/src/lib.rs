@@ -69,7 +69,6 @@
 
 mod aliases;
 mod anchor;
-mod atomic_file;
 mod audit;
 mod cache;
 mod client;

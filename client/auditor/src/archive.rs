@@ -17,7 +17,7 @@ pub(crate) type Contents = Box<dyn Read + Send>;
 pub(crate) struct Archive {
     location: PathBuf,
     #[cfg(feature = "s3")]
-    bucket: Option<(candor_store::Archive, tokio::runtime::Runtime)>,
+    bucket: Option<(candor_storage::Archive, tokio::runtime::Runtime)>,
 }
 
 impl Archive {
@@ -64,8 +64,8 @@ impl Archive {
 }
 
 #[cfg(feature = "s3")]
-fn connect(address: &str) -> anyhow::Result<(candor_store::Archive, tokio::runtime::Runtime)> {
+fn connect(address: &str) -> anyhow::Result<(candor_storage::Archive, tokio::runtime::Runtime)> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().build()?;
-    Ok((candor_store::Archive::open(address)?, runtime))
+    Ok((candor_storage::Archive::open(address)?, runtime))
 }

@@ -3,12 +3,12 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use candor_index::Temporary;
 use candor_ledger::entry::reserved;
 use candor_ledger::escape::escaped;
 use candor_ledger::index::{Checker, IndexError, Run, Summary};
 use candor_ledger::replay::{ReadEntry, Replay};
 use candor_ledger::verify::{Fault, Finding};
+use candor_storage::index::Temporary;
 use serde_json::{Value, json};
 
 use crate::report::count;

@@ -113,7 +113,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
         .with_writer(std::io::stderr);
     log.init();
     block_on(async {
-        let stop = candor_http::stop_signal()?;
+        let stop = candor_runtime::stop_signal()?;
         let ready =
             |address| eprintln!("gateway listening: set `base_url` to {scheme}://{address}/v1");
         Ok(candor_gateway::serve(config, stop, ready).await?)

@@ -63,7 +63,7 @@ struct UploadState {
 impl Bucket {
     pub(crate) fn open(address: &str) -> anyhow::Result<Self> {
         Ok(Self {
-            store: candor_store::Bucket::open(address, true)?.into_store(),
+            store: candor_storage::Bucket::open(address, true)?.into_store(),
             state: Mutex::default(),
         })
     }

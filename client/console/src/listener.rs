@@ -9,7 +9,7 @@ use axum::extract::Request;
 use axum::http::HeaderValue;
 use axum::middleware::map_request;
 use axum::routing::get;
-use candor_http::Acceptor;
+use candor_runtime::server::Acceptor;
 use clap::Args;
 use tokio::net::TcpListener;
 
@@ -61,13 +61,13 @@ impl Listener {
         stop: impl Future<Output = ()>,
     ) -> impl Future<Output = ()> {
         // Reports a renewed certificate that cannot be used. It fails only if a log already exists.
-        let log = tracing_subscriber::fmt().with_env_filter("candor_http=warn");
+        let log = tracing_subscriber::fmt().with_env_filter("candor_runtime=warn");
         drop(log.with_ansi(false).with_writer(std::io::stderr).try_init());
         let mut app = pages.route("/livez", get(async || "ok\n"));
         if self.tls.is_some() {
             app = app.layer(map_request(mark_as_https));
         }
-        candor_http::serve(self.socket, self.tls, app, stop)
+        candor_runtime::server::serve(self.socket, self.tls, app, stop)
     }
 }
 

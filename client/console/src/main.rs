@@ -122,7 +122,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Follow { once: false } => tokio::select! {
             () = follow(&replica, bucket.as_mut()) => Ok(()),
             // Files are written atomically, so stopping at any point is safe.
-            () = candor_http::stop_signal()? => Ok(()),
+            () = candor_runtime::stop_signal()? => Ok(()),
         },
         Command::Check => {
             replica.refresh().await?;

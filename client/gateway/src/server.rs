@@ -10,7 +10,7 @@ use axum::http::header;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use candor_http::Acceptor;
+use candor_runtime::server::Acceptor;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -67,7 +67,7 @@ pub async fn serve(
     }
     ready(address);
     // The next start records the calls that are still open after this.
-    candor_http::serve(listener, tls, app(&gateway), stop).await;
+    candor_runtime::server::serve(listener, tls, app(&gateway), stop).await;
     let drained = async {
         // A call can outlive its connection.
         while gateway.journal.pending_count() > 0 || calls_in_flight(&gateway) > 0 {

@@ -15,7 +15,6 @@ use candor_ledger::text;
 use candor_ledger::tree::NodeHash;
 use serde::{Deserialize, Serialize};
 
-use crate::atomic_file;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::entry::{EntryProof, EntryProofError};
 
@@ -129,7 +128,7 @@ impl Misbehaviour {
             digest.get(..16).unwrap_or(&digest)
         );
         let path = dir.join(name);
-        atomic_file::replace(&path, &json)?;
+        candor_storage::file::replace(&path, &json)?;
         self.file = Some(path);
         Ok(())
     }

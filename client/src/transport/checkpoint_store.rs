@@ -16,7 +16,6 @@ use candor_ledger::text;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
 
-use crate::atomic_file;
 use crate::error::Error;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::Unproven;
@@ -150,7 +149,7 @@ impl CheckpointStore {
         if state.written.is_some_and(|(size, _)| size >= newest.size()) {
             return Ok(());
         }
-        atomic_file::replace(path, newest.note().encode().as_bytes())
+        candor_storage::file::replace(path, newest.note().encode().as_bytes())
             .map_err(|error| unusable(path, error))?;
         state.written = Some((newest.size(), now));
         Ok(())

@@ -15,7 +15,6 @@ use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::succession::{FollowError, PolicyFollower, SuccessionError};
 
-use crate::atomic_file;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::Unproven;
 use crate::transport::endpoint::NodeChannel;
@@ -127,7 +126,7 @@ impl TrustStore {
         if let Some(file) = &self.file {
             let source = format!("\n{}\n", source_line(&self.configured));
             let text = policy.to_text().replacen('\n', &source, 1);
-            if let Err(error) = atomic_file::replace(file, text.as_bytes()) {
+            if let Err(error) = candor_storage::file::replace(file, text.as_bytes()) {
                 tracing::warn!(%error, file = %file.display(), "failed to store the updated trust policy");
             }
         }

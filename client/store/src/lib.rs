@@ -1,13 +1,5 @@
-//! Directories and S3 buckets, for archives, backups, daily anchors and the console's replica.
-#![forbid(unsafe_code)]
-#![warn(missing_docs)]
+//! The paths of version 0.1.0. New code uses [`candor_storage`].
 
-mod archive;
+pub use candor_storage::{Archive, Storage};
 #[cfg(feature = "s3")]
-mod bucket;
-mod storage;
-
-pub use archive::Archive;
-#[cfg(feature = "s3")]
-pub use bucket::{Bucket, Version};
-pub use storage::Storage;
+pub use candor_storage::{Bucket, Version};

@@ -13,49 +13,64 @@ mod modules;
 
 /// The workspace crates that each workspace crate may have as normal dependencies.
 const DIRECTION: &[(&str, &[&str])] = &[
-    ("candor-mock-upstream", &[]),
+    ("candor-mock-upstream", &["candor-runtime"]),
     ("candor-proto", &[]),
-    ("candor-store", &[]),
+    ("candor-store", &["candor-storage"]),
     ("candor-verify", &[]),
     ("candor-ledger", &["candor-verify"]),
     ("candor-report", &["candor-ledger", "candor-records"]),
     ("candor-verifier", &["candor-report", "candor-verify"]),
     (
         "candor-node",
-        &["candor-proto", "candor-ledger", "candor-store"],
+        &["candor-proto", "candor-ledger", "candor-storage"],
     ),
     ("candor-records", &["candor-ledger"]),
-    ("candor-index", &["candor-ledger"]),
-    ("candor-http", &["candor-ledger"]),
+    ("candor-storage", &["candor-ledger"]),
+    ("candor-runtime", &["candor-ledger"]),
+    ("candor-index", &["candor-storage"]),
+    ("candor-http", &["candor-runtime"]),
     (
         "candor-client",
-        &["candor-proto", "candor-ledger", "candor-records"],
+        &[
+            "candor-proto",
+            "candor-ledger",
+            "candor-records",
+            "candor-runtime",
+            "candor-storage",
+        ],
     ),
     (
         "candor-console",
         &[
             "candor-audit",
             "candor-client",
-            "candor-http",
             "candor-ledger",
             "candor-records",
             "candor-report",
-            "candor-store",
+            "candor-runtime",
+            "candor-storage",
         ],
     ),
     (
         "candor-journal",
-        &["candor-client", "candor-ledger", "candor-records"],
+        &[
+            "candor-client",
+            "candor-ledger",
+            "candor-records",
+            "candor-runtime",
+            "candor-storage",
+        ],
     ),
     (
         "candor-gateway",
         &[
             "candor-client",
-            "candor-http",
             "candor-journal",
             "candor-ledger",
             "candor-mock-upstream",
             "candor-records",
+            "candor-runtime",
+            "candor-storage",
         ],
     ),
     (
@@ -69,7 +84,13 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ),
     (
         "candor-local",
-        &["candor-client", "candor-ledger", "candor-node"],
+        &[
+            "candor-client",
+            "candor-ledger",
+            "candor-node",
+            "candor-runtime",
+            "candor-storage",
+        ],
     ),
     (
         "candor",
@@ -77,8 +98,6 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "candor-audit",
             "candor-client",
             "candor-gateway",
-            "candor-http",
-            "candor-index",
             "candor-proto",
             "candor-journal",
             "candor-ledger",
@@ -86,18 +105,19 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "candor-mock-upstream",
             "candor-node",
             "candor-records",
-            "candor-store",
+            "candor-runtime",
+            "candor-storage",
         ],
     ),
     (
         "candor-audit",
         &[
-            "candor-index",
             "candor-ledger",
             "candor-client",
             "candor-records",
             "candor-report",
-            "candor-store",
+            "candor-runtime",
+            "candor-storage",
         ],
     ),
     (
@@ -109,6 +129,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "candor-mock-upstream",
             "candor-node",
             "candor-proto",
+            "candor-runtime",
         ],
     ),
     (
@@ -184,6 +205,17 @@ fn dependencies_point_one_way() {
             );
         }
     }
+}
+
+#[test]
+fn the_node_imports_nothing_from_the_client_directory() {
+    let all = ["--all-features", "--edges", "all", "--prefix", "none"];
+    let tree = cargo(&[&["tree", "-p", "candor-node"], &all[..]].concat());
+    let root = metadata()["workspace_root"].as_str().unwrap().to_owned();
+    assert!(tree.contains(&format!("({root}/ledger/storage)")), "{tree}");
+    let client = format!("({root}/client");
+    let upward: Vec<_> = tree.lines().filter(|it| it.contains(&client)).collect();
+    assert!(upward.is_empty(), "the node depends on {upward:#?}");
 }
 
 #[test]

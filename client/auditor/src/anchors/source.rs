@@ -86,7 +86,7 @@ fn bucket(address: &str, classify: impl Fn(&str) -> Option<AnchorFile>) -> Resul
 
     const CONCURRENT_READS: usize = 16;
     let list = async {
-        let bucket = &candor_store::Bucket::open(address, false)?;
+        let bucket = &candor_storage::Bucket::open(address, false)?;
         let versions = bucket.versions().await?.into_iter();
         let anchors = versions.filter_map(|version| Some((classify(&version.name)?, version)));
         let reads = anchors.map(|(mut file, version)| async move {

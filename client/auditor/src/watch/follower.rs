@@ -7,7 +7,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use candor_index::Directory;
 use candor_ledger::entry::{Entry, Op};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
@@ -20,6 +19,7 @@ use candor_ledger::rules::EvolveError;
 use candor_ledger::tree::{Nodes as _, inclusion_path, leaf_hash, root_at};
 use candor_ledger::verify::Fault;
 use candor_ledger::verify::entries::unreadable;
+use candor_storage::index::Directory;
 
 use super::alarm::{Accusation, Alarms};
 use super::download::Download;

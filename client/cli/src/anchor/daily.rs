@@ -10,7 +10,7 @@ use candor_client::{Client, VerifiedCheckpoint};
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::head::Head;
 use candor_ledger::note::Note;
-use candor_store::Storage;
+use candor_storage::Storage;
 
 use super::authority::Authority;
 use super::metrics::Metrics;

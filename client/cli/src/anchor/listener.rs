@@ -11,8 +11,8 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use candor_http::Acceptor;
 use candor_ledger::digest::sha256_parts;
+use candor_runtime::server::Acceptor;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
@@ -48,7 +48,7 @@ pub(super) async fn bind(
             registry,
             token_file,
         }));
-    Ok(candor_http::serve(listener, tls, app, pending()))
+    Ok(candor_runtime::server::serve(listener, tls, app, pending()))
 }
 
 async fn metrics(State(metrics): State<Arc<Metrics>>, headers: HeaderMap) -> Response {

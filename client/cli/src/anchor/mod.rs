@@ -117,7 +117,7 @@ fn serve(args: &Arguments) -> anyhow::Result<()> {
         .with_writer(std::io::stderr)
         .init();
     block_on(async {
-        let stop = candor_http::stop_signal()?;
+        let stop = candor_runtime::stop_signal()?;
         run_file(&args.config, args.once, stop).await
     })
 }

@@ -16,7 +16,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::policy::Policy;
 use candor_ledger::replay::LedgerReport;
 use candor_ledger::time::Micros;
-use candor_store::Storage;
+use candor_storage::Storage;
 
 use super::manifest::{
     File, MANIFEST, Manifest, UNFINISHED_MANIFEST, ValueName, encode_notes, encode_values, values,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::rules::{HoldFact, Holds};
 use candor_node::cluster::redo::Redo;
-use candor_store::Storage;
+use candor_storage::Storage;
 
 use super::manifest::{Manifest, ValueName, lines};
 

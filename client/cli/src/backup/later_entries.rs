@@ -13,7 +13,7 @@ use candor_ledger::export::{ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, par
 use candor_ledger::text;
 use candor_node::cluster::redo::Redo;
 use candor_node::data::store::ENTRIES_PER_FILE;
-use candor_store::Storage;
+use candor_storage::Storage;
 
 use super::manifest::{MANIFEST, Manifest, ValueName, lines};
 

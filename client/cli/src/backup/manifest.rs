@@ -14,7 +14,7 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::digest::sha3_256;
-use candor_store::Storage;
+use candor_storage::Storage;
 use serde::{Deserialize, Serialize};
 
 /// Manifest of the latest verified backup.

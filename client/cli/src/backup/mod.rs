@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use candor_client::{Config, find_config};
 use candor_ledger::policy::Policy;
-use candor_store::Storage;
+use candor_storage::Storage;
 use clap::{Args, Subcommand};
 use serde_json::json;
 

@@ -8,7 +8,7 @@ use candor_ledger::digest::{ChainHash, sha3_256};
 use candor_node::cluster::redo::Redo;
 use candor_node::cluster::restore::Restore;
 use candor_node::env::real::RealEnv;
-use candor_store::Storage;
+use candor_storage::Storage;
 use clap::Args;
 use serde_json::json;
 

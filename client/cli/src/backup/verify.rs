@@ -11,7 +11,7 @@ use candor_ledger::policy::Policy;
 use candor_ledger::replay::{LedgerReport, Replay};
 use candor_ledger::time::Micros;
 use candor_ledger::verify::Outcome;
-use candor_store::Storage;
+use candor_storage::Storage;
 use indicatif::ProgressBar;
 
 use super::manifest::{File, Manifest, ValueName, lines, notes, values};

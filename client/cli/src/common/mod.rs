@@ -1,10 +1,11 @@
 //! Code shared by the command groups: output, errors, connections, secrets and argument types.
 
 pub(crate) mod anchors;
-pub(crate) mod duration;
 pub(crate) mod entry_status;
 pub(crate) mod error;
 pub(crate) mod output;
 pub(crate) mod point_in_time;
 pub(crate) mod secrets;
 pub(crate) mod session;
+
+pub(crate) use candor_runtime::duration;

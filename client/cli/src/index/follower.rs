@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use candor_client::{Client, RangeItem, VerifiedCheckpoint};
-use candor_index::Directory;
 use candor_ledger::entry::{Subject, reserved};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{Builder, Cover, IndexError};
 use candor_ledger::replay::ReadEntry;
+use candor_storage::index::Directory;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;

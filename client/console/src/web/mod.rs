@@ -138,7 +138,7 @@ pub(crate) async fn serve(
         outside,
     } = options;
     let tasks = tasks::Tasks::new(outside, &replica.client)?;
-    let mut stop = std::pin::pin!(candor_http::stop_signal()?);
+    let mut stop = std::pin::pin!(candor_runtime::stop_signal()?);
     // The first refresh can take hours. It writes files atomically, so it can stop at any point.
     tokio::select! {
         refreshed = replica.refresh() => refreshed?,

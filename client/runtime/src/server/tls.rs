@@ -10,6 +10,8 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::TlsAcceptor;
 
+use crate::pem::{self, invalid};
+
 /// The shortest time between two reads of the files.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -69,11 +71,7 @@ impl Acceptor {
 }
 
 fn read(files: &Files) -> Result<[String; 2], String> {
-    let read = |path: &Path| {
-        let bytes = std::fs::read(path).map_err(|error| invalid(path, &error))?;
-        candor_ledger::text::read(&bytes).map_err(|error| invalid(path, &error))
-    };
-    Ok([read(&files.certificate)?, read(&files.key)?])
+    Ok([pem::read(&files.certificate)?, pem::read(&files.key)?])
 }
 
 fn server_config(files: &Files, [chain, key]: &[String; 2]) -> Result<Arc<ServerConfig>, String> {
@@ -93,8 +91,4 @@ fn server_config(files: &Files, [chain, key]: &[String; 2]) -> Result<Arc<Server
     })?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Arc::new(config))
-}
-
-fn invalid(path: &Path, problem: &impl std::fmt::Display) -> String {
-    format!("`{}`: {problem}", path.display())
 }

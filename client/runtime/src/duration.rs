@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 /// Parses one or more integers, each followed by a unit: `d`, `h`, `m`, `s` or `ms`.
-pub(crate) fn parse(text: &str) -> Result<Duration, String> {
+///
+/// The result is capped at `u64::MAX` milliseconds, so that adding it to a time cannot overflow.
+pub fn parse(text: &str) -> Result<Duration, String> {
     let mut remaining = text.trim();
-    let mut total_ms: u64 = 0;
+    let mut total = Duration::ZERO;
     if remaining.is_empty() {
         return Err(format!("expected {EXPECTED}"));
     }
@@ -15,7 +17,7 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
         let number: u64 = digits.parse().map_err(|_| {
             format!("`{remaining}` does not start with an integer; expected {EXPECTED}")
         })?;
-        let unit_ms = match unit {
+        let unit_ms: u32 = match unit {
             "d" => 86_400_000,
             "h" => 3_600_000,
             "m" | "min" => 60_000,
@@ -24,17 +26,17 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
             "" => return Err(format!("`{digits}` has no unit; expected {EXPECTED}")),
             other => return Err(format!("unknown unit `{other}`; expected {EXPECTED}")),
         };
-        total_ms = number
+        total = Duration::from_millis(number)
             .checked_mul(unit_ms)
-            .and_then(|ms| total_ms.checked_add(ms))
+            .and_then(|part| total.checked_add(part))
             .ok_or_else(|| format!("`{text}` is too long"))?;
         remaining = rest.trim_start();
     }
-    Ok(Duration::from_millis(total_ms))
+    Ok(total.min(Duration::from_millis(u64::MAX)))
 }
 
 /// Like [`parse`], but rejects zero.
-pub(crate) fn parse_positive(text: &str) -> Result<Duration, String> {
+pub fn parse_positive(text: &str) -> Result<Duration, String> {
     match parse(text)? {
         Duration::ZERO => Err("the duration must be greater than zero".to_owned()),
         duration => Ok(duration),
@@ -61,6 +63,8 @@ mod tests {
             ("250ms", 250),
             ("7d", 604_800_000),
             ("0s", 0),
+            (" 5min ", 300_000),
+            ("18446744073709551615s", u64::MAX),
         ] {
             assert_eq!(parse(text).unwrap(), Duration::from_millis(ms), "{text}");
         }
@@ -72,6 +76,7 @@ mod tests {
             "-1h",
             "1y",
             "1h30",
+            "18446744073709551615m",
             "99999999999999999999h",
         ] {
             assert!(parse(text).is_err(), "{text}");

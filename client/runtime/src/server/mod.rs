@@ -13,7 +13,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::tls::Acceptor;
+mod tls;
+
+pub use tls::Acceptor;
 
 /// The time that requests in flight have to finish at shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(30);
@@ -37,18 +39,27 @@ pub async fn serve(
     let (tls, mut stop) = (tls.map(Arc::new), pin!(stop));
     let (connections, stopping) = (TaskTracker::new(), CancellationToken::new());
     loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+        let stream = tokio::select! {
+            stream = accept(&listener) => stream,
             () = &mut stop => break,
         };
-        match accepted {
+        let stopping = stopping.child_token();
+        connections.spawn(open(stream, tls.clone(), app.clone(), stopping));
+    }
+    drop(listener);
+    stopping.cancel();
+    connections.close();
+    let _ = tokio::time::timeout(SHUTDOWN_GRACE, connections.wait()).await;
+}
+
+/// Returns the next connection, for a server of any protocol. It waits out errors.
+pub async fn accept(listener: &TcpListener) -> TcpStream {
+    loop {
+        match listener.accept().await {
             Ok((stream, _)) => {
-                connections.spawn(open(
-                    stream,
-                    tls.clone(),
-                    app.clone(),
-                    stopping.child_token(),
-                ));
+                // Otherwise a stream's small events wait for each other. Failure only costs latency.
+                let _ = stream.set_nodelay(true);
+                return stream;
             }
             Err(error) => {
                 tracing::warn!(problem = %error, "failed to accept a connection");
@@ -56,10 +67,6 @@ pub async fn serve(
             }
         }
     }
-    drop(listener);
-    stopping.cancel();
-    connections.close();
-    let _ = tokio::time::timeout(SHUTDOWN_GRACE, connections.wait()).await;
 }
 
 async fn open(
@@ -68,8 +75,6 @@ async fn open(
     app: Router,
     stopping: CancellationToken,
 ) {
-    // Otherwise a stream's small events wait for each other. Failure only costs latency.
-    let _ = stream.set_nodelay(true);
     let Some(tls) = tls else {
         return serve_http(stream, app, stopping).await;
     };

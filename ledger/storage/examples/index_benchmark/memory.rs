@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use candor_index::Directory;
 use candor_ledger::entry::Entry;
 use candor_ledger::index::{Builder, Checker, IndexError};
+use candor_storage::index::Directory;
 
 use crate::entries::Entries;
 

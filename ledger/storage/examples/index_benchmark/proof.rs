@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use candor_index::Directory;
 use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::checkpoint::{Checkpoint, assemble_note};
 use candor_ledger::digest::ChainHash;
@@ -17,6 +16,7 @@ use candor_ledger::policy::Policy;
 use candor_ledger::signature::{CosignerKey, SigningKeys};
 use candor_ledger::tree::{MemoryNodes, inclusion_path, leaf_hash};
 use candor_ledger::verify::Outcome;
+use candor_storage::index::Directory;
 
 use crate::entries::{Entries, TENANT, pseudonym};
 

@@ -1,0 +1,29 @@
+//! The mechanisms that Candor's programs share, each in one version.
+//!
+//! | item | feature | for |
+//! | --- | --- | --- |
+//! | [`Backoff`] | none | the delays between attempts |
+//! | [`duration`] | none | durations in flags and configuration files |
+//! | `stop_signal` | `signal` | SIGTERM and Ctrl-C |
+//! | `server` | `server` | HTTP listeners, with TLS, timeouts and graceful shutdown |
+//! | `client` | `client` | HTTP requests |
+//!
+//! Without features the crate has no dependencies. The node does not use it: its clock, signals and
+//! sockets are behind the interface that the simulation replaces.
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod backoff;
+#[cfg(feature = "client")]
+pub mod client;
+pub mod duration;
+#[cfg(any(feature = "client", feature = "server"))]
+mod pem;
+#[cfg(feature = "server")]
+pub mod server;
+#[cfg(feature = "signal")]
+mod signal;
+
+pub use backoff::Backoff;
+#[cfg(feature = "signal")]
+pub use signal::stop_signal;

@@ -1,0 +1,27 @@
+//! Storage outside the node's data directory.
+//!
+//! | item | feature | for |
+//! | --- | --- | --- |
+//! | [`mod@file`] | none | atomic, durable writes and lock files |
+//! | `index` | `index` | the completeness index, for its builder and for auditors |
+//! | `Storage`, `Archive` | `objects` | archives, backups and daily anchors |
+//! | `Bucket` | `s3` | the same in S3-compatible buckets, and the console's replica |
+//!
+//! Without features the crate has no dependencies. Only `objects` and `s3` need a runtime.
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+#[cfg(feature = "objects")]
+mod archive;
+#[cfg(feature = "s3")]
+mod bucket;
+pub mod file;
+#[cfg(feature = "index")]
+pub mod index;
+#[cfg(feature = "objects")]
+mod storage;
+
+#[cfg(feature = "s3")]
+pub use bucket::{Bucket, Version};
+#[cfg(feature = "objects")]
+pub use {archive::Archive, storage::Storage};
