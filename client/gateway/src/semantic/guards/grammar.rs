@@ -1,0 +1,245 @@
+//! Compares the function words of two prompts. Encoders barely see them, but they carry direction,
+//! tense, modality, quantity, person and logic.
+//!
+//! The more content two prompts share, the less else can explain a difference in these words:
+//!
+//! | the content words are | refused |
+//! | --- | --- |
+//! | any | another preposition before the same word, as in "to Spain" and "from Spain" |
+//! | half shared | also any other word replaced there, or a clearly different tense or question |
+//! | almost equal | also any other replacement, and an added quantifier or negation |
+//! | equal | also any addition or move |
+
+use std::collections::BTreeSet;
+
+use super::content;
+use super::words::{Word, is_in};
+
+/// Function words that can take each other's place in a sentence.
+#[derive(PartialEq)]
+struct Class {
+    /// The words, in groups of equal meaning that commas separate. A word may be in several.
+    groups: &'static str,
+    /// True if a word belongs to the content word after it, and not to the whole sentence.
+    is_local: bool,
+}
+
+const AUXILIARIES: Class = Class {
+    groups: "am is are,was were,do does,did has have,had,will shall,would,can could,can may,\
+        may might,should ought,should shall,must",
+    is_local: false,
+};
+
+const QUESTIONS: Class = Class {
+    groups: "what which,how,when,where,why,who whom,whose,whether",
+    is_local: false,
+};
+
+const NEGATIONS: Class = Class {
+    groups: "no non none not,never,nobody,nothing,neither nor,unable,without",
+    is_local: true,
+};
+
+const PREPOSITIONS: Class = Class {
+    groups: "to into onto,to toward towards,from,in inside within,on onto upon,at,for,\
+        of,with using,by using,about,as,off,out outside,up,down,over above,under below,before,after,since,\
+        until till,during,between,through via,against,per,than,near,except",
+    is_local: true,
+};
+
+const PRONOUNS: Class = Class {
+    groups: "i me my mine myself,we us our ours,you your yours yourself,he him his,she her hers,\
+        they them their theirs,it its this these,it that those,there",
+    is_local: true,
+};
+
+const QUANTIFIERS: Class = Class {
+    groups: "all every each,any,some,both,either,many much,few,more,most,less fewer,least,only",
+    is_local: true,
+};
+
+const CONJUNCTIONS: Class = Class {
+    groups: "and,or,but,if,unless,because,so,while,although though",
+    is_local: true,
+};
+
+/// A verb that often adds nothing, as in "get declined".
+const GET: Class = Class {
+    groups: "get gets getting,got",
+    is_local: false,
+};
+
+const CLASSES: [Class; 8] = [
+    GET,
+    AUXILIARIES,
+    QUESTIONS,
+    NEGATIONS,
+    PREPOSITIONS,
+    PRONOUNS,
+    QUANTIFIERS,
+    CONJUNCTIONS,
+];
+
+/// Function words that are never compared.
+const IGNORED: &str = "^ a an the be been being";
+
+/// Function words that a prompt implies if it has no other of their class.
+const IMPLIED: &str = "am is are do does what which how of i me my it that there";
+
+/// Function words with so many uses that they are compared only between almost equal content.
+const WEAK: &str = "of for as it this that there has have whether";
+
+/// The share of content words that two prompts have in common.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Overlap {
+    Little,
+    Half,
+    /// One word is added, or the order differs.
+    Almost,
+    Equal,
+}
+
+/// A function word in its place.
+struct Mark<'a> {
+    word: &'a str,
+    /// The number of content words before it.
+    place: usize,
+    /// The stem of the next content word, and how often it occurred before.
+    head: Option<(&'a str, usize)>,
+}
+
+pub(super) fn is_function_word(word: &str) -> bool {
+    is_in(IGNORED, word) || CLASSES.iter().any(|class| class.has(word))
+}
+
+pub(super) fn is_auxiliary(word: &str) -> bool {
+    AUXILIARIES.has(word)
+}
+
+pub(super) fn is_negated(words: &[Word]) -> bool {
+    words.iter().any(|word| NEGATIONS.has(&word.text))
+}
+
+/// Checks whether the function words give two prompts different meanings.
+pub(super) fn differs(first: &[Word], second: &[Word]) -> bool {
+    let [left, right] = [first, second].map(|words| content(words).collect::<BTreeSet<_>>());
+    let shared: BTreeSet<_> = left.intersection(&right).collect();
+    let order = |words| content(words).filter(|stem| shared.contains(stem));
+    let overlap = match left.symmetric_difference(&right).count() {
+        0 if order(first).eq(order(second)) => Overlap::Equal,
+        0 | 1 => Overlap::Almost,
+        unshared if unshared <= shared.len() => Overlap::Half,
+        _ => Overlap::Little,
+    };
+    let is_inflected = changes_aspect(first, second) || changes_aspect(second, first);
+    (overlap == Overlap::Equal && is_inflected)
+        || CLASSES
+            .iter()
+            .any(|class| class.differs(first, second, overlap))
+}
+
+/// Checks for a pair such as "is charged" and "is charging", whose stems are equal.
+fn changes_aspect(first: &[Word], second: &[Word]) -> bool {
+    let has = |words: &[Word], text: &str| words.iter().any(|word| word.text == text);
+    let mut stems = first.iter().filter_map(|word| word.text.strip_suffix("ed"));
+    stems.any(|stem| has(second, &format!("{stem}ing")) && !has(first, &format!("{stem}ing")))
+}
+
+impl Class {
+    fn differs(&self, first: &[Word], second: &[Word], overlap: Overlap) -> bool {
+        let (mut left, mut right) = (self.marks(first), self.marks(second));
+        self.cancel(&mut left, &mut right, |a, b| a.head == b.head);
+        let is_replaced = |a: &Mark<'_>| right.iter().any(|b| a.is_replaced_by(b, overlap));
+        let is_compared = *self == PREPOSITIONS || (self.is_local && overlap >= Overlap::Half);
+        if is_compared && left.iter().any(is_replaced) {
+            return true;
+        }
+        // A particle may move to the end: "turn on the light", "turn the light on".
+        self.cancel(&mut left, &mut right, |a, b| {
+            let is_particle = *self == PREPOSITIONS && a.head.and(b.head).is_none();
+            is_particle || !self.is_local || overlap != Overlap::Equal
+        });
+        let has_rivals = !left.is_empty() && !right.is_empty();
+        for marks in [&mut left, &mut right] {
+            marks.retain(|mark| !is_in(IMPLIED, mark.word));
+        }
+        let has_stated = !left.is_empty() || !right.is_empty();
+        let is_strong = |mark: &Mark<'_>| !is_in(WEAK, mark.word);
+        match overlap {
+            Overlap::Equal => has_rivals || has_stated,
+            Overlap::Almost if [QUANTIFIERS, NEGATIONS].contains(self) => has_stated,
+            Overlap::Almost => {
+                (!self.is_local && has_rivals && has_stated)
+                    || left.iter().any(|mark| mark.is_ousted(first, second))
+                    || right.iter().any(|mark| mark.is_ousted(second, first))
+            }
+            Overlap::Half => {
+                !self.is_local && left.iter().any(is_strong) && right.iter().any(is_strong)
+            }
+            Overlap::Little => false,
+        }
+    }
+
+    fn has(&self, word: &str) -> bool {
+        self.groups.split(',').any(|group| is_in(group, word))
+    }
+
+    fn marks<'a>(&self, words: &'a [Word]) -> Vec<Mark<'a>> {
+        let (mut marks, mut has_auxiliary) = (Vec::new(), false);
+        for (index, word) in words.iter().enumerate() {
+            let (before, rest) = words.split_at(index);
+            let next = rest.get(1).map_or("", |next| &next.text);
+            has_auxiliary |= is_auxiliary(&word.text);
+            // Word order and endings can do the job of a function word.
+            let word = match word.text.as_str() {
+                "^" if is_auxiliary(next) => "whether",
+                text if text.ends_with("ed") && !has_auxiliary => "did",
+                text => text,
+            };
+            if self.has(word) {
+                let count = |stem| content(before).filter(|other| *other == stem).count();
+                let head = content(rest).next().map(|stem| (stem, count(stem)));
+                let place = content(before).count();
+                marks.push(Mark { word, place, head });
+            }
+        }
+        marks
+    }
+
+    /// Removes the pairs of marks that have the same meaning and may be paired. Those before one
+    /// head must be in the same order: "from me to you" is not "from you to me".
+    fn cancel<'a>(
+        &self,
+        left: &mut Vec<Mark<'a>>,
+        right: &mut Vec<Mark<'a>>,
+        may_pair: impl Fn(&Mark<'a>, &Mark<'a>) -> bool,
+    ) {
+        let (mut head, mut start) = (None, 0);
+        left.retain(|a| {
+            if std::mem::replace(&mut head, a.head) != a.head {
+                start = 0;
+            }
+            let groups = || self.groups.split(',').filter(|group| is_in(group, a.word));
+            let is_pair = |b: &Mark<'a>| may_pair(a, b) && groups().any(|it| is_in(it, b.word));
+            let Some(offset) = right.iter().skip(start).position(is_pair) else {
+                return true;
+            };
+            start += offset;
+            right.remove(start);
+            false
+        });
+    }
+}
+
+impl Mark<'_> {
+    fn is_replaced_by(&self, other: &Self, overlap: Overlap) -> bool {
+        let is_clear = self.head.is_some() && !is_in(WEAK, self.word) && !is_in(WEAK, other.word);
+        self.head == other.head && (is_clear || overlap >= Overlap::Almost)
+    }
+
+    /// Checks whether the other prompt has a new content word in this place: "the us", "the uk".
+    fn is_ousted(&self, own: &[Word], other: &[Word]) -> bool {
+        let rival = content(other).nth(self.place);
+        rival.is_some_and(|rival| content(own).all(|stem| stem != rival))
+    }
+}
