@@ -76,6 +76,7 @@ mod config;
 mod dial;
 mod environment;
 mod error;
+mod follower;
 mod index;
 pub mod operator;
 mod point_in_time;
@@ -100,6 +101,7 @@ pub use config::{
 };
 pub use environment::{Environment, tls_from_environment};
 pub use error::{Error, Fault};
+pub use follower::{Diverged, Follower, Poller};
 #[doc(hidden)]
 pub use index::wire as index_wire;
 pub use index::{IndexOptions, IndexQuery};

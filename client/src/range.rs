@@ -78,15 +78,25 @@ impl Client {
             let problem = format!("from {from} to {to} is not within the {size} sealed entries");
             return Err(candor_ledger::fingerprint::FieldError { field, problem }.into());
         };
-        Ok(RangeReader {
+        Ok(self.range_until(from, end, checkpoint))
+    }
+
+    /// Reads the entries from `first` up to the size `end`, which must be within the checkpoint.
+    pub(crate) fn range_until(
+        &self,
+        first: Seq,
+        end: TreeSize,
+        checkpoint: Arc<VerifiedCheckpoint>,
+    ) -> RangeReader<'_> {
+        RangeReader {
             client: self,
             checkpoint,
-            first: from,
+            first,
             end,
             before: None,
             current: None,
             path: Vec::new(),
-        })
+        }
     }
 
     /// Finds by binary search the entries around the first one for which `is_late` is true. Entry
@@ -183,7 +193,7 @@ impl RangeReader<'_> {
             .current
             .as_ref()
             .map_or(self.first.0, |current| current.size().0);
-        if start == self.end.0 {
+        if start >= self.end.0 {
             return Ok(None);
         }
         let inner = &*self.client.inner;

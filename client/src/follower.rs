@@ -1,0 +1,189 @@
+//! Follows the ledger, for programs that derive data from it.
+//!
+//! A program remembers how many entries it has passed. In each round it gets a checkpoint that
+//! covers them with [`Follower::latest`], reads what is new with [`Follower::pages`], and lets a
+//! [`Poller`] time the next round. The client accepts only checkpoints that extend one another, so
+//! stored data needs [`Follower::is_prefix`] only once after a start.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::tree::Frontier;
+use candor_runtime::Backoff;
+use tokio::time::{Instant, sleep};
+
+use crate::client::Client;
+use crate::error::{Error, Fault};
+use crate::proof::checkpoint::VerifiedCheckpoint;
+use crate::range::RangeReader;
+
+/// An idle ledger seals every minute by default. A node whose checkpoint is older than this may be
+/// cut off from the others.
+const STALE_AFTER_MS: u64 = 120_000;
+
+/// A node gets five seconds to catch up with the follower.
+const LAG_PAUSE: Duration = Duration::from_millis(100);
+const LAG_ATTEMPTS: u32 = 50;
+
+/// Reads the ledger from where a program has stopped.
+pub struct Follower {
+    client: Client,
+    /// When all nodes were last asked for a recent checkpoint.
+    probed: Mutex<Option<Instant>>,
+}
+
+/// The ledger does not continue what a follower has read: it was restored or rewritten.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Diverged {
+    /// The number of entries that the ledger has sealed.
+    pub sealed: TreeSize,
+}
+
+/// Times the rounds of a follower: an interval after a success, and backoff after a failure.
+#[derive(Debug)]
+pub struct Poller {
+    interval: Duration,
+    backoff: Backoff,
+    is_failing: bool,
+}
+
+impl Follower {
+    /// Creates a follower. It sends no request yet.
+    pub fn new(client: Client) -> Self {
+        let probed = Mutex::default();
+        Self { client, probed }
+    }
+
+    /// Returns the latest checkpoint, unless the ledger has fewer than `passed` entries. `warn`
+    /// gets a message if no node has a recent one.
+    ///
+    /// # Errors
+    /// [`Error::Stale`] if only the responding node lacks entries. See [`Error`] for the rest.
+    pub async fn latest(
+        &self,
+        passed: TreeSize,
+        warn: impl FnOnce(String),
+    ) -> Result<Result<Arc<VerifiedCheckpoint>, Diverged>, Error> {
+        let mut latest = self.recent(warn).await?;
+        for _ in 0..LAG_ATTEMPTS {
+            if latest.size() < passed {
+                sleep(LAG_PAUSE).await;
+                latest = self.client.checkpoint(None).await?;
+            }
+        }
+        let sealed = latest.size();
+        if passed <= sealed {
+            return Ok(Ok(latest));
+        }
+        // A node that merely lags forwards this request to the leader.
+        match self.client.consistency_path(sealed, passed).await {
+            Err(Error::Rejected { field: Some(_), .. }) => Ok(Err(Diverged { sealed })),
+            Err(error) => Err(error),
+            Ok(_) => Err(Error::Stale {
+                seen: sealed,
+                problem: format!("{passed} entries are known"),
+            }),
+        }
+    }
+
+    /// Checks whether the checkpoint's first entries are those of `tree`.
+    ///
+    /// # Errors
+    /// See [`RangeReader::page`].
+    pub async fn is_prefix(
+        &self,
+        tree: &Frontier,
+        checkpoint: &Arc<VerifiedCheckpoint>,
+    ) -> Result<bool, Error> {
+        let next = Seq(tree.size().0);
+        if !checkpoint.size().covers(next) {
+            return Ok(tree.root() == checkpoint.checkpoint().root);
+        }
+        // The proof of a range includes the verified frontier of the tree before it.
+        let mut range = self.pages(next, 1, checkpoint);
+        range.page().await?;
+        Ok(range.frontier() == tree.nodes())
+    }
+
+    /// Returns a reader of the checkpoint's entries from `first` on, up to `count_max` of them.
+    /// There may be none.
+    pub fn pages(
+        &self,
+        first: Seq,
+        count_max: u64,
+        checkpoint: &Arc<VerifiedCheckpoint>,
+    ) -> RangeReader<'_> {
+        let end = TreeSize(first.0.saturating_add(count_max)).min(checkpoint.size());
+        self.client.range_until(first, end, Arc::clone(checkpoint))
+    }
+
+    /// Checks whether a later round may succeed. A failed verification must not be retried.
+    pub fn is_transient(error: &Error) -> bool {
+        error.fault() == Fault::World || matches!(error, Error::Stale { .. })
+    }
+
+    /// Returns the latest checkpoint. If that is old, it tries the other nodes from time to time.
+    async fn recent(&self, warn: impl FnOnce(String)) -> Result<Arc<VerifiedCheckpoint>, Error> {
+        let latest = self.client.checkpoint(None).await?;
+        let sealed = latest.sealed();
+        if sealed.plus_millis(STALE_AFTER_MS) >= self.client.inner.env.now() || !self.may_probe() {
+            return Ok(latest);
+        }
+        match self.client.checkpoint(Some(sealed.plus_millis(1))).await {
+            Err(error) if Self::is_transient(&error) => {
+                warn(format!(
+                    "no node has a checkpoint that was sealed after {sealed}"
+                ));
+                Ok(latest)
+            }
+            newer => newer,
+        }
+    }
+
+    fn may_probe(&self) -> bool {
+        let mut probed = self.probed.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = probed.is_none_or(|at| at.elapsed() >= Duration::from_millis(STALE_AFTER_MS));
+        *probed = probed.filter(|_| !is_due).or(Some(Instant::now()));
+        is_due
+    }
+}
+
+impl Poller {
+    /// Creates a poller with this pause after a success.
+    pub fn new(interval: Duration, backoff: Backoff) -> Self {
+        Self {
+            interval,
+            backoff,
+            is_failing: false,
+        }
+    }
+
+    /// Notes the outcome of a round, and returns the pause before the next.
+    pub fn pause(&mut self, has_failed: bool) -> Duration {
+        self.is_failing = has_failed;
+        if has_failed {
+            return self.backoff.next_delay();
+        }
+        self.backoff.reset();
+        self.interval
+    }
+
+    /// Waits for the next round. `report` gets only the first of consecutive errors.
+    pub async fn wait<E>(&mut self, result: Result<(), E>, report: impl FnOnce(E)) {
+        let has_failed = result.is_err();
+        if let (Err(error), false) = (result, self.is_failing) {
+            report(error);
+        }
+        sleep(self.pause(has_failed)).await;
+    }
+}
+
+impl Default for Poller {
+    /// Polls every second, and at least every five while that fails.
+    fn default() -> Self {
+        let interval = Duration::from_secs(1);
+        Self::new(interval, Backoff::new(interval, 5 * interval))
+    }
+}
