@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import json
 import math
+import os
 import re
+import subprocess
+import tempfile
 import threading
 import unittest
 import uuid
 import zlib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from unittest import mock
 
 import httpx
-from gateway import TIMEOUT_S, Gateway, records, route, run, wait_for
+from gateway import PROGRAM, TIMEOUT_S, Gateway, records, route, run, wait_for
 from scripted import completion
 
 CARD = [
@@ -22,6 +27,17 @@ CARD = [
     "Tell me whether the card was shipped and how long that takes",
     "I keep waiting for the card, so kindly track the envelope",
 ]
+
+
+def toggle_damage(cluster, digest):
+    """Inverts the first byte of a stored value on every node."""
+    packs = [(pack, pack.read_bytes()) for pack in cluster.rglob("*.pack")]
+    packs = [(pack, data) for pack, data in packs if digest in data]
+    assert len(packs) == 3
+    for pack, data in packs:
+        start = data.index(digest) + 44
+        with pack.open("r+b") as file:
+            os.pwrite(file.fileno(), bytes([data[start] ^ 0xFF]), start)
 
 
 class Models(BaseHTTPRequestHandler):
@@ -71,6 +87,23 @@ class Semantic(unittest.TestCase):
         self.addCleanup(gateway.stop)
         self.wait(gateway, "index_loaded", 1)
         return gateway
+
+    def start_cluster(self):
+        """Starts a cluster that this test may damage."""
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        cluster, log = Path(folder.name, "dev"), Path(folder.name, "log")
+        port = os.environ.get("SEMANTIC_BASE_PORT", "27800")
+        command = [PROGRAM, "dev", "--no-demo", "--no-anchor", "--dir", cluster]
+        with log.open("w") as file:
+            process = subprocess.Popen([*command, "--base-port", port], stdout=file, stderr=file)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.terminate)
+        wait_for(lambda: "serving" in log.read_text(), log.read_text)
+        environment = mock.patch.dict(os.environ, CANDOR_CONFIG=str(cluster / "client.toml"))
+        environment.start()
+        self.addCleanup(environment.stop)
+        return cluster
 
     def wait(self, gateway, metric, expected):
         def value():
@@ -170,6 +203,32 @@ class Semantic(unittest.TestCase):
             self.assertEqual(self.send(gateway, CARD[3], "bob"), "served")
         self.assertEqual(self.send(first, CARD[3]), "below_threshold")
         self.assertIn(self.send(second, CARD[4]), ("below_threshold", "no_agreement"))
+
+    def test_a_damaged_prompt_holds_up_nothing_and_unreadable_erasures_stop_serving(self):
+        cluster = self.start_cluster()
+        settings = {"mode": "serve", "false_hit_budget": 1, "check_rate": 0}
+        first = self.start(**settings)
+        for prompt in CARD[:2]:
+            self.send(first, prompt)
+            self.send(first, f"Hi! {prompt}", "bob")
+        self.send(first, CARD[0], "eve")
+        first.wait_until_recorded()
+        records("--kind", "semantic_prompt")
+        found = json.loads(run("record", "find", "--kind", "semantic_prompt", "--output", "json"))
+        digest = found["entries"][0]["body"]["content"]["semantic_prompt"]["digest"]
+        toggle_damage(cluster, bytes.fromhex(digest[-64:]))
+
+        second = self.start(**settings)
+        self.wait(second, "prompts", 4)
+        run("erase", "--person", f"ann-{self.name}", "--reason", "request", "--approver", "dpo")
+        self.wait(second, "prompts", 2)
+        self.assertEqual(self.send(second, CARD[3], "bob"), "served")
+
+        tokens = (cluster / "tokens").read_text()
+        (cluster / "tokens").write_text(re.sub(r"\b(read|audit)(?=[,\s])", "metrics", tokens))
+        self.wait(second, "serving", 0)
+        (cluster / "tokens").write_text(tokens)
+        self.wait(second, "serving", 1)
 
 
 if __name__ == "__main__":

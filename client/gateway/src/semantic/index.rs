@@ -61,6 +61,9 @@ pub(super) struct Neighbours {
 pub(super) struct Index {
     scopes: HashMap<Fingerprint, HashMap<Fingerprint, Arc<Row>>>,
     len: usize,
+    /// For each removed response, the time up to which its rows stay out. A prompt can be loaded
+    /// after the check that found it wrong.
+    removed: HashMap<Fingerprint, Micros>,
 }
 
 impl Vector {
@@ -114,6 +117,9 @@ impl Index {
 
     /// Adds a row, or replaces an older one for the same response.
     pub(super) fn insert(&mut self, row: Arc<Row>) {
+        if self.removed.get(&row.fingerprint) >= Some(&row.occurred) {
+            return;
+        }
         let rows = self.scopes.entry(row.scope).or_default();
         match rows.get(&row.fingerprint) {
             Some(known) if known.occurred > row.occurred => {}
@@ -123,6 +129,8 @@ impl Index {
 
     /// Removes the row of a response, unless it is newer than `until`.
     pub(super) fn remove(&mut self, scope: Fingerprint, fingerprint: Fingerprint, until: Micros) {
+        let removed = self.removed.entry(fingerprint).or_insert(until);
+        *removed = until.max(*removed);
         if let Some(rows) = self.scopes.get_mut(&scope)
             && rows
                 .get(&fingerprint)
@@ -133,7 +141,9 @@ impl Index {
         }
     }
 
-    pub(super) fn remove_expired(&mut self, now: Micros) {
+    /// Removes the expired rows, and forgets the removals of rows from before `oldest`.
+    pub(super) fn remove_expired(&mut self, now: Micros, oldest: Micros) {
+        self.removed.retain(|_, until| *until >= oldest);
         self.scopes.retain(|_, rows| {
             rows.retain(|_, row| row.expires > now);
             !rows.is_empty()

@@ -96,7 +96,8 @@ impl<C: Chat> Lesson<'_, C> {
             return None;
         };
         let prompt = &self.attempt.prompt;
-        let has_room = self.matcher.prompt_count() < self.matcher.settings.max_prompts;
+        // Finding its group could show the judge a response that was erased in the meantime.
+        let may_add = self.matcher.has_room() && self.matcher.freshness.is_current();
         Some(Row {
             scope: prompt.scope,
             fingerprint: written.fingerprint,
@@ -105,7 +106,7 @@ impl<C: Chat> Lesson<'_, C> {
             prompt_hash: prompt.fields.fields.prompt_hash.clone(),
             model_version,
             text: prompt.text.clone(),
-            vector: self.attempt.vector.clone().filter(|_| has_room)?,
+            vector: self.attempt.vector.clone().filter(|_| may_add)?,
             answer,
             occurred: self.origin.occurred,
             expires: written.expires,
@@ -151,7 +152,7 @@ impl<C: Chat> Lesson<'_, C> {
 
     fn block_record(&self, block: Block) -> PendingRecord {
         let matcher = self.matcher;
-        let mode = if matcher.is_serving() {
+        let mode = if matcher.may_serve() {
             "serving"
         } else {
             "shadow"

@@ -10,6 +10,7 @@ use candor_ledger::fingerprint::Fingerprint;
 use serde_json::{Value, json};
 
 use super::encoder::Encoder;
+use super::freshness::Freshness;
 use super::gate::Gate;
 use super::index::{Index, Neighbour, Neighbours, Vector};
 use super::records::digest;
@@ -28,6 +29,7 @@ pub(crate) struct Matcher {
     /// False until the index has caught up with the ledger. A partial index could lack the very
     /// neighbour that disagrees.
     pub(super) is_loaded: AtomicBool,
+    pub(super) freshness: Freshness,
 }
 
 /// The last user message of a request that can be matched.
@@ -66,6 +68,7 @@ impl Matcher {
             index: RwLock::default(),
             gate: Mutex::new(Gate::new(settings.false_hit_budget, settings.block_checks)),
             is_loaded: AtomicBool::new(false),
+            freshness: Freshness::default(),
             settings,
         })
     }
@@ -127,6 +130,7 @@ impl Matcher {
         let result = match vector {
             None => Err("encoder_unavailable"),
             Some(_) if !self.is_loaded() => Err("index_loading"),
+            Some(_) if !self.freshness.is_current() => Err("index_stale"),
             Some(_) => self.select(&prompt.text, &found.prompts, margin),
         };
         Attempt {
@@ -184,6 +188,11 @@ impl Matcher {
 
     /// Checks whether matches are served at present.
     pub(crate) fn is_serving(&self) -> bool {
+        self.may_serve() && self.freshness.is_current()
+    }
+
+    /// Checks whether the settings and the last block of checks allow serving.
+    pub(super) fn may_serve(&self) -> bool {
         self.settings.mode == SemanticMode::Serve && self.gate().is_open
     }
 
@@ -193,6 +202,10 @@ impl Matcher {
 
     pub(crate) fn prompt_count(&self) -> usize {
         self.index().len()
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.prompt_count() < self.settings.max_prompts
     }
 
     /// Drops a match whose response turned out to be revoked, erased or superseded.

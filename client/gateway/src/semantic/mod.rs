@@ -6,6 +6,7 @@
 //! the guards find no trap. The index holds only prompts; the responses stay in the verified cache.
 
 mod encoder;
+mod freshness;
 mod gate;
 mod guards;
 mod index;

@@ -1,24 +1,29 @@
 //! Keeps a route's index and mode in step with the ledger: loads the prompts that other gateways
 //! stored, and drops those that expired, were erased, or gave a wrong hit.
+//!
+//! Each kind of record has a loop of its own and each prompt a task, so that one that fails holds
+//! up no other. Prompts are loaded, and matches served, only while the other loops succeed.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use candor_client::{Client, ErasureGuard, Error, Fault, Search};
+use candor_client::{Client, ErasureGuard, Error, Fault, Poller, Search};
 use candor_ledger::canonical::Object;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::erasure_request;
 use candor_ledger::time::Micros;
+use candor_runtime::Backoff;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
+use super::freshness::Heartbeat;
 use super::index::Row;
 use super::matcher::Matcher;
 use super::records::{BLOCK, CHECK, PROMPT, fingerprint, text, time};
 use crate::clock::now;
-
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest time between two comparisons of all rows with the erasures. A new erasure causes one
 /// at once, but a call that was in flight then can add its row afterwards.
@@ -30,84 +35,115 @@ const BLOCK_AGE_MAX: Duration = Duration::from_hours(7 * 24);
 /// The number of contents that are read at once.
 const CONCURRENT_READS: usize = 32;
 
+/// The pauses between reads of one prompt. They get long, because a read that fails spends the
+/// retry budget of the client that also records the calls.
+const READ_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_mins(10));
+
+/// The interval at which the loading of prompts checks whether it may go on.
+const RESUME_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The records of one kind, from a position on.
 struct Feed {
     search: Search,
+    age_max: Duration,
     /// The newest entry that was processed.
     seen: Option<Seq>,
+    poller: Poller,
 }
 
-struct Follower {
+struct Synchronizer {
     matcher: Arc<Matcher>,
     client: Client,
     /// The name of this gateway's journal.
     source: String,
-    prompts: Feed,
-    checks: Feed,
-    blocks: Feed,
-    erasures: Feed,
-    swept_at: Instant,
     started: Micros,
+    /// The erasures as of the last sweep. It is locked while rows are compared with it, so that a
+    /// row that is loaded meets every erasure either before it is inserted or in a sweep.
+    erasures: Mutex<ErasureGuard>,
+    reads: Semaphore,
+    /// The number of prompts that the index waits for before it counts as loaded.
+    awaited: AtomicUsize,
 }
 
 /// Follows the ledger for ever.
 pub(crate) async fn follow(matcher: Arc<Matcher>, client: Client, source: String) {
-    let mut follower = Follower {
-        prompts: Feed::new(PROMPT, None),
-        checks: Feed::new(CHECK, None),
-        blocks: Feed::new(BLOCK, Some(matcher.decision())),
-        erasures: Feed::new(
-            erasure_request::KIND,
-            Some(erasure_request::DECISION.to_owned()),
-        ),
-        swept_at: Instant::now(),
+    let sync = Arc::new(Synchronizer {
+        erasures: Mutex::new(ErasureGuard::new(client.clone())),
+        reads: Semaphore::new(CONCURRENT_READS),
+        // This one stands for the first search.
+        awaited: AtomicUsize::new(1),
         started: now(),
         matcher,
         client,
         source,
-    };
-    let mut is_failing = false;
-    loop {
-        let result = follower.poll().await;
-        match &result {
-            Ok(()) => follower.matcher.is_loaded.store(true, Ordering::Relaxed),
-            Err(error) if !is_failing => {
-                tracing::warn!(problem = %error, "failed to update the semantic index");
-            }
-            Err(_) => {}
-        }
-        is_failing = result.is_err();
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    });
+    tokio::join!(
+        sync.follow_erasures(),
+        sync.follow_blocks(),
+        sync.follow_checks(),
+        sync.follow_prompts(),
+    );
 }
 
-impl Follower {
-    async fn poll(&mut self) -> Result<(), Error> {
-        self.matcher.index_mut().remove_expired(now());
-        let since = ago(self.matcher.ttl);
-        let entries = self.prompts.read(&self.client, since).await?;
-        self.load(&entries).await?;
-        self.prompts.advance(&entries);
-
-        let entries = self.checks.read(&self.client, since).await?;
-        for (_, fields) in self.foreign(&entries) {
-            self.apply_check(fields);
+impl Synchronizer {
+    async fn follow_erasures(&self) {
+        let (ttl, decision) = (self.matcher.ttl, erasure_request::DECISION.to_owned());
+        let mut feed = Feed::new(erasure_request::KIND, Some(decision), ttl);
+        let mut swept_at = Instant::now();
+        loop {
+            self.matcher.index_mut().remove_expired(now(), ago(ttl));
+            let mut round = feed.read(&self.client).await;
+            let is_due = feed.seen.is_some() && swept_at.elapsed() >= SWEEP_INTERVAL;
+            if round.as_ref().is_ok_and(|new| is_due || !new.is_empty()) {
+                round = self.sweep().await.and(round);
+                swept_at = Instant::now();
+            }
+            feed.finish(round, &self.matcher.freshness.erasures).await;
         }
-        self.checks.advance(&entries);
+    }
 
-        let entries = self.blocks.read(&self.client, ago(BLOCK_AGE_MAX)).await?;
-        self.adopt_mode(&entries);
-        self.blocks.advance(&entries);
-
-        let entries = self.erasures.read(&self.client, since).await?;
-        let may_be_stale =
-            self.erasures.seen.is_some() && self.swept_at.elapsed() >= SWEEP_INTERVAL;
-        if !entries.is_empty() || may_be_stale {
-            self.drop_erased(since).await?;
-            self.swept_at = Instant::now();
+    async fn follow_blocks(&self) {
+        let mut feed = Feed::new(BLOCK, Some(self.matcher.decision()), BLOCK_AGE_MAX);
+        loop {
+            let round = feed.read(&self.client).await;
+            self.adopt_mode(round.as_deref().unwrap_or_default());
+            feed.finish(round, &self.matcher.freshness.blocks).await;
         }
-        self.erasures.advance(&entries);
-        Ok(())
+    }
+
+    async fn follow_checks(&self) {
+        let mut feed = Feed::new(CHECK, None, self.matcher.ttl);
+        loop {
+            let round = feed.read(&self.client).await;
+            for (_, fields) in self.foreign(round.as_deref().unwrap_or_default()) {
+                self.apply_check(fields);
+            }
+            feed.finish(round, &self.matcher.freshness.checks).await;
+        }
+    }
+
+    async fn follow_prompts(self: &Arc<Self>) {
+        let mut feed = Feed::new(PROMPT, None, self.matcher.ttl);
+        let (mut loads, mut is_first) = (JoinSet::new(), true);
+        let encoder = self.matcher.settings.encoder();
+        loop {
+            while !self.matcher.freshness.is_current() {
+                sleep(RESUME_INTERVAL).await;
+            }
+            let round = feed.read(&self.client).await;
+            for (entry, fields) in self.foreign(round.as_deref().unwrap_or_default()) {
+                if text(fields, "semantic_encoder") == Some(&encoder) {
+                    self.awaited.fetch_add(is_first.into(), Ordering::Relaxed);
+                    loads.spawn(Arc::clone(self).load(entry.clone(), fields.clone(), is_first));
+                }
+            }
+            if round.is_ok() {
+                self.stop_awaiting(&mut is_first);
+            }
+            while loads.try_join_next().is_some() {}
+            // New prompts only add matches, so serving does not depend on them.
+            feed.finish(round, &Heartbeat::default()).await;
+        }
     }
 
     /// Returns this route's records, except those that this process wrote.
@@ -123,30 +159,53 @@ impl Follower {
         })
     }
 
-    /// Reads the prompts' contents, newest first, until the index is full.
-    async fn load(&self, entries: &[Entry]) -> Result<(), Error> {
-        let (settings, now) = (&self.matcher.settings, now());
-        let encoder = settings.encoder();
-        let usable = self.foreign(entries).filter(|(_, fields)| {
-            text(fields, "semantic_encoder") == Some(&encoder)
-                && time(fields, "expires") > Some(now)
-        });
-        let usable: Vec<_> = usable.collect();
-        for batch in usable.chunks(CONCURRENT_READS) {
-            let room = settings
-                .max_prompts
-                .saturating_sub(self.matcher.prompt_count());
-            let mut reads = JoinSet::new();
-            for &(entry, fields) in batch.iter().take(room) {
-                reads.spawn(read_row(self.client.clone(), entry.clone(), fields.clone()));
+    /// Adds a prompt to the index. It retries until the prompt has expired.
+    async fn load(self: Arc<Self>, entry: Entry, fields: Object, mut is_awaited: bool) {
+        let mut backoff = READ_BACKOFF;
+        // The box keeps the tasks small that wait for their turn.
+        while let Err(error) = self
+            .in_turn(|| Box::pin(self.try_load(&entry, &fields)))
+            .await
+        {
+            let seq = entry.seq.0;
+            tracing::warn!(problem = %error, seq, "failed to load a semantic prompt");
+            if !is_outage(&error) {
+                self.stop_awaiting(&mut is_awaited);
             }
-            for row in reads.join_all().await {
-                if let Some(row) = row? {
-                    self.matcher.index_mut().insert(Arc::new(row));
-                }
-            }
+            sleep(backoff.next_delay()).await;
+        }
+        self.stop_awaiting(&mut is_awaited);
+    }
+
+    async fn in_turn<F: Future>(&self, read: impl FnOnce() -> F) -> F::Output {
+        let _permit = self.reads.acquire().await;
+        read().await
+    }
+
+    /// Succeeds also if the prompt is not needed, was erased, or is refused to this gateway.
+    async fn try_load(&self, entry: &Entry, fields: &Object) -> Result<(), Error> {
+        if !self.matcher.has_room() || time(fields, "expires") <= Some(now()) {
+            return Ok(());
+        }
+        let row = match self.client.read_content(entry.seq, PROMPT).await {
+            Ok(content) => Row::from_record(entry, fields, &content.value),
+            Err(error) if error.fault() == Fault::Caller && error.code() != "RATE_LIMIT" => None,
+            Err(error) => return Err(error),
+        };
+        let mut erasures = self.erasures.lock().await;
+        if let Some(row) = row
+            && erasures.erased_roles(&row.owner).await?.is_none()
+            && self.matcher.has_room()
+        {
+            self.matcher.index_mut().insert(Arc::new(row));
         }
         Ok(())
+    }
+
+    fn stop_awaiting(&self, is_awaited: &mut bool) {
+        if std::mem::take(is_awaited) && self.awaited.fetch_sub(1, Ordering::AcqRel) == 1 {
+            self.matcher.is_loaded.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Drops the row of a wrong hit. The gateway that found it may lack the right to revoke.
@@ -171,12 +230,16 @@ impl Follower {
         }
     }
 
-    async fn drop_erased(&self, since: Micros) -> Result<(), Error> {
-        let mut guard = ErasureGuard::new(self.client.clone());
-        guard.refresh(since).await?;
+    /// Drops the rows that an erasure covers.
+    async fn sweep(&self) -> Result<(), Error> {
+        let mut refreshed = ErasureGuard::new(self.client.clone());
+        refreshed.refresh(ago(self.matcher.ttl)).await?;
+        let mut erasures = self.erasures.lock().await;
+        *erasures = refreshed;
         let rows = self.matcher.index().rows();
         for row in rows {
-            if guard.erased_roles(&row.owner).await?.is_some() {
+            // Only the search for a legal hold can fail, and the ledger keeps what one protects.
+            if !matches!(erasures.erased_roles(&row.owner).await, Ok(None)) {
                 self.matcher
                     .index_mut()
                     .remove(row.scope, row.fingerprint, row.occurred);
@@ -186,33 +249,45 @@ impl Follower {
     }
 }
 
-/// Returns `None` if the prompt was erased, or cannot be read for another lasting reason.
-async fn read_row(client: Client, entry: Entry, fields: Object) -> Result<Option<Row>, Error> {
-    match client.read_content(entry.seq, PROMPT).await {
-        Ok(content) => Ok(Row::from_record(&entry, &fields, &content.value)),
-        Err(error) if error.fault() == Fault::Caller && error.code() != "RATE_LIMIT" => Ok(None),
-        Err(error) => Err(error),
-    }
+/// Checks whether a read failed for a reason that passes, and not because the record is damaged.
+/// The client retries on damage too, so it names the code only in its message.
+fn is_outage(error: &Error) -> bool {
+    let is_damage =
+        ["STORAGE_DAMAGED", "ARCHIVE_DAMAGED"].map(|code| error.to_string().contains(code));
+    !is_damage.contains(&true) && !matches!(error, Error::Unproven { .. })
 }
 
 impl Feed {
-    fn new(kind: &str, decision: Option<String>) -> Self {
+    fn new(kind: &str, decision: Option<String>, age_max: Duration) -> Self {
         let kind = Some(kind.to_owned());
         let search = Search {
             decision,
             kind,
             ..Search::default()
         };
-        Self { search, seen: None }
+        Self {
+            search,
+            age_max,
+            seen: None,
+            poller: Poller::default(),
+        }
     }
 
-    /// Returns the unseen entries from `since` on, newest first.
-    async fn read(&self, client: &Client, since: Micros) -> Result<Vec<Entry>, Error> {
+    /// Returns the unseen entries, newest first.
+    async fn read(&self, client: &Client) -> Result<Vec<Entry>, Error> {
+        let since = ago(self.age_max);
         client.find_newer(&self.search, self.seen, since).await
     }
 
-    fn advance(&mut self, entries: &[Entry]) {
-        self.seen = entries.first().map(|entry| entry.seq).or(self.seen);
+    /// Notes the entries that a round has processed, or its failure, and waits for the next.
+    async fn finish(&mut self, round: Result<Vec<Entry>, Error>, heartbeat: &Heartbeat) {
+        heartbeat.note(round.is_ok());
+        let round = round.map(|new| self.seen = new.first().map(|it| it.seq).or(self.seen));
+        let kind = self.search.kind.as_deref();
+        let report = |error: Error| {
+            tracing::warn!(problem = %error, kind, "failed to update the semantic index");
+        };
+        self.poller.wait(round, report).await;
     }
 }
 
