@@ -9,6 +9,7 @@ use candor_ledger::text::{base64, parse_base64};
 use candor_ledger::tree::NodeHash;
 use serde::{Deserialize, Serialize};
 
+use crate::page::Layout;
 use crate::scope::Scope;
 use crate::{Failure, unreadable};
 
@@ -17,9 +18,6 @@ pub const REPORT_LEN_MAX: usize = EVIDENCE_LEN_MAX;
 
 /// The most entries that a producer puts into a report. More would rarely fit its size limit.
 pub const ENTRIES_MAX: usize = 100_000;
-
-/// The version of the page's markup and wording. See the test `layout`.
-pub(crate) const LAYOUT: u32 = 1;
 
 pub(crate) const DATA_START: &str = "<script type=\"application/json\" id=\"candor.report.v1\">";
 pub(crate) const DATA_END: &str = "</script>";
@@ -182,7 +180,7 @@ impl Bundle {
     /// Starts a bundle without entries, on a checkpoint that covers the entry `last`.
     pub fn new(tenant: &str, scope: Scope, last: Seq, note: String) -> Self {
         Self {
-            layout: LAYOUT,
+            layout: Layout::LATEST.number,
             tenant: tenant.to_owned(),
             scope,
             last: last.0,
@@ -246,19 +244,6 @@ impl Completeness {
         Self::Index {
             before: before.map(|seq| seq.0),
             runs: runs.iter().map(run).collect(),
-        }
-    }
-}
-
-impl Gap {
-    /// Returns the reason as a clause.
-    pub fn reason(self) -> &'static str {
-        match self {
-            Self::NoIndex => "no index service is configured",
-            Self::Unavailable => "the index service gave no proof",
-            Self::TooLarge => "the proof would be too large for one report",
-            Self::Neighbours => "the proof would let its reader test guesses about other people",
-            Self::NotRequested => "the report was requested without it",
         }
     }
 }

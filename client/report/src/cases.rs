@@ -1,4 +1,4 @@
-//! Selects and judges the cases in a bundle's entries.
+//! Selects the cases in a bundle's entries.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use candor_ledger::entry::{Body, Entry, Model, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, quoted};
-use candor_records::mandate::{Answer, Approvals, Judgement, Question, judge};
+use candor_records::mandate::{Answer, Judgement};
 use candor_records::view::Record;
 
 use crate::Failure;
@@ -92,39 +92,6 @@ impl<'b> Selection<'b> {
         let is_used = |model: &Model| used.iter().any(|name| name.covers(model));
         selection.lifecycles.retain(|model, _| is_used(model));
         Ok(selection)
-    }
-
-    /// Judges every case, with the same function as the console and `candor-audit mandates`.
-    pub(crate) fn judged(mut self) -> Self {
-        let mut approvals = Approvals::default();
-        for entry in self.lifecycles.values().flatten() {
-            approvals.add(entry);
-        }
-        // A list from which no actor is left must not read as no list. No actor has the name "".
-        let approvers = self.bundle.approvers.iter();
-        let approvers = approvers.flat_map(|all| all.iter().cloned().chain([String::new()]));
-        let approvers: Vec<_> = approvers.collect();
-        let withheld = &self.bundle.withheld;
-        let subjects = withheld.models.iter().map(|it| Subject::parse(it));
-        let models = subjects.filter_map(|subject| match subject {
-            Ok(Subject::Model(model)) => Some(model),
-            _ => None,
-        });
-        let models: Vec<_> = models.collect();
-        for case in &mut self.cases {
-            let is_withheld = |name: ModelName| models.iter().any(|model| name.covers(model));
-            let has_withheld_approval = case.models().any(is_withheld);
-            case.has_withheld_approval = has_withheld_approval;
-            let mut judgement = judge(&case.entries, &approvals, &approvers, self.as_of);
-            // The other answers could rest on the records that are left out.
-            if withheld.cases.contains(case.id) {
-                let findings = &mut judgement.findings;
-                findings.retain(|one| one.question == Question::Approved);
-            }
-            let is_judged = !has_withheld_approval && !judgement.findings.is_empty();
-            case.judgement = is_judged.then_some(judgement);
-        }
-        self
     }
 
     /// Returns the tenant's entries that the report accounts for.
@@ -234,7 +201,7 @@ impl<'b> Case<'b> {
         Reverse((decided, self.entries.last().map(|entry| entry.seq)))
     }
 
-    fn models(&self) -> impl Iterator<Item = ModelName> {
+    pub(crate) fn models(&self) -> impl Iterator<Item = ModelName> {
         self.records().filter_map(|record| {
             Some(ModelName {
                 name: record.text("model")?.to_owned(),

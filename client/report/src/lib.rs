@@ -4,6 +4,8 @@
 //! that is computed from the bundle, so [`verify`] renders it again and compares the bytes. No HTML
 //! is parsed, and no markup can hide or replace a statement.
 //!
+//! A report names its layout, which fixes its judging rules and its wording for good.
+//!
 //! The console, `candor-audit` and the browser verifier all use this crate. It has no clock, files
 //! or network. `ledger/FORMAT.md` specifies the file.
 #![forbid(unsafe_code)]
@@ -15,6 +17,8 @@ mod entries;
 mod outline;
 mod page;
 mod scope;
+#[cfg(test)]
+mod tests;
 mod verdict;
 
 use candor_ledger::verify::{Fault, Finding};
@@ -25,7 +29,7 @@ pub use bundle::{
 };
 pub use cases::{DETAILED_MAX, ModelName};
 pub use outline::Outline;
-pub use page::evidence_file_name;
+pub use page::{evidence_file_name, timeline_html};
 pub use scope::{Expected, Scope};
 pub use verdict::{CaseSummary, Verification, verify};
 

@@ -1,6 +1,5 @@
 //! The cases that a report is about, and the comparison with those that an auditor asked for.
 
-use std::fmt;
 use std::ops::RangeInclusive;
 
 use candor_ledger::digest::TaggedDigest;
@@ -100,26 +99,6 @@ impl Scope {
         let period = parse_period(self.since.as_deref(), self.until.as_deref());
         let period = period.filter(|_| is_valid);
         period.ok_or_else(|| unreadable("the scope has an invalid ID, pseudonym or period"))
-    }
-}
-
-impl fmt::Display for Scope {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.case {
-            Some(case) => write!(f, "case {case}")?,
-            None => f.write_str("decisions")?,
-        }
-        let conditions = [
-            ("about", &self.person),
-            ("from", &self.since),
-            ("through", &self.until),
-        ];
-        for (word, value) in conditions {
-            if let Some(value) = value {
-                write!(f, " {word} {value}")?;
-            }
-        }
-        Ok(())
     }
 }
 

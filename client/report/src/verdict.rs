@@ -16,9 +16,10 @@ use candor_ledger::verify::{
 use candor_records::mandate::Answer;
 use candor_records::timeline::seconds;
 
-use crate::bundle::{Bundle, Completeness, LAYOUT};
+use crate::bundle::{Bundle, Completeness};
 use crate::cases::Selection;
 use crate::entries::{Entries, not_shown};
+use crate::page::Layout;
 use crate::scope::Expected;
 use crate::{Failure, completeness, page, unreadable};
 
@@ -84,7 +85,7 @@ pub fn verify(
     let selection = entries.as_ref().map_err(Clone::clone);
     let selection = selection.and_then(|entries| Selection::of(bundle, entries));
     let selection = selection.map_err(|finding| findings.push(*finding)).ok();
-    let selection = selection.map(Selection::judged);
+    let selection = selection.map(|it| Layout::of(bundle).judged(it));
     let data = bundle.to_json();
     if let Some(selection) = &selection {
         findings.extend(check_listed(selection).err().map(|finding| *finding));
@@ -169,14 +170,14 @@ fn unrelated(seq: Seq) -> Finding {
 }
 
 fn compare_page(page: &str, selection: &Selection<'_>, data: &str) -> Option<Finding> {
-    let layout = selection.bundle.layout;
-    if layout != LAYOUT {
-        let problem = "this verifier cannot check the text of a page with this layout: use the \
-             verifier of the release that made the report";
+    let (layout, stated) = (Layout::of(selection.bundle), selection.bundle.layout);
+    if layout.number != stated {
+        let problem = "this verifier cannot check the text of a page with this layout: use a \
+             verifier that is at least as new as the report";
         let finding = Finding::new(Fault::NotUnderstood, "layout-unknown", "the page", problem);
-        return Some(finding.diff(LAYOUT, layout));
+        return Some(finding.diff(layout.number, stated));
     }
-    let rendered = page::render(selection, data);
+    let rendered = (layout.render)(selection, data);
     if rendered == page {
         return None;
     }
@@ -332,7 +333,7 @@ fn statements(selection: &Selection<'_>, tests: &Tests) -> Vec<(String, Judgemen
 
 fn not_proved(selection: &Selection<'_>, expected: &Expected) -> Vec<String> {
     let (bundle, asked) = (selection.bundle, &expected.index.names);
-    let mut items = page::limits(selection);
+    let mut items = (Layout::of(bundle).limits)(selection);
     if bundle.scope.pseudonym.is_some() && bundle.scope.names().iter().any(|it| !asked.contains(it))
     {
         items.push(

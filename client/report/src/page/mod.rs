@@ -1,35 +1,56 @@
-//! Renders a report. A verifier compares every byte, so any change needs a new [`LAYOUT`].
+//! The layouts of reports. A layout is a set of judging rules and the page that shows their result.
 //!
-//! [`LAYOUT`]: crate::bundle::LAYOUT
+//! A released layout never changes and is never removed. New rules or wording need a new one;
+//! `src/tests.rs` guards that, and describes the steps.
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::verify::Finding;
-use candor_records::mandate::{Answer, Question};
-use candor_records::timeline::seconds;
-use candor_records::view::value_text;
+use candor_records::timeline::Timeline;
 
-use crate::bundle::{Bundle, Completeness, DATA_END, DATA_START, Table};
-use crate::cases::{Case, DETAILED_MAX, Selection};
+use crate::bundle::Bundle;
+use crate::cases::Selection;
 use crate::entries::Entries;
 
-mod html;
-mod timelines;
+mod layout1;
 
-use html::{Badge, Html, Text, cell};
-pub use timelines::evidence_file_name;
+pub(crate) use layout1::count;
+pub use layout1::evidence_file_name;
 
-const HEAD: &str = "<!doctype html>
-<html lang=\"en\">
-<head>
-<meta charset=\"utf-8\">
-<meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; \
-style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'\">
-<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">";
+/// One version of the judging rules and the page.
+#[derive(Clone, Copy)]
+pub(crate) struct Layout {
+    pub(crate) number: u32,
+    judge: fn(&mut Selection<'_>),
+    /// Renders the page from the judged cases, and from the bundle as JSON.
+    pub(crate) render: fn(&Selection<'_>, &str) -> String,
+    /// Lists the things that the page leaves unproved.
+    pub(crate) limits: fn(&Selection<'_>) -> Vec<String>,
+}
 
-/// Marks a part that rests on the producer's word.
-const NOT_VERIFIED: &str = "<b class=\"badge\">Not verified</b>";
+const LAYOUT_1: Layout = Layout {
+    number: 1,
+    judge: layout1::judge_cases,
+    render: layout1::render,
+    limits: layout1::limits,
+};
 
-const VIOLATIONS_MAX: usize = 200;
+impl Layout {
+    pub(crate) const ALL: [Self; 1] = [LAYOUT_1];
+
+    /// The layout of new reports.
+    pub(crate) const LATEST: Self = LAYOUT_1;
+
+    /// Returns the layout that a bundle names, or the latest if that one is unknown.
+    pub(crate) fn of(bundle: &Bundle) -> Self {
+        let own = Self::ALL.into_iter().find(|it| it.number == bundle.layout);
+        own.unwrap_or(Self::LATEST)
+    }
+
+    pub(crate) fn judged(self, mut selection: Selection<'_>) -> Selection<'_> {
+        (self.judge)(&mut selection);
+        selection
+    }
+}
 
 impl Bundle {
     /// Renders the report.
@@ -37,282 +58,18 @@ impl Bundle {
     /// # Errors
     /// The first entry that does not match the checkpoint, or an invalid scope.
     pub fn render(&self) -> Result<String, Box<Finding>> {
-        let entries = Entries::of(self)?;
-        let selection = Selection::of(self, &entries)?.judged();
-        Ok(render(&selection, &self.to_json()))
+        let (layout, entries) = (Layout::of(self), Entries::of(self)?);
+        let selection = layout.judged(Selection::of(self, &entries)?);
+        Ok((layout.render)(&selection, &self.to_json()))
     }
 }
 
-/// Renders the page. `data` is its bundle as JSON.
-pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
-    let (mut page, scope) = (Html::default(), &selection.bundle.scope);
-    let title = format!("Report: {scope}");
-    page.line(HEAD);
-    page.text("title", &title);
-    // A checkout may have other line endings.
-    let style: Vec<_> = include_str!("style.css").lines().collect();
-    page.line(format_args!("<style>\n{}\n</style>", style.join("\n")));
-    page.line("</head>\n<body>\n<main>");
-    page.text("h1", &title);
-    source(&mut page, selection);
-    if scope.is_period() {
-        summary(&mut page, selection);
-        timelines::approvals(&mut page, selection);
-        timelines::cases(&mut page, selection);
-    } else {
-        timelines::cases(&mut page, selection);
-        timelines::other_entries(&mut page, selection);
-        summary(&mut page, selection);
-        timelines::approvals(&mut page, selection);
-    }
-    annexes(&mut page, selection.bundle);
-    list(&mut page, selection);
-    verification(&mut page, selection, &id(data));
-    page.line(format_args!("</main>\n{DATA_START}{data}{DATA_END}"));
-    page.line("</body>\n</html>");
-    page.0
+/// Renders a timeline as an HTML fragment, as new reports show it. All recorded text is escaped.
+pub fn timeline_html(timeline: &Timeline<'_>) -> String {
+    layout1::fragment(timeline)
 }
 
 /// Identifies a report by its data.
 pub(crate) fn id(data: &str) -> String {
     TaggedDigest::sha3(sha3_256(data.as_bytes())).to_string()
-}
-
-pub(crate) fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
-/// Returns what a report leaves unproved, whatever the verifier's policy.
-pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
-    let Bundle {
-        scope, unverified, ..
-    } = selection.bundle;
-    let later = format!(
-        "anything that was recorded after {}, under another name or tenant, or not at all",
-        seconds(selection.as_of)
-    );
-    let limits = [
-        (true, later.as_str()),
-        (
-            true,
-            "that a decision occurred when its record says: the ledger proves when it was \
-             recorded, and a period goes by the earlier of the two times",
-        ),
-        (
-            scope.person.is_some(),
-            "that a case has no further records, such as reviews, that do not name the person",
-        ),
-        (
-            !scope.is_period() && !selection.models().is_empty(),
-            "that a model has no later events than those shown, such as a newer approval or a \
-             withdrawal: the proof would disclose other cases, so only a report on a period has it",
-        ),
-        (
-            !unverified.contents.is_empty(),
-            "the contents, such as prompts and explanations, which the console decrypted",
-        ),
-        (
-            !unverified.tables.is_empty() || !unverified.laws.is_empty(),
-            "the sections marked \"Not verified\", which the console computed with its queries",
-        ),
-        (
-            !unverified.attachments.is_empty(),
-            "the evidence files that single cases link to: verify each by itself",
-        ),
-    ];
-    let applying = limits.into_iter().filter(|(applies, _)| *applies);
-    applying.map(|(_, limit)| limit.to_owned()).collect()
-}
-
-fn source(page: &mut Html, selection: &Selection<'_>) {
-    let bundle = selection.bundle;
-    let (origin, tenant) = (&selection.entries.checkpoint.origin, &bundle.tenant);
-    let as_of = seconds(selection.as_of);
-    page.text(
-        "p class=\"quiet\"",
-        &format!("Ledger {origin}, tenant {tenant}, as recorded up to {as_of}. Times are in UTC."),
-    );
-    if let Completeness::Missing(gap) = bundle.completeness {
-        let reason = gap.reason();
-        let notice = format!("This report has no proof that it lists every case: {reason}.");
-        page.text("p class=\"notice\"", &notice);
-    }
-    if let older @ 1.. = bundle.withheld.older_cases {
-        let older = count(older, "older case");
-        let notice = format!("It leaves out {older}. Request shorter periods to get them.");
-        page.text("p class=\"notice\"", &notice);
-    }
-    if let others @ 1.. = selection.other_cases.len() {
-        let others = count(others, "case");
-        let notice = format!(
-            "For its proof, this file also contains the ledger entries of {others} outside its \
-             scope. The page does not show them, but whoever has the file can read them."
-        );
-        page.text("p class=\"notice\"", &notice);
-    }
-}
-
-fn summary(page: &mut Html, selection: &Selection<'_>) {
-    let (cases, governed) = (&selection.cases, selection.governed());
-    page.line("<section>\n<h2>Summary</h2>");
-    page.text(
-        &format!("p class=\"answer {}\"", governed.name()),
-        &format!("{}. Governed? {governed}.", count(cases.len(), "case")),
-    );
-    let row = |question: &str, answers: Vec<Answer>| {
-        let count = |answer| answers.iter().filter(|it| **it == answer).count();
-        let counts = Answer::ALL.map(|answer| count(answer).to_string());
-        [question.to_owned()].into_iter().chain(counts).collect()
-    };
-    let judged = || cases.iter().filter(|case| case.governed().is_some());
-    let questions = Question::ALL.map(|question| {
-        let answers = judged().map(|case| {
-            let judgement = case.judgement.as_ref();
-            judgement.map_or(Answer::NotEvidenced, |it| it.answer(question))
-        });
-        row(&question.to_string(), answers.collect())
-    });
-    let all = row("Governed?", judged().filter_map(Case::governed).collect());
-    let columns = [
-        "Cases with a decision or model call",
-        "Yes",
-        "Not evidenced",
-        "No",
-    ];
-    page.table("Answers", &columns, [all].into_iter().chain(questions));
-    page.line(
-        "<p class=\"quiet\">A case is governed if it was approved, authorised, reconstructable \
-         and within bounds. An unusual result is not a violation.</p>",
-    );
-    violations(page, cases);
-    page.line("</section>");
-}
-
-fn violations(page: &mut Html, cases: &[Case<'_>]) {
-    let findings = cases.iter().flat_map(|case| {
-        let findings = case.judgement.iter().flat_map(|it| &it.findings);
-        findings.map(|finding| (case.id, finding))
-    });
-    let violations = findings.filter(|(_, it)| it.answer == Answer::No && it.question.is_binding());
-    let total = violations.clone().count();
-    if total == 0 {
-        return;
-    }
-    page.line("<h3>Violations</h3>");
-    let rows = violations.take(VIOLATIONS_MAX).map(|(id, finding)| {
-        vec![
-            cell(id),
-            finding.question.to_string(),
-            cell(&finding.to_string()),
-        ]
-    });
-    page.table("Violations", &["Case", "Question", "Reason"], rows);
-    if total > VIOLATIONS_MAX {
-        let remark = format!("These are the first {VIOLATIONS_MAX} of {total} violations.");
-        page.text("p class=\"quiet\"", &remark);
-    }
-}
-
-fn list(page: &mut Html, selection: &Selection<'_>) {
-    let rows = selection.cases.iter().zip(1..).map(|(case, number)| {
-        let record = case.main_record();
-        let field = |name| record.and_then(|it| it.field(name)).map(value_text);
-        let [model, version, result] = ["model", "model_version", "prediction"]
-            .map(|name| cell(&field(name).unwrap_or_default()));
-        let id = Text(case.id);
-        let late = record.filter(|record| record.is_late());
-        vec![
-            match number {
-                ..=DETAILED_MAX => format!("<a href=\"#case-{number}\">{id}</a>"),
-                _ => id.to_string(),
-            },
-            record.map(|it| seconds(it.occurred())).unwrap_or_default(),
-            record.map(|it| seconds(it.entry.time)).unwrap_or_default()
-                + late.map_or("", |_| ", late"),
-            format!("{model} {version}"),
-            result,
-            case.governed()
-                .map(|it| Badge(it).to_string())
-                .unwrap_or_default(),
-        ]
-    });
-    page.line("<section class=\"list\">\n<h2>List of cases</h2>");
-    let columns = [
-        "Case",
-        "Occurred",
-        "Recorded",
-        "Model",
-        "Result",
-        "Governed?",
-    ];
-    page.table("List of cases", &columns, rows);
-    page.line("</section>");
-}
-
-fn annexes(page: &mut Html, bundle: &Bundle) {
-    let laws = (
-        "unverified laws",
-        "Regulatory requirements and supporting evidence",
-        "The console counted the recorded evidence for each requirement. This does not determine \
-         whether a regulation applies or whether the evidence is sufficient.",
-        &bundle.unverified.laws,
-    );
-    let tables = (
-        "unverified",
-        "Further figures",
-        "The console computed these tables from its replica of the ledger.",
-        &bundle.unverified.tables,
-    );
-    for (class, title, remark, tables) in [laws, tables] {
-        if tables.is_empty() {
-            continue;
-        }
-        page.line(format_args!(
-            "<section class=\"{class}\">\n<h2>{title} {NOT_VERIFIED}</h2>"
-        ));
-        page.text("p class=\"quiet\"", remark);
-        for table in tables {
-            annex(page, table);
-        }
-        page.line("</section>");
-    }
-}
-
-fn annex(page: &mut Html, table: &Table) {
-    page.line(format_args!(
-        "<h3>{} {NOT_VERIFIED}</h3>",
-        Text(&table.title)
-    ));
-    if !table.remark.is_empty() {
-        page.text("p class=\"quiet\"", &table.remark);
-    }
-    let rows = table.rows.iter();
-    let rows = rows.map(|row| row.iter().map(|text| cell(text)).collect());
-    page.table(&table.title, &table.columns, rows);
-}
-
-fn verification(page: &mut Html, selection: &Selection<'_>, id: &str) {
-    page.line(
-        "<section>\n<h2>Verify this report</h2>
-<p>Anyone can write a page like this one, so reading it proves nothing. Get the ledger's trust \
-policy and a verifier from a source that you trust. Then drop this file on \
-<code>candor-verify.html</code>, or run <code>candor-audit verify FILE --trust POLICY</code>. \
-Use the file as you received it: a printout or a copy saved by a browser cannot be verified.</p>
-<p>The verdict &quot;proved&quot; means that the list of cases is complete, and that this page \
-follows from ledger entries that nobody has changed. It does not cover:</p>\n<ul>",
-    );
-    for limit in limits(selection) {
-        page.text("li", &limit);
-    }
-    page.line("</ul>");
-    let checkpoint = &selection.entries.checkpoint;
-    let sealed = format!(
-        "{} entries, sealed {}",
-        checkpoint.size,
-        seconds(checkpoint.sealed)
-    );
-    let pseudonym = selection.bundle.scope.pseudonym.as_deref();
-    let facts = [("Report ID", id), ("Checkpoint", &sealed)].into_iter();
-    page.facts(facts.chain(pseudonym.map(|text| ("Pseudonym", text))));
-    page.line("</section>");
 }

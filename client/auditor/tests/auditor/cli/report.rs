@@ -56,8 +56,7 @@ fn hide(data: &mut Value, word: &str) {
     assert!(hidden > 0, "no entry has `{word}`");
 }
 
-/// Reports that were sent out must stay verifiable. If this fails, the page, the timeline or a
-/// judgement has new wording: undo that, or increase `LAYOUT` and store new reports.
+/// Reports that were sent out must stay verifiable. If this fails, see `client/report/src/tests.rs`.
 #[test]
 fn reports_of_this_layout_still_verify() {
     for name in ["period", "person"] {

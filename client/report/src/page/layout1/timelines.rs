@@ -53,20 +53,15 @@ fn case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     let mut timeline = Timeline::default();
     timeline.entries.clone_from(&case.entries);
     timeline.results.clone_from(&case.results);
-    let chapters = timeline.chapters_with_provenance();
-    for chapter in &chapters {
-        page.text("h3", chapter.heading);
-        for one in &chapter.steps {
-            let entry = selection.entries.by_seq.get(&one.seq);
-            let contents = bundle.unverified.contents.iter();
-            let contents = contents.filter(|content| entry.is_some_and(|it| has(it, content)));
-            step(page, one, &contents.collect::<Vec<_>>());
-        }
-    }
-    let missing = missing_chapters(&chapters);
-    if !is_shared && !missing.is_empty() {
-        page.text("h3", "Not evidenced");
-        page.text("p", &missing.join(" "));
+    let contents = |seq| {
+        let entry = selection.entries.by_seq.get(&seq);
+        let contents = bundle.unverified.contents.iter();
+        let own = contents.filter(|content| entry.is_some_and(|it| has(it, content)));
+        own.collect()
+    };
+    let missing = chapters(page, &timeline, "h3", contents);
+    if !is_shared {
+        not_evidenced(page, &missing, "h3");
     }
     if case.governed().is_some() {
         page.text("h3", "Was it within what was approved?");
@@ -86,6 +81,38 @@ fn case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
              Download the evidence for this case alone: {file}</a></p>",
             base64(evidence.as_bytes())
         ));
+    }
+}
+
+/// Renders a timeline by itself, for a page that is no report.
+pub(in crate::page) fn fragment(timeline: &Timeline<'_>) -> String {
+    let mut page = Html::default();
+    let missing = chapters(&mut page, timeline, "h2", |_| Vec::new());
+    not_evidenced(&mut page, &missing, "h2");
+    page.0
+}
+
+/// Adds the chapters of a timeline, and returns a notice for each that is missing.
+fn chapters<'c>(
+    page: &mut Html,
+    timeline: &Timeline<'_>,
+    heading: &str,
+    contents: impl Fn(Seq) -> Vec<&'c Content>,
+) -> Vec<&'static str> {
+    let chapters = timeline.chapters_with_provenance();
+    for chapter in &chapters {
+        page.text(heading, chapter.heading);
+        for one in &chapter.steps {
+            step(page, one, &contents(one.seq));
+        }
+    }
+    missing_chapters(&chapters)
+}
+
+fn not_evidenced(page: &mut Html, missing: &[&str], heading: &str) {
+    if !missing.is_empty() {
+        page.text(heading, "Not evidenced");
+        page.text("p", &missing.join(" "));
     }
 }
 
