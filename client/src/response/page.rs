@@ -2,14 +2,15 @@
 //! concerned.
 
 use askama::Template;
+use askama::filters::{Html, escape};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{EvidenceError, EvidenceFile};
-use candor_records::timeline::missing_chapters;
+use candor_report::timeline_html;
 
-use crate::response::story::{Chapter, Step, Story};
+use crate::response::story::Story;
 
 /// The reason why a timeline cannot be rendered.
 #[derive(Debug, thiserror::Error)]
@@ -21,15 +22,6 @@ pub enum PageError {
     /// The template failed to render.
     #[error(transparent)]
     Template(#[from] askama::Error),
-}
-
-#[derive(Template)]
-#[template(path = "article.html")]
-struct Article {
-    chapters: Vec<Chapter>,
-    not_evidenced: Vec<&'static str>,
-    /// The verification summary, one statement per item.
-    verdict: Vec<String>,
 }
 
 #[derive(Template)]
@@ -54,16 +46,12 @@ impl Story {
     /// Renders the timeline as an HTML fragment.
     ///
     /// # Errors
-    /// [`PageError::Template`].
+    /// None at present.
     pub fn article(&self) -> Result<String, PageError> {
-        let chapters = self.timeline().chapters_with_provenance();
-        let chapters: Vec<Chapter> = chapters.into_iter().map(escape_chapter).collect();
-        let article = Article {
-            not_evidenced: missing_chapters(&chapters),
-            chapters,
-            verdict: statements(&self.verdict()),
-        };
-        Ok(article.render()?)
+        let timeline = timeline_html(&self.timeline());
+        let verdict = self.verdict();
+        let Ok(verdict) = escape(verdict.trim(), Html);
+        Ok(format!("{timeline}<p class=\"verdict\">{verdict}</p>\n"))
     }
 
     /// Renders the timeline as a self-contained HTML page with its evidence embedded.
@@ -106,38 +94,5 @@ impl Story {
             file: format!("{}.json", letters.take(80).collect::<String>()),
         };
         Ok(page.render()?)
-    }
-}
-
-/// Splits the verification summary into statements, dropping its heading and line wrapping.
-fn statements(verdict: &str) -> Vec<String> {
-    let mut statements: Vec<String> = Vec::new();
-    for line in verdict.trim().lines().skip(1) {
-        match statements.last_mut().filter(|_| line.starts_with("    ")) {
-            Some(last) => {
-                last.push(' ');
-                last.push_str(line.trim());
-            }
-            None => statements.push(line.trim().to_owned()),
-        }
-    }
-    statements
-}
-
-/// Escapes control characters that could change how the surrounding text is displayed.
-fn escape_chapter(chapter: Chapter) -> Chapter {
-    let escape = |text: &str| escaped(text).to_string();
-    let steps = chapter.steps.into_iter().map(|step| Step {
-        headline: escape(&step.headline),
-        details: step
-            .details
-            .iter()
-            .map(|(name, value)| (escape(name), escape(value)))
-            .collect(),
-        ..step
-    });
-    Chapter {
-        steps: steps.collect(),
-        ..chapter
     }
 }

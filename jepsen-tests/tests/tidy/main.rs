@@ -35,6 +35,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "candor-proto",
             "candor-ledger",
             "candor-records",
+            "candor-report",
             "candor-runtime",
             "candor-storage",
         ],
@@ -143,6 +144,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "candor-ledger",
             "candor-node",
             "candor-records",
+            "candor-report",
         ],
     ),
     (
