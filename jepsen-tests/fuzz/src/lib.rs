@@ -5,6 +5,7 @@
 mod formats;
 mod node;
 mod proofs;
+mod reports;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -18,4 +19,5 @@ mod events;
 pub use formats::{canonical_json, entry, evidence, note, policy};
 pub use node::{archive_index, command, wal_frame};
 pub use proofs::{export, index_evidence, tile, timestamp, witness_request};
+pub use reports::report_bundle;
 pub use streams::{import, server_sent_events};

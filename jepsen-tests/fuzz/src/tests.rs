@@ -30,6 +30,7 @@ targets! {
     index_evidence,
     note,
     policy,
+    report_bundle,
     server_sent_events,
     tile,
     timestamp,
