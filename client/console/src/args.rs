@@ -201,7 +201,51 @@ fn parse_param(text: &str) -> Result<(String, String), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::Arguments;
+    #![allow(clippy::unwrap_used, reason = "test")]
+
+    use clap::Parser as _;
+
+    use super::{Arguments, Command};
+
+    fn parse(arguments: &str) -> Result<Arguments, String> {
+        let arguments = ["candor-console"].into_iter().chain(arguments.split(' '));
+        Arguments::try_parse_from(arguments).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn saved_queries_are_listed_and_errors_name_their_cause() {
+        let list = crate::static_output(&parse("query").unwrap().command).unwrap();
+        for expected in ["overrides", "--param person=...", "name as recorded"] {
+            assert!(list.contains(expected), "{expected}: {list}");
+        }
+        let folder = tempfile::tempdir().unwrap();
+        let config = folder.path().join("client.toml");
+        let text = "endpoints = ['http://127.0.0.1:1']\ntenant = 'acme'\npolicy_file = 'trust'\n";
+        std::fs::write(&config, text).unwrap();
+        for (arguments, cause) in [
+            ("query --param person", "name=value"),
+            ("check --config gone.toml", "gone.toml"),
+            (&format!("check --config {}", config.display()), "trust"),
+            ("follow --entries 1", "64"),
+            ("serve --tls-key console.key", "--tls-certificate"),
+        ] {
+            let run = |parsed| crate::run_on_large_stacks(crate::run(parsed));
+            let result = parse(arguments).and_then(|it| run(it).map_err(|it| format!("{it:#}")));
+            let error = result.unwrap_err();
+            assert!(error.contains(cause), "{arguments}: {error}");
+        }
+    }
+
+    #[test]
+    fn the_former_subcommand_and_flag_still_work_but_are_hidden() {
+        let Command::Query { args, .. } = parse("ask --with person=anna").unwrap().command else {
+            panic!("`ask` is not `query`");
+        };
+        assert_eq!(args.params, [("person".to_owned(), "anna".to_owned())]);
+        let help = |arguments| parse(arguments).err().unwrap();
+        assert!(help("--help").contains("  query") && !help("--help").contains("  ask"));
+        assert!(help("query -h").contains("--param") && !help("query --help").contains("--with"));
+    }
 
     #[test]
     fn the_cli_reference_is_up_to_date() {

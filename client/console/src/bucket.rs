@@ -19,6 +19,7 @@ use anyhow::{Context as _, bail};
 use candor_client::Client;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::ids::Seq;
+use candor_storage::file;
 use futures::TryStreamExt as _;
 use object_store::aws::AmazonS3;
 use object_store::path::Path as ObjectPath;
@@ -29,7 +30,6 @@ use tokio::sync::Mutex;
 
 pub(crate) mod recent;
 
-use crate::replica::store::write_atomically;
 use crate::replica::{CheckResult, Replica, Snapshot, now};
 use crate::reports::table::Table;
 use crate::sql::saved;
@@ -94,7 +94,7 @@ impl Bucket {
         for (index, name) in files.iter().enumerate() {
             let bytes = self.store.get(&name.as_str().into()).await?.bytes().await?;
             let relative = name.trim_start_matches(VERSION).trim_start_matches('/');
-            write_atomically(&staging.join(relative), &bytes)?;
+            file::replace(&staging.join(relative), &bytes)?;
             if (index + 1).is_multiple_of(100) {
                 eprintln!("downloaded {} of {} files", index + 1, files.len());
             }
@@ -110,6 +110,7 @@ impl Bucket {
         }
         drop(replica);
         fs::rename(staging.join("segments"), folder.join("segments"))?;
+        file::sync_directory(folder)?;
         Ok(fs::remove_dir_all(&staging)?)
     }
 

@@ -17,6 +17,9 @@ use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
 use crate::replica::Snapshot;
 use crate::sql::Tables;
 
+#[cfg(test)]
+mod tests;
+
 /// The file in the console's directory that lists the accepted approvers, one actor per line.
 const APPROVERS_FILE: &str = "approvers";
 

@@ -30,13 +30,15 @@ mod replica;
 mod reports;
 mod retention;
 mod sql;
+#[cfg(test)]
+mod testing;
 mod web;
 
 use args::{AnalysisCommand, Arguments, Command, QueryArgs, RetentionCommand};
 use bucket::Bucket;
 use bucket::recent::Uploader;
 use governance::Judge;
-use monitoring::{drift, fairness};
+use monitoring::{SharedIndex, drift, fairness};
 use replica::{CheckResult, POLL_INTERVAL, Replica};
 use reports::Sources;
 use retention::Rules;
@@ -59,7 +61,7 @@ const REPORT_LIMITS: Limits = Limits {
 const TABLE_ROWS_MAX: usize = 1_000;
 
 fn main() -> ExitCode {
-    match run_on_large_stacks(Arguments::parse()) {
+    match run_on_large_stacks(run(Arguments::parse())) {
         Ok(()) => ExitCode::SUCCESS,
         // A reader that stops early, such as `head`, is not an error.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
@@ -70,14 +72,16 @@ fn main() -> ExitCode {
     }
 }
 
-fn run_on_large_stacks(arguments: Arguments) -> anyhow::Result<()> {
+fn run_on_large_stacks(
+    work: impl Future<Output = anyhow::Result<()>> + Send + 'static,
+) -> anyhow::Result<()> {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime
         .enable_all()
         .thread_stack_size(STACK_BYTES)
         .build()?;
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-    let thread = thread.spawn(move || runtime.block_on(run(arguments)))?;
+    let thread = thread.spawn(move || runtime.block_on(work))?;
     thread
         .join()
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -300,6 +304,7 @@ async fn run_analysis(
         .tables(&snapshot, Some(client.tenant()), None)
         .await?;
     let judge = Judge::load(&tables, &snapshot, folder).await?;
+    let index = SharedIndex::default();
     let (rows, format) = match command {
         AnalysisCommand::Findings {
             filter,
@@ -315,11 +320,11 @@ async fn run_analysis(
             )
         }
         AnalysisCommand::Fairness { analysis, format } => (
-            fairness::to_table(&analysis.run(&tables, client).await?)?,
+            fairness::to_table(&analysis.run(&tables, &index, client).await?)?,
             format,
         ),
         AnalysisCommand::Drift { selection, format } => (
-            drift::measure(&tables, &judge.approvals, &selection).await?,
+            drift::measure(&tables, &index, &judge.approvals, &selection).await?,
             format,
         ),
     };

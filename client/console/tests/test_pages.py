@@ -7,8 +7,6 @@ directory with the npm package `oidc-provider`.
 from __future__ import annotations
 
 import contextlib
-import csv
-import hashlib
 import json
 import os
 import re
@@ -186,22 +184,6 @@ class Pages(BrowserTest):
         self.assertIn("u-4 overrode the decision: approved", output)
         self.assertIn("Her income was proved by letter.", output)
 
-    def test_former_routes_serve_the_same_pages(self) -> None:
-        page = self.page()
-        decisions = f"model-decisions?model=credit-risk&version={self.version}"
-        for former, current in (
-            ("/questions", "/queries"),
-            (f"/questions/{decisions}", f"/queries/{decisions}"),
-            (f"/questions/{decisions}&format=csv", f"/queries/{decisions}&format=csv"),
-            ("/sheets/cache", "/dashboards/cache"),
-        ):
-            with self.subTest(former):
-                responses = [page.request.get(self.url + path) for path in (former, current)]
-                self.assertEqual([response.status for response in responses], [200, 200])
-                self.assertEqual(responses[0].url, self.url + former)
-                # The footer cites the latest checkpoint, which may change between the requests.
-                self.assertEqual(*(response.text().split("<footer>")[0] for response in responses))
-
     def test_former_flags_and_law_file_keys_still_work(self) -> None:
         console = [CONSOLE, "--folder", str(self.folder / "replica")]
         self.assertIn(self.case, run(*console, "ask", "person", "--with", "person=anna"))
@@ -247,11 +229,8 @@ class Pages(BrowserTest):
                 time.sleep(0.2)
             self.assertRegex(data, error)
 
-    def test_user_input_is_escaped_in_pages_and_csv(self) -> None:
+    def test_user_input_is_escaped_in_links_and_timelines(self) -> None:
         page = self.page()
-        page.goto(f"{self.url}/queries/model-decisions?model=credit-risk&version={self.version}")
-        shown = page.locator("main").inner_text()
-        self.assertIn("=HYPERLINK(1)", shown)
         for text in HOSTILE:
             with self.subTest(text):
                 page.goto(f"{self.url}/cases?model=credit-risk&rows-filter={quote(text)}")
@@ -262,19 +241,6 @@ class Pages(BrowserTest):
         story = page.locator("article").inner_text()
         self.assertIn("gpj.exe <b onclick=alert(1)>", story)
         self.assertNotIn("\u202e", story)
-        arguments = (
-            "query",
-            "model-decisions",
-            "--param",
-            "model=credit-risk",
-            "--param",
-            f"version={self.version}",
-        )
-        replica = ("--folder", str(self.folder / "replica"))
-        rows = stdout_of(CONSOLE, *replica, *arguments, "--format", "csv")
-        cells = [row["prediction"] for row in csv.DictReader(rows.splitlines())]
-        self.assertIn("'=HYPERLINK(1)", cells)
-        self.assertIn("';DROP", cells)
 
     def test_a_report_on_a_person_embeds_evidence_that_an_outsider_can_verify(self) -> None:
         out, evidence = self.folder / "anna.html", self.folder / "evidence"
@@ -611,11 +577,11 @@ class Pages(BrowserTest):
         reference, killed = self.folder / "whole", self.folder / "killed"
         follow = ("--entries", "64", "follow", "--once")
         run(CONSOLE, "--folder", str(reference), *follow)
-        for at in range(50):
+        for at in range(25):
             process = subprocess.Popen(
                 [CONSOLE, "--folder", str(killed), *follow], stderr=subprocess.DEVNULL
             )
-            time.sleep(0.01 * (at % 25))
+            time.sleep(0.01 * at)
             process.kill()
             process.wait()
         run(CONSOLE, "--folder", str(killed), *follow)
@@ -636,30 +602,6 @@ class Pages(BrowserTest):
         self.assertIn(
             "stored entries match the ledger", run(CONSOLE, "--folder", str(reference), "check")
         )
-
-        # Also rewrite the digest: swapped entries, an omitted entry, a modified column, and a
-        # modified entry.
-        other = self.folder / "other.parquet"
-        shutil.copy(victim.with_name("000000000128.parquet"), other)
-        line = """replace(line, '"actor":"service-a"', '"actor":"service-b"') AS line"""
-        changes = {
-            f"SELECT * FROM '{other}'": "do not match its entries",
-            f"SELECT * FROM '{victim}' WHERE seq <> 70": "do not match its entries",
-            f"SELECT * FROM '{victim}' WHERE seq <> 127": "do not match the ledger",
-            f"SELECT * REPLACE ('x' AS actor) FROM '{victim}'": "do not match its entries",
-            f"SELECT * REPLACE ({line}, replace(actor, 'service-a', 'service-b') AS actor) "
-            f"FROM '{victim}'": "do not match the ledger",
-        }
-        for change, error in changes.items():
-            with self.subTest(change):
-                changed = self.folder / "changed.parquet"
-                duckdb.sql(f"COPY ({change}) TO '{changed}' (FORMAT parquet)")
-                shutil.copy(changed, victim)
-                digest = hashlib.sha256(changed.read_bytes()).hexdigest()
-                victim.with_suffix(".sha256").write_text(digest)
-                output = run(CONSOLE, "--folder", str(reference), "check", code=1)
-                self.assertIn(error, output)
-            victim.write_bytes(before)
 
 
 if __name__ == "__main__":

@@ -1,12 +1,12 @@
-"""Tests that the console's verdicts and figures are true, on records with known answers.
+"""Tests that the programs agree on verdicts and figures, on records with known answers.
 
-It needs the same cluster and programs as `test_pages.py`, but no browser.
+It needs the same cluster and programs as `test_pages.py`, but no browser. Logic that needs no
+cluster is tested by the crate's unit tests.
 """
 
 from __future__ import annotations
 
 import html
-import itertools
 import json
 import math
 import os
@@ -21,7 +21,6 @@ import urllib.error
 import urllib.parse
 import urllib.request
 import uuid
-from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import duckdb
@@ -91,13 +90,11 @@ class Verdicts(unittest.TestCase):
         cls.add([{**approval, "model_version": "failed", "evaluations": failed}], cls.risk)
         cls.add([{**approval, "model_version": "unlisted", "approver": "board"}], anna)
         cls.add([{**approval, "model_version": "own"}], cls.service)
-        call = {"kind": "inference", "model": "llm", "tokens": {"input": 1000, "output": 100}}
         shared = {**GOOD, "decision": "shared"}
         cls.add(
             [
                 {**GOOD, "decision": "good"},
                 *({**GOOD, "decision": case, **change} for case, (_, change) in PLANTED.items()),
-                *({**call, "decision": "calls", "served_from": how} for how in ("fresh", "exact")),
                 {**shared, "person": "ada", "explanation": "Her income suffices."},
                 {**shared, "person": "bo", "prediction": "refused", "explanation": "His debts."},
                 {"decision": "shared", "kind": "outcome", "action": "bankruptcy-noted"},
@@ -115,7 +112,6 @@ class Verdicts(unittest.TestCase):
         cls.addClassCleanup(served.wait)
         cls.addClassCleanup(served.send_signal, signal.SIGINT)
         cls.browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
-        cls.link = link
         cls.get(link)
 
     @classmethod
@@ -157,10 +153,10 @@ class Verdicts(unittest.TestCase):
         run(CANDOR, "record", "import", cls.write("records.jsonl", lines), *config)
 
     @classmethod
-    def get(cls, path: str, form: dict | None = None, headers: dict | None = None) -> str:
+    def get(cls, path: str, form: dict | None = None) -> str:
         """Fetches a page, or submits a form."""
         data = urllib.parse.urlencode(form).encode() if form else None
-        with cls.browser.open(urllib.request.Request(cls.url + path, data, headers or {})) as page:
+        with cls.browser.open(urllib.request.Request(cls.url + path, data)) as page:
             return page.read().decode()
 
     def token(self) -> str:
@@ -232,77 +228,19 @@ class Verdicts(unittest.TestCase):
         self.assertRegex(text(page), "anna confirmed the decision recorded by service")
         self.await_text("/findings", "`service` may not review")
 
-    def test_a_backdated_withdrawal_changes_the_verdict_on_the_cases_after_it(self) -> None:
-        model = {"model": "credit", "model_version": "withdrawn"}
-        approval = {"event": "deployment_approved", "mandate": MANDATE, "timestamp": "2020-01-01"}
-        self.add([model | approval], self.risk)
-        cases = [{"decision": f"in-{year}", "timestamp": f"{year}-01-01"} for year in (2021, 2023)]
-        self.add([GOOD | model | case for case in cases], self.service)
-        self.await_text("/findings?answer=yes", "in-2023")
-        self.add([model | {"event": "rollback", "timestamp": "2022-01-01"}], self.risk)
-        self.await_text("/findings?question=approved", "in-2023")
-        self.assertIn("in-2021", text(self.get("/findings?answer=yes")))
-
-    def test_periods_and_retention_go_by_when_a_decision_occurred(self) -> None:
+    def test_periods_go_by_when_a_decision_occurred(self) -> None:
         report = self.report("--since", "2013-01-01", "--until", "2013-12-31", "--law", "soc-2")
         for expected in ("1 case. Governed? No.", "recorded late", "is not evidenced: 1."):
             self.assertIn(expected, report)
         # The outcome is from today, but the decision is not.
         found = self.rows("findings", "--since", "2014-01-01")
         self.assertNotIn("approved-late", {row["decision"] for row in found})
-        [drilled] = self.rows("query", "drill", "--param", "until=2014-01-01")
-        self.assertEqual((drilled["occurred"], drilled["late"]), ("2013-03-01T12:00:00Z", True))
 
+    def test_the_retention_page_warns_of_a_rule_that_matches_nothing(self) -> None:
         rules = self.replica / "retention.toml"
         self.addCleanup(rules.unlink)
-        rules.write_text("[[rule]]\npreset = 'fca'\ndays = 30\n")
-        self.assertIn("less than the 1827 days", run(*self.console, "retention", "due", code=1))
-        rules.write_text(
-            "[[rule]]\npreset = 'fca'\n[[rule]]\npreset = 'nhs'\nwhere = \"category = 'laon'\"\n"
-        )
-        # Nodes take any action but `lift` for a hold.
-        hold = ["--kind", "hold", "--schema", "own/1", "--field", "action=place"]
-        run(CANDOR, "record", "add", "approved-late", *hold, *self.service)
-        [due] = self.rows("retention", "due")
-        self.assertEqual((due["decision"], due["held_by"]), ("approved-late", "service"))
-        self.await_text("/queries/holds", "approved-late")
+        rules.write_text("[[rule]]\npreset = 'nhs'\nwhere = \"category = 'laon'\"\n")
         self.assertIn("the rule `nhs` matches no entry", text(self.get("/retention")))
-
-    def test_the_later_of_the_longest_minimum_and_the_shortest_maximum_applies(self) -> None:
-        minimums, maximums = {"a": 30, "b": 10, "c": 200}, {"x": 20, "y": 300, "z": 5}
-        days = minimums | maximums
-        rules = self.replica / "retention.toml"
-        self.addCleanup(rules.unlink)
-        rules.write_text(
-            "".join(
-                f"[[rule]]\nname = '{name}'\ndays = {days[name]}\n"
-                f"at_most = {json.dumps(name in maximums)}\n"
-                f"where = \"purpose LIKE '%{name}%' AND kind = 'tool'\"\n"
-                for name in days
-            )
-        )
-        sizes = range(len(days) + 1)
-        cases = ["".join(names) for size in sizes for names in itertools.combinations(days, size)]
-        occurred = datetime.now(timezone.utc).replace(microsecond=0) - timedelta(days=100)
-        # The rules match the call, and the contents belong to another record of its case.
-        call = {"kind": "tool", "tool": "lookup"}
-        outcome = {"kind": "outcome", "action": "noted", "explanation": "Due?"}
-        outcome["occurred"] = occurred.isoformat()
-        records = [call | {"decision": f"kept-{case}", "purpose": f"-{case}"} for case in cases]
-        records += [outcome | {"decision": f"kept-{case}"} for case in cases]
-        self.add(records, self.service)
-
-        expected = {}
-        for case in cases[1:]:
-            longest = sorted(set(case) & set(minimums), key=days.get)[-1:]
-            shortest = sorted(set(case) & set(maximums), key=days.get)[:1]
-            rule = max(longest + shortest, key=days.get)
-            if days[rule] < 100:
-                until = occurred + timedelta(days=days[rule])
-                expected[f"kept-{case}"] = (rule, f"{until:%Y-%m-%dT%H:%M:%SZ}")
-        due = self.rows("retention", "due")
-        self.assertEqual({row["decision"]: (row["rule"], row["until"]) for row in due}, expected)
-        self.assertEqual(len(due), len(expected))
 
     def test_a_report_on_a_person_withholds_the_records_of_others(self) -> None:
         evidence = self.folder / "evidence"
@@ -375,84 +313,6 @@ class Verdicts(unittest.TestCase):
         copy = ["--folder", str(self.folder / "copy"), "--entries", "512"]
         run(CONSOLE, *copy, *self.service, "follow", "--once")
         self.assertEqual(duckdb.sql(stored).fetchall(), [(1, 0, 40)])
-
-    def test_saved_queries_count_hits_and_name_approvers_correctly(self) -> None:
-        self.assertIn("llm 2 1 2,000 200", text(self.get("/dashboards/cache")))
-        savings = text(self.get("/queries/savings?input=1000&output=10000"))
-        self.assertIn("llm 2 1 50.0 2.00 2.00", savings)
-        models = text(self.get("/dashboards/models"))
-        self.assertIn("unlisted deployment_approved board anna@example.com", models)
-        columns = self.get("/queries/model-changes?format=csv").splitlines()[0]
-        self.assertEqual(columns, "time,model,model_version,event,actor,occurred,late,stated_by")
-        sql = "SELECT field(line, 'guardrails.0.verdict') AS v FROM decisions WHERE decision = $id"
-        self.assertEqual(self.rows("sql", sql, "--param", "id=failed-guardrail"), [{"v": "failed"}])
-
-    def test_the_semantic_cache_page_subtracts_the_cost_of_checking(self) -> None:
-        base = {"decision": "semantic", "workflow": "desk"}
-        call = {**base, "kind": "inference", "model": "desk-llm"}
-        check = {**base, "kind": "semantic_check", "fingerprint": "ab" * 32}
-        judge = {**call, "workflow": "judge", "semantic_role": "judge"}
-        block = {"checks": 300, "failed_checks": 3, "verdict": "within_budget"}
-        block |= {"false_hit_bound": 0.0256, "false_hit_budget": 0.03, "semantic_mode": "serving"}
-        self.add(
-            [
-                {**call, "span_id": "a", "semantic_result": "served", "cost_saved": 5},
-                {**call, "span_id": "b", "semantic_result": "shadow", "cost": 5},
-                *({**call, "span_id": span, "semantic_result": "no_agreement"} for span in "cd"),
-                {**call, "parent_span_id": "a", "semantic_role": "check", "cost": 2},
-                {**judge, "parent_span_id": "b", "cost": 0.5},
-                {**judge, "parent_span_id": "c"},
-                {**judge, "parent_span_id": "unknown", "cost": 7},
-                {**check, "semantic_result": "served", "verdict": "differs"},
-                {**check, "semantic_result": "served", "verdict": "agrees"},
-                {**base, "kind": "semantic_block", **block},
-            ],
-            self.service,
-        )
-        self.await_text("/dashboards/semantic", "desk 300 3 2.56 3.0 serving")
-        page = text(self.get("/dashboards/semantic"))
-        self.assertIn("desk 4 1 25.0 1 5.00 3 2.50 2.50 1", page)
-        self.assertIn("desk served 2 1 0 50.0", page)
-
-    def test_a_form_needs_its_token_and_the_consoles_own_origin(self) -> None:
-        form = {"id": "good", "action": "lift", "approver": "legal", "reason": ""}
-        signed = {**form, "token": self.token()}
-        for path, fields, headers in [
-            ("/retention", form, {}),
-            ("/retention", signed, {"Origin": "http://127.0.0.1:1"}),
-            ("/retention", signed, {"Sec-Fetch-Site": "same-site"}),
-            ("/case?id=good&contents=1", None, {"Sec-Fetch-Site": "same-site"}),
-        ]:
-            with self.subTest(headers), self.assertRaisesRegex(urllib.error.HTTPError, "403"):
-                self.get(path, fields, headers)
-        self.assertNotIn("legal hold", run(CANDOR, "record", "show", "good", *self.service))
-        self.get("/retention", signed, {"Origin": self.url})
-        cookies = urllib.request.HTTPCookieProcessor()
-        proxied = urllib.request.Request(self.url + self.link, None, {"X-Forwarded-Proto": "https"})
-        urllib.request.build_opener(cookies).open(proxied).close()
-        self.assertEqual([cookie.secure for cookie in cookies.cookiejar], [True])
-
-    def test_a_deeply_nested_query_is_answered_or_refused(self) -> None:
-        def answer(sql: str) -> str:
-            return text(self.get("/sql?" + urllib.parse.urlencode({"sql": sql})))
-
-        terms = " OR ".join(f"first_entry = {at}" for at in range(400))
-        self.assertIn("Result n 1 ", answer(f"SELECT COUNT(*) AS n FROM copy WHERE {terms}"))
-        self.assertIn("more than the limit", answer("SELECT 1" + " + 1" * 3_000))
-        doubled = (
-            f"t{at + 1} AS (SELECT * FROM t{at} UNION SELECT * FROM t{at})" for at in range(40)
-        )
-        doubling = f"WITH t0 AS (SELECT 1 AS n), {', '.join(doubled)} SELECT n FROM t40"
-        self.assertIn("more than 1000 subqueries", answer(doubling))
-
-    def test_a_syntax_error_is_stated_once(self) -> None:
-        page = text(self.get("/sql?sql=SELEC+1"))
-        self.assertEqual(page.count("Expected: an SQL statement"), 1, page)
-
-    def test_a_report_on_a_period_that_ends_before_it_starts_is_refused(self) -> None:
-        with self.assertRaises(urllib.error.HTTPError) as refusal:
-            self.get("/report?since=2026-02-01&until=2026-01-01")
-        self.assertIn("the period ends before it starts", refusal.exception.read().decode())
 
     def test_the_timeout_ends_a_query_that_is_still_being_planned(self) -> None:
         # Each level doubles the condition that the planner moves towards the table.

@@ -6,7 +6,7 @@ use candor_ledger::ids::Seq;
 use candor_records::mandate::Approvals;
 use datafusion::arrow::array::RecordBatch;
 
-use super::index::{Index, Months};
+use super::index::{Index, Months, SharedIndex};
 use super::{Filter, Selection, counts, numbers, texts};
 use crate::sql::Tables;
 
@@ -35,12 +35,13 @@ struct Row {
 
 pub(crate) async fn measure(
     tables: &Tables,
+    index: &SharedIndex,
     approvals: &Approvals,
     selection: &Selection,
 ) -> anyhow::Result<RecordBatch> {
     let filter = selection.filter(tables)?;
     let rows = if approvals.has_mandate() {
-        rows(&*Index::of(tables).await?, &filter)
+        rows(&*index.updated(tables).await?, &filter)
     } else {
         Vec::new()
     };

@@ -11,7 +11,7 @@ use candor_ledger::ids::Seq;
 use clap::Args;
 use datafusion::arrow::array::RecordBatch;
 
-use super::index::{Index, Months, Numbered};
+use super::index::{Index, Months, Numbered, SharedIndex};
 use super::{Selection, counts, groups, numbers, texts};
 use crate::sql::Tables;
 
@@ -97,8 +97,13 @@ pub(crate) struct Parity {
 }
 
 impl Analysis {
-    pub(crate) async fn run(&self, tables: &Tables, client: &Client) -> anyhow::Result<Vec<Row>> {
-        let (mut decisions, slices) = self.decisions(tables, &*Index::of(tables).await?)?;
+    pub(crate) async fn run(
+        &self,
+        tables: &Tables,
+        index: &SharedIndex,
+        client: &Client,
+    ) -> anyhow::Result<Vec<Row>> {
+        let (mut decisions, slices) = self.decisions(tables, &*index.updated(tables).await?)?;
         let groups = self.assign_groups(&mut decisions, tables, client).await?;
         let mut cells: BTreeMap<(usize, Option<usize>), Counts> = BTreeMap::new();
         for one in decisions {

@@ -13,7 +13,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_records::mandate::{Approvals, Histogram};
 use candor_records::view::{Record, value_text};
-use tokio::sync::MutexGuard;
+use tokio::sync::{Mutex, MutexGuard};
 
 use crate::replica::rows::as_text;
 use crate::sql::Tables;
@@ -22,6 +22,10 @@ use crate::sql::Tables;
 const STEP: u64 = 1 << 17;
 
 const DAY_MICROS: u64 = 86_400 * 1_000_000;
+
+/// The index that all analyses of one replica and tenant share.
+#[derive(Default)]
+pub(crate) struct SharedIndex(Mutex<Index>);
 
 /// The index of one tenant's records.
 #[derive(Default)]
@@ -80,16 +84,16 @@ pub(super) struct Months {
     pub(super) names: Numbered<String>,
 }
 
-impl Index {
+impl SharedIndex {
     /// Returns the index with all entries of `tables`. It may also have newer ones.
-    pub(crate) async fn of(tables: &Tables) -> anyhow::Result<MutexGuard<'_, Self>> {
-        let mut index = tables.index.lock().await;
+    pub(crate) async fn updated(&self, tables: &Tables) -> anyhow::Result<MutexGuard<'_, Index>> {
+        let mut index = self.0.lock().await;
         let Range { start, end } = tables.entries;
         if index.entries.start != start {
             // The replica was pruned.
-            *index = Self {
+            *index = Index {
                 entries: start..start,
-                ..Self::default()
+                ..Index::default()
             };
         }
         if index.entries.end >= end {
@@ -103,7 +107,9 @@ impl Index {
         }
         Ok(index)
     }
+}
 
+impl Index {
     async fn extend(
         &mut self,
         tables: &Tables,

@@ -15,8 +15,10 @@ pub(crate) mod drift;
 pub(crate) mod fairness;
 mod groups;
 mod index;
+#[cfg(test)]
+mod tests;
 
-pub(crate) use index::Index;
+pub(crate) use index::SharedIndex;
 
 /// The records to analyse.
 #[derive(Args, Clone, Default)]

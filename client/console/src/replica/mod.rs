@@ -20,6 +20,8 @@ use tokio::task::block_in_place;
 
 pub(crate) mod rows;
 pub(crate) mod store;
+#[cfg(test)]
+mod tests;
 
 use crate::replica::rows::{Row, first_of, schema, table};
 use crate::replica::store::{Store, Stored};

@@ -12,16 +12,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use anyhow::{Context as _, bail};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
+use candor_storage::file;
 use datafusion::arrow::array::{AsArray as _, RecordBatch};
 use datafusion::arrow::datatypes::Schema;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
@@ -30,9 +31,6 @@ use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::WriterProperties;
 
 use crate::replica::rows::{Row, first_of, schema, table};
-
-/// Temporary files older than this are abandoned.
-const TEMP_FILE_AGE_MAX: Duration = Duration::from_hours(1);
 
 const TAIL_FILE: &str = "tail.parquet";
 
@@ -95,14 +93,12 @@ impl Store {
                 existing.trim()
             ),
             Err(_) => {
-                write_atomically(&name, ledger.as_bytes())
+                file::replace(&name, ledger.as_bytes())
                     .with_context(|| format!("`{display_path}`"))?;
             }
         }
         let folder = folder.join("segments");
         fs::create_dir_all(&folder).with_context(|| format!("`{}`", folder.display()))?;
-        // Errors are ignored because another process may be removing the same files.
-        let _ = remove_temp_files(&folder);
         let mut store = Self {
             folder,
             entries,
@@ -155,8 +151,8 @@ impl Store {
             remove_if_present(&self.folder.join(TAIL_FILE))?;
             // Write the digest first, so that a segment never exists without it.
             let digest = hex::encode(sha256_parts(&[&bytes]));
-            write_atomically(&self.path(first.0, "sha256"), digest.as_bytes())?;
-            write_atomically(&file, &bytes)?;
+            file::replace(&self.path(first.0, "sha256"), digest.as_bytes())?;
+            file::replace(&file, &bytes)?;
             anyhow::Ok(())
         };
         write().with_context(|| format!("cannot write `{}`", file.display()))
@@ -166,7 +162,7 @@ impl Store {
     pub(crate) fn write_tail(&self, first: Seq, rows: &RecordBatch) -> anyhow::Result<()> {
         let file = self.folder.join(TAIL_FILE);
         let write = || {
-            write_atomically(&file, &encode(rows)?)?;
+            file::replace(&file, encode(rows)?)?;
             // Another process may have completed this segment in the meantime.
             if self.path(first.0, "parquet").is_file() {
                 remove_if_present(&file)?;
@@ -225,7 +221,7 @@ impl Store {
         let nodes = tree.nodes().iter().map(|node| hex::encode(node.0));
         let lines: Vec<_> = [until.to_string()].into_iter().chain(nodes).collect();
         let name = self.removed_path();
-        write_atomically(&name, lines.join("\n").as_bytes())
+        file::replace(&name, lines.join("\n").as_bytes())
             .with_context(|| format!("cannot write `{}`", name.display()))?;
         for first in (start.0..until.0).step_by(usize::try_from(self.entries)?) {
             self.delete(first)?;
@@ -408,30 +404,6 @@ fn remove_if_present(path: &Path) -> io::Result<()> {
 
 fn column_names(schema: &Schema) -> Vec<&String> {
     schema.fields().iter().map(|field| field.name()).collect()
-}
-
-/// Writes a file atomically. The temporary file's name is random because several processes may
-/// share a replica.
-pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let temp = path.with_extension(format!("draft-{:016x}", rand::random::<u64>()));
-    let mut file = File::create(&temp)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&temp, path)?;
-    File::open(path.parent().unwrap_or(path))?.sync_all()
-}
-
-/// Removes the temporary files of processes that were killed.
-fn remove_temp_files(folder: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        let is_temp = entry.file_name().to_string_lossy().contains(".draft-");
-        let age = entry.metadata()?.modified()?.elapsed().unwrap_or_default();
-        if is_temp && age > TEMP_FILE_AGE_MAX {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
 }
 
 fn corrupt(path: &Path) -> String {

@@ -1,4 +1,4 @@
-//! What the retention rules would erase now, and soon.
+//! A forecast of the contents that the retention rules would erase now, and soon.
 
 use candor_ledger::time::Micros;
 use datafusion::arrow::array::RecordBatch;

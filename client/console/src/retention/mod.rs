@@ -18,6 +18,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) mod forecast;
 mod periods;
 pub(crate) mod schedule;
+#[cfg(test)]
+mod tests;
 
 use crate::replica::{CheckResult, Replica, now};
 use crate::sql::{Tables, number};

@@ -7,10 +7,10 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use candor_ledger::time::Micros;
+use candor_storage::file;
 use serde::{Deserialize, Serialize};
 
 use super::DAY_MICROS;
-use crate::replica::store::write_atomically;
 
 const FILE: &str = "retention-schedule.json";
 
@@ -70,7 +70,7 @@ impl State {
 
     pub(crate) fn write(&self, folder: &Path) -> anyhow::Result<()> {
         let path = folder.join(FILE);
-        write_atomically(&path, &serde_json::to_vec_pretty(self)?)
+        file::replace(&path, serde_json::to_vec_pretty(self)?)
             .with_context(|| format!("cannot write `{}`", path.display()))
     }
 

@@ -20,7 +20,7 @@ use datafusion::prelude::{
     DataFrame, ParquetReadOptions, SQLOptions, SessionConfig, SessionContext, col, lit,
 };
 use futures::TryStreamExt as _;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Semaphore;
 
 mod field;
 pub(crate) mod guard;
@@ -30,9 +30,10 @@ mod planner;
 #[cfg(test)]
 mod reference;
 pub(crate) mod saved;
+#[cfg(test)]
+mod tests;
 pub(crate) mod window;
 
-use crate::monitoring::Index;
 use crate::replica::Snapshot;
 use crate::replica::rows::schema;
 
@@ -58,10 +59,8 @@ pub(crate) struct Limits {
     pub(crate) time: Duration,
 }
 
-/// The state that all queries of one replica and tenant share: the memory pool, the file metadata
-/// cache and the index.
+/// The state that all queries of one replica share: the memory pool and the file metadata cache.
 pub(crate) struct Engine {
-    index: Arc<Mutex<Index>>,
     runtime: Arc<RuntimeEnv>,
     limits: Limits,
     permits: Arc<Semaphore>,
@@ -79,8 +78,6 @@ pub(crate) struct Scope {
 pub(crate) struct Tables {
     /// The sequence numbers of the snapshot's entries.
     pub(crate) entries: Range<u64>,
-    /// Use it through [`Index::of`].
-    pub(crate) index: Arc<Mutex<Index>>,
     context: SessionContext,
     limits: Limits,
     permits: Arc<Semaphore>,
@@ -90,7 +87,6 @@ impl Engine {
     pub(crate) fn new(limits: Limits) -> anyhow::Result<Self> {
         let runtime = RuntimeEnvBuilder::new().with_memory_limit(limits.memory_bytes, 1.0);
         Ok(Self {
-            index: Arc::default(),
             runtime: runtime.build_arc()?,
             limits,
             permits: Arc::new(Semaphore::new(CONCURRENT_QUERIES)),
@@ -111,10 +107,6 @@ impl Engine {
             .with_default_features()
             .with_optimizer_rules(planner::rules());
         let context = SessionContext::new_with_state(state.build());
-        let index = match (tenant, &scope) {
-            (Some(_), None) => Arc::clone(&self.index),
-            _ => Arc::default(),
-        };
         let schema = view_schema();
         let tail = snapshot.tail.iter().map(|batch| {
             let columns = batch.columns().iter().zip(schema.fields());
@@ -168,7 +160,6 @@ impl Engine {
         }
         Ok(Tables {
             entries: snapshot.first.0..snapshot.checkpoint.size().0,
-            index,
             context,
             limits: self.limits,
             permits: Arc::clone(&self.permits),

@@ -40,7 +40,7 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
     let (view, frame) = (console.view().await?, Frame::current());
     let selection = frame.range.selection(frame.param("model"));
     let judge = Judge::load(&view.tables, &view.snapshot, &console.folder).await?;
-    let rows = drift::measure(&view.tables, &judge.approvals, &selection).await?;
+    let rows = drift::measure(&view.tables, &console.index, &judge.approvals, &selection).await?;
     let (indexes, all) = indexes(&rows).context("the drift table lacks a column")?;
     let table = view.list(Listing {
         id: "rows",

@@ -40,6 +40,8 @@ mod search;
 mod session;
 mod storage;
 mod tasks;
+#[cfg(test)]
+mod tests;
 mod trace;
 mod unit;
 mod view;
@@ -47,7 +49,7 @@ mod view;
 use crate::bucket::recent::Uploader;
 use crate::governance::Summaries;
 use crate::listener::Listener;
-use crate::monitoring::Index;
+use crate::monitoring::SharedIndex;
 use crate::replica::{CheckResult, POLL_INTERVAL, Replica, now};
 use crate::sql::{Engine, Limits};
 use error::PageError;
@@ -86,6 +88,7 @@ const PREPARE_INTERVAL: Duration = Duration::from_secs(5);
 struct Console {
     replica: Replica,
     engine: Engine,
+    index: SharedIndex,
     /// The directory with the replica and the retention rules.
     folder: PathBuf,
     config: PathBuf,
@@ -125,44 +128,23 @@ pub(crate) struct ServerOptions {
 
 /// Serves until SIGTERM or Ctrl-C, and then lets the requests in flight finish.
 pub(crate) async fn serve(
-    options: ServerOptions,
+    mut options: ServerOptions,
     listener: Listener,
     link: bool,
 ) -> anyhow::Result<()> {
-    let ServerOptions {
-        replica,
-        folder,
-        config,
-        bucket,
-        provider,
-        outside,
-    } = options;
-    let tasks = tasks::Tasks::new(outside, &replica.client)?;
+    let bucket = options.bucket.take();
+    let console = Arc::new(Console::new(options, link)?);
     let mut stop = std::pin::pin!(candor_runtime::stop_signal()?);
     // The first refresh can take hours. It writes files atomically, so it can stop at any point.
     tokio::select! {
-        refreshed = replica.refresh() => refreshed?,
+        refreshed = console.replica.refresh() => refreshed?,
         () = &mut stop => return Ok(()),
     }
     let url = listener.url()?;
-    let sessions = Sessions::new(link);
-    match sessions.link() {
+    match console.sessions.link() {
         Some(code) => eprintln!("console     open {url}/sign-in?code={code}"),
         None => eprintln!("console     open {url}/ and sign in with a token"),
     }
-    let console = Arc::new(Console {
-        replica,
-        engine: Engine::new(LIMITS)?,
-        folder,
-        config,
-        sessions,
-        provider,
-        health: Mutex::default(),
-        summaries: tokio::sync::Mutex::default(),
-        analyses: fairness::Runs::default(),
-        submitted_forms: tokio::sync::Mutex::default(),
-        tasks,
-    });
     tasks::start(&console);
     let served = listener.serve(app(&console), stop);
     let follow = Arc::clone(&console);
@@ -248,6 +230,23 @@ async fn add_security_headers(mut response: Response) -> Response {
 }
 
 impl Console {
+    fn new(options: ServerOptions, link: bool) -> anyhow::Result<Self> {
+        Ok(Self {
+            tasks: tasks::Tasks::new(options.outside, &options.replica.client)?,
+            replica: options.replica,
+            engine: Engine::new(LIMITS)?,
+            index: SharedIndex::default(),
+            folder: options.folder,
+            config: options.config,
+            sessions: Sessions::new(link),
+            provider: options.provider,
+            health: Mutex::default(),
+            summaries: tokio::sync::Mutex::default(),
+            analyses: fairness::Runs::default(),
+            submitted_forms: tokio::sync::Mutex::default(),
+        })
+    }
+
     fn health(&self) -> Health {
         self.health
             .lock()
@@ -277,7 +276,7 @@ impl Console {
                 .map(|snapshot| snapshot.checkpoint.size());
             if size != prepared
                 && let Ok((view, ..)) = self.judged(|_| ()).await
-                && Index::of(&view.tables).await.is_ok()
+                && self.index.updated(&view.tables).await.is_ok()
             {
                 prepared = size;
             }

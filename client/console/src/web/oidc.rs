@@ -206,8 +206,7 @@ impl Provider {
             });
             settings.tokens = folder.join(&settings.tokens);
             let address = Url::parse(&settings.address).context("`address`")?;
-            let http = reqwest::Client::builder().timeout(TIMEOUT);
-            let http = http.redirect(reqwest::redirect::Policy::none());
+            let http = candor_runtime::client::builder().timeout(TIMEOUT);
             anyhow::Ok(Self {
                 settings,
                 address,

@@ -199,6 +199,16 @@ impl Sessions {
         session.filter(|session| session.since.elapsed() < SESSION_LIFETIME)
     }
 
+    /// Makes every session older.
+    #[cfg(test)]
+    pub(super) fn age(&self, by: Duration) {
+        let mut open = self.open.lock().expect("invariant: no test has panicked");
+        for session in open.values_mut() {
+            session.since -= by;
+            session.allowed -= by;
+        }
+    }
+
     fn set_allowed(&self, secret: &str, is_allowed: bool) {
         let Ok(mut open) = self.open.lock() else {
             return;

@@ -46,7 +46,7 @@ struct Page {
     outcome: Option<Outcome>,
     person: String,
     held: Option<Held>,
-    answered: Vec<Answered>,
+    answered: Vec<ClosedRequest>,
     today: String,
     guard: Guard,
     as_of: String,
@@ -74,7 +74,7 @@ struct Case {
     contents: &'static str,
 }
 
-struct Answered {
+struct ClosedRequest {
     id: String,
     time: String,
     received: String,
@@ -105,7 +105,7 @@ pub(super) async fn page(
         outcome: done.outcome(&console, &user),
         person: person.unwrap_or_default().to_owned(),
         held,
-        answered: answered_requests(&user.client, person).await?,
+        answered: closed_requests(&user.client, person).await?,
         today: day(now()),
         guard: Guard::new(&user),
         as_of: view.snapshot.as_of(),
@@ -113,7 +113,7 @@ pub(super) async fn page(
 }
 
 /// Records the answer in a case of its own, which names the person by pseudonym.
-pub(super) async fn answered(
+pub(super) async fn close_request(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
@@ -164,7 +164,10 @@ fn record_of(submission: &Submission) -> anyhow::Result<NewRecord> {
     })
 }
 
-async fn answered_requests(client: &Client, person: Option<&str>) -> anyhow::Result<Vec<Answered>> {
+async fn closed_requests(
+    client: &Client,
+    person: Option<&str>,
+) -> anyhow::Result<Vec<ClosedRequest>> {
     let search = Search {
         kind: Some("access".to_owned()),
         person: person.map(str::to_owned),
@@ -177,7 +180,7 @@ async fn answered_requests(client: &Client, person: Option<&str>) -> anyhow::Res
         let Subject::Decision(id) = &record.entry.subject else {
             return None;
         };
-        Some(Answered {
+        Some(ClosedRequest {
             id: id.clone(),
             time: format_time(record.entry.time),
             received: shown(record.text("received")),

@@ -62,7 +62,7 @@ const SERVED_SQL: &str = "
 #[template(path = "tasks/answers.html")]
 struct ListPage {
     query: String,
-    answers: Vec<Answer>,
+    answers: Vec<CachedOutput>,
     has_more: bool,
     as_of: String,
 }
@@ -71,7 +71,7 @@ struct ListPage {
 #[template(path = "tasks/answer.html")]
 struct AnswerPage {
     outcome: Option<Outcome>,
-    answer: Answer,
+    answer: CachedOutput,
     served: Table,
     history: Vec<Event>,
     guard: Guard,
@@ -79,7 +79,7 @@ struct AnswerPage {
 }
 
 /// A fingerprint's latest output.
-struct Answer {
+struct CachedOutput {
     fingerprint: String,
     output: String,
     model: Model,
@@ -117,7 +117,7 @@ pub(super) async fn list(
         "" => "TRUE".to_owned(),
         query => search(&user.client, query).await?,
     };
-    let mut answers = Answer::find(&view.tables, &user.client, &condition).await?;
+    let mut answers = CachedOutput::find(&view.tables, &user.client, &condition).await?;
     let has_more = answers.len() > LISTED_MAX;
     answers.truncate(LISTED_MAX);
     render(&ListPage {
@@ -153,7 +153,7 @@ pub(super) async fn page(
     }
     let condition = format!("subject = '{fingerprint}'");
     let (mut answers, history, served) = tokio::try_join!(
-        Answer::find(tables, client, &condition),
+        CachedOutput::find(tables, client, &condition),
         history(tables, client, &condition),
         tables.query(SERVED_SQL, bound, Some(COUNTED_MAX)),
     )?;
@@ -287,7 +287,7 @@ async fn history(tables: &Tables, client: &Client, condition: &str) -> anyhow::R
         .collect())
 }
 
-impl Answer {
+impl CachedOutput {
     /// Returns the newest answers that meet a condition: one more than a list shows.
     async fn find(tables: &Tables, client: &Client, condition: &str) -> anyhow::Result<Vec<Self>> {
         let sql = format!(

@@ -96,7 +96,7 @@ pub(super) fn routes() -> Router<Arc<Console>> {
     // Searches for a person are posted, so that the name stays out of the logs of proxies.
     Router::new()
         .route("/access-request", get(access::page).post(access::page))
-        .route("/access-request/answered", post(access::answered))
+        .route("/access-request/answered", post(access::close_request))
         .route("/erase", get(erase::page).post(erase::page))
         .route("/erase/confirm", post(erase::confirm))
         .route("/retention", get(retention::page).post(retention::hold))

@@ -6,10 +6,10 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::escape::escaped;
+use candor_storage::file;
 use serde::{Deserialize, Serialize};
 
 use super::submission::Fields;
-use crate::replica::store::write_atomically;
 
 const FILE: &str = "prices.toml";
 
@@ -49,7 +49,7 @@ impl Prices {
 
     pub(super) fn write(&self, folder: &Path) -> anyhow::Result<()> {
         let path = folder.join(FILE);
-        write_atomically(&path, toml::to_string(self)?.as_bytes())
+        file::replace(&path, toml::to_string(self)?.as_bytes())
             .with_context(|| format!("cannot write `{}`", path.display()))
     }
 

@@ -11,12 +11,12 @@ use axum::response::{IntoResponse as _, Response};
 use candor_client::Client;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::escape::escaped;
+use candor_storage::file;
 
 use super::record_task;
 use super::retention::Plan;
 use super::status::Status;
 use super::submission::{Fields, Guard, Outcome, Submission, require_erase_right};
-use crate::replica::store::write_atomically;
 use crate::retention::{FILE, PRESETS, Rule, Rules, schedule};
 use crate::web::error::{PageError, PageResult, render};
 use crate::web::session::User;
@@ -116,7 +116,7 @@ async fn save(
     for version in [former.as_slice(), text.as_bytes()] {
         let path = history.join(format!("{}.toml", digest(version)));
         if !version.is_empty() {
-            write_atomically(&path, version).with_context(unwritable)?;
+            file::replace(&path, version).with_context(unwritable)?;
         }
     }
     // Conditions stay out of the ledger, because they may name a person.
@@ -130,7 +130,7 @@ async fn save(
     });
     // In this order, no rule ever takes effect without its record.
     let entry = record_task(&client, "retention_rules_saved", fields).await?;
-    write_atomically(&folder.join(FILE), text.as_bytes()).with_context(unwritable)?;
+    file::replace(&folder.join(FILE), text.as_bytes()).with_context(unwritable)?;
     let (seq, actor) = (entry.seq(), &entry.entry.actor);
     let text = format!("The rules are saved. Recorded in entry {seq}, under the actor {actor}.");
     Ok(Outcome::new(Status::Ok, text))

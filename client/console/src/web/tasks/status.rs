@@ -15,7 +15,7 @@ pub(super) struct Item {
     pub(super) title: String,
     pub(super) status: Status,
     pub(super) evidence: String,
-    /// What to do unless the status is `Ok`.
+    /// The next step, unless the status is `Ok`.
     pub(super) next_step: &'static str,
     /// The URL and the text of a link to the details.
     pub(super) link: Option<(String, &'static str)>,

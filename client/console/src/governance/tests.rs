@@ -1,0 +1,128 @@
+#![allow(clippy::unwrap_used, reason = "test")]
+
+use std::time::Duration;
+
+use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
+use candor_records::mandate::{Answer, Question};
+use serde_json::{Value, json};
+
+use super::{Judge, Summaries};
+use crate::replica::Replica;
+use crate::testing::{Ledger, rows, tables, with_ledger};
+
+fn approve(ledger: &Ledger, subject: &str) {
+    let mandate = json!({
+        "requires": {"fields": ["prediction"]},
+        "bounds": [{"field": "confidence", "min": "0.8", "review_within_hours": 1}],
+        "authorities": [{"name": "desk", "decide": ["service"], "review": ["anna"]}],
+    });
+    ledger.add(json!({
+        "id": subject, "kind": "model", "by": "risk", "event": "deployment_approved",
+        "occurred": "2020-01-01", "mandate": mandate,
+    }));
+}
+
+fn decide(ledger: &Ledger, decisions: &Value) {
+    let good = json!({"model": "m", "model_version": "1", "prediction": "no", "confidence": 0.9});
+    ledger.add_all(&good, decisions);
+}
+
+/// Updates the summaries, and returns the cases that are governed, not evidenced and not governed.
+async fn verdicts(ledger: &Ledger, replica: &Replica, summaries: &mut Summaries) -> [String; 3] {
+    let (tables, snapshot) = (tables(replica).await, replica.snapshot().unwrap());
+    let judge = Judge::load(&tables, &snapshot, ledger.folder())
+        .await
+        .unwrap();
+    summaries.update(&judge, &tables, &snapshot).await.unwrap();
+    let mut verdicts = [const { String::new() }; 3];
+    for (answer, verdict) in Answer::ALL.into_iter().zip(&mut verdicts) {
+        let sql = format!("{} ORDER BY seq", summaries.newest(None, answer, 9));
+        let ids = rows(
+            &tables.query(&sql, Vec::new(), None).await.unwrap(),
+            "decision",
+        );
+        assert_eq!(
+            summaries.tally.count(None, answer),
+            u64::try_from(ids.len()).unwrap()
+        );
+        *verdict = ids.join(" ");
+    }
+    verdicts
+}
+
+#[test]
+fn verdicts_follow_later_records_approvers_and_the_passing_of_time() {
+    with_ledger(async |ledger| {
+        let mut summaries = Summaries::default();
+        let mut expect = async |step: &str, expected: [&str; 3]| {
+            let found = verdicts(&ledger, &ledger.replica().await, &mut summaries).await;
+            assert_eq!(found, expected, "{step}");
+        };
+        approve(&ledger, "model:m/1");
+        let decisions = json!([
+            {"id": "2021", "occurred": "2021-01-01"},
+            {"id": "2023", "occurred": "2023-01-01"},
+            {"id": "unsure", "confidence": 0.5},
+            {"id": "new", "model_version": "2", "occurred": "2021-01-01"},
+        ]);
+        decide(&ledger, &decisions);
+        ledger.add(json!({"id": "no-decision", "kind": "outcome"}));
+        expect("no list of approvers", ["", "2021 2023 unsure", "new"]).await;
+
+        ledger.write("approvers", "\u{feff}# Model risk\r\nrisk\r\n");
+        expect("approvers", ["2021 2023", "unsure", "new"]).await;
+
+        ledger.advance(Duration::from_hours(2));
+        approve(&ledger, "model:m/2");
+        expect(
+            "a missed review, a backdated approval",
+            ["2021 2023", "new", "unsure"],
+        )
+        .await;
+
+        let rollback = json!({"id": "model:m/1", "kind": "model", "event": "rollback", "occurred": "2022-01-01"});
+        ledger.add(rollback);
+        expect("a backdated withdrawal", ["2021", "new", "2023 unsure"]).await;
+
+        ledger.add(json!({"id": "2021", "kind": "review", "by": "bob"}));
+        expect(
+            "a review without authority",
+            ["", "new", "2023 unsure 2021"],
+        )
+        .await;
+
+        let year =
+            Micros::parse_typed("2023-01-01").unwrap()..=Micros::parse_typed("2024-01-01").unwrap();
+        let tally = summaries.tally_within(&year);
+        assert_eq!(
+            Answer::ALL.map(|it| tally.count(Some(Question::Approved), it)),
+            [0, 0, 1]
+        );
+    });
+}
+
+#[test]
+fn an_approval_that_was_pruned_is_not_evidenced() {
+    with_ledger(async |ledger| {
+        ledger.write("approvers", "risk");
+        approve(&ledger, "model:m/1");
+        while ledger.end() < Seq(64) {
+            ledger.add(json!({"id": "filler", "kind": "outcome"}));
+        }
+        decide(
+            &ledger,
+            &json!([{"id": "approved"}, {"id": "other", "model": "x"}]),
+        );
+        let (replica, mut summaries) = (ledger.replica().await, Summaries::default());
+        assert_eq!(
+            verdicts(&ledger, &replica, &mut summaries).await,
+            ["approved", "", "other"]
+        );
+        replica.remove(Seq(64)).unwrap();
+        assert_eq!(
+            verdicts(&ledger, &replica, &mut summaries).await,
+            ["", "approved other", ""]
+        );
+    });
+}

@@ -1,0 +1,183 @@
+#![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "test")]
+
+use std::fs;
+use std::path::Path;
+
+use candor_ledger::digest::sha256_parts;
+use candor_ledger::ids::Seq;
+use candor_test_support::mock::lock;
+use datafusion::arrow::array::RecordBatch;
+use serde_json::json;
+
+use super::rows::{Row, table};
+use super::store::{Store, encode};
+use super::{CheckResult, Replica};
+use crate::sql::Engine;
+use crate::testing::{Ledger, assert_contains, error_of, rows, tables, with_ledger};
+
+const SECOND_SEGMENT: &str = "segments/000000000064.parquet";
+
+/// Fills three segments and a part of the fourth.
+fn fill(ledger: &Ledger) {
+    for at in 0..200 {
+        ledger.add(json!({"id": format!("d{at}"), "prediction": "declined"}));
+    }
+}
+
+fn files(folder: &Path) -> Vec<(String, Vec<u8>)> {
+    let files = fs::read_dir(folder.join("segments")).unwrap();
+    let files = files.map(|file| {
+        let file = file.unwrap();
+        let name = file.file_name().into_string().unwrap();
+        (name, fs::read(file.path()).unwrap())
+    });
+    let mut files: Vec<_> = files.collect();
+    files.sort();
+    files
+}
+
+async fn checked(replica: &Replica) -> String {
+    match replica.check().await.unwrap() {
+        CheckResult::Valid(summary) => format!("valid: {summary}"),
+        CheckResult::Invalid(error) => format!("invalid: {error}"),
+    }
+}
+
+#[test]
+fn a_field_fills_its_column_only_if_it_has_the_type_and_other_tenants_are_hashes() {
+    with_ledger(async |ledger| {
+        let records = json!([
+            {"id": "a", "model": "m", "model_version": 3, "confidence": 0.25, "override": true,
+             "tokens": {"input": 7}, "policy": {"id": "p1"}, "occurred": "2020-01-02T03:04:05+01:00"},
+            {"id": "b", "model": ["m"], "confidence": "high", "override": "yes",
+             "tokens": {"input": -7}, "occurred": "yesterday", "content": "why"},
+            {"id": "model:credit/2", "kind": "model"},
+            {"id": "secret", "tenant": "other"},
+        ]);
+        ledger.add_all(&json!({}), &records);
+        ledger.erase("b", "why");
+        let snapshot = ledger.replica().await.snapshot().unwrap();
+        let engine = Engine::new(crate::REPORT_LIMITS).unwrap();
+        let tables = engine.tables(&snapshot, None, None).await.unwrap();
+        let sql = "SELECT *, hidden IS NOT NULL AND line IS NULL AS is_hash, \
+            COUNT(content) OVER (PARTITION BY content) AS same_content \
+            FROM entries WHERE seq BETWEEN 3 AND 7 ORDER BY seq";
+        let result = tables.query(sql, Vec::new(), None).await.unwrap();
+        let columns = "decision,model,model_version,confidence,overridden,tokens_input,policy,\
+            occurred,approver,is_hash,same_content";
+        let expected = [
+            "a,m,3,0.25,true,7,p1,2020-01-02T02:04:05Z,,false,0",
+            "b,,,,,,,,,false,2",
+            ",credit,2,,,,,,,false,0",
+            ",,,,,,,,,true,0",
+            "b,,,,,,,,dpo,false,2",
+        ];
+        assert_eq!(rows(&result, columns), expected);
+    });
+}
+
+#[test]
+fn an_interrupted_replica_resumes_to_the_same_bytes_and_has_each_entry_once() {
+    with_ledger(async |ledger| {
+        fill(&ledger);
+        ledger.replica().await;
+        let (folder, complete) = (ledger.folder(), files(ledger.folder()));
+        assert_eq!(complete.len(), 3 * 2 + 1);
+        // The process died between a digest and its segment.
+        for name in ["000000000128.parquet", "tail.parquet"] {
+            fs::remove_file(folder.join("segments").join(name)).unwrap();
+        }
+        let replica = ledger.replica_in(folder).await;
+        assert!(files(folder) == complete);
+        let sql = "SELECT COUNT(*) AS n, COUNT(DISTINCT decision) AS ids FROM decisions";
+        let counts = tables(&replica).await.query(sql, Vec::new(), None).await;
+        assert_eq!(rows(&counts.unwrap(), "n,ids"), ["200,200"]);
+        assert_contains(
+            &checked(&replica).await,
+            "valid: the 192 stored entries match",
+        );
+        assert!(matches!(replica.audit().await, Ok(CheckResult::Valid(_))));
+
+        assert_eq!(
+            Store::open(folder, &replica.ledger(), 500).unwrap().entries,
+            64
+        );
+        assert_contains(
+            &error_of(Store::open(folder, "other", 64)),
+            "holds a replica of",
+        );
+    });
+}
+
+#[test]
+fn a_changed_segment_is_detected_even_with_a_fitting_digest() {
+    with_ledger(async |ledger| {
+        fill(&ledger);
+        let replica = ledger.replica().await;
+        let segment = ledger.folder().join(SECOND_SEGMENT);
+        let mut flipped = fs::read(&segment).unwrap();
+        flipped[900] ^= 1;
+        fs::write(&segment, flipped).unwrap();
+        assert_contains(&error_of(replica.snapshot()), "64.parquet` is corrupt");
+        assert_contains(&checked(&replica).await, "64.parquet` is corrupt");
+
+        let lines = lock(&ledger.cluster).entries.clone();
+        let batch = |seqs: std::ops::Range<usize>, prediction: &str| {
+            let line = |line| {
+                str::from_utf8(line)
+                    .unwrap()
+                    .replace("declined", prediction)
+            };
+            let rows = lines[seqs]
+                .iter()
+                .map(|it| Row::disclosed(line(it)).unwrap());
+            table(Seq(64), &rows.collect::<Vec<_>>()).unwrap()
+        };
+        let (genuine, rewritten) = (batch(64..128, "declined"), batch(64..128, "approved"));
+        let mut columns = genuine.columns().to_vec();
+        let at = genuine.schema().index_of("prediction").unwrap();
+        columns[at] = rewritten.column(at).clone();
+        let other_column = RecordBatch::try_new(genuine.schema(), columns).unwrap();
+        for (rows, expected) in [
+            (other_column, "its columns do not match its entries"),
+            (genuine.slice(1, 63), "its columns do not match its entries"),
+            (genuine.slice(0, 63), "do not match the ledger"),
+            (batch(128..192, "declined"), "do not match the ledger"),
+            (rewritten, "do not match the ledger"),
+            (genuine, "valid: the 192 stored entries match"),
+        ] {
+            let bytes = encode(&rows).unwrap();
+            let digest = hex::encode(sha256_parts(&[&bytes]));
+            fs::write(segment.with_extension("sha256"), digest).unwrap();
+            fs::write(&segment, bytes).unwrap();
+            assert_contains(&checked(&replica).await, expected);
+        }
+    });
+}
+
+#[test]
+fn a_pruned_replica_stays_verifiable_and_says_what_it_lacks() {
+    with_ledger(async |ledger| {
+        fill(&ledger);
+        let replica = ledger.replica().await;
+        let segment = ledger.folder().join(SECOND_SEGMENT);
+        let bytes = fs::read(&segment).unwrap();
+        assert_eq!(replica.segment_end_before(Seq(63)), None);
+        let until = replica.segment_end_before(Seq(191)).unwrap();
+        replica.remove(until).unwrap();
+        // The process died before it had deleted this one.
+        fs::write(&segment, bytes).unwrap();
+        let replica = ledger.replica_in(ledger.folder()).await;
+        assert!(!segment.exists());
+        assert_contains(
+            &checked(&replica).await,
+            "valid: the 192 stored entries match",
+        );
+        assert!(matches!(replica.audit().await, Ok(CheckResult::Valid(_))));
+        assert_contains(
+            &replica.snapshot().unwrap().as_of(),
+            "excluding the first 128",
+        );
+        assert_eq!(tables(&replica).await.entries, 128..ledger.end().0);
+    });
+}

@@ -1,0 +1,159 @@
+#![allow(clippy::unwrap_used, reason = "test")]
+
+use candor_ledger::time::Micros;
+use serde_json::json;
+
+use super::forecast::Forecast;
+use super::schedule::{Run, Schedule, State};
+use super::{EXAMPLE, FILE, Rules};
+use crate::testing::{assert_contains, error_of, rows, tables, with_ledger};
+
+fn time(text: &str) -> Micros {
+    Micros::parse_typed(text).unwrap()
+}
+
+#[test]
+fn the_later_of_the_longest_minimum_and_the_shortest_maximum_applies() {
+    with_ledger(async |ledger| {
+        let minimums = [('a', 15), ('b', 5), ('c', 25)];
+        let maximums = [('x', 10), ('y', 30), ('z', 2)];
+        let all = [minimums, maximums].concat();
+        let rule = |rule @ &(name, days): &(char, u32)| {
+            let at_most = maximums.contains(rule);
+            format!(
+                "[[rule]]\nname = '{name}'\ndays = {days}\nat_most = {at_most}\n\
+                 where = \"purpose LIKE '%{name}%' -- a comment\"\n"
+            )
+        };
+        ledger.write(FILE, &all.iter().map(rule).collect::<String>());
+        let mut expected = Vec::new();
+        for subset in 0..1 << all.len() {
+            let chosen = all
+                .iter()
+                .enumerate()
+                .filter(|(at, _)| subset >> at & 1 == 1);
+            let names: String = chosen.map(|(_, (name, _))| *name).collect();
+            // The rules match one record, and the content belongs to another of its case.
+            let id = format!("case-{names}");
+            ledger.add(json!({"id": id, "kind": "tool", "purpose": names}));
+            ledger.add(json!({"id": id, "occurred": "2021-01-01", "content": id}));
+            let matching = |rules: [(char, u32); 3]| {
+                let rules = rules.into_iter().filter(|(name, _)| names.contains(*name));
+                rules.map(|(name, days)| (days, name)).collect::<Vec<_>>()
+            };
+            let longest = matching(minimums).into_iter().max();
+            let applying = longest.max(matching(maximums).into_iter().min());
+            if let Some((days, name)) = applying.filter(|(days, _)| *days <= 25) {
+                expected.push(format!("{id},{name},2021-01-{:02}T00:00:00Z", days + 1));
+            }
+        }
+        let tables = tables(&ledger.replica().await).await;
+        let rules = Rules::read(ledger.folder()).unwrap();
+        let due = rules.due(&tables, time("2021-01-26"), None).await.unwrap();
+        let mut due = rows(&due, "decision,rule,until");
+        due.sort();
+        expected.sort();
+        assert_eq!(due, expected);
+    });
+}
+
+#[test]
+fn held_contents_are_marked_erased_ones_are_not_due_and_bad_rules_are_refused() {
+    with_ledger(async |ledger| {
+        for id in ["due", "held", "lifted", "erased"] {
+            ledger.add(json!({"id": id, "occurred": "2001-01-01", "content": id}));
+        }
+        ledger.add(json!({"id": "no-content", "occurred": "2001-01-01"}));
+        ledger.erase("erased", "erased");
+        // Nodes take any action but `lift` for a hold.
+        let holds = json!([
+            {"id": "held", "action": "place"},
+            {"id": "lifted", "action": "set"},
+            {"id": "lifted", "action": "lift"},
+        ]);
+        ledger.add_all(&json!({"kind": "hold", "by": "legal"}), &holds);
+        let tables = tables(&ledger.replica().await).await;
+        let forecast = async |text: &str| {
+            ledger.write(FILE, text);
+            Forecast::of(&Rules::read(ledger.folder())?, &tables).await
+        };
+        let mistyped = "[[rule]]\npreset = 'nhs'\nwhere = \"category = 'laon'\"";
+        let found = forecast(&format!("\u{feff}{EXAMPLE}\r\n{mistyped}"))
+            .await
+            .unwrap();
+        assert_eq!(
+            rows(&found.records, "decision,held_by"),
+            ["due,", "held,legal", "lifted,"]
+        );
+        assert_eq!(
+            (found.total.due, found.total.held, found.total.soon),
+            (2, 1, 0)
+        );
+        assert_eq!(
+            found.warnings,
+            ["the rule `nhs` matches no entry: check its `where`"]
+        );
+        assert!(forecast("").await.unwrap().records.is_empty());
+
+        for (rule, expected) in [
+            ("preset = 'fca'\ndays = 30", "less than the 1827 days"),
+            ("preset = 'fda'", "unknown preset"),
+            ("name = 'a'", "needs `days`"),
+            ("days = 1", "needs a `name`"),
+            ("name = \"a'--\"\ndays = 1", "invalid rule name"),
+            ("name = 'a'\ndays = 1\nwehre = 'FALSE'", "unknown field"),
+            (
+                "name = 'a'\ndays = 1\nwhere = 'FALSE) OR (TRUE'",
+                "invalid `where`",
+            ),
+        ] {
+            assert_contains(
+                &error_of(forecast(&format!("[[rule]]\n{rule}")).await),
+                expected,
+            );
+        }
+    });
+}
+
+#[test]
+fn a_scheduled_run_is_repeated_hourly_until_it_succeeds() {
+    let schedule = Schedule {
+        every_days: 7,
+        hour: 3,
+        approver: "nightly".to_owned(),
+        acts_as: "console".to_owned(),
+        enabled_by: "dpo".to_owned(),
+        enabled_at: Micros(0),
+        entry: 0,
+        next: Micros(0),
+    };
+    let mut state = State {
+        schedule: Some(schedule),
+        runs: Vec::new(),
+    };
+    for (started, is_scheduled, error, next) in [
+        (
+            "2026-01-01T03:00:10Z",
+            true,
+            Some("down"),
+            "2026-01-01T04:00:10Z",
+        ),
+        ("2026-01-01T03:30:00Z", false, None, "2026-01-01T04:00:10Z"),
+        ("2026-01-01T04:00:20Z", true, None, "2026-01-08T03:00:00Z"),
+        ("2026-01-08T03:00:00Z", true, None, "2026-01-15T03:00:00Z"),
+    ] {
+        let run = Run {
+            started: time(started),
+            is_scheduled,
+            error: error.map(str::to_owned),
+            ..Run::default()
+        };
+        state.start(&run);
+        state.finish(&run);
+        assert_eq!(
+            state.schedule.as_ref().unwrap().next,
+            time(next),
+            "{started}"
+        );
+    }
+}

@@ -1,0 +1,254 @@
+#![allow(clippy::unwrap_used, reason = "test")]
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::window::{Source, Window};
+use super::{Engine, Limits, output, saved};
+use crate::testing::{Ledger, assert_contains, error_of, rows, tables, with_ledger};
+
+fn add_cases(ledger: &Ledger) {
+    let events = json!([
+        {"event": "deployment_approved", "occurred": "2020-01-01", "approver": "board"},
+        {"event": "retired", "occurred": "2022-01-01"},
+    ]);
+    let model = json!({"id": "model:credit/1", "kind": "model", "by": "risk"});
+    ledger.add_all(&model, &events);
+    let decisions = json!([
+        {"id": "early", "occurred": "2019-12-31T23:59:59Z", "policy": null, "content": "why"},
+        {"id": "fine", "occurred": "2021-01-01", "person": ledger.client.pseudonym("ann")},
+        {"id": "waits", "occurred": "2021-02-01", "review_required": true, "confidence": 0.5},
+        {"id": "changed", "occurred": "2021-03-01", "review_required": true},
+        {"id": "stated", "occurred": "2021-04-01", "override": true, "human_decision": "yes"},
+        // A time in the future counts as the time of recording.
+        {"id": "retired", "occurred": "2100-01-01"},
+        {"id": "foreign", "tenant": "other", "policy": null},
+    ]);
+    let credit =
+        json!({"model": "credit", "model_version": "1", "policy": "p", "prediction": "no"});
+    ledger.add_all(&credit, &decisions);
+    let others = json!([
+        {"id": "changed", "kind": "review", "action": "override", "prediction": "yes"},
+        {"id": "fine", "kind": "outcome", "action": "repaid"},
+        {"id": "fine", "kind": "hold", "action": "set"},
+        {"id": "fine", "kind": "hold", "action": "lift"},
+        {"id": "waits", "kind": "hold", "action": "place"},
+    ]);
+    ledger.add_all(&json!({}), &others);
+    ledger.erase("early", "why");
+    let rates = (0..20).map(|at| json!({"prediction": if at < 5 { "yes" } else { "no" }}));
+    let common = json!({"id": "many", "model": "rates", "policy": "p", "occurred": "2024-01-01"});
+    ledger.add_all(&common, &rates.collect());
+}
+
+fn add_calls(ledger: &Ledger) {
+    let tokens = json!({"input": 1000, "output": 100});
+    let calls = json!([
+        {"source_seq": 1, "latency_ms": 10, "served_from": "fresh", "status": "ok"},
+        {"source_seq": 2, "latency_ms": 30, "served_from": "exact", "tokens_saved": {"input": 3000}},
+        {"source_seq": 5, "latency_ms": 20, "status": "error", "error_type": "gateway-stopped"},
+    ]);
+    let call =
+        json!({"id": "c", "kind": "inference", "model": "llm", "source": "g", "tokens": tokens});
+    ledger.add_all(&call, &calls);
+    let semantic = json!([
+        {"span_id": "a", "semantic_result": "served", "cost_saved": 5},
+        {"span_id": "b", "semantic_result": "shadow", "cost": 5},
+        {"span_id": "c", "semantic_result": "no_agreement"},
+        {"span_id": "d", "semantic_result": "no_agreement"},
+        {"parent_span_id": "a", "semantic_role": "check", "cost": 2},
+        {"parent_span_id": "b", "semantic_role": "judge", "workflow": "judge", "cost": 0.5},
+        {"parent_span_id": "c", "semantic_role": "judge", "workflow": "judge"},
+        {"parent_span_id": "unknown", "semantic_role": "judge", "workflow": "judge", "cost": 7},
+        {"kind": "semantic_check", "semantic_result": "served", "verdict": "differs"},
+        {"kind": "semantic_check", "semantic_result": "served", "verdict": "agrees"},
+        {"kind": "semantic_block", "checks": 300, "failed_checks": 3, "false_hit_bound": 0.0256},
+    ]);
+    let desk = json!({"id": "s", "kind": "inference", "model": "desk", "workflow": "desk"});
+    ledger.add_all(&desk, &semantic);
+    ledger.advance(Duration::from_mins(11));
+    // Its predecessors may still be on their way.
+    ledger.add(json!({"id": "c", "kind": "api_call", "source": "g", "source_seq": 9}));
+}
+
+/// A saved query with its parameters, some columns, and their rows separated by spaces.
+#[rustfmt::skip]
+const RESULTS: [(&str, &str, &str); saved::ALL.len()] = [
+    ("cases model=credit since=2021-03-01 until=2021-04-01", "decision", "stated changed"),
+    ("person person=ann", "kind,action", "hold,lift hold,set outcome,repaid decision,"),
+    ("model-decisions model=credit version=1 since=2025-05-14 until=2025-05-14", "decision,late", "retired,false"),
+    ("anomalies", "decision", "c waits"),
+    ("calls-by-hour", "hour,calls,failed", "2025-05-14T10:00:00Z,11,1"),
+    ("latency", "model,calls,half", "llm,3,20.0"),
+    ("cache", "model,calls,from_the_cache,tokens_in,cost", "desk,8,0,,14.5 llm,3,1,3000,"),
+    ("savings input=1000 output=10000 model=llm", "percent,paid,saved", "33.3,4.0,4.0"),
+    ("completeness", "recorded,numbered,missing,without_outcome", "3,5,2,1"),
+    ("without-approval", "model,decisions,calls", "rates,20,0 credit,2,0 desk,0,8 llm,0,3"),
+    ("without-policy", "decision,late", "early,true"),
+    ("waiting-for-review", "decision", "waits"),
+    ("overrides", "decision,before,after", "changed,no,yes stated,no,yes"),
+    ("approval-rates", "model,prediction,share", "rates,no,0.75 rates,yes,0.25"),
+    ("model-changes", "event,stated_by,actor", "retired,,risk deployment_approved,board,risk"),
+    ("holds", "decision", "waits"),
+    ("erased", "decision,approver,reason", "early,dpo,gdpr-17"),
+    ("counts until=2021-12-31", "kind,records,recorded_late", "decision,5,5 model,1,1"),
+    ("drill until=2019-12-31", "decision,occurred,late", "early,2019-12-31T23:59:59Z,true"),
+    ("semantic-savings", "route,searches,semantic_hits,checking_calls,net_saved,calls_without_a_price", "desk,4,1,3,2.5,1"),
+    ("semantic-checks", "route,checks,wrong,failed_percent", "desk,2,1,50.0"),
+    ("semantic-blocks", "route,checks,failed,bound_percent", "desk,300,3,2.56"),
+];
+
+fn params<'p>(pairs: impl IntoIterator<Item = &'p str>) -> Vec<(String, String)> {
+    let pairs = pairs.into_iter().map(|pair| pair.split_once('=').unwrap());
+    let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    pairs.collect()
+}
+
+#[test]
+fn every_saved_query_gives_the_known_result() {
+    with_ledger(async |ledger| {
+        add_cases(&ledger);
+        add_calls(&ledger);
+        let tables = tables(&ledger.replica().await).await;
+        for (query, (request, columns, expected)) in saved::ALL.into_iter().zip(RESULTS) {
+            let mut words = request.split(' ');
+            assert_eq!(words.next(), Some(query.name));
+            let params = query.bind(&ledger.client, &params(words)).unwrap();
+            let result = tables.query(query.sql, params, None).await.unwrap();
+            assert_eq!(rows(&result, columns).join(" "), expected, "{request}");
+        }
+        for (name, param, expected) in [
+            ("cases", "persn=ann", "has no parameter `persn`"),
+            ("cases", "since=2021-02-30", "invalid `since`"),
+            ("person", "person= ", "missing parameter `person`"),
+            ("savings", "input=2,5", "invalid `input`"),
+        ] {
+            let bound = saved::find(name)
+                .unwrap()
+                .bind(&ledger.client, &params([param]));
+            assert_contains(&error_of(bound), expected);
+        }
+    });
+}
+
+#[test]
+fn a_statement_can_only_read_the_tables_and_within_limits() {
+    with_ledger(async |ledger| {
+        let replica = ledger.replica().await;
+        let tables = tables(&replica).await;
+        let (file, copy) = (
+            ledger.write("a.csv", "a\n1\n"),
+            ledger.folder().join("b.csv"),
+        );
+        let (file, target) = (file.display(), copy.display());
+        let mut doubling = "WITH t0 AS (SELECT 1 AS n)".to_owned();
+        for (last, next) in (0..40).zip(1..) {
+            let union = format!("SELECT * FROM t{last} UNION SELECT * FROM t{last}");
+            write!(doubling, ", t{next} AS ({union})").unwrap();
+        }
+        for (sql, expected) in [
+            ("DROP VIEW decisions", "DDL not supported"),
+            (
+                "SET datafusion.execution.batch_size = 1",
+                "Statement not supported",
+            ),
+            (
+                &format!("COPY (SELECT 1) TO '{target}'"),
+                "DML not supported",
+            ),
+            (
+                &format!("CREATE EXTERNAL TABLE t STORED AS CSV LOCATION '{file}'"),
+                "DDL not",
+            ),
+            (&format!("SELECT * FROM '{file}'"), "not found"),
+            ("SELECT repeat('x', 9)", "Invalid function"),
+            (
+                &format!("SELECT 1{}", " + 1".repeat(3_000)),
+                "more than the limit",
+            ),
+            (
+                &format!("{doubling} SELECT n FROM t40"),
+                "more than 1000 subqueries",
+            ),
+            ("SELEC 1", "Expected: an SQL statement"),
+        ] {
+            let error = error_of(tables.query(sql, Vec::new(), None).await);
+            assert_eq!(error.matches(expected).count(), 1, "{error}");
+        }
+        assert!(!copy.exists());
+
+        let terms: Vec<_> = (0..400).map(|at| format!("first_entry = {at}")).collect();
+        let deep = format!(
+            "SELECT COUNT(*) AS n FROM copy WHERE {}",
+            terms.join(" OR ")
+        );
+        assert_eq!(
+            rows(&tables.query(&deep, Vec::new(), None).await.unwrap(), "n"),
+            ["1"]
+        );
+
+        let limits = Limits {
+            memory_bytes: 1 << 20,
+            time: Duration::from_mins(10),
+        };
+        let (engine, snapshot) = (Engine::new(limits).unwrap(), replica.snapshot().unwrap());
+        let small = engine.tables(&snapshot, None, None).await.unwrap();
+        let large = small.query("SELECT * FROM range(1000000)", Vec::new(), None);
+        assert_contains(&error_of(large.await), "exceeds 1 MiB");
+    });
+}
+
+#[test]
+fn recorded_and_typed_text_is_never_sql_a_pattern_or_a_formula() {
+    with_ledger(async |ledger| {
+        let texts = [
+            "=1+1",
+            "+1",
+            "-1",
+            "@a",
+            "\tb",
+            "100%_Sure",
+            "a,\"b\"",
+            "' OR ''='",
+        ];
+        for text in texts {
+            ledger.add(json!({"id": "d", "prediction": text, "a": [{"b": text}]}));
+        }
+        let tables = tables(&ledger.replica().await).await;
+        let sql = "SELECT field(line, 'a.0.b') AS text, -1 AS number FROM decisions ORDER BY seq";
+        let csv = output::csv(&tables.query(sql, Vec::new(), None).await.unwrap()).unwrap();
+        let expected = "text,number\n'=1+1,-1\n'+1,-1\n'-1,-1\n'@a,-1\n'\tb,-1\n100%_Sure,-1\n\
+            \"a,\"\"b\"\"\",-1\n' OR ''=',-1\n";
+        assert_eq!(String::from_utf8(csv).unwrap(), expected);
+
+        let sql = "SELECT seq FROM decisions WHERE prediction = $text";
+        let found = tables.query(sql, params(["text=' OR ''='"]), None).await;
+        assert_eq!(rows(&found.unwrap(), "seq"), ["10"]);
+
+        // All rows have the same kind, so the other columns must decide their order.
+        for (filter, offset, expected, total) in [
+            ("", 0, "10 9 8", 8),
+            ("", 3, "7 6 5", 8),
+            ("", 6, "4 3", 8),
+            ("%_SURE", 0, "8", 1),
+            ("_", 0, "8", 1),
+            ("' OR ''='", 0, "10", 1),
+            ("\\", 0, "", 0),
+        ] {
+            let window = Window {
+                sort: Some((1, false)),
+                filter,
+                offset,
+                rows: 3,
+            };
+            let source = Source::Sql("SELECT seq, kind, prediction FROM decisions", Vec::new());
+            let (page, count) = tables.window(source, &window).await.unwrap();
+            assert_eq!(
+                (&*rows(&page, "seq").join(" "), count),
+                (expected, Some(total))
+            );
+        }
+    });
+}
