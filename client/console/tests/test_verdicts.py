@@ -225,7 +225,9 @@ class Verdicts(unittest.TestCase):
         self.await_text("/findings?answer=yes", "reviewed")
         form = {"id": "reviewed", "reviewer": "anna", "action": "confirm", "form": "1"}
         page = self.get("/case", {**form, "prediction": "", "reason": "", "token": self.token()})
-        self.assertRegex(text(page), "anna confirmed the decision recorded by service")
+        self.assertRegex(
+            text(page), r"anna confirmed the decision \S+ entry \d+ recorded by service"
+        )
         self.await_text("/findings", "`service` may not review")
 
     def test_periods_go_by_when_a_decision_occurred(self) -> None:
