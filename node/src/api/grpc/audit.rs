@@ -16,7 +16,6 @@ use candor_proto::audit_v1::{
     ResolveFingerprintRequest, ResolveFingerprintResponse, get_receipt_request, range_item,
 };
 use candor_proto::error_metadata;
-use tonic::{Request, Response, Status};
 
 use super::cache::{ProofOptions, refused};
 use super::call::Call;
@@ -414,42 +413,8 @@ fn range_item_for(call: &Call, line: Vec<u8>) -> Result<RangeItem, ApiError> {
     Ok(RangeItem { item: Some(item) })
 }
 
-macro_rules! methods {
-    ($($name:ident($request:ty) -> $response:ty;)*) => {
-        #[tonic::async_trait]
-        impl<E: Env> AuditService for super::Service<E> {
-            $(async fn $name(
-                &self,
-                request: Request<$request>,
-            ) -> Result<Response<$response>, Status> {
-                let method = concat!("/candor.audit.v1.AuditService/", stringify!($name));
-                self.handle(request, method, async |api, call, message| {
-                    api.$name(call, message).await
-                })
-                .await
-            })*
-        }
-
-        impl<E: Env> Api<E> {
-            /// Handles an audit request that another node forwarded.
-            pub(super) async fn forwarded_audit(
-                &self,
-                method: &str,
-                call: &Call,
-                message: Bytes,
-            ) -> Option<Result<Bytes, ApiError>> {
-                $(if method == concat!("/candor.audit.v1.AuditService/", stringify!($name)) {
-                    return Some(super::relay(call, method, message, async |message| {
-                        self.$name(call, message).await
-                    }).await);
-                })*
-                None
-            }
-        }
-    };
-}
-
 methods! {
+    impl AuditService in "candor.audit.v1", forwarded by forwarded_audit;
     attest(AttestRequest) -> AttestResponse;
     get_entry(GetEntryRequest) -> GetEntryResponse;
     get_receipt(GetReceiptRequest) -> GetReceiptResponse;

@@ -19,7 +19,6 @@ use candor_proto::cache_v1::{
     SupersedeResponse, Superseded, Withheld, WithheldReason, Written, get_result,
     reinstate_response, revoke_response, set_result, supersede_model_response, supersede_response,
 };
-use tonic::{Request, Response, Status};
 
 use super::Api;
 use super::call::Call;
@@ -607,42 +606,8 @@ pub(super) fn unexpected(outcome: &dyn Debug) -> ApiError {
     ApiError::new(ErrorCode::Internal, "unexpected outcome for this operation")
 }
 
-macro_rules! methods {
-    ($($name:ident($request:ty) -> $response:ty;)*) => {
-        #[tonic::async_trait]
-        impl<E: Env> CacheService for super::Service<E> {
-            $(async fn $name(
-                &self,
-                request: Request<$request>,
-            ) -> Result<Response<$response>, Status> {
-                let method = concat!("/candor.cache.v1.CacheService/", stringify!($name));
-                self.handle(request, method, async |api, call, message| {
-                    api.$name(call, message).await
-                })
-                .await
-            })*
-        }
-
-        impl<E: Env> Api<E> {
-            /// Handles a cache request that another node forwarded.
-            pub(super) async fn forwarded_cache(
-                &self,
-                method: &str,
-                call: &Call,
-                message: Bytes,
-            ) -> Option<Result<Bytes, ApiError>> {
-                $(if method == concat!("/candor.cache.v1.CacheService/", stringify!($name)) {
-                    return Some(super::relay(call, method, message, async |message| {
-                        self.$name(call, message).await
-                    }).await);
-                })*
-                None
-            }
-        }
-    };
-}
-
 methods! {
+    impl CacheService in "candor.cache.v1", forwarded by forwarded_cache;
     get(GetRequest) -> GetResponse;
     batch_get(BatchGetRequest) -> BatchGetResponse;
     get_as_of(GetAsOfRequest) -> GetAsOfResponse;

@@ -19,7 +19,6 @@ use candor_proto::cluster_v1::{
     TransferLeadershipRequest, TransferLeadershipResponse, UpgradeRulesRequest,
     UpgradeRulesResponse,
 };
-use tonic::{Request, Response, Status};
 
 use super::call::Call;
 use super::{Api, convert};
@@ -420,26 +419,9 @@ fn member(node: &Node) -> Result<NewMember, ApiError> {
     })
 }
 
-macro_rules! methods {
-    ($($name:ident($request:ty) -> $response:ty;)*) => {
-        #[tonic::async_trait]
-        impl<E: Env> ClusterService for super::Service<E> {
-            $(async fn $name(
-                &self,
-                request: Request<$request>,
-            ) -> Result<Response<$response>, Status> {
-                // The leader rejects these calls when forwarded: they must be sent to it directly.
-                let method = concat!("/candor.cluster.v1.ClusterService/", stringify!($name));
-                self.handle(request, method, async |api, call, message| {
-                    api.$name(call, message).await
-                })
-                .await
-            })*
-        }
-    };
-}
-
+// The leader rejects these calls when forwarded: they must be sent to it directly.
 methods! {
+    impl ClusterService in "candor.cluster.v1";
     get_status(GetStatusRequest) -> GetStatusResponse;
     get_identity(GetIdentityRequest) -> GetIdentityResponse;
     get_policy(GetPolicyRequest) -> GetPolicyResponse;

@@ -16,7 +16,7 @@ use candor_proto::cluster_v1::{
 };
 use candor_proto::raft_v1::ForwardRequest;
 use prost::Message as _;
-use tonic::{Code, Request, Response, Status};
+use tonic::Code;
 use zeroize::Zeroizing;
 
 use super::Api;
@@ -201,25 +201,8 @@ fn keyset_id(bytes: &[u8]) -> Result<KeySetId, ApiError> {
     id.map_err(|_| ApiError::field("keyset_id", "expected 32 bytes"))
 }
 
-macro_rules! methods {
-    ($($name:ident($request:ty) -> $response:ty;)*) => {
-        #[tonic::async_trait]
-        impl<E: Env> KeyService for super::Service<E> {
-            $(async fn $name(
-                &self,
-                request: Request<$request>,
-            ) -> Result<Response<$response>, Status> {
-                let method = concat!("/candor.cluster.v1.KeyService/", stringify!($name));
-                self.handle(request, method, async |api, call, message| {
-                    api.$name(call, message).await
-                })
-                .await
-            })*
-        }
-    };
-}
-
 methods! {
+    impl KeyService in "candor.cluster.v1";
     get_keys(GetKeysRequest) -> GetKeysResponse;
     install_keys(InstallKeysRequest) -> InstallKeysResponse;
     test_keys(TestKeysRequest) -> TestKeysResponse;

@@ -4,6 +4,9 @@
 //! Each method is a plain function on [`Api`] that takes an authorized [`call::Call`] and a
 //! request. It does not know whether a client sent the request or another node forwarded it.
 
+#[macro_use]
+mod methods;
+
 mod access_trail;
 mod admission;
 mod archive;

@@ -19,7 +19,6 @@ use candor_proto::record_v1::{
     AddResult, BatchAddRequest, BatchAddResponse, Content, EraseRequest, EraseResponse,
     FindRequest, FindResponse, ReadContentRequest, ReadContentResponse, RecordItem,
 };
-use tonic::{Request, Response, Status};
 
 use super::cache::{ProofOptions, batch_size, is_proved, item_error, require_local_leader};
 use super::call::Call;
@@ -424,42 +423,8 @@ fn matches_filters(line: &[u8], filters: &[(Index, String)]) -> Result<bool, Api
     Ok(filters.iter().all(|name| names.contains(name)))
 }
 
-macro_rules! methods {
-    ($($name:ident($request:ty) -> $response:ty;)*) => {
-        #[tonic::async_trait]
-        impl<E: Env> RecordService for super::Service<E> {
-            $(async fn $name(
-                &self,
-                request: Request<$request>,
-            ) -> Result<Response<$response>, Status> {
-                let method = concat!("/candor.record.v1.RecordService/", stringify!($name));
-                self.handle(request, method, async |api, call, message| {
-                    api.$name(call, message).await
-                })
-                .await
-            })*
-        }
-
-        impl<E: Env> Api<E> {
-            /// Handles a record request that another node forwarded.
-            pub(super) async fn forwarded_record(
-                &self,
-                method: &str,
-                call: &Call,
-                message: Bytes,
-            ) -> Option<Result<Bytes, ApiError>> {
-                $(if method == concat!("/candor.record.v1.RecordService/", stringify!($name)) {
-                    return Some(super::relay(call, method, message, async |message| {
-                        self.$name(call, message).await
-                    }).await);
-                })*
-                None
-            }
-        }
-    };
-}
-
 methods! {
+    impl RecordService in "candor.record.v1", forwarded by forwarded_record;
     batch_add(BatchAddRequest) -> BatchAddResponse;
     find(FindRequest) -> FindResponse;
     read_content(ReadContentRequest) -> ReadContentResponse;
