@@ -1,6 +1,7 @@
 //! A node's storage: the Raft log, the ledger files, and the state derived from the ledger.
 
 mod aliases;
+mod cache;
 pub(crate) mod holds;
 pub mod position;
 pub mod queries;

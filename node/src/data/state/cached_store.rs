@@ -5,12 +5,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use candor_ledger::rules::{Key, ViewError};
 
-use super::cache::Cache;
 use super::filter::{BitPositions, BloomFilter};
 use super::store::{
-    Change, Lookup, Pair, SharedBytes, StateStore, StateStoreError, add_checksum, verify_checksum,
+    Change, OVERHEAD_BYTES, Pair, SharedBytes, StateStore, StateStoreError, add_checksum,
+    verify_checksum,
 };
 use super::{Claim, MemoryLimits};
+use crate::data::cache::Cache;
+
+type RecordCache = Cache<SharedBytes, Option<SharedBytes>>;
 
 /// One store, with the cache and Bloom filter that serve most reads.
 ///
@@ -18,8 +21,9 @@ use super::{Claim, MemoryLimits};
 /// would make this node decide differently from the others.
 pub(super) struct CachedStore {
     store: Arc<dyn StateStore>,
-    /// Records as the store holds them. A key in the write buffer is never read from here.
-    cache: Mutex<Cache>,
+    /// Records as the store holds them, and their absence. A key in the write buffer is never read
+    /// from here.
+    cache: Mutex<RecordCache>,
     /// Every subject in the store or in the write buffer.
     subjects: BloomFilter,
     /// The claim of the store's contents; `None` before the first flush.
@@ -43,18 +47,15 @@ impl CachedStore {
         if Key::is_subject(key) && !self.subjects.may_contain(key) {
             return Ok(None);
         }
-        let cached = lock(&self.cache).get(key);
-        match cached {
-            Lookup::Nothing => return Ok(None),
-            Lookup::Record(record) => return Ok(Some(record)),
-            Lookup::Unknown => {}
+        if let Some(record) = lock(&self.cache).get(key) {
+            return Ok(record);
         }
         let record = self.guarded(|store| {
             let stored = store.get(key)?;
             let record = stored.as_deref().map(|stored| verify_checksum(key, stored));
             Ok(record.transpose()?.map(Arc::from))
         })?;
-        lock(&self.cache).put(&Arc::from(key), record.clone());
+        cache_record(&mut lock(&self.cache), &Arc::from(key), record.clone());
         Ok(record)
     }
 
@@ -121,7 +122,7 @@ impl CachedStore {
         // Indexes are read by range, which bypasses the cache.
         let changes = changes.iter();
         for (key, record) in changes.filter(|(key, _)| Key::indexed_entry(key).is_none()) {
-            cache.put(key, record.clone());
+            cache_record(&mut cache, key, record.clone());
         }
     }
 
@@ -130,7 +131,7 @@ impl CachedStore {
     }
 
     pub(super) fn cache_bytes(&self) -> usize {
-        lock(&self.cache).bytes()
+        lock(&self.cache).weight()
     }
 
     pub(super) fn failed(&self) -> Option<StateStoreError> {
@@ -153,6 +154,11 @@ impl CachedStore {
         };
         result.map_err(|error| ViewError(self.fail(error).0))
     }
+}
+
+fn cache_record(cache: &mut RecordCache, key: &SharedBytes, record: Option<SharedBytes>) {
+    let bytes = key.len() + record.as_ref().map_or(0, |record| record.len()) + OVERHEAD_BYTES;
+    cache.insert(key, record, bytes);
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -26,7 +26,6 @@
 //! stops reading the store and rebuilds too.
 
 mod adapter;
-mod cache;
 mod cached_store;
 mod check;
 mod claim;

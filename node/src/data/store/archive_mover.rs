@@ -122,7 +122,7 @@ impl<D: Disk> Mover<D> {
         let path = names::index(&stem);
         if disk.read(&path).ok().flatten().as_ref() != Some(&index) {
             disk.write_durable(&path, &index, MODE_PUBLIC)?;
-            locked(&archived.indexes).remove(first);
+            locked(&archived.indexes).remove(&first);
             locked(&archived.remote()?.blocks).clear();
             archived.read_index(disk, first)?;
             tracing::warn!(file = path, "rebuilt an index from the archive");
@@ -215,7 +215,7 @@ impl<D: Disk> Mover<D> {
         archived.size.store(end, Ordering::Release);
         drop(no_marker_or_repair);
         let index = Arc::new(archived.read_index(disk, first)?.0);
-        locked(&archived.indexes).insert(first, index, 1);
+        locked(&archived.indexes).insert(&first, index, 1);
         disk.remove_file(&names::offsets(first))?;
         match first {
             0 => write_notice(disk)?,

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::ids::{Seq, TreeSize};
 
-use super::archive::cache::Cache;
 use super::archive::{ArchiveStatus, DOWNLOADS_MAX, Output, Remote, object};
 use super::files::LedgerFiles;
 use super::lengths::bytes_of;
 use super::locks::locked;
 use super::{ArchiveError, LedgerReader, StoreError, names};
+use crate::data::cache::Cache;
 use crate::env::{Disk, Objects};
 
 /// The number of blocks that one request fetches for a scan: 2 MiB of entries.
@@ -132,7 +132,7 @@ impl<D: Disk> LedgerFiles<D> {
         let remote = self.archived.remote()?;
         let start = index.blocks.get(index.position(from));
         let start = start.map_or(from, |block| block.entries.start);
-        let block = locked(&remote.blocks).get(start);
+        let block = locked(&remote.blocks).get(&start);
         let block = block.ok_or(ArchiveError::NotLoaded {
             seq: from,
             is_scan: until > from + 1,
@@ -167,7 +167,7 @@ impl<D: Disk> LedgerFiles<D> {
         let turn = (archived.number(first) + at / SCAN_BLOCKS) % DOWNLOADS_MAX;
         let turn = remote.downloads.get(turn);
         let _turn = turn.expect("invariant: below the length").lock().await;
-        if locked(&remote.blocks).get(wanted.entries.start).is_some() {
+        if locked(&remote.blocks).get(&wanted.entries.start).is_some() {
             return Ok(());
         }
         let bytes = archived.download(&stem, wanted.bytes.start..last.bytes.end);
@@ -190,7 +190,10 @@ impl<D: Disk> LedgerFiles<D> {
                 continue;
             };
             let weight = entries.iter().map(|it| it.len() + ENTRY_OVERHEAD).sum();
-            locked(&remote.blocks).insert(block.entries.start, Arc::new(entries), weight);
+            let mut cache = locked(&remote.blocks);
+            cache.insert(&block.entries.start, Arc::new(entries), weight);
+            // Counts as a read, so that the next blocks cannot evict this one before its reader comes.
+            cache.get(&block.entries.start);
         }
         Ok(())
     }

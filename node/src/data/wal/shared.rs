@@ -20,7 +20,7 @@ pub(super) struct SharedLog<D: Disk> {
     /// Held only for in-memory operations, never across a disk call. It is locked before the job
     /// sender, so that jobs are queued in the order in which they changed the state.
     pub(super) state: Mutex<LogContents<D>>,
-    /// Has its own lock, because the caller that wakes the writer still holds `state`, and the
+    /// Locked separately, because the caller that wakes the writer still holds `state`, and the
     /// writer would wake only to block.
     hint: Mutex<Option<Bytes>>,
     writes: Mutex<WriteTimes>,

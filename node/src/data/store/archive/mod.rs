@@ -15,7 +15,6 @@
 //! [`ArchiveError::NotLoaded`]; a caller that can wait uses `LedgerReader::fetching`.
 //! The entries that apply and the sealer read are also in the index, and never need the archive.
 
-pub(super) mod cache;
 pub(super) mod index;
 pub(super) mod object;
 
@@ -25,12 +24,12 @@ use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use candor_ledger::time::Micros;
 
-use self::cache::Cache;
 use self::index::Index;
 pub(crate) use self::index::Output;
 use super::lengths::{bytes_of, u64_of};
 use super::locks::{locked, read_locked, write_locked};
 use super::{ArchiveError, StoreError, names};
+use crate::data::cache::Cache;
 use crate::env::{Disk, MODE_PUBLIC, Objects};
 
 /// The number of indexes held in memory, of about 15 kB each.
@@ -66,7 +65,7 @@ pub(super) struct Archived {
     /// The number of archived entries. It grows before the local files are deleted.
     pub(super) size: AtomicU64,
     pub(super) files: RwLock<Vec<ArchivedFile>>,
-    pub(super) indexes: Mutex<Cache<Arc<Index>>>,
+    pub(super) indexes: Mutex<Cache<u64, Arc<Index>>>,
     pub(super) remote: OnceLock<Remote>,
     pub(super) health: Mutex<Health>,
 }
@@ -83,7 +82,7 @@ pub(super) struct ArchivedFile {
 pub(super) struct Remote {
     pub(super) objects: Arc<dyn Objects>,
     /// The entries of recently fetched blocks, by their first entry.
-    pub(super) blocks: Mutex<Cache<Arc<Vec<Vec<u8>>>>>,
+    pub(super) blocks: Mutex<Cache<u64, Arc<Vec<Vec<u8>>>>>,
     /// Readers of neighbouring blocks take the same lock, so they share one download.
     pub(super) downloads: [futures::lock::Mutex<()>; DOWNLOADS_MAX],
 }
@@ -156,12 +155,12 @@ impl Archived {
 
     /// Returns the index of an archived file.
     pub(super) fn index<D: Disk>(&self, disk: &D, first: u64) -> Result<Arc<Index>, StoreError> {
-        let cached = locked(&self.indexes).get(first);
+        let cached = locked(&self.indexes).get(&first);
         if let Some(index) = cached {
             return Ok(index);
         }
         let index = Arc::new(self.read_index(disk, first)?.0);
-        locked(&self.indexes).insert(first, Arc::clone(&index), 1);
+        locked(&self.indexes).insert(&first, Arc::clone(&index), 1);
         Ok(index)
     }
 
