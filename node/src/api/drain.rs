@@ -1,4 +1,4 @@
-//! Closes connections that clients keep open during a shutdown.
+//! Closes connections that clients keep open during a shutdown, or open and never use.
 //!
 //! A draining server waits for its calls, but some never finish: a health watch, a reflection
 //! stream, a client that has stopped reading. Each keeps the ledger and its state open, so a
@@ -6,11 +6,12 @@
 
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
+use tokio::time::Sleep;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
@@ -20,6 +21,9 @@ pub use self::{Closable as Bound, ConnectionCloser as Cut, wait_for_stop as rais
 
 /// How long calls may continue after the node starts draining.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
+
+/// The length of the bytes that open an HTTP/2 connection. No timeout of hyper runs before them.
+const PREFACE_LEN: usize = 24;
 
 /// Closes the connections of one listener shortly after the node starts draining.
 #[derive(Clone)]
@@ -38,7 +42,11 @@ impl ConnectionCloser {
     /// Wraps a connection so that this closer can close it.
     pub fn wrap<S>(&self, stream: S) -> Closable<S> {
         let closed = Box::pin(self.close.clone().cancelled_owned());
-        Closable { stream, closed }
+        Closable {
+            stream,
+            closed,
+            preface: None,
+        }
     }
 
     /// Runs a server, and closes its wrapped connections once the grace period is over.
@@ -65,9 +73,17 @@ pub async fn wait_for_stop(mut stopping: watch::Receiver<bool>) {
 pub struct Closable<S> {
     stream: S,
     closed: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// The number of bytes that must still arrive, and their deadline.
+    preface: Option<(usize, Pin<Box<Sleep>>)>,
 }
 
 impl<S> Closable<S> {
+    /// Makes reads fail unless the client's first bytes arrive within `timeout`.
+    pub(super) fn with_deadline(mut self, timeout: Duration) -> Self {
+        self.preface = Some((PREFACE_LEN, Box::pin(tokio::time::sleep(timeout))));
+        self
+    }
+
     /// Fails if the connection has been closed, and otherwise registers the task to be woken when
     /// it is.
     fn check_open(&mut self, context: &mut Context<'_>) -> io::Result<()> {
@@ -86,7 +102,18 @@ impl<S: AsyncRead + Unpin> AsyncRead for Closable<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.check_open(context)?;
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        let before = buffer.filled().len();
+        let read = Pin::new(&mut self.stream).poll_read(context, buffer);
+        if let Some((missing, deadline)) = &mut self.preface {
+            *missing = missing.saturating_sub(buffer.filled().len() - before);
+            if *missing == 0 {
+                self.preface = None;
+            } else if read.is_pending() {
+                ready!(deadline.as_mut().poll(context));
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+        }
+        read
     }
 }
 

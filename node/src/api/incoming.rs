@@ -15,6 +15,11 @@ use crate::env::Listener;
 const HANDSHAKES_MAX: usize = 1_024;
 /// Limits how long one connection can occupy a handshake slot.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time in which a connection must begin to send, and deliver the headers of each HTTP/1 request.
+/// It is longer than the idle timeouts of common clients and load balancers, so that they close first.
+pub(super) const HEADER_TIMEOUT: Duration = Duration::from_mins(2);
+/// The time between the pings that detect a silent HTTP/2 client.
+pub(super) const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// Delay after an accept error, such as too many open files.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -34,7 +39,7 @@ pub(super) fn incoming<L: Listener>(
         // Run handshakes concurrently, so that a stalled one does not block the others.
         .buffer_unordered(HANDSHAKES_MAX)
         .filter_map(|secured| async { secured })
-        .map(move |stream| Ok(closer.wrap(stream)))
+        .map(move |stream| Ok(closer.wrap(stream).with_deadline(HEADER_TIMEOUT)))
         .boxed()
 }
 

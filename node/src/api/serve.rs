@@ -19,7 +19,7 @@ use crate::api::drain::ConnectionCloser;
 pub use crate::api::drain::wait_for_stop;
 use crate::api::grpc::{Api, MESSAGE_LEN_MAX as CLIENT_MESSAGE_LEN_MAX, Service};
 use crate::api::http;
-use crate::api::incoming::incoming;
+use crate::api::incoming::{PING_INTERVAL, incoming};
 use crate::api::peer::PeerRequestHandler;
 use crate::cluster::members::Cluster;
 use crate::cluster::peers::{MESSAGE_LEN_MAX as PEER_MESSAGE_LEN_MAX, PeerApi, WINDOW};
@@ -54,7 +54,7 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
     let limit = CLIENT_MESSAGE_LEN_MAX;
     let mut clients = Server::builder()
         .max_concurrent_streams(4_096)
-        .http2_keepalive_interval(Some(Duration::from_secs(20)))
+        .http2_keepalive_interval(Some(PING_INTERVAL))
         .add_service(health)
         .add_service(
             CacheServiceServer::new(Service(Arc::clone(api)))

@@ -4,27 +4,21 @@
 //! Checkpoints and hash tiles contain no secrets and are public. Entry bundles contain the entries
 //! of all tenants, so they require the `audit-all` right.
 
+mod connections;
 mod tiles;
 
 use std::sync::Arc;
 
-use axum::Router;
-use axum::extract::connect_info::Connected;
-use axum::extract::{ConnectInfo, State as Shared};
+use axum::extract::State as Shared;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::serve::IncomingStream;
+use axum::{Extension, Router};
+use candor_proto::tls::Caller;
 use serde_json::json;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::Code;
-use tonic::transport::server::Connected as _;
-
-use candor_proto::tls::{Caller, Stream as Secure};
-use futures::StreamExt as _;
 
 use crate::api::access::METRICS;
-use crate::api::drain::Closable;
 use crate::api::grpc::Api;
 use crate::api::incoming::Incoming;
 use crate::env::Env;
@@ -45,14 +39,8 @@ pub async fn serve<E: Env>(
         .route("/checkpoint", get(tiles::newest_checkpoint::<E>))
         .route("/checkpoint/{size}", get(tiles::checkpoint::<E>))
         .route("/tile/{*path}", get(tiles::tile::<E>))
-        .with_state(api)
-        .into_make_service_with_connect_info::<ConnectionInfo>();
-    let served = axum::serve(Accept(incoming), routes)
-        .with_graceful_shutdown(stop)
-        .await;
-    if let Err(error) = served {
-        tracing::error!(problem = %error, "the HTTP server failed");
-    }
+        .with_state(api);
+    connections::serve(incoming, routes, stop).await;
 }
 
 async fn readyz<E: Env>(Shared(api): Shared<Arc<Api<E>>>) -> Response {
@@ -66,7 +54,7 @@ async fn readyz<E: Env>(Shared(api): Shared<Arc<Api<E>>>) -> Response {
 
 async fn metrics<E: Env>(
     Shared(api): Shared<Arc<Api<E>>>,
-    ConnectInfo(ConnectionInfo(caller)): ConnectInfo<ConnectionInfo>,
+    Extension(caller): Extension<Caller>,
     headers: HeaderMap,
 ) -> Response {
     // Without TLS the node listens on loopback only, so the caller is local.
@@ -124,39 +112,4 @@ fn authorize_request<E: Env>(
     let authorization = headers.get(header::AUTHORIZATION);
     let authorization = authorization.and_then(|header| header.to_str().ok());
     api.authorize(route, authorization, caller).map(drop)
-}
-
-/// The TLS identity of a connection's client.
-#[derive(Clone)]
-struct ConnectionInfo(Caller);
-
-impl<S> Connected<IncomingStream<'_, Accept<S>>> for ConnectionInfo
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    fn connect_info(stream: IncomingStream<'_, Accept<S>>) -> Self {
-        Self(stream.io().connect_info())
-    }
-}
-
-struct Accept<S>(Incoming<S>);
-
-impl<S> axum::serve::Listener for Accept<S>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    type Io = Closable<Secure<S>>;
-    type Addr = ();
-
-    async fn accept(&mut self) -> (Self::Io, Self::Addr) {
-        match self.0.next().await {
-            Some(Ok(stream)) => (stream, ()),
-            // The stream of connections never ends.
-            Some(Err(_)) | None => std::future::pending().await,
-        }
-    }
-
-    fn local_addr(&self) -> std::io::Result<Self::Addr> {
-        Ok(())
-    }
 }

@@ -3,14 +3,15 @@
 
 use std::sync::Arc;
 
-use axum::extract::{ConnectInfo, State as Shared};
+use axum::Extension;
+use axum::extract::State as Shared;
 use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Response};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::tile::{TileId, TileKind, push_to_bundle};
 use candor_proto::tls::Caller;
 
-use super::{ConnectionInfo, PLAIN, authorize_request, error_response};
+use super::{PLAIN, authorize_request, error_response};
 use crate::api::access::ENTRY_TILES;
 use crate::api::grpc::Api;
 use crate::env::Env;
@@ -75,7 +76,7 @@ fn note_response<E: Env>(
 /// Handles `/tile/...`. The path is not percent-decoded, so an escaped variant matches no tile.
 pub(super) async fn tile<E: Env>(
     Shared(api): Shared<Arc<Api<E>>>,
-    ConnectInfo(ConnectionInfo(caller)): ConnectInfo<ConnectionInfo>,
+    Extension(caller): Extension<Caller>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Response {
