@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use candor_ledger::export::check::Bound;
 use candor_ledger::signature::Algorithm;
+use candor_runtime::duration;
 use clap::{Subcommand, ValueEnum};
 
 use crate::index_args::IndexArgs;
@@ -192,12 +193,12 @@ pub struct LedgerArgs {
 
     /// With a `witnessed` policy: accept entries that are not witnessed yet, if they span at most
     /// this much ledger time, such as `5m`. A ledger that is in use always has some.
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) max_unwitnessed: Option<Duration>,
 
     /// Reject a ledger whose latest checkpoint is older than this by the local clock, such as `10m`
     /// or `2h`. An active log signs at least one checkpoint per minute.
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) max_age: Option<Duration>,
 
     /// Use only the reference parser and rules, without fast paths or compact tables.
@@ -313,31 +314,6 @@ fn parse_end(text: &str) -> Result<Bound, String> {
 const INVALID_BOUND: &str =
     "expected a sequence number, or a UTC time such as 2026-05-14 or 2026-05-14T10:00:00Z";
 
-/// Parses a duration written as an integer and a unit, such as `10m`.
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let unit_at = text
-        .find(|c: char| !c.is_ascii_digit())
-        .unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit_at);
-    let unit_s = match unit {
-        "d" => 86_400,
-        "h" => 3_600,
-        "m" => 60,
-        "s" => 1,
-        _ => return Err(INVALID_DURATION.to_owned()),
-    };
-    let seconds = number
-        .parse()
-        .ok()
-        .and_then(|number: u64| number.checked_mul(unit_s));
-    seconds
-        .map(Duration::from_secs)
-        .ok_or_else(|| INVALID_DURATION.to_owned())
-}
-
-const INVALID_DURATION: &str =
-    "expected an integer followed by `d`, `h`, `m` or `s`, such as `10m`";
-
 /// The exit status section of the help text.
 pub const EXIT_STATUS: &str = "\
 Exit status:
@@ -350,3 +326,34 @@ Exit status:
 
 Each verdict is `proved`, `refuted` or `not proved`. Anything that could not be checked is
 never reported as `proved`.";
+
+#[cfg(all(test, feature = "watch"))]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Result<Command, clap::Error> {
+        #[derive(clap::Parser)]
+        struct Program {
+            #[command(subcommand)]
+            command: Command,
+        }
+        let words = ["candor-audit"].into_iter().chain(line.split(' '));
+        clap::Parser::try_parse_from(words).map(|Program { command }| command)
+    }
+
+    #[test]
+    fn every_duration_flag_takes_the_common_grammar() {
+        let expected = Duration::from_mins(90);
+        let ledger = parse("ledger dir --trust policy --max-age 1h30m --max-unwitnessed 90min");
+        let Ok(Command::Ledger(args)) = &ledger else {
+            panic!("{ledger:?}");
+        };
+        assert_eq!([args.max_age, args.max_unwitnessed], [Some(expected); 2]);
+        let interval = |text| match parse(&format!("watch --state s --init n --interval {text}")) {
+            Ok(Command::Watch(args)) => Some(args.interval),
+            _ => None,
+        };
+        let parsed = ["1h30m", "5400", "0", "0s", "1.5"].map(interval);
+        assert_eq!(parsed, [Some(expected), Some(expected), None, None, None]);
+    }
+}

@@ -25,7 +25,7 @@ enum State {
 }
 
 impl Recomputation {
-    /// Has the replay report false runs, unless `skip` is set.
+    /// Makes the replay report false runs, unless `skip` is set.
     pub(crate) fn attach(replay: &mut Replay<'_>, skip: bool) -> Self {
         if skip {
             replay.remark("the index was not recomputed (--skip-index)".to_owned());

@@ -3,8 +3,8 @@
 //! Responses are trusted no more than files are: entries are replayed, hash tiles are compared with
 //! recomputed hashes, and both are verified against checkpoints that the policy accepts.
 
+use std::error::Error;
 use std::path::Path;
-use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -19,12 +19,13 @@ use candor_ledger::tile::{
 };
 use candor_ledger::tree::NodeHash;
 use candor_ledger::verify::{Fault, Finding};
-
-use rustls::crypto::aws_lc_rs;
-use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
+use candor_runtime::{Backoff, client};
+use reqwest::Url;
+use reqwest::redirect::Policy;
+use tokio::runtime::Runtime;
 
 use crate::progress::Progress;
-use crate::read::{self, ReadError};
+use crate::read::ReadError;
 use crate::records::{Checked, Records};
 
 /// Attempts per request. The delay between them doubles each time.
@@ -32,14 +33,14 @@ const ATTEMPTS: u32 = 6;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(30);
 const HASH_LEN: usize = 32;
-/// A bundle of all public CA certificates is about 220 KB.
-const CA_LEN_MAX: usize = 4 << 20;
+const REDIRECTS_MAX: usize = 10;
 
 /// An HTTP client for one log.
 pub(crate) struct Remote {
     prefix: String,
     token: Option<String>,
-    agent: ureq::Agent,
+    http: reqwest::Client,
+    runtime: Runtime,
 }
 
 /// Replays every entry of a log up to its newest checkpoint.
@@ -120,19 +121,28 @@ impl Remote {
         token: Option<String>,
         tls: Option<&TlsFiles>,
     ) -> Result<Self, ReadError> {
-        let mut settings = ureq::Agent::config_builder()
-            .http_status_as_error(false)
-            .timeout_global(Some(TIMEOUT));
-        if let Some(files) = tls {
-            settings = settings.tls_config(tls_config(&files.ca)?);
-        } else if prefix.starts_with("https://") {
+        let failed = |error: &dyn Error| ReadError::new(Path::new(prefix), describe(error));
+        let url = Url::parse(prefix).map_err(|error| failed(&error))?;
+        if url.scheme() == "https" && tls.is_none() {
             let message = "an https URL requires a CA certificate: pass --ca";
             return Err(ReadError::new(Path::new(prefix), message));
         }
+        let http = client::builder_for(&url, tls.map(|files| files.ca.as_path()));
+        // Static mirrors redirect. The token is not sent on to another host or port.
+        let http = http
+            .map_err(|error| failed(&error))?
+            .redirect(Policy::limited(REDIRECTS_MAX));
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
         Ok(Self {
             prefix: prefix.trim_end_matches('/').to_owned(),
             token,
-            agent: settings.build().into(),
+            http: http
+                .timeout(TIMEOUT)
+                .build()
+                .map_err(|error| failed(&error))?,
+            runtime: runtime.map_err(|error| failed(&error))?,
         })
     }
 
@@ -167,48 +177,38 @@ impl Remote {
 
     /// Fetches a path with retries. Returns `None` for a 404 response.
     fn get(&self, path: &str, len_max: usize) -> Result<Option<Vec<u8>>, ReadError> {
-        let mut delay = RETRY_DELAY;
-        for _ in 1..ATTEMPTS {
-            match self.try_get(path, len_max) {
-                Err(FetchError::Transient(_)) => thread::sleep(delay),
-                Err(FetchError::Permanent(message)) => return Err(self.read_error(path, &message)),
+        let mut backoff = Backoff::new(RETRY_DELAY, Duration::MAX);
+        let mut attempts = 1..ATTEMPTS;
+        loop {
+            match self.runtime.block_on(self.try_get(path, len_max)) {
+                Err(FetchError::Transient(_)) if attempts.next().is_some() => {
+                    thread::sleep(backoff.next_delay());
+                }
+                Err(FetchError::Transient(message) | FetchError::Permanent(message)) => {
+                    return Err(self.read_error(path, &message));
+                }
                 Ok(body) => return Ok(body),
             }
-            delay *= 2;
         }
-        self.try_get(path, len_max).map_err(|error| match error {
-            FetchError::Transient(message) | FetchError::Permanent(message) => {
-                self.read_error(path, &message)
-            }
-        })
     }
 
-    fn try_get(&self, path: &str, len_max: usize) -> Result<Option<Vec<u8>>, FetchError> {
-        let transient = |error: ureq::Error| FetchError::Transient(error.to_string());
-        let mut request = self.agent.get(format!("{}/{path}", self.prefix));
+    async fn try_get(&self, path: &str, len_max: usize) -> Result<Option<Vec<u8>>, FetchError> {
+        let transient =
+            |error: reqwest::Error| FetchError::Transient(describe(&error.without_url()));
+        let mut request = self.http.get(format!("{}/{path}", self.prefix));
         if let Some(token) = &self.token {
-            request = request.header("authorization", format!("Bearer {token}"));
+            request = request.bearer_auth(token);
         }
-        let mut response = request.call().map_err(transient)?;
+        let response = request.send().await.map_err(transient)?;
         let status = response.status().as_u16();
-        let limit = u64::try_from(len_max).unwrap_or(u64::MAX);
-        let mut body = || {
-            response
-                .body_mut()
-                .with_config()
-                .limit(limit.saturating_add(1))
-                .read_to_vec()
-        };
+        let body = client::read_body(response, len_max);
         match status {
-            200 => {
-                let body = body().map_err(transient)?;
-                if body.len() > len_max {
-                    return Err(FetchError::Permanent(format!(
-                        "exceeds the limit of {len_max} bytes"
-                    )));
-                }
-                Ok(Some(body))
-            }
+            200 => match body.await.map_err(transient)? {
+                None => Err(FetchError::Permanent(format!(
+                    "exceeds the limit of {len_max} bytes"
+                ))),
+                body => Ok(body),
+            },
             404 => Ok(None),
             401 | 403 => Err(FetchError::Permanent(
                 "access denied: pass a token with the `audit-all` right (--token-file), or \
@@ -217,9 +217,8 @@ impl Remote {
             )),
             status => {
                 // A node explains its errors, such as an archive that it cannot read.
-                let json = body()
-                    .ok()
-                    .and_then(|body| serde_json::from_slice(&body).ok());
+                let body = body.await.ok().flatten();
+                let json = body.and_then(|body| serde_json::from_slice(&body).ok());
                 let json: serde_json::Value = json.unwrap_or_default();
                 let message = json.get("message").and_then(serde_json::Value::as_str);
                 let detail = message.map_or(String::new(), |message| format!(": {message}"));
@@ -236,21 +235,10 @@ impl Remote {
     }
 }
 
-fn tls_config(ca: &Path) -> Result<TlsConfig, ReadError> {
-    let text = read::text(ca, CA_LEN_MAX)?;
-    let certificates: Vec<_> = parse_pem(text.as_bytes())
-        .filter_map(|item| match item {
-            Ok(PemItem::Certificate(certificate)) => Some(certificate),
-            _ => None,
-        })
-        .collect();
-    if certificates.is_empty() {
-        return Err(ReadError::new(ca, "no PEM certificate found"));
-    }
-    Ok(TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(&certificates))
-        .unversioned_rustls_crypto_provider(Arc::new(aws_lc_rs::default_provider()))
-        .build())
+/// Returns an error with its causes, which say why a request failed.
+fn describe(error: &dyn Error) -> String {
+    let causes = std::iter::successors(error.source(), |&cause| cause.source());
+    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }
 
 enum FetchError {

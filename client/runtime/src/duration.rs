@@ -37,7 +37,20 @@ pub fn parse(text: &str) -> Result<Duration, String> {
 
 /// Like [`parse`], but rejects zero.
 pub fn parse_positive(text: &str) -> Result<Duration, String> {
-    match parse(text)? {
+    parse(text).and_then(positive)
+}
+
+/// Like [`parse`], for a flag that also takes a bare number of seconds.
+pub fn parse_or_seconds(text: &str) -> Result<Duration, String> {
+    match text.parse::<u64>() {
+        Ok(seconds) => parse(&format!("{seconds}s")),
+        Err(_) => parse(text),
+    }
+}
+
+/// Rejects zero.
+pub fn positive(duration: Duration) -> Result<Duration, String> {
+    match duration {
         Duration::ZERO => Err("the duration must be greater than zero".to_owned()),
         duration => Ok(duration),
     }

@@ -18,7 +18,7 @@ const IMMUTABLE: &str = "max-age=31536000, immutable";
 /// One node's HTTP port.
 struct Node {
     prefix: String,
-    agent: ureq::Agent,
+    http: reqwest::Client,
 }
 
 /// An HTTP response.
@@ -31,19 +31,18 @@ struct Response {
 
 impl Node {
     fn of(cluster: &Cluster) -> Self {
-        let settings = ureq::Agent::config_builder().http_status_as_error(false);
         Self {
             prefix: format!("http://{}", cluster.http_address(1)),
-            agent: settings.build().into(),
+            http: reqwest::Client::builder().no_proxy().build().unwrap(),
         }
     }
 
     fn get(&self, path: &str, token: Option<&str>) -> Response {
-        let mut request = self.agent.get(format!("{}/{path}", self.prefix));
+        let mut request = self.http.get(format!("{}/{path}", self.prefix));
         if let Some(token) = token {
             request = request.header("authorization", format!("Bearer {token}"));
         }
-        let mut reply = request.call().unwrap();
+        let reply = wait(async { request.send().await.unwrap() });
         let header = |name| {
             reply
                 .headers()
@@ -54,12 +53,7 @@ impl Node {
             status: reply.status().as_u16(),
             kind: header("content-type").unwrap_or_default(),
             cache: header("cache-control").unwrap_or_default(),
-            body: reply
-                .body_mut()
-                .with_config()
-                .limit(1 << 25)
-                .read_to_vec()
-                .unwrap(),
+            body: wait(reply.bytes()).unwrap().into(),
         }
     }
 
@@ -117,6 +111,11 @@ impl Node {
         }
         entries
     }
+}
+
+/// Blocks on a future, because the independent reader is not asynchronous.
+fn wait<T>(future: impl Future<Output = T>) -> T {
+    tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(future))
 }
 
 impl TileReader for Node {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use candor_ledger::note::{KeyKind, VerifierKey};
+use candor_runtime::duration;
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -81,10 +82,11 @@ pub struct WatchArgs {
     #[arg(long, value_name = "FILE", group = "work", requires = "listen")]
     pub(crate) logs: Vec<PathBuf>,
 
-    /// The number of seconds between requests for new entries. A head to cosign ends the pause.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
-    interval: u32,
+    /// The pause between requests for new entries, such as `30s`. A bare number is seconds. A head to
+    /// cosign ends the pause.
+    #[arg(long, value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = |text: &str| duration::parse_or_seconds(text).and_then(duration::positive))]
+    pub(crate) interval: Duration,
 
     /// Verify the ledger up to its newest checkpoint, and exit.
     #[arg(long, requires = "sources", conflicts_with = "listen")]
@@ -93,12 +95,6 @@ pub struct WatchArgs {
     /// Exit when standard input closes, so that the watcher never outlives its parent.
     #[arg(long, hide = true)]
     pub(crate) exit_with_stdin: bool,
-}
-
-impl WatchArgs {
-    pub(crate) fn interval(&self) -> Duration {
-        Duration::from_secs(self.interval.into())
-    }
 }
 
 /// Parses the verifier key with which a log signs.

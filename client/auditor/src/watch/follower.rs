@@ -30,7 +30,7 @@ use super::replayed::{Position, Replayed};
 use super::rules;
 use super::source::Source;
 use super::spool::SpoolReader;
-use super::state_dir::{StateDir, sync_dir};
+use super::state_dir::StateDir;
 use super::store::Store;
 use crate::misbehaviour::seal_fault;
 
@@ -215,7 +215,8 @@ impl Follower {
             return Err(WatchError::Source(problem).into());
         }
         self.check_pins(&signed)?;
-        sync_dir(&self.dir.path("replay")).map_err(WatchError::damaged)?;
+        candor_storage::file::sync_directory(&self.dir.path("replay"))
+            .map_err(WatchError::damaged)?;
         self.store.put(SIGNED_KEY, Some(signed.note.clone().into()));
         self.store.commit().map_err(WatchError::from)?;
         self.signed = Some(signed.clone());

@@ -14,9 +14,9 @@ use candor_client::{TlsFiles, tls_from_environment};
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::Outcome;
+use candor_runtime::{Backoff, stop_signal};
 use serde_json::json;
 use tokio::runtime::Runtime;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::Output;
 use crate::args::watch::WatchArgs;
@@ -135,10 +135,10 @@ fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
         let keys = witness_keys(args, &log_keys)?;
         let witness = keys.map(|keys| Witness::open(keys, log_keys, ledger, shared));
         let router = server::router(witness.transpose()?, metrics);
-        listen(args, address, router, &runtime)?;
+        listen(address, args.allow_plaintext, router, &runtime)?;
     }
     if let Some(follower) = &mut follower {
-        follow(follower, &alarms, &woken, args.interval())?;
+        follow(follower, &alarms, &woken, args.interval)?;
     }
     // The metrics keep the alarm visible, and other logs are still witnessed.
     runtime.block_on(std::future::pending())
@@ -152,14 +152,11 @@ fn runtime() -> std::io::Result<Runtime> {
 /// Ends the process on Ctrl-C or SIGTERM. Nothing needs saving: the state survives a crash.
 fn exit_on_signal(runtime: &Runtime) -> std::io::Result<()> {
     let _guard = runtime.enter();
-    for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
-        let mut signal = signal(kind)?;
-        runtime.spawn(async move {
-            if signal.recv().await.is_some() {
-                std::process::exit(0);
-            }
-        });
-    }
+    let stop = stop_signal()?;
+    runtime.spawn(async move {
+        stop.await;
+        std::process::exit(0)
+    });
     Ok(())
 }
 
@@ -237,13 +234,14 @@ fn source(args: &WatchArgs, runtime: &Runtime) -> Result<Source, WatchError> {
     Source::nodes(&args.sources, token, tls, runtime.handle())
 }
 
+/// Starts the server, and returns its address.
 fn listen(
-    args: &WatchArgs,
     address: SocketAddr,
+    allow_plaintext: bool,
     router: axum::Router,
     runtime: &Runtime,
-) -> Result<(), WatchError> {
-    if !address.ip().is_loopback() && !args.allow_plaintext {
+) -> Result<SocketAddr, WatchError> {
+    if !address.ip().is_loopback() && !allow_plaintext {
         return Err(WatchError::Fatal(format!(
             "{address} is not a loopback address, and the watcher serves plain HTTP: put a TLS \
              proxy in front of it, and pass --allow-plaintext if that is on another host"
@@ -253,9 +251,14 @@ fn listen(
     let listener = runtime.block_on(tokio::net::TcpListener::bind(address));
     let listener = listener.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
-    runtime.spawn(axum::serve(listener, router).into_future());
+    runtime.spawn(candor_runtime::server::serve(
+        listener,
+        None,
+        router,
+        std::future::pending(),
+    ));
     eprintln!("candor-audit: listening on http://{address}");
-    Ok(())
+    Ok(address)
 }
 
 /// Follows the ledger until it misbehaves.
@@ -266,7 +269,7 @@ fn follow(
     interval: Duration,
 ) -> Result<(), WatchError> {
     let origin = follower.ledger.origin.clone();
-    let (mut retry, mut is_reported) = (RETRY_MIN, false);
+    let (mut backoff, mut is_reported) = (Backoff::new(RETRY_MIN, RETRY_MAX), false);
     while alarms.explanation(&origin).is_none() {
         match follower.catch_up(alarms) {
             Ok(()) => {
@@ -274,15 +277,17 @@ fn follow(
                     let (origin, size) = (escaped(&origin), position.signed.checkpoint.size);
                     eprintln!("candor-audit: following {origin}: {size} entries are verified");
                 }
-                (retry, is_reported) = (RETRY_MIN, true);
+                backoff.reset();
+                is_reported = true;
                 // Both a timeout and a request for a newer head lead to the next round.
                 let _ = woken.recv_timeout(interval);
             }
             Err(error @ WatchError::Fatal(_)) => return Err(error),
             Err(error) => {
+                let retry = backoff.next_delay();
                 eprintln!("candor-audit: {error}; retrying in {retry:?}");
                 std::thread::sleep(retry);
-                (retry, is_reported) = ((retry * 2).min(RETRY_MAX), false);
+                is_reported = false;
             }
         }
     }
@@ -330,4 +335,30 @@ fn once(follower: &mut Follower, alarms: &Alarms, output: Output) -> Result<u8, 
     page.outcome(outcome);
     read::print(&page.text);
     Ok(outcome.exit_code())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+    use std::io::{Read as _, Write as _};
+
+    use super::*;
+
+    #[test]
+    fn half_a_request_is_closed_after_two_minutes() {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_all().start_paused(true).build().unwrap();
+        let router = server::router(None, Arc::default());
+        let address = listen(([127, 0, 0, 1], 0).into(), false, router, &runtime).unwrap();
+        let mut client = std::net::TcpStream::connect(address).unwrap();
+        client.write_all(b"GET /livez HTTP/1.1\r\n").unwrap();
+        // In small steps, so that the paused clock cannot overtake the socket.
+        for _ in 0..130 {
+            runtime.block_on(async { tokio::time::sleep(Duration::from_secs(1)).await });
+        }
+        client
+            .set_read_timeout(Some(Duration::from_secs(5)))
+            .unwrap();
+        client.read_to_end(&mut Vec::new()).expect("still open");
+    }
 }

@@ -8,12 +8,12 @@
 //! replay/                    everything that can be rebuilt from the ledger
 //! ```
 
-use std::fs::{self, File, TryLockError};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use candor_ledger::digest::sha256_parts;
+use candor_storage::file::{self, AtomicWrite};
 
 use super::error::WatchError;
 
@@ -34,17 +34,12 @@ impl StateDir {
     pub(super) fn open(root: &Path) -> Result<Self, WatchError> {
         let failed = |error| WatchError::file(root, error);
         for name in ["cosigned", "misbehaviour", "replay"] {
-            let mut builder = fs::DirBuilder::new();
-            let created = builder.recursive(true).mode(0o700).create(root.join(name));
-            created.map_err(failed)?;
+            file::create_private_directory(&root.join(name)).map_err(failed)?;
         }
-        let lock = File::create(root.join("lock")).map_err(failed)?;
-        lock.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => WatchError::file(root, "another watcher is using it"),
-            TryLockError::Error(error) => failed(error),
-        })?;
+        let lock = file::lock(&root.join("lock")).map_err(failed)?;
+        let lock = lock.ok_or_else(|| WatchError::file(root, "another watcher is using it"))?;
         for dir in [root.to_owned(), root.join("..")] {
-            sync_dir(&dir).map_err(failed)?;
+            file::sync_directory(&dir).map_err(failed)?;
         }
         let root = root.to_owned();
         Ok(Self { root, _lock: lock })
@@ -59,18 +54,10 @@ impl StateDir {
         read(&self.path(name))
     }
 
-    /// Replaces a file durably. A crash leaves the old or the new contents. Each name must have only
-    /// one writer at a time.
+    /// Replaces a file durably. A crash leaves the old or the new contents.
     pub(super) fn write(&self, name: &str, text: &str) -> Result<(), WatchError> {
-        let (path, draft) = (self.path(name), self.path(&format!("{name}.new")));
-        let mut options = File::options();
-        options.write(true).create(true).truncate(true).mode(0o600);
-        let written = options.open(&draft).and_then(|mut file| {
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&draft, &path)?;
-            sync_dir(path.parent().unwrap_or(&self.root))
-        });
+        let path = self.path(name);
+        let written = AtomicWrite::new(&path).private().write(text);
         written.map_err(|error| WatchError::file(&path, error))
     }
 }
@@ -82,8 +69,4 @@ pub(super) fn read(path: &Path) -> Result<Option<String>, WatchError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(WatchError::file(path, error)),
     }
-}
-
-pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
 }

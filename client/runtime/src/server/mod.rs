@@ -12,7 +12,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tower::util::MapRequestLayer;
 
+mod body;
 mod tls;
 
 pub use tls::Acceptor;
@@ -20,8 +22,9 @@ pub use tls::Acceptor;
 /// The time that requests in flight have to finish at shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(30);
 
-/// The time in which a connection must deliver the headers of its next request. It is longer than
-/// the idle timeouts of common clients and load balancers, so that they close first.
+/// The time in which a connection must deliver the headers of its next request, or the next part of a
+/// body. It is longer than the idle timeouts of common clients and load balancers, so that they close
+/// first.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,6 +39,7 @@ pub async fn serve(
     app: Router,
     stop: impl Future<Output = ()>,
 ) {
+    let app = app.layer(MapRequestLayer::new(body::with_timeout));
     let (tls, mut stop) = (tls.map(Arc::new), pin!(stop));
     let (connections, stopping) = (TaskTracker::new(), CancellationToken::new());
     loop {
@@ -105,5 +109,47 @@ where
     };
     if let Err(error) = result {
         tracing::debug!(problem = %error, "a connection failed");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+    use std::io::{Read as _, Write as _};
+
+    use axum::routing::post;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_request_is_closed_and_a_slow_one_is_served() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let app = Router::new().route("/", post(async |body: String| body));
+        tokio::spawn(serve(listener, None, app, std::future::pending()));
+        let head = "POST / HTTP/1.1\r\nconnection: close\r\ncontent-length: 3\r\n\r\n";
+        for (parts, ending) in [
+            (&[""][..], ""),
+            (&["POST / HTTP/1.1\r\n"], ""),
+            (&[head, "a"], "timed out"),
+            (&[head, "a", "b", "c"], "abc"),
+        ] {
+            let mut client = std::net::TcpStream::connect(address).unwrap();
+            client.set_nodelay(true).unwrap();
+            for part in parts.iter().chain(&[""]) {
+                client.write_all(part.as_bytes()).unwrap();
+                // In small steps, so that the paused clock cannot overtake the socket.
+                for _ in 0..IDLE_TIMEOUT.as_secs() * 3 / 4 {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+            }
+            client
+                .set_read_timeout(Some(Duration::from_secs(5)))
+                .unwrap();
+            let mut response = String::new();
+            let closed = client.read_to_string(&mut response);
+            assert!(closed.is_ok(), "still open after {parts:?}");
+            assert!(response.ends_with(ending), "{response}");
+        }
     }
 }

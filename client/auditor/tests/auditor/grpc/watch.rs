@@ -17,6 +17,7 @@ use candor_ledger::note::{Note, NoteSignature, VerifierKey};
 use candor_ledger::rules::{AddRecord, EraseValue, Operation, RULES_V3, Request};
 use candor_ledger::signing::{CosignerKey, HeadKey, SigningKeys};
 use candor_ledger::tree::{consistency_path, root_at};
+use reqwest::Method;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -148,18 +149,18 @@ impl Outsider {
 }
 
 impl Watcher {
-    fn agent() -> ureq::Agent {
-        let config = ureq::Agent::config_builder().http_status_as_error(false);
-        config.proxy(None).build().into()
+    fn send(&self, method: Method, path: &str, body: &str) -> (u16, String) {
+        let url = format!("{}/{path}", self.url).parse().unwrap();
+        let http = candor_runtime::client::builder_for(&url, None).unwrap();
+        let request = http.build().unwrap().request(method, url);
+        tokio::runtime::Runtime::new().unwrap().block_on(async {
+            let response = request.body(body.to_owned()).send().await.unwrap();
+            (response.status().as_u16(), response.text().await.unwrap())
+        })
     }
 
     fn post(&self, body: &str) -> (u16, String) {
-        let url = format!("{}/add-checkpoint", self.url);
-        let mut response = Self::agent().post(url).send(body).unwrap();
-        (
-            response.status().as_u16(),
-            response.body_mut().read_to_string().unwrap(),
-        )
+        self.send(Method::POST, "add-checkpoint", body)
     }
 
     /// Posts a request, and repeats it while the replay has not got that far.
@@ -169,8 +170,7 @@ impl Watcher {
     }
 
     fn get(&self, path: &str) -> String {
-        let response = Self::agent().get(format!("{}/{path}", self.url)).call();
-        response.unwrap().body_mut().read_to_string().unwrap()
+        self.send(Method::GET, path, "").1
     }
 }
 
