@@ -9,6 +9,7 @@ use bytes::Bytes;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_proto::ErrorCode;
 use candor_proto::audit_v1 as wire;
+use candor_runtime::Backoff;
 use tonic::{Response, Status};
 
 use crate::environment::Environment;
@@ -180,14 +181,15 @@ impl Source {
     where
         F: Future<Output = Result<Response<R>, Status>>,
     {
-        let mut pause = PAUSE;
+        let mut backoff = Backoff::new(PAUSE, Duration::MAX);
         for _ in 1..ATTEMPTS {
             match self.call_once(&send).await {
-                Err(error) if is_transient(&error) => tokio::time::sleep(pause).await,
+                Err(error) if is_transient(&error) => {
+                    tokio::time::sleep(backoff.next_delay()).await;
+                }
                 done => return done,
             }
             self.switch_node();
-            pause *= 2;
         }
         self.call_once(&send).await
     }

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail};
 use candor_ledger::escape::escaped;
+use candor_storage::file::{self, AtomicWrite};
 use clap::Subcommand;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -244,13 +245,11 @@ fn issue(
     std::fs::create_dir_all(to).with_context(|| cannot("make", to))?;
     let key = KeyPair::generate()?;
     let certificate = params.signed_by(&key, authority)?;
-    let (key_file, new_key) = (
-        to.join(format!("{stem}.key")),
-        to.join(format!("{stem}.key.new")),
-    );
-    let _ = std::fs::remove_file(&new_key);
-    write_secret(&new_key, &key.serialize_pem())?;
-    std::fs::rename(&new_key, &key_file).with_context(|| cannot("write", &key_file))?;
+    let key_file = to.join(format!("{stem}.key"));
+    let written = AtomicWrite::new(&key_file)
+        .private()
+        .write(key.serialize_pem());
+    written.with_context(|| cannot("write", &key_file))?;
     write(&to.join(format!("{stem}.crt")), &certificate.pem())?;
     let authority = read_text(&folder.join(CA_CERTIFICATE))?;
     write(&to.join(CA_CERTIFICATE), &authority)?;
@@ -259,7 +258,7 @@ fn issue(
 }
 
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {
-    std::fs::write(path, text).with_context(|| cannot("write", path))
+    file::replace(path, text).with_context(|| cannot("write", path))
 }
 
 fn cannot(action: &str, path: &Path) -> String {

@@ -15,21 +15,22 @@ const WAIT_FIRST: Duration = Duration::from_millis(25);
 /// Upper bound of any delay: a third of a typical election, so that a new leader is found quickly.
 const WAIT_MAX: Duration = Duration::from_millis(400);
 
-/// The backoff state of one call.
-#[derive(Debug, Default)]
-pub(crate) struct Backoff {
-    rounds: u32,
+/// The delays between the attempts of one call.
+#[derive(Debug)]
+pub(crate) struct Backoff(candor_runtime::Backoff);
+
+impl Default for Backoff {
+    fn default() -> Self {
+        Self(candor_runtime::Backoff::new(WAIT_FIRST, WAIT_MAX))
+    }
 }
 
 impl Backoff {
     /// Returns the next delay, which is at least `at_least`.
     pub(crate) fn next(&mut self, env: &Environment, at_least: Duration) -> Duration {
-        let longest = WAIT_FIRST
-            .saturating_mul(1 << self.rounds.min(16))
-            .min(WAIT_MAX);
-        self.rounds += 1;
-        let micros = u64::try_from(longest.as_micros()).expect("invariant: below a second");
-        at_least + Duration::from_micros(env.below(micros))
+        let longest = self.0.next_delay().as_micros();
+        let longest = u64::try_from(longest).expect("invariant: below a second");
+        at_least + Duration::from_micros(env.below(longest))
     }
 }
 

@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::common::duration;
-use crate::common::output::{Output, write_data};
+use crate::common::output::{Output, write_data, write_file};
 use crate::common::session::{self, Connection, TlsFlags};
 
 mod add;
@@ -245,8 +245,7 @@ async fn move_node(cluster: &Cluster, to: &str, output: Output) -> anyhow::Resul
 
 fn write_policy(policy: &str, path: Option<&Path>) -> anyhow::Result<ExitCode> {
     match path {
-        Some(path) => std::fs::write(path, policy)
-            .with_context(|| format!("cannot write `{}`", path.display()))?,
+        Some(path) => write_file(path, policy.as_bytes())?,
         None => write_data(policy.as_bytes(), false)?,
     }
     Ok(ExitCode::SUCCESS)

@@ -1,11 +1,11 @@
 //! Generates, writes and reads secrets. Secret files have mode 0600.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write as _;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
+use candor_storage::file;
 use rand::TryRng as _;
 use zeroize::Zeroizing;
 
@@ -20,15 +20,7 @@ pub(crate) fn fill_random(bytes: &mut [u8]) {
 
 /// Writes a secret to a new file that only its owner can read.
 pub(crate) fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)
-        .with_context(|| format!("cannot create `{}`", path.display()))?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    Ok(())
+    file::create_secret(path, text).with_context(|| format!("cannot create `{}`", path.display()))
 }
 
 /// Reads a secret file, which must be accessible only to its owner. One that root owns may be

@@ -1,8 +1,8 @@
 //! Edits a node's token file, which sets each token's rights, expiry and rate limit.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -11,6 +11,7 @@ use candor_ledger::text;
 use candor_ledger::time::Micros;
 use candor_node::api::tokens::{is_line_of, name_line};
 use candor_node::principal::{Right, Tokens, new_token, token_line};
+use candor_storage::file::{AtomicWrite, sync_parent};
 use clap::Args;
 
 use crate::common::duration;
@@ -147,30 +148,8 @@ pub(super) fn revoke(args: &RevokeArgs) -> anyhow::Result<()> {
     // keep using the old tokens.
     let file = &fs::canonicalize(file)?;
     let metadata = fs::metadata(file)?;
-    let mut name = file.as_os_str().to_owned();
-    name.push(".new");
-    let temporary = PathBuf::from(name);
-    let written = OpenOptions::new()
-        .create(true)
-        .write(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&temporary)
-        .and_then(|mut opened| {
-            opened.write_all(
-                remaining
-                    .iter()
-                    .flat_map(|line| [line, "\n"])
-                    .collect::<String>()
-                    .as_bytes(),
-            )?;
-            fchown(&opened, Some(metadata.uid()), Some(metadata.gid()))?;
-            opened.set_permissions(metadata.permissions())?;
-            opened.sync_all()
-        })
-        .and_then(|()| fs::rename(&temporary, file))
-        // Sync the directory, or a power failure could make the token valid again.
-        .and_then(|()| File::open(file.parent().unwrap_or(Path::new("/")))?.sync_all());
+    let text: String = remaining.iter().flat_map(|line| [line, "\n"]).collect();
+    let written = AtomicWrite::new(file).like(&metadata).write(text);
     written.with_context(|| format!("cannot write `{}`", file.display()))?;
     eprintln!(
         "revoked: removed {} of {} lines",
@@ -211,5 +190,6 @@ fn append(file: &Path, text: &str) -> io::Result<()> {
         .mode(0o600)
         .open(file)?;
     opened.write_all(text.as_bytes())?;
-    opened.sync_all()
+    opened.sync_all()?;
+    sync_parent(file)
 }

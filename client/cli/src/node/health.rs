@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
+use candor_runtime::client;
 use clap::Args;
-use reqwest::{Certificate, Url};
+use reqwest::Url;
 
 use crate::common::output::write_data;
-use crate::common::session::{block_on, read_text};
+use crate::common::session::block_on;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -53,20 +54,8 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
 
 /// Returns why the server is not healthy, if it is not.
 async fn check_url(url: Url, ca: Option<&Path>) -> anyhow::Result<Option<String>> {
-    // A proxy's response, or a sign-in page behind a redirect, says nothing about this server.
-    let mut client = reqwest::Client::builder()
-        .no_proxy()
-        .redirect(reqwest::redirect::Policy::none())
-        .timeout(TIMEOUT);
-    if let Some(ca) = ca {
-        let roots = Certificate::from_pem_bundle(read_text(ca)?.as_bytes()).unwrap_or_default();
-        ensure!(
-            !roots.is_empty(),
-            "`{}` contains no PEM certificate",
-            ca.display()
-        );
-        client = client.tls_certs_only(roots);
-    }
+    // A proxy's response says nothing about this server.
+    let client = client::builder_for(&url, ca)?.no_proxy().timeout(TIMEOUT);
     Ok(match client.build()?.get(url).send().await {
         Ok(response) if response.status().is_success() => None,
         Ok(response) => Some(format!("the server responded with {}", response.status())),

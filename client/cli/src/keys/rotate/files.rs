@@ -1,7 +1,5 @@
 //! Reads and creates the operator's copies of the log keys.
 
-use std::fs::File;
-use std::io::Write as _;
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -9,7 +7,7 @@ use candor_ledger::signature::SigningKeys;
 use candor_node::cluster::keys::encrypted;
 use zeroize::Zeroizing;
 
-use crate::common::secrets::{fill_random, read_secret};
+use crate::common::secrets::{fill_random, read_secret, write_secret};
 
 /// Reads the passphrase in a passphrase file.
 pub(super) fn read_passphrase(path: &Path) -> anyhow::Result<Zeroizing<String>> {
@@ -46,16 +44,7 @@ pub(super) fn create(
         Some(passphrase) => encrypted::encrypt(&keys.to_secret_text(), passphrase)?.into(),
         None => keys.to_secret_text(),
     };
-    let write = || -> std::io::Result<()> {
-        let path = std::path::absolute(path)?;
-        let directory = path.parent().unwrap_or(Path::new("/"));
-        let mut file = tempfile::NamedTempFile::new_in(directory)?;
-        file.write_all(text.as_bytes())?;
-        file.as_file().sync_all()?;
-        file.persist_noclobber(&path)?;
-        File::open(directory)?.sync_all()
-    };
-    write().with_context(|| format!("cannot create `{}`", path.display()))?;
+    write_secret(path, &text)?;
     eprintln!("wrote {}; keep it secret and back it up", path.display());
     Ok(keys)
 }

@@ -11,6 +11,7 @@ use anyhow::bail;
 use candor_client::{
     Client, Error, FieldsWithParameters, HARDWARE_UNDISCLOSED, SetOptions, WaitFor,
 };
+use candor_runtime::Backoff;
 
 const TTL: Duration = Duration::from_secs(20);
 const RENEW_EVERY: Duration = Duration::from_secs(4);
@@ -32,7 +33,8 @@ impl<'c> ImportLock<'c> {
             holder,
             version: 0,
         };
-        let mut pause = RETRY_EVERY;
+        // Every attempt is a ledger entry.
+        let mut backoff = Backoff::new(RETRY_EVERY, TTL / 2);
         loop {
             match lock.write(TTL).await {
                 Ok(version) => {
@@ -42,12 +44,11 @@ impl<'c> ImportLock<'c> {
                 Err(error) if error.code() == "CONFLICT" => {}
                 Err(error) => return Err(error.into()),
             }
+            let pause = backoff.next_delay();
             if pause == RETRY_EVERY {
                 eprintln!("waiting for another import of this tenant to finish");
             }
             tokio::time::sleep(pause).await;
-            // Every attempt is a ledger entry.
-            pause = (pause * 2).min(TTL / 2);
         }
     }
 
