@@ -8,8 +8,6 @@ use std::time::Duration;
 use axum::http::request::Parts;
 use candor_client::{Client, ClientBuilder, ConfigError, Connection, Error, find_config};
 use candor_journal::JournalOptions;
-use reqwest::redirect::Policy;
-use serde_json::{Map, Value};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::api_error::{ApiError, ErrorCode};
@@ -17,14 +15,11 @@ use crate::auth::Authenticator;
 use crate::cache::Cache;
 use crate::config::{AuthSettings, Settings};
 use crate::followup::FollowUp;
-use crate::journal::{Journal, PendingRecord, Recorder};
+use crate::journal::{Journal, Recorder};
 use crate::metrics::Metrics;
 use crate::providers::Api;
 use crate::route::Route;
 use crate::trace::TraceIndex;
-
-/// The timeout for connecting to a provider.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An error that prevents the gateway from starting or serving.
 #[derive(Debug, thiserror::Error)]
@@ -99,14 +94,9 @@ impl Gateway {
         let options = JournalOptions::default().max_bytes(config.max_journal_bytes);
         let journal =
             Journal::open_with(&config.folder, options).map_err(GatewayError::system(&folder))?;
-        finish_interrupted_calls(&journal)
-            .await
-            .map_err(GatewayError::system(&folder))?;
+        journal.end_interrupted_calls().await;
         let journal = Arc::new(journal);
-        // Leave redirects to the caller: following one could send the credential to another host
-        // and turn a POST into a GET.
-        let http = reqwest::Client::builder().redirect(Policy::none());
-        let http = http.connect_timeout(CONNECT_TIMEOUT).build();
+        let http = candor_runtime::client::builder().build();
         let buffer = config.max_buffered_bytes.max(config.max_body_bytes);
         Ok(Self {
             routes,
@@ -192,33 +182,4 @@ fn authenticator(client_file: &Path, auth: &AuthSettings) -> Result<Authenticato
         builder,
         Duration::from_secs(auth.grace_s),
     ))
-}
-
-/// Records as incomplete the calls that were in flight when the previous process stopped.
-async fn finish_interrupted_calls(journal: &Journal) -> io::Result<()> {
-    for (number, initial_fields) in journal.backlog().open {
-        let mut record: Map<String, Value> =
-            serde_json::from_str(&initial_fields).unwrap_or_default();
-        let decision = record.remove("decision");
-        let decision = decision.as_ref().and_then(Value::as_str);
-        let subject = decision.unwrap_or("unknown").to_owned();
-        let kind = record.remove("kind");
-        let kind = kind.as_ref().and_then(Value::as_str).unwrap_or("inference");
-        // These fields are missing if the journal line was damaged.
-        record.entry("source").or_insert(journal.name().into());
-        if kind == "inference" {
-            record.entry("model").or_insert("unknown".into());
-        }
-        record.insert("source_seq".to_owned(), number.into());
-        record.insert("status".to_owned(), "incomplete".into());
-        record.insert("error_type".to_owned(), "gateway-stopped".into());
-        let pending = PendingRecord {
-            subject,
-            kind: kind.to_owned(),
-            record: Value::Object(record).to_string(),
-            contents: Vec::new(),
-        };
-        journal.end(number, vec![pending]).await?;
-    }
-    Ok(())
 }

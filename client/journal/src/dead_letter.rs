@@ -5,9 +5,8 @@
 //! dead-letters/retry/<id>.json    those that the gateway is to send again
 //! ```
 
-use std::fs::{self, DirBuilder};
-use std::io::{self, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
@@ -15,10 +14,12 @@ use base64::engine::general_purpose::STANDARD;
 use candor_ledger::digest::sha3_256_parts;
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
+use candor_storage::file::{AtomicWrite, create_private_directory, sync_parent};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::file::{DIRECTORY_MODE, sync_parent, write_atomically};
+use crate::disk::has_room;
+use crate::file::len_of;
 use crate::record::PendingRecord;
 
 const DIRECTORY: &str = "dead-letters";
@@ -131,6 +132,13 @@ impl DeadLetter {
         )
     }
 
+    /// Returns the contents of its file.
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = serde_json::to_vec_pretty(self).expect("invariant: JSON values serialize");
+        bytes.push(b'\n');
+        bytes
+    }
+
     fn fields_text(&self) -> String {
         match &self.fields {
             Value::String(text) => text.clone(),
@@ -222,16 +230,14 @@ impl DeadLetters {
     /// Durably stores a dead letter, and returns the size of its file.
     pub(crate) fn write(&self, id: &str, letter: &DeadLetter) -> io::Result<u64> {
         // The gateway creates both, so that they belong to it even if root runs `retry`.
-        if !self.queued().path.exists() {
-            let mut directories = DirBuilder::new();
-            directories.recursive(true).mode(DIRECTORY_MODE);
-            directories.create(self.queued().path)?;
-            sync_parent(&self.path)?;
+        create_private_directory(&self.queued().path)?;
+        sync_parent(&self.path)?;
+        let (path, temporary, bytes) = (self.file(id)?, self.temporary_file(), letter.to_bytes());
+        if !has_room(&self.path, len_of(&bytes)) {
+            return Err(io::ErrorKind::StorageFull.into());
         }
-        write_atomically(&self.file(id)?, &self.temporary_file(), |out| {
-            serde_json::to_writer_pretty(&mut *out, letter)?;
-            out.write_all(b"\n")
-        })
+        let write = AtomicWrite::new(&path).temporary(&temporary).private();
+        write.write(&bytes).map(|()| len_of(&bytes))
     }
 
     /// Returns the file that a crash during `write` may leave behind.

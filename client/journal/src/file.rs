@@ -4,16 +4,16 @@
 //! ["<CRC-32C of the rest of the line>",<microseconds since 1970>,<event>]
 //! ```
 //!
-//! Earlier releases wrote the event alone. Such lines are still read.
+//! Releases before 0.1.0 wrote the event alone. Such lines are still read.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use candor_ledger::time::Micros;
+use candor_storage::file::AtomicWrite;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,6 @@ use crate::record::{PendingRecord, SpoolRecord};
 
 /// The files hold personal data in clear text, so only their owner may read them.
 pub(crate) const FILE_MODE: u32 = 0o600;
-pub(crate) const DIRECTORY_MODE: u32 = 0o700;
 
 /// The first number of ingested batches. Proxied calls are numbered separately, from 1 and without
 /// gaps, so that a missing call is detectable.
@@ -59,9 +58,13 @@ pub(crate) type Outline = Event<IgnoredAny, IgnoredAny>;
 impl Event {
     /// Appends the event to `out` as a line with the current time.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_at(now(), out);
+    }
+
+    pub(crate) fn encode_at(&self, time: Micros, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend([0; PREFIX_LEN]);
-        out.extend(format!("{},", now().0).as_bytes());
+        out.extend(format!("{},", time.0).as_bytes());
         serde_json::to_writer(&mut *out, self).expect("invariant: strings and numbers serialize");
         out.push(b']');
         let (prefix, rest) = out.split_at_mut(start).1.split_at_mut(PREFIX_LEN);
@@ -80,8 +83,8 @@ pub(crate) fn now() -> Micros {
     Micros(u64::try_from(now.unwrap_or_default().as_micros()).unwrap_or(0))
 }
 
-/// Returns a line's time and event, or `None` if the line is damaged. The time of a line of an
-/// earlier release is 0.
+/// Returns a line's time and event, or `None` if the line is damaged. The time of a line without
+/// a checksum is 0.
 pub(crate) fn decode<E: DeserializeOwned>(line: &[u8]) -> Option<(Micros, E)> {
     if line.starts_with(b"{") {
         return Some((Micros(0), serde_json::from_slice(line).ok()?));
@@ -92,6 +95,13 @@ pub(crate) fn decode<E: DeserializeOwned>(line: &[u8]) -> Option<(Micros, E)> {
     }
     let (IgnoredAny, time, event) = serde_json::from_slice(line).ok()?;
     Some((Micros(time), event))
+}
+
+/// Decodes a line and encodes it again, for the fuzz targets. Returns `None` if it is damaged.
+pub fn reencode_line(line: &[u8]) -> Option<Vec<u8>> {
+    let ((time, event), mut out) = (decode::<Event>(line)?, Vec::new());
+    event.encode_at(time, &mut out);
+    Some(out)
 }
 
 /// Reads a file line by line.
@@ -128,7 +138,9 @@ pub(crate) struct Size {
 /// `recorded`.
 pub(crate) fn compact(path: &Path, recorded: &BTreeSet<u64>) -> io::Result<Size> {
     let mut batches = 0;
-    let bytes = write_atomically(path, &path.with_extension("new"), |out| {
+    let temporary = path.with_extension("new");
+    let write = AtomicWrite::new(path).temporary(&temporary).private();
+    let bytes = write.write_with(|out| {
         let mut lines = Lines::open(path)?;
         while let Some(line) = lines.read()? {
             match decode::<Outline>(line).map(|(_, event)| event) {
@@ -154,63 +166,25 @@ pub(crate) fn compact(path: &Path, recorded: &BTreeSet<u64>) -> io::Result<Size>
 
 /// Copies the damaged lines of a file to a new file in `folder`, and returns that file's path.
 pub(crate) fn preserve_damaged(path: &Path, folder: &Path, name: &str) -> io::Result<PathBuf> {
-    // Never overwrite an earlier copy.
+    let (mut lines, mut damaged) = (Lines::open(path)?, Vec::new());
+    while let Some(line) = lines.read()? {
+        if decode::<Event>(line).is_none() {
+            damaged.extend_from_slice(line);
+            damaged.push(b'\n');
+        }
+    }
     let candidate = |number: u32| match number {
         1 => folder.join(name),
         _ => folder.join(format!("{name}-{number}")),
     };
-    let unused = (1..=u32::MAX)
-        .map(candidate)
-        .find(|candidate| !candidate.exists());
-    let destination = unused.expect("invariant: there are fewer than 2^32 copies");
-    write_atomically(&destination, &folder.join(format!("{name}.tmp")), |out| {
-        let mut lines = Lines::open(path)?;
-        while let Some(line) = lines.read()? {
-            if decode::<Event>(line).is_none() {
-                out.write_all(line)?;
-                out.write_all(b"\n")?;
-            }
-        }
-        Ok(())
-    })?;
+    // Never overwrite another copy, and never fill the disk with those of repeated attempts.
+    let is_usable = |copy: &PathBuf| !copy.exists() || fs::read(copy).is_ok_and(|it| it == damaged);
+    let destination = (1..=u32::MAX).map(candidate).find(is_usable);
+    let destination = destination.expect("invariant: there are fewer than 2^32 copies");
+    let temporary = folder.join(format!("{name}.tmp"));
+    let write = AtomicWrite::new(&destination).temporary(&temporary);
+    write.private().write(damaged)?;
     Ok(destination)
-}
-
-/// Durably creates or replaces `path`, and returns its size. A crash leaves either the old file or
-/// the new one, and possibly `temporary`.
-pub(crate) fn write_atomically(
-    path: &Path,
-    temporary: &Path,
-    write: impl FnOnce(&mut BufWriter<&File>) -> io::Result<()>,
-) -> io::Result<u64> {
-    let file = create_private(temporary)?;
-    let mut out = BufWriter::new(&file);
-    let written = write(&mut out)
-        .and_then(|()| out.flush())
-        .and_then(|()| file.sync_all())
-        .and_then(|()| fs::rename(temporary, path));
-    if written.is_err() {
-        // It may hold contents, and takes space on a disk that may be full.
-        let _ = fs::remove_file(temporary);
-    }
-    written?;
-    sync_parent(path)?;
-    Ok(file.metadata()?.len())
-}
-
-/// Creates or empties a file that only its owner can read.
-pub(crate) fn create_private(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true);
-    options.mode(FILE_MODE).open(path)
-}
-
-/// Makes the creation, renaming or removal of `path` durable.
-pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = path
-        .parent()
-        .filter(|parent| !parent.as_os_str().is_empty());
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 /// Converts a length in memory to a length on disk.

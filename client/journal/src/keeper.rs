@@ -2,16 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use candor_client::WaitingRecord;
 use candor_ledger::time::Micros;
+use candor_runtime::Backoff;
+use candor_storage::file::sync_parent;
+use tokio::time::Instant;
 
 use crate::dead_letter::{DeadLetter, DeadLetters};
-use crate::journal::Journal;
+use crate::disk::has_room;
+use crate::file::len_of;
+use crate::journal::{Journal, set_damage_aside};
 use crate::record::{Origin, PendingBatch};
 use crate::sender::Sender;
+use crate::{held, segment};
 
 /// The number of dead letters beyond which no more files are written.
 const MAX_FILES: usize = 10_000;
@@ -19,10 +27,36 @@ const MAX_FILES: usize = 10_000;
 /// The number of dead letters that are retried before the journal has its turn again.
 const RETRIES_AT_ONCE: usize = 16;
 
+/// The pauses between attempts at a held segment, while the disk seems to have room for it.
+const HELD_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
+
+/// The pause while the disk has no room. Such an attempt only applies erasures.
+const HELD_ERASURE_INTERVAL: Duration = Duration::from_secs(30);
+
 pub(crate) struct DeadLetterKeeper {
     journal: Arc<Journal>,
     files: DeadLetters,
     known: BTreeMap<String, FileSummary>,
+    held: BTreeMap<PathBuf, HeldSegment>,
+}
+
+/// The state of a segment that has the only copy of some dead letters.
+struct HeldSegment {
+    /// The size of each one's file, as far as it is known.
+    sizes: Vec<u64>,
+    /// The time of the last attempt, and the pause after it.
+    attempted: Option<(Instant, Duration)>,
+    backoff: Backoff,
+}
+
+impl HeldSegment {
+    fn is_due(&self, folder: &Path) -> bool {
+        self.attempted.is_none_or(|(time, pause)| {
+            let smallest = self.sizes.iter().copied().min().unwrap_or(0);
+            time.elapsed() >= HELD_ERASURE_INTERVAL
+                || time.elapsed() >= pause && has_room(folder, smallest)
+        })
+    }
 }
 
 /// The cached facts about a dead-letter file, so that it is read only once.
@@ -50,6 +84,18 @@ impl FileSummary {
             erased: Vec::new(),
         }
     }
+
+    /// Removes the contents with these roles from the file, or the file if there are none.
+    fn erase(&mut self, files: &DeadLetters, id: &str, roles: Vec<String>) -> io::Result<()> {
+        if roles.is_empty() {
+            files.remove(id)?;
+            tracing::info!(%id, "deleted a dead letter whose decision or person was erased");
+        } else if let Some(rest) = files.read(id)?.without(&roles) {
+            self.bytes = files.write(id, &rest)?;
+        }
+        self.erased = roles;
+        Ok(())
+    }
 }
 
 impl DeadLetterKeeper {
@@ -61,30 +107,32 @@ impl DeadLetterKeeper {
             journal,
             files,
             known: BTreeMap::new(),
+            held: BTreeMap::new(),
         };
         // The first upkeep reports an error.
         let _ = keeper.scan();
         keeper
     }
 
-    /// Stores a dead letter. A failure loses the file, because it must not stop the recorder.
-    pub(crate) fn store(&mut self, letter: &DeadLetter) {
-        let id = letter.id();
-        let bytes: u64 = self.known.values().map(|known| known.bytes).sum();
-        let stored = if self.known.len() >= MAX_FILES || bytes >= self.journal.max_bytes {
-            Err(io::Error::other(
-                "too many dead letters: retry or drop them with `candor gateway dead-letters`",
-            ))
-        } else {
-            self.write(&id, letter)
-        };
-        // The reason stays out of the log, because it may quote erasable data.
-        match stored {
-            Ok(()) => {
-                tracing::warn!(%id, "the ledger rejected a record; see `candor gateway dead-letters show`");
-            }
-            Err(error) => tracing::error!(%id, problem = %error, "failed to store a dead letter"),
+    /// Stores a dead letter. After an error, the caller must keep the record.
+    pub(crate) fn store(&mut self, letter: &DeadLetter) -> io::Result<()> {
+        let sizes = self.sizes();
+        if sizes.clone().count() >= MAX_FILES || sizes.sum::<u64>() >= self.journal.max_bytes {
+            tracing::error!(id = %letter.id(), "dropped a dead letter, because there are too many: retry or drop them with `candor gateway dead-letters`");
+            return Ok(());
         }
+        self.store_without_limit(letter)
+    }
+
+    fn store_without_limit(&mut self, letter: &DeadLetter) -> io::Result<()> {
+        let id = letter.id();
+        // The reason stays out of the log, because it may quote erasable data.
+        if let Err(error) = self.write(&id, letter) {
+            tracing::error!(%id, problem = %error, "failed to store a dead letter; it stays in the journal's directory until the disk takes it");
+            return Err(error);
+        }
+        tracing::warn!(%id, "the ledger rejected a record; see `candor gateway dead-letters show`");
+        Ok(())
     }
 
     /// Notices the operator's changes. With a sender, also applies erasures and sends retries.
@@ -93,6 +141,7 @@ impl DeadLetterKeeper {
         if let Some(sender) = sender {
             result = result.and(self.erase(sender).await);
             result = result.and(self.retry(sender).await);
+            result = result.and(self.store_held(sender).await);
         }
         if let Err(error) = result {
             tracing::warn!(problem = %error, "failed to check the dead letters");
@@ -107,12 +156,27 @@ impl DeadLetterKeeper {
         Ok(())
     }
 
+    /// Returns the size of each dead letter, whether it is stored or held.
+    fn sizes(&self) -> impl Iterator<Item = u64> + Clone {
+        let held = self.held.values().flat_map(|held| &held.sizes).copied();
+        self.known.values().map(|known| known.bytes).chain(held)
+    }
+
     fn publish_count(&self) {
-        let count = u64::try_from(self.known.len()).unwrap_or(u64::MAX);
+        let count = u64::try_from(self.sizes().count()).unwrap_or(u64::MAX);
         self.journal.dead_letters.store(count, Ordering::Relaxed);
     }
 
     fn scan(&mut self) -> io::Result<()> {
+        let paths = held::list(&self.journal.folder)?;
+        self.held.retain(|path, _| paths.contains(path));
+        for path in paths {
+            self.held.entry(path).or_insert_with(|| HeldSegment {
+                sizes: vec![0],
+                attempted: None,
+                backoff: HELD_BACKOFF,
+            });
+        }
         let ids: BTreeSet<_> = self.files.ids()?.into_iter().collect();
         self.known.retain(|id, _| ids.contains(id));
         for id in ids {
@@ -145,6 +209,7 @@ impl DeadLetterKeeper {
         };
         let guard = &mut sender.erasures;
         guard.refresh(oldest).await.map_err(io::Error::other)?;
+        let mut result = Ok(());
         for (id, known) in &mut self.known {
             let Some((record, _)) = &known.record else {
                 continue;
@@ -154,15 +219,57 @@ impl DeadLetterKeeper {
             else {
                 continue;
             };
-            if roles.is_empty() {
-                self.files.remove(id)?;
-                tracing::info!(%id, "deleted a dead letter whose decision or person was erased");
-            } else if let Some(rest) = self.files.read(id)?.without(&roles) {
-                known.bytes = self.files.write(id, &rest)?;
-            }
-            known.erased = roles;
+            // A file that cannot be changed must not delay the erasure of the others.
+            result = result.and(known.erase(&self.files, id, roles));
         }
-        self.scan()
+        result.and(self.scan())
+    }
+
+    /// Sends held segments again to store their dead letters, until one fails.
+    async fn store_held(&mut self, sender: &mut Sender) -> io::Result<()> {
+        for _ in 0..RETRIES_AT_ONCE {
+            let due = self.held.iter_mut();
+            let due = due.filter(|(_, held)| held.is_due(&self.journal.folder));
+            let Some((path, held)) = due.min_by_key(|(_, held)| held.attempted) else {
+                break;
+            };
+            held.attempted = Some((Instant::now(), held.backoff.next_delay()));
+            let path = path.clone();
+            let sizes = self.send_held(&path, sender).await?;
+            if let Some(held) = self.held.get_mut(&path).filter(|_| !sizes.is_empty()) {
+                held.sizes = sizes;
+                break;
+            }
+            self.held.remove(&path);
+        }
+        self.publish_count();
+        Ok(())
+    }
+
+    /// Returns the sizes of the dead letters that are still held. If none is, deletes the segment.
+    async fn send_held(&mut self, path: &Path, sender: &mut Sender) -> io::Result<Vec<u64>> {
+        let (mut batches, mut sizes) = (BTreeSet::new(), Vec::new());
+        sender.clear_cache();
+        let sending = segment::send(path, sender, false, |number, letter| {
+            if self.store_without_limit(&letter).is_err() {
+                batches.insert(number);
+                sizes.push(len_of(&letter.to_bytes()));
+            }
+        });
+        let attempt = sending.await?;
+        if let Some(error) = attempt.error {
+            return Err(io::Error::other(error));
+        }
+        if attempt.is_damaged {
+            set_damage_aside(path, &self.journal.folder)?;
+        }
+        if batches.is_empty() {
+            std::fs::remove_file(path)?;
+            sync_parent(path)?;
+        } else {
+            held::blank_except(path, &batches)?;
+        }
+        Ok(sizes)
     }
 
     async fn retry(&mut self, sender: &mut Sender) -> io::Result<()> {
@@ -186,10 +293,14 @@ impl DeadLetterKeeper {
             if let Some(error) = round.error {
                 return Err(io::Error::other(error));
             }
-            if let Some(again) = round.dead_letters.first() {
+            if let Some((_, again)) = round.dead_letters.first() {
                 sender.clear_cache();
-                self.write(&id, again)?;
                 tracing::warn!(%id, "the ledger rejected a dead letter again");
+                if let Err(error) = self.write(&id, again) {
+                    // It keeps its old reason. In the queue, no erasure would reach it.
+                    queued.move_to(&self.files, &id)?;
+                    return Err(error);
+                }
             } else {
                 tracing::info!(%id, "a dead letter is now in the ledger");
             }

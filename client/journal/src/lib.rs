@@ -12,7 +12,9 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 mod dead_letter;
+mod disk;
 mod file;
+mod held;
 mod journal;
 mod keeper;
 mod record;
@@ -20,8 +22,12 @@ mod recorder;
 mod segment;
 mod sender;
 mod spool;
+#[cfg(test)]
+mod tests;
 
 pub use dead_letter::{DeadLetter, DeadLetterContent, DeadLetters};
+#[doc(hidden)]
+pub use file::reencode_line;
 pub use journal::{Backlog, Journal, JournalOptions};
 pub use record::{PendingRecord, SpoolRecord};
 pub use recorder::Recorder;

@@ -135,6 +135,50 @@ impl SpoolRecord {
 }
 
 impl PendingRecord {
+    /// Builds the record of a call without an outcome, from the fields with which it began.
+    pub(crate) fn incomplete(source: &str, call: u64, initial_fields: &str, cause: &str) -> Self {
+        let mut fields: Map<_, _> = serde_json::from_str(initial_fields).unwrap_or_default();
+        // All fields are missing if the line is damaged.
+        let mut take = |name: &str, default: &str| match fields.remove(name) {
+            Some(serde_json::Value::String(text)) => text,
+            _ => default.to_owned(),
+        };
+        let (subject, kind) = (take("decision", "unknown"), take("kind", "inference"));
+        fields.entry("source").or_insert(source.into());
+        if kind == "inference" {
+            fields.entry("model").or_insert("unknown".into());
+        }
+        fields.insert("source_seq".to_owned(), call.into());
+        fields.insert("status".to_owned(), "incomplete".into());
+        fields.insert("error_type".to_owned(), cause.into());
+        Self {
+            subject,
+            kind,
+            record: serde_json::Value::Object(fields).to_string(),
+            contents: Vec::new(),
+        }
+    }
+
+    /// Returns the time in the field `occurred`.
+    pub(crate) fn occurred(&self) -> Option<Micros> {
+        let fields: serde_json::Value = serde_json::from_str(&self.record).ok()?;
+        Micros::parse(fields.get("occurred")?.as_str()?).ok()
+    }
+
+    /// Moves the contents, if there are any, to a further record.
+    pub(crate) fn take_contents(&mut self) -> Option<Self> {
+        if self.contents.is_empty() {
+            return None;
+        }
+        let mut fields: Map<_, _> = serde_json::from_str(&self.record).ok()?;
+        fields.insert("contents".to_owned(), "partial".into());
+        self.record = serde_json::Value::Object(fields).to_string();
+        Some(Self {
+            contents: std::mem::take(&mut self.contents),
+            ..self.remainder(&[])
+        })
+    }
+
     pub(crate) fn to_new_record(&self, schema: &str) -> Result<NewRecord, FieldError> {
         let mut record = self.without_contents(schema)?;
         for (role, media_type, value) in &self.contents {

@@ -1,5 +1,6 @@
 //! Moves records from the journal to the ledger, in order, retrying until they are committed.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -62,7 +63,7 @@ impl Recorder {
     /// Checks whether the ledger accepts records. Without a recent result it probes with a cache
     /// lookup, which writes an entry and so needs everything that a record needs.
     pub async fn is_ready(&self) -> bool {
-        if self.is_failing.load(Ordering::Relaxed) {
+        if self.is_failing() {
             return false;
         }
         let mut last_check = self.last_check.lock().await;
@@ -79,6 +80,10 @@ impl Recorder {
         let is_available = self.client.look_up(probe, None, options).await.is_ok();
         *last_check = Some((Instant::now(), is_available));
         is_available
+    }
+
+    pub(crate) fn is_failing(&self) -> bool {
+        self.is_failing.load(Ordering::Relaxed)
     }
 
     /// Drains the journal forever.
@@ -135,8 +140,13 @@ impl Recorder {
         let Some(path) = self.journal.oldest_segment().await? else {
             return Ok(false);
         };
-        let sending = segment::send(&path, sender, is_in_sync, |letter| letters.store(&letter));
-        let attempt = match sending.await {
+        let mut unstored = BTreeSet::new();
+        let sending = segment::send(&path, sender, is_in_sync, |number, letter| {
+            if letters.store(&letter).is_err() {
+                unstored.insert(number);
+            }
+        });
+        let mut attempt = match sending.await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 tracing::error!(file = %path.display(), "a segment of the journal was deleted; its records are lost");
                 segment::Attempt::default()
@@ -153,13 +163,22 @@ impl Recorder {
         {
             *last_check = Some((Instant::now(), true));
         }
-        self.finish(path, attempt).await.map(|()| true)
+        // These lines have the only copy of a dead letter.
+        attempt.recorded.retain(|number| !unstored.contains(number));
+        let must_hold = !unstored.is_empty();
+        self.finish(path, attempt, must_hold).await.map(|()| true)
     }
 
     /// Removes from the disk what the ledger now has, and returns the attempt's error.
-    async fn finish(&self, path: PathBuf, attempt: segment::Attempt) -> io::Result<()> {
+    async fn finish(
+        &self,
+        path: PathBuf,
+        attempt: segment::Attempt,
+        must_hold: bool,
+    ) -> io::Result<()> {
         let journal = Arc::clone(&self.journal);
         let finish = move || match &attempt.error {
+            None if must_hold => journal.hold_oldest(&path),
             None => journal.remove_oldest(&path),
             Some(error) => {
                 if attempt.needs_compaction() {

@@ -30,13 +30,13 @@ impl Attempt {
     }
 }
 
-/// Sends a file's records in order, and passes each dead letter to `rejected`. `is_in_sync` means
-/// that none of them was sent before.
+/// Sends a file's records in order, and passes each dead letter to `rejected` with the number of
+/// its batch. `is_in_sync` means that none of them was sent before.
 pub(crate) async fn send(
     path: &Path,
     sender: &mut Sender,
     is_in_sync: bool,
-    mut rejected: impl FnMut(DeadLetter),
+    mut rejected: impl FnMut(u64, DeadLetter),
 ) -> io::Result<Attempt> {
     let (mut lines, mut attempt) = (Lines::open(path)?, Attempt::default());
     loop {
@@ -45,7 +45,9 @@ pub(crate) async fn send(
             return Ok(attempt);
         }
         let round = sender.send(&batches, is_in_sync).await;
-        round.dead_letters.into_iter().for_each(&mut rejected);
+        for (number, letter) in round.dead_letters {
+            rejected(number, letter);
+        }
         attempt.recorded.extend(round.recorded);
         if round.error.is_some() {
             attempt.error = round.error;

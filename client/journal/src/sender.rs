@@ -49,8 +49,8 @@ pub(crate) struct Sender {
 pub(crate) struct Round {
     /// The numbers of the batches that are completely in the ledger.
     pub(crate) recorded: Vec<u64>,
-    /// The records, or parts of records, that the ledger did not take.
-    pub(crate) dead_letters: Vec<DeadLetter>,
+    /// The records, or parts of records, that the ledger did not take, each with its batch's number.
+    pub(crate) dead_letters: Vec<(u64, DeadLetter)>,
     /// The reason why the other batches are still pending.
     pub(crate) error: Option<String>,
 }
@@ -328,12 +328,13 @@ impl<'a> Item<'a> {
     }
 
     /// Returns what the ledger lacks once it has the form that was sent.
-    fn dead_letter(&self) -> Option<DeadLetter> {
-        let letter = match (&self.reason, self.stand_in) {
+    fn dead_letter(&self) -> Option<(u64, DeadLetter)> {
+        let (number, letter) = match (&self.reason, self.stand_in) {
             (Some(reason), Some(_)) => self.unchanged(reason.clone()),
             (Some(reason), None) => {
                 let remainder = self.pending.remainder(&self.left_out);
-                DeadLetter::new(&remainder, reason.clone(), self.since)
+                let letter = DeadLetter::new(&remainder, reason.clone(), self.since);
+                (self.batch.number, letter)
             }
             // The gateway itself makes such a record of a line that it cannot convert.
             (None, _)
@@ -346,13 +347,14 @@ impl<'a> Item<'a> {
             (None, _) => return None,
         };
         match &self.erased {
-            Some(roles) => letter.without(roles),
-            None => Some(letter),
+            Some(roles) => Some((number, letter.without(roles)?)),
+            None => Some((number, letter)),
         }
     }
 
-    fn unchanged(&self, reason: String) -> DeadLetter {
-        DeadLetter::new(self.pending, reason, self.since)
+    fn unchanged(&self, reason: String) -> (u64, DeadLetter) {
+        let letter = DeadLetter::new(self.pending, reason, self.since);
+        (self.batch.number, letter)
     }
 }
 

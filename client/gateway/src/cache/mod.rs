@@ -58,7 +58,7 @@ pub(crate) enum CacheLookup {
 /// The key under which a call's own response is cached.
 pub(crate) enum CacheKey {
     Exact(FieldsWithParameters),
-    /// Has the pattern `semantic`, so that similar prompts can read the response too.
+    /// A key with the pattern `semantic`, so that similar prompts can read the response too.
     Canonical(FieldsWithParameters),
 }
 

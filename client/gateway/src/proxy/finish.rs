@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::{StatusCode, header};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::api_error::{ApiError, ErrorCode};
 use crate::cache::NewResponse;
@@ -43,16 +43,24 @@ impl Call {
         let hosted =
             hosted.filter_map(|tool| self.tool_record(gateway, &tool.id, tool.result.as_ref()?));
         let hosted: Vec<_> = hosted.collect();
+        let own = records.len();
         records.push(self.record(gateway, outcome));
         records.extend(hosted);
-        let Err(error) = gateway.journal.end(self.number, records).await else {
+        let is_required = self.route.settings.recording == Recording::Required;
+        let is_ok = outcome.status == Status::Ok;
+        let amend = |records: &mut [PendingRecord]| {
+            if let Some(record) = records.get_mut(own).filter(|_| is_required && is_ok) {
+                mark_as_withheld(record);
+            }
+        };
+        let ended = gateway.journal.end_or_amend(self.number, records, amend);
+        let Err(error) = ended.await else {
             return Ok(());
         };
-        if self.route.settings.recording == Recording::BestEffort {
-            tracing::error!(call = self.number, problem = %error, "failed to journal the outcome of a call; the outcome is lost");
+        tracing::error!(call = self.number, problem = %error, withheld = is_required, "failed to journal the outcome of a call; it waits in memory until the disk takes it");
+        if !is_required {
             return Ok(());
         }
-        tracing::error!(call = self.number, problem = %error, "failed to journal the outcome of a call; withholding the response");
         let message = "the provider responded, but the gateway cannot write to its journal, so the \
                        response is withheld";
         Err(ApiError::new(
@@ -284,5 +292,15 @@ impl Call {
             let counter = metrics.tokens.get_or_create(&labels);
             counter.inc_by(tokens.unwrap_or(0));
         }
+    }
+}
+
+/// States in a call's record that the caller did not get the response.
+fn mark_as_withheld(record: &mut PendingRecord) {
+    if let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(&record.record) {
+        let error_type = ErrorCode::NotRecorded.as_str();
+        fields.insert("status".to_owned(), Status::Incomplete.as_str().into());
+        fields.insert("error_type".to_owned(), error_type.into());
+        record.record = Value::Object(fields).to_string();
     }
 }

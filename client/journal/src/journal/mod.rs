@@ -7,32 +7,34 @@
 //! The journal is a series of files, called segments. Each starts with the next number and the open
 //! calls, so the oldest can be deleted as soon as the ledger has its records. Memory holds the open
 //! calls and the size of each segment, but nothing for each waiting record.
+//!
+//! New work is accepted only while the reserve is complete, so that a full disk still has room for
+//! the outcomes of the calls in flight. An outcome that the disk refuses anyway waits in memory.
 
+mod deferred;
 mod replay;
 #[cfg(test)]
 mod tests;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
+use std::thread::JoinHandle;
 
+use candor_storage::file::{self, create_private_directory, sync_parent};
 use tokio::sync::{Notify, oneshot};
 
 use self::replay::{LEGACY_SEGMENT, Replay, segment_path};
 use self::writer::{Job, Operation, State, Writer};
 use crate::dead_letter::DeadLetters;
-use crate::file::{
-    DIRECTORY_MODE, Event, FIRST_INGEST_NUMBER, compact, create_private, preserve_damaged,
-    sync_parent,
-};
-use crate::locked;
+use crate::file::{Event, FIRST_INGEST_NUMBER, compact, preserve_damaged};
 use crate::record::PendingRecord;
 use crate::sender::ROUND_RECORDS;
+use crate::{held, locked};
 
 /// The name under which damaged lines are preserved for inspection.
 const DAMAGED_FILE: &str = "calls.damaged";
@@ -53,6 +55,7 @@ pub struct Journal {
     pub(crate) dead_letters: AtomicU64,
     /// Notified after each write, to wake the recorder.
     pub(crate) changed: Arc<Notify>,
+    writer: Option<JoinHandle<()>>,
     _lock: File,
 }
 
@@ -133,7 +136,7 @@ impl Journal {
         }
         let dead_letters = DeadLetters::of(folder).ids()?.len();
         let (jobs, receiver) = mpsc::channel();
-        std::thread::Builder::new()
+        let writer = std::thread::Builder::new()
             .name("journal".to_owned())
             .spawn(move || writer.run(&receiver))?;
         Ok(Self {
@@ -145,6 +148,7 @@ impl Journal {
             next_ingest: AtomicU64::new(FIRST_INGEST_NUMBER),
             dead_letters: AtomicU64::new(u64::try_from(dead_letters).unwrap_or(u64::MAX)),
             changed,
+            writer: Some(writer),
             _lock: lock,
         })
     }
@@ -200,7 +204,8 @@ impl Journal {
 
     /// Counts the finished calls and ingested batches that are not yet in the ledger.
     pub fn pending_count(&self) -> usize {
-        locked(&self.state).total.batches
+        let state = locked(&self.state);
+        state.total.batches + state.deferred
     }
 
     /// Returns the size of the journal on disk, without its dead letters.
@@ -229,11 +234,46 @@ impl Journal {
         self.write(Operation::Begin(fields)).await
     }
 
-    /// Durably stores the records of a finished call, even if the journal is full.
+    /// Durably stores the records of a finished call, even if the journal or the disk is full.
+    ///
+    /// # Errors
+    /// Returns any I/O error. The records then wait in memory until the disk takes them.
     pub async fn end(&self, call: u64, records: Vec<PendingRecord>) -> io::Result<()> {
+        self.end_or_amend(call, records, |_| {}).await
+    }
+
+    /// Like [`end`](Self::end), but after an error it first passes the records to `amend`, which
+    /// can state how the error changed the call's outcome.
+    pub async fn end_or_amend(
+        &self,
+        call: u64,
+        records: Vec<PendingRecord>,
+        amend: impl FnOnce(&mut [PendingRecord]),
+    ) -> io::Result<()> {
         let mut line = Vec::with_capacity(stored_len(&records));
-        Event::Finished(call, records).encode(&mut line);
-        self.write(Operation::End(call, line)).await.map(drop)
+        let mut event = Event::Finished(call, records);
+        event.encode(&mut line);
+        let Err(error) = self.write(Operation::End(call, line)).await else {
+            return Ok(());
+        };
+        if let Event::Finished(_, records) = &mut event {
+            amend(records);
+        }
+        let mut line = Vec::new();
+        event.encode(&mut line);
+        self.write(Operation::Defer(call, line)).await?;
+        Err(error)
+    }
+
+    /// Ends all open calls as incomplete. Call it before the first new call, for those that were in
+    /// flight when the previous process stopped.
+    pub async fn end_interrupted_calls(&self) {
+        for (call, fields) in self.backlog().open {
+            let record = PendingRecord::incomplete(&self.name, call, &fields, "gateway-stopped");
+            if let Err(error) = self.end(call, vec![record]).await {
+                tracing::warn!(call, problem = %error, "the record of an interrupted call waits for the disk");
+            }
+        }
     }
 
     /// Durably stores ingested records.
@@ -261,7 +301,7 @@ impl Journal {
 
     /// Returns the oldest segment, which is sealed first if necessary, or `None` if nothing waits.
     pub(crate) async fn oldest_segment(&self) -> io::Result<Option<PathBuf>> {
-        if !self.has_sealed_segment() && self.pending_count() > 0 {
+        if !self.has_sealed_segment() && locked(&self.state).total.batches > 0 {
             self.write(Operation::Seal).await?;
         }
         let oldest = locked(&self.state).sealed.front().copied();
@@ -296,6 +336,12 @@ impl Journal {
         Ok(())
     }
 
+    /// Takes the oldest segment out of the journal, and keeps it for its dead letters.
+    pub(crate) fn hold_oldest(&self, path: &Path) -> io::Result<()> {
+        fs::rename(path, held::new_path(&self.folder))?;
+        self.remove_oldest(path)
+    }
+
     fn require_space(&self) -> io::Result<()> {
         if !self.is_full() {
             return Ok(());
@@ -318,20 +364,25 @@ impl Journal {
     }
 }
 
-/// Creates the journal's directory if necessary, and locks it.
-fn lock(folder: &Path) -> io::Result<File> {
-    let mut directories = DirBuilder::new();
-    directories.recursive(true).mode(DIRECTORY_MODE);
-    directories.create(folder)?;
-    let lock = create_private(&folder.join(LOCK_FILE))?;
-    if lock.try_lock().is_err() {
-        let error = format!("`{}` is in use by another gateway", folder.display());
-        return Err(io::Error::new(io::ErrorKind::ResourceBusy, error));
+impl Drop for Journal {
+    /// Waits for the writer's last attempt at deferred outcomes, which needs the lock.
+    fn drop(&mut self) {
+        self.jobs = mpsc::channel().0;
+        // A panic was already printed.
+        let _ = self.writer.take().map(JoinHandle::join);
     }
-    Ok(lock)
 }
 
-fn set_damage_aside(segment: &Path, folder: &Path) -> io::Result<()> {
+/// Creates the journal's directory if necessary, and locks it.
+fn lock(folder: &Path) -> io::Result<File> {
+    create_private_directory(folder)?;
+    file::lock(&folder.join(LOCK_FILE))?.ok_or_else(|| {
+        let error = format!("`{}` is in use by another gateway", folder.display());
+        io::Error::new(io::ErrorKind::ResourceBusy, error)
+    })
+}
+
+pub(crate) fn set_damage_aside(segment: &Path, folder: &Path) -> io::Result<()> {
     let copy = preserve_damaged(segment, folder, DAMAGED_FILE)?;
     tracing::warn!(file = %copy.display(), "the journal is damaged: some calls may have no outcome");
     Ok(())

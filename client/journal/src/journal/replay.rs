@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::file::{Event, FIRST_INGEST_NUMBER, Lines, Outline, Size, decode, len_of};
 
-/// The number under which `calls.jsonl`, the only file of earlier releases, counts as a segment.
+/// The number under which `calls.jsonl`, the only file of releases before 0.1.0, counts as a segment.
 pub(super) const LEGACY_SEGMENT: u64 = 0;
 
 /// A lower bound on the length of a line that assigns a call number.
@@ -30,7 +30,7 @@ fn segment_number(name: &str) -> Option<u64> {
     }
 }
 
-/// What a replay found in one segment.
+/// The result of replaying one segment.
 #[derive(Default)]
 pub(super) struct Scanned {
     pub(super) number: u64,
@@ -48,6 +48,7 @@ pub(super) struct Replay {
     pub(super) open: BTreeMap<u64, String>,
     /// Oldest first.
     pub(super) segments: Vec<Scanned>,
+    /// The damaged bytes that do not yet account for a missing number.
     damaged_bytes: u64,
     /// The number of damaged lines since the last one that shows a call number.
     trailing_damaged: u64,
@@ -85,7 +86,9 @@ impl Replay {
         let (mut pending, mut segment) = (BTreeSet::new(), Scanned::default());
         while let Some(line) = lines.read()? {
             segment.size.bytes += len_of(line) + 1;
-            let Some((_, event)) = decode::<Outline>(line) else {
+            // Without a checksum, only decoding the records shows whether they are intact.
+            let is_intact = !line.starts_with(b"{") || decode::<Event>(line).is_some();
+            let Some((_, event)) = decode::<Outline>(line).filter(|_| is_intact) else {
                 segment.is_damaged = true;
                 self.damaged_bytes += len_of(line) + 1;
                 self.trailing_damaged += 1;
@@ -139,13 +142,15 @@ impl Replay {
     /// Moves on to the number `next`, and opens a placeholder for each unseen number below `seen`.
     /// Numbers are assigned in order, so such a number was on a damaged line.
     fn advance(&mut self, seen: u64, next: u64) {
-        if seen.saturating_sub(self.next) <= self.damaged_bytes / MIN_LINE_LEN {
+        let gap = seen.saturating_sub(self.next);
+        if gap <= self.damaged_bytes / MIN_LINE_LEN {
+            self.damaged_bytes -= gap * MIN_LINE_LEN;
             let skipped = (self.next..seen).map(|call| (call, UNKNOWN.to_owned()));
             self.open.extend(skipped);
         }
         if seen >= self.next {
             self.trailing_damaged = 0;
         }
-        self.next = self.next.max(next);
+        self.next = self.next.max(next.min(FIRST_INGEST_NUMBER));
     }
 }

@@ -1,11 +1,11 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
-use std::os::unix::fs::PermissionsExt as _;
-
 use super::replay::UNKNOWN;
 use super::*;
 use crate::file::Lines;
 use crate::segment::read_round;
+use crate::tests::disk::Disk;
+use crate::tests::{stored_text, until};
 
 fn records_for(decision: &str) -> Vec<PendingRecord> {
     vec![PendingRecord {
@@ -40,17 +40,6 @@ fn replace_in(path: &Path, from: &str, to: &str) {
     let text = fs::read_to_string(path).unwrap();
     assert!(text.contains(from), "{text}");
     fs::write(path, text.replace(from, to)).unwrap();
-}
-
-/// Returns the text of all files, and checks that only their owner can read them.
-fn stored_text(folder: &Path) -> String {
-    let read = |entry: io::Result<fs::DirEntry>| {
-        let path = entry.unwrap().path();
-        let mode = path.metadata().unwrap().permissions().mode();
-        assert_eq!(mode & 0o777, 0o600, "{}", path.display());
-        fs::read_to_string(path).unwrap()
-    };
-    fs::read_dir(folder).unwrap().map(read).collect()
 }
 
 #[tokio::test]
@@ -186,4 +175,69 @@ async fn a_full_journal_refuses_new_work_and_ends_open_calls() {
     journal.end(call, records_for("z")).await.unwrap();
     assert_eq!(drain(&journal).await.len(), 2);
     assert_eq!(journal.begin("{}".to_owned()).await.unwrap(), call + 1);
+}
+
+#[tokio::test]
+async fn a_full_disk_refuses_new_work_and_the_reserve_ends_open_calls() {
+    let disk = Disk::new();
+    let journal = Journal::open(disk.path()).unwrap();
+    for fields in ["{}", r#"{"decision":"d","kind":"api_call"}"#] {
+        journal.begin(fields.to_owned()).await.unwrap();
+    }
+    disk.fill(10);
+    // All three may share one write.
+    let (begun, ingested, ended) = tokio::join!(
+        journal.begin("{}".to_owned()),
+        journal.ingest(records_for("refused")),
+        journal.end(1, records_for("ended")),
+    );
+    ended.unwrap();
+    let refused = [begun.unwrap_err().kind(), ingested.unwrap_err().kind()];
+    assert_eq!(refused, [io::ErrorKind::StorageFull; 2]);
+    drop(journal);
+
+    disk.fill(0);
+    let journal = Journal::open(disk.path()).unwrap();
+    journal.end_interrupted_calls().await;
+    let records = drain(&journal).await;
+    let found: Vec<_> = records.iter().map(|it| [&it.subject, &it.kind]).collect();
+    assert_eq!(found, [["ended", "inference"], ["d", "api_call"]]);
+    assert!(records[1].record.contains("gateway-stopped"), "{records:?}");
+    disk.repair();
+    assert_eq!(journal.begin("{}".to_owned()).await.unwrap(), 3);
+}
+
+#[tokio::test]
+async fn an_outcome_whose_flush_fails_is_stored_once_when_the_disk_recovers() {
+    let disk = Disk::new();
+    let journal = Journal::open(disk.path()).unwrap();
+    for _ in 0..3 {
+        journal.begin("{}".to_owned()).await.unwrap();
+    }
+    disk.fail_sync();
+    journal.begin("{}".to_owned()).await.unwrap_err();
+    let amend = |records: &mut [PendingRecord]| records[0].subject = "withheld".to_owned();
+    journal
+        .end_or_amend(1, records_for("delivered"), amend)
+        .await
+        .unwrap_err();
+    assert_eq!(journal.pending_count(), 1);
+    assert_eq!(Journal::read_backlog(disk.path()).unwrap().open.len(), 3);
+    disk.repair();
+    until("the outcome is written", || {
+        journal.backlog().open.len() == 2
+    })
+    .await;
+    assert_eq!(drain_subjects(&journal).await, ["withheld"]);
+
+    disk.fail_sync();
+    journal
+        .end(2, records_for("at shutdown"))
+        .await
+        .unwrap_err();
+    disk.repair();
+    drop(journal);
+    let journal = Journal::open(disk.path()).unwrap();
+    assert_eq!(drain_subjects(&journal).await, ["at shutdown"]);
+    assert_eq!(journal.begin("{}".to_owned()).await.unwrap(), 4);
 }

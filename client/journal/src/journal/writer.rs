@@ -1,17 +1,21 @@
 //! The thread that writes a journal, with one flush for all pending writes.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fs::{self, File};
+use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, Mutex, mpsc};
+use std::time::{Duration, Instant};
 
-use serde_json::{Map, Value};
+use candor_storage::file::sync_parent;
 use tokio::sync::{Notify, oneshot};
 
+use super::deferred::{Deferred, SPLIT_AFTER, split};
 use super::replay::{Replay, segment_path};
-use crate::file::{Event, Size, create_private, len_of, sync_parent};
+use crate::disk::{self, Reserve, has_room};
+use crate::file::{Event, FILE_MODE, Size, len_of};
 use crate::locked;
 use crate::record::PendingRecord;
 
@@ -20,7 +24,13 @@ use crate::record::PendingRecord;
 const SEGMENT_BYTES: u64 = 4 << 20;
 const SEGMENT_BATCHES: usize = 2_048;
 
-/// What the writer, the recorder and callers share. The lock is never held across I/O.
+/// The pause between attempts to write the deferred outcomes.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The size of the deferred outcomes at which new work is refused, to bound their memory.
+const DEFERRED_BYTES_MAX: u64 = 64 << 20;
+
+/// The state that the writer, the recorder and callers share. The lock is never held across I/O.
 #[derive(Default)]
 pub(super) struct State {
     pub(super) open: BTreeMap<u64, String>,
@@ -29,6 +39,8 @@ pub(super) struct State {
     pub(super) active: Size,
     /// The sum of all segments.
     pub(super) total: Size,
+    /// The number of writes that wait in memory.
+    pub(super) deferred: usize,
 }
 
 impl State {
@@ -69,10 +81,26 @@ pub(super) enum Operation {
     End(u64, Vec<u8>),
     /// Lines, and their count.
     Ingest(Vec<u8>, usize),
+    /// Keeps an outcome in memory until the disk takes it.
+    Defer(u64, Vec<u8>),
     /// Starts a new segment.
     Seal,
     /// Ends the calls whose outcome is on a damaged line.
     Repair,
+}
+
+impl Operation {
+    /// Whether the journal may refuse it, because nothing has happened yet that needs a record.
+    fn is_new_work(&self) -> bool {
+        matches!(self, Self::Begin(_) | Self::Ingest(..))
+    }
+
+    fn encoded_len(&self) -> u64 {
+        match self {
+            Self::End(_, lines) | Self::Ingest(lines, _) => len_of(lines),
+            _ => 0,
+        }
+    }
 }
 
 pub(super) struct Writer {
@@ -82,16 +110,20 @@ pub(super) struct Writer {
     changed: Arc<Notify>,
     next: u64,
     segment: ActiveSegment,
-    /// True if a failed write may have left bytes after the end of the segment.
-    has_debris: bool,
+    reserve: Reserve,
+    /// Oldest first.
+    deferred: Vec<Deferred>,
 }
 
 struct ActiveSegment {
     number: u64,
+    path: PathBuf,
     file: File,
     len: u64,
     /// The length of the header and of the open calls that follow it.
     start: u64,
+    /// True if a failed write may have left bytes after the end, or the start of the next segment.
+    has_debris: bool,
 }
 
 impl ActiveSegment {
@@ -101,6 +133,7 @@ impl ActiveSegment {
         number: u64,
         header: &Event,
         state: &Mutex<State>,
+        reserve: &mut Reserve,
     ) -> io::Result<Self> {
         let mut bytes = Vec::new();
         header.encode(&mut bytes);
@@ -108,24 +141,54 @@ impl ActiveSegment {
         for (call, fields) in open {
             Event::Started(call, fields).encode(&mut bytes);
         }
-        let path = segment_path(folder, number);
-        let file = create_private(&path)?;
-        let written = file
-            .write_all_at(&bytes, 0)
-            .and_then(|()| file.sync_data())
-            .and_then(|()| sync_parent(&path));
-        if let Err(error) = written {
-            // Writing continues in the previous segment, which would outdate this one.
-            let _ = fs::remove_file(&path);
-            return Err(error);
-        }
-        let len = len_of(&bytes);
+        let (path, len) = (segment_path(folder, number), len_of(&bytes));
+        // Records leave the journal only once their segment is sealed, which frees space.
+        let created = reserve.spend_on(len, || {
+            let mut options = OpenOptions::new();
+            options.write(true).create(true).truncate(true);
+            let file = options.mode(FILE_MODE).open(&path)?;
+            disk::write_at(&file, &path, &bytes, 0)?;
+            disk::sync(&file, &path)?;
+            sync_parent(&path).map(|()| file)
+        });
+        let file = created.inspect_err(|_| drop(fs::remove_file(&path)))?;
         Ok(Self {
             number,
+            path,
             file,
             len,
             start: len,
+            has_debris: false,
         })
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.remove_debris()?;
+        let written = disk::write_at(&self.file, &self.path, bytes, self.len);
+        if let Err(error) = written.and_then(|()| disk::sync(&self.file, &self.path)) {
+            // The write is reported as failed, so a later start must not read these lines.
+            self.has_debris = true;
+            let _ = self.remove_debris();
+            return Err(error);
+        }
+        self.len += len_of(bytes);
+        Ok(())
+    }
+
+    fn remove_debris(&mut self) -> io::Result<()> {
+        if !self.has_debris {
+            return Ok(());
+        }
+        self.file.set_len(self.len)?;
+        disk::sync(&self.file, &self.path)?;
+        // In a replay, the next segment would reopen the calls that end in this one from now on.
+        let next = segment_path(candor_storage::file::parent(&self.path), self.number + 1);
+        match fs::remove_file(&next) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => sync_parent(&next)?,
+        }
+        self.has_debris = false;
+        Ok(())
     }
 }
 
@@ -138,8 +201,10 @@ impl Writer {
         state: Arc<Mutex<State>>,
         changed: Arc<Notify>,
     ) -> io::Result<Self> {
-        let header = Event::Header(name.to_owned(), next);
-        let segment = ActiveSegment::create(folder, number, &header, &state)?;
+        let (header, mut reserve) = (Event::Header(name.to_owned(), next), Reserve::open(folder)?);
+        let segment = ActiveSegment::create(folder, number, &header, &state, &mut reserve)?;
+        // On a full disk the journal still opens, so that it can be sent. New work gets the error.
+        let _ = reserve.refill();
         let writer = Self {
             folder: folder.to_owned(),
             name: name.to_owned(),
@@ -147,24 +212,25 @@ impl Writer {
             changed,
             next,
             segment,
-            has_debris: false,
+            reserve,
+            deferred: Vec::new(),
         };
         writer.count(&mut locked(&writer.state), writer.segment.len, 0);
         Ok(writer)
     }
 
     pub(super) fn run(mut self, receiver: &mpsc::Receiver<Job>) {
-        while let Ok(first) = receiver.recv() {
-            let jobs = std::iter::once(first).chain(receiver.try_iter());
-            let (chores, writes): (Vec<_>, Vec<_>) =
-                jobs.partition(|job| matches!(job.operation, Operation::Seal | Operation::Repair));
-            self.write_group(writes);
-            for Job { operation, done } in chores {
-                let result = match operation {
-                    Operation::Repair => self.repair(),
-                    _ => self.seal(),
-                };
-                let _ = done.send(result.map(|()| 0));
+        let mut retried = Instant::now();
+        loop {
+            match receiver.recv_timeout(RETRY_INTERVAL) {
+                Ok(first) => self.run_jobs(std::iter::once(first).chain(receiver.try_iter())),
+                Err(RecvTimeoutError::Timeout) if self.deferred.is_empty() => continue,
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+            if !self.deferred.is_empty() && retried.elapsed() >= RETRY_INTERVAL {
+                self.write_deferred(SPLIT_AFTER);
+                retried = Instant::now();
             }
             let is_long = self.segment.len - self.segment.start >= SEGMENT_BYTES
                 || locked(&self.state).active.batches >= SEGMENT_BATCHES;
@@ -173,57 +239,91 @@ impl Writer {
             }
             self.changed.notify_one();
         }
+        self.write_deferred(Duration::ZERO);
+        if !self.deferred.is_empty() {
+            tracing::error!(
+                calls = self.deferred.len(),
+                "stopping with outcomes or contents that the disk did not take; they are lost"
+            );
+        }
     }
 
-    fn write_group(&mut self, jobs: Vec<Job>) {
-        if jobs.is_empty() {
+    fn run_jobs(&mut self, jobs: impl Iterator<Item = Job>) {
+        let (writes, chores): (Vec<_>, Vec<_>) = jobs.partition(|job| {
+            job.operation.is_new_work() || matches!(job.operation, Operation::End(..))
+        });
+        self.write_group(writes);
+        for Job { operation, done } in chores {
+            let result = match operation {
+                Operation::Defer(call, line) => {
+                    let (operation, since) = (Operation::End(call, line), Instant::now());
+                    self.deferred.push(Deferred { operation, since });
+                    locked(&self.state).deferred = self.deferred.len();
+                    Ok(())
+                }
+                Operation::Repair => self.repair(),
+                _ => self.seal(),
+            };
+            let _ = done.send(result.map(|()| 0));
+        }
+    }
+
+    /// Writes the jobs with one flush. If that fails, each gets an attempt of its own, outcomes
+    /// first, so that a large write cannot fail the others.
+    fn write_group(&mut self, mut jobs: Vec<Job>) {
+        let operations: Vec<_> = jobs.iter().map(|job| &job.operation).collect();
+        let written = (jobs.len() > 1).then(|| self.write(&operations));
+        // The requesters may no longer be waiting.
+        if let Some(Ok(numbers)) = written {
+            for (job, number) in jobs.into_iter().zip(numbers) {
+                let _ = job.done.send(Ok(number));
+            }
             return;
         }
-        let (operations, done): (Vec<_>, Vec<_>) = jobs
-            .into_iter()
-            .map(|job| (job.operation, job.done))
-            .unzip();
-        let written = self.write(operations);
-        for (index, done) in done.into_iter().enumerate() {
-            let result = match &written {
-                Ok(numbers) => Ok(numbers.get(index).copied().unwrap_or_default()),
-                Err(error) => Err(io::Error::new(
-                    error.kind(),
-                    format!("failed to write the journal: {error}"),
-                )),
-            };
-            // The requester may no longer be waiting.
-            let _ = done.send(result);
+        jobs.sort_by_key(|job| job.operation.is_new_work());
+        for Job { operation, done } in jobs {
+            let result = self.write(&[&operation]).map_err(|error| {
+                let message = format!("failed to write the journal: {error}");
+                io::Error::new(error.kind(), message)
+            });
+            let _ = done.send(result.map(|numbers| numbers.first().copied().unwrap_or(0)));
         }
     }
 
-    /// Writes all operations or none, and returns the call number of each.
-    fn write(&mut self, operations: Vec<Operation>) -> io::Result<Vec<u64>> {
+    /// Writes all operations or none, and returns the call number of each. Outcomes alone may use
+    /// the reserve.
+    fn write(&mut self, operations: &[&Operation]) -> io::Result<Vec<u64>> {
         let (mut bytes, mut batches, mut next) = (Vec::new(), 0, self.next);
         let (mut numbers, mut started, mut ended) = (Vec::new(), Vec::new(), Vec::new());
         for operation in operations {
             numbers.push(match operation {
                 Operation::Begin(fields) => {
                     Event::Started(next, fields.clone()).encode(&mut bytes);
-                    started.push((next, fields));
+                    started.push((next, fields.clone()));
                     next += 1;
                     next - 1
                 }
                 Operation::End(call, line) => {
-                    bytes.extend(line);
+                    bytes.extend_from_slice(line);
                     batches += 1;
-                    ended.push(call);
-                    call
+                    ended.push(*call);
+                    *call
                 }
                 Operation::Ingest(lines, count) => {
-                    bytes.extend(lines);
+                    bytes.extend_from_slice(lines);
                     batches += count;
                     0
                 }
-                Operation::Seal | Operation::Repair => 0,
+                Operation::Defer(..) | Operation::Seal | Operation::Repair => 0,
             });
         }
-        self.append(&bytes)?;
+        if operations.iter().any(|operation| operation.is_new_work()) {
+            self.admit()?;
+            self.segment.append(&bytes)?;
+        } else {
+            let append = || self.segment.append(&bytes);
+            self.reserve.spend_on(len_of(&bytes), append)?;
+        }
         self.next = next;
         let mut state = locked(&self.state);
         state.open.extend(started);
@@ -234,29 +334,40 @@ impl Writer {
         Ok(numbers)
     }
 
-    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.remove_debris()?;
-        let ActiveSegment { file, len, .. } = &self.segment;
-        if let Err(error) = file
-            .write_all_at(bytes, *len)
-            .and_then(|()| file.sync_data())
-        {
-            // The write is reported as failed, so a later start must not read these lines.
-            self.has_debris = true;
-            let _ = self.remove_debris();
-            return Err(error);
+    /// Checks that there is room for the outcomes of further calls.
+    fn admit(&mut self) -> io::Result<()> {
+        let sizes = self.deferred.iter().map(|it| it.operation.encoded_len());
+        if sizes.sum::<u64>() >= DEFERRED_BYTES_MAX {
+            let error = "the outcomes of earlier calls are waiting for room on the disk";
+            return Err(io::Error::new(io::ErrorKind::StorageFull, error));
         }
-        self.segment.len += len_of(bytes);
-        Ok(())
+        self.reserve.refill()
     }
 
-    fn remove_debris(&mut self) -> io::Result<()> {
-        if self.has_debris {
-            self.segment.file.set_len(self.segment.len)?;
-            self.segment.file.sync_data()?;
-            self.has_debris = false;
+    /// Tries each deferred write again. An outcome that has waited for `split_after` is written
+    /// without its contents if necessary, and only they wait on.
+    fn write_deferred(&mut self, split_after: Duration) {
+        let mut waiting = Vec::new();
+        // Taken out, so that they do not count against their own admission.
+        for Deferred { operation, since } in std::mem::take(&mut self.deferred) {
+            let may_fit = match &operation {
+                // The caller has repeated `end` with success.
+                Operation::End(call, _) if !locked(&self.state).open.contains_key(call) => continue,
+                Operation::End(..) => true,
+                contents => has_room(&self.folder, contents.encoded_len()),
+            };
+            if may_fit && self.write(&[&operation]).is_ok() {
+                continue;
+            }
+            let parts = (since.elapsed() >= split_after).then(|| split(&operation));
+            let operation = match parts.flatten() {
+                Some((outcome, contents)) if self.write(&[&outcome]).is_ok() => contents,
+                _ => operation,
+            };
+            waiting.push(Deferred { operation, since });
         }
-        Ok(())
+        self.deferred = waiting;
+        locked(&self.state).deferred = self.deferred.len();
     }
 
     /// Accounts for a write to the active segment.
@@ -267,12 +378,12 @@ impl Writer {
     }
 
     fn seal(&mut self) -> io::Result<()> {
-        self.remove_debris()?;
-        let (sealed, header) = (
-            self.segment.number,
-            Event::Header(self.name.clone(), self.next),
-        );
-        self.segment = ActiveSegment::create(&self.folder, sealed + 1, &header, &self.state)?;
+        self.segment.remove_debris()?;
+        let (sealed, state) = (self.segment.number, &self.state);
+        let header = Event::Header(self.name.clone(), self.next);
+        let next =
+            ActiveSegment::create(&self.folder, sealed + 1, &header, state, &mut self.reserve);
+        self.segment = next.inspect_err(|_| self.segment.has_debris = true)?;
         let mut state = locked(&self.state);
         let size = std::mem::take(&mut state.active);
         state.sealed.push_back((sealed, size));
@@ -284,31 +395,13 @@ impl Writer {
         let mut lost = Replay::of(&self.folder)?.open;
         let in_flight = locked(&self.state).open.clone();
         lost.retain(|call, _| *call < self.next && !in_flight.contains_key(call));
-        let ends = lost.into_iter().map(|(call, fields)| {
+        let end = |(call, fields): (u64, String)| {
+            let record = PendingRecord::incomplete(&self.name, call, &fields, "journal-damaged");
             let mut line = Vec::new();
-            Event::Finished(call, vec![self.lost_call(call, &fields)]).encode(&mut line);
+            Event::Finished(call, vec![record]).encode(&mut line);
             Operation::End(call, line)
-        });
-        self.write(ends.collect()).map(drop)
-    }
-
-    /// Builds the record of a call whose outcome is unreadable.
-    fn lost_call(&self, call: u64, initial_fields: &str) -> PendingRecord {
-        let mut fields: Map<String, Value> =
-            serde_json::from_str(initial_fields).unwrap_or_default();
-        let decision = fields.remove("decision");
-        let decision = decision.as_ref().and_then(Value::as_str);
-        for (name, value) in [("model", "unknown"), ("source", &self.name)] {
-            fields.entry(name).or_insert_with(|| value.into());
-        }
-        fields.insert("source_seq".to_owned(), call.into());
-        fields.insert("status".to_owned(), "incomplete".into());
-        fields.insert("error_type".to_owned(), "journal-damaged".into());
-        PendingRecord {
-            subject: decision.unwrap_or("unknown").to_owned(),
-            kind: "inference".to_owned(),
-            record: Value::Object(fields).to_string(),
-            contents: Vec::new(),
-        }
+        };
+        let ends: Vec<_> = lost.into_iter().map(end).collect();
+        self.write(&ends.iter().collect::<Vec<_>>()).map(drop)
     }
 }

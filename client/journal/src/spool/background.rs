@@ -1,8 +1,10 @@
 //! A spool's two threads. One sends segments. The other flushes them to the disk and takes over
 //! those of dead processes, which must not wait for a cluster that is down.
 
+use std::fs::OpenOptions;
 use std::io;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -11,8 +13,8 @@ use tokio::sync::Notify;
 use super::directory::{Directory, mark_as_sending, remove_segment};
 use super::queue::{Queue, Segment};
 use crate::file::{compact, preserve_damaged};
-use crate::locked;
 use crate::sender::Sender;
+use crate::{disk, locked};
 
 /// The pause between flushes to the disk, between partly filled batches, and after a failure.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -34,6 +36,8 @@ pub(super) struct Shared {
 pub(super) struct Progress {
     pub(super) queue: Queue,
     pub(super) is_closed: bool,
+    /// True if the last flush to the disk failed.
+    pub(super) has_failed_sync: bool,
     /// The size of the other spools in the directory, when it was last measured.
     pub(super) bytes_of_others: u64,
     pub(super) dead_letters: u64,
@@ -66,7 +70,11 @@ impl Shared {
         self.directory.adopt(|path, len| {
             let mut progress = locked(&self.progress);
             progress.bytes_of_others = progress.bytes_of_others.saturating_sub(len);
-            progress.queue.push(Segment { path, len });
+            progress.queue.push(Segment {
+                path,
+                len,
+                has_debris: false,
+            });
             self.changed.notify_all();
         })?;
         let bytes = self.directory.bytes_of_others()?;
@@ -74,20 +82,43 @@ impl Shared {
         Ok(())
     }
 
-    /// Flushes all writes so far to the disk.
+    /// Flushes all writes so far to the disk. After an error, the next call repeats them.
     pub(super) fn sync(&self) -> io::Result<()> {
-        let files = std::mem::take(&mut locked(&self.progress).queue.unsynced);
+        let (root, mut progress) = (&self.directory.root, locked(&self.progress));
+        let mut files = std::mem::take(&mut progress.queue.unsynced);
+        let mut result = Ok(());
+        if std::mem::take(&mut progress.has_failed_sync) {
+            // A segment without a name was sent or compacted.
+            files.retain(|file| !file.metadata().is_ok_and(|it| it.nlink() == 0));
+            // Under the lock, so that no append changes a file meanwhile.
+            let results = files.iter().map(|file| disk::rewrite(file, root));
+            result = results.fold(result, Result::and);
+        }
+        drop(progress);
         if files.is_empty() {
             return Ok(());
         }
         // Flush the others even if one fails.
-        let results = files.iter().map(|file| file.sync_data());
-        results.fold(self.directory.sync(), Result::and)
+        let results = files.iter().map(|file| disk::sync(file, root));
+        result = results.fold(result.and(self.directory.sync()), Result::and);
+        if result.is_err() {
+            let mut progress = locked(&self.progress);
+            progress.has_failed_sync = true;
+            files.append(&mut progress.queue.unsynced);
+            files.dedup_by(|one, other| Arc::ptr_eq(one, other));
+            progress.queue.unsynced = files;
+        }
+        result
     }
 
     pub(super) fn run_maintenance(&self) {
-        let mut result = self.directory.sync_parents();
+        let mut has_durable_name = false;
         loop {
+            let mut result = Ok(());
+            if !has_durable_name {
+                result = self.directory.sync_parents();
+                has_durable_name = result.is_ok();
+            }
             if let Err(error) = result.and(self.sync()).and(self.adopt()) {
                 let root = self.directory.root.display();
                 self.warn(format!(
@@ -97,7 +128,6 @@ impl Shared {
             if self.wait(INTERVAL, |_| false).is_closed {
                 return;
             }
-            result = Ok(());
         }
     }
 
@@ -155,9 +185,14 @@ impl Shared {
         sender: &mut Sender,
         segment: &mut Segment,
     ) -> io::Result<Option<String>> {
+        if segment.has_debris {
+            let file = OpenOptions::new().write(true).open(&segment.path)?;
+            file.set_len(segment.len)?;
+            segment.has_debris = false;
+        }
         let is_in_sync = mark_as_sending(&mut segment.path)?;
         sender.clear_cache();
-        let attempt = crate::segment::send(&segment.path, sender, is_in_sync, |letter| {
+        let attempt = crate::segment::send(&segment.path, sender, is_in_sync, |_, letter| {
             locked(&self.progress).dead_letters += 1;
             let reason = letter.reason;
             self.warn(format!(

@@ -9,14 +9,16 @@
 //! An unlocked subdirectory has no owner. Another spool takes it over by moving the segments into
 //! its own, so a segment has exactly one name at every moment.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::file::{DIRECTORY_MODE, FILE_MODE, sync_parent};
+use candor_storage::file::{self, create_private_directory, sync_directory, sync_parent};
+
+use crate::file::FILE_MODE;
 use crate::locked;
 
 const PREFIX: &str = "spool-";
@@ -39,10 +41,7 @@ impl Directory {
     /// Creates and locks a new subdirectory of `root`.
     pub(super) fn create(root: &Path, destination: &str) -> io::Result<Self> {
         let root = std::path::absolute(root)?;
-        DirBuilder::new()
-            .recursive(true)
-            .mode(DIRECTORY_MODE)
-            .create(&root)?;
+        create_private_directory(&root)?;
         let prefix = format!("{PREFIX}{destination}-");
         loop {
             let now = SystemTime::now()
@@ -52,7 +51,7 @@ impl Directory {
             let (process, random) = (std::process::id(), rand::random::<u32>());
             let id = format!("{:017}-{process}-{random:08x}", now.as_micros());
             let path = root.join(format!("{prefix}{id}"));
-            DirBuilder::new().mode(DIRECTORY_MODE).create(&path)?;
+            create_private_directory(&path)?;
             // Until it is locked, another spool may take the directory over and remove it.
             if let Some(lock) = try_lock(&path)? {
                 let user = lock.metadata()?.uid();
@@ -79,6 +78,7 @@ impl Directory {
     pub(super) fn create_segment(&self, number: u64) -> io::Result<(PathBuf, File)> {
         let path = self.path.join(format!("{}-{number:012}.{UNSENT}", self.id));
         let file = OpenOptions::new()
+            .read(true)
             .write(true)
             .create_new(true)
             .mode(FILE_MODE)
@@ -117,7 +117,7 @@ impl Directory {
 
     /// Makes the names of the segments durable.
     pub(super) fn sync(&self) -> io::Result<()> {
-        File::open(&self.path)?.sync_all()
+        sync_directory(&self.path)
     }
 
     /// Makes the names of the subdirectory and of the root durable.
@@ -205,15 +205,11 @@ pub(super) fn remove_segment(path: &Path) -> io::Result<()> {
 
 /// Locks a directory. Returns `None` if it has an owner or is gone.
 fn try_lock(path: &Path) -> io::Result<Option<File>> {
-    let file = match File::open(path) {
+    let lock = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        file => file?,
+        directory => file::try_lock(directory?)?,
     };
-    match file.try_lock() {
-        Ok(()) => Ok(path.try_exists()?.then_some(file)),
-        Err(TryLockError::WouldBlock) => Ok(None),
-        Err(TryLockError::Error(error)) => Err(error),
-    }
+    Ok(if path.try_exists()? { lock } else { None })
 }
 
 fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::directory::Directory;
+use crate::disk;
 use crate::sender::ROUND_RECORDS;
 
 /// The size at which a segment is closed, even if it has fewer than [`ROUND_RECORDS`] records.
@@ -18,6 +18,8 @@ const SEGMENT_BYTES: u64 = 4 << 20;
 pub(super) struct Segment {
     pub(super) path: PathBuf,
     pub(super) len: u64,
+    /// True if a failed write has left lines after `len`, which were not accepted.
+    pub(super) has_debris: bool,
 }
 
 struct OpenSegment {
@@ -53,16 +55,21 @@ impl Queue {
         } else {
             self.created += 1;
             let (path, file) = directory.create_segment(self.created)?;
-            let segment = Segment { path, len: 0 };
+            let segment = Segment {
+                path,
+                len: 0,
+                has_debris: false,
+            };
             self.open.insert(OpenSegment {
                 segment,
                 file: Arc::new(file),
                 records: 0,
             })
         };
-        if let Err(error) = open.file.write_all_at(lines, open.segment.len) {
+        if let Err(error) = disk::write_at(&open.file, &directory.root, lines, open.segment.len) {
             if open.file.set_len(open.segment.len).is_err() {
                 // Later lines must not follow a partial one.
+                open.segment.has_debris = true;
                 self.close_segment();
             }
             return Err(error);

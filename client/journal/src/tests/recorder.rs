@@ -1,0 +1,292 @@
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+
+use candor_client::Client;
+use serde_json::json;
+use tokio::task::JoinHandle;
+
+use super::disk::{Disk, RESERVE_BYTES};
+use super::ledger::Ledger;
+use super::{content, stored_text, until};
+use crate::{DeadLetters, Journal, PendingRecord, Recorder, held};
+
+/// The schema has no such status, so the ledger rejects the record.
+const INVALID: &str = "fine";
+
+/// A journal with a recorder that can be killed.
+struct Gateway {
+    journal: Arc<Journal>,
+    recorder: Option<JoinHandle<()>>,
+}
+
+impl Gateway {
+    fn open(disk: &Disk) -> Self {
+        Self {
+            journal: Arc::new(Journal::open(disk.path()).unwrap()),
+            recorder: None,
+        }
+    }
+
+    fn record(&mut self, client: Client) -> Arc<Recorder> {
+        let recorder = Arc::new(Recorder::new(client, Arc::clone(&self.journal)));
+        let running = Arc::clone(&recorder);
+        self.recorder = Some(tokio::spawn(async move { running.run().await }));
+        recorder
+    }
+
+    async fn kill(self) {
+        if let Some(task) = self.recorder {
+            task.abort();
+            assert!(task.await.unwrap_err().is_cancelled());
+        }
+        until("the files are closed", || {
+            Arc::strong_count(&self.journal) == 1
+        })
+        .await;
+    }
+
+    async fn call(&self, decision: &str, status: &str, request: &str) {
+        let call = self.journal.begin("{}".to_owned()).await.unwrap();
+        self.journal
+            .end(call, outcome(call, decision, status, request))
+            .await
+            .unwrap();
+    }
+
+    async fn drain(&self) {
+        until("the journal drains", || self.journal.pending_count() == 0).await;
+    }
+
+    async fn until_dead_letters(&self, count: u64) {
+        until("the count of dead letters", || {
+            self.journal.dead_letter_count() == count
+        })
+        .await;
+    }
+}
+
+fn outcome(call: u64, decision: &str, status: &str, request: &str) -> Vec<PendingRecord> {
+    vec![PendingRecord {
+        subject: decision.to_owned(),
+        kind: "inference".to_owned(),
+        record: json!({ "model": "m", "source_seq": call, "status": status }).to_string(),
+        contents: vec![content("request", request), content("answer", "hello")],
+    }]
+}
+
+/// Whether any file has the start of this text, in the clear or in base64.
+fn has(disk: &Disk, text: &str) -> bool {
+    let (stored, text) = (stored_text(disk.path()), &text[..9]);
+    stored.contains(text) || stored.contains(&content("", text).2)
+}
+
+fn id_of(letters: &DeadLetters, decision: &str) -> Option<String> {
+    let mut ids = letters.ids().unwrap().into_iter();
+    ids.find(|id| {
+        letters
+            .read(id)
+            .is_ok_and(|letter| letter.subject == decision)
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_record_is_added_once_despite_a_crash_an_outage_and_a_second_delivery() {
+    let (mut ledger, disk) = (Ledger::new().await, Disk::new());
+    let mut gateway = Gateway::open(&disk);
+    gateway.call("before", "ok", "a").await;
+    gateway.call("rejected", INVALID, "a").await;
+    let segment = gateway.journal.oldest_segment().await.unwrap().unwrap();
+    let lines = fs::read(&segment).unwrap();
+    gateway.record(ledger.client());
+    gateway.drain().await;
+    gateway.kill().await;
+    // The process died after the ledger had the records, but before it changed any file.
+    fs::write(segment, lines).unwrap();
+    fs::remove_dir_all(disk.path().join("dead-letters")).unwrap();
+
+    ledger.stop().await;
+    let mut gateway = Gateway::open(&disk);
+    let recorder = gateway.record(
+        ledger
+            .builder()
+            .timeout(Duration::from_secs(2))
+            .build()
+            .unwrap(),
+    );
+    gateway.call("during", "ok", "a").await;
+    // The gateway makes such a record of a log line that it cannot convert.
+    let unconverted = PendingRecord {
+        subject: "unconverted".to_owned(),
+        kind: "unfit".to_owned(),
+        record: json!({ "capture": "shipped", "problem": "no time", "source_id": "1" }).to_string(),
+        contents: vec![content("original", "{}")],
+    };
+    for _ in 0..2 {
+        let records = [outcome(0, "shipped", "ok", "a"), vec![unconverted.clone()]];
+        gateway.journal.ingest(records.concat()).await.unwrap();
+    }
+    until("an attempt fails", || recorder.is_failing()).await;
+    assert!(!recorder.is_ready().await);
+    assert_eq!(gateway.journal.pending_count(), 5);
+
+    ledger.start();
+    gateway.drain().await;
+    until("recording resumes", || !recorder.is_failing()).await;
+    for decision in ["before", "during", "shipped"] {
+        assert_eq!(
+            ledger.records(decision).await,
+            ["inference answer request"],
+            "{decision}"
+        );
+    }
+    assert_eq!(
+        ledger.records("rejected").await,
+        ["unfit contents original"]
+    );
+    assert_eq!(
+        ledger.records("unconverted").await,
+        ["unfit original texts"]
+    );
+    for decision in ["rejected", "unconverted"] {
+        assert!(id_of(&DeadLetters::of(disk.path()), decision).is_some());
+    }
+    ledger.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_letters_are_retried_and_erasures_reach_them_and_waiting_records() {
+    let (mut ledger, disk) = (Ledger::new().await, Disk::new());
+    let (mut gateway, letters) = (Gateway::open(&disk), DeadLetters::of(disk.path()));
+    for decision in ["corrected", "unchanged", "erased", "redacted"] {
+        gateway
+            .call(decision, INVALID, &format!("{decision} secret"))
+            .await;
+    }
+    gateway.call("waiting", "ok", "a").await;
+    ledger.erase("waiting", &["request"]).await;
+    gateway.call("waiting", "ok", "a").await;
+    gateway.record(ledger.client());
+    gateway.drain().await;
+    assert_eq!(
+        ledger.records("waiting").await,
+        ["inference answer", "inference answer request"]
+    );
+    assert_eq!(gateway.journal.dead_letter_count(), 4);
+
+    let [corrected, unchanged] = ["corrected", "unchanged"].map(|it| id_of(&letters, it).unwrap());
+    let file = letters.file(&corrected).unwrap();
+    fs::write(
+        &file,
+        fs::read_to_string(&file)
+            .unwrap()
+            .replace("\"fine\"", "\"ok\""),
+    )
+    .unwrap();
+    ledger.erase("erased", &[]).await;
+    ledger.erase("redacted", &["request"]).await;
+    until("both are erased", || {
+        !has(&disk, "erased secret") && !has(&disk, "redacted secret")
+    })
+    .await;
+    let rest = letters
+        .read(&id_of(&letters, "redacted").unwrap())
+        .unwrap()
+        .contents;
+    assert_eq!((rest.len(), rest[0].role.as_str()), (1, "answer"));
+
+    // A retry needs no space, and loses nothing without it.
+    disk.fill(0);
+    for id in [&corrected, &unchanged] {
+        letters.retry(id).unwrap();
+    }
+    until("both are sent", || {
+        letters.queued().ids().unwrap().is_empty()
+    })
+    .await;
+    gateway.until_dead_letters(2).await;
+    assert_eq!(id_of(&letters, "unchanged"), Some(unchanged));
+    assert_eq!(
+        ledger.records("unchanged").await,
+        ["unfit contents original"]
+    );
+    assert_eq!(
+        ledger.records("corrected").await,
+        ["unfit contents original", "inference answer request"]
+    );
+    ledger.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_that_the_disk_refuses_is_held_and_blocks_nothing() {
+    let (mut ledger, disk) = (Ledger::new().await, Disk::new());
+    let (mut gateway, letters) = (Gateway::open(&disk), DeadLetters::of(disk.path()));
+    let [kept, erased] = ["only copy ", "forget me "].map(|text| text.repeat(RESERVE_BYTES / 10));
+    gateway.call("kept", INVALID, &kept).await;
+    gateway.call("recorded", "ok", "in the ledger").await;
+    gateway.call("erased", INVALID, &erased).await;
+    disk.fill(10_000);
+    gateway.record(ledger.client());
+    gateway.drain().await;
+    gateway.until_dead_letters(2).await;
+    assert!(has(&disk, &kept) && has(&disk, &erased) && !has(&disk, "in the ledger"));
+    gateway.call("later", "ok", "a").await;
+    gateway.drain().await;
+    assert_eq!(ledger.records("later").await.len(), 1);
+
+    ledger.erase("erased", &[]).await;
+    gateway.kill().await;
+    let mut gateway = Gateway::open(&disk);
+    gateway.record(ledger.client());
+    until("the erasure reaches the held segment", || {
+        !has(&disk, &erased)
+    })
+    .await;
+    assert!(letters.ids().unwrap().is_empty());
+
+    disk.repair();
+    until("the segment is deleted", || {
+        held::list(disk.path()).unwrap().is_empty()
+    })
+    .await;
+    let letter = letters.read(&id_of(&letters, "kept").unwrap()).unwrap();
+    assert_eq!(letter.contents[0].text, Some(kept));
+    assert_eq!(letters.ids().unwrap().len(), 1);
+    for decision in ["kept", "recorded", "erased"] {
+        assert_eq!(ledger.records(decision).await.len(), 1, "{decision}");
+    }
+    ledger.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_are_recorded_while_the_disk_is_full_and_large_contents_follow() {
+    let (mut ledger, disk) = (Ledger::new().await, Disk::new());
+    let mut gateway = Gateway::open(&disk);
+    let journal = Arc::clone(&gateway.journal);
+    for _ in 0..2 {
+        journal.begin("{}".to_owned()).await.unwrap();
+    }
+    disk.fill(0);
+    gateway.record(ledger.client());
+    journal
+        .end(1, outcome(1, "small", "ok", "a"))
+        .await
+        .unwrap();
+    let large = outcome(2, "large", "ok", &"x".repeat(RESERVE_BYTES));
+    journal.end(2, large).await.unwrap_err();
+    until("only the contents wait", || {
+        journal.backlog() == crate::Backlog::default()
+    })
+    .await;
+    assert_eq!(ledger.records("small").await, ["inference answer request"]);
+    assert_eq!(ledger.records("large").await, ["inference"]);
+
+    disk.repair();
+    gateway.drain().await;
+    assert_eq!(
+        ledger.records("large").await,
+        ["inference", "unfit answer request"]
+    );
+    assert_eq!(journal.dead_letter_count(), 0);
+    ledger.stop().await;
+}
