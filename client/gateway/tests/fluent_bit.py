@@ -31,7 +31,7 @@ class FluentBit(SenderTest):
             for number in range(COUNT):
                 line = {"decisionId": self.run_id, "modelId": "small", "n": number}
                 print(json.dumps(line), file=out, flush=True)
-                time.sleep(0.001)
+                time.sleep(0.003)
         restart.join()
 
         def has_all_records() -> bool:

@@ -38,7 +38,8 @@ class Gateway:
         log = self.folder / "log"
         command = [PROGRAM, "gateway", "--config", str(self.folder / "gateway.toml")]
         with log.open("w") as stderr:
-            self.process = subprocess.Popen(command, stderr=stderr)
+            # It inherits that Python ignores SIGXFSZ, so a limit on file sizes fails its writes.
+            self.process = subprocess.Popen(command, stderr=stderr, restore_signals=False)
         # Require the trailing whitespace, because the line may be only partly written.
         url = re.compile(r"set `base_url` to (\S+);?\s")
         wait_for(lambda: url.search(log.read_text()) is not None, lambda: log.read_text())

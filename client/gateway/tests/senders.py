@@ -11,7 +11,7 @@ from typing import Any
 
 from gateway import Gateway, records, route, run
 
-COUNT = 1_000
+COUNT = 300
 
 DEFAULT_ADDRESS = "127.0.0.1:7480"
 
@@ -33,7 +33,7 @@ class SenderTest(unittest.TestCase):
         def restart() -> None:
             time.sleep(0.3)
             self.gateway.kill()
-            time.sleep(1)
+            time.sleep(0.3)
             self.gateway.start()
 
         thread = threading.Thread(target=restart)

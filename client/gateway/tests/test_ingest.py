@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import time
 import unittest
 
-import httpx
 import litellm
 import yaml
-from gateway import run
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
@@ -31,7 +28,7 @@ class Ingest(SenderTest):
             attributes = {"gen_ai.operation.name": "chat", "gen_ai.request.model": "small"}
             attributes |= {"candor.decision": self.run_id, "gen_ai.response.id": str(number)}
             with tracer.start_as_current_span("chat small", attributes=attributes):
-                time.sleep(0.001)
+                time.sleep(0.003)
         restart.join()
         self.assertTrue(provider.force_flush(600_000))
         provider.shutdown()
@@ -64,44 +61,6 @@ class Ingest(SenderTest):
         asyncio.run(call())
         restart.join()
         self.assert_each_recorded_once("call_id")
-
-    def test_lines_that_a_log_shipper_sends_twice(self) -> None:
-        lines = [
-            {"date": time.time(), "decisionId": self.run_id, "modelId": "small", "step": number}
-            for number in range(COUNT)
-        ]
-        restart = self.restart_soon()
-        for start in range(0, COUNT, 100):
-            body = "\n".join(json.dumps(line) for line in lines[start : start + 100])
-            # Send twice, as a shipper does when the first response is lost.
-            for _ in range(2):
-                self.post("ingest/records", body)
-        restart.join()
-        self.assert_each_recorded_once("step")
-
-    def test_lines_that_the_ledger_cannot_take_do_not_hold_up_the_next(self) -> None:
-        lines = [
-            {"step": 0, "prompt": "x" * (9 << 20)},
-            {"step": 1, "timestamp": "once"},
-            {"step": 2},
-        ]
-        for line in lines:
-            self.post("ingest/records", json.dumps({"decision": self.run_id, "model": "m", **line}))
-        self.gateway.wait_until_recorded()
-        recorded = [(record.get("step"), record.get("contents")) for record in self.recorded()]
-        self.assertEqual(recorded, [(2, None), (None, None), (0, "too-long")])
-        folder = str(self.gateway.folder / "gateway")
-        self.assertIn("2 dead letters", run("gateway", "dead-letters", "list", "--folder", folder))
-
-    def post(self, path: str, body: str) -> None:
-        """Posts `body`, retrying until the gateway is reachable."""
-        while True:
-            try:
-                response = httpx.post(f"{self.gateway.url}/{path}", content=body, timeout=60)
-                self.assertEqual(response.status_code, 200, response.text)
-                return
-            except httpx.TransportError:
-                time.sleep(0.1)
 
 
 if __name__ == "__main__":

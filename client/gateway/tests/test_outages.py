@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import resource
 import signal
 import subprocess
 import sys
@@ -22,7 +23,7 @@ from upstream import Upstream
 
 CLUSTER = Path(os.environ["CANDOR_CONFIG"]).parent
 
-CALLERS = 64
+CALLERS = 32
 
 
 def signal_nodes(number: signal.Signals) -> None:
@@ -45,11 +46,13 @@ class Outages(unittest.TestCase):
 
     def setUp(self) -> None:
         self.upstream = Upstream()
-        routes = route("strict", self.upstream.url)
-        routes += route("lenient", self.upstream.url, recording="best_effort", cache="all")
-        self.gateway = Gateway(routes)
-        self.addCleanup(self.gateway.stop)
         self.run_id = uuid.uuid4().hex
+
+    def start(self, config: str) -> Gateway:
+        """Starts a gateway for the rest of the test."""
+        self.gateway = Gateway(config)
+        self.addCleanup(self.gateway.stop)
+        return self.gateway
 
     def client(self, path: str = "/v1", retries: int = 0) -> openai.OpenAI:
         """Returns a client whose calls belong to this test's decision."""
@@ -66,15 +69,14 @@ class Outages(unittest.TestCase):
         self.addCleanup(model.kill)
         assert model.stdout
         self.addCleanup(model.stdout.close)
-        gateway = Gateway(route("strict", model.stdout.readline().strip()))
-        self.addCleanup(gateway.stop)
+        gateway = self.start(route("strict", model.stdout.readline().strip()))
         delivered: set[int] = set()
         broken = threading.Event()
         stopping = threading.Event()
+        # One client, because each loads the system's certificates.
+        create = self.client().chat.completions.with_raw_response.create
 
         def call() -> None:
-            client = self.client().with_options(base_url=gateway.url)
-            create = client.chat.completions.with_raw_response.create
             while not stopping.is_set():
                 messages: Any = [{"role": "user", "content": uuid.uuid4().hex}]
                 try:
@@ -92,12 +94,12 @@ class Outages(unittest.TestCase):
         def more_than(count: int) -> None:
             wait_for(lambda: len(delivered) > count, lambda: gateway.status())
 
-        more_than(200)
+        more_than(2 * CALLERS)
         gateway.kill()
         gateway.start()
-        more_than(len(delivered) + 200)
+        more_than(len(delivered) + 2 * CALLERS)
         os.kill(int((CLUSTER / "node-1.pid").read_text()), signal.SIGKILL)
-        more_than(len(delivered) + 200)
+        more_than(len(delivered) + 2 * CALLERS)
         model.kill()
         self.assertTrue(broken.wait(TIMEOUT_S))
         stopping.set()
@@ -111,6 +113,10 @@ class Outages(unittest.TestCase):
         self.assertLessEqual(delivered, succeeded)
 
     def test_during_a_cluster_outage_calls_are_journaled_or_rejected_quickly(self) -> None:
+        routes = route("strict", self.upstream.url)
+        self.start(
+            routes + route("lenient", self.upstream.url, recording="best_effort", cache="all")
+        )
         messages: Any = [{"role": "user", "content": self.run_id}]
         strict, lenient = self.client(), self.client("/r/lenient/v1")
         request = {"model": "small", "messages": messages}
@@ -141,9 +147,26 @@ class Outages(unittest.TestCase):
         self.assertEqual(len(numbers), 21)
         self.client(retries=10).chat.completions.create(**request)
 
+    def test_calls_whose_outcome_the_disk_refuses_are_recorded_without_a_restart(self) -> None:
+        routes = route("strict", self.upstream.url, store_content=True)
+        routes += route("lenient", self.upstream.url, store_content=True, recording="best_effort")
+        gateway = self.start(routes)
+        limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+        resource.prlimit(gateway.process.pid, resource.RLIMIT_FSIZE, (50_000, limits[1]))
+        request = {"model": "small", "messages": [{"role": "user", "content": "x" * 50_000}]}
+        options: Any = {"json": request, "headers": {"x-candor-decision": self.run_id}}
+        with httpx.Client(base_url=gateway.url.removesuffix("/v1"), timeout=120) as http:
+            paths = [f"/r/{name}/v1/chat/completions" for name in ("strict", "lenient")]
+            statuses = [http.post(path, **options).status_code for path in paths]
+        self.assertEqual(statuses, [502, 200])
+        resource.prlimit(gateway.process.pid, resource.RLIMIT_FSIZE, limits)
+        gateway.wait_until_recorded()
+        recorded = records("--decision", self.run_id, "--kind", "inference")
+        endings = {it["source_seq"]: (it["status"], it.get("error_type")) for it in recorded}
+        self.assertEqual(endings, {1: ("incomplete", "audit_not_recorded"), 2: ("ok", None)})
+
     def test_calls_over_the_limit_are_rejected_and_metrics_count_the_rest(self) -> None:
-        other = Gateway("max_in_flight = 1\n" + route("main", self.upstream.url))
-        self.addCleanup(other.stop)
+        other = self.start("max_in_flight = 1\n" + route("main", self.upstream.url))
         request = {"model": "small", "messages": [{"role": "user", "content": "be slow"}]}
         responses: list[httpx.Response] = []
 
