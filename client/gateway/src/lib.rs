@@ -25,6 +25,8 @@ mod config;
 mod credentials;
 mod events;
 mod followup;
+#[doc(hidden)]
+pub mod fuzzing;
 mod gateway;
 mod ingest;
 mod journal;

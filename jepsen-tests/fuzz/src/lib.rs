@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a check fails")]
 
 mod formats;
+mod gateway;
 mod node;
 mod proofs;
 mod reports;
@@ -10,14 +11,9 @@ mod streams;
 #[cfg(test)]
 mod tests;
 
-// This parser is private to its crate. Including its file also spares the fuzzer an instrumented
-// build of the gateway.
-#[allow(dead_code, unreachable_pub, reason = "only the parser is used")]
-#[path = "../../../client/gateway/src/events.rs"]
-mod events;
-
 pub use formats::{canonical_json, entry, evidence, note, policy};
+pub use gateway::{journal_lines, json_array, multipart, ndjson, server_sent_events};
 pub use node::{archive_index, command, wal_frame};
 pub use proofs::{export, index_evidence, tile, timestamp, witness_request};
 pub use reports::report_bundle;
-pub use streams::{import, server_sent_events};
+pub use streams::import;

@@ -1,14 +1,11 @@
-//! Files and streams that gateways and the import read.
+//! The files that the import reads.
 
 use std::io::Write as _;
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
 use candor_records::file::RowReader;
 use candor_records::privacy::PrivacyPolicy;
 use candor_records::{Mapper, Mapping};
-
-use crate::events::{self, Events};
 
 /// Checks that every row of a file becomes a record or an error, as in `candor record import`.
 pub fn import(bytes: &[u8]) -> bool {
@@ -30,21 +27,4 @@ pub fn import(bytes: &[u8]) -> bool {
         })
     });
     read.is_ok() && records > 0
-}
-
-/// Checks that splitting loses no bytes, and finds the same events for any chunking of the stream.
-pub fn server_sent_events(bytes: &[u8]) -> bool {
-    let split = |chunk_len: usize| {
-        let mut stream = Events::default();
-        let events = bytes.chunks(chunk_len).flat_map(|chunk| stream.take(chunk));
-        let events: Vec<Bytes> = events.collect();
-        (events, stream.rest())
-    };
-    let unchunked = split(bytes.len().max(1));
-    assert_eq!([unchunked.0.concat(), unchunked.1.to_vec()].concat(), bytes);
-    for chunk_len in [1, 2, 3, 7] {
-        assert_eq!(split(chunk_len), unchunked);
-    }
-    let has_field = |event: &&Bytes| events::has_id(event) | events::data(event).is_some();
-    unchunked.0.iter().filter(has_field).count() > 0
 }

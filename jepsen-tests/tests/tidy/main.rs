@@ -141,6 +141,8 @@ const DIRECTION: &[(&str, &[&str])] = &[
         "candor-fuzz",
         &[
             "candor-audit",
+            "candor-gateway",
+            "candor-journal",
             "candor-ledger",
             "candor-node",
             "candor-records",

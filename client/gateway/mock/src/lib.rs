@@ -48,7 +48,8 @@ pub async fn serve(address: SocketAddr, responses: Vec<MockResponse>) -> io::Res
         .route("/v1/chat/completions", post(chat_completions))
         .route("/v1/models", get(models))
         .with_state(Arc::new(responses));
-    axum::serve(listener, app).await
+    candor_runtime::server::serve(listener, None, app, std::future::pending()).await;
+    Ok(())
 }
 
 type Responses = State<Arc<Vec<MockResponse>>>;

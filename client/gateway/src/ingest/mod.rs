@@ -24,15 +24,15 @@ use crate::proxy::body::read_body;
 
 mod litellm;
 mod otlp;
-mod records;
+pub(crate) mod records;
 
 /// The authenticated actor of an ingestion request, as a request extension.
 #[derive(Clone)]
 pub(crate) struct Sender(pub(crate) Option<String>);
 
 /// The result of parsing one ingestion request.
-struct Ingested {
-    records: Vec<PendingRecord>,
+pub(crate) struct Ingested {
+    pub(crate) records: Vec<PendingRecord>,
     /// The reason for each item that is permanently rejected.
     rejected: Vec<String>,
 }

@@ -13,7 +13,7 @@ const READ_TIME_FIELD: &str = "date";
 /// The field in which Fluent Bit puts a line that it did not parse.
 const RAW_LINE_FIELD: &str = "log";
 
-pub(super) fn parse(body: &[u8]) -> Result<Ingested, String> {
+pub(crate) fn parse(body: &[u8]) -> Result<Ingested, String> {
     let lines = objects(body)?;
     Ok(Ingested {
         records: lines.into_iter().map(record).collect(),

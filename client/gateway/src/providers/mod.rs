@@ -11,7 +11,7 @@ mod azure;
 mod endpoint;
 mod fields;
 mod gemini;
-mod multipart;
+pub(crate) mod multipart;
 mod ollama;
 mod openai;
 mod provider;

@@ -10,7 +10,7 @@ const FIELDS: [&str; 3] = ["model", "safety_identifier", "user"];
 const MAX_VALUE_BYTES: usize = 4096;
 
 /// Returns the form's fields as a JSON object, or `None` if `content_type` is not that of a form.
-pub(super) fn text_fields(content_type: &str, body: &[u8]) -> Option<Value> {
+pub fn text_fields(content_type: &str, body: &[u8]) -> Option<Value> {
     let (media_type, _) = content_type.split_once(';')?;
     if !media_type
         .trim()
@@ -19,12 +19,26 @@ pub(super) fn text_fields(content_type: &str, body: &[u8]) -> Option<Value> {
         return None;
     }
     let delimiter = format!("\r\n--{}", parameter(content_type, "boundary")?);
-    let mut fields = Map::new();
-    let mut start = 0;
-    // The first delimiter has no line break before it, so it counts as a line of the first headers.
-    for end in memmem::find_iter(body, delimiter.as_bytes()) {
-        fields.extend(body.get(start..end).and_then(text_field));
-        start = end + delimiter.len();
+    let (mut fields, mut start) = (Map::new(), None);
+    // A delimiter at the start of the body has no line break before it.
+    let opening = delimiter.trim_ascii_start();
+    let first = body
+        .starts_with(opening.as_bytes())
+        .then_some((0, opening.len()));
+    let others = memmem::find_iter(body, delimiter.as_bytes()).map(|at| (at, at + delimiter.len()));
+    // Text in a file, or before or after the form, is no field to the provider either.
+    for (end, after) in first.into_iter().chain(others) {
+        let rest = body.get(after..)?;
+        let is_last = rest.starts_with(b"--");
+        let mut unpadded = rest.iter().skip_while(|byte| matches!(byte, b' ' | b'\t'));
+        if !is_last && unpadded.next().is_some_and(|byte| *byte != b'\r') {
+            continue;
+        }
+        fields.extend(start.and_then(|start| text_field(body.get(start..end)?)));
+        if is_last {
+            break;
+        }
+        start = Some(after);
     }
     Some(Value::Object(fields))
 }
