@@ -23,8 +23,6 @@ mod dev;
 mod feed;
 #[cfg(feature = "server")]
 mod gateway;
-#[cfg(feature = "server")]
-mod index;
 mod keys;
 mod mandate;
 mod model;

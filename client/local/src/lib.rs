@@ -22,7 +22,8 @@
 //! ```
 //!
 //! Running clusters requires the feature `cluster`. Without it, the crate has only [`load`] and
-//! [`bootstrap()`], which client-only builds also need.
+//! [`bootstrap()`], which client-only builds also need. The feature `replay` adds the replay of
+//! a recorded trace, and `dev` the cluster of `candor dev` with its demo and sample data.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -30,9 +31,13 @@ use std::time::Duration;
 
 mod aliases;
 mod bootstrap;
+#[cfg(feature = "dev")]
+pub mod dev;
 pub mod load;
 #[cfg(feature = "cluster")]
 mod nodes;
+#[cfg(feature = "replay")]
+pub mod replay;
 
 #[doc(hidden)]
 pub use aliases::*;

@@ -1,17 +1,17 @@
 //! The flags with which a command attaches witnessed heads and time stamps to its file.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use candor_client::{AnchorOptions, Client};
 use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::head::Head;
 use candor_ledger::note::Note;
-use candor_ledger::text::parse_base64;
 use candor_ledger::verify::{ExpectedEvidence, verify_evidence_file};
+pub(crate) use candor_services::files::read_certificate;
 use clap::Args;
 
 use super::duration;
@@ -77,19 +77,4 @@ impl AnchorArgs {
         }
         Ok(file)
     }
-}
-
-/// Reads a PEM file with the one certificate of a time-stamp authority, and returns it as DER.
-pub(crate) fn read_certificate(path: &Path) -> anyhow::Result<Vec<u8>> {
-    let name = path.display();
-    let text = read_text(path).context("expected a certificate in PEM")?;
-    let bodies = text.split("-----BEGIN CERTIFICATE-----").skip(1);
-    let bodies = bodies.filter_map(|rest| rest.split_once("-----END CERT"));
-    let bodies: Vec<_> = bodies.map(|(body, _)| body).collect();
-    let [body] = bodies.as_slice() else {
-        let count = bodies.len();
-        bail!("`{name}` has {count} PEM certificates: expected exactly one");
-    };
-    parse_base64(&body.split_whitespace().collect::<String>())
-        .with_context(|| format!("the certificate in `{name}` is not valid base64"))
 }

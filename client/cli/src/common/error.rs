@@ -5,23 +5,10 @@ use std::process::ExitCode;
 use candor_client::{ConfigError, Error};
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FieldError;
+pub(crate) use candor_services::Usage;
 use serde_json::json;
 
 use crate::common::output::{Output, SCHEMA_VERSION};
-
-/// A usage error, which exits with status 2.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct Usage(pub(crate) String);
-
-/// An error message with the output of another program that explains it.
-#[cfg(feature = "server")]
-#[derive(Debug, thiserror::Error)]
-#[error("{message}")]
-pub(crate) struct DetailedError {
-    pub(crate) message: String,
-    pub(crate) lines: Vec<String>,
-}
 
 /// Exit status of a usage error, the same as clap's.
 const USAGE: u8 = 2;
@@ -101,7 +88,7 @@ fn archive_code(error: &Error) -> Option<&'static str> {
 /// Returns the lines to print below the error message.
 fn details(error: &anyhow::Error) -> Vec<String> {
     #[cfg(feature = "server")]
-    if let Some(DetailedError { lines, .. }) = error.downcast_ref() {
+    if let Some(candor_local::dev::DetailedError { lines, .. }) = error.downcast_ref() {
         return lines.clone();
     }
     match error.downcast_ref::<Error>() {

@@ -5,7 +5,7 @@ pub(crate) mod entry_status;
 pub(crate) mod error;
 pub(crate) mod output;
 pub(crate) mod point_in_time;
-pub(crate) mod secrets;
 pub(crate) mod session;
 
 pub(crate) use candor_runtime::duration;
+pub(crate) use candor_services::secrets;

@@ -4,9 +4,9 @@ use std::fmt;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::Context as _;
+pub(crate) use candor_services::human::{Count, HumanDuration};
 use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::{Map, Value};
@@ -133,62 +133,9 @@ pub(crate) fn progress_bar(length: u64, label: &'static str) -> ProgressBar {
         .with_message(label)
 }
 
-/// Displays a duration as `850 us`, `12.3 ms`, `4.5 s` or `9 min 32 s`.
-pub(crate) struct HumanDuration(pub(crate) Duration);
-
-impl fmt::Display for HumanDuration {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (s, us) = (self.0.as_secs(), self.0.subsec_micros());
-        match s {
-            0 if us < 1_000 => write!(f, "{us} us"),
-            0 if us < 100_000 => write!(f, "{}.{} ms", us / 1_000, us / 100 % 10),
-            0 => write!(f, "{} ms", us / 1_000),
-            1..120 => write!(f, "{s}.{} s", us / 100_000),
-            _ => write!(f, "{} min {} s", s / 60, s % 60),
-        }
-    }
-}
-
-/// Displays a number with thousands separators.
-pub(crate) struct Count(pub(crate) u64);
-
-impl fmt::Display for Count {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let digits = self.0.to_string();
-        for (index, digit) in digits.chars().enumerate() {
-            if index > 0 && (digits.len() - index).is_multiple_of(3) {
-                f.write_str(",")?;
-            }
-            write!(f, "{digit}")?;
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn numbers_and_durations_are_human_readable() {
-        for (number, text) in [
-            (0, "0"),
-            (999, "999"),
-            (1_000, "1,000"),
-            (1_234_567, "1,234,567"),
-        ] {
-            assert_eq!(Count(number).to_string(), text);
-        }
-        for (us, text) in [
-            (850, "850 us"),
-            (12_340, "12.3 ms"),
-            (456_000, "456 ms"),
-            (4_560_000, "4.5 s"),
-            (572_000_000, "9 min 32 s"),
-        ] {
-            assert_eq!(HumanDuration(Duration::from_micros(us)).to_string(), text);
-        }
-    }
 
     #[test]
     fn every_json_object_has_a_schema_version() {

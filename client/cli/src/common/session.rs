@@ -8,9 +8,8 @@ use anyhow::Context as _;
 use candor_client::{Client, ClientBuilder, Config, Error, TlsFiles, find_config};
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::Fingerprint;
-use candor_ledger::text;
+pub(crate) use candor_services::files::read_text;
 use clap::Args;
-use zeroize::Zeroizing;
 
 use crate::common::duration;
 
@@ -103,13 +102,6 @@ pub(crate) fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> an
         .build()
         .context("cannot start the runtime")?;
     runtime.block_on(future)
-}
-
-/// Reads a text file given on the command line.
-pub(crate) fn read_text(path: &Path) -> anyhow::Result<String> {
-    let context = || format!("cannot read `{}`", path.display());
-    let bytes = Zeroizing::new(std::fs::read(path).with_context(context)?);
-    text::read(&bytes).with_context(context)
 }
 
 /// Resolves a fingerprint, in any accepted notation or as a prefix of at least 8 hex digits.

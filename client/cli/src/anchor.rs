@@ -1,0 +1,119 @@
+//! `candor anchor`: gives the ledger's state to parties outside the operator, off the commit path.
+
+use std::io::IsTerminal as _;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::Context as _;
+use candor_services::anchor::{self, EXAMPLE};
+use clap::{Args, Subcommand};
+use serde_json::json;
+use tracing_subscriber::EnvFilter;
+
+use crate::common::output::{Output, write_data};
+use crate::common::session::{Connection, block_on};
+
+/// Send the ledger's state to witnesses, time-stamp authorities and a locked bucket.
+///
+/// The operator holds every key that signs the ledger, and could sign a second history. This process
+/// rules that out: witnesses cosign a head each minute, authorities time-stamp a checkpoint each
+/// hour, and one checkpoint a day goes to a directory or bucket of the auditor's. Cosignatures and
+/// time stamps are stored in the ledger, from where evidence and exports take them. It also builds
+/// the index behind proofs of completeness.
+#[derive(Args)]
+#[command(args_conflicts_with_subcommands = true)]
+#[command(after_help = "\
+Examples:
+  candor anchor example > anchor.toml
+  candor anchor keygen --out head.key
+  candor anchor --config anchor.toml")]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// Anchor configuration file.
+    #[arg(long, value_name = "FILE", default_value = "anchor.toml")]
+    config: PathBuf,
+    /// Run each task once and exit, with status 1 if any failed.
+    #[arg(long)]
+    once: bool,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Print an example configuration that documents every key.
+    Example,
+    /// Create the key that signs heads, and print its verifier key for the witnesses.
+    ///
+    /// Witnesses register this key once, so back it up. A thief could make them refuse your ledger,
+    /// but could not forge evidence.
+    Keygen {
+        /// The ledger's origin. Default: the one in the client configuration.
+        #[arg(long)]
+        origin: Option<String>,
+        /// File to create.
+        #[arg(long, short = 'o', value_name = "FILE")]
+        out: PathBuf,
+        #[command(flatten)]
+        connection: Connection,
+    },
+    /// Print the trust policy lines for the configured head key, witnesses and authorities.
+    ///
+    /// Auditors should confirm each key with its owner: a witness that the operator invented proves
+    /// nothing.
+    Policy {
+        /// Anchor configuration file.
+        #[arg(long, value_name = "FILE", default_value = "anchor.toml")]
+        config: PathBuf,
+        /// Print this trust policy with the lines added.
+        #[arg(long, value_name = "POLICY")]
+        trust: Option<PathBuf>,
+    },
+}
+
+pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
+    match &args.command {
+        None => serve(args)?,
+        Some(Command::Example) => write_data(EXAMPLE.as_bytes(), false)?,
+        Some(Command::Keygen {
+            origin,
+            out,
+            connection,
+        }) => return keygen(origin.as_deref(), out, connection, output),
+        Some(Command::Policy { config, trust }) => {
+            let text = anchor::policy(config, trust.as_deref())?;
+            return output.print(json!({ "policy": text }), || text.clone());
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn serve(args: &Arguments) -> anyhow::Result<()> {
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
+    tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_target(false)
+        .with_ansi(std::io::stderr().is_terminal())
+        .with_writer(std::io::stderr)
+        .init();
+    block_on(async {
+        let stop = candor_runtime::stop_signal()?;
+        anchor::run_file(&args.config, args.once, stop).await
+    })
+}
+
+fn keygen(
+    origin: Option<&str>,
+    out: &Path,
+    connection: &Connection,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    let origin = match origin {
+        Some(origin) => origin.to_owned(),
+        None => block_on(async { Ok(connection.client()?.origin().to_owned()) })
+            .context("the origin is unknown: pass `--origin`")?,
+    };
+    let public = anchor::create_head_key(&origin, out)?.to_string();
+    output.print(json!({ "origin": origin, "key": public }), || {
+        public.clone()
+    })
+}

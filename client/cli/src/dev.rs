@@ -1,0 +1,146 @@
+//! `candor dev`: a local cluster of real processes, with a five-step demo.
+
+use std::fs::File;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use candor_gateway::Price;
+use candor_local::dev::{Dev, Interrupted, Options, Reporter};
+use clap::Args;
+use tracing_subscriber::EnvFilter;
+
+use crate::common::output::{progress_bar, write_data};
+use crate::common::{error, session};
+
+/// Exit status after Ctrl-C during the demo: 128 + SIGINT, as in shells.
+const INTERRUPTED: u8 = 130;
+
+/// Run a local cluster with a built-in demo.
+///
+/// Creates or reopens a directory with the nodes' data, keys, tokens, a trust policy and a client
+/// configuration, and starts each node as a separate process on localhost. It also runs
+/// `candor anchor` with its index, and a watcher that replays the ledger and cosigns its heads.
+///
+/// The demo has five steps, with measured timings: (1) replay a trace of real inferences through
+/// the cache; (2) kill the leader with SIGKILL under load; (3) change one byte in a copy of the
+/// ledger, which the auditor detects; (4) verify the original evidence using only public keys; (5)
+/// rewrite a record and sign the ledger again with the cluster's keys, which a watcher detects. The
+/// command fails if any step has an unexpected result.
+///
+/// The cluster then serves until Ctrl-C and restarts any node that exits. To try that, run `kill -9
+/// $(cat .candor-dev/node-1.pid)`.
+#[derive(Args)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "each bool is a command-line flag"
+)]
+#[command(after_help = "\
+Examples:
+  candor dev --exit
+  candor dev --console
+  candor dev --no-demo --gateway --console")]
+pub(crate) struct Arguments {
+    /// Directory for the cluster's files.
+    #[arg(long, value_name = "DIR", default_value = ".candor-dev")]
+    dir: PathBuf,
+    /// Number of nodes in a new cluster, from 3 to 7. Default: 3.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(3..=7), value_name = "N")]
+    nodes: Option<u16>,
+    /// Base port of a new cluster. Each node uses three of the ports above it. Default: 7400.
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
+    base_port: Option<u16>,
+    /// Exit after the demo instead of serving.
+    #[arg(long)]
+    exit: bool,
+    /// Skip the demo and serve immediately. A new cluster then has an empty cache.
+    #[arg(long, conflicts_with_all = ["exit", "price_in"])]
+    no_demo: bool,
+    /// Also run a gateway, in front of a mock model that replays recorded responses.
+    #[arg(long, conflicts_with = "exit")]
+    gateway: bool,
+    /// Use this upstream instead of the mock model, such as `http://127.0.0.1:11434/v1`.
+    #[arg(long, value_name = "URL", requires = "gateway")]
+    upstream: Option<String>,
+    /// Also run `candor-console`, the web interface for browsing records and running SQL queries.
+    #[arg(long, conflicts_with = "exit")]
+    console: bool,
+    /// Load the sample data: a synthetic year of a lender and a support assistant. This is the
+    /// default with --console, unless --no-demo is given. It is loaded once, and never into a
+    /// cluster that has data of your own.
+    #[arg(long)]
+    sample_data: bool,
+    /// Do not load the sample data.
+    #[arg(long, conflicts_with = "sample_data")]
+    no_sample_data: bool,
+    /// Run neither the anchor nor the watcher, so that no heads or index runs are recorded.
+    #[arg(long)]
+    no_anchor: bool,
+    /// Delete the directory first and start over. Only a directory that `candor dev` created is
+    /// ever deleted.
+    #[arg(long)]
+    fresh: bool,
+    /// Price per million prompt tokens, in any currency. With --price-out, the demo reports the
+    /// cost saved.
+    #[arg(long, value_name = "PRICE", requires = "price_out")]
+    price_in: Option<Price>,
+    /// Price per million output tokens.
+    #[arg(long, value_name = "PRICE", requires = "price_in")]
+    price_out: Option<Price>,
+}
+
+impl Arguments {
+    fn options(&self) -> Options {
+        let mut options = Options::default();
+        (options.dir, options.fresh) = (self.dir.clone(), self.fresh);
+        (options.nodes, options.base_port) = (self.nodes, self.base_port);
+        (options.demo, options.prices) = (!self.no_demo, self.price_in.zip(self.price_out));
+        options.sample_data =
+            self.sample_data || (self.console && !self.no_demo && !self.no_sample_data);
+        (options.serve, options.anchor, options.console) =
+            (!self.exit, !self.no_anchor, self.console);
+        (options.gateway, options.upstream) = (self.gateway, self.upstream.clone());
+        options
+    }
+}
+
+/// Runs `candor dev`.
+pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+    if cfg!(debug_assertions) {
+        eprintln!("note: this is a debug build; a release build is several times faster");
+    }
+    let options = arguments.options();
+    let dev = Dev::prepare(&options, &Terminal)?;
+    match session::block_on(async { Box::pin(dev.run(candor_runtime::stop_signal()?)).await }) {
+        Err(error) if error.is::<Interrupted>() => Ok(ExitCode::from(INTERRUPTED)),
+        outcome => outcome.map(|()| ExitCode::SUCCESS),
+    }
+}
+
+struct Terminal;
+
+impl Reporter for Terminal {
+    fn result(&self, text: &str) -> anyhow::Result<()> {
+        write_data(text.as_bytes(), true)
+    }
+
+    fn notice(&self, text: &str) {
+        eprintln!("{text}");
+    }
+
+    fn problem(&self, error: &anyhow::Error) {
+        error::print(error);
+    }
+
+    fn progress(&self, label: &'static str, total: u64) -> Box<dyn Fn() + Send + Sync> {
+        let bar = progress_bar(total, label);
+        Box::new(move || bar.inc(1))
+    }
+
+    fn log_anchor_to(&self, file: File) {
+        tracing_subscriber::fmt()
+            .with_env_filter(EnvFilter::new("candor_services=info"))
+            .with_ansi(false)
+            .with_writer(file)
+            .init();
+    }
+}

@@ -1,0 +1,47 @@
+//! `candor dev --console`: runs the web console as a separate process.
+
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use anyhow::{Context as _, bail};
+use tokio::process::Command;
+
+use super::anchoring::WITNESSED_POLICY;
+use super::directory::DevDirectory;
+use super::{Reporter, programs};
+
+const NAME: &str = "candor-console";
+
+/// Offset of the console's port from the cluster's base port.
+const PORT_OFFSET: u16 = 90;
+
+/// Finds the console executable, building it if necessary.
+pub(super) fn find(reporter: &dyn Reporter) -> anyhow::Result<PathBuf> {
+    programs::find(NAME, reporter)
+}
+
+/// Runs the console until the future is dropped. The console prints its sign-in link.
+pub(super) async fn run(program: &Path, folder: &DevDirectory) -> anyhow::Result<()> {
+    let listen = format!(
+        "127.0.0.1:{}",
+        folder.base_port().saturating_add(PORT_OFFSET)
+    );
+    // A cluster that never ran with an anchor has no such policy.
+    let policy = Some(folder.path(WITNESSED_POLICY)).filter(|path| path.exists());
+    let exit = Command::new(program)
+        .args(["serve", "--link", "--listen", &listen, "--config"])
+        .arg(folder.path("client.toml"))
+        .arg("--folder")
+        .arg(folder.path("console"))
+        .args(
+            policy
+                .iter()
+                .flat_map(|path| ["--auditor-policy".as_ref(), path.as_os_str()]),
+        )
+        .stdin(Stdio::null())
+        .kill_on_drop(true)
+        .status()
+        .await;
+    let exit = exit.with_context(|| format!("cannot run `{}`", program.display()))?;
+    bail!("`{NAME}` exited ({exit})")
+}

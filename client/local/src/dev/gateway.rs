@@ -1,0 +1,58 @@
+//! `candor dev --gateway`: runs a gateway in front of the cluster, with a mock model as its
+//! upstream.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use candor_gateway::{CacheMode, Settings, serve};
+use candor_mock_upstream::MockResponse;
+
+use super::Reporter;
+use super::directory::DevDirectory;
+use crate::replay::trace;
+
+/// Offset of the gateway's port from the cluster's base port. The mock model uses the next port.
+const PORT_OFFSET: u16 = 80;
+
+/// Serves until `stop` resolves.
+pub(super) async fn run(
+    folder: &DevDirectory,
+    upstream: Option<&str>,
+    stop: impl Future<Output = ()> + Send + 'static,
+    reporter: &dyn Reporter,
+) -> anyhow::Result<()> {
+    let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let port = folder.base_port().saturating_add(PORT_OFFSET);
+    let model = at(port.saturating_add(1));
+    let upstream = upstream.map_or_else(|| format!("http://{model}/v1"), str::to_owned);
+    let mut config = Settings::for_upstream(upstream.clone(), CacheMode::All);
+    config.listen = at(port);
+    config.folder = folder.path("gateway");
+    config.client = Some(folder.path("client.toml"));
+    let is_mock = upstream.contains(&model.to_string());
+    let ready = move |address| {
+        let description = if is_mock {
+            "a mock model that replays recorded responses"
+        } else {
+            &upstream
+        };
+        reporter.notice(&format!(
+            "gateway     set `base_url` to http://{address}/v1; the upstream is {description}"
+        ));
+    };
+    let served = serve(config, stop, ready);
+    if !is_mock {
+        return Ok(served.await?);
+    }
+    let responses = trace::embedded()?.into_iter().map(|request| MockResponse {
+        prompt: request.prompt,
+        output: request.output,
+        model: request.model_name,
+        latency: Duration::from_millis(request.latency_ms),
+        tokens: (request.prompt_tokens, request.completion_tokens),
+    });
+    tokio::select! {
+        served = served => Ok(served?),
+        mocked = candor_mock_upstream::serve(model, responses.collect()) => Ok(mocked?),
+    }
+}

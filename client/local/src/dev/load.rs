@@ -1,0 +1,79 @@
+//! The demo's workload: clients that set and get until stopped, and track acknowledged requests.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use candor_client::{GetOptions, Lookup, SetOptions};
+use candor_ledger::ids::RequestId;
+use tokio::time::Instant;
+
+use crate::load::{Turn, Work};
+use crate::random_name;
+use crate::replay::metadata;
+use crate::replay::trace::Request;
+
+/// The workload's results are not needed afterward.
+const TTL: Duration = Duration::from_hours(1);
+
+/// A workload that derives new computations from the trace, and sets and gets each one.
+pub(crate) struct Workload {
+    requests: Vec<Request>,
+    /// A random name that keeps these fingerprints distinct from those of other runs.
+    name: String,
+}
+
+/// An acknowledged request and the time of its acknowledgement.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ack {
+    pub(crate) at: Instant,
+    pub(crate) id: RequestId,
+    pub(crate) is_set: bool,
+}
+
+impl Workload {
+    pub(crate) fn new(requests: Vec<Request>) -> Self {
+        Self {
+            requests,
+            name: random_name(),
+        }
+    }
+}
+
+impl Work for Workload {
+    type Answer = Ack;
+
+    async fn round(&self, turn: Turn<'_, Ack>) -> anyhow::Result<()> {
+        let (client, worker, round) = (turn.client, turn.worker, turn.round);
+        let mut acknowledged = |id: Option<RequestId>, is_set| {
+            let at = Instant::now();
+            turn.answers.extend(id.map(|id| Ack { at, id, is_set }));
+        };
+        let at = usize::try_from(worker + round)?;
+        let request = self.requests.get(at % self.requests.len().max(1));
+        let request = request.context("the trace is empty")?;
+        let name = format!("{}-{worker}-{round}", self.name);
+        let fields = request.fields_with_parameter("dev_load", &name)?;
+        let options = SetOptions {
+            told: metadata(request)?,
+            ..SetOptions::default()
+        };
+        let set = client.set(&fields, &request.output, TTL, options).await?;
+        acknowledged(set.recorded.entry.request_id, true);
+        match client.get(&fields, GetOptions::default()).await? {
+            Lookup::Hit(verified) => acknowledged(Some(verified.provenance().request_id), false),
+            Lookup::Miss(missed) => acknowledged(missed.entry.request_id, false),
+        }
+        Ok(())
+    }
+}
+
+/// Returns the longest gap between consecutive acknowledgements after `from`.
+pub(crate) fn longest_pause(acks: &[Ack], from: Instant) -> Duration {
+    let mut last = from;
+    let mut longest = Duration::ZERO;
+    for ack in acks.iter().filter(|ack| ack.at >= from) {
+        longest = longest.max(ack.at.duration_since(last));
+        last = ack.at;
+    }
+    longest
+}

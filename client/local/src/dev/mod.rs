@@ -1,0 +1,255 @@
+//! The cluster of `candor dev`: real processes, a five-step demo, and the programs beside them.
+//!
+//! The current executable must be `candor`: nodes and the watcher are started from it.
+
+use std::fs::File;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::pin::pin;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use candor_gateway::Price;
+use tokio::sync::oneshot;
+
+use crate::Cluster;
+
+mod anchoring;
+mod auditor;
+mod console;
+mod demo;
+mod directory;
+mod gateway;
+mod load;
+mod programs;
+mod rewrite;
+mod sample;
+mod summary;
+mod supervisor;
+mod tamper;
+
+use anchoring::Anchoring;
+use auditor::Auditor;
+use directory::{DevDirectory, RequestedLayout};
+use supervisor::{supervise_all, with_log_tail};
+
+/// Time for a node to shut down, which includes transferring leadership and writing its marker.
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+/// Enough clients to fill commit groups, and few enough for two cores.
+const WORKERS: NonZeroUsize = NonZeroUsize::new(16).expect("invariant: 16 is not zero");
+
+/// The options of a local cluster.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "each bool is an independent choice"
+)]
+pub struct Options {
+    /// The directory for the cluster's files.
+    pub dir: PathBuf,
+    /// The number of nodes in a new cluster. Default: 3.
+    pub nodes: Option<u16>,
+    /// The port after which the ports of a new cluster follow. Default: 7400.
+    pub base_port: Option<u16>,
+    /// Deletes the directory first, if it holds such a cluster.
+    pub fresh: bool,
+    /// Runs the demo.
+    pub demo: bool,
+    /// The prices of prompt and output tokens, with which the demo reports the cost saved.
+    pub prices: Option<(Price, Price)>,
+    /// Loads the sample data.
+    pub sample_data: bool,
+    /// Serves until stopped, instead of ending after the demo and the sample data.
+    pub serve: bool,
+    /// Runs the anchor and a watcher while serving.
+    pub anchor: bool,
+    /// Runs a gateway while serving.
+    pub gateway: bool,
+    /// The gateway's upstream. Default: a mock model.
+    pub upstream: Option<String>,
+    /// Runs the console while serving.
+    pub console: bool,
+}
+
+/// The receiver of everything that a local cluster reports.
+pub trait Reporter: Sync {
+    /// Takes one or more lines of the demo's results, without the last line feed.
+    fn result(&self, text: &str) -> anyhow::Result<()>;
+
+    /// Takes a line about what is running.
+    fn notice(&self, text: &str);
+
+    /// Takes an error that does not stop the cluster.
+    fn problem(&self, error: &anyhow::Error);
+
+    /// Returns the callback for each of `total` steps. It is dropped after the last.
+    fn progress(&self, label: &'static str, total: u64) -> Box<dyn Fn() + Send + Sync>;
+
+    /// Sends the `tracing` events of the anchor, which runs in this process, to a file.
+    fn log_anchor_to(&self, file: File);
+}
+
+/// An error message with the output of another program that explains it.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct DetailedError {
+    /// The message.
+    pub message: String,
+    /// The other program's output.
+    pub lines: Vec<String>,
+}
+
+/// The cluster was stopped before it began to serve.
+#[derive(Debug, thiserror::Error)]
+#[error("interrupted")]
+#[non_exhaustive]
+pub struct Interrupted;
+
+/// A local cluster whose files and programs are ready.
+pub struct Dev<'a> {
+    options: &'a Options,
+    reporter: &'a dyn Reporter,
+    folder: DevDirectory,
+    cluster: Cluster,
+    auditor: Auditor,
+    console: Option<PathBuf>,
+}
+
+impl<'a> Dev<'a> {
+    /// Creates or reopens the directory. In a source checkout, it builds the console if needed.
+    pub fn prepare(options: &'a Options, reporter: &'a dyn Reporter) -> anyhow::Result<Self> {
+        let auditor = Auditor::new()?;
+        let console = options
+            .console
+            .then(|| console::find(reporter))
+            .transpose()?;
+        let requested = RequestedLayout {
+            nodes: options.nodes,
+            base_port: options.base_port,
+        };
+        let folder = DevDirectory::open(&options.dir, requested, options.fresh)?;
+        let cluster = folder.cluster()?;
+        anchoring::add_tokens(&folder)?;
+        if options.sample_data {
+            sample::add_tokens(&folder, &cluster)?;
+        }
+        Ok(Self {
+            options,
+            reporter,
+            folder,
+            cluster,
+            auditor,
+            console,
+        })
+    }
+
+    /// Starts the nodes, runs the demo, serves until `stop` completes, and stops the nodes.
+    ///
+    /// # Errors
+    /// Fails with [`Interrupted`] if `stop` completes before the cluster serves.
+    pub async fn run(mut self, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
+        let mut stop = pin!(stop);
+        let mut outcome = tokio::select! {
+            started = self.start() => started,
+            () = &mut stop => Err(Interrupted.into()),
+        };
+        if outcome.is_ok() && self.options.serve {
+            outcome = self.serve(stop).await;
+        }
+        if let Err(error) = self.cluster.stop_all_within(STOP_TIMEOUT).await {
+            self.reporter.problem(&error);
+        }
+        outcome
+    }
+
+    async fn start(&mut self) -> anyhow::Result<()> {
+        self.cluster.start_all().await.map_err(with_log_tail)?;
+        if !self.folder.is_initialized() {
+            let id = self.cluster.bootstrap().await?;
+            let nodes = self.cluster.nodes().count();
+            self.reporter
+                .notice(&format!("initialized cluster {id} with {nodes} nodes"));
+            self.folder.add_privacy_settings()?;
+            self.folder.mark_initialized()?;
+        }
+        // A reopened cluster must elect a leader first.
+        self.cluster.leader().await?;
+        if self.options.demo {
+            self.demo().await?;
+        }
+        if self.options.sample_data {
+            let loaded = sample::load(&self.folder, &self.cluster, self.reporter).await;
+            loaded.context("cannot load the sample data: run the command again to resume")?;
+        }
+        Ok(())
+    }
+
+    async fn demo(&mut self) -> anyhow::Result<()> {
+        let mut demo = demo::Demo {
+            folder: &self.folder,
+            cluster: &mut self.cluster,
+            auditor: &self.auditor,
+            reporter: self.reporter,
+        };
+        let subject = demo
+            .replay(self.options.prices)
+            .await
+            .context("demo step 1")?;
+        demo.kill_leader().await.context("demo step 2")?;
+        demo.tamper(&subject).await.context("demo step 3")?;
+        demo.verify(&subject).await.context("demo step 4")?;
+        demo.rewrite().await.context("demo step 5")?;
+        let summary = summary::text(&self.folder, &self.auditor, &subject, self.options.serve);
+        self.reporter.result(&summary)
+    }
+
+    async fn serve(&mut self, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
+        let (options, folder, reporter) = (self.options, &self.folder, self.reporter);
+        let mut anchoring = None;
+        if options.anchor {
+            let prepared = Anchoring::prepare(folder, &self.cluster, &self.auditor).await?;
+            reporter.notice(&anchoring.insert(prepared).describe());
+        }
+        let anchoring = async {
+            match anchoring {
+                Some(anchoring) => anchoring.run(reporter).await,
+                None => std::future::pending().await,
+            }
+        };
+        let (stop_gateway, stopped) = oneshot::channel::<()>();
+        let stopped = async move {
+            // Nothing is ever sent: dropping the sender is the signal.
+            let _ = stopped.await;
+        };
+        let mut gateway = pin!(async {
+            if options.gateway {
+                gateway::run(folder, options.upstream.as_deref(), stopped, reporter).await
+            } else {
+                stopped.await;
+                Ok(())
+            }
+        });
+        let console = async {
+            match &self.console {
+                Some(program) => console::run(program, folder).await,
+                None => std::future::pending().await,
+            }
+        };
+        reporter.notice(&format!(
+            "serving; press Ctrl-C to stop. Nodes that exit are restarted; try: kill -9 $(cat {})",
+            folder.path("node-1.pid").display()
+        ));
+        tokio::select! {
+            error = supervise_all(&mut self.cluster, reporter) => match error? {},
+            error = anchoring => match error? {},
+            result = &mut gateway => result,
+            result = console => result,
+            () = stop => {
+                drop(stop_gateway);
+                gateway.await
+            }
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The sample data: a synthetic year of a lender and a support assistant, for trying the console.
+//!
+//! The file `sample.json` fixes the end of the year before anything is recorded. An interrupted run
+//! therefore generates the same records again, and adds only those that are missing.
+
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write as _};
+use std::path::Path;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use anyhow::Context as _;
+use candor_ledger::entry::{Body, Entry};
+use candor_ledger::time::Micros;
+use candor_node::principal::Right;
+use candor_services::human::HumanDuration;
+use serde::{Deserialize, Serialize};
+
+use super::directory::DevDirectory;
+use super::{Reporter, demo};
+use crate::replay::trace;
+use crate::{Cluster, complete_lines};
+
+mod assistant;
+mod lender;
+mod models;
+mod upload;
+mod year;
+
+use year::{Actor, Year};
+
+const STATE_FILE: &str = "sample.json";
+
+const RETENTION: &str = include_str!("retention.toml");
+
+/// The contents of `sample.json`.
+#[derive(Clone, Copy, Deserialize, Serialize)]
+struct State {
+    /// The end of the year, in seconds since 1970.
+    end: u64,
+    complete: bool,
+}
+
+/// Adds the tokens of the sample's actors, unless they exist. Call this before the nodes start.
+pub(super) fn add_tokens(folder: &DevDirectory, cluster: &Cluster) -> anyhow::Result<()> {
+    let tenant = &cluster.principal("service-a")?.tenant;
+    let rights = [Right::Read, Right::Write, Right::Audit];
+    let add = |actor: Actor| folder.add_token(tenant, actor.name(), &rights);
+    Actor::ALL.into_iter().try_for_each(add)
+}
+
+/// Loads the sample data, unless the cluster has it already or has data of the user's own.
+pub(super) async fn load(
+    folder: &DevDirectory,
+    cluster: &Cluster,
+    reporter: &dyn Reporter,
+) -> anyhow::Result<()> {
+    let path = folder.path(STATE_FILE);
+    let earlier = read_state(&path)?;
+    if earlier.is_some_and(|state| state.complete) {
+        return Ok(());
+    }
+    cluster.settle().await?;
+    if has_other_data(cluster, earlier.is_some())? {
+        reporter.notice(
+            "sample      not loaded, because this cluster has data of your own; to see it, choose \
+             another --dir",
+        );
+        return Ok(());
+    }
+    let started = Instant::now();
+    let mut state = earlier.unwrap_or(State {
+        end: SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs(),
+        complete: false,
+    });
+    write_atomically(&path, &serde_json::to_string(&state)?)?;
+    reporter.notice("sample      loading a synthetic year; --no-sample-data leaves it out");
+    let mut year = Year::until(Micros::from_millis(state.end * 1_000));
+    let groups = lender::generate(&mut year)?;
+    assistant::generate(&mut year)?;
+    let records = year.records.len();
+    upload::run(folder, year.records, earlier.is_some()).await?;
+    cluster.settle().await?;
+    write_console_files(folder, &groups)?;
+    state.complete = true;
+    write_atomically(&path, &serde_json::to_string(&state)?)?;
+    reporter.notice(&format!(
+        "sample      loaded {records} records in {}; they are backdated, so the console marks them \
+         as recorded late",
+        HumanDuration(started.elapsed())
+    ));
+    Ok(())
+}
+
+fn read_state(path: &Path) -> anyhow::Result<Option<State>> {
+    let read = || match fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        bytes => anyhow::Ok(Some(serde_json::from_slice(&bytes?)?)),
+    };
+    read().with_context(|| format!("cannot read `{}`", path.display()))
+}
+
+/// Returns whether the tenant has a record or a cached result that `candor dev` did not write.
+fn has_other_data(cluster: &Cluster, is_resumed: bool) -> anyhow::Result<bool> {
+    let tenant = &cluster.principal("service-a")?.tenant;
+    let demo_requests = trace::embedded()?;
+    let is_other = |entry: &Entry| {
+        if is_resumed && Actor::ALL.iter().any(|actor| actor.name() == entry.actor) {
+            return false;
+        }
+        match &entry.body {
+            Body::RecordAdd(_) => entry.subject != demo::loan(),
+            Body::Write(write) => {
+                let mut models = demo_requests.iter().map(|request| &request.model_name);
+                let fields = write.fields.fields();
+                !models.any(|name| fields.contains(&("model_name", name)))
+            }
+            _ => false,
+        }
+    };
+    // One file at a time, because the user's ledger may be large.
+    for file in fs::read_dir(cluster.folder(1).join("ledger/entries"))? {
+        let path = file?.path();
+        if path.extension().is_none_or(|name| name != "jsonl") {
+            continue;
+        }
+        for line in complete_lines(&fs::read(&path)?) {
+            let entry = Entry::parse(line)?;
+            if entry.tenant == *tenant && is_other(&entry) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Writes the console's settings for the sample. A file that the user has made stays as it is.
+fn write_console_files(folder: &DevDirectory, groups: &str) -> anyhow::Result<()> {
+    fs::create_dir_all(folder.path("console/groups"))?;
+    let approvers = format!("{}\n", Actor::Approver.name());
+    for (name, text) in [
+        ("console/approvers", approvers.as_str()),
+        ("console/retention.toml", RETENTION),
+        ("console/groups/synthetic-applicants.csv", groups),
+    ] {
+        let path = folder.path(name);
+        if !path.exists() {
+            write_atomically(&path, text)?;
+        }
+    }
+    Ok(())
+}
+
+fn write_atomically(path: &Path, text: &str) -> anyhow::Result<()> {
+    let write = || {
+        let directory = path.parent().context("it has no directory")?;
+        let mut file = tempfile::NamedTempFile::new_in(directory)?;
+        file.write_all(text.as_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        anyhow::Ok(File::open(directory)?.sync_all()?)
+    };
+    write().with_context(|| format!("cannot write `{}`", path.display()))
+}

@@ -1,0 +1,170 @@
+//! Sends heads to witnesses, and stores their cosignatures in the ledger.
+//!
+//! Nothing is kept on disk. After a crash, the stored heads say how far each witness is, and a
+//! witness that cosigned more than that states its size when it is asked.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use candor_client::{Client, VerifiedCheckpoint};
+use candor_ledger::head::Head;
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::note::{Note, NoteSignature};
+use candor_ledger::signing::HeadKey;
+use candor_ledger::time::Micros;
+use futures::future::join_all;
+
+use super::config;
+use super::http::Http;
+use super::metrics::Metrics;
+use super::task::{Task, is_older_than, join_problems};
+use super::witness::{Refusal, Witness};
+use crate::secrets::read_secret;
+
+/// The stored heads that are read at the start.
+const RESUME_RECORDS: usize = 64;
+
+pub(super) struct Heads {
+    client: Client,
+    key: HeadKey,
+    idle_interval: Duration,
+    metrics: Metrics,
+    /// Each witness, with the size of its newest cosignature in the ledger.
+    witnesses: Vec<(Witness, TreeSize)>,
+    /// `None` until the stored heads were read.
+    progress: Option<Progress>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    /// The size that every witness should have cosigned, and when it was set.
+    target: TreeSize,
+    target_time: Micros,
+    /// The size up to which the ledger is known to be idle after `target`.
+    idle_until: TreeSize,
+}
+
+pub(super) fn read_key(path: &Path) -> anyhow::Result<HeadKey> {
+    HeadKey::parse_secret_text(&read_secret(path)?).with_context(|| {
+        let path = path.display();
+        format!("`{path}` is not a head key: make one with `candor anchor keygen`")
+    })
+}
+
+impl Heads {
+    pub(super) fn new(
+        client: Client,
+        config: &config::Heads,
+        http: &Http,
+        metrics: Metrics,
+    ) -> anyhow::Result<Self> {
+        let key = read_key(&config.key)?;
+        let (name, origin) = (key.verifier_key().name().to_owned(), client.origin());
+        ensure!(
+            name == origin,
+            "the head key `{}` is for the log `{name}`, but the ledger is `{origin}`",
+            config.key.display()
+        );
+        let witness = |it: &config::Witness| (Witness::new(it.clone(), http.clone()), TreeSize(0));
+        Ok(Self {
+            witnesses: config.witnesses.iter().map(witness).collect(),
+            idle_interval: config.idle_interval,
+            progress: None,
+            client,
+            key,
+            metrics,
+        })
+    }
+
+    async fn resume(&mut self) -> anyhow::Result<Progress> {
+        let stored = self.client.stored_heads(RESUME_RECORDS).await?;
+        for (witness, size) in &mut self.witnesses {
+            let newest = stored.iter().find(|it| {
+                let lines = it.note.signatures.iter();
+                witness.cosignature(&it.note.text, lines).is_some()
+            });
+            *size = newest.map_or(TreeSize(0), |stored| stored.head.size);
+            self.metrics.witnessed(&witness.config.name, *size);
+        }
+        Ok(stored
+            .first()
+            .map_or_else(Progress::default, |it| Progress {
+                target: it.head.size,
+                target_time: it.time,
+                idle_until: it.head.size,
+            }))
+    }
+
+    /// Returns the size that every witness should have cosigned by now.
+    async fn target(&mut self, checkpoint: &VerifiedCheckpoint) -> anyhow::Result<TreeSize> {
+        let mut progress = match self.progress {
+            Some(progress) => progress,
+            None => self.resume().await?,
+        };
+        let size = checkpoint.size();
+        let unseen = Seq(progress.idle_until.0)..Seq(size.0);
+        if is_older_than(progress.target_time, self.idle_interval)
+            || self.client.has_activity(unseen).await?
+        {
+            (progress.target, progress.target_time) = (size, checkpoint.sealed());
+        }
+        progress.idle_until = progress.idle_until.max(size);
+        self.progress = Some(progress);
+        Ok(progress.target.min(size))
+    }
+}
+
+impl Task for Heads {
+    const NAME: &str = "heads";
+
+    async fn step(&mut self, _: bool) -> anyhow::Result<()> {
+        let checkpoint = self.client.checkpoint(None).await?;
+        let (size, target) = (checkpoint.size(), self.target(&checkpoint).await?);
+        let head = self.key.sign(&Head::of(checkpoint.checkpoint()))?;
+        let (client, metrics, head) = (&self.client, &self.metrics, &head);
+        metrics.sealed(size);
+        let due = self.witnesses.iter_mut().filter(|(_, it)| *it < target);
+        let requests = due.map(|(witness, stored)| async move {
+            let outcome = cosign(client, witness, head, size, metrics).await;
+            (&witness.config.name, stored, outcome)
+        });
+        let (mut cosigned, mut lines, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+        for (name, stored, outcome) in join_all(requests).await {
+            match outcome {
+                Ok(line) => {
+                    lines.push(line);
+                    cosigned.push((name, stored));
+                }
+                Err(refusal) => {
+                    problems.push(format!("witness `{name}` did not cosign: {refusal}"));
+                }
+            }
+        }
+        let stored = client.store_head(size, head, lines).await;
+        stored.context("cannot store the cosignatures")?;
+        for (name, stored) in cosigned {
+            *stored = size;
+            metrics.witnessed(name, size);
+            tracing::info!("witness `{name}` cosigned {size} entries");
+        }
+        join_problems(&problems)
+    }
+}
+
+async fn cosign(
+    client: &Client,
+    witness: &mut Witness,
+    head: &Note,
+    size: TreeSize,
+    metrics: &Metrics,
+) -> Result<NoteSignature, Refusal> {
+    if witness.is_paused() {
+        return Err(Refusal::Busy("it asked for a pause".to_owned()));
+    }
+    let path_from = |old| client.consistency_path(old, size);
+    let outcome = witness.submit(head, size, path_from).await;
+    let label = outcome.as_ref().map_or_else(Refusal::label, |_| "cosigned");
+    metrics.submission(&witness.config.name, label);
+    outcome
+}

@@ -1,0 +1,85 @@
+//! Serves the anchor's `/metrics` and `/livez`.
+
+use std::future::pending;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use axum::Router;
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use candor_ledger::digest::sha256_parts;
+use candor_runtime::server::Acceptor;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::registry::Registry;
+use tokio::net::TcpListener;
+
+use super::config::Config;
+use crate::files::read_text;
+
+const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+struct Metrics {
+    registry: Registry,
+    /// Read for each request, so that a new token needs no restart.
+    token_file: Option<PathBuf>,
+}
+
+/// Opens the port, and returns a future that serves it for ever.
+pub(super) async fn bind(
+    address: SocketAddr,
+    config: &Config,
+    registry: Registry,
+) -> anyhow::Result<impl Future<Output = ()> + Send + use<>> {
+    let tls = config.tls.as_ref();
+    let tls = tls.map(|files| Acceptor::open(&files.certificate, &files.key));
+    let tls = tls.transpose().map_err(anyhow::Error::msg)?;
+    let token_file = config.metrics_token_file.clone();
+    token_file.as_deref().map(read_token).transpose()?;
+    let listener = TcpListener::bind(address).await;
+    let listener = listener.with_context(|| format!("cannot listen on `{address}`"))?;
+    let app = Router::new()
+        .route("/metrics", get(metrics))
+        .route("/livez", get(async || "ok\n"))
+        .with_state(Arc::new(Metrics {
+            registry,
+            token_file,
+        }));
+    Ok(candor_runtime::server::serve(listener, tls, app, pending()))
+}
+
+async fn metrics(State(metrics): State<Arc<Metrics>>, headers: HeaderMap) -> Response {
+    if let Some(file) = &metrics.token_file
+        && !has_token(&headers, file)
+    {
+        let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
+        let message = "send the token of `metrics_token_file` as a bearer token\n";
+        return (StatusCode::UNAUTHORIZED, challenge, message).into_response();
+    }
+    let mut text = String::new();
+    encode(&mut text, &metrics.registry).expect("invariant: writing to a string cannot fail");
+    ([(header::CONTENT_TYPE, METRICS_TYPE)], text).into_response()
+}
+
+fn has_token(headers: &HeaderMap, file: &Path) -> bool {
+    let sent = headers.get(header::AUTHORIZATION);
+    let sent = sent.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+    let expected = read_token(file).inspect_err(|error| tracing::warn!("{error:#}"));
+    // Comparing digests takes no time that depends on the secret.
+    let digest = |token: &str| sha256_parts(&[token.as_bytes()]);
+    sent.zip(expected.ok())
+        .is_some_and(|(sent, expected)| digest(sent) == digest(&expected))
+}
+
+fn read_token(file: &Path) -> anyhow::Result<String> {
+    let token = read_text(file)?.trim().to_owned();
+    ensure!(
+        !token.is_empty(),
+        "`{}` (`metrics_token_file`) is empty",
+        file.display()
+    );
+    Ok(token)
+}

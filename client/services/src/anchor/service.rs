@@ -1,0 +1,134 @@
+//! Starts the configured tasks and the metrics listener.
+
+use std::fs::{self, File, TryLockError};
+use std::path::Path;
+
+use anyhow::{Context as _, bail, ensure};
+use candor_client::Client;
+use candor_ledger::entry::reserved;
+use futures::future::{BoxFuture, FutureExt as _};
+use prometheus_client::registry::Registry;
+use tokio::task::JoinSet;
+
+use super::authority::Authority;
+use super::config::Config;
+use super::daily::Daily;
+use super::heads::Heads;
+use super::http::Http;
+use super::indexing::Indexing;
+use super::listener;
+use super::metrics::Metrics;
+use super::task::{self, RETRY_INTERVAL};
+use super::timestamps::Timestamps;
+
+/// Runs the tasks of a configuration file until `stop` completes or, with `once`, each of them one time.
+pub async fn run_file(
+    path: &Path,
+    once: bool,
+    stop: impl Future<Output = ()>,
+) -> anyhow::Result<()> {
+    let config = Config::read(path)?;
+    let client = Client::from_config(&config.client)?;
+    ensure!(
+        client.tenant() == reserved::TENANT,
+        "`{}` has the tenant `{}`: `candor anchor` needs the tenant `{}`, and a token of it with \
+         the rights `anchor,audit-all`",
+        config.client.display(),
+        client.tenant(),
+        reserved::TENANT
+    );
+    let _lock = lock(&config.state)?;
+    let mut registry = Registry::default();
+    let tasks = tasks(&config, &client, once, &mut registry)?;
+    let work = async {
+        if once {
+            return run_once(tasks).await;
+        }
+        run_forever(tasks, &config, registry).await
+    };
+    let outcome = tokio::select! {
+        outcome = work => outcome,
+        () = stop => if once { Err(anyhow::anyhow!("interrupted")) } else { Ok(()) },
+    };
+    client.flush()?;
+    outcome
+}
+
+/// Returns the tasks in the order for a single run: the head then covers the new index run.
+fn tasks(
+    config: &Config,
+    client: &Client,
+    once: bool,
+    registry: &mut Registry,
+) -> anyhow::Result<Vec<BoxFuture<'static, bool>>> {
+    let (metrics, http) = (Metrics::register(registry), Http::new(config.timeout)?);
+    let authorities = config.timestamps.iter().flat_map(|it| &it.authorities);
+    let authorities = authorities.map(|it| Authority::new(it, &http, &metrics));
+    let authorities = authorities.collect::<anyhow::Result<Vec<_>>>()?;
+    let mut tasks = Vec::new();
+    if let Some(index) = config.index.as_ref().filter(|index| index.enabled) {
+        let task = Indexing::open(client.clone(), &config.state, &index.settings, registry)?;
+        tasks.push(task::run(task, index.interval, once, metrics.clone()));
+    }
+    if let Some(timestamps) = &config.timestamps {
+        let task = Timestamps::new(client.clone(), authorities.clone(), timestamps.interval);
+        let interval = timestamps.interval.min(RETRY_INTERVAL);
+        tasks.push(task::run(task, interval, once, metrics.clone()));
+    }
+    if let Some(heads) = &config.heads {
+        let task = Heads::new(client.clone(), heads, &http, metrics.clone())?;
+        tasks.push(task::run(task, heads.interval, once, metrics.clone()));
+    }
+    if let Some(daily) = &config.daily {
+        let task = Daily::new(client.clone(), &daily.to, authorities, metrics.clone())?;
+        tasks.push(task::run(task, RETRY_INTERVAL, once, metrics));
+    }
+    Ok(tasks)
+}
+
+async fn run_once(tasks: Vec<BoxFuture<'static, bool>>) -> anyhow::Result<()> {
+    let (count, mut failed) = (tasks.len(), 0);
+    for task in tasks {
+        failed += usize::from(!task.await);
+    }
+    ensure!(
+        failed == 0,
+        "{failed} of {count} tasks failed: see the warnings above"
+    );
+    Ok(())
+}
+
+async fn run_forever(
+    tasks: Vec<BoxFuture<'static, bool>>,
+    config: &Config,
+    registry: Registry,
+) -> anyhow::Result<()> {
+    let mut running = JoinSet::new();
+    if let Some(address) = config.listen {
+        let served = listener::bind(address, config, registry).await?;
+        running.spawn(served.map(|()| false));
+    }
+    for task in tasks {
+        running.spawn(task);
+    }
+    tracing::info!("anchor started");
+    // None of them ends except by a panic. Exiting lets a supervisor start them all again.
+    running.join_next().await.transpose()?;
+    bail!("a task ended unexpectedly")
+}
+
+/// Creates the state directory, and locks it for as long as the returned file is open.
+fn lock(state: &Path) -> anyhow::Result<File> {
+    let name = state.display();
+    let file = fs::create_dir_all(state).and_then(|()| File::create(state.join("lock")));
+    let file = file.with_context(|| format!("cannot write to the state directory `{name}`"))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => {
+            bail!("another `candor anchor` uses `{name}`: stop it, or choose another `state`")
+        }
+        Err(TryLockError::Error(error)) => {
+            Err(error).with_context(|| format!("cannot lock `{name}`"))
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! The jobs of `candor anchor`. Each runs by itself, so that a slow one delays no other.
+
+use std::time::Duration;
+
+use anyhow::bail;
+use candor_ledger::escape::escaped;
+use candor_ledger::time::Micros;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use super::metrics::Metrics;
+use crate::clock::now;
+
+/// The longest pause after a failure.
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_mins(1);
+
+pub(super) trait Task: Send + 'static {
+    /// Its name in logs and metrics.
+    const NAME: &str;
+
+    /// Does the work that is due. With `now`, it does not wait for its interval. A step may be
+    /// cancelled at any point.
+    fn step(&mut self, now: bool) -> impl Future<Output = anyhow::Result<()>> + Send;
+}
+
+/// Returns a future that runs a task for ever, or with `once` a single time. It then yields whether
+/// the step succeeded.
+pub(super) fn run<T: Task>(
+    mut task: T,
+    interval: Duration,
+    once: bool,
+    metrics: Metrics,
+) -> BoxFuture<'static, bool> {
+    metrics.register_task(T::NAME);
+    let steps = async move {
+        loop {
+            let outcome = task.step(once).await;
+            metrics.step(T::NAME, outcome.is_ok().then(now));
+            if let Err(error) = &outcome {
+                tracing::warn!("{}: {}", T::NAME, escaped(&format!("{error:#}")));
+            }
+            match outcome {
+                _ if once => return outcome.is_ok(),
+                Ok(()) => tokio::time::sleep(interval).await,
+                Err(_) => tokio::time::sleep(interval.min(RETRY_INTERVAL)).await,
+            }
+        }
+    };
+    steps.boxed()
+}
+
+/// Fails with all of the problems, if there are any.
+pub(super) fn join_problems(problems: &[String]) -> anyhow::Result<()> {
+    if problems.is_empty() {
+        return Ok(());
+    }
+    bail!("{}", problems.join("; "))
+}
+
+/// Returns whether a ledger time is at least `age` in the past by the local clock.
+pub(super) fn is_older_than(time: Micros, age: Duration) -> bool {
+    Duration::from_micros(now().0.saturating_sub(time.0)) >= age
+}

@@ -1,0 +1,70 @@
+//! Requests time stamps for checkpoints, and stores both in the ledger.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use candor_client::Client;
+use candor_ledger::ids::{Seq, TreeSize};
+use futures::future::join_all;
+
+use super::authority::Authority;
+use super::task::{Task, is_older_than, join_problems};
+
+pub(super) struct Timestamps {
+    client: Client,
+    authorities: Vec<Authority>,
+    interval: Duration,
+    /// The size up to which the ledger is known to be stamped or idle.
+    idle_until: TreeSize,
+}
+
+impl Timestamps {
+    pub(super) fn new(client: Client, authorities: Vec<Authority>, interval: Duration) -> Self {
+        Self {
+            client,
+            authorities,
+            interval,
+            idle_until: TreeSize(0),
+        }
+    }
+}
+
+impl Task for Timestamps {
+    const NAME: &str = "timestamps";
+
+    async fn step(&mut self, now: bool) -> anyhow::Result<()> {
+        // The ledger decides what is due, so restarts and second processes add no stamps.
+        let (round, last) = self.client.last_timestamp().await?;
+        if let Some(last) = &last {
+            if !now && !is_older_than(last.recorded.entry.time, self.interval) {
+                return Ok(());
+            }
+            self.idle_until = self.idle_until.max(last.size);
+        }
+        let checkpoint = self.client.checkpoint(None).await?;
+        let size = checkpoint.size();
+        let unseen = Seq(self.idle_until.0)..Seq(size.0);
+        if !self.client.has_activity(unseen).await? {
+            self.idle_until = self.idle_until.max(size);
+            return Ok(());
+        }
+        let note = checkpoint.note().encode();
+        let requests = self.authorities.iter().map(|it| it.stamp(note.as_bytes()));
+        let (mut tokens, mut problems) = (Vec::new(), Vec::new());
+        for (authority, outcome) in self.authorities.iter().zip(join_all(requests).await) {
+            match outcome {
+                Ok(token) => tokens.push((authority.name.as_str(), token)),
+                Err(error) => problems.push(format!("{error:#}")),
+            }
+        }
+        if !tokens.is_empty() {
+            let names: Vec<_> = tokens.iter().map(|(name, _)| *name).collect();
+            let stored =
+                self.client
+                    .store_timestamp(round, &checkpoint, tokens, problems.is_empty());
+            stored.await.context("cannot store the time stamps")?;
+            tracing::info!("`{}` time-stamped {size} entries", names.join("`, `"));
+        }
+        join_problems(&problems)
+    }
+}

@@ -1,0 +1,208 @@
+//! Follows the ledger, and hands each verified page to the delivery.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use candor_client::{Client, Error, Fault, RangeItem, VerifiedCheckpoint};
+use candor_ledger::ids::Seq;
+use tokio::time::Instant;
+
+use super::cursor::{Cursor, CursorFile};
+use super::delivery::Delivery;
+use super::line::Line;
+use super::retry::{Backoff, Shutdown};
+use super::sink::Sink;
+use super::{Event, Options, Report, position};
+use crate::clock::now;
+
+/// An idle ledger seals every minute by default. A node whose checkpoint is older than this may be
+/// cut off from the others.
+const STALE_AFTER: Duration = Duration::from_mins(2);
+
+pub(super) struct Follower<'a> {
+    client: &'a Client,
+    options: &'a Options,
+    shutdown: Shutdown,
+    report: Report<'a>,
+    checkpoint_sent: Option<Instant>,
+    /// When all nodes were last asked for a recent checkpoint.
+    probed: Option<Instant>,
+}
+
+impl<'a> Follower<'a> {
+    pub(super) fn new(
+        client: &'a Client,
+        options: &'a Options,
+        shutdown: Shutdown,
+        report: Report<'a>,
+    ) -> Self {
+        Self {
+            client,
+            options,
+            shutdown,
+            report,
+            checkpoint_sent: None,
+            probed: None,
+        }
+    }
+
+    /// Runs until a signal or an error, or with `--once` until the latest checkpoint.
+    pub(super) async fn run(
+        mut self,
+        sink: Sink,
+        file: Option<CursorFile>,
+        stored: Option<Cursor>,
+    ) -> anyhow::Result<()> {
+        let (client, options) = (self.client, self.options);
+        let cursor = self.retrying(async || self.open(stored.clone()).await);
+        let cursor = cursor.await?;
+        let first = cursor.next();
+        (self.report)(Event::Started {
+            origin: client.origin().to_owned(),
+            first,
+            ignores_from: stored.is_some() && options.from.is_some(),
+        });
+        let gap = cursor.gap_from;
+        let gap = gap.map(|from| Line::gap(&cursor.origin, from, &cursor.tree, cursor.time));
+        let mut delivery = Delivery::start(
+            sink,
+            file,
+            cursor,
+            options,
+            self.shutdown.clone(),
+            self.report,
+        )?;
+        delivery.deliver(gap.as_slice()).await?;
+        loop {
+            let checkpoint = self.latest().await?;
+            self.send_entries(&checkpoint, &mut delivery).await?;
+            self.send_checkpoint(&checkpoint, &mut delivery).await?;
+            if options.once {
+                let next = delivery.cursor().next();
+                (self.report)(Event::Finished { first, next });
+                return Ok(());
+            }
+            let pause = tokio::time::sleep(options.poll_interval);
+            self.shutdown.guard(pause).await?;
+        }
+    }
+
+    /// Returns the cursor to start from, verified against the ledger.
+    async fn open(&self, stored: Option<Cursor>) -> anyhow::Result<Cursor> {
+        let client = self.client;
+        let checkpoint = client.checkpoint(None).await?;
+        let from = self.options.from.filter(|_| stored.is_none());
+        let mut cursor = stored.unwrap_or_else(|| Cursor::at_genesis(client.origin()));
+        position::check(client, &checkpoint, &cursor).await?;
+        for start in from.into_iter().chain(self.options.skip_to) {
+            position::skip_to(client, &checkpoint, &mut cursor, start).await?;
+        }
+        Ok(cursor)
+    }
+
+    async fn latest(&mut self) -> anyhow::Result<Arc<VerifiedCheckpoint>> {
+        let client = self.client;
+        let latest = self.retrying(async || Ok(client.checkpoint(None).await?));
+        let latest = latest.await?;
+        let sealed = latest.sealed();
+        let is_stale = sealed.plus_millis(STALE_AFTER.as_secs() * 1_000) < now();
+        if !is_stale || self.probed.is_some_and(|at| at.elapsed() < STALE_AFTER) {
+            return Ok(latest);
+        }
+        self.probed = Some(Instant::now());
+        let newer = client.checkpoint(Some(sealed.plus_millis(1)));
+        match self.shutdown.guard(newer).await? {
+            Err(error) if is_transient(&error) => {
+                let warning = format!("no node has a checkpoint that was sealed after {sealed}");
+                (self.report)(Event::Warning(warning));
+                Ok(latest)
+            }
+            newer => Ok(newer?),
+        }
+    }
+
+    async fn send_entries(
+        &self,
+        checkpoint: &Arc<VerifiedCheckpoint>,
+        delivery: &mut Delivery<'_>,
+    ) -> anyhow::Result<()> {
+        let last = checkpoint.size().last().context("the ledger is empty")?;
+        let first = delivery.cursor().next();
+        if first <= last {
+            let mut range = self.client.range(first, last, Arc::clone(checkpoint))?;
+            while let Some(page) = self.retrying(async || Ok(range.page().await?)).await? {
+                let lines = self.lines(&page, delivery.cursor())?;
+                delivery.deliver(&lines).await?;
+                ensure!(
+                    lines.len() == page.len(),
+                    "entry {} is hidden from this token: use a token with the right `audit-all`, \
+                     or pass `--allow-hidden` to send only the hashes of other tenants' entries",
+                    delivery.cursor().next()
+                );
+            }
+        }
+        ensure!(
+            delivery.cursor().tree.root() == checkpoint.checkpoint().root,
+            "the delivered entries do not match the checkpoint of size {}",
+            checkpoint.size()
+        );
+        Ok(())
+    }
+
+    /// Converts the verified page that follows the cursor, up to an entry that must not be hidden.
+    fn lines(&self, page: &[RangeItem], cursor: &Cursor) -> anyhow::Result<Vec<Line>> {
+        let (mut lines, mut time) = (Vec::with_capacity(page.len()), cursor.time);
+        for (item, seq) in page.iter().zip((cursor.next().0..).map(Seq)) {
+            let line = match item {
+                RangeItem::Entry(bytes) => Line::entry(seq, bytes)?,
+                RangeItem::Hidden(leaf) if self.options.allow_hidden => {
+                    Line::hidden(seq, *leaf, time)
+                }
+                RangeItem::Hidden(_) => break,
+            };
+            time = line.time;
+            lines.push(line);
+        }
+        Ok(lines)
+    }
+
+    async fn send_checkpoint(
+        &mut self,
+        checkpoint: &VerifiedCheckpoint,
+        delivery: &mut Delivery<'_>,
+    ) -> anyhow::Result<()> {
+        let Some(interval) = self.options.checkpoint_interval else {
+            return Ok(());
+        };
+        let is_due = self
+            .checkpoint_sent
+            .is_none_or(|at| at.elapsed() >= interval);
+        let is_new = delivery.cursor().checkpoint < checkpoint.size();
+        if is_due && is_new {
+            delivery.deliver(&[Line::checkpoint(checkpoint)]).await?;
+            self.checkpoint_sent = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    /// Repeats a read while the cluster is unavailable. A failed verification is never retried.
+    async fn retrying<T>(
+        &self,
+        mut read: impl AsyncFnMut() -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let mut backoff = Backoff::new(&self.shutdown, self.report, self.options.retry_limit());
+        loop {
+            match self.shutdown.guard(read()).await? {
+                Err(error) if error.downcast_ref().is_some_and(is_transient) => {
+                    backoff.wait(&format!("{error:#}"), Duration::ZERO).await?;
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+fn is_transient(error: &Error) -> bool {
+    error.fault() == Fault::World || matches!(error, Error::Stale { .. })
+}

@@ -1,0 +1,224 @@
+//! Reads the ledger into the index, and records the runs.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use candor_client::{Client, RangeItem, VerifiedCheckpoint};
+use candor_ledger::entry::{Subject, reserved};
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::index::{Builder, Cover, IndexError};
+use candor_ledger::replay::ReadEntry;
+use candor_storage::index::Directory;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use tokio::sync::Mutex;
+
+/// The id of the decision under which runs are recorded.
+const SUBJECT: &str = "index";
+
+/// A request gets a new run for an idle ledger only after this long, just to have a current date.
+const IDLE_REUSE_MS: u64 = 60_000;
+
+/// How long to wait for a node that lags behind the caller's checkpoint.
+const LAG_PAUSE: Duration = Duration::from_millis(100);
+const LAG_ATTEMPTS: u32 = 50;
+
+/// The condition for recording a run.
+#[derive(Clone, Copy)]
+pub(super) enum Freshness {
+    /// An entry with a name is not covered.
+    NewEntries,
+    /// A client has seen a checkpoint of this size, and wants an answer as of then.
+    Request(TreeSize),
+}
+
+pub(super) struct Follower {
+    pub(super) client: Client,
+    directory: Directory,
+    /// `None` before the first use and after an error, so that the files are opened again.
+    builder: Mutex<Option<Builder>>,
+    must_rebuild: AtomicBool,
+    covered: Gauge,
+    runs: Gauge,
+    rebuilds: Counter,
+}
+
+impl Follower {
+    pub(super) fn open(
+        client: Client,
+        dir: &Path,
+        registry: &mut Registry,
+    ) -> anyhow::Result<Self> {
+        let directory = Directory::open(dir);
+        let follower = Self {
+            client,
+            directory: directory.with_context(|| format!("cannot open `{}`", dir.display()))?,
+            builder: Mutex::new(None),
+            must_rebuild: AtomicBool::new(false),
+            covered: Gauge::default(),
+            runs: Gauge::default(),
+            rebuilds: Counter::default(),
+        };
+        let (covered, runs) = (follower.covered.clone(), follower.runs.clone());
+        registry.register(
+            "candor_index_covered_entries",
+            "Entries under recorded runs",
+            covered,
+        );
+        registry.register("candor_index_runs", "Runs that a proof shows", runs);
+        let help = "Times that the index was damaged or of another history, and was rebuilt";
+        registry.register("candor_index_rebuilds", help, follower.rebuilds.clone());
+        Ok(follower)
+    }
+
+    /// Marks the index as unusable, so that the next refresh rebuilds it from the ledger.
+    pub(super) fn discard(&self, reason: &IndexError) {
+        tracing::warn!(%reason, "rebuilding the index from the ledger");
+        self.must_rebuild.store(true, Ordering::Relaxed);
+    }
+
+    /// Brings the index up to date and returns its runs. The work goes on if the caller gives up,
+    /// so that a request with a short timeout cannot keep a long merge from ever finishing.
+    pub(super) async fn refresh(self: &Arc<Self>, freshness: Freshness) -> anyhow::Result<Cover> {
+        let follower = Arc::clone(self);
+        let refresh = async move {
+            let mut builder = follower.builder.lock().await;
+            let result = follower.advance(&mut builder, freshness).await;
+            match result.as_ref().err().and_then(|error| error.downcast_ref()) {
+                Some(reason @ (IndexError::Corrupt(_) | IndexError::OtherHistory { .. })) => {
+                    follower.discard(reason);
+                    follower.advance(&mut builder, freshness).await
+                }
+                _ => result,
+            }
+        };
+        tokio::spawn(refresh).await?
+    }
+
+    async fn advance(
+        &self,
+        slot: &mut Option<Builder>,
+        freshness: Freshness,
+    ) -> anyhow::Result<Cover> {
+        let mut builder = self.take_builder(slot).await?;
+        let min_size = match freshness {
+            Freshness::NewEntries => TreeSize(u64::MAX),
+            Freshness::Request(size) => size,
+        };
+        if builder.cover().size() < min_size {
+            let checkpoint = self.checkpoint(freshness).await?;
+            builder = self.read(builder, &checkpoint).await?;
+            let until = builder.cover().runs().last().map(|run| run.until);
+            let is_dated =
+                until.is_none_or(|until| until.plus_millis(IDLE_REUSE_MS) < checkpoint.sealed());
+            let wants_date = matches!(freshness, Freshness::Request(_));
+            if builder.has_new_leaves()? || (wants_date && is_dated) {
+                builder = self.record_run(builder).await?;
+            }
+        }
+        let cover = slot.insert(builder).cover().clone();
+        self.covered.set(i64::try_from(cover.size().0)?);
+        self.runs.set(i64::try_from(cover.runs().len())?);
+        Ok(cover)
+    }
+
+    async fn take_builder(&self, slot: &mut Option<Builder>) -> anyhow::Result<Builder> {
+        let must_rebuild = self.must_rebuild.swap(false, Ordering::Relaxed);
+        if let Some(builder) = slot.take().filter(|_| !must_rebuild) {
+            return Ok(builder);
+        }
+        self.rebuilds.inc_by(must_rebuild.into());
+        let directory = self.directory.clone();
+        blocking(move || {
+            if must_rebuild {
+                directory.clear()?;
+            }
+            Builder::open(directory)
+        })
+        .await
+    }
+
+    async fn checkpoint(&self, freshness: Freshness) -> anyhow::Result<Arc<VerifiedCheckpoint>> {
+        for _ in 0..LAG_ATTEMPTS {
+            let checkpoint = self.client.checkpoint(None).await?;
+            match freshness {
+                Freshness::Request(size) if checkpoint.size() < size => {
+                    tokio::time::sleep(LAG_PAUSE).await;
+                }
+                _ => return Ok(checkpoint),
+            }
+        }
+        bail!("the nodes have not reached the checkpoint that the caller has seen")
+    }
+
+    /// Feeds the builder the entries of a checkpoint, each verified against it.
+    async fn read(
+        &self,
+        mut builder: Builder,
+        checkpoint: &Arc<VerifiedCheckpoint>,
+    ) -> anyhow::Result<Builder> {
+        let last = checkpoint
+            .size()
+            .last()
+            .context("the checkpoint is empty")?;
+        // The builder compares the entry that it has already, and so notices a restored ledger.
+        let first = builder.size().last().unwrap_or(Seq(0));
+        if last < first {
+            bail!(
+                "the ledger has {} sealed entries, but the index has {}; if the ledger was \
+                 restored from a backup, delete the index's directory",
+                checkpoint.size(),
+                builder.size()
+            );
+        }
+        let mut range = self.client.range(first, last, Arc::clone(checkpoint))?;
+        while let Some(page) = range.page().await? {
+            let line = |item| match item {
+                RangeItem::Entry(line) => Ok(line),
+                RangeItem::Hidden(_) => bail!("the index needs a token with the right `audit-all`"),
+            };
+            let lines: Vec<_> = page.into_iter().map(line).collect::<anyhow::Result<_>>()?;
+            builder = blocking(move || {
+                let lines: Vec<&[u8]> = lines.iter().map(|line| &**line).collect();
+                for read in ReadEntry::each(&lines) {
+                    builder.push_read(&read)?;
+                }
+                Ok(builder)
+            })
+            .await?;
+        }
+        if builder.size() != checkpoint.size() {
+            bail!(
+                "entry {} is of a newer format: upgrade `candor`",
+                builder.size()
+            );
+        }
+        blocking(move || builder.sync().map(|()| builder)).await
+    }
+
+    async fn record_run(&self, mut builder: Builder) -> anyhow::Result<Builder> {
+        let (run, mut builder) = blocking(move || Ok((builder.build()?, builder))).await?;
+        let Some(run) = run else {
+            return Ok(builder);
+        };
+        let (subject, fields) = (Subject::Decision(SUBJECT.to_owned()), run.run().to_record());
+        let added = self
+            .client
+            .add_reserved(subject, reserved::INDEX, fields, Vec::new());
+        let record = added.await.context("cannot record the index run")?.seq();
+        let (from, to) = (run.run().from.0, run.run().to.0);
+        tracing::info!(from, to, record = record.0, "recorded an index run");
+        blocking(move || builder.commit(run, record).map(|()| builder)).await
+    }
+}
+
+/// Runs file and sorting work outside the runtime's threads.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, IndexError> + Send + 'static,
+) -> anyhow::Result<T> {
+    Ok(tokio::task::spawn_blocking(work).await??)
+}
