@@ -11,6 +11,7 @@ use candor_client::Config;
 use candor_node::principal::{Right, new_token, token_line};
 use candor_services::files::read_text;
 use candor_services::secrets::{fill_random, write_secret};
+use candor_storage::file;
 use serde::{Deserialize, Serialize};
 
 use crate::{Cluster, Setup};
@@ -130,7 +131,10 @@ impl DevDirectory {
                         tenant_key_file = \"tenant.key\"\n\
                         # Custom record fields that are permanent. All others are erasable.\n\
                         permanent_fields = []\n";
-        Ok(fs::write(&config, fs::read_to_string(&config)? + settings)?)
+        Ok(file::replace(
+            &config,
+            fs::read_to_string(&config)? + settings,
+        )?)
     }
 
     /// Adds an actor's token, unless it exists. Call this before the nodes start.
@@ -196,10 +200,8 @@ impl DevDirectory {
     /// Writes the marker atomically, so that an existing marker is always readable.
     fn write_marker(&self) -> anyhow::Result<()> {
         let text = serde_json::to_string_pretty(&self.marker)? + "\n";
-        let (path, draft) = (self.path(MARKER), self.path("dev.json.new"));
-        fs::write(&draft, text)
-            .and_then(|()| fs::rename(&draft, &path))
-            .with_context(|| format!("cannot write `{}`", path.display()))
+        let path = self.path(MARKER);
+        file::replace(&path, text).with_context(|| format!("cannot write `{}`", path.display()))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use candor_runtime::Backoff;
 use candor_services::human::HumanDuration;
 use tokio::time::Instant;
 
@@ -39,7 +40,7 @@ pub(super) async fn supervise(
     reporter: &dyn Reporter,
 ) -> anyhow::Result<Infallible> {
     let name = process.service().name();
-    let mut delay = RESTART_AFTER;
+    let mut backoff = Backoff::new(RESTART_AFTER, RESTART_AFTER_MAX);
     loop {
         let running_since = Instant::now();
         let mut prefix = name.clone();
@@ -50,14 +51,14 @@ pub(super) async fn supervise(
             }
         }
         if running_since.elapsed() >= STABLE_AFTER {
-            delay = RESTART_AFTER;
+            backoff.reset();
         }
+        let delay = backoff.next_delay();
         reporter.notice(&format!(
             "{prefix} will be restarted in {} s",
             delay.as_secs()
         ));
         tokio::time::sleep(delay).await;
-        delay = (delay * 2).min(RESTART_AFTER_MAX);
         match process.start(WAIT_TIMEOUT).await {
             Ok(took) => reporter.notice(&format!("{name} is back after {}", HumanDuration(took))),
             // If the process exited again, the loop above notices. If it is running, it may still

@@ -1,7 +1,7 @@
 //! One node: its files, its addresses and its command line.
 
 use std::fmt::Debug;
-use std::fs::{self, File, Permissions};
+use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,6 +13,7 @@ use candor_client::{Environment, Operator, TlsFiles};
 use candor_ledger::signature::SigningKeys;
 use candor_node::config::Config;
 use candor_node::keys::LOG_KEY_PATH;
+use candor_storage::file::sync_directory;
 
 use super::process::Service;
 use super::random::write_secret;
@@ -100,8 +101,8 @@ impl Node {
         write_secret(&key, &keys.to_secret_text())?;
         let parent = self.folder.parent();
         let parent = parent.context("the node's directory has no parent")?;
-        for folder in [key_folder, &self.folder, parent] {
-            File::open(folder)?.sync_all()?;
+        for folder in [&self.folder, parent] {
+            sync_directory(folder)?;
         }
         Ok(())
     }

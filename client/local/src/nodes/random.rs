@@ -1,11 +1,9 @@
 //! Random bytes, and writing secrets to owner-only files.
 
-use std::fs::OpenOptions;
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
+use candor_storage::file;
 use rand::TryRng as _;
 
 /// Returns eight random hex digits.
@@ -29,9 +27,5 @@ pub(crate) fn fill_random(bytes: &mut [u8]) {
 
 /// Writes a secret to a new file and syncs it, as `candor keys install` does.
 pub(crate) fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
-    let mut options = OpenOptions::new();
-    let file = options.write(true).create_new(true).mode(0o600).open(path);
-    let mut file = file.with_context(|| format!("cannot create `{}`", path.display()))?;
-    file.write_all(text.as_bytes())?;
-    Ok(file.sync_all()?)
+    file::create_secret(path, text).with_context(|| format!("cannot create `{}`", path.display()))
 }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use candor_ledger::escape::escaped;
+use candor_runtime::client;
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use reqwest::{StatusCode, Url};
 
@@ -22,10 +23,9 @@ pub(super) struct Response {
 
 impl Http {
     pub(super) fn new(timeout: Duration) -> anyhow::Result<Self> {
-        let client = reqwest::Client::builder()
+        let client = client::builder()
             .timeout(timeout)
-            // A redirect would let the other party aim requests at the operator's own network.
-            .redirect(reqwest::redirect::Policy::none())
+            .connect_timeout(timeout)
             // Requests are minutes apart, and servers close idle connections much sooner.
             .pool_max_idle_per_host(0)
             .user_agent(concat!("candor-anchor/", env!("CARGO_PKG_VERSION")));
@@ -43,21 +43,13 @@ impl Http {
         let request = self.0.post(url.clone()).header(CONTENT_TYPE, media_type);
         // The URL may contain a password.
         let sent = request.body(body).send().await;
-        let mut response = sent.map_err(reqwest::Error::without_url)?;
+        let response = sent.map_err(reqwest::Error::without_url)?;
         let retry_after = response.headers().get(RETRY_AFTER);
         let retry_after = retry_after.and_then(|value| value.to_str().ok()?.parse().ok());
-        let (status, mut body) = (response.status(), Vec::new());
-        while let Some(chunk) = response
-            .chunk()
-            .await
-            .map_err(reqwest::Error::without_url)?
-        {
-            ensure!(
-                body.len() + chunk.len() <= RESPONSE_LEN_MAX,
-                "the response has more than {RESPONSE_LEN_MAX} bytes"
-            );
-            body.extend_from_slice(&chunk);
-        }
+        let status = response.status();
+        let body = client::read_body(response, RESPONSE_LEN_MAX).await?;
+        let body =
+            body.with_context(|| format!("the response has more than {RESPONSE_LEN_MAX} bytes"))?;
         Ok(Response {
             status,
             retry_after: retry_after.map(Duration::from_secs),

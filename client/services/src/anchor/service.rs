@@ -1,11 +1,12 @@
 //! Starts the configured tasks and the metrics listener.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use candor_client::Client;
 use candor_ledger::entry::reserved;
+use candor_storage::file;
 use futures::future::{BoxFuture, FutureExt as _};
 use prometheus_client::registry::Registry;
 use tokio::task::JoinSet;
@@ -120,15 +121,9 @@ async fn run_forever(
 /// Creates the state directory, and locks it for as long as the returned file is open.
 fn lock(state: &Path) -> anyhow::Result<File> {
     let name = state.display();
-    let file = fs::create_dir_all(state).and_then(|()| File::create(state.join("lock")));
-    let file = file.with_context(|| format!("cannot write to the state directory `{name}`"))?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => {
-            bail!("another `candor anchor` uses `{name}`: stop it, or choose another `state`")
-        }
-        Err(TryLockError::Error(error)) => {
-            Err(error).with_context(|| format!("cannot lock `{name}`"))
-        }
-    }
+    let lock = fs::create_dir_all(state).and_then(|()| file::lock(&state.join("lock")));
+    lock.with_context(|| format!("cannot write to the state directory `{name}`"))?
+        .with_context(|| {
+            format!("another `candor anchor` uses `{name}`: stop it, or choose another `state`")
+        })
 }

@@ -3,15 +3,16 @@
 //! The cursor holds the Merkle tree of everything before that position, not just a number, so it
 //! fits only the history that it came from.
 
-use std::fs::{self, File, TryLockError};
-use std::io::{self, Write as _};
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::text::parse_hex;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{Frontier, NodeHash};
+use candor_storage::file::{self, AtomicWrite};
 use serde::{Deserialize, Serialize};
 
 const VERSION: u32 = 1;
@@ -113,12 +114,9 @@ impl CursorFile {
             !path.is_dir(),
             "the cursor `{name}` is a directory: name a file"
         );
-        let lock = File::create(with_suffix(&path, ".lock")).with_context(cannot_use)?;
-        match lock.try_lock() {
-            Ok(()) => Ok(Self { path, _lock: lock }),
-            Err(TryLockError::WouldBlock) => bail!("another feed is using the cursor `{name}`"),
-            Err(TryLockError::Error(error)) => Err(error).with_context(cannot_use),
-        }
+        let lock = file::lock(&with_suffix(&path, ".lock")).with_context(cannot_use)?;
+        let lock = lock.with_context(|| format!("another feed is using the cursor `{name}`"))?;
+        Ok(Self { path, _lock: lock })
     }
 
     /// Whether `path` is the cursor file or one of its auxiliary files.
@@ -151,32 +149,18 @@ impl CursorFile {
     pub(super) fn save(&self, cursor: &Cursor) -> anyhow::Result<()> {
         let text = serde_json::to_string(&Stored::of(cursor))? + "\n";
         let temporary = with_suffix(&self.path, ".tmp");
-        let replace = || {
-            let mut file = File::create(&temporary)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&temporary, &self.path)?;
-            sync_directory_of(&self.path)
-        };
-        replace().with_context(|| format!("cannot save the cursor `{}`", self.path.display()))
+        AtomicWrite::new(&self.path)
+            .temporary(&temporary)
+            .write(text)
+            .with_context(|| format!("cannot save the cursor `{}`", self.path.display()))
     }
-}
-
-/// Makes the creation or renaming of a file durable.
-pub(super) fn sync_directory_of(path: &Path) -> io::Result<()> {
-    File::open(directory_of(path))?.sync_all()
-}
-
-fn directory_of(path: &Path) -> &Path {
-    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
-    parent.unwrap_or(Path::new("."))
 }
 
 /// Follows symbolic links, so that two names for one cursor share a lock. The file need not exist.
 fn resolve(path: &Path) -> io::Result<PathBuf> {
     path.canonicalize().or_else(|error| {
         let name = path.file_name().ok_or(error)?;
-        Ok(directory_of(path).canonicalize()?.join(name))
+        Ok(file::parent(path).canonicalize()?.join(name))
     })
 }
 

@@ -4,14 +4,13 @@
 //! that the cursor does not cover are kept if they are what the feed writes next, and a torn line
 //! is completed.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail, ensure};
-
-use super::cursor::sync_directory_of;
+use anyhow::{Context as _, ensure};
+use candor_storage::file::{sync_parent, try_lock};
 
 /// The bytes at the end of the file that are examined: more than one batch.
 const TAIL_LEN_MAX: u64 = 1 << 20;
@@ -88,12 +87,8 @@ fn open_locked(path: &Path) -> anyhow::Result<File> {
     );
     let mut options = File::options();
     options.read(true).append(true).create(true).mode(0o640);
-    let file = options.open(path)?;
-    match file.try_lock() {
-        Err(TryLockError::WouldBlock) => bail!("another feed is writing to it"),
-        locked => locked?,
-    }
-    sync_directory_of(path)?;
+    let file = try_lock(options.open(path)?)?.context("another feed is writing to it")?;
+    sync_parent(path)?;
     Ok(file)
 }
 

@@ -54,13 +54,13 @@ impl Shutdown {
     }
 }
 
-/// Exponential backoff with jitter, for the attempts of one request.
+/// The waits between the attempts of one request, with jitter and a time limit.
 pub(super) struct Backoff<'a> {
     shutdown: &'a Shutdown,
     report: Report<'a>,
     limit: Option<Duration>,
     started: Instant,
-    delay: Duration,
+    delays: candor_runtime::Backoff,
 }
 
 impl<'a> Backoff<'a> {
@@ -70,15 +70,17 @@ impl<'a> Backoff<'a> {
             report,
             limit,
             started: Instant::now(),
-            delay: DELAY_FIRST,
+            delays: candor_runtime::Backoff::new(DELAY_FIRST, DELAY_MAX),
         }
     }
 
     /// Reports a failure and waits. Fails if the next attempt would be past the limit.
     pub(super) async fn wait(&mut self, reason: &str, at_least: Duration) -> anyhow::Result<()> {
-        let wait = self.delay.mul_f64(rand::random_range(0.5..=1.0));
+        let wait = self
+            .delays
+            .next_delay()
+            .mul_f64(rand::random_range(0.5..=1.0));
         let wait = wait.max(at_least);
-        self.delay = (self.delay * 2).min(DELAY_MAX);
         if let Some(limit) = self.limit.filter(|it| self.started.elapsed() + wait > *it) {
             let limit = HumanDuration(limit);
             bail!("{reason}; giving up, because --retry-for is {limit}: run the feed again later");

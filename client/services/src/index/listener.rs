@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use candor_proto::tls::{Listener, Reload, Stream, Tls, TlsFiles};
+use candor_runtime::server;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -14,9 +15,6 @@ use super::Settings;
 
 const HANDSHAKES_MAX: usize = 256;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Delay after an accept error, such as too many open files.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) type Incoming = BoxStream<'static, io::Result<Stream<TcpStream>>>;
 
@@ -38,15 +36,7 @@ pub(super) fn bind(address: SocketAddr, settings: &Settings) -> anyhow::Result<I
         .with_context(|| format!("cannot listen on `{address}` (`index.listen`)"))?;
     listener.set_nonblocking(true)?;
     let accepted = stream::unfold(TcpListener::from_std(listener)?, |listener| async {
-        loop {
-            match listener.accept().await {
-                Ok((stream, _)) => return Some((stream, listener)),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection");
-                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
-                }
-            }
-        }
+        Some((server::accept(&listener).await, listener))
     });
     let secured = accepted.map(move |stream| secure(stream, tls.clone()));
     let secured = secured.buffer_unordered(HANDSHAKES_MAX);
@@ -56,7 +46,6 @@ pub(super) fn bind(address: SocketAddr, settings: &Settings) -> anyhow::Result<I
 }
 
 async fn secure(stream: TcpStream, tls: Option<Arc<Tls>>) -> Option<Stream<TcpStream>> {
-    stream.set_nodelay(true).ok()?;
     let Some(tls) = tls else {
         return Some(Stream::Plain(stream));
     };

@@ -3,8 +3,8 @@
 //! The file `sample.json` fixes the end of the year before anything is recorded. An interrupted run
 //! therefore generates the same records again, and adds only those that are missing.
 
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write as _};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -13,6 +13,7 @@ use candor_ledger::entry::{Body, Entry};
 use candor_ledger::time::Micros;
 use candor_node::principal::Right;
 use candor_services::human::HumanDuration;
+use candor_storage::file::AtomicWrite;
 use serde::{Deserialize, Serialize};
 
 use super::directory::DevDirectory;
@@ -151,13 +152,8 @@ fn write_console_files(folder: &DevDirectory, groups: &str) -> anyhow::Result<()
 }
 
 fn write_atomically(path: &Path, text: &str) -> anyhow::Result<()> {
-    let write = || {
-        let directory = path.parent().context("it has no directory")?;
-        let mut file = tempfile::NamedTempFile::new_in(directory)?;
-        file.write_all(text.as_bytes())?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        anyhow::Ok(File::open(directory)?.sync_all()?)
-    };
-    write().with_context(|| format!("cannot write `{}`", path.display()))
+    AtomicWrite::new(path)
+        .private()
+        .write(text)
+        .with_context(|| format!("cannot write `{}`", path.display()))
 }

@@ -2,14 +2,14 @@
 //!
 //! Headers and URLs can hold credentials, so no error quotes them.
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use candor_runtime::client::{builder_for, is_loopback};
 use percent_encoding::percent_decode_str;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
-use reqwest::{Certificate, Identity, Url};
+use reqwest::{Identity, Url};
 use zeroize::Zeroizing;
 
 use super::OtlpOptions;
@@ -139,15 +139,10 @@ fn endpoint(flag: &str, allows_http: bool) -> anyhow::Result<Url> {
     Ok(url)
 }
 
-fn is_loopback(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-}
-
 fn http_client(url: &Url, options: &OtlpOptions) -> anyhow::Result<reqwest::Client> {
-    let mut builder = reqwest::Client::builder()
-        // A redirect would carry the entries and custom headers to a host that nobody configured.
-        .redirect(reqwest::redirect::Policy::none())
+    let path = |name| setting(name).map(|(_, path)| PathBuf::from(path));
+    let ca = options.ca_file.clone().or_else(|| path("CERTIFICATE"));
+    let mut builder = builder_for(url, ca.as_deref())?
         .user_agent(concat!("candor-feed/", env!("CARGO_PKG_VERSION")));
     let timeout = match setting("TIMEOUT") {
         Some((name, value)) => Duration::from_millis(
@@ -160,16 +155,6 @@ fn http_client(url: &Url, options: &OtlpOptions) -> anyhow::Result<reqwest::Clie
     if !timeout.is_zero() {
         builder = builder.timeout(timeout);
     }
-    if is_loopback(url) {
-        builder = builder.no_proxy();
-    }
-    let path = |name| setting(name).map(|(_, path)| PathBuf::from(path));
-    if let Some(file) = options.ca_file.clone().or_else(|| path("CERTIFICATE")) {
-        builder = builder.tls_certs_only(certificates(&file)?);
-    } else if url.scheme() == "http" {
-        // A small container image may have no system certificates to load.
-        builder = builder.tls_certs_only([]);
-    }
     match (path("CLIENT_CERTIFICATE"), path("CLIENT_KEY")) {
         (Some(certificate), Some(key)) => builder = builder.identity(identity(&certificate, &key)?),
         (None, None) => {}
@@ -178,13 +163,6 @@ fn http_client(url: &Url, options: &OtlpOptions) -> anyhow::Result<reqwest::Clie
         ),
     }
     builder.build().context("cannot create an HTTP client")
-}
-
-fn certificates(path: &Path) -> anyhow::Result<Vec<Certificate>> {
-    let bundle = Certificate::from_pem_bundle(read_text(path)?.as_bytes()).ok();
-    bundle
-        .filter(|bundle| !bundle.is_empty())
-        .with_context(|| format!("`{}` has no valid PEM certificate", path.display()))
 }
 
 fn identity(certificate: &Path, key: &Path) -> anyhow::Result<Identity> {
