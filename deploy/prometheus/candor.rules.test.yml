@@ -141,6 +141,28 @@ tests:
               summary: Today's anchor has not been written, and every audit reports a missing day
               description: "Read the log of `candor anchor`, and repair the bucket or directory before midnight UTC."
 
+  - name: a time in the future silences neither the daily anchor's alert nor the backup's
+    interval: 1m
+    input_series:
+      - {series: 'candor_anchor_anchored_day_seconds{job="candor-anchor", instance="daily"}', values: "86400x20"}
+      - {series: 'candor_anchor_failures_total{job="candor-anchor", instance="daily", task="daily"}', values: "0x20"}
+      - {series: 'kube_cronjob_status_last_successful_time{cronjob="candor-backup"}', values: "2592000x20"}
+    alert_rule_test:
+      - alertname: CandorDailyAnchorMissing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: candor-anchor, instance: daily}
+            exp_annotations:
+              summary: Today's anchor has not been written, and every audit reports a missing day
+              description: "Read the log of `candor anchor`, and repair the bucket or directory before midnight UTC."
+      - alertname: CandorBackupMissing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, cronjob: candor-backup}
+            exp_annotations:
+              summary: No run of candor-backup has succeeded for more than a day
+              description: "Read the log of its last Job, and check whether the CronJob is suspended."
+
   - name: a backup is missed after a day, also if it never succeeded
     interval: 1m
     input_series:

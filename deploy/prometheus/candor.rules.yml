@@ -180,10 +180,13 @@ groups:
           description: "Start `candor anchor`: docs/guides/anchoring.md."
 
       - alert: CandorDailyAnchorMissing
-        # Fires at 01:00 UTC, while most of the day is left to write its anchor.
+        # Fires at 01:00 UTC, while most of the day is left to write its anchor. A day in the future
+        # comes from a wrong clock, and is not today either.
         expr: |
-          time() - candor_anchor_anchored_day_seconds > 25 * 3600
-            and on (job, instance) candor_anchor_failures_total{task="daily"}
+          (
+            time() - candor_anchor_anchored_day_seconds > 25 * 3600
+              or candor_anchor_anchored_day_seconds - time() > 300
+          ) and on (job, instance) candor_anchor_failures_total{task="daily"}
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -208,12 +211,13 @@ groups:
   - name: candor-backup
     rules:
       - alert: CandorBackupMissing
-        # Counts from the CronJob's creation until its first success.
+        # Counts from the CronJob's creation until its first success. `abs`, because a time from a
+        # clock that was ahead would silence it.
         expr: |
-          time() - (
+          abs(time() - (
             kube_cronjob_status_last_successful_time{cronjob=~".*candor.*-backup"}
               or kube_cronjob_created{cronjob=~".*candor.*-backup"}
-          ) > 26 * 3600
+          )) > 26 * 3600
         labels: {severity: warning}
         annotations:
           summary: "No run of {{ $labels.cronjob }} has succeeded for more than a day"

@@ -106,6 +106,9 @@ async fn create(args: &CreateArgs, output: Output) -> anyhow::Result<ExitCode> {
     let settings = connection.settings()?;
     let tls = connection.tls.files(Some(&connection.file()?))?;
     let created = Box::pin(backup::create(&settings, tls, &storage, progress())).await?;
+    if let Some(warning) = &created.warning {
+        eprintln!("warning: {warning}");
+    }
     let backup = created.backup;
     let fields = json!({
         "entries": backup.entries,

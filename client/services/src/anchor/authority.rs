@@ -4,11 +4,13 @@ use anyhow::{Context as _, anyhow, ensure};
 use candor_audit::timestamp;
 use candor_ledger::policy::TimestampAuthority;
 use candor_ledger::text::base64;
+use candor_ledger::time::Micros;
 use reqwest::Url;
 
 use super::config;
 use super::http::Http;
 use super::metrics::Metrics;
+use crate::clock::require_past_by;
 use crate::files::read_certificate;
 use crate::secrets::fill_random;
 
@@ -38,14 +40,15 @@ impl Authority {
         })
     }
 
-    /// Returns a token over the note, after verifying it as an auditor will.
-    pub(super) async fn stamp(&self, note: &[u8]) -> anyhow::Result<Vec<u8>> {
-        let (name, token) = (&self.name, self.request(note).await);
+    /// Returns a token over the note, after verifying it as an auditor will. Fails with `TimeAhead`
+    /// if the note is `sealed` after the token's time: the local clock may be as wrong as the nodes'.
+    pub(super) async fn stamp(&self, note: &[u8], sealed: Micros) -> anyhow::Result<Vec<u8>> {
+        let (name, token) = (&self.name, self.request(note, sealed).await);
         self.metrics.token(name, token.is_ok());
         token.with_context(|| format!("no time stamp from `{name}`"))
     }
 
-    async fn request(&self, note: &[u8]) -> anyhow::Result<Vec<u8>> {
+    async fn request(&self, note: &[u8], sealed: Micros) -> anyhow::Result<Vec<u8>> {
         let mut nonce = [0; 8];
         fill_random(&mut nonce);
         let nonce = u64::from_le_bytes(nonce);
@@ -56,7 +59,8 @@ impl Authority {
         let response = sent.await?;
         ensure!(response.status.is_success(), "{}", response.describe());
         let token = timestamp::token_of(&response.body, nonce).map_err(|error| anyhow!(error))?;
-        timestamp::verify(&token, note, &self.pinned)?;
+        let stamp = timestamp::verify(&token, note, &self.pinned)?;
+        require_past_by(sealed, "the authority's clock", stamp.time)?;
         Ok(token)
     }
 }

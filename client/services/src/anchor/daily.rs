@@ -1,7 +1,8 @@
 //! Copies one checkpoint a day to a directory or bucket, with a token from each authority.
 //!
 //! Files are only created, never replaced. The checkpoint comes first, so a crash leaves at worst a
-//! checkpoint without its tokens, which the next step adds.
+//! checkpoint without its tokens, which the next step adds. A checkpoint from the future is
+//! refused: its file would take the place of that day's true anchor for good.
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
@@ -10,11 +11,16 @@ use candor_client::{Client, VerifiedCheckpoint};
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::head::Head;
 use candor_ledger::note::Note;
+use candor_ledger::time::Micros;
 use candor_storage::Storage;
 
 use super::authority::Authority;
 use super::metrics::Metrics;
 use super::task::{Task, join_problems};
+use crate::clock::{TimeAhead, now, require_past};
+
+/// The time from the start of a day until the next day's first checkpoint is overdue.
+const NEXT_DUE_MS: u64 = 25 * 3_600_000;
 
 pub(super) struct Daily {
     client: Client,
@@ -41,19 +47,55 @@ impl Daily {
         })
     }
 
-    /// Writes the day's checkpoint unless there is one, and returns the stored bytes.
-    async fn anchor(&self, day: Day, newest: &VerifiedCheckpoint) -> anyhow::Result<Bytes> {
+    /// Writes those of the day's files that are missing.
+    async fn finish(&mut self, day: Day, newest: &VerifiedCheckpoint) -> anyhow::Result<()> {
+        let (note, sealed) = self.anchor(day, newest).await?;
+        self.metrics.anchored(day.start());
+        let mut problems = Vec::new();
+        for authority in &self.authorities {
+            let outcome = self.stamp(day, (&note, sealed), authority).await;
+            problems.extend(outcome.err().map(|error| format!("{error:#}")));
+        }
+        join_problems(&problems)?;
+        self.finished = Some(day);
+        Ok(())
+    }
+
+    /// Fails if an authority contradicts the checkpoint's time and none confirms it. Authorities
+    /// that are down do not hold back the anchor.
+    async fn confirm_time(&self, note: &[u8], sealed: Micros) -> anyhow::Result<()> {
+        let mut verdict = Ok(());
+        for authority in &self.authorities {
+            match authority.stamp(note, sealed).await {
+                Ok(_) => return Ok(()),
+                Err(error) if error.is::<TimeAhead>() => verdict = Err(error),
+                Err(_) => {}
+            }
+        }
+        verdict
+    }
+
+    /// Writes the day's checkpoint unless there is one. Returns the stored bytes and their time.
+    async fn anchor(
+        &self,
+        day: Day,
+        newest: &VerifiedCheckpoint,
+    ) -> anyhow::Result<(Bytes, Micros)> {
         let name = format!("{day}.{CHECKPOINT_EXTENSION}");
         let (note, place) = (
             Bytes::from(newest.note().encode()),
             self.storage.describe(&name),
         );
         // Read first: a store that ignores the condition of `create` would add a second version.
-        let stored = match self.storage.read(&name).await? {
+        let existing = self.storage.read(&name).await?;
+        if existing.is_none() {
+            self.confirm_time(&note, newest.sealed()).await?;
+        }
+        let stored = match existing {
             Some(stored) => stored,
             None if self.storage.create(&name, note.clone()).await? => {
                 tracing::info!("wrote {place}: {} entries", newest.size());
-                return Ok(note);
+                return Ok((note, newest.sealed()));
             }
             None => self.storage.read(&name).await?.unwrap_or_default(),
         };
@@ -68,13 +110,18 @@ impl Daily {
         let linked = self.client.link_trees(&newest, &anchored).await;
         linked
             .with_context(|| format!("cannot prove that the ledger is consistent with {place}"))?;
-        Ok(stored)
+        Ok((stored, checkpoint.sealed))
     }
 
-    async fn stamp(&self, day: Day, note: &[u8], authority: &Authority) -> anyhow::Result<()> {
+    async fn stamp(
+        &self,
+        day: Day,
+        (note, sealed): (&[u8], Micros),
+        authority: &Authority,
+    ) -> anyhow::Result<()> {
         let name = format!("{day}.{}.{TOKEN_EXTENSION}", authority.name);
         if self.storage.read(&name).await?.is_none() {
-            let token = authority.stamp(note).await?;
+            let token = authority.stamp(note, sealed).await?;
             self.storage.create(&name, token.into()).await?;
         }
         Ok(())
@@ -86,19 +133,18 @@ impl Task for Daily {
 
     async fn step(&mut self, _: bool) -> anyhow::Result<()> {
         let checkpoint = self.client.checkpoint(None).await?;
-        let day = Day::of(checkpoint.sealed());
-        if self.finished == Some(day) {
-            return Ok(());
+        let sealed = checkpoint.sealed();
+        require_past(sealed)?;
+        let day = Day::of(sealed);
+        if self.finished != Some(day) {
+            self.finish(day, &checkpoint).await?;
         }
-        let note = self.anchor(day, &checkpoint).await?;
-        self.metrics.anchored(day.start());
-        let mut problems = Vec::new();
-        for authority in &self.authorities {
-            let outcome = self.stamp(day, &note, authority).await;
-            problems.extend(outcome.err().map(|error| format!("{error:#}")));
-        }
-        join_problems(&problems)?;
-        self.finished = Some(day);
+        let now = now();
+        ensure!(
+            now < day.start().plus_millis(NEXT_DUE_MS),
+            "today has no anchor, because the newest checkpoint was sealed at {sealed} and this \
+             machine's clock says {now}: check that clock, and that the cluster is sealing"
+        );
         Ok(())
     }
 }

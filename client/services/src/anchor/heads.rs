@@ -12,14 +12,15 @@ use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::note::{Note, NoteSignature};
 use candor_ledger::signing::HeadKey;
-use candor_ledger::time::Micros;
 use futures::future::join_all;
+use tokio::time::Instant;
 
 use super::config;
 use super::http::Http;
 use super::metrics::Metrics;
-use super::task::{Task, is_older_than, join_problems};
+use super::task::{Task, join_problems, time_left};
 use super::witness::{Refusal, Witness};
+use crate::clock::require_past;
 use crate::secrets::read_secret;
 
 /// The stored heads that are read at the start.
@@ -36,11 +37,12 @@ pub(super) struct Heads {
     progress: Option<Progress>,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct Progress {
-    /// The size that every witness should have cosigned, and when it was set.
+    /// The size that every witness should have cosigned.
     target: TreeSize,
-    target_time: Micros,
+    /// The time at which an idle ledger gets a new target.
+    due: Instant,
     /// The size up to which the ledger is known to be idle after `target`.
     idle_until: TreeSize,
 }
@@ -87,13 +89,14 @@ impl Heads {
             *size = newest.map_or(TreeSize(0), |stored| stored.head.size);
             self.metrics.witnessed(&witness.config.name, *size);
         }
-        Ok(stored
-            .first()
-            .map_or_else(Progress::default, |it| Progress {
-                target: it.head.size,
-                target_time: it.time,
-                idle_until: it.head.size,
-            }))
+        let (target, wait) = stored.first().map_or_else(Default::default, |newest| {
+            (newest.head.size, time_left(newest.time, self.idle_interval))
+        });
+        Ok(Progress {
+            target,
+            due: Instant::now() + wait,
+            idle_until: target,
+        })
     }
 
     /// Returns the size that every witness should have cosigned by now.
@@ -104,10 +107,8 @@ impl Heads {
         };
         let size = checkpoint.size();
         let unseen = Seq(progress.idle_until.0)..Seq(size.0);
-        if is_older_than(progress.target_time, self.idle_interval)
-            || self.client.has_activity(unseen).await?
-        {
-            (progress.target, progress.target_time) = (size, checkpoint.sealed());
+        if progress.due <= Instant::now() || self.client.has_activity(unseen).await? {
+            (progress.target, progress.due) = (size, Instant::now() + self.idle_interval);
         }
         progress.idle_until = progress.idle_until.max(size);
         self.progress = Some(progress);
@@ -130,6 +131,12 @@ impl Task for Heads {
             (&witness.config.name, stored, outcome)
         });
         let (mut cosigned, mut lines, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+        // A head states no time, so it is sent all the same.
+        problems.extend(
+            require_past(checkpoint.sealed())
+                .err()
+                .map(|ahead| ahead.to_string()),
+        );
         for (name, stored, outcome) in join_all(requests).await {
             match outcome {
                 Ok(line) => {

@@ -6,9 +6,13 @@ use candor_client::Client;
 use prometheus_client::registry::Registry;
 
 use super::task::Task;
+use crate::clock::require_past;
 use crate::index::{Builder, Settings};
 
-pub(super) struct Indexing(Builder);
+pub(super) struct Indexing {
+    client: Client,
+    builder: Builder,
+}
 
 impl Indexing {
     pub(super) fn open(
@@ -17,7 +21,8 @@ impl Indexing {
         settings: &Settings,
         registry: &mut Registry,
     ) -> anyhow::Result<Self> {
-        Builder::open(client, &state.join("index"), settings, registry).map(Self)
+        let builder = Builder::open(client.clone(), &state.join("index"), settings, registry)?;
+        Ok(Self { client, builder })
     }
 }
 
@@ -25,6 +30,8 @@ impl Task for Indexing {
     const NAME: &str = "index";
 
     async fn step(&mut self, _: bool) -> anyhow::Result<()> {
-        self.0.step().await
+        self.builder.step().await?;
+        // Runs are dated in ledger time, and so are the proofs that use them.
+        Ok(require_past(self.client.checkpoint(None).await?.sealed())?)
     }
 }

@@ -8,6 +8,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
+use crate::clock::require_past;
+
 type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
 type By<const N: usize, M> = Family<[(&'static str, String); N], M>;
 
@@ -56,13 +58,17 @@ impl Metrics {
     /// Records a step, with its time if it succeeded.
     pub(super) fn step(&self, task: &str, succeeded: Option<Micros>) {
         let label = [("task", task.to_owned())];
+        let last_success = self.last_success.get_or_create(&label);
         match succeeded {
-            Some(time) => self
-                .last_success
-                .get_or_create(&label)
-                .set(time.as_seconds()),
+            Some(time) => last_success.set(time.as_seconds()),
             None => self.failures.get_or_create(&label).inc(),
         };
+        // A time that was recorded while the clock was ahead would silence alerts on its age.
+        for gauge in [&*last_success, &self.anchored_day] {
+            if require_past(Micros::from_millis(gauge.get().saturating_mul(1_000))).is_err() {
+                gauge.set(0);
+            }
+        }
     }
 
     pub(super) fn sealed(&self, size: TreeSize) {
@@ -93,5 +99,25 @@ impl Metrics {
 
     pub(super) fn anchored(&self, day: Micros) {
         self.anchored_day.set(day.as_seconds());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock::now;
+
+    #[test]
+    fn times_from_a_clock_that_was_ahead_are_forgotten_and_others_kept() {
+        for (lead_ms, is_kept) in [(0, true), (3_600_000, false)] {
+            let (metrics, time) = (Metrics::default(), now().plus_millis(lead_ms));
+            metrics.anchored(time);
+            metrics.step("daily", Some(time));
+            metrics.step("daily", None);
+            let label = [("task", "daily".to_owned())];
+            let last_success = metrics.last_success.get_or_create(&label).get();
+            let expected = if is_kept { time.as_seconds() } else { 0 };
+            assert_eq!([last_success, metrics.anchored_day.get()], [expected; 2]);
+        }
     }
 }

@@ -9,7 +9,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use super::metrics::Metrics;
-use crate::clock::now;
+use crate::clock::{now, require_past};
 
 /// The longest pause after a failure.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_mins(1);
@@ -57,7 +57,11 @@ pub(super) fn join_problems(problems: &[String]) -> anyhow::Result<()> {
     bail!("{}", problems.join("; "))
 }
 
-/// Returns whether a ledger time is at least `age` in the past by the local clock.
-pub(super) fn is_older_than(time: Micros, age: Duration) -> bool {
-    Duration::from_micros(now().0.saturating_sub(time.0)) >= age
+/// Returns how much is left of an interval that began at a ledger time. Nothing is left if that
+/// time is in the future, because the true start is then unknown.
+pub(super) fn time_left(since: Micros, interval: Duration) -> Duration {
+    if require_past(since).is_err() {
+        return Duration::ZERO;
+    }
+    interval.saturating_sub(Duration::from_micros(now().0.saturating_sub(since.0)))
 }

@@ -8,7 +8,8 @@ use candor_ledger::ids::{Seq, TreeSize};
 use futures::future::join_all;
 
 use super::authority::Authority;
-use super::task::{Task, is_older_than, join_problems};
+use super::task::{Task, join_problems, time_left};
+use crate::clock::require_past;
 
 pub(super) struct Timestamps {
     client: Client,
@@ -16,6 +17,8 @@ pub(super) struct Timestamps {
     interval: Duration,
     /// The size up to which the ledger is known to be stamped or idle.
     idle_until: TreeSize,
+    /// Whether ledger time was ahead since the last round, whose true age is then unknown.
+    is_overdue: bool,
 }
 
 impl Timestamps {
@@ -25,6 +28,7 @@ impl Timestamps {
             authorities,
             interval,
             idle_until: TreeSize(0),
+            is_overdue: false,
         }
     }
 }
@@ -33,23 +37,28 @@ impl Task for Timestamps {
     const NAME: &str = "timestamps";
 
     async fn step(&mut self, now: bool) -> anyhow::Result<()> {
+        let checkpoint = self.client.checkpoint(None).await?;
+        let (size, sealed) = (checkpoint.size(), checkpoint.sealed());
+        require_past(sealed).inspect_err(|_| self.is_overdue = true)?;
         // The ledger decides what is due, so restarts and second processes add no stamps.
         let (round, last) = self.client.last_timestamp().await?;
         if let Some(last) = &last {
-            if !now && !is_older_than(last.recorded.entry.time, self.interval) {
+            let is_due = time_left(last.recorded.entry.time, self.interval).is_zero();
+            if !(now || is_due || self.is_overdue) {
                 return Ok(());
             }
             self.idle_until = self.idle_until.max(last.size);
         }
-        let checkpoint = self.client.checkpoint(None).await?;
-        let size = checkpoint.size();
         let unseen = Seq(self.idle_until.0)..Seq(size.0);
         if !self.client.has_activity(unseen).await? {
             self.idle_until = self.idle_until.max(size);
             return Ok(());
         }
         let note = checkpoint.note().encode();
-        let requests = self.authorities.iter().map(|it| it.stamp(note.as_bytes()));
+        let requests = self
+            .authorities
+            .iter()
+            .map(|it| it.stamp(note.as_bytes(), sealed));
         let (mut tokens, mut problems) = (Vec::new(), Vec::new());
         for (authority, outcome) in self.authorities.iter().zip(join_all(requests).await) {
             match outcome {
@@ -63,6 +72,7 @@ impl Task for Timestamps {
                 self.client
                     .store_timestamp(round, &checkpoint, tokens, problems.is_empty());
             stored.await.context("cannot store the time stamps")?;
+            self.is_overdue = false;
             tracing::info!("`{}` time-stamped {size} entries", names.join("`, `"));
         }
         join_problems(&problems)

@@ -14,6 +14,7 @@ use candor_client::{Config, Environment, Source, TlsFiles};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::policy::Policy;
+use candor_ledger::time::Micros;
 use candor_storage::Storage;
 
 use super::Summary;
@@ -21,7 +22,7 @@ use super::manifest::{
     File, MANIFEST, Manifest, UNFINISHED_MANIFEST, ValueName, encode_notes, encode_values, values,
 };
 use super::verify::{BackupAudit, NotProved, tree_size_of};
-use crate::clock::now;
+use crate::clock::{now, require_past};
 
 /// Size at which a file is written out. An interrupted run loses at most this much work.
 const FILE_BYTES: usize = 32 << 20;
@@ -32,7 +33,7 @@ const FETCH_ATTEMPTS: u32 = 50;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The result of [`create`].
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Created {
     /// The backup after this run.
@@ -41,6 +42,8 @@ pub struct Created {
     pub new_entries: u64,
     /// The number of outputs that this run added.
     pub new_outputs: u64,
+    /// The reason why the backup's age could not be checked.
+    pub warning: Option<String>,
 }
 
 /// Brings the backup in `storage` up to the cluster's latest checkpoint.
@@ -92,11 +95,28 @@ pub async fn create(
     run.manifest.store(storage, MANIFEST).await?;
     storage.remove(UNFINISHED_MANIFEST).await?;
     remove_obsolete(storage, &run.manifest).await?;
+    let backup = Summary::of(&run.manifest, &report);
+    let new_entries = backup.entries - before;
     Ok(Created {
-        backup: Summary::of(&run.manifest, &report),
-        new_entries: run.manifest.size - before,
+        backup,
+        new_entries,
         new_outputs: run.new_values,
+        warning: check_future(backup.sealed, new_entries)?,
     })
+}
+
+/// A checkpoint from the future passes for recent however long the cluster has stalled. Only new
+/// entries then show that it has not. Returns a warning if there are some, and fails otherwise.
+fn check_future(sealed: Option<Micros>, new_entries: u64) -> anyhow::Result<Option<String>> {
+    match sealed.map(require_past) {
+        Some(Err(ahead)) if new_entries == 0 => {
+            bail!(
+                "the backup is intact, but nothing was new and the cluster may have stalled: {ahead}"
+            )
+        }
+        Some(Err(ahead)) => Ok(Some(format!("the backup's age is unknown: {ahead}"))),
+        _ => Ok(None),
+    }
 }
 
 /// Returns the manifest to start from: that of an interrupted run, else that of the existing

@@ -1,6 +1,6 @@
 //! Delivers lines in bounded batches, and advances the cursor after each acknowledgement.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::cursor::{Cursor, CursorFile};
 use super::line::{Kind, Line};
@@ -8,9 +8,13 @@ use super::outcome::Outcome;
 use super::retry::{Backoff, Shutdown};
 use super::sink::Sink;
 use super::{Event, Options, Report};
+use crate::clock::require_past;
 
 /// With its attributes, a batch then usually fits the 1 MiB that nginx allows by default.
 const BATCH_LEN_MAX: usize = 512 << 10;
+
+/// The time between two warnings that ledger time is ahead.
+const WARNING_INTERVAL: Duration = Duration::from_mins(2);
 
 /// The receiver refused records, and someone has to decide how to go on.
 #[derive(Debug, thiserror::Error)]
@@ -25,6 +29,7 @@ pub(super) struct Delivery<'a> {
     retry_limit: Option<Duration>,
     shutdown: Shutdown,
     report: Report<'a>,
+    warned: Option<Instant>,
 }
 
 impl<'a> Delivery<'a> {
@@ -45,6 +50,7 @@ impl<'a> Delivery<'a> {
             retry_limit: options.retry_limit(),
             shutdown,
             report,
+            warned: None,
         };
         delivery.advance(&[])?;
         Ok(delivery)
@@ -105,6 +111,15 @@ impl<'a> Delivery<'a> {
                 Kind::Gap(_) => cursor.gap_from = None,
             }
         }
+        if let Err(ahead) = require_past(cursor.time)
+            && self
+                .warned
+                .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
+        {
+            self.warned = Some(Instant::now());
+            let warning = format!("the feed cannot tell whether its node has stalled: {ahead}");
+            (self.report)(Event::Warning(warning));
+        }
         cursor.file_len = self.sink.file_len();
         self.file.as_ref().map_or(Ok(()), |file| file.save(cursor))
     }
@@ -145,10 +160,14 @@ fn rejected(reason: &str, batch: &[Line], cursor: &Cursor) -> Rejected {
             "pass `--skip-to` with a later position".to_owned(),
         ),
     };
-    // Loki's wording for its limit on age, and for its window on entries out of order.
+    // Loki's wording for its limits on age and on the future, and for its window on entries out of
+    // order.
     let is_too_old = reason.contains("too old") || reason.contains("too far behind");
     let remedy = if is_too_old {
         "pass `--otlp-time sent`, since the receiver refuses old timestamps"
+    } else if reason.contains("too new") {
+        "check the nodes' clocks, or pass `--otlp-time sent`, since the receiver refuses timestamps \
+         from the future"
     } else {
         "fix the receiver and run the feed again"
     };
