@@ -11,7 +11,9 @@ use tokio::task::JoinSet;
 
 mod follower;
 mod listener;
+mod sending;
 mod service;
+mod tenants;
 
 use follower::{Follower, Freshness};
 

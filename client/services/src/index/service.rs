@@ -17,7 +17,7 @@ use candor_ledger::index::{
     By, Cover, Group, IndexError, Leaf, MATCHES_MAX, NAMES_MAX, Name, is_indexed,
 };
 use candor_ledger::verify::quoted;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::codegen::http;
 use tonic::server::Grpc;
 use tonic::{Request, Response, Status};
@@ -25,26 +25,37 @@ use tonic_prost::ProstCodec;
 
 use super::follower::{Follower, Freshness, blocking};
 use super::listener::Incoming;
+use super::sending;
+use super::tenants::NewTenants;
 
 const REQUEST_LEN_MAX: usize = 64 << 10;
 
 /// Bounds the memory of proofs, each of which takes up to 15 MiB for names, and 150 MiB for groups.
 static PROOFS: Semaphore = Semaphore::const_new(4);
 
+/// A permit of [`PROOFS`], as an extension of the response that it is for.
+#[derive(Clone)]
+struct Permit {
+    _held: Arc<SemaphorePermit<'static>>,
+}
+
 pub(super) async fn serve(follower: Arc<Follower>, incoming: Incoming) {
+    let tenants = Arc::new(NewTenants::default());
     let route = tower::service_fn(move |request: http::Request<tonic::body::Body>| {
-        let follower = Arc::clone(&follower);
+        let (follower, tenants) = (Arc::clone(&follower), Arc::clone(&tenants));
         async move {
             if request.uri().path() != PROVE {
                 let message = "this is the index service of `candor anchor`, not a node";
                 return Ok::<_, Infallible>(Status::unimplemented(message).into_http());
             }
-            let method = tower::service_fn(move |request| prove(Arc::clone(&follower), request));
+            let method = tower::service_fn(|request| prove(&follower, &tenants, request));
             let grpc = Grpc::new(ProstCodec::default());
-            Ok(grpc
-                .max_decoding_message_size(REQUEST_LEN_MAX)
-                .unary(method, request)
-                .await)
+            let mut grpc = grpc.max_decoding_message_size(REQUEST_LEN_MAX);
+            let mut response = grpc.unary(method, request).await;
+            Ok(match response.extensions_mut().remove::<Permit>() {
+                Some(permit) => response.map(|body| sending::holding(body, permit)),
+                None => response,
+            })
         }
     });
     let server = tonic::transport::Server::builder();
@@ -54,7 +65,8 @@ pub(super) async fn serve(follower: Arc<Follower>, incoming: Incoming) {
 }
 
 async fn prove(
-    follower: Arc<Follower>,
+    follower: &Arc<Follower>,
+    tenants: &NewTenants,
     request: Request<ProveRequest>,
 ) -> Result<Response<ProveResponse>, Status> {
     let (headers, _, request) = request.into_parts();
@@ -70,10 +82,7 @@ async fn prove(
     let genesis = follower.client.tenant_of_entry_as(token, Seq(0)).await;
     genesis.map_err(|error| refused(&error))?;
     let (names, groups) = (parse_names(&request)?, parse_groups(&request)?);
-    let freshness = Freshness::Request(TreeSize(request.min_size));
-    let cover = follower.refresh(freshness).await;
-    let cover = cover.map_err(|error| failed(&follower, &error))?;
-    authorize(&follower, &cover, &request.tenant, token).await?;
+    let cover = authorized_cover(follower, tenants, &request, token).await?;
 
     let last = cover.size().0.saturating_sub(1);
     let to = request.to.map_or(last, |to| to.min(last));
@@ -85,8 +94,11 @@ async fn prove(
         return Err(Status::invalid_argument(message));
     }
     let permit = PROOFS.acquire().await;
+    let permit = Arc::new(permit.expect("invariant: the semaphore is never closed"));
+    // The work goes on if the caller gives up.
+    let while_working = Arc::clone(&permit);
     let runs = blocking(move || {
-        let _permit = permit;
+        let _permit = while_working;
         let tenant = &request.tenant;
         if names.iter().any(Name::is_wildcard)
             && cover.any_entry(tenant, By::KeyedPerson)?.is_some()
@@ -101,14 +113,16 @@ async fn prove(
         };
         Ok(Some(runs.iter().map(WireRun::from).collect()))
     });
-    let runs = runs.await.map_err(|error| failed(&follower, &error))?;
+    let runs = runs.await.map_err(|error| failed(follower, &error))?;
     let runs = runs.ok_or_else(|| {
         Status::failed_precondition(
             "the tenant has records with keyed pseudonyms, so a complete answer about a person \
              needs its key: set `tenant_key_file` in the client configuration",
         )
     })?;
-    Ok(Response::new(ProveResponse { to, runs }))
+    let mut response = Response::new(ProveResponse { to, runs });
+    response.extensions_mut().insert(Permit { _held: permit });
+    Ok(response)
 }
 
 fn parse_names(request: &ProveRequest) -> Result<Vec<Name>, Status> {
@@ -145,22 +159,47 @@ fn parse_groups(request: &ProveRequest) -> Result<Vec<RangeInclusive<Leaf>>, Sta
     groups.ok_or_else(|| Status::invalid_argument("expected the groups `decision` and `model`"))
 }
 
-/// Requires that the token can read an entry of the tenant. If these runs have none, their proofs
-/// show only guards.
-async fn authorize(
-    follower: &Follower,
-    cover: &Cover,
-    tenant: &str,
+/// Brings the index up to date for a caller who may read the tenant's entries. Only such a caller
+/// causes a run, unless the tenant has no entry to try the token on: its proofs show only guards.
+async fn authorized_cover(
+    follower: &Arc<Follower>,
+    tenants: &NewTenants,
+    request: &ProveRequest,
     token: &str,
-) -> Result<(), Status> {
-    let (cover, owner) = (cover.clone(), tenant.to_owned());
-    let entry = blocking(move || {
-        let mut entries = By::ALL.iter().map(|by| cover.any_entry(&owner, *by));
+) -> Result<Cover, Status> {
+    let (tenant, failed) = (&request.tenant, |error| failed(follower, &error));
+    let covering = |size| follower.refresh(Freshness::Request(TreeSize(size)));
+    // Any index covers size 0, so this reads and records nothing.
+    let current = covering(0).await.map_err(failed)?;
+    let mut entry = any_entry(&current, tenant).await.map_err(failed)?;
+    if entry.is_none() {
+        let found = tenants.any_entry(&follower.client, tenant, current.size());
+        entry = found.await.map_err(|error| failed(error.into()))?;
+    }
+    if let Some(seq) = entry {
+        authorize(follower, seq, tenant, token).await?;
+    }
+    let cover = covering(request.min_size).await.map_err(failed)?;
+    // The tenant's first entry may have arrived in between.
+    if entry.is_none()
+        && let Some(seq) = any_entry(&cover, tenant).await.map_err(failed)?
+    {
+        authorize(follower, seq, tenant, token).await?;
+    }
+    Ok(cover)
+}
+
+async fn any_entry(cover: &Cover, tenant: &str) -> anyhow::Result<Option<Seq>> {
+    let (cover, tenant) = (cover.clone(), tenant.to_owned());
+    blocking(move || {
+        let mut entries = By::ALL.iter().map(|by| cover.any_entry(&tenant, *by));
         entries.find_map(Result::transpose).transpose()
-    });
-    let Some(seq) = entry.await.map_err(|error| failed(follower, &error))? else {
-        return Ok(());
-    };
+    })
+    .await
+}
+
+/// Requires that the token can read `seq`, an entry of the tenant.
+async fn authorize(follower: &Follower, seq: Seq, tenant: &str, token: &str) -> Result<(), Status> {
     match follower.client.tenant_of_entry_as(token, seq).await {
         Ok(found) if found == tenant => Ok(()),
         Err(error) if error.code() != "ENTRY_NOT_FOUND" => Err(refused(&error)),
