@@ -228,13 +228,23 @@ fn dependencies_point_one_way() {
 
 #[test]
 fn the_node_imports_nothing_from_the_client_directory() {
-    let all = ["--all-features", "--edges", "all", "--prefix", "none"];
-    let tree = cargo(&[&["tree", "-p", "candor-node"], &all[..]].concat());
-    let root = metadata()["workspace_root"].as_str().unwrap().to_owned();
-    assert!(tree.contains(&format!("({root}/ledger/storage)")), "{tree}");
-    let client = format!("({root}/client");
-    let upward: Vec<_> = tree.lines().filter(|it| it.contains(&client)).collect();
-    assert!(upward.is_empty(), "the node depends on {upward:#?}");
+    let tree = metadata();
+    let root = Path::new(tree["workspace_root"].as_str().unwrap());
+    let is_in = |path: &serde_json::Value, directories: &[&str]| {
+        let path = Path::new(path.as_str().unwrap_or_default());
+        directories.iter().any(|it| path.starts_with(root.join(it)))
+    };
+    let packages = tree["packages"].as_array().unwrap().iter();
+    let lower = packages.filter(|it| is_in(&it["manifest_path"], &["ledger", "node", "proto"]));
+    let lower: Vec<_> = lower.collect();
+    assert!(lower.iter().any(|it| it["name"] == "candor-node"));
+    for package in lower {
+        for dependency in package["dependencies"].as_array().unwrap() {
+            let (name, on) = (&package["name"], &dependency["name"]);
+            let is_upward = is_in(&dependency["path"], &["client"]);
+            assert!(!is_upward, "{name} must not depend on {on}");
+        }
+    }
 }
 
 #[test]

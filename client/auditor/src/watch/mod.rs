@@ -359,6 +359,6 @@ mod tests {
         client
             .set_read_timeout(Some(Duration::from_secs(5)))
             .unwrap();
-        client.read_to_end(&mut Vec::new()).expect("still open");
+        assert!(client.read_to_end(&mut Vec::new()).is_ok(), "still open");
     }
 }
