@@ -39,7 +39,7 @@ use bucket::Bucket;
 use bucket::recent::Uploader;
 use governance::Judge;
 use monitoring::{SharedIndex, drift, fairness};
-use replica::{CheckResult, POLL_INTERVAL, Replica};
+use replica::{CheckResult, Replica};
 use reports::Sources;
 use retention::Rules;
 use sql::guard::STACK_BYTES;
@@ -193,17 +193,11 @@ async fn follow_once(replica: &Replica, bucket: Option<&mut Uploader>) -> anyhow
 /// Follows the ledger forever, retrying after errors. Only the first of consecutive errors is
 /// printed.
 async fn follow(replica: &Replica, mut bucket: Option<&mut Uploader>) {
-    let mut is_reported = false;
+    let mut poller = candor_client::Poller::default();
     loop {
-        match follow_once(replica, bucket.as_deref_mut()).await {
-            Ok(()) => is_reported = false,
-            Err(error) if !is_reported => {
-                eprintln!("cannot update the replica, retrying: {error:#}");
-                is_reported = true;
-            }
-            Err(_) => {}
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        let round = follow_once(replica, bucket.as_deref_mut()).await;
+        let report = |error| eprintln!("cannot update the replica, retrying: {error:#}");
+        poller.wait(round, report).await;
     }
 }
 

@@ -15,6 +15,7 @@
 
 mod dishonest;
 mod exports;
+mod follower;
 mod history;
 mod honest;
 mod point_in_time;

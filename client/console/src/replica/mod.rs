@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use anyhow::Context as _;
-use candor_client::{Client, RangeItem, VerifiedCheckpoint};
+use anyhow::{Context as _, anyhow};
+use candor_client::{Client, Follower, RangeItem, VerifiedCheckpoint};
 use candor_ledger::export::check::{ExpectedExport, ExportCheck};
 use candor_ledger::export::{CHECKPOINT_FILE, Export, GENESIS_FILE, hidden_line};
-use candor_ledger::ids::Seq;
+use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::concat_batches;
@@ -26,9 +26,6 @@ mod tests;
 use crate::replica::rows::{Row, first_of, schema, table};
 use crate::replica::store::{Store, Stored};
 
-/// The interval at which the ledger is polled for new entries.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
 /// The minimum interval between rewrites of the file with the newest entries.
 const TAIL_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -41,6 +38,7 @@ const LOWEST_PRIORITY: i32 = 19;
 /// Segments on disk, followed by the most recent entries in memory.
 pub(crate) struct Replica {
     pub(crate) client: Client,
+    follower: Follower,
     store: Store,
     tail: Mutex<Tail>,
     /// Serializes refreshes without blocking readers.
@@ -79,6 +77,7 @@ impl Replica {
         let store = Store::open(folder, &ledger(&client), entries)?;
         Ok(Self {
             tail: Mutex::new(Tail::at(store.end())),
+            follower: Follower::new(client.clone()),
             client,
             store,
             refreshing: tokio::sync::Mutex::default(),
@@ -89,23 +88,31 @@ impl Replica {
     /// segment.
     pub(crate) async fn refresh(&self) -> anyhow::Result<()> {
         let _guard = self.refreshing.lock().await;
-        let checkpoint = self.client.checkpoint(None).await?;
         let mut tail = lock_tail(&self.tail).clone();
         // A corrupt segment may have been deleted, or another process may have added segments.
         let end = self.store.end();
         if end != tail.first {
             tail = Tail::at(end);
         }
+        let passed = TreeSize(tail.next().0);
+        let latest = self
+            .follower
+            .latest(passed, |warning| eprintln!("warning: {warning}"));
+        let checkpoint = latest.await?.map_err(|_| anyhow!(self.mismatch()))?;
         while checkpoint.size().covers(tail.next()) {
-            let (first, next) = (tail.first, tail.next());
-            let end = first.0 + self.store.entries - 1;
-            let last = checkpoint.size().last().map_or(end, |last| last.0.min(end));
-            let rows = fetch_rows(&self.client, next, Seq(last), &checkpoint).await?;
+            let (next, end) = (tail.next(), tail.first.0 + self.store.entries);
+            let mut pages = self.follower.pages(next, end - next.0, &checkpoint);
+            let mut rows = Vec::new();
+            while let Some(page) = pages.page().await? {
+                for item in &page {
+                    rows.push(Row::of(item)?);
+                }
+            }
             tail.batches.push(table(next, &rows)?);
-            if last == end {
-                self.store.add(first, &tail.rows()?)?;
+            if tail.next().0 == end {
+                self.store.add(tail.first, &tail.rows()?)?;
                 tail = Tail::at(self.store.end());
-                eprintln!("replicated {} of {} entries", end + 1, checkpoint.size());
+                eprintln!("replicated {end} of {} entries", checkpoint.size());
             }
         }
         if tail.batches.len() > TAIL_BATCHES_MAX {
@@ -129,20 +136,13 @@ impl Replica {
     /// Returns the state as of the last refresh. Segment digests are checked first, so that no
     /// result comes from a corrupt file.
     pub(crate) fn snapshot(&self) -> anyhow::Result<Snapshot> {
-        let (end, tail, checkpoint) = {
-            let tail = lock_tail(&self.tail);
-            let checkpoint = tail
-                .checkpoint
-                .clone()
-                .context("the replica has not been refreshed yet")?;
-            (tail.first, tail.batches.clone(), checkpoint)
-        };
+        let (tail, checkpoint) = self.refreshed()?;
         // This may read entire files.
-        block_in_place(|| self.store.check_digests(end))?;
+        block_in_place(|| self.store.check_digests(tail.first))?;
         Ok(Snapshot {
             first: self.store.start(),
-            segments: self.store.files(end),
-            tail,
+            segments: self.store.files(tail.first),
+            tail: tail.batches,
             checkpoint,
         })
     }
@@ -152,14 +152,7 @@ impl Replica {
     /// # Errors
     /// Fails if the cluster is unreachable.
     pub(crate) async fn check(&self) -> anyhow::Result<CheckResult> {
-        let (end, checkpoint) = {
-            let tail = lock_tail(&self.tail);
-            let checkpoint = tail
-                .checkpoint
-                .clone()
-                .context("the replica has not been refreshed yet")?;
-            (tail.first, checkpoint)
-        };
+        let (Tail { first: end, .. }, checkpoint) = self.refreshed()?;
         let tree = loop {
             let start = self.store.start();
             let tree = at_low_priority(|| {
@@ -173,26 +166,30 @@ impl Replica {
                 Err(corruption) => return Ok(CheckResult::Invalid(format!("{corruption:#}"))),
             }
         };
-        let matches_ledger = if end.0 == checkpoint.size().0 {
-            tree.root() == checkpoint.checkpoint().root
-        } else {
-            // The proof of a range includes the verified frontier of the tree before it.
-            let mut range = self.client.range(end, end, Arc::clone(&checkpoint))?;
-            range.page().await?;
-            range.frontier() == tree.nodes()
-        };
-        Ok(if matches_ledger {
+        Ok(if self.follower.is_prefix(&tree, &checkpoint).await? {
             let as_of = as_of(&checkpoint, self.store.start());
             CheckResult::Valid(match end.0 {
                 0 => format!("there is no segment to recheck yet, {as_of}"),
                 _ => format!("the {end} stored entries match the ledger, {as_of}"),
             })
         } else {
-            let folder = self.store.folder().display();
-            CheckResult::Invalid(format!(
-                "the files in `{folder}` do not match the ledger: delete them to fetch them again"
-            ))
+            CheckResult::Invalid(self.mismatch())
         })
+    }
+
+    fn mismatch(&self) -> String {
+        let folder = self.store.folder().display();
+        format!("the files in `{folder}` do not match the ledger: delete them to fetch them again")
+    }
+
+    /// Returns the tail and the checkpoint of the last refresh.
+    fn refreshed(&self) -> anyhow::Result<(Tail, Arc<VerifiedCheckpoint>)> {
+        let tail = lock_tail(&self.tail).clone();
+        let checkpoint = tail.checkpoint.clone();
+        Ok((
+            tail,
+            checkpoint.context("the replica has not been refreshed yet")?,
+        ))
     }
 
     /// Audits the stored entries against the ledger's rules: hash chain, lifecycles, timestamps and
@@ -201,14 +198,7 @@ impl Replica {
     /// # Errors
     /// Fails if the cluster is unreachable.
     pub(crate) async fn audit(&self) -> anyhow::Result<CheckResult> {
-        let (end, checkpoint) = {
-            let tail = lock_tail(&self.tail);
-            let checkpoint = tail
-                .checkpoint
-                .clone()
-                .context("the replica has not been refreshed yet")?;
-            (tail.first, checkpoint)
-        };
+        let (Tail { first: end, .. }, checkpoint) = self.refreshed()?;
         let (client, removed) = (&self.client, self.store.removed());
         let Some(last) = end
             .0
@@ -221,7 +211,7 @@ impl Replica {
         };
         let genesis = client.receipt_under(Seq(0), &checkpoint).await?;
         let genesis = genesis.receipt().context("the first entry is not sealed")?;
-        let mut range = client.range(Seq(last), Seq(last), Arc::clone(&checkpoint))?;
+        let mut range = self.follower.pages(Seq(last), 1, &checkpoint);
         while range.page().await?.is_some() {}
         let path = range.path().to_vec();
         let policy = client.current_policy();
@@ -298,15 +288,8 @@ impl Replica {
     /// Returns whether the client may read this replica's data, by fetching one entry of its
     /// tenant.
     pub(crate) async fn is_readable_by(&self, client: &Client) -> anyhow::Result<bool> {
-        let (recent, checkpoint) = {
-            let tail = lock_tail(&self.tail);
-            (
-                tail.first_entry_of(client.tenant()),
-                tail.checkpoint.clone(),
-            )
-        };
-        let checkpoint = checkpoint.context("the replica has not been refreshed yet")?;
-        let seq = match recent {
+        let (tail, checkpoint) = self.refreshed()?;
+        let seq = match tail.first_entry_of(client.tenant()) {
             Some(seq) => seq,
             None => self
                 .store
@@ -397,20 +380,4 @@ pub(crate) fn as_of(checkpoint: &VerifiedCheckpoint, first: Seq) -> String {
         first => format!(", excluding the first {first}, which were pruned from this replica"),
     };
     format!("as of the checkpoint of {size} entries, sealed {sealed}{removed}")
-}
-
-async fn fetch_rows(
-    client: &Client,
-    first: Seq,
-    last: Seq,
-    checkpoint: &Arc<VerifiedCheckpoint>,
-) -> anyhow::Result<Vec<Row>> {
-    let mut range = client.range(first, last, Arc::clone(checkpoint))?;
-    let mut rows = Vec::new();
-    while let Some(page) = range.page().await? {
-        for item in &page {
-            rows.push(Row::of(item)?);
-        }
-    }
-    Ok(rows)
 }

@@ -12,7 +12,7 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
-use candor_client::Story;
+use candor_client::{Poller, Story};
 use candor_ledger::time::Micros;
 
 mod buckets;
@@ -50,7 +50,7 @@ use crate::bucket::recent::Uploader;
 use crate::governance::Summaries;
 use crate::listener::Listener;
 use crate::monitoring::SharedIndex;
-use crate::replica::{CheckResult, POLL_INTERVAL, Replica, now};
+use crate::replica::{CheckResult, Replica, now};
 use crate::sql::{Engine, Limits};
 use error::PageError;
 pub(crate) use oidc::Provider;
@@ -255,12 +255,13 @@ impl Console {
     }
 
     async fn follow(&self) {
+        let mut poller = Poller::default();
         loop {
-            let refresh_error = self.replica.refresh().await.err();
+            let round = self.replica.refresh().await;
             if let Ok(mut health) = self.health.lock() {
-                health.refresh_error = refresh_error.map(|error| format!("{error:#}"));
+                health.refresh_error = round.as_ref().err().map(|error| format!("{error:#}"));
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            poller.wait(round, drop).await;
         }
     }
 
@@ -286,12 +287,13 @@ impl Console {
 
     /// Uploads in a task of its own, so that a slow bucket does not delay replication.
     async fn upload(&self, mut bucket: Uploader) {
+        let mut poller = Poller::default();
         loop {
-            let upload_error = bucket.upload(&self.replica).await.err();
+            let round = bucket.upload(&self.replica).await;
             if let Ok(mut health) = self.health.lock() {
-                health.upload_error = upload_error.map(|error| format!("{error:#}"));
+                health.upload_error = round.as_ref().err().map(|error| format!("{error:#}"));
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            poller.wait(round, drop).await;
         }
     }
 
