@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
-use candor_client::{TlsFiles, tls_from_environment};
+use candor_client::{Poller, TlsFiles, tls_from_environment};
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::Outcome;
@@ -269,7 +269,8 @@ fn follow(
     interval: Duration,
 ) -> Result<(), WatchError> {
     let origin = follower.ledger.origin.clone();
-    let (mut backoff, mut is_reported) = (Backoff::new(RETRY_MIN, RETRY_MAX), false);
+    let mut poller = Poller::new(interval, Backoff::new(RETRY_MIN, RETRY_MAX));
+    let mut is_reported = false;
     while alarms.explanation(&origin).is_none() {
         match follower.catch_up(alarms) {
             Ok(()) => {
@@ -277,14 +278,13 @@ fn follow(
                     let (origin, size) = (escaped(&origin), position.signed.checkpoint.size);
                     eprintln!("candor-audit: following {origin}: {size} entries are verified");
                 }
-                backoff.reset();
                 is_reported = true;
                 // Both a timeout and a request for a newer head lead to the next round.
-                let _ = woken.recv_timeout(interval);
+                let _ = woken.recv_timeout(poller.pause(false));
             }
             Err(error @ WatchError::Fatal(_)) => return Err(error),
             Err(error) => {
-                let retry = backoff.next_delay();
+                let retry = poller.pause(true);
                 eprintln!("candor-audit: {error}; retrying in {retry:?}");
                 std::thread::sleep(retry);
                 is_reported = false;
