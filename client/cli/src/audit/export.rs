@@ -22,6 +22,7 @@ use candor_ledger::export::{
 };
 use candor_ledger::head::Head;
 use candor_ledger::ids::Seq;
+use candor_storage::file;
 use clap::Args;
 use serde_json::json;
 
@@ -48,7 +49,7 @@ use crate::common::session::{self, Connection};
 #[command(after_help = "\
 Examples:
   candor export --from 2026-01-01 --to 2026-03-31 --out q1
-  candor audit export q1 --trust policy")]
+  candor verify q1 --trust policy")]
 pub(crate) struct Arguments {
     /// First entry to export: a sequence number, or a UTC time such as 2026-05-14 or
     /// 2026-05-14T10:00:00Z. Default: the genesis entry.
@@ -159,21 +160,15 @@ impl Draft {
 
     fn write_undigested(&self, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
         let path = self.folder.join(name);
-        let write = || {
-            let mut file = File::create_new(&path)?;
-            file.write_all(bytes)?;
-            file.sync_all()
-        };
-        write().with_context(|| format!("cannot write `{}`", path.display()))
+        file::replace(&path, bytes).with_context(|| format!("cannot write `{}`", path.display()))
     }
 
     /// Syncs the directory to disk, then renames it to its final name.
     fn finish(mut self) -> anyhow::Result<()> {
         let rename = || {
-            File::open(&self.folder)?.sync_all()?;
+            file::sync_directory(&self.folder)?;
             fs::rename(&self.folder, &self.out)?;
-            let parent = self.out.parent().filter(|path| *path != Path::new(""));
-            File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+            file::sync_parent(&self.out)
         };
         rename().with_context(|| format!("cannot finish `{}`", self.out.display()))?;
         self.is_finished = true;
