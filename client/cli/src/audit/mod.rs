@@ -19,6 +19,7 @@ use candor_ledger::signature::AttestKey;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
+use self::results::CachedResults;
 use self::timeline::{Format, Timeline};
 use crate::common::anchors::AnchorArgs;
 use crate::common::entry_status::{recorded_json, recorded_text};
@@ -31,6 +32,7 @@ use crate::common::session::{self, Connection};
 pub(crate) mod export;
 mod lifecycle;
 mod renew;
+mod results;
 mod timeline;
 
 /// Print and verify the lifecycle of a cached result or other subject.
@@ -48,8 +50,8 @@ pub(crate) struct AuditlogArgs {
     /// Subject to show: a fingerprint or a prefix of at least 8 hex digits,
     /// `model:<name>/<version>`, `decision:<id>` or `ledger`.
     ///
-    /// For a decision, the results cached for it are shown too. Finding them scans the entire
-    /// ledger and requires the `audit` right.
+    /// For a decision, the results cached for it are shown too. To prove that there are no others,
+    /// use `candor record find --decision ID --evidence FILE`.
     subject: String,
     /// Show full hashes, microsecond timestamps and sequence numbers.
     #[arg(long)]
@@ -73,7 +75,7 @@ pub(crate) struct AuditlogArgs {
 #[command(after_help = "\
 Examples:
   candor evidence decision:loan-17 --out evidence.json
-  candor audit verify evidence.json --trust policy
+  candor verify evidence.json --trust policy
   candor evidence renew evidence.json --out renewed.json")]
 pub(crate) struct EvidenceArgs {
     /// Subject of the evidence: a fingerprint or a prefix of at least 8 hex digits,
@@ -173,7 +175,7 @@ pub(crate) fn auditlog(args: &AuditlogArgs, output: Output) -> anyhow::Result<Ex
     let (timeline, policy) = session::block_on(async {
         let client = args.connection.client()?;
         let subject = client.subject(&args.subject).await?;
-        let timeline = Timeline::read(&client, &subject, args.as_of).await?;
+        let timeline = Timeline::read((&client, &args.connection), &subject, args.as_of).await?;
         Ok((timeline, client.current_policy()))
     })?;
     let form = match (args.report, args.full) {
@@ -234,7 +236,10 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
                 args.subject
             ))
             .into()),
-            subject => Ok((subject_evidence(&client, &subject).await?, None)),
+            subject => Ok((
+                subject_evidence((&client, &args.connection), &subject).await?,
+                None,
+            )),
         }
     })?;
     let disclosed = value
@@ -301,19 +306,23 @@ pub(crate) async fn fingerprint_evidence(
 }
 
 /// Fetches the evidence for a subject that has no cached value.
-async fn subject_evidence(client: &Client, subject: &Subject) -> anyhow::Result<Evidence> {
+async fn subject_evidence(
+    (client, connection): (&Client, &Connection),
+    subject: &Subject,
+) -> anyhow::Result<Evidence> {
     let trail = match (client.auditlog(&subject.to_string()).await, subject) {
         (Err(error), Subject::Decision(id)) if error.code() == "UNKNOWN_FINGERPRINT" => {
-            let results = timeline::results_of(client, id).await?;
-            let results: Vec<_> = results.iter().map(ToString::to_string).collect();
-            match results.as_slice() {
-                [] => return Err(error.into()),
-                results => bail!(
-                    "`{subject}` has no entries of its own; request evidence for its cached \
-                         results instead: {}",
-                    results.join(", ")
-                ),
+            let results = CachedResults::find(client, connection, id).await?;
+            if results.subjects.is_empty() && !results.is_partial {
+                return Err(error.into());
             }
+            let subjects: Vec<_> = results.subjects.iter().map(ToString::to_string).collect();
+            bail!(
+                "`{subject}` has no entries of its own; request evidence for its cached results \
+                 instead: {} ({})",
+                subjects.join(", "),
+                results.caveat()
+            )
         }
         (trail, _) => trail?,
     };

@@ -30,7 +30,7 @@ pub(super) async fn renew(client: &Client, old: &Evidence) -> anyhow::Result<Evi
         Err(Error::Unproven { endpoint, problem }) if endpoint == "the evidence" => {
             Err(anyhow::Error::new(problem).context(
                 "this ledger does not contain the evidence: the file is of another ledger or was \
-                 altered, or the ledger was rewritten; check the file with `candor audit verify`",
+                 altered, or the ledger was rewritten; check the file with `candor verify`",
             ))
         }
         renewed => Ok(renewed?),

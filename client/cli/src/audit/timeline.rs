@@ -1,18 +1,16 @@
 //! The data behind `candor auditlog`: a subject's lifecycle and, for a decision, the lifecycles of
 //! the results cached for it.
 
-use std::sync::Arc;
-
-use anyhow::{Context as _, bail};
-use candor_client::{AuditTrail, Client, ComplianceReport, Error, Moment, PastTrail, RangeItem};
-use candor_ledger::entry::{Body, Entry, Subject};
-use candor_ledger::ids::Seq;
+use anyhow::bail;
+use candor_client::{AuditTrail, Client, ComplianceReport, Error, Moment, PastTrail};
+use candor_ledger::entry::Subject;
 use candor_ledger::policy::Policy;
 use serde_json::Value;
 
 use super::lifecycle;
-use crate::common::output;
+use super::results::CachedResults;
 use crate::common::point_in_time;
+use crate::common::session::Connection;
 
 /// A subject's events as read from the cluster.
 pub(crate) struct Timeline {
@@ -20,7 +18,7 @@ pub(crate) struct Timeline {
     /// The state at the time given with `--as-of`.
     past: Option<PastTrail>,
     /// For a decision, the timelines of the results cached for it.
-    results: Option<Vec<Timeline>>,
+    results: Option<(CachedResults, Vec<Timeline>)>,
 }
 
 /// The text format of a timeline.
@@ -45,7 +43,7 @@ pub(crate) struct RenderedTimeline {
 impl Timeline {
     /// Reads a subject's lifecycle, either current or as of a point in time.
     pub(crate) async fn read(
-        client: &Client,
+        (client, connection): (&Client, &Connection),
         subject: &Subject,
         as_of: Option<Moment>,
     ) -> anyhow::Result<Self> {
@@ -56,20 +54,17 @@ impl Timeline {
             Err(error) if error.code() == "UNKNOWN_FINGERPRINT" => None,
             own => Some(own?),
         };
-        let subjects = match results_of(client, id).await {
-            Err(error) if own.is_some() => {
-                eprintln!("candor: cannot list the results cached for `{subject}`: {error:#}");
-                Vec::new()
-            }
-            subjects => subjects?,
-        };
-        if own.is_none() && subjects.is_empty() {
-            let tenant = client.tenant();
-            bail!("`{subject}` has no entries, and tenant `{tenant}` has no sealed results for it");
+        let listed = CachedResults::find(client, connection, id).await?;
+        if own.is_none() && listed.subjects.is_empty() {
+            let (tenant, caveat) = (client.tenant(), listed.caveat());
+            bail!(
+                "`{subject}` has no entries, and no sealed results of tenant `{tenant}` were found \
+                 for it ({caveat})"
+            );
         }
         let mut results = Vec::new();
-        for result in subjects {
-            results.push(Self::read_own(client, &result, as_of).await?);
+        for result in &listed.subjects {
+            results.push(Self::read_own(client, result, as_of).await?);
         }
         let empty = || Self {
             trail: AuditTrail {
@@ -83,7 +78,7 @@ impl Timeline {
             results: None,
         };
         Ok(Self {
-            results: Some(results),
+            results: Some((listed, results)),
             ..own.unwrap_or_else(empty)
         })
     }
@@ -123,7 +118,7 @@ impl Timeline {
             },
             past => render_trail(trail, past.as_ref(), policy, form)?,
         };
-        if let Some(results) = results {
+        if let Some((listed, results)) = results {
             let mut fields = Vec::new();
             for result in results {
                 let result = result.render(policy, form)?;
@@ -137,7 +132,19 @@ impl Timeline {
             if !fields.is_empty() {
                 insert(&mut rendered.fields, "valid", rendered.is_valid.into());
             }
+            let caveat = listed.caveat();
+            let count = fields.len();
+            rendered.text = format!(
+                "{}\n\nCached results: {count}; {caveat}",
+                rendered.text.trim_end()
+            );
             insert(&mut rendered.fields, "results", fields.into());
+            insert(
+                &mut rendered.fields,
+                "results_partial",
+                listed.is_partial.into(),
+            );
+            insert(&mut rendered.fields, "results_caveat", caveat.into());
         }
         Ok(rendered)
     }
@@ -175,41 +182,4 @@ fn insert(fields: &mut Value, name: &str, value: Value) {
     if let Some(fields) = fields.as_object_mut() {
         fields.insert(name.to_owned(), value);
     }
-}
-
-/// Returns the fingerprints of the sealed results that refer to a decision, ordered by the first
-/// write that does.
-///
-/// Nodes keep no index of these, so this scans the entire ledger and verifies each page.
-pub(crate) async fn results_of(client: &Client, decision: &str) -> anyhow::Result<Vec<Subject>> {
-    let checkpoint = client.checkpoint(None).await?;
-    let last = checkpoint.size().last().context("the ledger is empty")?;
-    let mut range = client.range(Seq(0), last, Arc::clone(&checkpoint))?;
-    let progress = output::progress_bar(checkpoint.size().0, "entries");
-    let mut subjects = Vec::new();
-    while let Some(page) = range
-        .page()
-        .await
-        .context("finding the results of a decision requires the `audit` right")?
-    {
-        progress.inc(u64::try_from(page.len()).unwrap_or(0));
-        for item in page {
-            let RangeItem::Entry(line) = item else {
-                continue;
-            };
-            let entry = Entry::parse(&line)?;
-            let is_for_decision = match &entry.body {
-                Body::Write(write) => write.told.decision.as_deref() == Some(decision),
-                _ => false,
-            };
-            if is_for_decision
-                && entry.tenant == client.tenant()
-                && !subjects.contains(&entry.subject)
-            {
-                subjects.push(entry.subject);
-            }
-        }
-    }
-    progress.finish_and_clear();
-    Ok(subjects)
 }

@@ -80,7 +80,7 @@ fn switch_to_tls(root: &Path, port: u16) {
     }
 }
 
-fn start_anchor(root: &Path, port: u16) -> KillOnDrop {
+pub(super) fn start_anchor(root: &Path, port: u16) -> KillOnDrop {
     let mut anchor = candor(root);
     let anchor = anchor.arg("anchor").stderr(log(root, "anchor.log")).spawn();
     let (anchor, start) = (KillOnDrop(anchor.unwrap()), Instant::now());

@@ -1,0 +1,105 @@
+//! `candor auditlog` finds the results that were cached for a decision through an index.
+
+use std::fs;
+use std::path::Path;
+
+use candor_ledger::entry::reserved;
+use candor_ledger::rules::RULES_V1;
+use candor_local::{Cluster, Setup};
+use candor_node::principal::Right;
+use serde_json::Value;
+
+use super::completeness::start_anchor;
+use super::{command, run};
+use crate::common::{free_ports, output_text};
+
+/// A part of the note that a scan of the ledger prints.
+const SCANNED: &str = "read one by one";
+
+async fn cluster(setup: Setup) -> Cluster {
+    let setup = setup.principal("acme", "reader", &[Right::Read]).principal(
+        "acme",
+        "outsider",
+        &[Right::AuditAll],
+    );
+    let cluster = setup.bootstrap().await.unwrap();
+    let client = fs::read_to_string(cluster.root().join("client.toml")).unwrap();
+    for actor in ["service-a", "reader", "outsider"] {
+        let own = client.replace("service-a", actor);
+        fs::write(cluster.root().join(format!("{actor}.toml")), own).unwrap();
+    }
+    fs::write(cluster.root().join("output"), "4").unwrap();
+    cluster
+}
+
+/// Caches a result for a decision, and returns its fingerprint.
+fn set(root: &Path, prompt: &str, decision: &str) -> String {
+    let fields = "--model-name m --model-version 1 --hardware-class c --ttl 1h";
+    let line = format!("set output {fields} --prompt {prompt} --decision {decision}");
+    run(root, &line).lines().next().unwrap().to_owned()
+}
+
+/// Returns the results of `loan-17`, whether the list is partial, and whether entries were scanned.
+fn results(root: &Path, actor: &str) -> (Vec<String>, bool, bool) {
+    let line = format!("auditlog decision:loan-17 --output json --config {actor}.toml");
+    let output = command(root, &line);
+    assert!(output.status.success(), "{}", output_text(&output));
+    let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let subject = |result: &Value| result["subject"].as_str().unwrap().to_owned();
+    let subjects = printed["results"].as_array().unwrap().iter().map(subject);
+    let is_scanned = output_text(&output).contains(SCANNED);
+    (
+        subjects.collect(),
+        printed["results_partial"] == true,
+        is_scanned,
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_are_listed_for_a_token_that_cannot_download_the_ledger() {
+    let cluster = cluster(Setup::plain(env!("CARGO_BIN_EXE_candor"))).await;
+    let root = cluster.root();
+    run(root, "record add loan-17 --field model=risk");
+    let all = vec![set(root, "b", "loan-17"), set(root, "a", "loan-17")];
+    set(root, "c", "loan-18");
+    assert_eq!(results(root, "reader"), (all, false, false));
+    let text = run(root, "auditlog decision:loan-17");
+    assert!(text.contains("no others is not proved"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_that_the_nodes_do_not_index_are_found_or_declared_missing() {
+    let setup = Setup::plain(env!("CARGO_BIN_EXE_candor")).rules(RULES_V1);
+    let rights = [Right::Anchor, Right::AuditAll];
+    let cluster = cluster(setup.principal(reserved::TENANT, "anchor", &rights)).await;
+    let root = cluster.root();
+    let before = set(root, "b", "loan-17");
+    let leader = cluster.operator(cluster.leader().await.unwrap()).unwrap();
+    leader.upgrade_rules().await.unwrap();
+    let all = vec![before, set(root, "a", "loan-17")];
+    assert_eq!(results(root, "reader"), (all[1..].to_vec(), true, false));
+    let text = run(root, "auditlog decision:loan-17 --config reader.toml");
+    assert!(text.contains("INCOMPLETE"), "{text}");
+    for actor in ["service-a", "outsider"] {
+        assert_eq!(results(root, actor), (all.clone(), false, true));
+    }
+
+    let port = free_ports(1) + 1;
+    let client = fs::read_to_string(root.join("client.toml")).unwrap();
+    let anchor = client.replace("service-a", "anchor");
+    fs::write(
+        root.join("as-anchor.toml"),
+        anchor.replace("\"acme\"", "\"_anchor\""),
+    )
+    .unwrap();
+    let index = format!("[index]\nlisten = \"127.0.0.1:{port}\"\n");
+    let anchor = format!("client = \"as-anchor.toml\"\nstate = \"anchor\"\n{index}");
+    fs::write(root.join("anchor.toml"), anchor).unwrap();
+    let _anchor = start_anchor(root, port);
+    for actor in ["reader", "outsider"] {
+        let own = client.replace("service-a", actor);
+        let indexed = format!("index = \"http://127.0.0.1:{port}\"\n{own}");
+        fs::write(root.join("indexed.toml"), indexed).unwrap();
+        assert_eq!(results(root, "indexed"), (all.clone(), false, false));
+    }
+}
