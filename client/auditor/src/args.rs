@@ -235,7 +235,7 @@ pub struct LedgerArgs {
 }
 
 /// Options that select the trusted keys.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Trust {
     /// Your trust policy file. Do not use a policy that arrived with the data you are verifying.
     #[arg(long = "trust", value_name = "POLICY")]
@@ -244,11 +244,15 @@ pub(crate) struct Trust {
     /// Treat a signature algorithm as broken (repeatable). Its signatures must still be valid, but
     /// the verdict relies only on the other algorithms.
     #[arg(long = "distrust", value_name = "FAMILY", value_enum)]
-    families: Vec<Family>,
+    pub(crate) families: Vec<Family>,
+
+    /// The policy's text, if `policy` is a client configuration that refers to it.
+    #[arg(skip)]
+    pub(crate) configured: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Family {
+pub(crate) enum Family {
     #[value(name = "ed25519")]
     Ed25519,
     #[value(name = "ml-dsa-65")]

@@ -65,14 +65,14 @@ pub(crate) fn run(
 }
 
 /// Returns the arguments of `candor-audit ledger SOURCE`, with its defaults.
-fn ledger_args(args: &VerifyArgs, source: &Path) -> Result<LedgerArgs, ReadError> {
+pub(crate) fn ledger_args(args: &VerifyArgs, source: &Path) -> Result<LedgerArgs, ReadError> {
     let mut words: Vec<OsString> = vec!["ledger".into(), "--trust=-".into(), "--".into()];
     words.push(source.into());
     let matches =
         LedgerArgs::augment_args(clap::Command::new("ledger")).try_get_matches_from(words);
     let ledger = matches.and_then(|matches| LedgerArgs::from_arg_matches(&matches));
     let mut ledger = ledger.map_err(|error| ReadError::new(source, error))?;
-    ledger.trust.policy.clone_from(&args.trust.policy);
+    ledger.trust.clone_from(&args.trust);
     #[cfg(feature = "online")]
     {
         ledger.ca.clone_from(&args.index.ca);

@@ -235,7 +235,7 @@ fn note_unknown_files(dir: &Path, check: &mut ExportCheck<'_>) -> Result<(), Rea
 }
 
 /// Returns whether `file` is inside `dir`, after resolving both paths.
-fn is_inside(file: &Path, dir: &Path) -> bool {
+pub(crate) fn is_inside(file: &Path, dir: &Path) -> bool {
     match (file.canonicalize(), dir.canonicalize()) {
         (Ok(file), Ok(dir)) => file.starts_with(dir),
         _ => false,

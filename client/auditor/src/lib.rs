@@ -14,6 +14,8 @@ mod directory;
 mod entries;
 mod export;
 #[cfg(feature = "online")]
+pub mod file;
+#[cfg(feature = "online")]
 mod grpc;
 mod index_args;
 mod ledger;

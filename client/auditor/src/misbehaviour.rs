@@ -68,7 +68,7 @@ enum Keys {
 }
 
 /// An outcome with its reason. Misbehaviour is proved if the outcome is [`Outcome::Tampered`].
-type Judgement = (Outcome, String);
+pub(crate) type Judgement = (Outcome, String);
 
 pub(crate) fn run(args: &MisbehaviourArgs, output: Output) -> CommandResult {
     let text = read::text(&args.file, EVIDENCE_LEN_MAX)?;
@@ -87,6 +87,14 @@ pub(crate) fn run(args: &MisbehaviourArgs, output: Output) -> CommandResult {
     }
     read::print(&render(&file, outcome, &reason, output));
     Ok(outcome.exit_code())
+}
+
+/// Judges a file that was already read.
+#[cfg(feature = "online")]
+pub(crate) fn judge_text(text: &str, policy: &Policy) -> Result<Judgement, String> {
+    let file = parse(text)?;
+    let keys = Keys::Policy(Box::new(followed(policy, &file.changes)));
+    Ok(judge(&file, &keys).unwrap_or_else(|judgement| judgement))
 }
 
 fn parse(text: &str) -> Result<Misbehaviour, String> {

@@ -48,7 +48,11 @@ pub(crate) fn print(text: &str) {
     drop(io::stdout().lock().write_all(text.as_bytes()));
 }
 
-fn read_limited(reader: impl Read, path: &Path, len_max: usize) -> Result<Vec<u8>, ReadError> {
+pub(crate) fn read_limited(
+    reader: impl Read,
+    path: &Path,
+    len_max: usize,
+) -> Result<Vec<u8>, ReadError> {
     let mut bytes = Vec::new();
     let limit = u64::try_from(len_max).unwrap_or(u64::MAX);
     reader

@@ -46,7 +46,11 @@ pub(crate) fn cosignatures(nodes: usize) -> String {
 impl TrustSummary {
     /// Loads the policy selected by the command-line options, and summarizes it.
     pub(crate) fn read(args: &Trust) -> Result<(Policy, Self), ReadError> {
-        let (mut policy, distrusted) = (policy(&args.policy)?, args.distrusted());
+        let mut policy = match &args.configured {
+            Some(text) => Policy::parse(text).map_err(|e| ReadError::new(&args.policy, e))?,
+            None => policy(&args.policy)?,
+        };
+        let distrusted = args.distrusted();
         for algorithm in &distrusted {
             policy.distrust(*algorithm);
         }

@@ -1,10 +1,12 @@
 //! `candor-audit verify`.
 
+use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::evidence::{EVIDENCE_LEN_MAX, EvidenceFile};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::index::is_index_evidence;
-use candor_ledger::verify::{ExpectedEvidence, verify_evidence_file};
+use candor_ledger::policy::Policy;
+use candor_ledger::verify::{ExpectedEvidence, Report, verify_evidence_file};
 
 use crate::CommandResult;
 use crate::args::{Output, Requirement, VerifyArgs};
@@ -16,44 +18,83 @@ use crate::report;
 use crate::saved_heads;
 use crate::trust::TrustSummary;
 
+/// The verdict on evidence, with the validation of its records.
+pub(crate) struct CheckedEvidence {
+    pub(crate) report: Report,
+    outside: OutsideReport,
+    records: Records,
+}
+
 pub(crate) fn run(args: &VerifyArgs, output: Output) -> CommandResult {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
     let text = read::text(&args.evidence, EVIDENCE_LEN_MAX)?;
-    if !args.approvers.is_empty() && !candor_report::is_html(&text) {
+    run_on(&text, args, (&policy, &trust), output)
+}
+
+/// Verifies evidence, a complete answer or a report that was already read.
+pub(crate) fn run_on(
+    text: &str,
+    args: &VerifyArgs,
+    (policy, trust): (&Policy, &TrustSummary),
+    output: Output,
+) -> CommandResult {
+    if !args.approvers.is_empty() && !candor_report::is_html(text) {
         let problem = "--approver applies only to a report; to judge an export, use `mandates`";
         return Err(ReadError::new(&args.evidence, problem));
     }
     if is_index_evidence(text.as_bytes()) {
-        return complete::run(args, text.as_bytes(), (&policy, &trust), output);
+        return complete::run(args, text.as_bytes(), (policy, trust), output);
     }
-    if candor_report::is_html(&text) {
-        return bundle::run(args, &text, (&policy, &trust), output);
+    if candor_report::is_html(text) {
+        return bundle::run(args, text, (policy, trust), output);
     }
     args.index.require_unused(&args.evidence)?;
     let file = EvidenceFile::parse(text.as_bytes())
         .map_err(|error| ReadError::new(&args.evidence, error))?;
-    let options = saved_heads::options(&args.since)?;
-    let (mut report, outside) = verify_evidence_file(&file, &policy, &expectations(args), &options);
-    if args.require == Some(Requirement::Complete) {
-        report = report.require_complete();
-    }
-    let mut records = Records::new(output);
-    for disclosed in &file.evidence.entries {
-        // An entry that cannot be parsed is already reported as a finding.
-        if let Ok(entry) = Entry::parse(disclosed.line.as_bytes())
-            && let Some(checked) = Checked::of(&entry)
-        {
-            records.add(entry.seq, checked);
-        }
-    }
+    let checked = CheckedEvidence::new(&file, args, policy, output)?;
     read::print(&match output {
-        Output::Json => format!(
-            "{:#}\n",
-            report::evidence_json(&report, &outside, &trust, &records.to_json())
-        ),
-        Output::Text => report::evidence_text(&report, &outside, &trust, &records.to_text()),
+        Output::Json => format!("{:#}\n", checked.to_json(trust)),
+        Output::Text => checked.to_text(trust),
     });
-    Ok(report.outcome.exit_code())
+    Ok(checked.report.outcome.exit_code())
+}
+
+impl CheckedEvidence {
+    pub(crate) fn new(
+        file: &EvidenceFile,
+        args: &VerifyArgs,
+        policy: &Policy,
+        output: Output,
+    ) -> Result<Self, ReadError> {
+        let options = saved_heads::options(&args.since)?;
+        let (mut report, outside) =
+            verify_evidence_file(file, policy, &expectations(args), &options);
+        if args.require == Some(Requirement::Complete) {
+            report = report.require_complete();
+        }
+        let mut records = Records::new(output);
+        for disclosed in &file.evidence.entries {
+            // An entry that cannot be parsed is already reported as a finding.
+            if let Ok(entry) = Entry::parse(disclosed.line.as_bytes())
+                && let Some(checked) = Checked::of(&entry)
+            {
+                records.add(entry.seq, checked);
+            }
+        }
+        Ok(Self {
+            report,
+            outside,
+            records,
+        })
+    }
+
+    pub(crate) fn to_json(&self, trust: &TrustSummary) -> serde_json::Value {
+        report::evidence_json(&self.report, &self.outside, trust, &self.records.to_json())
+    }
+
+    pub(crate) fn to_text(&self, trust: &TrustSummary) -> String {
+        report::evidence_text(&self.report, &self.outside, trust, &self.records.to_text())
+    }
 }
 
 fn expectations(args: &VerifyArgs) -> ExpectedEvidence {

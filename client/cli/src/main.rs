@@ -30,6 +30,7 @@ mod model;
 mod node;
 mod record;
 mod replay;
+mod verify;
 
 #[cfg(feature = "server")]
 #[global_allocator]

@@ -13,18 +13,22 @@ use crate::common::output::{Output, write_data};
 use crate::model;
 #[cfg(feature = "server")]
 use crate::{anchor, config, dev, feed, gateway, node};
-use crate::{audit, backup, cache, certs, cluster, keys, record, replay};
+use crate::{audit, backup, cache, certs, cluster, keys, record, replay, verify};
 
-/// A replicated, tamper-evident audit ledger with a verified result cache for AI inference.
+mod help;
+
+/// Record AI decisions and model calls in a tamper-evident ledger that anyone can verify.
 ///
-/// Every cache write, hit and miss is recorded as a ledger entry that can be proved on its own,
-/// under three signatures from unrelated algorithm families. This client verifies responses against
-/// the public keys in your trust policy before it prints them.
+/// Candor records calls that pass through its gateway, and decisions that you add or import. The
+/// ledger is replicated, and signed with three unrelated algorithms. Auditors verify its receipts,
+/// evidence and reports offline, with public keys alone. Repeated calls can be served from a cache
+/// whose every write, hit and miss is recorded too.
 ///
-/// To get started, run `candor dev`. It starts three local nodes, replays a trace of real
-/// inferences, and demonstrates what happens when a node crashes or someone edits the ledger.
+/// To get started, run `candor dev`. It starts three local nodes, and demonstrates what happens
+/// when a node crashes or someone edits the ledger.
 #[derive(Parser)]
 #[command(name = "candor", version, propagate_version = true, after_long_help = NOTES)]
+#[command(help_template = help::template(&Command::augment_subcommands(clap::Command::new("candor"))))]
 pub(crate) struct Arguments {
     /// Output format.
     #[arg(long, value_enum, value_name = "FORMAT", default_value_t = Output::Table, global = true)]
@@ -96,6 +100,7 @@ enum Command {
     Set(cache::SetArgs),
     Supersede(cache::SupersedeArgs),
     SupersedeModel(cache::SupersedeModelArgs),
+    Verify(verify::Arguments),
 }
 
 /// Generate a shell completion script.
@@ -212,6 +217,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Set(args) => cache::set(&args, output),
         Command::Supersede(args) => cache::supersede(&args, output),
         Command::SupersedeModel(args) => cache::supersede_model(&args, output),
+        Command::Verify(args) => Ok(verify::run(args, output)),
     }
 }
 
@@ -246,7 +252,7 @@ Exit status:
   3  cache miss in `get` or `batch`; with --as-of, no result existed then or its value is no
      longer stored; in other commands, archived entries could not be read
   4  the receiver of `feed` rejected records
-  `candor audit` has its own exit statuses.";
+  `candor verify` and `candor audit` have their own exit statuses.";
 
 #[cfg(all(test, feature = "server"))]
 mod tests;

@@ -5,6 +5,7 @@ use clap::{ArgMatches, Command, CommandFactory as _};
 use clap_markdown::MarkdownOptions;
 
 use super::Arguments;
+use super::help::GROUPS;
 
 const HEADER: &str = "\
 # `candor` command reference
@@ -46,6 +47,27 @@ fn the_reference_page_is_up_to_date() {
     let lines: Vec<&str> = body.trim_end().lines().map(str::trim_end).collect();
     let page = format!("{HEADER}{}\n", lines.join("\n"));
     expect_test::expect_file!["../../../../docs/reference/cli.md"].assert_eq(&page);
+}
+
+#[test]
+fn the_help_lists_every_command_once_under_a_task_and_recording_first() {
+    let root = Arguments::command();
+    let mut commands: Vec<_> = root.get_subcommands().map(Command::get_name).collect();
+    commands.sort_unstable();
+    let mut grouped = GROUPS.map(|(_, names)| names).concat();
+    let in_order = grouped.clone();
+    grouped.sort_unstable();
+    assert_eq!(grouped, commands, "put each command into one of `GROUPS`");
+
+    for flag in ["-h", "--help"] {
+        let help = parse(&format!("candor {flag}")).unwrap_err().to_string();
+        assert!(help.starts_with("Record "), "{help}");
+        let (_, list) = help.split_once("\nRecord:\n").unwrap();
+        let (list, _) = list.split_once("\nOptions:\n").unwrap();
+        let rows = list.lines().filter_map(|line| line.strip_prefix("  "));
+        let listed = rows.map(|row| row.split_once("  ").unwrap().0);
+        assert_eq!(listed.collect::<Vec<_>>(), in_order);
+    }
 }
 
 #[test]

@@ -18,3 +18,5 @@ mod replay;
 mod saved_files;
 mod secured;
 mod usage;
+#[cfg(feature = "server")]
+mod verify;

@@ -1,0 +1,154 @@
+//! The arguments of `candor verify`.
+
+use std::path::PathBuf;
+
+use super::kind::Kind;
+use crate::args::{Family, Requirement, Trust, VerifyArgs};
+use crate::index_args::IndexArgs;
+use crate::read::ReadError;
+
+/// The file to verify, the keys to trust, and what the file must be about.
+#[derive(Debug, clap::Args)]
+pub struct FileArgs {
+    /// The file or directory, or `-` for standard input.
+    file: PathBuf,
+
+    /// Your trust policy file. Do not use one that arrived with FILE. Default: the policy of your
+    /// client configuration.
+    #[arg(long, value_name = "POLICY")]
+    trust: Option<PathBuf>,
+
+    /// Treat a signature algorithm as broken (repeatable).
+    #[arg(long, value_name = "FAMILY", value_enum)]
+    distrust: Vec<Family>,
+
+    /// A checkpoint file that you saved earlier. FILE must prove that it is consistent with it.
+    #[arg(long, value_name = "OLD_CHECKPOINT")]
+    since: Vec<PathBuf>,
+
+    /// Reject a file about any other tenant.
+    #[arg(long)]
+    tenant: Option<String>,
+
+    /// Reject a file about any other subject, such as `decision:<id>` or a fingerprint.
+    #[arg(long)]
+    subject: Option<String>,
+
+    /// Reject a file from a log with any other origin.
+    #[arg(long)]
+    origin: Option<String>,
+
+    /// Require a property in addition to the file's own claims.
+    #[arg(long, value_enum)]
+    require: Option<Requirement>,
+
+    /// For a report: reject it if it accepts the approvals of any other actor (repeatable).
+    #[arg(long = "approver", value_name = "ACTOR")]
+    approvers: Vec<String>,
+
+    /// For a time-stamp token: the checkpoint that it stamps. Default: the daily anchor beside it.
+    #[arg(long, value_name = "FILE")]
+    checkpoint: Option<PathBuf>,
+
+    /// For a ledger directory with archived entries: the archive.
+    #[arg(long, value_name = "DIR|BUCKET")]
+    archive: Option<PathBuf>,
+
+    #[command(flatten)]
+    index: Box<IndexArgs>,
+}
+
+/// The arguments, with the trust policy chosen.
+pub(super) struct Request {
+    pub(super) args: VerifyArgs,
+    pub(super) checkpoint: Option<PathBuf>,
+    pub(super) archive: Option<PathBuf>,
+}
+
+impl FileArgs {
+    /// Chooses the policy. Only without `--trust` is the client configuration read.
+    pub(super) fn resolve(self) -> Result<Request, ReadError> {
+        let (policy, configured) = match self.trust {
+            Some(path) => (path, None),
+            None => configured_policy().map(|(path, text)| (path, Some(text)))?,
+        };
+        let args = VerifyArgs {
+            evidence: self.file,
+            trust: Trust {
+                policy,
+                families: self.distrust,
+                configured,
+            },
+            since: self.since,
+            tenant: self.tenant,
+            subject: self.subject,
+            origin: self.origin,
+            approvers: self.approvers,
+            require: self.require,
+            index: self.index,
+        };
+        Ok(Request {
+            args,
+            checkpoint: self.checkpoint,
+            archive: self.archive,
+        })
+    }
+}
+
+/// Returns the path of the client configuration, and the text of its policy.
+fn configured_policy() -> Result<(PathBuf, String), ReadError> {
+    let missing = "pass your trust policy: there is no client configuration to take it from";
+    let path = candor_client::find_config(None);
+    let path = path.map_err(|_| ReadError::new("--trust".as_ref(), missing))?;
+    let config = candor_client::Config::read(&path).map_err(|e| ReadError::new(&path, e))?;
+    // The default is found in the working directory, which may be one that the sender packed.
+    eprintln!(
+        "note: trusting the policy of the client configuration `{}`; if that arrived with the \
+         file, pass your own with --trust",
+        candor_ledger::escape::escaped(&path.display().to_string())
+    );
+    Ok((path, config.policy))
+}
+
+impl Request {
+    /// Fails if a flag is set that this kind of file cannot honour. The sender chooses the kind, so
+    /// ignoring the flag would let any genuine file pass for the one that was requested.
+    pub(super) fn require_applicable(&self, kind: Kind) -> Result<(), ReadError> {
+        let args = &self.args;
+        let is_about_subject = matches!(
+            kind,
+            Kind::CompleteAnswer | Kind::Evidence | Kind::Receipt | Kind::Report | Kind::Timeline
+        );
+        let is_about_tenant = is_about_subject || kind == Kind::Export;
+        let since_max = match kind {
+            Kind::Checkpoint | Kind::Ledger => 1,
+            _ if is_about_tenant => usize::MAX,
+            _ => 0,
+        };
+        let can_be_complete = is_about_tenant || kind == Kind::Feed;
+        let flags = [
+            ("--since", args.since.len() > since_max),
+            ("--tenant", args.tenant.is_some() && !is_about_tenant),
+            ("--origin", args.origin.is_some() && !is_about_tenant),
+            ("--subject", args.subject.is_some() && !is_about_subject),
+            ("--require", args.require.is_some() && !can_be_complete),
+            (
+                "--approver",
+                !args.approvers.is_empty() && kind != Kind::Report,
+            ),
+            (
+                "--checkpoint",
+                self.checkpoint.is_some() && kind != Kind::Timestamp,
+            ),
+            ("--archive", self.archive.is_some() && kind != Kind::Ledger),
+        ];
+        if let Some((flag, _)) = flags.into_iter().find(|(_, is_misplaced)| *is_misplaced) {
+            let problem = format!("this is {kind}, which cannot be checked against this {flag}");
+            return Err(ReadError::new(&args.evidence, problem));
+        }
+        match kind {
+            Kind::CompleteAnswer | Kind::Report => Ok(()),
+            _ => args.index.require_unused(&args.evidence),
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Evidence in another form: a receipt, or the file inside a timeline page.
+
+use candor_ledger::entry::{Body, Entry};
+use candor_ledger::escape::escaped;
+use candor_ledger::evidence::{Claim, Evidence, EvidenceBuilder, EvidenceFile};
+use candor_ledger::head::Head;
+use candor_ledger::receipt::Receipt;
+use candor_ledger::text::parse_base64;
+use candor_ledger::verify::Outcome;
+use serde_json::Value;
+
+use super::kind::Kind;
+use crate::args::Output;
+use crate::read;
+use crate::report::TextReport;
+use crate::trust::TrustSummary;
+use crate::verify::CheckedEvidence;
+
+const EVIDENCE_LINK: &str = "href=\"data:application/json;base64,";
+
+pub(super) const PAGE_NOT_VERIFIED: &str = "only the evidence inside this page is verified, NOT the \
+     page's text, which anyone could have edited: rely on the entries printed here, or ask for a \
+     report, whose text is verified too";
+
+/// Restates a receipt as evidence with the one claim that its entry is in the ledger.
+pub(super) fn of_receipt(text: &str) -> Result<EvidenceFile, Box<dyn std::error::Error>> {
+    let Receipt { entry, proof } = Receipt::parse(text.as_bytes())?;
+    let head = Head::parse_prefix(&proof.note.text)?;
+    // The verifier says whether an unreadable entry was altered, or is of a newer format.
+    let (tenant, subject) = match Entry::parse(&entry) {
+        Ok(entry) => (entry.tenant, entry.subject.to_string()),
+        Err(_) => (String::new(), "ledger".to_owned()),
+    };
+    let (line, note) = (String::from_utf8(entry)?, proof.note.encode());
+    let evidence = EvidenceBuilder::new(&head.origin, &tenant, &subject)
+        .entry(&line, proof.index, &proof.path, (&note, head.size))
+        .claim(Claim::Entry { seq: proof.index });
+    Ok(evidence.finish()?.into())
+}
+
+/// Extracts the evidence that a timeline page links to.
+pub(super) fn of_page(page: &str) -> Result<EvidenceFile, Box<dyn std::error::Error>> {
+    let links: Vec<_> = page.split(EVIDENCE_LINK).skip(1).collect();
+    let [link] = links.as_slice() else {
+        let count = links.len();
+        return Err(format!("the page has {count} links to evidence: expected one").into());
+    };
+    let bytes = link.split_once('"').and_then(|(it, _)| parse_base64(it));
+    let bytes = bytes.ok_or("the evidence in the page is cut off or damaged")?;
+    Ok(EvidenceFile::parse(&bytes)?)
+}
+
+/// Prints the verdict after the entries that it proves, and returns the exit status.
+pub(super) fn print(
+    (kind, evidence): (Kind, &Evidence),
+    checked: &CheckedEvidence,
+    trust: &TrustSummary,
+    output: Output,
+) -> u8 {
+    let outcome = checked.report.outcome;
+    let entries = evidence.entries.iter();
+    let entries = entries.filter(|_| outcome == Outcome::Proved);
+    let entries = entries.filter_map(|it| Some((Entry::parse(it.line.as_bytes()).ok()?, &it.line)));
+    let entries = entries.filter(|(entry, _)| entry.subject.to_string() == evidence.subject);
+    read::print(&match output {
+        Output::Json => {
+            let entries = entries.filter_map(|(_, line)| serde_json::from_str::<Value>(line).ok());
+            let mut report = checked.to_json(trust);
+            if let Some(report) = report.as_object_mut() {
+                report.insert("kind".to_owned(), kind.names().0.into());
+                report.insert("entries".to_owned(), entries.collect());
+            }
+            format!("{report:#}\n")
+        }
+        Output::Text => {
+            let mut page = TextReport::default();
+            entries.for_each(|(entry, _)| describe(&entry, &mut page));
+            page.text + &checked.to_text(trust)
+        }
+    });
+    outcome.exit_code()
+}
+
+fn describe(entry: &Entry, page: &mut TextReport) {
+    let (time, op, subject, actor) = (entry.time, entry.op(), &entry.subject, &entry.actor);
+    let line = format!("{time} {op} {subject} by {actor}");
+    page.line(&format!("entry {}", entry.seq), escaped(&line));
+    match &entry.body {
+        Body::RecordAdd(body) => {
+            let fields = candor_ledger::canonical::Value::Object(body.record.clone());
+            page.line("", escaped(&format!("{} {}", body.kind, fields.to_text())));
+        }
+        Body::Verify(attestation) => {
+            let (auditor, finding) = (hex::encode(attestation.auditor), attestation.result);
+            let finding = finding.in_words();
+            page.line("", format_args!("the auditor {auditor} attests: {finding}"));
+        }
+        _ => {}
+    }
+}

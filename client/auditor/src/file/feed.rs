@@ -1,0 +1,304 @@
+//! A file of `candor feed`: its lines must rebuild the root of each checkpoint among them.
+
+use std::io::{self, BufRead, Read as _};
+
+use candor_ledger::anchoring::{AuditOptions, Observations, OutsideProofs};
+use candor_ledger::digest::{DigestAlgorithm, TaggedDigest};
+use candor_ledger::escape::escaped;
+use candor_ledger::head::Head;
+use candor_ledger::ids::TreeSize;
+use candor_ledger::note::NOTE_LEN_MAX;
+use candor_ledger::policy::Policy;
+use candor_ledger::text;
+use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
+use candor_ledger::verify::known_trees::not_witnessed;
+use candor_ledger::verify::{Fault, Finding};
+use serde::Deserialize;
+
+use super::notes::{self, Unpinned};
+use super::verdict::Verdict;
+
+const ENTRY: &str = "{\"actor\":";
+const CHECKPOINT: &str = "{\"checkpoint\":";
+const GAP: &str = "{\"frontier\":";
+const HIDDEN: &str = "{\"leaf\":";
+
+/// The longest line is a checkpoint, whose escapes at most double it.
+const LINE_LEN_MAX: usize = 2 * NOTE_LEN_MAX + 1_024;
+
+const NO_START: &str = "the entries before this line are unknown, so it cannot be verified alone: \
+     join a rotated feed with its earlier files, oldest first; for a file of an export, a backup \
+     or a ledger, verify the directory";
+
+#[derive(Deserialize)]
+struct EntryLine {
+    seq: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HiddenLine {
+    leaf: String,
+    seq: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CheckpointLine {
+    checkpoint: String,
+    origin: String,
+    size: u64,
+    time: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct GapLine {
+    frontier: Vec<String>,
+    origin: String,
+    size: u64,
+    skipped_from: u64,
+}
+
+/// The reason that a line ends the check: the fault, its code and a description.
+type Stop = (Fault, &'static str, String);
+
+struct Check<'a> {
+    /// The auditor's policy, whose pins are compared as the tree passes them.
+    original: &'a Policy,
+    /// The policy for each checkpoint by itself.
+    policy: Policy,
+    /// The log that the first gap or checkpoint names.
+    origin: Option<String>,
+    tree: Frontier,
+    /// Whether a line has placed the tree in the ledger.
+    is_started: bool,
+    /// The roots at the pinned sizes, until a checkpoint says which log they belong to.
+    pinned: Vec<(TreeSize, NodeHash)>,
+    has_genesis: bool,
+    shown: u64,
+    hidden: u64,
+    skipped: u64,
+    /// The first line that no checkpoint has covered yet.
+    unproved: Option<String>,
+    verdict: Verdict,
+}
+
+/// Returns whether the bytes start like a line of a feed.
+pub(super) fn is_line(bytes: &[u8]) -> bool {
+    let starts = [ENTRY, CHECKPOINT, GAP, HIDDEN];
+    starts.iter().any(|it| bytes.starts_with(it.as_bytes()))
+}
+
+/// Verifies a feed of any length in constant memory.
+pub(super) fn verify(
+    mut input: impl BufRead,
+    (original, unpinned): (&Policy, Unpinned),
+    require_complete: bool,
+) -> io::Result<Verdict> {
+    let mut check = Check {
+        original,
+        policy: unpinned.policy.without_witnessed(),
+        origin: None,
+        tree: Frontier::new(),
+        is_started: false,
+        pinned: Vec::new(),
+        has_genesis: false,
+        shown: 0,
+        hidden: 0,
+        skipped: 0,
+        unproved: None,
+        verdict: Verdict::default(),
+    };
+    let (mut line, mut number) = (Vec::new(), 0_u64);
+    let limit = u64::try_from(LINE_LEN_MAX).unwrap_or(u64::MAX);
+    while check.verdict.findings.is_empty()
+        && input.by_ref().take(limit).read_until(b'\n', &mut line)? > 0
+    {
+        number += 1;
+        let place = format!("line {number}");
+        if let Err((fault, code, problem)) = check.push(&place, &line) {
+            let finding = Finding::new(fault, code, place, escaped(&problem).to_string());
+            check.verdict.findings.push(finding);
+        }
+        line.clear();
+    }
+    let caveat = unpinned.caveat.filter(|_| !check.has_genesis);
+    let mut verdict = check.finish(require_complete);
+    verdict.caveats.extend(caveat);
+    Ok(verdict)
+}
+
+impl Check<'_> {
+    fn push(&mut self, place: &str, line: &[u8]) -> Result<(), Stop> {
+        let line = text::read(line).map_err(unreadable)?;
+        match line.trim() {
+            "" => Ok(()),
+            line if line.starts_with(CHECKPOINT) => self.checkpoint(place, &parse(line)?),
+            line if line.starts_with(GAP) => self.gap(place, &parse(line)?),
+            // An export's hashes have no position.
+            line if line.starts_with(HIDDEN) && !self.is_started && !line.contains("\"seq\"") => {
+                Err(unreadable(NO_START))
+            }
+            line if line.starts_with(HIDDEN) => {
+                let HiddenLine { leaf, seq } = parse(line)?;
+                self.hidden += 1;
+                self.leaf(place, seq, hash(&leaf)?)
+            }
+            line => {
+                let EntryLine { seq } = parse(line)?;
+                self.shown += 1;
+                self.leaf(place, seq, leaf_hash(line.as_bytes()))
+            }
+        }
+    }
+
+    fn leaf(&mut self, place: &str, seq: u64, leaf: NodeHash) -> Result<(), Stop> {
+        self.continue_at(seq)?;
+        if self.tree.size() == Frontier::SIZE_MAX {
+            return Err(unreadable("no ledger is this long"));
+        }
+        self.has_genesis |= seq == 0;
+        self.unproved.get_or_insert_with(|| place.to_owned());
+        self.tree.push(leaf);
+        self.remember_pinned_root();
+        Ok(())
+    }
+
+    fn remember_pinned_root(&mut self) {
+        let size = self.tree.size();
+        if self.original.pins().iter().any(|pin| pin.size == size) {
+            self.pinned.push((size, self.tree.root()));
+        }
+    }
+
+    /// Requires that a line continues where the previous one ended.
+    fn continue_at(&mut self, seq: u64) -> Result<(), Stop> {
+        let (next, was_started) = (self.tree.size().0, self.is_started);
+        self.is_started = true;
+        if seq == next {
+            Ok(())
+        } else if !was_started {
+            Err(unreadable(NO_START))
+        } else if seq < next {
+            Err(unreadable(format!(
+                "the feed goes back from entry {next} to {seq}: remove the lines that were sent twice"
+            )))
+        } else {
+            let problem = format!("entries {next} to {} are missing", seq - 1);
+            Err((Fault::Tampered, "entries-missing", problem))
+        }
+    }
+
+    fn require_one_log(&mut self, origin: &str) -> Result<(), Stop> {
+        if self.origin.get_or_insert_with(|| origin.to_owned()) == origin {
+            return Ok(());
+        }
+        Err(unreadable("the lines name different logs"))
+    }
+
+    fn gap(&mut self, place: &str, gap: &GapLine) -> Result<(), Stop> {
+        self.require_one_log(&gap.origin)?;
+        if self.is_started {
+            self.continue_at(gap.skipped_from)?;
+        }
+        if let Some(first) = &self.unproved {
+            return Err(unreadable(format!(
+                "no checkpoint covers the entries from {first} up to this gap: verify the lines \
+                 before and after them separately"
+            )));
+        }
+        let skipped = gap.size.checked_sub(self.tree.size().0);
+        self.skipped += skipped.ok_or_else(|| unreadable("the gap ends before it starts"))?;
+        let nodes = gap.frontier.iter().map(|node| hash(node));
+        let nodes = nodes.collect::<Result<_, _>>()?;
+        self.tree = Frontier::from_nodes(TreeSize(gap.size), nodes).map_err(unreadable)?;
+        (self.is_started, self.unproved) = (true, Some(place.to_owned()));
+        self.remember_pinned_root();
+        Ok(())
+    }
+
+    fn checkpoint(&mut self, place: &str, line: &CheckpointLine) -> Result<(), Stop> {
+        notes::require_dash(&line.checkpoint).map_err(unreadable)?;
+        let (proofs, options) = (OutsideProofs::default(), AuditOptions::default());
+        let checked = notes::check(&line.checkpoint, &proofs, &self.policy, &options);
+        let signed = checked.checkpoint.clone();
+        self.verdict.add_checkpoint(place, checked);
+        let Some(signed) = signed else {
+            return Ok(());
+        };
+        let tampered = |problem: String| Err((Fault::Tampered, "range-not-committed", problem));
+        let stated = (&line.origin, line.size, &line.time);
+        if stated != (&signed.origin, signed.size.0, &signed.sealed.to_string()) {
+            return tampered("the line contradicts the checkpoint in it".to_owned());
+        }
+        self.require_one_log(&signed.origin)?;
+        self.continue_at(signed.size.0)?;
+        let first = self.unproved.take().unwrap_or_else(|| place.to_owned());
+        if self.tree.root() != signed.root {
+            return tampered(format!(
+                "the entries from {first} on do not match this checkpoint: one was changed, or a \
+                 program has rewritten their JSON"
+            ));
+        }
+        for (size, root) in self.pinned.drain(..) {
+            let head = Head::new(&signed.origin, size, root);
+            let contradicted = notes::contradicted_pin(&head, self.original);
+            self.verdict.findings.extend(contradicted);
+        }
+        Ok(())
+    }
+
+    fn finish(self, require_complete: bool) -> Verdict {
+        let (mut verdict, size) = (self.verdict, self.tree.size());
+        let (shown, hidden, skipped) = (self.shown, self.hidden, self.skipped);
+        verdict.outside = None;
+        verdict.claim = format!(
+            "these {shown} entries are in the ledger, unchanged and in order; of the first {size}, \
+             {hidden} others appear as hashes, and {skipped} are skipped"
+        );
+        let caveat = "the ledger's rules were not replayed, and the ledger may have later entries";
+        verdict.caveats.push(caveat.to_owned());
+        if !verdict.findings.is_empty() {
+            return verdict;
+        }
+        let mut report = |fault, code, place: &str, problem: &str| {
+            let finding = Finding::new(fault, code, place, problem);
+            verdict.findings.push(finding);
+        };
+        if let Some(first) = &self.unproved {
+            let problem = if verdict.note.is_some() {
+                "no checkpoint covers the entries from here on; the lines before them are proved"
+            } else {
+                "no checkpoint covers these entries: for a file of an export, a backup or a \
+                 ledger, verify the directory; for a single entry, ask for its receipt"
+            };
+            report(Fault::NotUnderstood, "checkpoint-missing", first, problem);
+        } else if shown == 0 {
+            let problem = "there is no entry to verify";
+            report(Fault::NotUnderstood, "entries-not-shown", "feed", problem);
+        }
+        if require_complete && (hidden, skipped) != (0, 0) {
+            let problem = "completeness was required, but entries are hidden or skipped";
+            report(Fault::PolicyNotMet, "not-complete", "feed", problem);
+        }
+        let unwitnessed = not_witnessed(self.original, &Observations::default(), size);
+        verdict.findings.extend(unwitnessed);
+        verdict
+    }
+}
+
+fn parse<'a, T: Deserialize<'a>>(line: &'a str) -> Result<T, Stop> {
+    serde_json::from_str(line).map_err(|error| unreadable(format!("not a line of a feed: {error}")))
+}
+
+fn hash(text: &str) -> Result<NodeHash, Stop> {
+    let digest = TaggedDigest::parse_tagged(text);
+    let digest = digest.filter(|digest| digest.algorithm == DigestAlgorithm::Sha256);
+    let invalid = || unreadable("expected `sha-256:` and 64 hex digits");
+    digest.map(|it| NodeHash(it.bytes)).ok_or_else(invalid)
+}
+
+fn unreadable(problem: impl std::fmt::Display) -> Stop {
+    (Fault::NotUnderstood, "not-readable", problem.to_string())
+}

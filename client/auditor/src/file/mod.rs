@@ -1,0 +1,292 @@
+//! `candor verify`: recognises a file or directory by its content, and passes it to its verifier.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read};
+use std::path::Path;
+use std::process::ExitCode;
+
+use candor_ledger::escape::escaped;
+use candor_ledger::evidence::EVIDENCE_LEN_MAX;
+use candor_ledger::export::EXPORT_FILE;
+use candor_ledger::ids::Seq;
+use candor_ledger::note::Note;
+use candor_ledger::policy::Policy;
+use candor_ledger::text;
+use candor_ledger::verify::{Fault, Finding, Outcome};
+use serde_json::json;
+
+use self::args::Request;
+use self::kind::Kind;
+use self::notes::Unpinned;
+use self::verdict::Verdict;
+use crate::args::{ExportArgs, Output};
+use crate::read::{self, ReadError};
+use crate::report::TextReport;
+use crate::trust::TrustSummary;
+use crate::verify::CheckedEvidence;
+use crate::{
+    COULD_NOT_CHECK, CommandResult, complete, export, ledger, misbehaviour, saved_heads, verify,
+};
+
+mod args;
+mod embedded;
+mod feed;
+mod kind;
+mod notes;
+mod verdict;
+
+pub use args::FileArgs;
+
+/// Enough to see the second line of a file that starts with the longest entry or checkpoint.
+const START_LEN: u64 = 1 << 20;
+
+const MEMBER_ONLY: &str = "this is the JSON output of a command: only the signed text inside it is \
+     verified, not its other members";
+
+/// Audits a backup directory, and describes what it contains. Backups are read by a crate that
+/// depends on this one.
+pub type BackupVerifier = fn(&Path, &Policy) -> Result<String, Box<Finding>>;
+
+/// Verifies a file, prints the report, and returns one of the [`crate::EXIT_STATUS`] values.
+pub fn run(args: FileArgs, backup: BackupVerifier, output: Output) -> ExitCode {
+    let status = args.resolve().and_then(|request| {
+        let (policy, trust) = TrustSummary::read(&request.args.trust)?;
+        let check = Check {
+            request,
+            policy,
+            trust,
+            output,
+        };
+        if check.path().is_dir() {
+            check.directory(backup)
+        } else {
+            check.file()
+        }
+    });
+    ExitCode::from(status.unwrap_or_else(|error| {
+        eprintln!("candor: could not check: {error}");
+        if output == Output::Json {
+            let report = json!({
+                "report": verdict::REPORT,
+                "outcome": Outcome::CouldNotCheck.as_str(),
+                "exit_code": COULD_NOT_CHECK,
+                "error": error.to_string(),
+            });
+            read::print(&format!("{report:#}\n"));
+        }
+        COULD_NOT_CHECK
+    }))
+}
+
+struct Check {
+    request: Request,
+    policy: Policy,
+    trust: TrustSummary,
+    output: Output,
+}
+
+impl Check {
+    fn directory(&self, backup: BackupVerifier) -> CommandResult {
+        let (dir, args) = (self.path(), &self.request.args);
+        let kind = Kind::of_directory(dir).map_err(|problem| self.error(problem))?;
+        if let Some(status) = self.begin(kind)? {
+            return Ok(status);
+        }
+        let verdict = match kind {
+            Kind::Export => {
+                let args = ExportArgs {
+                    dir: dir.to_owned(),
+                    trust: args.trust.clone(),
+                    since: args.since.clone(),
+                    from: None,
+                    to: None,
+                    tenant: args.tenant.clone(),
+                    origin: args.origin.clone(),
+                    require: args.require,
+                };
+                return export::run(&args, self.output);
+            }
+            Kind::Ledger => {
+                let mut ledger = complete::ledger_args(args, dir)?;
+                ledger.since = args.since.first().cloned();
+                ledger.archive.clone_from(&self.request.archive);
+                return ledger::run(&ledger, self.output);
+            }
+            Kind::Backup => {
+                let mut verdict =
+                    Verdict::new("the backup holds a signed ledger that follows the rules");
+                match backup(dir, &self.policy) {
+                    Ok(contents) => verdict.claim = format!("{}; {contents}", verdict.claim),
+                    Err(finding) => verdict.findings.push(*finding),
+                }
+                verdict
+            }
+            _ => notes::anchors(dir, self.unpinned()?)?,
+        };
+        Ok(verdict.print(kind, &self.trust, self.output))
+    }
+
+    fn file(&self) -> CommandResult {
+        let (path, mut input, mut start) = (self.path(), self.open()?, Vec::new());
+        let read = input.by_ref().take(START_LEN).read_to_end(&mut start);
+        read.map_err(|error| self.error(error))?;
+        let kind = Kind::of_start(&start).map_err(|problem| self.error(problem))?;
+        let input = start.as_slice().chain(input);
+        let Some(kind) = kind else {
+            let bytes = read::read_limited(input, path, EVIDENCE_LEN_MAX)?;
+            let text = text::read(&bytes).map_err(|error| self.error(error))?;
+            return self.text(text.trim_start());
+        };
+        if let Some(status) = self.begin(kind)? {
+            return Ok(status);
+        }
+        let verdict = if kind == Kind::Feed {
+            let (policies, complete) =
+                ((&self.policy, self.unpinned()?), self.request.args.require);
+            feed::verify(BufReader::new(input), policies, complete.is_some())
+                .map_err(|error| self.error(error))?
+        } else {
+            let token = read::read_limited(input, path, EVIDENCE_LEN_MAX)?;
+            let paths = (path, self.request.checkpoint.as_deref());
+            notes::timestamp(&token, paths, self.unpinned()?)?
+        };
+        Ok(verdict.print(kind, &self.trust, self.output))
+    }
+
+    fn text(&self, text: &str) -> CommandResult {
+        let args = &self.request.args;
+        let (kind, member) = Kind::of_text(text).map_err(|problem| self.error(problem))?;
+        let caveat = member.is_some().then(|| MEMBER_ONLY.to_owned());
+        let text = member.as_deref().unwrap_or(text);
+        if !candor_report::is_html(text) {
+            notes::require_dash(text).map_err(|problem| self.error(problem))?;
+        }
+        if let Some(status) = self.begin(kind)? {
+            return Ok(status);
+        }
+        let mut verdict = match kind {
+            Kind::Receipt | Kind::Timeline => return self.embedded(kind, text, caveat),
+            Kind::Checkpoint => {
+                notes::checkpoint(text, self.unpinned()?, &saved_heads::options(&args.since)?)
+            }
+            Kind::Head => notes::head(text, &self.policy),
+            Kind::Misbehaviour => self.misbehaviour(text)?,
+            _ => return verify::run_on(text, args, (&self.policy, &self.trust), self.output),
+        };
+        verdict.caveats.extend(caveat);
+        Ok(verdict.print(kind, &self.trust, self.output))
+    }
+
+    fn embedded(&self, kind: Kind, text: &str, caveat: Option<String>) -> CommandResult {
+        let file = match kind {
+            Kind::Receipt => embedded::of_receipt(text),
+            _ => embedded::of_page(text),
+        };
+        let file = file.map_err(|error| self.error(error))?;
+        let lacks_genesis = kind == Kind::Receipt && file.evidence.entry(Seq(0)).is_none();
+        let unpinned = lacks_genesis.then(|| self.unpinned()).transpose()?;
+        let policy = unpinned.as_ref().map_or(&self.policy, |it| &it.policy);
+        let mut checked = CheckedEvidence::new(&file, &self.request.args, policy, self.output)?;
+        let report = &mut checked.report;
+        report.caveats.extend(unpinned.and_then(|it| it.caveat));
+        report.caveats.extend(match kind {
+            Kind::Receipt => verdict::advice(&report.findings),
+            _ => Some(embedded::PAGE_NOT_VERIFIED.to_owned()),
+        });
+        report.caveats.extend(caveat);
+        let (file, trust) = ((kind, &file.evidence), &self.trust);
+        Ok(embedded::print(file, &checked, trust, self.output))
+    }
+
+    /// Judges a watcher's or a client's proof. It never succeeds: a valid one shows tampering.
+    fn misbehaviour(&self, text: &str) -> Result<Verdict, ReadError> {
+        let (outcome, reason) = match serde_json::from_str::<candor_client::Misbehaviour>(text) {
+            Ok(proof) => self.judge_proof_of_client(&proof),
+            Err(_) => misbehaviour::judge_text(text, &self.policy).map_err(|e| self.error(e))?,
+        };
+        let (fault, code) = match outcome {
+            Outcome::Tampered => (Fault::Tampered, "log-misbehaved"),
+            Outcome::PolicyNotMet => (Fault::PolicyNotMet, "signature-missing"),
+            Outcome::Proved | Outcome::CouldNotCheck => (Fault::NotUnderstood, "not-readable"),
+        };
+        let reason = reason.replace("pass --save", "run `candor audit misbehaviour` with --save");
+        let mut verdict = Verdict::new("the statements that the log signed are consistent");
+        let finding = Finding::new(fault, code, "the proof", escaped(&reason).to_string());
+        verdict.findings.push(finding);
+        Ok(verdict)
+    }
+
+    fn judge_proof_of_client(&self, proof: &candor_client::Misbehaviour) -> (Outcome, String) {
+        let is_accepted = |note: &String| {
+            Note::parse(note.as_bytes()).is_ok_and(|it| self.policy.check(&it).accepted().is_some())
+        };
+        let (outcome, reason) = match proof.check(&self.policy) {
+            Some(contradiction) => return (Outcome::Tampered, contradiction),
+            None if proof.notes.iter().all(is_accepted) => {
+                (Outcome::CouldNotCheck, "the file proves nothing")
+            }
+            None => (Outcome::PolicyNotMet, "your keys do not accept its notes"),
+        };
+        (outcome, reason.to_owned())
+    }
+
+    /// Says what was recognised. Returns an exit status if the policy came with the data.
+    fn begin(&self, kind: Kind) -> Result<Option<u8>, ReadError> {
+        self.request.require_applicable(kind)?;
+        if self.output == Output::Text {
+            let mut page = TextReport::default();
+            page.line("file", kind);
+            if kind == Kind::Timeline {
+                page.line("warning", embedded::PAGE_NOT_VERIFIED);
+            }
+            read::print(&page.text);
+        }
+        // The verifier of exports reports this itself.
+        if kind == Kind::Export || !self.is_policy_of_sender() {
+            return Ok(None);
+        }
+        let problem = "the trust policy is inside the data to verify, so its sender chose the \
+                       keys: use your own policy";
+        let finding = Finding::new(
+            Fault::PolicyNotMet,
+            "policy-of-the-export",
+            "--trust",
+            problem,
+        );
+        let mut verdict = Verdict::new("the file verifies under keys that you chose");
+        verdict.findings.push(finding);
+        Ok(Some(verdict.print(kind, &self.trust, self.output)))
+    }
+
+    /// Returns whether the policy is inside the directory, or inside the export of the file.
+    fn is_policy_of_sender(&self) -> bool {
+        let path = self.path().canonicalize().unwrap_or_default();
+        let export = path.parent().filter(|dir| dir.join(EXPORT_FILE).exists());
+        export::is_inside(&self.request.args.trust.policy, export.unwrap_or(&path))
+    }
+
+    fn open(&self) -> Result<Box<dyn Read>, ReadError> {
+        match self.path().to_str() {
+            Some("-") => Ok(Box::new(io::stdin())),
+            Some(address) if address.contains("://") => Err(self.error(
+                "this command works offline: for a node use `candor audit ledger`, and for a \
+                 backup in a bucket `candor backup verify`",
+            )),
+            _ => Ok(Box::new(
+                File::open(self.path()).map_err(|e| self.error(e))?,
+            )),
+        }
+    }
+
+    fn unpinned(&self) -> Result<Unpinned, ReadError> {
+        Unpinned::new(&self.policy, &self.request.args.trust)
+    }
+
+    fn path(&self) -> &Path {
+        &self.request.args.evidence
+    }
+
+    fn error(&self, problem: impl Into<Box<dyn std::error::Error>>) -> ReadError {
+        ReadError::new(self.path(), problem)
+    }
+}

@@ -1,0 +1,222 @@
+//! Signed notes that stand alone: checkpoints, heads, their time stamps, and daily anchors.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use candor_ledger::anchoring::{AuditOptions, LinkedTimestamp, OutsideProofs};
+use candor_ledger::escape::escaped;
+use candor_ledger::head::Head;
+use candor_ledger::policy::{GENESIS_SIZE, Policy};
+use candor_ledger::verify::known_trees::{read_head, rewritten};
+use candor_ledger::verify::{CheckpointVerdict, Fault, Finding, verify_checkpoint};
+
+use super::verdict::Verdict;
+use crate::anchors::{Anchors, CHECKPOINT_EXTENSION};
+use crate::args::Trust;
+use crate::read::ReadError;
+use crate::report::count;
+use crate::saved_heads;
+
+const NO_GENESIS: &str = "this kind of file does not contain the ledger's first entry, so the \
+     policy's genesis pin was not compared: another ledger under the same keys would pass too";
+
+const NO_ENTRIES: &str = "a checkpoint shows no entry, and not that the ledger still extends it: \
+     pass it to `--since` when you verify a ledger, an export or evidence";
+
+/// A policy for files that cannot show the genesis entry, which a pin of it would demand.
+pub(super) struct Unpinned {
+    pub(super) policy: Policy,
+    /// States that a pin was left out, if there was one.
+    pub(super) caveat: Option<String>,
+}
+
+impl Unpinned {
+    pub(super) fn new(original: &Policy, trust: &Trust) -> Result<Self, ReadError> {
+        let mut text = original.to_text();
+        let mut caveat = None;
+        for pin in original.pins().iter().filter(|it| it.size == GENESIS_SIZE) {
+            let line = format!("\npin {} {} {}\n", pin.origin, pin.size, pin.root);
+            text = text.replace(&line, "\n");
+            caveat = Some(NO_GENESIS.to_owned());
+        }
+        let mut policy = Policy::parse(&text).map_err(|e| ReadError::new(&trust.policy, e))?;
+        for algorithm in trust.distrusted() {
+            policy.distrust(algorithm);
+        }
+        Ok(Self { policy, caveat })
+    }
+}
+
+/// Names the usual cause of a note that cannot be parsed. The dash is its only character outside
+/// ASCII.
+pub(super) fn require_dash(text: &str) -> Result<(), &'static str> {
+    let problem = "no signature line starts with a dash (U+2014): the file is cut off, or was \
+         converted to another encoding, as by `>` in Windows PowerShell; write it with `--out`";
+    let has_dash = text.contains('—') || text.contains("\\u2014");
+    has_dash.then_some(()).ok_or(problem)
+}
+
+/// Verifies a checkpoint for all the entries that it covers.
+pub(super) fn check(
+    note: &str,
+    proofs: &OutsideProofs,
+    policy: &Policy,
+    options: &AuditOptions,
+) -> CheckpointVerdict {
+    let size = Head::parse_prefix(note).map(|head| head.size);
+    let needed = size.unwrap_or_default();
+    verify_checkpoint(note.as_bytes(), &[], proofs, needed, policy, options)
+}
+
+pub(super) fn checkpoint(note: &str, unpinned: Unpinned, options: &AuditOptions) -> Verdict {
+    let mut verdict = Verdict::new(format!("the log signed {}", describe(note)));
+    let checked = check(note, &OutsideProofs::default(), &unpinned.policy, options);
+    verdict.add_checkpoint("checkpoint", checked);
+    verdict.caveats.push(NO_ENTRIES.to_owned());
+    verdict.caveats.extend(unpinned.caveat);
+    verdict
+}
+
+pub(super) fn head(note: &str, policy: &Policy) -> Verdict {
+    let mut verdict = Verdict::new(format!("keys in your policy signed {}", describe(note)));
+    let verified = match read_head("head", note.as_bytes(), policy) {
+        Ok(verified) => verified,
+        Err(finding) => {
+            verdict.findings.push(*finding);
+            return verdict;
+        }
+    };
+    let head = &verified.head;
+    let witnesses = verified.cosignatures.iter().map(|it| it.name.as_str());
+    let signers = verified.signed.then_some("the log's head key");
+    let signers: Vec<_> = signers.into_iter().chain(witnesses).collect();
+    let is_known = policy.keysets().iter().any(|it| it.origin() == head.origin);
+    let unmet = |code, problem| Finding::new(Fault::PolicyNotMet, code, "head", problem);
+    if signers.is_empty() || !is_known {
+        let problem =
+            "no head key or witness in your policy signed it for one of the policy's logs";
+        verdict.findings.push(unmet("signature-missing", problem));
+        return verdict;
+    }
+    let signers = signers.join(", ");
+    verdict.claim = format!("{} signed {}", escaped(&signers), describe(note));
+    if policy.witnessed().is_some() && !verified.witnessed {
+        let problem = "the witnesses that your policy requires have not all cosigned it";
+        verdict.findings.push(unmet("signature-missing", problem));
+    }
+    verdict.findings.extend(contradicted_pin(head, policy));
+    let caveat = "a head shows no entry: pass it to `candor audit ledger --heads`";
+    verdict.caveats.push(caveat.to_owned());
+    verdict
+}
+
+/// Returns a finding if the policy pins another root at this size.
+pub(super) fn contradicted_pin(head: &Head, policy: &Policy) -> Option<Finding> {
+    let mut pins = policy.pins().iter().filter(|pin| pin.size == head.size);
+    let pin = pins.find(|pin| pin.origin == head.origin && pin.root != head.root)?;
+    Some(rewritten(
+        "a pin in the policy",
+        pin.size,
+        pin.root,
+        head.root,
+    ))
+}
+
+/// Verifies a token together with the checkpoint that it stamps.
+pub(super) fn timestamp(
+    token: &[u8],
+    (path, stamped): (&Path, Option<&Path>),
+    unpinned: Unpinned,
+) -> Result<Verdict, ReadError> {
+    let missing = "this is a time-stamp token, which cannot be verified alone: pass the checkpoint \
+                   that it stamps with --checkpoint";
+    let stamped = stamped.map(Path::to_owned).or_else(|| anchor_beside(path));
+    let (place, note) = text_of(&stamped.ok_or_else(|| ReadError::new(path, missing))?)?;
+    let mut proofs = OutsideProofs::default();
+    let token = without_line_ends(token).to_vec();
+    let linked = LinkedTimestamp::new(note.clone(), token, Vec::new());
+    proofs.timestamps.push(linked);
+    // The claim rests on the authority, not on witnesses.
+    let policy = unpinned.policy.without_witnessed();
+    let checked = check(&note, &proofs, &policy, &saved_heads::options(&[])?);
+    let is_ignored = checked.findings.is_empty() && checked.outside.timestamps.is_empty();
+    let mut verdict = Verdict::new(format!("an authority stamped {}", describe(&note)));
+    verdict.add_checkpoint(&place, checked);
+    if is_ignored {
+        let problem = "no time-stamp authority in your policy stands behind it";
+        let finding = Finding::new(Fault::PolicyNotMet, "timestamp-untrusted", "token", problem);
+        verdict.findings.push(finding);
+    }
+    verdict.caveats.extend(unpinned.caveat);
+    Ok(verdict)
+}
+
+/// Removes the line ends that a transfer added after a token, whose header states its length.
+fn without_line_ends(token: &[u8]) -> &[u8] {
+    let [0x30, 0x82, high, low, ..] = token else {
+        return token;
+    };
+    match token.split_at_checked(4 + usize::from(u16::from_be_bytes([*high, *low]))) {
+        Some((token, rest)) if rest.trim_ascii().is_empty() => token,
+        _ => token,
+    }
+}
+
+/// Returns `DAY.checkpoint` for `DAY.NAME.tst`, if that exists.
+fn anchor_beside(token: &Path) -> Option<PathBuf> {
+    let (day, _) = token.file_name()?.to_str()?.split_once('.')?;
+    Some(token.with_file_name(format!("{day}.{CHECKPOINT_EXTENSION}"))).filter(|it| it.is_file())
+}
+
+/// Verifies the signatures, dates and tokens of daily anchors, and that no day between is missing.
+pub(super) fn anchors(dir: &Path, unpinned: Unpinned) -> Result<Verdict, ReadError> {
+    let files = daily_anchors(dir).map_err(|error| ReadError::new(dir, error))?;
+    let anchors = count(u64::try_from(files.len()).unwrap_or(u64::MAX), "anchor");
+    let mut verdict = Verdict::new(format!("the log signed {anchors}, one for each day"));
+    // The ledger's audit does not ask for witnesses of its anchors either.
+    let policy = unpinned.policy.without_witnessed();
+    let (proofs, options) = (OutsideProofs::default(), AuditOptions::default());
+    let mut newest = None;
+    for file in files {
+        let (place, note) = text_of(&file)?;
+        let checked = check(&note, &proofs, &policy, &options);
+        newest = newest.max(checked.checkpoint.as_ref().map(|it| it.sealed));
+        verdict.add_checkpoint(&place, checked);
+    }
+    let authorities = policy.timestamp_authorities();
+    let anchors = Anchors::inspect(dir, authorities, newest.unwrap_or_default());
+    let anchors = anchors.map_err(|problem| ReadError::new(dir, problem))?;
+    let stamps = anchors.timestamps.len();
+    verdict.claim = format!("{}; valid time stamps: {stamps}", verdict.claim);
+    verdict.outside = None;
+    verdict.findings.extend(anchors.findings);
+    verdict.caveats.extend(anchors.remarks);
+    let caveat = "the anchors were not compared with the ledger or with each other, and later ones \
+                  may be missing: `candor audit ledger --anchors` checks that";
+    verdict.caveats.push(caveat.to_owned());
+    verdict.caveats.extend(unpinned.caveat);
+    Ok(verdict)
+}
+
+/// Lists the checkpoints in a directory of daily anchors, oldest first.
+pub(super) fn daily_anchors(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let files = fs::read_dir(dir)?.map(|file| Ok(file?.path()));
+    let mut files: Vec<_> = files.collect::<io::Result<_>>()?;
+    files.retain(|it| it.extension().is_some_and(|it| it == CHECKPOINT_EXTENSION));
+    files.sort();
+    Ok(files)
+}
+
+fn text_of(path: &Path) -> Result<(String, String), ReadError> {
+    let (place, note) = saved_heads::note(path)?;
+    Ok((place, String::from_utf8_lossy(&note).into_owned()))
+}
+
+fn describe(note: &str) -> String {
+    let Ok(head) = Head::parse_prefix(note) else {
+        return "this note".to_owned();
+    };
+    let (origin, size, root) = (escaped(&head.origin), head.size, head.root);
+    format!("the state of {origin} at size {size}, with root {root}")
+}

@@ -1,0 +1,115 @@
+//! The verdict on a file that makes a single claim, as text or JSON.
+
+use candor_ledger::anchoring::OutsideReport;
+use candor_ledger::verify::{CheckpointVerdict, Finding, NoteReport, Outcome};
+use serde_json::json;
+
+use super::kind::Kind;
+use crate::args::Output;
+use crate::read;
+use crate::report::{self, TextReport};
+use crate::trust::TrustSummary;
+
+/// The value of `report` in JSON output.
+pub(super) const REPORT: &str = "candor.audit.file.v1";
+
+/// A claim, which is proved unless there is a finding.
+#[derive(Default)]
+pub(super) struct Verdict {
+    /// The claim in words, with untrusted text escaped.
+    pub(super) claim: String,
+    pub(super) outside: Option<OutsideReport>,
+    pub(super) note: Option<NoteReport>,
+    pub(super) findings: Vec<Finding>,
+    pub(super) caveats: Vec<String>,
+}
+
+impl Verdict {
+    pub(super) fn new(claim: impl Into<String>) -> Self {
+        Self {
+            claim: claim.into(),
+            ..Self::default()
+        }
+    }
+
+    /// Adds the verdict on a checkpoint. Of several, the last or the first rejected one is shown.
+    pub(super) fn add_checkpoint(&mut self, place: &str, mut checked: CheckpointVerdict) {
+        for finding in &mut checked.findings {
+            if finding.place == checked.note.place {
+                place.clone_into(&mut finding.place);
+            }
+        }
+        if self.findings.is_empty() {
+            place.clone_into(&mut checked.note.place);
+            self.note = Some(checked.note);
+        }
+        self.findings.extend(checked.findings);
+        self.caveats.append(&mut checked.outside.caveats);
+        self.outside = Some(checked.outside);
+    }
+
+    /// Prints the verdict, and returns its exit status.
+    pub(super) fn print(mut self, kind: Kind, trust: &TrustSummary, output: Output) -> u8 {
+        self.caveats.extend(advice(&self.findings));
+        let outcome = Outcome::of(&self.findings);
+        read::print(&match output {
+            Output::Json => self.to_json(kind, outcome, trust),
+            Output::Text => self.to_text(outcome, trust),
+        });
+        outcome.exit_code()
+    }
+
+    fn to_text(&self, outcome: Outcome, trust: &TrustSummary) -> String {
+        let mut page = TextReport::default();
+        let word = match outcome {
+            Outcome::Proved => "proved",
+            Outcome::Tampered => "refuted",
+            Outcome::CouldNotCheck | Outcome::PolicyNotMet => "not proved",
+        };
+        page.line("claim", format_args!("{word}: {}", self.claim));
+        if let Some(outside) = self.outside.as_ref().filter(|_| self.findings.is_empty()) {
+            page.outside(outside);
+        }
+        page.trust(trust);
+        self.note.iter().for_each(|note| page.note(note));
+        page.findings(&self.findings);
+        if !self.caveats.is_empty() {
+            page.caveats(&self.caveats);
+        }
+        page.outcome(outcome);
+        page.text
+    }
+
+    fn to_json(&self, kind: Kind, outcome: Outcome, trust: &TrustSummary) -> String {
+        let outside = self.outside.as_ref().filter(|_| self.findings.is_empty());
+        let report = json!({
+            "report": REPORT,
+            "kind": kind.names().0,
+            "outcome": outcome.as_str(),
+            "exit_code": outcome.exit_code(),
+            "claim": self.claim,
+            "trust": trust.to_json(),
+            "outside": outside.map(report::outside_json),
+            "checkpoint": self.note.as_ref().map(report::note_json),
+            "findings": self.findings.iter().map(report::finding_json).collect::<Vec<_>>(),
+            "caveats": self.caveats,
+        });
+        format!("{report:#}\n")
+    }
+}
+
+/// Explains the findings that a genuine file gets because it carries nothing but a checkpoint.
+pub(super) fn advice(findings: &[Finding]) -> Option<String> {
+    let advice = findings.iter().find_map(|finding| match finding.code {
+        "keyset-not-named" | "quorum-not-met" => Some(
+            "this kind of file does not carry changes of keys or members: if your policy is older \
+             than those, update it with `candor cluster policy --trust`, or ask for evidence",
+        ),
+        "not-witnessed" => Some(
+            "this kind of file does not carry witnessed heads: ask for evidence or an export that \
+             is made with `--wait-for-witness`",
+        ),
+        _ => None,
+    });
+    advice.map(str::to_owned)
+}

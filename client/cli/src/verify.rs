@@ -1,0 +1,78 @@
+//! `candor verify`.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use candor_audit::file::FileArgs;
+use candor_ledger::escape::escaped;
+use candor_ledger::policy::Policy;
+use candor_ledger::verify::{Fault, Finding};
+use candor_services::backup;
+use candor_storage::Storage;
+use clap::Args;
+
+use crate::common::output::Output;
+use crate::common::session::block_on;
+
+/// Verify any file that Candor hands out, offline and with public keys alone.
+///
+/// The kind of file is recognised by its content: a receipt, an evidence file, a timeline page, a
+/// complete answer, a report, a checkpoint, a witnessed head, a time-stamp token, a feed or a proof
+/// of misbehaviour. A directory may be an export, a backup, a ledger or a set of daily anchors.
+///
+/// Keys in the file are never trusted. Pass --subject, --tenant and --origin to reject a file that
+/// is authentic but not the one you requested. `candor audit` has further options for exports and
+/// ledgers.
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+#[command(after_long_help = format!("{EXAMPLES}\n\n{}", candor_audit::EXIT_STATUS))]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    file: FileArgs,
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  candor verify loan-17.receipt --trust policy --subject decision:loan-17
+  candor verify report.html --trust policy
+  candor verify export --trust policy --output json";
+
+/// Runs `candor verify`.
+pub(crate) fn run(args: Arguments, output: Output) -> ExitCode {
+    candor_audit::file::run(args.file, verify_backup, output.into())
+}
+
+fn verify_backup(dir: &Path, policy: &Policy) -> Result<String, Box<Finding>> {
+    let verified = block_on(async {
+        let storage = Storage::open(&dir.to_string_lossy(), false)?;
+        backup::verify(&storage, policy, |_, _| ()).await
+    });
+    let verified = verified.map_err(|error| {
+        let problem = escaped(&format!("{error:#}")).to_string();
+        Finding::new(fault_of(&problem), "backup-not-proved", "backup", problem)
+    })?;
+    let (entries, outputs) = (verified.backup.entries, verified.outputs);
+    let missing = verified.backup.missing_outputs;
+    Ok(format!(
+        "entries: {entries}; outputs: {outputs}; outputs that no node had: {missing}"
+    ))
+}
+
+/// Classifies the failure of a backup's audit, which has only a message.
+fn fault_of(problem: &str) -> Fault {
+    const CONTRADICTIONS: [&str; 4] = [
+        " is corrupt",
+        "but its manifest lists",
+        "that no entry refers to",
+        "outputs are missing",
+    ];
+    if problem.starts_with("policy not met: ") {
+        Fault::PolicyNotMet
+    } else if problem.starts_with("tampered: ")
+        || CONTRADICTIONS.iter().any(|it| problem.contains(it))
+    {
+        Fault::Tampered
+    } else {
+        Fault::NotUnderstood
+    }
+}
