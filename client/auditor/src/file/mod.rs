@@ -123,7 +123,7 @@ impl Check {
             }
             _ => notes::anchors(dir, self.unpinned()?)?,
         };
-        Ok(verdict.print(kind, &self.trust, self.output))
+        Ok(self.print(kind, verdict))
     }
 
     fn file(&self) -> CommandResult {
@@ -150,7 +150,7 @@ impl Check {
             let paths = (path, self.request.checkpoint.as_deref());
             notes::timestamp(&token, paths, self.unpinned()?)?
         };
-        Ok(verdict.print(kind, &self.trust, self.output))
+        Ok(self.print(kind, verdict))
     }
 
     fn text(&self, text: &str) -> CommandResult {
@@ -174,7 +174,7 @@ impl Check {
             _ => return verify::run_on(text, args, (&self.policy, &self.trust), self.output),
         };
         verdict.caveats.extend(caveat);
-        Ok(verdict.print(kind, &self.trust, self.output))
+        Ok(self.print(kind, verdict))
     }
 
     fn embedded(&self, kind: Kind, text: &str, caveat: Option<String>) -> CommandResult {
@@ -255,7 +255,7 @@ impl Check {
         );
         let mut verdict = Verdict::new("the file verifies under keys that you chose");
         verdict.findings.push(finding);
-        Ok(Some(verdict.print(kind, &self.trust, self.output)))
+        Ok(Some(self.print(kind, verdict)))
     }
 
     /// Returns whether the policy is inside the directory, or inside the export of the file.
@@ -263,6 +263,10 @@ impl Check {
         let path = self.path().canonicalize().unwrap_or_default();
         let export = path.parent().filter(|dir| dir.join(EXPORT_FILE).exists());
         export::is_inside(&self.request.args.trust.policy, export.unwrap_or(&path))
+    }
+
+    fn print(&self, kind: Kind, verdict: Verdict) -> u8 {
+        verdict.print(kind.names().0, &self.trust, self.output)
     }
 
     fn open(&self) -> Result<Box<dyn Read>, ReadError> {

@@ -4,7 +4,6 @@ use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::verify::{CheckpointVerdict, Finding, NoteReport, Outcome};
 use serde_json::json;
 
-use super::kind::Kind;
 use crate::args::Output;
 use crate::read;
 use crate::report::{self, TextReport};
@@ -48,8 +47,8 @@ impl Verdict {
         self.outside = Some(checked.outside);
     }
 
-    /// Prints the verdict, and returns its exit status.
-    pub(super) fn print(mut self, kind: Kind, trust: &TrustSummary, output: Output) -> u8 {
+    /// Prints the verdict on a file of the named kind, and returns its exit status.
+    pub(super) fn print(mut self, kind: &str, trust: &TrustSummary, output: Output) -> u8 {
         self.caveats.extend(advice(&self.findings));
         let outcome = Outcome::of(&self.findings);
         read::print(&match output {
@@ -80,11 +79,11 @@ impl Verdict {
         page.text
     }
 
-    fn to_json(&self, kind: Kind, outcome: Outcome, trust: &TrustSummary) -> String {
+    fn to_json(&self, kind: &str, outcome: Outcome, trust: &TrustSummary) -> String {
         let outside = self.outside.as_ref().filter(|_| self.findings.is_empty());
         let report = json!({
             "report": REPORT,
-            "kind": kind.names().0,
+            "kind": kind,
             "outcome": outcome.as_str(),
             "exit_code": outcome.exit_code(),
             "claim": self.claim,
