@@ -155,6 +155,7 @@ async fn all_entries_under_a_name_are_proved_to_its_tenant_alone() {
         "4",
         "--kind inference --field observed_model=risk-0806",
     );
+    strangers_are_refused_before_any_run(&cluster, port).await;
     assert_eq!(find(root, &person), ["decision:1"]);
     verify(
         root,
@@ -164,7 +165,8 @@ async fn all_entries_under_a_name_are_proved_to_its_tenant_alone() {
     );
     verify(root, "--person bob", 4, &["other-name"]);
     other_names_are_found(root);
-    strangers_are_refused(&cluster, port).await;
+    decide(root, "6", "--config rival-client.toml");
+    strangers_are_refused_before_any_run(&cluster, port).await;
 
     // The index is rebuilt from the ledger, and then also knows the keyed pseudonym.
     drop(anchor);
@@ -219,7 +221,18 @@ fn other_names_are_found(root: &Path) {
     assert_contains(&two, &["exactly one of"]);
 }
 
-async fn strangers_are_refused(cluster: &Cluster, port: u16) {
+/// Called with entries that no run covers: first all of the tenant's, then only another's.
+async fn strangers_are_refused_before_any_run(cluster: &Cluster, port: u16) {
+    let runs = async || {
+        cluster.settle().await.unwrap();
+        cluster
+            .entries(1)
+            .unwrap()
+            .iter()
+            .filter_map(Run::of)
+            .count()
+    };
+    let before = runs().await;
     let options = IndexOptions::new(format!("http://127.0.0.1:{port}"));
     for actor in ["rival", "appender"] {
         let client = cluster
@@ -237,6 +250,7 @@ async fn strangers_are_refused(cluster: &Cluster, port: u16) {
         assert_eq!(code, "PERMISSION_DENIED");
         assert!(endpoint.ends_with(&port.to_string()), "{endpoint}");
     }
+    assert_eq!(runs().await, before);
 }
 
 async fn record_a_false_run(cluster: &Cluster) {

@@ -31,6 +31,8 @@ pub(super) struct Authority {
     pinned: [TimestampAuthority; 1],
     intermediate: CertifiedIssuer<'static, KeyPair>,
     key: KeyPair,
+    /// The command that runs OpenSSL.
+    program: String,
 }
 
 impl Authority {
@@ -59,9 +61,16 @@ impl Authority {
             pinned: [TimestampAuthority::new("notary", root.der().to_vec())],
             intermediate,
             key,
+            program: "openssl".to_owned(),
         };
         authority.certify(TIME_STAMPING, 4_000);
         authority
+    }
+
+    /// Shifts its clock, as in `-30d`.
+    pub(super) fn with_clock(mut self, shift: &str) -> Self {
+        self.program = format!("faketime -f {shift} openssl");
+        self
     }
 
     /// Issues the signer's certificate, valid from 2020 to the start of the given year.
@@ -80,7 +89,10 @@ impl Authority {
     /// Runs `openssl` with the file `in` as given, and returns the file `out`.
     fn openssl(&self, arguments: &str, input: &[u8]) -> Vec<u8> {
         fs::write(self.folder.join("in"), input).unwrap();
-        let output = shell(&self.folder, &format!("openssl {arguments} -out out"));
+        let output = shell(
+            &self.folder,
+            &format!("{} {arguments} -out out", self.program),
+        );
         assert!(output.status.success(), "{}", output_text(&output));
         fs::read(self.folder.join("out")).unwrap()
     }

@@ -19,6 +19,7 @@ use self::servers::{Minio, is_waived, wait_for_port, witness};
 use crate::common::{KillOnDrop, candor, free_ports, log, output_text, shell};
 
 mod authority;
+mod clocks;
 pub(crate) mod servers;
 
 const PATHS: &str = "client = \"as-anchor.toml\"\nstate = \"state\"\n";
@@ -35,19 +36,7 @@ impl World {
     /// Starts two witnesses and an authority. A third witness is configured, but stays down.
     fn start(cluster: &Cluster) -> Self {
         let (root, base) = (cluster.root().to_owned(), free_ports(5));
-        for (actor, tenant) in [
-            ("anchor", "_anchor"),
-            ("reader", "acme"),
-            ("service-a", "acme"),
-        ] {
-            // Without a stored checkpoint, these clients accept the fork.
-            let config = format!(
-                "endpoints = [\"http://{}\"]\ntenant = \"{tenant}\"\n\
-                 token_file = \"{actor}.token\"\npolicy_file = \"policy\"\n",
-                cluster.client_address(1)
-            );
-            fs::write(root.join(format!("as-{actor}.toml")), config).unwrap();
-        }
+        write_clients(cluster);
         let minio = (!is_waived("minio")).then(|| Minio::start(&root, base + 4));
         let head_key = expect(&root, None, 0, "anchor keygen --out head.key");
         let [(first, one), (second, two)] = [("w1", base + 1), ("w2", base + 2)]
@@ -117,6 +106,23 @@ impl World {
         stamps
             .map(|it| it.note.lines().nth(1).unwrap().to_owned())
             .collect()
+    }
+}
+
+/// Writes the configuration `as-ACTOR.toml` for each actor.
+fn write_clients(cluster: &Cluster) {
+    for (actor, tenant) in [
+        ("anchor", "_anchor"),
+        ("reader", "acme"),
+        ("service-a", "acme"),
+    ] {
+        // Without a stored checkpoint, these clients accept the fork.
+        let config = format!(
+            "endpoints = [\"http://{}\"]\ntenant = \"{tenant}\"\n\
+                 token_file = \"{actor}.token\"\npolicy_file = \"policy\"\n",
+            cluster.client_address(1)
+        );
+        fs::write(cluster.root().join(format!("as-{actor}.toml")), config).unwrap();
     }
 }
 
