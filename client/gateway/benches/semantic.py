@@ -1,7 +1,7 @@
 """Measures the semantic cache through a real gateway, with all-MiniLM-L6-v2 as the encoder.
 
 Start `candor dev`, and set `$CANDOR` and `$CANDOR_CONFIG` as for the tests. Needs the packages
-httpx, huggingface_hub, numpy, onnxruntime and tokenizers.
+httpx, huggingface_hub, numpy, onnxruntime and tokenizers (before version 1).
 """
 
 from __future__ import annotations

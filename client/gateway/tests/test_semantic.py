@@ -211,7 +211,7 @@ class Semantic(unittest.TestCase):
         for prompt in CARD[:2]:
             self.send(first, prompt)
             self.send(first, f"Hi! {prompt}", "bob")
-        self.send(first, CARD[0], "eve")
+        self.send(first, CARD[2], "eve")
         first.wait_until_recorded()
         records("--kind", "semantic_prompt")
         found = json.loads(run("record", "find", "--kind", "semantic_prompt", "--output", "json"))
