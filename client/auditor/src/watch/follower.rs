@@ -1,5 +1,9 @@
 //! Following a ledger: download up to a signed checkpoint, then replay.
 //!
+//! The SDK's `Follower` refuses a fork, and a checkpoint that the policy does not accept. The
+//! watcher needs both in hand to prove misbehaviour, so it reads an unverified source, and shares
+//! only the `Poller`.
+//!
 //! Each batch becomes durable in two steps. First the tree, the spool and the batch's checkpoint;
 //! then the state of the index and of the rules, in several commits if the batch is large. After a
 //! crash between them, the spool is replayed again from where the state ends.

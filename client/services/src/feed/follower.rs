@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use candor_client::{Client, Error, Fault, RangeItem, VerifiedCheckpoint};
-use candor_ledger::ids::Seq;
+use anyhow::{anyhow, ensure};
+use candor_client::{Client, RangeItem, VerifiedCheckpoint};
+use candor_ledger::ids::{Seq, TreeSize};
 use tokio::time::Instant;
 
 use super::cursor::{Cursor, CursorFile};
@@ -14,20 +14,17 @@ use super::line::Line;
 use super::retry::{Backoff, Shutdown};
 use super::sink::Sink;
 use super::{Event, Options, Report, position};
-use crate::clock::now;
 
-/// An idle ledger seals every minute by default. A node whose checkpoint is older than this may be
-/// cut off from the others.
-const STALE_AFTER: Duration = Duration::from_mins(2);
+const REMEDY: &str = "It was restored from a backup, or rewritten. Keep the cursor and the \
+                      delivered lines as evidence; to feed this ledger anyway, name a new cursor";
 
 pub(super) struct Follower<'a> {
     client: &'a Client,
+    ledger: candor_client::Follower,
     options: &'a Options,
     shutdown: Shutdown,
     report: Report<'a>,
     checkpoint_sent: Option<Instant>,
-    /// When all nodes were last asked for a recent checkpoint.
-    probed: Option<Instant>,
 }
 
 impl<'a> Follower<'a> {
@@ -39,11 +36,11 @@ impl<'a> Follower<'a> {
     ) -> Self {
         Self {
             client,
+            ledger: candor_client::Follower::new(client.clone()),
             options,
             shutdown,
             report,
             checkpoint_sent: None,
-            probed: None,
         }
     }
 
@@ -75,7 +72,8 @@ impl<'a> Follower<'a> {
         )?;
         delivery.deliver(gap.as_slice()).await?;
         loop {
-            let checkpoint = self.latest().await?;
+            let passed = delivery.cursor().tree.size();
+            let checkpoint = self.retrying(async || self.latest(passed).await).await?;
             self.send_entries(&checkpoint, &mut delivery).await?;
             self.send_checkpoint(&checkpoint, &mut delivery).await?;
             if options.once {
@@ -91,35 +89,26 @@ impl<'a> Follower<'a> {
     /// Returns the cursor to start from, verified against the ledger.
     async fn open(&self, stored: Option<Cursor>) -> anyhow::Result<Cursor> {
         let client = self.client;
-        let checkpoint = client.checkpoint(None).await?;
         let from = self.options.from.filter(|_| stored.is_none());
         let mut cursor = stored.unwrap_or_else(|| Cursor::at_genesis(client.origin()));
-        position::check(client, &checkpoint, &cursor).await?;
+        let passed = cursor.tree.size();
+        let checkpoint = self.latest(passed).await?;
+        ensure!(
+            self.ledger.is_prefix(&cursor.tree, &checkpoint).await?,
+            "the ledger's first {passed} entries are not those that the cursor has passed. {REMEDY}"
+        );
         for start in from.into_iter().chain(self.options.skip_to) {
             position::skip_to(client, &checkpoint, &mut cursor, start).await?;
         }
         Ok(cursor)
     }
 
-    async fn latest(&mut self) -> anyhow::Result<Arc<VerifiedCheckpoint>> {
-        let client = self.client;
-        let latest = self.retrying(async || Ok(client.checkpoint(None).await?));
-        let latest = latest.await?;
-        let sealed = latest.sealed();
-        let is_stale = sealed.plus_millis(STALE_AFTER.as_secs() * 1_000) < now();
-        if !is_stale || self.probed.is_some_and(|at| at.elapsed() < STALE_AFTER) {
-            return Ok(latest);
-        }
-        self.probed = Some(Instant::now());
-        let newer = client.checkpoint(Some(sealed.plus_millis(1)));
-        match self.shutdown.guard(newer).await? {
-            Err(error) if is_transient(&error) => {
-                let warning = format!("no node has a checkpoint that was sealed after {sealed}");
-                (self.report)(Event::Warning(warning));
-                Ok(latest)
-            }
-            newer => Ok(newer?),
-        }
+    async fn latest(&self, passed: TreeSize) -> anyhow::Result<Arc<VerifiedCheckpoint>> {
+        let warn = |warning| (self.report)(Event::Warning(warning));
+        self.ledger.latest(passed, warn).await?.map_err(|ledger| {
+            let size = ledger.sealed;
+            anyhow!("the ledger has {size} entries, but the cursor has passed {passed}. {REMEDY}")
+        })
     }
 
     async fn send_entries(
@@ -127,20 +116,18 @@ impl<'a> Follower<'a> {
         checkpoint: &Arc<VerifiedCheckpoint>,
         delivery: &mut Delivery<'_>,
     ) -> anyhow::Result<()> {
-        let last = checkpoint.size().last().context("the ledger is empty")?;
-        let first = delivery.cursor().next();
-        if first <= last {
-            let mut range = self.client.range(first, last, Arc::clone(checkpoint))?;
-            while let Some(page) = self.retrying(async || Ok(range.page().await?)).await? {
-                let lines = self.lines(&page, delivery.cursor())?;
-                delivery.deliver(&lines).await?;
-                ensure!(
-                    lines.len() == page.len(),
-                    "entry {} is hidden from this token: use a token with the right `audit-all`, \
-                     or pass `--allow-hidden` to send only the hashes of other tenants' entries",
-                    delivery.cursor().next()
-                );
-            }
+        let mut pages = self
+            .ledger
+            .pages(delivery.cursor().next(), u64::MAX, checkpoint);
+        while let Some(page) = self.retrying(async || Ok(pages.page().await?)).await? {
+            let lines = self.lines(&page, delivery.cursor())?;
+            delivery.deliver(&lines).await?;
+            ensure!(
+                lines.len() == page.len(),
+                "entry {} is hidden from this token: use a token with the right `audit-all`, or \
+                 pass `--allow-hidden` to send only the hashes of other tenants' entries",
+                delivery.cursor().next()
+            );
         }
         ensure!(
             delivery.cursor().tree.root() == checkpoint.checkpoint().root,
@@ -194,15 +181,15 @@ impl<'a> Follower<'a> {
         let mut backoff = Backoff::new(&self.shutdown, self.report, self.options.retry_limit());
         loop {
             match self.shutdown.guard(read()).await? {
-                Err(error) if error.downcast_ref().is_some_and(is_transient) => {
+                Err(error)
+                    if error
+                        .downcast_ref()
+                        .is_some_and(candor_client::Follower::is_transient) =>
+                {
                     backoff.wait(&format!("{error:#}"), Duration::ZERO).await?;
                 }
                 result => return result,
             }
         }
     }
-}
-
-fn is_transient(error: &Error) -> bool {
-    error.fault() == Fault::World || matches!(error, Error::Stale { .. })
 }

@@ -1,11 +1,10 @@
-//! Finds the verified tree at a position of the ledger, and checks a cursor against it.
+//! Finds the verified tree at a position of the ledger.
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, bail, ensure};
-use candor_client::{Client, Error, RangeItem, VerifiedCheckpoint};
+use anyhow::{Context as _, bail};
+use candor_client::{Client, RangeItem, VerifiedCheckpoint};
 use candor_ledger::export::check::Bound;
-use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{Frontier, leaf_hash};
@@ -75,40 +74,6 @@ pub(super) async fn skip_to(
         (cursor.tree, cursor.time) = tree_before(client, checkpoint, next).await?;
     }
     Ok(())
-}
-
-/// Fails unless the ledger begins with the entries that the cursor has passed. One check is
-/// enough, because the client accepts only checkpoints that extend this one.
-pub(super) async fn check(
-    client: &Client,
-    checkpoint: &Arc<VerifiedCheckpoint>,
-    cursor: &Cursor,
-) -> anyhow::Result<()> {
-    const REMEDY: &str = "It was restored from a backup, or rewritten. Keep the cursor and the \
-                          delivered lines as evidence; to feed this ledger anyway, name a new cursor";
-    let (passed, size) = (cursor.tree.size(), checkpoint.size());
-    if passed <= size {
-        let (tree, _) = tree_before(client, checkpoint, cursor.next()).await?;
-        ensure!(
-            tree == cursor.tree,
-            "the ledger's first {passed} entries are not those that the cursor has passed. {REMEDY}"
-        );
-        return Ok(());
-    }
-    // A node that merely lags forwards this request to the leader.
-    let head = Head::new(&cursor.origin, passed, cursor.tree.root());
-    let latest = Head::of(checkpoint.checkpoint());
-    match client.link_trees(&head, &latest).await {
-        Ok(_) => Err(Error::Stale {
-            seen: size,
-            problem: format!("the cursor is at entry {passed}"),
-        }
-        .into()),
-        Err(Error::Rejected { field: Some(_), .. } | Error::Unproven { .. }) => {
-            bail!("the ledger has {size} entries, but the cursor has passed {passed}. {REMEDY}")
-        }
-        Err(error) => Err(error.into()),
-    }
 }
 
 /// Returns the tree of the entries before `next`, and the time of the first readable entry from

@@ -3,10 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use candor_client::{Client, RangeItem, VerifiedCheckpoint};
+use candor_client::{Client, Diverged, RangeItem, VerifiedCheckpoint};
 use candor_ledger::entry::{Subject, reserved};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{Builder, Cover, IndexError};
@@ -23,10 +22,6 @@ const SUBJECT: &str = "index";
 /// A request gets a new run for an idle ledger only after this long, just to have a current date.
 const IDLE_REUSE_MS: u64 = 60_000;
 
-/// How long to wait for a node that lags behind the caller's checkpoint.
-const LAG_PAUSE: Duration = Duration::from_millis(100);
-const LAG_ATTEMPTS: u32 = 50;
-
 /// The condition for recording a run.
 #[derive(Clone, Copy)]
 pub(super) enum Freshness {
@@ -38,6 +33,7 @@ pub(super) enum Freshness {
 
 pub(super) struct Follower {
     pub(super) client: Client,
+    ledger: candor_client::Follower,
     directory: Directory,
     /// `None` before the first use and after an error, so that the files are opened again.
     builder: Mutex<Option<Builder>>,
@@ -55,6 +51,7 @@ impl Follower {
     ) -> anyhow::Result<Self> {
         let directory = Directory::open(dir);
         let follower = Self {
+            ledger: candor_client::Follower::new(client.clone()),
             client,
             directory: directory.with_context(|| format!("cannot open `{}`", dir.display()))?,
             builder: Mutex::new(None),
@@ -110,7 +107,7 @@ impl Follower {
             Freshness::Request(size) => size,
         };
         if builder.cover().size() < min_size {
-            let checkpoint = self.checkpoint(freshness).await?;
+            let checkpoint = self.checkpoint(builder.size(), freshness).await?;
             builder = self.read(builder, &checkpoint).await?;
             let until = builder.cover().runs().last().map(|run| run.until);
             let is_dated =
@@ -142,17 +139,27 @@ impl Follower {
         .await
     }
 
-    async fn checkpoint(&self, freshness: Freshness) -> anyhow::Result<Arc<VerifiedCheckpoint>> {
-        for _ in 0..LAG_ATTEMPTS {
-            let checkpoint = self.client.checkpoint(None).await?;
-            match freshness {
-                Freshness::Request(size) if checkpoint.size() < size => {
-                    tokio::time::sleep(LAG_PAUSE).await;
-                }
-                _ => return Ok(checkpoint),
-            }
+    async fn checkpoint(
+        &self,
+        indexed: TreeSize,
+        freshness: Freshness,
+    ) -> anyhow::Result<Arc<VerifiedCheckpoint>> {
+        let passed = match freshness {
+            Freshness::NewEntries => indexed,
+            Freshness::Request(size) => size.max(indexed),
+        };
+        match self
+            .ledger
+            .latest(passed, |warning| tracing::warn!("{warning}"))
+            .await?
+        {
+            Ok(checkpoint) => Ok(checkpoint),
+            Err(Diverged { sealed, .. }) if sealed < indexed => bail!(
+                "the ledger has {sealed} sealed entries, but the index has {indexed}; if the \
+                 ledger was restored from a backup, delete the index's directory"
+            ),
+            Err(_) => bail!("the nodes have not reached the checkpoint that the caller has seen"),
         }
-        bail!("the nodes have not reached the checkpoint that the caller has seen")
     }
 
     /// Feeds the builder the entries of a checkpoint, each verified against it.
@@ -161,21 +168,9 @@ impl Follower {
         mut builder: Builder,
         checkpoint: &Arc<VerifiedCheckpoint>,
     ) -> anyhow::Result<Builder> {
-        let last = checkpoint
-            .size()
-            .last()
-            .context("the checkpoint is empty")?;
         // The builder compares the entry that it has already, and so notices a restored ledger.
         let first = builder.size().last().unwrap_or(Seq(0));
-        if last < first {
-            bail!(
-                "the ledger has {} sealed entries, but the index has {}; if the ledger was \
-                 restored from a backup, delete the index's directory",
-                checkpoint.size(),
-                builder.size()
-            );
-        }
-        let mut range = self.client.range(first, last, Arc::clone(checkpoint))?;
+        let mut range = self.ledger.pages(first, u64::MAX, checkpoint);
         while let Some(page) = range.page().await? {
             let line = |item| match item {
                 RangeItem::Entry(line) => Ok(line),
