@@ -2,7 +2,6 @@
 //! concerned.
 
 use askama::Template;
-use askama::filters::{Html, escape};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use candor_ledger::entry::Subject;
@@ -10,6 +9,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{EvidenceError, EvidenceFile};
 use candor_report::timeline_html;
 
+use crate::response::report::ComplianceReport;
 use crate::response::story::Story;
 
 /// The reason why a timeline cannot be rendered.
@@ -22,6 +22,13 @@ pub enum PageError {
     /// The template failed to render.
     #[error(transparent)]
     Template(#[from] askama::Error),
+}
+
+#[derive(Template)]
+#[template(path = "article.html")]
+struct Article {
+    timeline: String,
+    verdict: Vec<Vec<String>>,
 }
 
 #[derive(Template)]
@@ -46,12 +53,13 @@ impl Story {
     /// Renders the timeline as an HTML fragment.
     ///
     /// # Errors
-    /// None at present.
+    /// [`PageError::Template`].
     pub fn article(&self) -> Result<String, PageError> {
-        let timeline = timeline_html(&self.timeline());
-        let verdict = self.verdict();
-        let Ok(verdict) = escape(verdict.trim(), Html);
-        Ok(format!("{timeline}<p class=\"verdict\">{verdict}</p>\n"))
+        let article = Article {
+            timeline: timeline_html(&self.timeline()),
+            verdict: ComplianceReport::of(self.trail.clone()).verdict(),
+        };
+        Ok(article.render()?)
     }
 
     /// Renders the timeline as a self-contained HTML page with its evidence embedded.

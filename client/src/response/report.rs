@@ -167,9 +167,15 @@ impl ComplianceReport {
         )
     }
 
-    /// Writes the three properties of an audit trail (tamper-evident, independently verifiable,
-    /// complete), each with its own verdict.
     pub(crate) fn write_verdict(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "\nVerification summary:")?;
+        let mut statements = self.verdict().into_iter();
+        statements.try_for_each(|lines| writeln!(f, "  {}", lines.join("\n    ")))
+    }
+
+    /// Returns the three properties of an audit trail (tamper-evident, independently verifiable,
+    /// complete), each with its own verdict. A statement is split into lines that fit a terminal.
+    pub(crate) fn verdict(&self) -> Vec<Vec<String>> {
         let trail = &self.trail;
         let sealed = trail
             .entries
@@ -177,12 +183,9 @@ impl ComplianceReport {
             .filter(|event| event.path.is_some())
             .count();
         let all = trail.entries.len();
-        writeln!(f, "\nVerification summary:")?;
         let Some(checkpoint) = &trail.checkpoint else {
-            return writeln!(
-                f,
-                "  nothing is proved yet: no event is in a signed checkpoint."
-            );
+            let nothing = "nothing is proved yet: no event is in a signed checkpoint.";
+            return vec![vec![nothing.to_owned()]];
         };
         let nodes: Vec<_> = checkpoint
             .vouched()
@@ -206,32 +209,35 @@ impl ComplianceReport {
         } else {
             "with others withheld"
         };
-        writeln!(
-            f,
-            "  tamper-evident: {verdict}. {sealed} of {all} events are included, in this order and \
-             {gaps},\n    in the checkpoint of {} entries sealed at {}.",
-            checkpoint.size(),
-            checkpoint.sealed()
-        )?;
-        writeln!(
-            f,
-            "  independently verifiable: proved. Three signatures from unrelated algorithm \
-             families are valid\n    under the supplied trust policy; {nodes}; witnesses: {}.",
-            if checkpoint.witnessed().is_empty() {
-                "none".to_owned()
-            } else {
-                checkpoint.witnessed().join(", ")
-            }
-        )?;
-        for caveat in checkpoint.caveats() {
-            writeln!(f, "    Caveat: {caveat}.")?;
-        }
-        writeln!(f, "  {}.", trail.caveat())?;
-        writeln!(
-            f,
-            "  no log can prove that the output was correct, or that the caller described its \
-             model truthfully."
-        )
+        let (size, time) = (checkpoint.size(), checkpoint.sealed());
+        let tamper_evident = vec![
+            format!(
+                "tamper-evident: {verdict}. {sealed} of {all} events are included, in this order \
+                 and {gaps},"
+            ),
+            format!("in the checkpoint of {size} entries sealed at {time}."),
+        ];
+        let witnesses = match checkpoint.witnessed() {
+            [] => "none".to_owned(),
+            names => names.join(", "),
+        };
+        let signatures = "independently verifiable: proved. Three signatures from unrelated \
+            algorithm families are valid";
+        let mut verifiable = vec![
+            signatures.to_owned(),
+            format!("under the supplied trust policy; {nodes}; witnesses: {witnesses}."),
+        ];
+        let caveats = checkpoint.caveats().iter();
+        verifiable.extend(caveats.map(|caveat| format!("Caveat: {caveat}.")));
+        let limit = "no log can prove that the output was correct, or that the caller described \
+            its model truthfully.";
+        let complete = format!("{}.", trail.caveat());
+        vec![
+            tamper_evident,
+            verifiable,
+            vec![complete],
+            vec![limit.to_owned()],
+        ]
     }
 }
 
