@@ -9,9 +9,11 @@ use candor_ledger::text::{base64, parse_base64};
 use candor_ledger::tree::NodeHash;
 use serde::{Deserialize, Serialize};
 
-use crate::page::Layout;
 use crate::scope::Scope;
 use crate::{Failure, unreadable};
+
+/// The number of the layout of new reports.
+pub(crate) const LATEST_LAYOUT: u32 = 1;
 
 /// The maximum size of a report in bytes.
 pub const REPORT_LEN_MAX: usize = EVIDENCE_LEN_MAX;
@@ -180,7 +182,7 @@ impl Bundle {
     /// Starts a bundle without entries, on a checkpoint that covers the entry `last`.
     pub fn new(tenant: &str, scope: Scope, last: Seq, note: String) -> Self {
         Self {
-            layout: Layout::LATEST.number,
+            layout: LATEST_LAYOUT,
             tenant: tenant.to_owned(),
             scope,
             last: last.0,

@@ -22,7 +22,8 @@ Reports that were sent out must verify for good, so a released layout cannot cha
 wording, markup or judging rules:
 1. Move each function that you change, as it was, into `client/report/src/page/layout1`, and call it \
 there. Code that you do not change can stay shared.
-2. Add a layout to `Layout::ALL` and make it `Layout::LATEST`, unless the latest is not released yet.
+2. Add a layout to `Layout::ALL` and make it `Layout::LATEST` and `LATEST_LAYOUT`, unless the latest
+   is not released yet.
 3. Store new reports as `client/report/reports/layout-N-*.html`. Never edit a stored one.
 4. If an old report can now be judged differently, make `verify` say so in a caveat.";
 

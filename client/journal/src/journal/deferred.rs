@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use candor_ledger::time::Micros;
 
-use super::writer::Operation;
+use super::operation::Operation;
 use crate::file::{Event, decode, now};
 use crate::record::PendingRecord;
 

@@ -12,6 +12,7 @@
 //! the outcomes of the calls in flight. An outcome that the disk refuses anyway waits in memory.
 
 mod deferred;
+mod operation;
 mod replay;
 #[cfg(test)]
 mod tests;
@@ -28,8 +29,9 @@ use std::thread::JoinHandle;
 use candor_storage::file::{self, create_private_directory, sync_parent};
 use tokio::sync::{Notify, oneshot};
 
+use self::operation::Operation;
 use self::replay::{LEGACY_SEGMENT, Replay, segment_path};
-use self::writer::{Job, Operation, State, Writer};
+use self::writer::{Job, State, Writer};
 use crate::dead_letter::DeadLetters;
 use crate::file::{Event, FIRST_INGEST_NUMBER, compact, preserve_damaged};
 use crate::record::PendingRecord;

@@ -13,6 +13,7 @@ use candor_storage::file::sync_parent;
 use tokio::sync::{Notify, oneshot};
 
 use super::deferred::{Deferred, SPLIT_AFTER, split};
+use super::operation::Operation;
 use super::replay::{Replay, segment_path};
 use crate::disk::{self, Reserve, has_room};
 use crate::file::{Event, FILE_MODE, Size, len_of};
@@ -72,35 +73,6 @@ pub(super) struct Job {
     pub(super) operation: Operation,
     /// Receives the call's number, or else 0, once the write is durable.
     pub(super) done: oneshot::Sender<io::Result<u64>>,
-}
-
-/// A requested write. Callers encode their own lines if they can, because this thread is serial.
-pub(super) enum Operation {
-    /// Uses up a number only if the write succeeds, which keeps the numbering free of gaps.
-    Begin(String),
-    End(u64, Vec<u8>),
-    /// Lines, and their count.
-    Ingest(Vec<u8>, usize),
-    /// Keeps an outcome in memory until the disk takes it.
-    Defer(u64, Vec<u8>),
-    /// Starts a new segment.
-    Seal,
-    /// Ends the calls whose outcome is on a damaged line.
-    Repair,
-}
-
-impl Operation {
-    /// Whether the journal may refuse it, because nothing has happened yet that needs a record.
-    fn is_new_work(&self) -> bool {
-        matches!(self, Self::Begin(_) | Self::Ingest(..))
-    }
-
-    fn encoded_len(&self) -> u64 {
-        match self {
-            Self::End(_, lines) | Self::Ingest(lines, _) => len_of(lines),
-            _ => 0,
-        }
-    }
 }
 
 pub(super) struct Writer {

@@ -7,7 +7,7 @@ use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::verify::Finding;
 use candor_records::timeline::Timeline;
 
-use crate::bundle::Bundle;
+use crate::bundle::{Bundle, LATEST_LAYOUT};
 use crate::cases::Selection;
 use crate::entries::Entries;
 
@@ -33,6 +33,8 @@ const LAYOUT_1: Layout = Layout {
     render: layout1::render,
     limits: layout1::limits,
 };
+
+const _: () = assert!(Layout::LATEST.number == LATEST_LAYOUT);
 
 impl Layout {
     pub(crate) const ALL: [Self; 1] = [LAYOUT_1];

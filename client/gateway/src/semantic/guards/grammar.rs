@@ -13,75 +13,8 @@
 use std::collections::BTreeSet;
 
 use super::content;
-use super::words::{Word, is_in};
-
-/// Function words that can take each other's place in a sentence.
-#[derive(PartialEq)]
-struct Class {
-    /// The words, in groups of equal meaning that commas separate. A word may be in several.
-    groups: &'static str,
-    /// True if a word belongs to the content word after it, and not to the whole sentence.
-    is_local: bool,
-}
-
-const AUXILIARIES: Class = Class {
-    groups: "am is are,was were,do does,did has have,had,will shall,would,can could,can may,\
-        may might,should ought,should shall,must",
-    is_local: false,
-};
-
-const QUESTIONS: Class = Class {
-    groups: "what which,how,when,where,why,who whom,whose,whether",
-    is_local: false,
-};
-
-const NEGATIONS: Class = Class {
-    groups: "no non none not,never,nobody,nothing,neither nor,unable,without",
-    is_local: true,
-};
-
-const PREPOSITIONS: Class = Class {
-    groups: "to into onto,to toward towards,from,in inside within,on onto upon,at,for,\
-        of,with using,by using,about,as,off,out outside,up,down,over above,under below,before,after,since,\
-        until till,during,between,through via,against,per,than,near,except",
-    is_local: true,
-};
-
-const PRONOUNS: Class = Class {
-    groups: "i me my mine myself,we us our ours,you your yours yourself,he him his,she her hers,\
-        they them their theirs,it its this these,it that those,there",
-    is_local: true,
-};
-
-const QUANTIFIERS: Class = Class {
-    groups: "all every each,any,some,both,either,many much,few,more,most,less fewer,least,only",
-    is_local: true,
-};
-
-const CONJUNCTIONS: Class = Class {
-    groups: "and,or,but,if,unless,because,so,while,although though",
-    is_local: true,
-};
-
-/// A verb that often adds nothing, as in "get declined".
-const GET: Class = Class {
-    groups: "get gets getting,got",
-    is_local: false,
-};
-
-const CLASSES: [Class; 8] = [
-    GET,
-    AUXILIARIES,
-    QUESTIONS,
-    NEGATIONS,
-    PREPOSITIONS,
-    PRONOUNS,
-    QUANTIFIERS,
-    CONJUNCTIONS,
-];
-
-/// Function words that are never compared.
-const IGNORED: &str = "^ a an the be been being";
+use super::lexicon::{CLASSES, Class, NEGATIONS, PREPOSITIONS, QUANTIFIERS, is_in};
+use super::words::Word;
 
 /// Function words that a prompt implies if it has no other of their class.
 const IMPLIED: &str = "am is are do does what which how of i me my it that there";
@@ -106,14 +39,6 @@ struct Mark<'a> {
     place: usize,
     /// The stem of the next content word, and how often it occurred before.
     head: Option<(&'a str, usize)>,
-}
-
-pub(super) fn is_function_word(word: &str) -> bool {
-    is_in(IGNORED, word) || CLASSES.iter().any(|class| class.has(word))
-}
-
-pub(super) fn is_auxiliary(word: &str) -> bool {
-    AUXILIARIES.has(word)
 }
 
 pub(super) fn is_negated(words: &[Word]) -> bool {
@@ -178,10 +103,6 @@ impl Class {
             }
             Overlap::Little => false,
         }
-    }
-
-    fn has(&self, word: &str) -> bool {
-        self.groups.split(',').any(|group| is_in(group, word))
     }
 
     fn marks<'a>(&self, words: &'a [Word]) -> Vec<Mark<'a>> {

@@ -2,6 +2,7 @@
 //! responses. A wrong refusal costs only a call to the model.
 
 mod grammar;
+mod lexicon;
 #[cfg(test)]
 mod tests;
 mod words;

@@ -4,7 +4,7 @@
 //! notation, so a symbol needs no entry in a list to be compared.
 
 use super::content;
-use super::grammar::{is_auxiliary, is_function_word};
+use super::lexicon::{is_auxiliary, is_function_word, is_in};
 
 /// Numbers in words. `one` is left out because it is usually a pronoun.
 const NUMBERS: &str = "zero two three four five six seven eight nine ten eleven twelve thirteen \
@@ -139,11 +139,6 @@ impl Word {
         let stem = stems.find(|stem| self.is_content && stem.len() >= 3);
         stem.unwrap_or(&self.text)
     }
-}
-
-/// Checks whether a list of words, separated by spaces, has this one.
-pub(super) fn is_in(list: &str, word: &str) -> bool {
-    list.split(' ').any(|listed| listed == word)
 }
 
 /// Removes the quotes and marks around a word. Returns the word, and the marks after it.

@@ -1,0 +1,32 @@
+//! The writes that callers request of the writer thread.
+
+use crate::file::len_of;
+
+/// A requested write. Callers encode their own lines if they can, because the writer is serial.
+pub(super) enum Operation {
+    /// Uses up a number only if the write succeeds, which keeps the numbering free of gaps.
+    Begin(String),
+    End(u64, Vec<u8>),
+    /// Lines, and their count.
+    Ingest(Vec<u8>, usize),
+    /// Keeps an outcome in memory until the disk takes it.
+    Defer(u64, Vec<u8>),
+    /// Starts a new segment.
+    Seal,
+    /// Ends the calls whose outcome is on a damaged line.
+    Repair,
+}
+
+impl Operation {
+    /// Whether the journal may refuse it, because nothing has happened yet that needs a record.
+    pub(super) fn is_new_work(&self) -> bool {
+        matches!(self, Self::Begin(_) | Self::Ingest(..))
+    }
+
+    pub(super) fn encoded_len(&self) -> u64 {
+        match self {
+            Self::End(_, lines) | Self::Ingest(lines, _) => len_of(lines),
+            _ => 0,
+        }
+    }
+}
