@@ -6,7 +6,7 @@ use candor_ledger::evidence::{Claim, Evidence, EvidenceBuilder, EvidenceFile};
 use candor_ledger::head::Head;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::text::parse_base64;
-use candor_ledger::verify::Outcome;
+use candor_ledger::verify::{Fault, Finding, Outcome};
 use serde_json::Value;
 
 use super::kind::Kind;
@@ -18,9 +18,9 @@ use crate::verify::CheckedEvidence;
 
 const EVIDENCE_LINK: &str = "href=\"data:application/json;base64,";
 
-pub(super) const PAGE_NOT_VERIFIED: &str = "only the evidence inside this page is verified, NOT the \
-     page's text, which anyone could have edited: rely on the entries printed here, or ask for a \
-     report, whose text is verified too";
+const PAGE_NOT_VERIFIED: &str = "the evidence inside this page is proved, but the page's text cannot \
+     be checked, and anyone could have edited it: rely on the entries printed here, verify the \
+     evidence file that the page links to, or ask for a report, whose text is verified too";
 
 /// Restates a receipt as evidence with the one claim that its entry is in the ledger.
 pub(super) fn of_receipt(text: &str) -> Result<EvidenceFile, Box<dyn std::error::Error>> {
@@ -53,13 +53,20 @@ pub(super) fn of_page(page: &str) -> Result<EvidenceFile, Box<dyn std::error::Er
 /// Prints the verdict after the entries that it proves, and returns the exit status.
 pub(super) fn print(
     (kind, evidence): (Kind, &Evidence),
-    checked: &CheckedEvidence,
+    mut checked: CheckedEvidence,
     trust: &TrustSummary,
     output: Output,
 ) -> u8 {
-    let outcome = checked.report.outcome;
+    let is_proved = checked.report.outcome == Outcome::Proved;
+    if is_proved && kind == Kind::Timeline {
+        // People read the text, so genuine evidence under an edited text must not pass.
+        let (fault, code) = (Fault::NotUnderstood, "text-not-verified");
+        let finding = Finding::new(fault, code, "the page", PAGE_NOT_VERIFIED);
+        checked.report.findings.push(finding);
+        checked.report.outcome = Outcome::CouldNotCheck;
+    }
     let entries = evidence.entries.iter();
-    let entries = entries.filter(|_| outcome == Outcome::Proved);
+    let entries = entries.filter(|_| is_proved);
     let entries = entries.filter_map(|it| Some((Entry::parse(it.line.as_bytes()).ok()?, &it.line)));
     let entries = entries.filter(|(entry, _)| entry.subject.to_string() == evidence.subject);
     read::print(&match output {
@@ -78,7 +85,7 @@ pub(super) fn print(
             page.text + &checked.to_text(trust)
         }
     });
-    outcome.exit_code()
+    checked.report.outcome.exit_code()
 }
 
 fn describe(entry: &Entry, page: &mut TextReport) {

@@ -189,13 +189,12 @@ impl Check {
         let mut checked = CheckedEvidence::new(&file, &self.request.args, policy, self.output)?;
         let report = &mut checked.report;
         report.caveats.extend(unpinned.and_then(|it| it.caveat));
-        report.caveats.extend(match kind {
-            Kind::Receipt => verdict::advice(&report.findings),
-            _ => Some(embedded::PAGE_NOT_VERIFIED.to_owned()),
-        });
+        if kind == Kind::Receipt {
+            report.caveats.extend(verdict::advice(&report.findings));
+        }
         report.caveats.extend(caveat);
         let (file, trust) = ((kind, &file.evidence), &self.trust);
-        Ok(embedded::print(file, &checked, trust, self.output))
+        Ok(embedded::print(file, checked, trust, self.output))
     }
 
     /// Judges a watcher's or a client's proof. It never succeeds: a valid one shows tampering.
@@ -236,9 +235,6 @@ impl Check {
         if self.output == Output::Text {
             let mut page = TextReport::default();
             page.line("file", kind);
-            if kind == Kind::Timeline {
-                page.line("warning", embedded::PAGE_NOT_VERIFIED);
-            }
             read::print(&page.text);
         }
         // The verifier of exports reports this itself.

@@ -139,6 +139,13 @@ async fn a_decision_is_shown_by_its_id_and_proved_to_outsiders() {
         .unwrap();
     fs::write(root.join("page.json"), evidence).unwrap();
     assert_contains(&verify_evidence(root, "page.json"), &["4 records valid"]);
+
+    // Genuine evidence inside a page does not vouch for the page's text.
+    fs::write(root.join("edited.html"), page.replace("overrode", "upheld")).unwrap();
+    let edited = command(root, "verify edited.html");
+    let text = output_text(&edited);
+    assert_eq!(edited.status.code(), Some(3), "{text}");
+    assert_contains(&text, &["text-not-verified", "record.add decision:loan-17"]);
 }
 
 /// Covers each step's inputs, its policy and its outcome.
