@@ -1,6 +1,5 @@
 //! `candor anchor`: gives the ledger's state to parties outside the operator, off the commit path.
 
-use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -8,8 +7,8 @@ use anyhow::Context as _;
 use candor_services::anchor::{self, EXAMPLE};
 use clap::{Args, Subcommand};
 use serde_json::json;
-use tracing_subscriber::EnvFilter;
 
+use crate::common::log::start_log;
 use crate::common::output::{Output, write_data};
 use crate::common::session::{Connection, block_on};
 
@@ -88,13 +87,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
 }
 
 fn serve(args: &Arguments) -> anyhow::Result<()> {
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_target(false)
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(std::io::stderr)
-        .init();
+    start_log();
     block_on(async {
         let stop = candor_runtime::stop_signal()?;
         anchor::run_file(&args.config, args.once, stop).await

@@ -141,6 +141,7 @@ impl Reporter for Terminal {
             .with_env_filter(EnvFilter::new("candor_services=info"))
             .with_ansi(false)
             .with_writer(file)
+            .log_internal_errors(false)
             .init();
     }
 }

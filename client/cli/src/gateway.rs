@@ -7,9 +7,9 @@ use anyhow::Context as _;
 use candor_gateway::{CacheMode, EXAMPLE, Journal, Settings};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
-use tracing_subscriber::EnvFilter;
 
 use crate::common::error::Usage;
+use crate::common::log::start_log;
 use crate::common::output::{Lines, Output, write_data};
 use crate::common::session::block_on;
 
@@ -107,11 +107,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     } else {
         "http"
     };
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr);
-    log.init();
+    start_log();
     block_on(async {
         let stop = candor_runtime::stop_signal()?;
         let ready =

@@ -62,7 +62,8 @@ impl Listener {
     ) -> impl Future<Output = ()> {
         // Reports a renewed certificate that cannot be used. It fails only if a log already exists.
         let log = tracing_subscriber::fmt().with_env_filter("candor_runtime=warn");
-        drop(log.with_ansi(false).with_writer(std::io::stderr).try_init());
+        let log = log.with_ansi(false).log_internal_errors(false);
+        drop(log.with_writer(std::io::stderr).try_init());
         let mut app = pages.route("/livez", get(async || "ok\n"));
         if self.tls.is_some() {
             app = app.layer(map_request(mark_as_https));

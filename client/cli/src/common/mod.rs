@@ -3,6 +3,8 @@
 pub(crate) mod anchors;
 pub(crate) mod entry_status;
 pub(crate) mod error;
+#[cfg(feature = "server")]
+pub(crate) mod log;
 pub(crate) mod output;
 pub(crate) mod point_in_time;
 pub(crate) mod session;
