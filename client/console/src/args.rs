@@ -187,9 +187,9 @@ pub(crate) struct QueryArgs {
     /// The query's memory limit, in MiB.
     #[arg(long, default_value_t = 1_024)]
     pub(crate) memory: usize,
-    /// The query's timeout, in seconds.
-    #[arg(long, default_value_t = 60)]
-    pub(crate) timeout: u64,
+    /// The query's timeout, such as `90s` or `5m`. A bare number is in seconds.
+    #[arg(long, default_value = "60", value_parser = candor_runtime::duration::parse_or_seconds)]
+    pub(crate) timeout: std::time::Duration,
 }
 
 fn parse_param(text: &str) -> Result<(String, String), String> {

@@ -336,7 +336,7 @@ async fn run_query(
     replica.refresh().await?;
     let limits = Limits {
         memory_bytes: args.memory << 20,
-        time: Duration::from_secs(args.timeout),
+        time: args.timeout,
     };
     let snapshot = replica.snapshot()?;
     let tenant = (!args.all_tenants).then(|| replica.client.tenant());

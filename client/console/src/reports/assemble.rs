@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use candor_client::{AnchorOptions, AuditTrail, Client, Error, RangeItem};
@@ -214,7 +213,7 @@ impl Assembler<'_> {
         if matches!(bundle.completeness, Completeness::Index { .. })
             && !client.stored_heads(1).await?.is_empty()
         {
-            options.wait = Some(Duration::from_secs(self.args.wait()));
+            options.wait = Some(self.args.wait());
         }
         let waited = client.outside_proofs(checkpoint, &changes, shown.clone(), &options);
         let proofs = match waited.await {

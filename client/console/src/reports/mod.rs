@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use candor_client::Client;
@@ -46,7 +47,7 @@ const CASES: SavedQuery = SavedQuery {
 const NEWEST_CASES: usize = 1_000;
 
 /// Three rounds of heads at the anchor's default interval.
-const WAIT_SECONDS: u64 = 180;
+const DEFAULT_WAIT: Duration = Duration::from_mins(3);
 
 /// The number of requests in flight.
 const CONCURRENT_FETCHES: usize = 8;
@@ -95,9 +96,10 @@ pub(crate) struct ReportArgs {
     /// Include something that a report on a person leaves out by default (repeatable).
     #[arg(long, value_enum, value_name = "WHAT", requires = "person")]
     pub(crate) disclose: Vec<Disclosure>,
-    /// How long to wait for a checker to cosign the proof of completeness. The default is 180.
-    #[arg(long, value_name = "SECONDS")]
-    wait: Option<u64>,
+    /// How long to wait for a checker to cosign the proof of completeness. The default is `3m`. A
+    /// bare number is in seconds.
+    #[arg(long, value_name = "DURATION", value_parser = candor_runtime::duration::parse_or_seconds)]
+    wait: Option<Duration>,
 }
 
 /// A part of a report on a person that tells something about other people.
@@ -239,8 +241,8 @@ impl ReportArgs {
         })
     }
 
-    fn wait(&self) -> u64 {
-        self.wait.unwrap_or(WAIT_SECONDS)
+    fn wait(&self) -> Duration {
+        self.wait.unwrap_or(DEFAULT_WAIT)
     }
 
     /// Assembles the most that fits: everything, all cases without the proof, or the newest cases.

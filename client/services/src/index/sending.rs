@@ -21,7 +21,7 @@ const PART_LEN: usize = 64 << 10;
 const PART_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The time in which it must take all of them. The SDK gives up after as long.
-const RESPONSE_TIMEOUT: Duration = Duration::from_mins(5);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_mins(5);
 
 type Part = Result<Frame<Bytes>, Status>;
 

@@ -7,6 +7,7 @@
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use candor_client::Error;
 use candor_client::index_wire::{
@@ -33,6 +34,9 @@ const REQUEST_LEN_MAX: usize = 64 << 10;
 /// Bounds the memory of proofs, each of which takes up to 15 MiB for names, and 150 MiB for groups.
 static PROOFS: Semaphore = Semaphore::const_new(4);
 
+/// The age from which a connection takes no new requests.
+const CONNECTION_AGE_MAX: Duration = Duration::from_mins(2);
+
 /// A permit of [`PROOFS`], as an extension of the response that it is for.
 #[derive(Clone)]
 struct Permit {
@@ -58,7 +62,10 @@ pub(super) async fn serve(follower: Arc<Follower>, incoming: Incoming) {
             })
         }
     });
-    let server = tonic::transport::Server::builder();
+    // No other timeout of the server runs before a connection's first bytes. Clients reconnect.
+    let server = tonic::transport::Server::builder()
+        .max_connection_age(CONNECTION_AGE_MAX)
+        .max_connection_age_grace(sending::RESPONSE_TIMEOUT);
     if let Err(error) = server.serve_with_incoming(route, incoming).await {
         tracing::error!(%error, "the index service has stopped");
     }

@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 
 use super::content;
-use super::lexicon::{CLASSES, Class, NEGATIONS, PREPOSITIONS, QUANTIFIERS, is_in};
+use super::lexicon::{CLASSES, Class, NEGATIONS, PREPOSITIONS, QUANTIFIERS, is_auxiliary, is_in};
 use super::words::Word;
 
 /// Function words that a prompt implies if it has no other of their class.
