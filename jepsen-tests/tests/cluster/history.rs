@@ -1,5 +1,6 @@
 //! Queries a real node for one result's past states, after it has gone through its entire
 //! lifecycle.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::time::Duration;
 
