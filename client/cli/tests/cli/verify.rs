@@ -85,7 +85,6 @@ async fn every_file_of_a_cluster_is_recognised_and_no_altered_one_passes() {
         ("attestation", "attests: proved"),
         ("evidence", "an evidence file"),
         ("renewed", "an evidence file"),
-        ("page", "NOT the page's text"),
         ("checkpoint", "a checkpoint"),
         ("feed", "0 are skipped"),
         ("later-feed", "unchanged and in order"),
@@ -97,6 +96,8 @@ async fn every_file_of_a_cluster_is_recognised_and_no_altered_one_passes() {
         expect(dir, file, 0, part);
         expect(dir, &format!("{file} --trust other"), 4, "POLICY NOT MET");
     }
+    expect(dir, "page", 3, "text-not-verified");
+    expect(dir, "page --trust other", 4, "POLICY NOT MET");
     saved_files_verify_or_name_the_cause(dir);
     altered_files_fail(dir);
     requests_and_policies_are_never_ignored(dir);
@@ -106,7 +107,10 @@ fn saved_files_verify_or_name_the_cause(dir: &Path) {
     for file in ["receipt", "evidence", "page", "checkpoint", "feed"] {
         for change in HARMLESS {
             edit(dir, file, change);
-            expect(dir, "copy", 0, "PROVED");
+            match file {
+                "page" => expect(dir, "copy", 3, "the evidence inside this page is proved"),
+                _ => expect(dir, "copy", 0, "PROVED"),
+            }
         }
         let text = format!("\u{feff}{}", fs::read_to_string(dir.join(file)).unwrap());
         let utf_16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
