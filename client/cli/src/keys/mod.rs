@@ -98,7 +98,10 @@ pub(crate) enum Purpose {
 }
 
 /// Runs `candor keys`.
-#[cfg_attr(not(feature = "server"), expect(unused_variables))]
+#[cfg_attr(
+    not(feature = "server"),
+    expect(unused_variables, reason = "only the commands of servers use it")
+)]
 pub(crate) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> {
     match command {
         Command::Generate {
