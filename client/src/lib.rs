@@ -120,6 +120,7 @@ pub use request::fields::{
 pub use request::finish_reason::{finish_reason, is_truncated};
 pub use request::inference::{HARDWARE_UNDISCLOSED, prompt_hash};
 pub use request::item::SetItem;
+pub use request::key_ring::KeyRing;
 pub use request::options::{ChangeOptions, GetOptions, Metadata, Moment, SetOptions, WaitFor};
 pub use request::parameters::{ParameterValue, Parameters};
 pub use request::privacy::{OpenError, TenantKey, TenantKeyError};

@@ -6,6 +6,7 @@ pub(crate) mod finish_reason;
 pub(crate) mod inference;
 pub(crate) mod item;
 pub(crate) mod json;
+pub(crate) mod key_ring;
 pub(crate) mod options;
 pub(crate) mod parameters;
 pub(crate) mod privacy;

@@ -16,6 +16,7 @@ pub mod legacy;
 mod lifecycle;
 pub mod mandate;
 mod mapping;
+pub mod names;
 mod number;
 mod personal;
 pub mod privacy;

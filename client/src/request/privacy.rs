@@ -12,8 +12,9 @@ use aes_siv::KeyInit as _;
 use aes_siv::siv::Aes256Siv;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use candor_ledger::digest::{DigestAlgorithm, TaggedDigest};
+use candor_ledger::digest::{DigestAlgorithm, TaggedDigest, sha3_256};
 use candor_ledger::entry::SemanticMatch;
+use candor_ledger::entry::tenant::ENCRYPTED_MEDIA_TYPE as MEDIA_TYPE;
 use candor_ledger::fingerprint::{ExactFields, FieldError, FingerprintFields, ResultOnlyFields};
 use hkdf::SimpleHkdf;
 use hmac::{Mac as _, SimpleHmac};
@@ -26,14 +27,14 @@ use crate::request::parameters::Parameters;
 /// First line of a key file.
 const HEADER: &str = "candor-tenant-key v1";
 
+/// First line of an auditor's key file.
+const AUDITOR_HEADER: &str = "candor-auditor-key v1";
+
 /// Prefix of the `info` of every derived key.
 const DERIVATION: &str = "candor.tenant-key.v1/";
 
 /// Associated data of every ciphertext.
 const VALUE: &[u8] = b"candor.value.v1";
-
-/// The media type that the ledger records for an encrypted value. The key id is appended.
-const MEDIA_TYPE: &str = "application/vnd.candor.aes-siv; key=";
 
 /// A tenant's secret, from which its pseudonyms and ciphertexts are derived.
 ///
@@ -41,10 +42,16 @@ const MEDIA_TYPE: &str = "application/vnd.candor.aes-siv; key=";
 /// cache starts cold. Anyone who has it can test guesses about prompts, so give it only to the
 /// programs that call models, never to the nodes.
 pub struct TenantKey {
-    tenant: String,
     secret: Zeroizing<[u8; 32]>,
-    digest: Zeroizing<[u8; 32]>,
     value: Zeroizing<[u8; 64]>,
+    pseudonyms: AuditorKey,
+}
+
+/// The part of a tenant key that computes pseudonyms. The rest cannot be derived from it.
+#[derive(Clone)]
+pub(crate) struct AuditorKey {
+    tenant: String,
+    digest: Zeroizing<[u8; 32]>,
     id: [u8; 4],
 }
 
@@ -117,9 +124,9 @@ impl TenantKey {
     /// Returns the three lines of the key file.
     pub fn to_secret_text(&self) -> Zeroizing<String> {
         // Allocate once: growing the string would leave copies of the secret in memory.
-        let capacity = HEADER.len() + self.tenant.len() + 64;
+        let capacity = HEADER.len() + self.tenant().len() + 64;
         let mut text = Zeroizing::new(String::with_capacity(capacity));
-        for part in [HEADER, "\ntenant ", &self.tenant, "\nsecret "] {
+        for part in [HEADER, "\ntenant ", self.tenant(), "\nsecret "] {
             text.push_str(part);
         }
         BASE64_STANDARD.encode_string(self.secret.as_slice(), &mut text);
@@ -129,29 +136,18 @@ impl TenantKey {
 
     /// The tenant that owns this key. A client of another tenant rejects it.
     pub fn tenant(&self) -> &str {
-        &self.tenant
+        self.pseudonyms.tenant()
     }
 
     /// The key id used in media types: 8 hex digits that reveal nothing about the key.
     pub fn id(&self) -> String {
-        hex::encode(self.id)
+        self.pseudonyms.id()
     }
 
     /// Computes the pseudonym of a digest in the given field. An existing pseudonym is returned
     /// unchanged.
     pub fn pseudonym(&self, field: &str, digest: TaggedDigest) -> TaggedDigest {
-        if digest.algorithm == DigestAlgorithm::HmacSha3_256 {
-            return digest;
-        }
-        let mut mac = SimpleHmac::<Sha3_256>::new_from_slice(self.digest.as_slice())
-            .expect("invariant: HMAC takes keys of any length");
-        for part in [field, "\n", &digest.to_string()] {
-            mac.update(part.as_bytes());
-        }
-        TaggedDigest {
-            algorithm: DigestAlgorithm::HmacSha3_256,
-            bytes: mac.finalize().into_bytes().into(),
-        }
+        self.pseudonyms.pseudonym(field, digest)
     }
 
     /// Replaces each digest in the fields with a pseudonym: the prompt, the system prompt, and
@@ -222,6 +218,10 @@ impl TenantKey {
         read().ok_or(OpenError::Forged)
     }
 
+    pub(crate) fn for_auditor(&self) -> &AuditorKey {
+        &self.pseudonyms
+    }
+
     pub(crate) fn conceal_match(&self, semantic: SemanticMatch) -> SemanticMatch {
         SemanticMatch {
             // Use the canonical prompt's field name, so that identical prompts get identical
@@ -245,15 +245,18 @@ impl TenantKey {
             return Err(TenantKeyError::Tenant(tenant.to_owned()));
         }
         let mut key = Self {
-            tenant: tenant.to_owned(),
-            digest: Zeroizing::new([0; 32]),
             value: Zeroizing::new([0; 64]),
-            id: [0; 4],
+            pseudonyms: AuditorKey {
+                tenant: tenant.to_owned(),
+                digest: Zeroizing::new([0; 32]),
+                id: [0; 4],
+            },
             secret,
         };
-        derive(&key.secret, "digest", tenant, key.digest.as_mut_slice());
+        let AuditorKey { digest, id, .. } = &mut key.pseudonyms;
+        derive(&key.secret, "digest", tenant, digest.as_mut_slice());
         derive(&key.secret, "value", tenant, key.value.as_mut_slice());
-        derive(&key.secret, "id", tenant, &mut key.id);
+        derive(&key.secret, "id", tenant, id);
         Ok(key)
     }
 
@@ -294,7 +297,77 @@ impl std::fmt::Debug for TenantKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let id = self.id();
         f.debug_struct("TenantKey")
-            .field("tenant", &self.tenant)
+            .field("tenant", &self.tenant())
+            .field("id", &id)
+            .finish_non_exhaustive()
+    }
+}
+
+impl AuditorKey {
+    /// Returns `None` unless the text is exactly what [`Self::to_secret_text`] writes.
+    pub(crate) fn parse_secret_text(text: &str) -> Option<Self> {
+        let rest = text
+            .strip_prefix(AUDITOR_HEADER)?
+            .strip_prefix("\ntenant ")?;
+        let (tenant, rest) = rest.split_once("\nsecret ")?;
+        let decoded = Zeroizing::new(BASE64_STANDARD.decode(rest.strip_suffix('\n')?).ok()?);
+        let (id, digest) = decoded.split_first_chunk()?;
+        Some(Self {
+            tenant: tenant.to_owned(),
+            digest: Zeroizing::new(digest.try_into().ok()?),
+            id: *id,
+        })
+    }
+
+    pub(crate) fn to_secret_text(&self) -> Zeroizing<String> {
+        let bytes = Zeroizing::new([&self.id, self.digest.as_slice()].concat());
+        let secret = Zeroizing::new(BASE64_STANDARD.encode(&*bytes));
+        let tenant = self.tenant();
+        let parts = [
+            AUDITOR_HEADER,
+            "\ntenant ",
+            tenant,
+            "\nsecret ",
+            &secret,
+            "\n",
+        ];
+        Zeroizing::new(parts.concat())
+    }
+
+    pub(crate) fn tenant(&self) -> &str {
+        &self.tenant
+    }
+
+    pub(crate) fn id(&self) -> String {
+        hex::encode(self.id)
+    }
+
+    pub(crate) fn pseudonym(&self, field: &str, digest: TaggedDigest) -> TaggedDigest {
+        if digest.algorithm == DigestAlgorithm::HmacSha3_256 {
+            return digest;
+        }
+        let mut mac = SimpleHmac::<Sha3_256>::new_from_slice(self.digest.as_slice())
+            .expect("invariant: HMAC takes keys of any length");
+        for part in [field, "\n", &digest.to_string()] {
+            mac.update(part.as_bytes());
+        }
+        TaggedDigest {
+            algorithm: DigestAlgorithm::HmacSha3_256,
+            bytes: mac.finalize().into_bytes().into(),
+        }
+    }
+
+    /// Computes the value by which the tenant's register recognises this key.
+    pub(crate) fn check(&self) -> TaggedDigest {
+        let id = TaggedDigest::sha3(sha3_256(self.id().as_bytes()));
+        self.pseudonym("key-check", id)
+    }
+}
+
+impl std::fmt::Debug for AuditorKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let id = self.id();
+        f.debug_struct("AuditorKey")
             .field("id", &id)
             .finish_non_exhaustive()
     }

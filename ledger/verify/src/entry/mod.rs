@@ -30,6 +30,7 @@ mod record;
 mod refusal;
 pub mod reserved;
 mod subject;
+pub mod tenant;
 mod write;
 
 pub use cache::{
