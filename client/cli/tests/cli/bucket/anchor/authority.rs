@@ -16,6 +16,10 @@ use rcgen::{
 
 use crate::common::{output_text, shell};
 
+/// Tests preload this themselves. The `faketime` program refuses to start if a process that once had
+/// its id was killed under the library, as the fault tests' nodes are. The loader expands `$LIB`.
+pub(super) const LIBFAKETIME: &str = "/usr/$LIB/faketime/libfaketimeMT.so.1";
+
 const NOTE: &[u8] = b"a checkpoint\n";
 const NONCE: u64 = u64::MAX - 1;
 /// The last byte of the object identifiers of two extended key usages.
@@ -69,7 +73,7 @@ impl Authority {
 
     /// Shifts its clock, as in `-30d`.
     pub(super) fn with_clock(mut self, shift: &str) -> Self {
-        self.program = format!("faketime -f {shift} openssl");
+        self.program = format!("LD_PRELOAD='{LIBFAKETIME}' FAKETIME={shift} openssl");
         self
     }
 

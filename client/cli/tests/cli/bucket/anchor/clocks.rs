@@ -8,7 +8,7 @@ use candor_ledger::entry::reserved;
 use candor_local::{Cluster, Setup};
 use candor_node::principal::Right;
 
-use super::authority::Authority;
+use super::authority::{Authority, LIBFAKETIME};
 use super::servers::{is_waived, wait_for_port, witness};
 use super::{PATHS, expect};
 use crate::common::{free_ports, output_text};
@@ -18,10 +18,11 @@ const AHEAD: &str = "ledger time is ahead";
 /// Runs `candor` with a shifted clock, and checks its exit status and a part of its output.
 #[track_caller]
 fn run(root: &Path, shift: &str, arguments: &str, status: i32, part: &str) {
-    let mut command = Command::new("faketime");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_candor"));
     command
-        .args(["-m", "-f", shift, env!("CARGO_BIN_EXE_candor")])
         .args(arguments.split(' '))
+        .env("LD_PRELOAD", LIBFAKETIME)
+        .env("FAKETIME", shift)
         .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
         .env("CANDOR_CONFIG", "as-reader.toml")
         .current_dir(root);
