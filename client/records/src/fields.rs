@@ -5,24 +5,8 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
+pub(crate) use crate::schemas::personal::PEOPLE;
 use crate::schemas::{COMMON, SCHEMAS};
-
-/// Words that name the person a decision is about, alone or before a word like `id`.
-pub(crate) const PEOPLE: [&str; 13] = [
-    "applicant",
-    "borrower",
-    "candidate",
-    "cardholder",
-    "claimant",
-    "customer",
-    "defendant",
-    "employee",
-    "member",
-    "patient",
-    "person",
-    "student",
-    "user",
-];
 
 /// A field's type, as far as mapping and privacy need it.
 #[derive(Clone, Debug, PartialEq, Eq)]

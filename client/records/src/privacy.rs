@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_schemas::personal::CONTENT_DIGESTS;
 use serde_json::{Map, Value};
 
 use crate::fields::{self, FieldType, snake_case};
@@ -53,16 +54,6 @@ const ACCOUNTABLE: [&str; 10] = [
     "reviewer",
     "second_reviewer",
     "tool",
-];
-
-/// Hashes of erasable data, with which a guess of that data could be confirmed.
-const CONTENT_DIGESTS: [&str; 6] = [
-    "args_hash",
-    "input_hash",
-    "output_hash",
-    "prompt_hash",
-    "result_hash",
-    "system_prompt_hash",
 ];
 
 /// How a field is stored.

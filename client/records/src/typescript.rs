@@ -40,7 +40,15 @@ const NAMES: [(&str, &str); 17] = [
 ];
 
 /// Fields that only Candor's own programs set.
-const INTERNAL: [&str; 5] = ["amended", "contents", "read_seq", "source_id", "source_seq"];
+const INTERNAL: [&str; 7] = [
+    "amended",
+    "candor_key",
+    "candor_persons",
+    "contents",
+    "read_seq",
+    "source_id",
+    "source_seq",
+];
 
 fn camel_case(name: &str) -> String {
     let capitalize = |word: &str| word[..1].to_uppercase() + &word[1..];

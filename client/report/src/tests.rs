@@ -31,9 +31,9 @@ there. Code that you do not change can stay shared.
 /// The stored reports have nearly every sentence, but no report can have every rule.
 const LAYOUT_1_SOURCES: [(&str, &str); 10] = [
     ("../ledger/verify/src/format/escape.rs", "3182c707b285"),
-    ("records/schemas/common-1.json", "d8ccff29b02a"),
-    ("records/schemas/decision-1.json", "c12c6a7f47fb"),
-    ("records/schemas/inference-1.json", "8a9031481086"),
+    ("../ledger/schemas/json/common-1.json", "2dc27fb5ba31"),
+    ("../ledger/schemas/json/decision-1.json", "c12c6a7f47fb"),
+    ("../ledger/schemas/json/inference-1.json", "8a9031481086"),
     ("records/src/lifecycle.rs", "d83c4249aa4b"),
     ("records/src/mandate", "d8d9d9391132"),
     ("records/src/timeline", "d31e96fbba07"),

@@ -22,9 +22,15 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("candor-verifier", &["candor-report", "candor-verify"]),
     (
         "candor-node",
-        &["candor-proto", "candor-ledger", "candor-storage"],
+        &[
+            "candor-proto",
+            "candor-ledger",
+            "candor-schemas",
+            "candor-storage",
+        ],
     ),
-    ("candor-records", &["candor-ledger"]),
+    ("candor-schemas", &[]),
+    ("candor-records", &["candor-ledger", "candor-schemas"]),
     ("candor-storage", &["candor-ledger"]),
     ("candor-runtime", &["candor-ledger"]),
     ("candor-index", &["candor-storage"]),

@@ -14,7 +14,7 @@ use crate::env::Env;
 pub const TENANT: &str = "_cluster";
 /// The kind of their records.
 pub const KIND: &str = "cluster_event";
-/// Their schema, in `client/records`.
+/// Their schema, in `ledger/schemas`.
 pub const SCHEMA: &str = "candor.cluster_event/1";
 /// The event that revokes a token on all nodes.
 pub const TOKEN_REVOKED: &str = "token_revoked";

@@ -113,7 +113,7 @@ impl Spool {
         runtime: Handle,
     ) -> Result<Self, SpoolError> {
         // Compile the schemas now. If a background thread did, a fork could interrupt it.
-        candor_records::check_text("decision", &candor_records::schema_of("decision"), "{}");
+        candor_records::compile_schemas();
         let destination = sha3_256(format!("{}\n{}", client.origin(), client.tenant()).as_bytes());
         let directory = Directory::create(path, &hex::encode(destination.split_at(8).0));
         let directory = directory.map_err(|error| SpoolError::Io {

@@ -1,19 +1,85 @@
 //! Validates records against the JSON Schema files.
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use jsonschema::json::JsonText;
 use jsonschema::{Registry, ValidationError, Validator};
 use serde_json::Value;
 
-use crate::schemas::{COMMON, SCHEMAS};
+use crate::files::{COMMON, SCHEMAS, TENANT};
 use crate::{Verdict, Violation};
 
 /// The base URI of the schemas' ids. Nothing is ever fetched from it.
 const BASE: &str = "https://candor.invalid/records/";
 
-static VALIDATORS: LazyLock<Validators> = LazyLock::new(Validators::compile);
+/// The validators of [`SCHEMAS`]. Each is compiled when it is first needed.
+static VALIDATORS: [OnceLock<Compiled>; SCHEMAS.len()] = [const { OnceLock::new() }; SCHEMAS.len()];
+static TENANT_VALIDATOR: LazyLock<Compiled> = LazyLock::new(|| Compiled::new("tenant", TENANT.1));
+
+/// The kinds that had no schema in the first release with records.
+const LATER_KINDS: [&str; 5] = [
+    "api_call",
+    "cluster_event",
+    "semantic_block",
+    "semantic_check",
+    "semantic_prompt",
+];
+
+/// The fields that got a narrower type after that release, each with its kind, or `None` for all.
+const LATER_FIELDS: [(Option<&str>, &str); 17] = [
+    (None, "gateway_caller"),
+    (Some("inference"), "category"),
+    (Some("inference"), "credential_pseudonym"),
+    (Some("inference"), "expected_checksum"),
+    (Some("inference"), "provider_request_id"),
+    (Some("inference"), "request_id"),
+    (Some("inference"), "requested_tool_count"),
+    (Some("inference"), "requested_tools"),
+    (Some("inference"), "semantic_encoder"),
+    (Some("inference"), "semantic_guards"),
+    (Some("inference"), "semantic_margin"),
+    (Some("inference"), "semantic_match"),
+    (Some("inference"), "semantic_result"),
+    (Some("inference"), "semantic_role"),
+    (Some("inference"), "semantic_threshold"),
+    (Some("inference"), "similarity"),
+    (Some("inference"), "user_pseudonym"),
+];
+
+/// Compiles the validators of all kinds now, instead of when each is first needed.
+pub fn compile_schemas() {
+    for (kind, _) in SCHEMAS {
+        find(kind, &crate::schema_of(kind));
+    }
+}
+
+/// Like [`check_text`], but also accepts what the SDK of 0.1.0 (rules 2) did. Kinds and fields that
+/// the schemas gained later were then the caller's own.
+pub fn check_as_first_released(kind: &str, schema: &str, record: &str) -> Verdict {
+    let verdict = check_text(kind, schema, record);
+    if !matches!(verdict, Verdict::Differs(_)) {
+        return verdict;
+    }
+    if LATER_KINDS.contains(&kind) && schema == crate::schema_of(kind) {
+        return Verdict::NotChecked;
+    }
+    let Ok(Value::Object(mut fields)) = serde_json::from_str(record) else {
+        return verdict;
+    };
+    for (of, name) in LATER_FIELDS {
+        // Under another name, it only has the constraints of a custom field.
+        if of.is_none_or(|of| of == kind)
+            && let Some(value) = fields.remove(name)
+        {
+            fields.entry(format!("{name} (custom)")).or_insert(value);
+        }
+    }
+    match check(kind, schema, &Value::Object(fields)) {
+        Verdict::Differs(_) => verdict,
+        accepted => accepted,
+    }
+}
 
 /// Validates a record against the schema that it names.
 pub fn check(kind: &str, schema: &str, record: &Value) -> Verdict {
@@ -22,14 +88,10 @@ pub fn check(kind: &str, schema: &str, record: &Value) -> Verdict {
 
 /// Like [`check`], but takes the record as JSON text.
 pub fn check_text(kind: &str, schema: &str, record: &str) -> Verdict {
-    let schema_kind = schema.strip_prefix("candor.");
-    let schema_kind = schema_kind.and_then(|schema| schema.strip_suffix("/1"));
-    let Some((schema_kind, validator)) =
-        schema_kind.and_then(|kind| VALIDATORS.by_kind.get_key_value(kind))
-    else {
+    let Some((schema_kind, compiled)) = find(kind, schema) else {
         return Verdict::NotChecked;
     };
-    if *schema_kind != kind {
+    if schema_kind != kind {
         let problem = format!("must be `{schema_kind}`, because the schema is `{schema}`");
         return Verdict::Differs(vec![Violation::new("kind", problem)]);
     }
@@ -39,12 +101,12 @@ pub fn check_text(kind: &str, schema: &str, record: &str) -> Verdict {
     };
     let record = document.root();
     // Fast path: checking validity is cheaper than collecting errors.
-    if validator.is_valid(record) {
+    if compiled.validator.is_valid(record) {
         return Verdict::Fits;
     }
     let mut violations: BTreeMap<String, (bool, String)> = BTreeMap::new();
-    for error in validator.iter_errors(record) {
-        let (field, problem, is_general) = VALIDATORS.describe(&error);
+    for error in compiled.validator.iter_errors(record) {
+        let (field, problem, is_general) = compiled.describe(&error);
         // Prefer a field's own constraint to the one that applies to all fields.
         if !is_general || !violations.contains_key(&field) {
             violations.insert(field, (is_general, problem));
@@ -61,36 +123,46 @@ pub fn check_text(kind: &str, schema: &str, record: &str) -> Verdict {
     )
 }
 
-struct Validators {
-    by_kind: BTreeMap<&'static str, Validator<JsonText>>,
+/// Returns a built-in schema's validator, with the kind that it is for.
+fn find(kind: &str, schema: &str) -> Option<(&'static str, &'static Compiled)> {
+    let name = schema.strip_prefix("candor.")?.strip_suffix("/1")?;
+    // The same name is the default schema of `tenant`, which callers may use as a kind of their own.
+    if name == "tenant" && kind == TENANT.0 {
+        return Some((TENANT.0, &TENANT_VALIDATOR));
+    }
+    let mut all = SCHEMAS.into_iter().zip(&VALIDATORS);
+    let ((kind, text), compiled) = all.find(|((kind, _), _)| *kind == name)?;
+    Some((kind, compiled.get_or_init(|| Compiled::new(kind, text))))
+}
+
+struct Compiled {
+    validator: Validator<JsonText>,
     /// The parsed schemas by URI, for looking up the description of a failed subschema.
     documents: BTreeMap<String, Value>,
 }
 
-impl Validators {
-    fn compile() -> Self {
-        let parse = |text| {
+impl Compiled {
+    fn new(name: &str, text: &str) -> Self {
+        let [common, schema] = [COMMON, text].map(|text| {
             serde_json::from_str::<Value>(text)
                 .expect("invariant: the embedded schemas are valid JSON")
-        };
-        let common = parse(COMMON);
+        });
         let registry = Registry::new().add(format!("{BASE}common-1.json"), common.clone());
         let registry = registry.and_then(jsonschema::RegistryBuilder::prepare);
         let registry = registry.expect("invariant: the shared definitions are a valid schema");
-        let mut documents = BTreeMap::from([(format!("{BASE}common-1.json"), common)]);
-        let mut by_kind = BTreeMap::new();
-        for (kind, text) in SCHEMAS {
-            let schema = parse(text);
-            let options = jsonschema::options_for::<JsonText>()
-                .with_registry(&registry)
-                .offline();
-            let check = options
-                .build(&schema)
-                .expect("invariant: the embedded schemas are valid");
-            by_kind.insert(kind, check);
-            documents.insert(format!("{BASE}{kind}-1.json"), schema);
+        let validator = jsonschema::options_for::<JsonText>()
+            .with_registry(&registry)
+            .offline()
+            .build(&schema)
+            .expect("invariant: the embedded schemas are valid");
+        let documents = BTreeMap::from([
+            (format!("{BASE}common-1.json"), common),
+            (format!("{BASE}{name}-1.json"), schema),
+        ]);
+        Self {
+            validator,
+            documents,
         }
-        Self { by_kind, documents }
     }
 
     /// Returns an error's field, its message, and whether the constraint applies to all fields.
@@ -205,6 +277,16 @@ mod tests {
                 "`person`: expected a pseudonym (the digest of a name",
             ),
             (
+                "candor_persons",
+                json!(["anna"]),
+                "`candor_persons.0`: expected a pseudonym",
+            ),
+            (
+                "candor_key",
+                json!("the old one"),
+                "`candor_key`: expected a key id",
+            ),
+            (
                 "occurred",
                 json!("yesterday"),
                 "`occurred`: expected a time in UTC",
@@ -246,6 +328,54 @@ mod tests {
         assert!(matches!(
             check("loan", "candor.decision/1", &loan()),
             Verdict::Differs(_)
+        ));
+    }
+
+    #[test]
+    fn every_schema_compiles_and_rejects_an_empty_record() {
+        for (kind, _) in SCHEMAS {
+            assert!(violations(kind, &json!({}))[0].ends_with("is missing"));
+        }
+    }
+
+    #[test]
+    fn the_schema_of_the_register_applies_only_to_its_reserved_kind() {
+        let fits = |record| check(TENANT.0, "candor.tenant/1", &record) == Verdict::Fits;
+        let proof = format!("hmac-sha3-256:{}", "0f".repeat(32));
+        assert!(fits(json!({ "key": "0a1b2c3d", "check": proof })));
+        assert!(fits(json!({ "retire": "0a1b2c3d", "strict": true })));
+        for wrong in [json!({}), json!({ "key": "0a1b2c3d" }), json!({ "a": 1 })] {
+            assert!(!fits(wrong));
+        }
+        assert_eq!(violations("tenant", &json!({})), ["NotChecked"]);
+    }
+
+    #[test]
+    fn kinds_and_fields_that_were_once_custom_are_checked_as_they_were_then() {
+        let is_accepted = |kind, record: Value| {
+            let (schema, text) = (schema_of(kind), record.to_string());
+            assert!(matches!(
+                check_text(kind, &schema, &text),
+                Verdict::Differs(_)
+            ));
+            !matches!(
+                check_as_first_released(kind, &schema, &text),
+                Verdict::Differs(_)
+            )
+        };
+        assert!(is_accepted("api_call", json!({ "path": "/v1/files" })));
+        assert!(is_accepted(
+            "inference",
+            json!({ "model": "m", "request_id": 7 })
+        ));
+        assert!(!is_accepted(
+            "inference",
+            json!({ "model": "m", "request_id": "a\nb" })
+        ));
+        assert!(!is_accepted("inference", json!({ "request_id": 7 })));
+        assert!(!is_accepted(
+            "decision",
+            json!({ "model": "m", "category": 7 })
         ));
     }
 
