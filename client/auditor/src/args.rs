@@ -281,7 +281,7 @@ impl Trust {
 ///
 /// If the export is not proved, the exit status is that of `export` and nothing is judged.
 /// Otherwise it is 0 if every case is governed, 4 if one violates its approval, and 3 if the
-/// records do not settle it.
+/// records do not settle it or it is governed only as stated afterwards.
 #[derive(Debug, clap::Args)]
 pub struct MandatesArgs {
     #[command(flatten)]

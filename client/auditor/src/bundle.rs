@@ -3,7 +3,7 @@
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::Judgement;
-use candor_records::mandate::Answer;
+use candor_records::mandate::{Answer, Rating};
 use candor_report::{Bundle, CaseSummary, Expected, Verification, verify};
 use serde_json::{Value, json};
 
@@ -87,6 +87,8 @@ fn to_json(verified: &Verification, trust: &TrustSummary, records: &Records) -> 
             "decision": case.id,
             "entries": case.entries.iter().map(|entry| entry.seq.0).collect::<Vec<_>>(),
             "governed": case.governed.map(Answer::name),
+            "governed_today": case.rating.map(|rating| rating.answer().name()),
+            "as_stated": case.rating.is_some_and(Rating::is_as_stated),
         })
     };
     json!({

@@ -6,7 +6,7 @@ use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::export::check::ExportReport;
 use candor_ledger::ids::Seq;
-use candor_records::mandate::{Answer, Approvals, Finding, Judgement, judge};
+use candor_records::mandate::{Answer, Approvals, Finding, Judgement, Rating, judge};
 use serde_json::{Value, json};
 
 use crate::args::{MandatesArgs, Output};
@@ -42,19 +42,21 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
         tenants.clear();
     }
     let cases = judge_all(tenants, &export, &args.approvers);
-    let worst = cases.iter().map(|case| case.judgement.governed()).max();
+    let worst = cases.iter().map(|case| case.judgement.rating()).max();
     // Any entry that the export leaves out could be a withdrawal or a violation.
     let is_partial = export.from != Seq(0) || export.hidden > 0;
     let governed = match worst {
-        Some(worst) if worst == Answer::No || !is_partial => worst,
-        _ => Answer::NotEvidenced,
+        Some(worst) if worst == Rating::No || !is_partial => worst,
+        _ => Rating::NotEvidenced,
     };
     read::print(&match output {
         Output::Json => {
             let report = json!({
                 "report": "candor.audit.mandates.v1",
                 "export": report::export_json(&export, &outside, &id, &trust),
-                "governed": governed.name(),
+                "governed": governed.answer().name(),
+                "as_stated": governed.is_as_stated(),
+                "cases_as_stated": count_of(&cases, Rating::AsStated),
                 "partial": is_partial,
                 "cases": cases.iter().map(Case::to_json).collect::<Vec<_>>(),
             });
@@ -68,8 +70,8 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
     });
     Ok(match governed {
         _ if !is_proved => export.outcome.exit_code(),
-        Answer::Yes => 0,
-        Answer::No => VIOLATED,
+        Rating::Yes => 0,
+        Rating::No => VIOLATED,
         _ => COULD_NOT_CHECK,
     })
 }
@@ -115,7 +117,12 @@ fn judge_all(
     cases
 }
 
-fn text(cases: &[Case], governed: Answer, is_partial: bool) -> String {
+fn count_of(cases: &[Case], rating: Rating) -> usize {
+    let ratings = cases.iter().map(|case| case.judgement.rating());
+    ratings.filter(|one| *one == rating).count()
+}
+
+fn text(cases: &[Case], governed: Rating, is_partial: bool) -> String {
     let mut page = TextReport::default();
     page.gap();
     let mut open: Vec<(&Case, &Finding)> = Vec::new();
@@ -124,7 +131,7 @@ fn text(cases: &[Case], governed: Answer, is_partial: bool) -> String {
         let findings = findings.filter(|finding| finding.answer != Answer::Yes);
         open.extend(findings.map(|finding| (case, finding)));
     }
-    open.sort_by_key(|(_, finding)| (std::cmp::Reverse(finding.answer), finding.entry));
+    open.sort_by_key(|(_, finding)| (std::cmp::Reverse(finding.rating()), finding.entry));
     for (case, finding) in open.iter().take(LISTED_MAX) {
         let (id, question, answer) = (escaped(&case.id), finding.question, finding.answer);
         page.line("case", format_args!("{id}: {question} {answer}, {finding}"));
@@ -139,16 +146,14 @@ fn text(cases: &[Case], governed: Answer, is_partial: bool) -> String {
         let caveat = "the export leaves out entries, which could withdraw an approval";
         page.line("caveat", caveat);
     }
-    let [yes, open, no] = Answer::ALL.map(|answer| {
-        let own = cases
-            .iter()
-            .filter(|one| one.judgement.governed() == answer);
-        own.count()
-    });
+    let [yes, stated, open, no] = Rating::ALL.map(|rating| count_of(cases, rating));
     let all = count(cases.len().try_into().unwrap_or(u64::MAX), "case");
     page.line(
         "governed",
-        format_args!("{governed}. Of {all}: {yes} yes, {open} not evidenced, {no} no"),
+        format_args!(
+            "{governed}. Of {all}: {yes} yes, {stated} as stated afterwards, {open} not \
+             evidenced, {no} no"
+        ),
     );
     page.text
 }

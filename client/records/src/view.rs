@@ -1,13 +1,29 @@
 //! Read access to a record in the ledger: its fields, and when its event occurred.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::entry::{Body, Entry, RecordAdd};
 use candor_ledger::time::Micros;
 
-/// A record is late if the ledger received it more than a day after its event.
-const LATE_MICROS: u64 = 86_400 * 1_000_000;
+/// A record is late if the ledger received it more than this long after its event.
+pub(crate) const LATE_HOURS: u32 = 24;
+
+/// The time that a record may take to reach the ledger, and still meet a deadline.
+pub const SHIPPING_ALLOWANCE: Duration = Duration::from_mins(5);
+
+/// A revision of the judging rules and of the wording of timelines. Earlier ones stay, because a
+/// report is verified by the revision that it was made with.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Revision {
+    /// That of release 0.1.0, under which a stated time can meet a deadline.
+    V1,
+    /// The current one, under which a stated time never gives a "yes".
+    #[default]
+    V2,
+}
 
 /// A record together with its entry.
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +69,12 @@ impl<'e> Record<'e> {
 
     /// Returns whether the record reached the ledger more than a day after its event.
     pub fn is_late(self) -> bool {
-        self.entry.time.0 - self.occurred().0 > LATE_MICROS
+        self.delay() > Duration::from_hours(LATE_HOURS.into())
+    }
+
+    /// Returns how long after its event the record reached the ledger.
+    pub fn delay(self) -> Duration {
+        Duration::from_micros(self.entry.time.0 - self.occurred().0)
     }
 }
 

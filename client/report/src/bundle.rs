@@ -7,13 +7,14 @@ use candor_ledger::ids::Seq;
 use candor_ledger::index::{LEAF_LEN, Leaf, RunProof, Slice};
 use candor_ledger::text::{base64, parse_base64};
 use candor_ledger::tree::NodeHash;
+use candor_records::view::Revision;
 use serde::{Deserialize, Serialize};
 
 use crate::scope::Scope;
 use crate::{Failure, unreadable};
 
 /// The number of the layout of new reports.
-pub(crate) const LATEST_LAYOUT: u32 = 1;
+pub(crate) const LATEST_LAYOUT: u32 = 2;
 
 /// The maximum size of a report in bytes.
 pub const REPORT_LEN_MAX: usize = EVIDENCE_LEN_MAX;
@@ -209,6 +210,14 @@ impl Bundle {
              no report; if it has links to evidence files, save and verify those",
         )?;
         serde_json::from_str(data).map_err(|error| format!("invalid report data: {error}"))
+    }
+
+    /// Returns the revision of the rules and the wording; for an unknown layout, the current one.
+    pub(crate) fn revision(&self) -> Revision {
+        match self.layout {
+            1 => Revision::V1,
+            _ => Revision::V2,
+        }
     }
 
     /// Returns the bundle as JSON that cannot end the element around it.

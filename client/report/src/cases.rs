@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use candor_ledger::entry::{Body, Entry, Model, Subject};
+use candor_ledger::entry::{Body, Entry, Model, Subject, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, quoted};
-use candor_records::mandate::{Answer, Judgement};
-use candor_records::view::Record;
+use candor_records::mandate::{Judgement, Rating};
+use candor_records::view::{Record, Revision};
 
 use crate::Failure;
 use crate::bundle::Bundle;
@@ -77,6 +77,7 @@ impl<'b> Selection<'b> {
         let mut cases: BTreeMap<&str, Case<'_>> = BTreeMap::new();
         for entry in selection.own_entries() {
             match (&entry.subject, decision_of(entry)) {
+                _ if selection.is_register(entry) => {}
                 (Subject::Model(model), _) => {
                     selection.lifecycles.entry(model).or_default().push(entry);
                 }
@@ -102,15 +103,38 @@ impl<'b> Selection<'b> {
         entries.filter(move |entry| entry.tenant == bundle.tenant)
     }
 
+    /// The tenant's register is no case, and any report may carry it.
+    fn is_register(&self, entry: &Entry) -> bool {
+        self.bundle.revision() != Revision::V1 && tenant::is_register(entry)
+    }
+
     pub(crate) fn models(&self) -> BTreeSet<ModelName> {
         self.cases.iter().flat_map(Case::models).collect()
     }
 
     /// Returns the worst answer of all cases.
-    pub(crate) fn governed(&self) -> Answer {
-        let unknown = (self.bundle.withheld.older_cases > 0).then_some(Answer::NotEvidenced);
+    pub(crate) fn governed(&self) -> Rating {
+        let unknown = (self.bundle.withheld.older_cases > 0).then_some(Rating::NotEvidenced);
         let answers = self.cases.iter().filter_map(Case::governed).chain(unknown);
-        answers.max().unwrap_or(Answer::NotEvidenced)
+        answers.max().unwrap_or(Rating::NotEvidenced)
+    }
+
+    /// Returns the number of cases with this answer.
+    pub(crate) fn count(&self, rating: Rating) -> usize {
+        let answers = self.cases.iter().filter_map(Case::governed);
+        answers.filter(|it| *it == rating).count()
+    }
+
+    /// Returns the number of cases with a decision or call that was recorded in the period, and
+    /// that only a stated time keeps out of the report.
+    pub(crate) fn dated_elsewhere(&self) -> usize {
+        let is_within = |record: Record<'_>| {
+            (record.is("decision") || record.is("inference"))
+                && self.period.contains(&record.entry.time)
+        };
+        let others = self.other_cases.iter();
+        let others = others.filter(|_| self.bundle.scope.is_period());
+        others.filter(|case| case.records().any(is_within)).count()
     }
 
     /// Returns a finding for each case or model with a gap in its entries that is not accounted for.
@@ -143,6 +167,7 @@ impl<'b> Selection<'b> {
         let unrelated = entries.find(|entry| {
             let is_own = scope.person.as_ref().and_then(|_| scope.is_own(entry));
             entry.tenant == self.bundle.tenant
+                && !self.is_register(entry)
                 && !is_own.unwrap_or_else(|| related.contains(&entry.seq))
         });
         Some(unrelated.filter(|_| !scope.is_period())?.seq)
@@ -173,7 +198,7 @@ impl<'b> Selection<'b> {
 }
 
 impl<'b> Case<'b> {
-    fn records(&self) -> impl Iterator<Item = Record<'b>> {
+    pub(crate) fn records(&self) -> impl Iterator<Item = Record<'b>> {
         self.entries.iter().filter_map(|entry| Record::of(entry))
     }
 
@@ -188,12 +213,9 @@ impl<'b> Case<'b> {
     }
 
     /// Returns `None` if the case has nothing to judge.
-    pub(crate) fn governed(&self) -> Option<Answer> {
-        let withheld = self.has_withheld_approval.then_some(Answer::NotEvidenced);
-        self.judgement
-            .as_ref()
-            .map(Judgement::governed)
-            .or(withheld)
+    pub(crate) fn governed(&self) -> Option<Rating> {
+        let withheld = self.has_withheld_approval.then_some(Rating::NotEvidenced);
+        self.judgement.as_ref().map(Judgement::rating).or(withheld)
     }
 
     fn order(&self) -> Reverse<(Option<Micros>, Option<Seq>)> {

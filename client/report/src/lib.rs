@@ -14,6 +14,7 @@ mod bundle;
 mod cases;
 mod completeness;
 mod entries;
+mod judge;
 mod outline;
 mod page;
 mod scope;

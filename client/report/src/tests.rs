@@ -2,6 +2,7 @@
 //!
 //! The reports in `reports/` were made by version 0.1.0 from synthetic records. To keep them small,
 //! their attached evidence files were emptied; that version's auditor proves them as they are.
+//! Those of later layouts have the same entries and proofs.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "test")]
 
 use std::fs;
@@ -10,36 +11,41 @@ use std::path::{Path, PathBuf};
 use candor_ledger::outside::AuditOptions;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::Outcome;
+use candor_records::mandate::{Answer, Rating};
 use candor_records::timeline::Timeline;
 use serde_json::Value;
 
+use crate::bundle::LATEST_LAYOUT;
 use crate::entries::Entries;
-use crate::page::{Layout, id};
+use crate::page::id;
 use crate::{Bundle, Expected, Verification, timeline_html, verify};
 
 const WHAT_TO_DO: &str = "\
 Reports that were sent out must verify for good, so a released layout cannot change. For new \
 wording, markup or judging rules:
-1. Move each function that you change, as it was, into `client/report/src/page/layout1`, and call it \
-there. Code that you do not change can stay shared.
-2. Add a layout to `Layout::ALL` and make it `Layout::LATEST` and `LATEST_LAYOUT`, unless the latest
-   is not released yet.
-3. Store new reports as `client/report/reports/layout-N-*.html`. Never edit a stored one.
-4. If an old report can now be judged differently, make `verify` say so in a caveat.";
+1. If the latest layout is released, add a `Revision`, raise `LATEST_LAYOUT`, and map the one to the
+   other in `Bundle::revision`.
+2. Make the change depend on the revision, so that earlier ones give the same bytes as before.
+3. Store the latest layout's reports by running this test with UPDATE_EXPECT=1. Never edit those of a
+   released layout.";
+
+/// The last layout that a release has produced.
+const RELEASED_LAYOUT: u32 = 1;
 
 /// The code that decides the bytes of layout 1, below `client/`, with the digests of [`code_of`].
 /// The stored reports have nearly every sentence, but no report can have every rule.
-const LAYOUT_1_SOURCES: [(&str, &str); 10] = [
+const LAYOUT_1_SOURCES: [(&str, &str); 11] = [
     ("../ledger/verify/src/format/escape.rs", "3182c707b285"),
     ("../ledger/schemas/json/common-1.json", "2dc27fb5ba31"),
     ("../ledger/schemas/json/decision-1.json", "c12c6a7f47fb"),
     ("../ledger/schemas/json/inference-1.json", "8a9031481086"),
     ("records/src/lifecycle.rs", "d83c4249aa4b"),
-    ("records/src/mandate", "d8d9d9391132"),
-    ("records/src/timeline", "d31e96fbba07"),
-    ("records/src/view.rs", "9dd6718b5d5d"),
-    ("report/src/cases.rs", "a2a4e0242e31"),
-    ("report/src/page/layout1", "b4b39e5f1986"),
+    ("records/src/mandate", "e102ba351f7c"),
+    ("records/src/timeline", "3dfb5cf0a511"),
+    ("records/src/view.rs", "e334a3b0240a"),
+    ("report/src/cases.rs", "f617ca37f68d"),
+    ("report/src/judge.rs", "801b423b0d2a"),
+    ("report/src/page", "5c5b69dbd802"),
 ];
 
 fn path(relative: &str) -> PathBuf {
@@ -47,7 +53,15 @@ fn path(relative: &str) -> PathBuf {
 }
 
 fn stored(layout: u32, name: &str) -> String {
-    let text = fs::read_to_string(path(&format!("reports/layout-{layout}-{name}.html")));
+    let file = path(&format!("reports/layout-{layout}-{name}.html"));
+    if layout > RELEASED_LAYOUT && std::env::var_os("UPDATE_EXPECT").is_some() {
+        let mut bundle = Bundle::parse(&stored(RELEASED_LAYOUT, name)).unwrap();
+        bundle.layout = layout;
+        let page = bundle.render().unwrap();
+        fs::write(file, &page).unwrap();
+        return page;
+    }
+    let text = fs::read_to_string(file);
     // A checkout may have other line endings.
     text.unwrap().replace("\r\n", "\n")
 }
@@ -60,7 +74,7 @@ fn verified(page: &str) -> Verification {
 
 #[test]
 fn stored_reports_of_every_layout_verify() {
-    for Layout { number, .. } in Layout::ALL {
+    for number in 1..=LATEST_LAYOUT {
         for name in ["period", "person"] {
             let report = verified(&stored(number, name)).report;
             let findings: Vec<_> = report.findings.iter().map(ToString::to_string).collect();
@@ -71,6 +85,31 @@ fn stored_reports_of_every_layout_verify() {
             );
         }
     }
+}
+
+#[test]
+fn a_yes_that_rests_on_stated_times_is_not_passed_on_in_silence() {
+    let (old, new) = (stored(1, "period"), stored(2, "period"));
+    let (older, newer) = (verified(&old), verified(&new));
+    let ratings = |it: &Verification| it.cases.iter().map(|it| it.rating).collect::<Vec<_>>();
+    assert_eq!(ratings(&older), ratings(&newer));
+    let stated = newer.cases.iter().zip(&older.cases);
+    let stated: Vec<_> = stated
+        .filter(|(case, _)| case.rating == Some(Rating::AsStated))
+        .map(|(new, old)| (new.governed.unwrap(), old.governed.unwrap()))
+        .collect();
+    assert!(stated.contains(&(Answer::NotEvidenced, Answer::Yes)));
+
+    let counted = format!("{} as stated afterwards", stated.len());
+    assert!(older.report.caveats[0].contains(&counted), "{older:?}");
+    assert_eq!(older.outdated.as_ref(), older.report.caveats.first());
+    assert_eq!(newer.outdated, None);
+    assert!(newer.governed.unwrap().contains(&counted));
+
+    let (summary, _) = new.split_once("Approvals and mandates").unwrap();
+    assert!(summary.contains(&format!("As stated afterwards: {} case", stated.len())));
+    assert!(summary.contains(" imported later."));
+    assert!(new.contains("<b class=\"badge not_evidenced\">As stated afterwards</b>"));
 }
 
 #[test]
@@ -113,7 +152,9 @@ fn the_code_behind_layout_1_is_unchanged() {
 fn code_of(path: &Path) -> String {
     if path.is_dir() {
         let files = fs::read_dir(path).unwrap().map(|file| file.unwrap().path());
-        let mut files: Vec<_> = files.filter(|file| !file.ends_with("tests.rs")).collect();
+        let mut files: Vec<_> = files
+            .filter(|it| it.file_stem().unwrap() != "tests")
+            .collect();
         files.sort();
         return files.iter().map(|file| code_of(file)).collect();
     }
@@ -133,7 +174,7 @@ fn code_of(path: &Path) -> String {
 
 #[test]
 fn a_timeline_by_itself_has_the_markup_of_a_report_and_escapes_contents() {
-    let page = stored(Layout::LATEST.number, "period");
+    let page = stored(LATEST_LAYOUT, "period");
     let entries = Entries::of(&Bundle::parse(&page).unwrap()).unwrap();
     let of_case = |subject: &str| {
         let mut timeline = Timeline::default();

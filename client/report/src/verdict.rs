@@ -13,13 +13,14 @@ use candor_ledger::verify::{
     CheckpointVerdict, Fault, Finding, Judgement, NOT_AUDITED, Outcome, Report, Tests, Verdict,
     quoted, verify_checkpoint,
 };
-use candor_records::mandate::Answer;
+use candor_records::mandate::{Answer, Question, Rating};
 use candor_records::timeline::seconds;
+use candor_records::view::Revision;
 
-use crate::bundle::{Bundle, Completeness};
-use crate::cases::Selection;
+use crate::bundle::{Bundle, Completeness, LATEST_LAYOUT};
+use crate::cases::{Case, Selection};
 use crate::entries::{Entries, not_shown};
-use crate::page::Layout;
+use crate::judge::judged;
 use crate::scope::Expected;
 use crate::{Failure, completeness, page, unreadable};
 
@@ -42,6 +43,12 @@ pub struct Verification {
     pub not_proved: Vec<String>,
     /// The cases in scope. Rely on them only if the outcome is "proved".
     pub cases: Vec<CaseSummary>,
+    /// Whether the cases were governed, with the number of each answer. For a report with an older
+    /// layout, this is the answer of the current rules.
+    pub governed: Option<String>,
+    /// For a report with an older layout, how the current rules contradict its page. Show it beside
+    /// the outcome. It is also the first caveat.
+    pub outdated: Option<String>,
     /// The time up to which the report accounts for entries.
     pub as_of: Option<Micros>,
     /// The number of RFC 3161 tokens in the file.
@@ -56,8 +63,10 @@ pub struct CaseSummary {
     pub id: String,
     /// The entries about it.
     pub entries: Vec<Entry>,
-    /// Whether it was within what was approved; `None` if it has nothing to judge.
+    /// Whether it was within what was approved, as the page says; `None` if it has nothing to judge.
     pub governed: Option<Answer>,
+    /// The answer of the current rules, which can differ from that of an older layout.
+    pub rating: Option<Rating>,
 }
 
 /// Verifies a report. `bundle` is the result of [`Bundle::parse`] for `page`.
@@ -85,7 +94,14 @@ pub fn verify(
     let selection = entries.as_ref().map_err(Clone::clone);
     let selection = selection.and_then(|entries| Selection::of(bundle, entries));
     let selection = selection.map_err(|finding| findings.push(*finding)).ok();
-    let selection = selection.map(|it| Layout::of(bundle).judged(it));
+    let selection = selection.map(|it| judged(it, bundle.revision()));
+    let older = selection.as_ref();
+    let older = older.filter(|_| bundle.revision() != Revision::default());
+    let rejudged = older.and_then(|it| Selection::of(bundle, it.entries).ok());
+    let rejudged = rejudged.map(|it| judged(it, Revision::default()));
+    let both = selection.as_ref();
+    let both = both.map(|own| (own, rejudged.as_ref().unwrap_or(own)));
+    let outdated = both.and_then(|(own, current)| outdated(own, current));
     let data = bundle.to_json();
     if let Some(selection) = &selection {
         findings.extend(check_listed(selection).err().map(|finding| *finding));
@@ -110,9 +126,11 @@ pub fn verify(
     let selection = selection.as_ref();
     Ok(Verification {
         id: page::id(&data),
-        statements: selection.map_or_else(Vec::new, |it| statements(it, &tests)),
+        statements: both.map_or_else(Vec::new, |(own, current)| statements(own, current, &tests)),
         not_proved: selection.map_or_else(Vec::new, |it| not_proved(it, expected)),
-        cases: selection.map_or_else(Vec::new, summaries),
+        cases: both.map_or_else(Vec::new, |(own, current)| summaries(own, current)),
+        governed: both.map(|(_, current)| tally(current)),
+        outdated: outdated.clone(),
         as_of: selection.map(|selection| selection.as_of),
         timestamps: proofs.timestamps.len(),
         report: Report {
@@ -125,7 +143,7 @@ pub fn verify(
             claims: Vec::new(),
             tests,
             findings,
-            caveats: caveats(expected, &signed.outside),
+            caveats: [Vec::from_iter(outdated), caveats(expected, &signed.outside)].concat(),
         },
         outside: for_outcome(signed.outside, outcome),
     })
@@ -170,14 +188,14 @@ fn unrelated(seq: Seq) -> Finding {
 }
 
 fn compare_page(page: &str, selection: &Selection<'_>, data: &str) -> Option<Finding> {
-    let (layout, stated) = (Layout::of(selection.bundle), selection.bundle.layout);
-    if layout.number != stated {
+    let stated = selection.bundle.layout;
+    if !(1..=LATEST_LAYOUT).contains(&stated) {
         let problem = "this verifier cannot check the text of a page with this layout: use a \
              verifier that is at least as new as the report";
         let finding = Finding::new(Fault::NotUnderstood, "layout-unknown", "the page", problem);
-        return Some(finding.diff(layout.number, stated));
+        return Some(finding.diff(LATEST_LAYOUT, stated));
     }
-    let rendered = (layout.render)(selection, data);
+    let rendered = page::render(selection, data);
     if rendered == page {
         return None;
     }
@@ -302,30 +320,65 @@ fn complete(findings: &[Finding], vouched: Option<String>) -> Judgement {
     })
 }
 
-fn statements(selection: &Selection<'_>, tests: &Tests) -> Vec<(String, Judgement)> {
+/// Returns the answer about all cases, and how many have each.
+fn tally(selection: &Selection<'_>) -> String {
+    let counts = Rating::ALL.map(|rating| (selection.count(rating), rating.to_string()));
+    let counts = counts.map(|(count, name)| format!("{count} {}", name.to_lowercase()));
+    format!("{} ({})", selection.governed(), counts.join(", "))
+}
+
+/// Compares a report's answers with those of the current rules.
+fn outdated(own: &Selection<'_>, current: &Selection<'_>) -> Option<String> {
+    let pairs = own.cases.iter().zip(&current.cases);
+    let changed = pairs.filter(|(own, current)| answers(own) != answers(current));
+    let changed = Some(changed.count()).filter(|count| *count > 0)?;
+    Some(format!(
+        "the page was judged by older rules, which believed stated times; the current rules answer \
+         differently for {}, and give: Governed? {}",
+        page::count(changed, "case"),
+        tally(current)
+    ))
+}
+
+fn answers(case: &Case<'_>) -> Option<[Rating; Question::ALL.len()]> {
+    let judgement = case.judgement.as_ref()?;
+    Some(Question::ALL.map(|question| judgement.rating_of(question)))
+}
+
+fn statements(
+    selection: &Selection<'_>,
+    current: &Selection<'_>,
+    tests: &Tests,
+) -> Vec<(String, Judgement)> {
+    let mut answer = format!("they give: Governed? {}", selection.governed());
+    if current.governed() != selection.governed() {
+        answer = format!("{answer} by older rules, but today: {}", current.governed());
+    } else if let stated @ 1.. = current.count(Rating::AsStated) {
+        answer = format!(
+            "{answer}; as stated afterwards: {}",
+            page::count(stated, "case")
+        );
+    }
     let (bundle, count) = (selection.bundle, page::count(selection.cases.len(), "case"));
     let (tenant, as_of) = (quoted(&bundle.tenant), seconds(selection.as_of));
-    let judged = |test: &Judgement, reason: &str| match test.verdict {
+    let verdict = |test: &Judgement, reason: &str| match test.verdict {
         Verdict::Proved => Judgement::new(Verdict::Proved, reason),
         _ => Judgement::new(Verdict::NotProved, "see the findings"),
     };
     let mut statements = vec![
         (
             format!("tenant {tenant} has exactly {count} in this scope, as recorded up to {as_of}"),
-            judged(&tests.complete, &tests.complete.reasons.join("; ")),
+            verdict(&tests.complete, &tests.complete.reasons.join("; ")),
         ),
         (
             "the page's list, timelines, approvals and judgements follow from its entries".into(),
-            judged(
-                &tests.tamper_evident,
-                &format!("they give: Governed? {}", selection.governed()),
-            ),
+            verdict(&tests.tamper_evident, &answer),
         ),
     ];
     if bundle.scope.is_period() {
         statements.push((
             "no approval, withdrawal or evaluation of the models is missing".into(),
-            judged(&tests.complete, "the index lists no other"),
+            verdict(&tests.complete, "the index lists no other"),
         ));
     }
     statements
@@ -333,7 +386,7 @@ fn statements(selection: &Selection<'_>, tests: &Tests) -> Vec<(String, Judgemen
 
 fn not_proved(selection: &Selection<'_>, expected: &Expected) -> Vec<String> {
     let (bundle, asked) = (selection.bundle, &expected.index.names);
-    let mut items = (Layout::of(bundle).limits)(selection);
+    let mut items = page::limits(selection);
     if bundle.scope.pseudonym.is_some() && bundle.scope.names().iter().any(|it| !asked.contains(it))
     {
         items.push(
@@ -347,11 +400,13 @@ fn not_proved(selection: &Selection<'_>, expected: &Expected) -> Vec<String> {
     items
 }
 
-fn summaries(selection: &Selection<'_>) -> Vec<CaseSummary> {
-    let summaries = selection.cases.iter().map(|case| CaseSummary {
+fn summaries(own: &Selection<'_>, current: &Selection<'_>) -> Vec<CaseSummary> {
+    let pairs = own.cases.iter().zip(&current.cases);
+    let summaries = pairs.map(|(case, current)| CaseSummary {
         id: case.id.to_owned(),
         entries: case.entries.iter().copied().cloned().collect(),
-        governed: case.governed(),
+        governed: case.governed().map(Rating::answer),
+        rating: current.governed(),
     });
     summaries.collect()
 }

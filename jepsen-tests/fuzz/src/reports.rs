@@ -43,8 +43,9 @@ pub fn report_bundle(bytes: &[u8]) -> bool {
         assert_eq!(verified.cases.len(), genuine.cases.len());
         for (case, genuine) in verified.cases.iter().zip(&genuine.cases) {
             assert_eq!((&case.id, &case.entries), (&genuine.id, &genuine.entries));
-            // The list of approvers is the producer's statement, which the page shows.
-            assert!(case.governed == genuine.governed || bundle.approvers != original.approvers);
+            // The list of approvers is the producer's statement, which the page shows. Its
+            // choice of a layout changes the page's answer, but not that of the current rules.
+            assert!(case.rating == genuine.rating || bundle.approvers != original.approvers);
         }
     }
     true

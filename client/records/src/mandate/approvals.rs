@@ -8,7 +8,8 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 
 use super::judgement::Answer;
-use super::{Mandate, seconds};
+use super::reading::Reading;
+use super::{Mandate, is_not_after, seconds};
 use crate::json;
 use crate::view::Record;
 
@@ -16,8 +17,6 @@ const APPROVED: &str = "deployment_approved";
 
 /// The events that end an approval.
 const WITHDRAWALS: [&str; 2] = ["retired", "rollback"];
-
-const SECOND_MICROS: u64 = 1_000_000;
 
 /// The lifecycle events of one tenant's models.
 #[derive(Clone, Debug, Default)]
@@ -33,6 +32,9 @@ pub(super) struct Event {
     pub(super) actor: String,
     pub(super) artifact: Option<String>,
     pub(super) mandate: Option<Result<Mandate, String>>,
+    /// The time of the entry.
+    pub(super) recorded: Micros,
+    /// The time at which it occurred, as stated.
     time: Micros,
     name: String,
     /// Each metric that states whether it passed.
@@ -72,19 +74,27 @@ impl Approvals {
 
     /// Returns the latest mandate that preceded a decision, with the entry of its approval.
     pub fn mandate_of(&self, record: Record<'_>) -> Option<(Seq, &Mandate)> {
-        let approval = self.latest(record, record.text("category")).ok()?;
+        let approval = self.latest(record, record.text("category"), Reading::Timely);
+        let approval = approval.ok()?;
         Some((approval.seq, approval.terms()?))
     }
 
     /// Returns the latest approval for the category that preceded a use of a model, both in time
-    /// and in the ledger.
+    /// and in the ledger, unless the reading asks for only one of the two.
     pub(super) fn latest(
         &self,
         record: Record<'_>,
         category: Option<&str>,
+        reading: Reading,
     ) -> Result<&Event, Objection> {
         let approvals = || self.events(record).iter().filter(|e| e.name == APPROVED);
         let applicable = || approvals().filter(|event| event.covers(category));
+        if reading == Reading::Recorded {
+            let earlier = applicable().filter(|event| event.seq < record.entry.seq);
+            if let Some(approval) = earlier.max_by_key(|event| event.seq) {
+                return Ok(approval);
+            }
+        }
         let is_earlier = |event: &&Event| event.precedes(record);
         let mut earlier = applicable().filter(is_earlier);
         if let Some(approval) = earlier.rfind(|event| event.seq < record.entry.seq) {
@@ -92,14 +102,20 @@ impl Approvals {
         }
         if let Some(backdated) = applicable().rfind(is_earlier) {
             let reason = "the approval states an earlier time, but was recorded afterwards";
-            return Err(backdated.objection(Answer::NotEvidenced, reason.to_owned()));
+            let answer = match reading {
+                _ if reading.believes(record) => return Ok(backdated),
+                Reading::V1 => Answer::NotEvidenced,
+                _ => self.answer_if_absent(),
+            };
+            return Err(backdated.objection(answer, reason.to_owned()));
         }
         let (answer, model) = (self.answer_if_absent(), model_of(record));
         if let Some(later) = applicable().next() {
             let reason = format!("{model} was approved afterwards, {}", seconds(later.time));
             return Err(later.objection(answer, reason));
         }
-        Err(match (approvals().next_back(), category) {
+        let other = approvals().rfind(|event| event.can_speak_for(record, reading));
+        Err(match (other, category) {
             (Some(other), Some(category)) => {
                 let reason = format!("{model} is not approved for the category `{category}`");
                 other.objection(answer, reason)
@@ -108,26 +124,48 @@ impl Approvals {
                 let reason = format!("{model} is approved by category, and the record names none");
                 other.objection(Answer::NotEvidenced, reason)
             }
-            (None, _) => self.without_approval(record),
+            (None, _) => self.without_approval(record, reading),
         })
     }
 
     /// Returns the reasons why an earlier approval was not in force: its end, a withdrawal, or a
     /// failed evaluation.
-    pub(super) fn objections(&self, record: Record<'_>, approval: &Event) -> Vec<Objection> {
+    pub(super) fn objections(
+        &self,
+        record: Record<'_>,
+        approval: &Event,
+        reading: Reading,
+    ) -> Vec<Objection> {
         let (mut objections, mut metrics) = (Vec::new(), BTreeMap::new());
+        let by_ledger = reading == Reading::Recorded;
+        let time = if by_ledger {
+            record.entry.time
+        } else {
+            record.occurred()
+        };
         let until = approval.terms().and_then(|mandate| mandate.until);
-        if let Some(until) = until.filter(|until| *until < record.occurred()) {
+        if let Some(until) = until.filter(|until| *until < time) {
             let reason = format!("the approval had ended, {}", seconds(until));
             objections.push(approval.objection(Answer::No, reason));
         }
-        for event in self.events(record).iter().filter(|e| e.precedes(record)) {
-            if WITHDRAWALS.contains(&event.name.as_str()) && event.order() > approval.order() {
+        let mut events: Vec<_> = self.events(record).iter().collect();
+        if by_ledger {
+            events.retain(|event| event.seq < record.entry.seq);
+            events.sort_by_key(|event| event.seq);
+        } else {
+            events.retain(|event| event.precedes(record));
+        }
+        let mut is_after_approval = false;
+        for event in events {
+            is_after_approval |= event.seq == approval.seq;
+            if is_after_approval && WITHDRAWALS.contains(&event.name.as_str()) {
                 let (name, time) = (&event.name, seconds(event.time));
                 let reason = format!("the approval was withdrawn by `{name}`, {time}");
                 objections.push(event.objection(Answer::No, reason));
             }
+            let can_pass = event.can_speak_for(record, reading);
             let results = event.evaluations.iter();
+            let results = results.filter(|(_, passed)| can_pass || !passed);
             metrics.extend(results.map(|(metric, passed)| (metric, (*passed, event))));
         }
         for (metric, (_, event)) in metrics.into_iter().filter(|(_, (passed, _))| !passed) {
@@ -137,11 +175,16 @@ impl Approvals {
         objections
     }
 
-    fn without_approval(&self, record: Record<'_>) -> Objection {
-        let versions = record.text("model").map(|name| self.models.get(name));
-        let (answer, reason) = match (versions, record.text("model_version")) {
+    fn without_approval(&self, record: Record<'_>, reading: Reading) -> Objection {
+        let is_known = |name| {
+            let versions = self.models.get(name).into_iter();
+            let mut events = versions.flat_map(BTreeMap::values).flatten();
+            events.any(|event| event.can_speak_for(record, reading))
+        };
+        let known = record.text("model").map(is_known);
+        let (answer, reason) = match (known, record.text("model_version")) {
             (None, _) => (Answer::NotEvidenced, "the record names no model".to_owned()),
-            (Some(Some(_)), None) => (
+            (Some(true), None) => (
                 Answer::NotEvidenced,
                 format!("the record names no version of {}", model_of(record)),
             ),
@@ -190,6 +233,7 @@ impl Event {
             actor: entry.actor.clone(),
             artifact: record.text("artifact").map(str::to_owned),
             mandate: mandate.map(|terms| Mandate::parse(&json::from_canonical(terms).into())),
+            recorded: entry.time,
             time: record.occurred(),
             name: record.text("event")?.to_owned(),
             evaluations: evaluations.filter_map(evaluation).collect(),
@@ -210,12 +254,20 @@ impl Event {
         own.is_none() || own == category
     }
 
-    /// Many systems report whole seconds. Within that second, the ledger's order decides.
+    /// Returns whether the ledger had the event before the use occurred.
+    pub(super) fn is_recorded_before(&self, record: Record<'_>) -> bool {
+        self.seq < record.entry.seq && is_not_after(self.recorded, record.occurred())
+    }
+
+    /// An event that was recorded after a use can count against it, but as a rule not for it.
+    fn can_speak_for(&self, record: Record<'_>, reading: Reading) -> bool {
+        self.seq < record.entry.seq || reading == Reading::V1 || reading.believes(record)
+    }
+
+    /// Compares the stated times. Where they are the same, the ledger's order decides.
     fn precedes(&self, record: Record<'_>) -> bool {
         let time = record.occurred();
-        let is_same_second =
-            time.0.is_multiple_of(SECOND_MICROS) && time.as_seconds() == self.time.as_seconds();
-        self.time < time || ((self.time == time || is_same_second) && self.seq < record.entry.seq)
+        self.time < time || (is_not_after(self.time, time) && self.seq < record.entry.seq)
     }
 
     fn objection(&self, answer: Answer, reason: String) -> Objection {

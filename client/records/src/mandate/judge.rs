@@ -1,21 +1,23 @@
 //! Judges a case against the approvals of its models.
 
-use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::canonical::Value;
-use candor_ledger::entry::{Body, Entry};
+use candor_ledger::entry::{Body, Entry, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 
-use super::approvals::{Approvals, Event, model_of};
+use super::approvals::{Approvals, model_of};
+use super::due::{Due, is_in_order};
 use super::judgement::Answer::{No, NotEvidenced, Yes};
 use super::judgement::Question::{Approved, Authorised, Reconstructable, Usual, WithinBounds};
-use super::judgement::{Answer, Finding, Judgement, Question};
+use super::judgement::{Answer, Finding, Judgement, Question, Rating};
+use super::reading::Reading;
+use super::uses::{Use, guardrails, mandates, uses};
 use super::{Bound, Mandate, seconds};
 use crate::fields;
 use crate::privacy::ERASABLE_FIELDS_ROLE;
-use crate::view::{Record, value_text};
+use crate::view::{Record, Revision, value_text};
 
 /// The guardrail verdicts and policy outcomes that need no mandate to count as a pass.
 const PASSED: [&str; 10] = [
@@ -48,8 +50,6 @@ const FAILED: [&str; 11] = [
 
 const POLICY_OUTCOME: &str = "policy.outcome";
 
-const HOUR_MILLIS: u64 = 3_600_000;
-
 /// Judges every decision and model call of a case.
 ///
 /// `case` has the entries about one decision id, and `approvers` lists the actors whose approvals
@@ -61,111 +61,115 @@ pub fn judge(
     approvers: &[String],
     as_of: Micros,
 ) -> Judgement {
+    judge_under(Revision::default(), case, approvals, approvers, as_of)
+}
+
+/// Like [`judge`], under the rules of a given revision. Only the verification of a report needs one
+/// that is not the current.
+pub fn judge_under(
+    revision: Revision,
+    case: &[&Entry],
+    approvals: &Approvals,
+    approvers: &[String],
+    as_of: Micros,
+) -> Judgement {
     let records: Vec<_> = case.iter().filter_map(|entry| Record::of(entry)).collect();
-    let uses = uses(&records, approvals);
-    let mut judge = Judge {
-        case,
-        records: &records,
-        as_of,
-        findings: Vec::new(),
-        answered: BTreeSet::new(),
+    let read = |reading| {
+        let judge = Judge {
+            case,
+            records: &records,
+            as_of,
+            reading,
+            findings: Vec::new(),
+            answered: BTreeSet::new(),
+        };
+        judge.run(approvals, approvers)
     };
-    let mandates = uses.iter().filter_map(|used| used.approval?.terms());
-    let bounds: Vec<_> = mandates.flat_map(|mandate| &mandate.bounds).collect();
-    for record in &records {
-        judge.recorded_checks(*record, &bounds);
-    }
-    for used in &uses {
-        judge.approved(used, approvals);
-        if !used.is_step {
-            judge.authorised(used, approvers);
-            judge.against_mandate(used);
+    let mut findings = match revision {
+        Revision::V1 => read(Reading::V1),
+        Revision::V2 => {
+            let mut findings = read(Reading::Stated);
+            // Without a late record, that reading has believed nothing.
+            if records.iter().any(|record| record.is_late()) {
+                add_doubts(&mut findings, read(Reading::Timely), false);
+            }
+            add_doubts(&mut findings, read(Reading::Recorded), true);
+            findings
         }
-    }
-    let mut findings = judge.findings;
+    };
     findings.sort_by(|one, other| key(one).cmp(&key(other)));
     findings.dedup();
     Judgement { findings }
+}
+
+/// Replaces each "yes" that a stricter reading does not confirm with "as stated afterwards". With
+/// `note_violations`, an open answer also gets the violations of that reading as a remark.
+fn add_doubts(findings: &mut Vec<Finding>, stricter: Vec<Finding>, note_violations: bool) {
+    let place = |one: &Finding| (one.question, one.entry);
+    let mut worst = BTreeMap::new();
+    for one in &*findings {
+        let rating = worst.entry(place(one)).or_insert(Rating::Yes);
+        *rating = one.rating().max(*rating);
+    }
+    let mut doubted = BTreeSet::new();
+    for mut doubt in stricter.into_iter().filter(|one| one.answer != Yes) {
+        let stated = worst.get(&place(&doubt)).copied().unwrap_or(Rating::Yes);
+        let is_remark = note_violations && stated == Rating::NotEvidenced && doubt.answer == No;
+        if (stated != Rating::Yes && !is_remark) || !doubted.insert(place(&doubt)) {
+            continue;
+        }
+        if !doubt.is_as_stated() {
+            doubt.answer = NotEvidenced;
+            doubt.reason.insert_str(0, "by the ledger alone, ");
+            doubt.deadline = None;
+            if !is_remark {
+                doubt.set_as_stated();
+            }
+        }
+        findings.push(doubt);
+    }
+    findings.retain(|one| one.answer != Yes || !doubted.contains(&place(one)));
 }
 
 fn key(finding: &Finding) -> (Question, Seq, &str) {
     (finding.question, finding.entry, &finding.reason)
 }
 
-/// A decision or a model call.
-struct Use<'a> {
-    record: Record<'a>,
-    /// For a decision, the case's calls to its model. They supply the values that it lacks.
-    calls: Vec<Record<'a>>,
-    /// Whether this is one of the calls of a decision, which is judged in its place.
-    is_step: bool,
-    category: Option<&'a str>,
-    approval: Option<&'a Event>,
-}
-
+/// One reading of a case.
 struct Judge<'a> {
     case: &'a [&'a Entry],
     records: &'a [Record<'a>],
     as_of: Micros,
+    reading: Reading,
     findings: Vec<Finding>,
     answered: BTreeSet<(Question, Seq)>,
 }
 
-fn uses<'a>(records: &[Record<'a>], approvals: &'a Approvals) -> Vec<Use<'a>> {
-    let of_kind = |kind: &'static str| records.iter().copied().filter(move |one| one.is(kind));
-    let model = |record: Record<'a>| (record.text("model"), record.text("model_version"));
-    let decisions: Vec<_> = of_kind("decision").collect();
-    let all = decisions.iter().copied().chain(of_kind("inference"));
-    all.map(|record| {
-        let is_call = record.is("inference");
-        let mut category = record.text("category");
-        let mut calls = Vec::new();
-        if is_call {
-            category = category.or_else(|| decisions.iter().find_map(|one| one.text("category")));
-        } else {
-            calls.extend(of_kind("inference").filter(|call| model(*call) == model(record)));
+impl<'a> Judge<'a> {
+    fn run(mut self, approvals: &'a Approvals, approvers: &[String]) -> Vec<Finding> {
+        let uses = uses(self.records, approvals, self.reading);
+        let mandates = mandates(&uses);
+        let judged = uses.iter().filter(|used| !used.is_step);
+        let judged: BTreeMap<_, _> = judged.map(|used| (used.record.entry.seq, used)).collect();
+        for record in self.records {
+            let seq = record.entry.seq;
+            // A use is held to its own mandate, and the other records to those of the case.
+            let own = judged.get(&seq).filter(|_| self.reading != Reading::V1);
+            let of_case = mandates.iter().copied().filter(|(from, _)| *from <= seq);
+            let terms = own.map_or_else(|| of_case.collect(), |used| Vec::from_iter(used.terms()));
+            let bounds: Vec<_> = terms.iter().flat_map(|(_, one)| &one.bounds).collect();
+            self.recorded_checks(*record, &bounds);
         }
-        Use {
-            record,
-            calls,
-            is_step: is_call && decisions.iter().any(|one| model(*one) == model(record)),
-            category,
-            approval: approvals.latest(record, category).ok(),
+        for used in &uses {
+            self.approved(used, approvals);
+            if !used.is_step {
+                self.authorised(used, approvers);
+                self.against_mandate(used);
+            }
         }
-    })
-    .collect()
-}
-
-impl<'a> Use<'a> {
-    fn values(&self, path: &str) -> Vec<Cow<'a, str>> {
-        if let Some(value) = self.record.field(path) {
-            return vec![value_text(value)];
-        }
-        let values = self.calls.iter().filter_map(|call| call.field(path));
-        values.map(value_text).collect()
+        self.findings
     }
 
-    fn verdicts(&self, guardrail: &str) -> Vec<Cow<'a, str>> {
-        let records = self.calls.iter().chain([&self.record]);
-        let checks = records.flat_map(|record| guardrails(*record));
-        let own = checks.filter(|(name, _)| *name == guardrail);
-        own.map(|(_, verdict)| verdict).collect()
-    }
-}
-
-/// Returns the name and verdict of each guardrail of a record.
-fn guardrails(record: Record<'_>) -> impl Iterator<Item = (&str, Cow<'_, str>)> {
-    let checks = record.field("guardrails").and_then(Value::as_array);
-    checks.unwrap_or_default().iter().filter_map(|check| {
-        let check = check.as_object()?;
-        Some((
-            check.get("name")?.as_str()?,
-            value_text(check.get("verdict")?),
-        ))
-    })
-}
-
-impl Judge<'_> {
     fn add(
         &mut self,
         question: Question,
@@ -174,22 +178,37 @@ impl Judge<'_> {
         cites: &[Seq],
         reason: impl Into<String>,
     ) {
-        self.answered.insert((question, record.entry.seq));
-        self.findings.push(Finding {
-            question,
-            answer,
-            entry: record.entry.seq,
-            cites: cites.to_vec(),
-            reason: reason.into(),
-            deadline: None,
-        });
+        self.push(Finding::new(question, answer, record, cites, reason.into()));
     }
 
-    /// Answers "yes", unless there is another finding on this question and record.
-    fn conclude(&mut self, question: Question, record: Record<'_>, cites: &[Seq], reason: &str) {
-        if !self.answered.contains(&(question, record.entry.seq)) {
-            self.add(question, Yes, record, cites, reason);
+    fn push(&mut self, finding: Finding) {
+        self.answered.insert((finding.question, finding.entry));
+        self.findings.push(finding);
+    }
+
+    /// Answers "yes", unless there is another finding on this question and use. Terms that were
+    /// recorded after the event can have been chosen to fit it, so they give no more than "as
+    /// stated afterwards".
+    fn conclude(&mut self, question: Question, used: &Use<'_>, cites: &[Seq], reason: &str) {
+        let record = used.record;
+        if self.answered.contains(&(question, record.entry.seq)) {
+            return;
         }
+        let mut finding = Finding::new(question, Yes, record, cites, reason.to_owned());
+        let is_stated = matches!(self.reading, Reading::Stated | Reading::Timely);
+        let approval = used.approval.filter(|_| is_stated);
+        if let Some(later) = approval.filter(|one| !one.is_recorded_before(record)) {
+            let recorded = seconds(later.recorded);
+            finding.reason = format!("{reason}, but the approval was recorded later, {recorded}");
+            finding.set_as_stated();
+        }
+        self.push(finding);
+    }
+
+    fn reviews(&self, record: Record<'a>) -> impl Iterator<Item = Record<'a>> + use<'a> {
+        let is_review =
+            move |one: &Record<'a>| one.is("review") && one.entry.seq > record.entry.seq;
+        self.records.iter().copied().filter(is_review)
     }
 
     /// Judges the results that a record states about itself: guardrails and the policy's outcome.
@@ -218,8 +237,8 @@ impl Judge<'_> {
 
     fn approved(&mut self, used: &Use<'_>, approvals: &Approvals) {
         let record = used.record;
-        let objections = match approvals.latest(record, used.category) {
-            Ok(approval) => approvals.objections(record, approval),
+        let objections = match approvals.latest(record, used.category, self.reading) {
+            Ok(approval) => approvals.objections(record, approval, self.reading),
             Err(objection) => vec![objection],
         };
         for one in objections {
@@ -244,10 +263,10 @@ impl Judge<'_> {
             }
         }
         let reason = format!("{} was approved", model_of(record));
-        self.conclude(Approved, record, cites, &reason);
+        self.conclude(Approved, used, cites, &reason);
     }
 
-    fn authorised(&mut self, used: &Use<'_>, approvers: &[String]) {
+    fn authorised(&mut self, used: &Use<'a>, approvers: &[String]) {
         let record = used.record;
         let Some(approval) = used.approval else {
             return self.add(Authorised, NotEvidenced, record, &[], "no earlier approval");
@@ -274,10 +293,10 @@ impl Judge<'_> {
         }
         let actor = &record.entry.actor;
         let reason = format!("`{approver}` approved, and `{actor}` may decide");
-        self.conclude(Authorised, record, cites, &reason);
+        self.conclude(Authorised, used, cites, &reason);
     }
 
-    fn authorities(&mut self, record: Record<'_>, mandate: &Mandate, cites: &[Seq]) {
+    fn authorities(&mut self, record: Record<'a>, mandate: &Mandate, cites: &[Seq]) {
         let (actor, stated) = (&record.entry.actor, record.text("authority"));
         let authorities = || {
             let all = mandate.authorities.iter();
@@ -288,29 +307,37 @@ impl Judge<'_> {
             let reason = format!("`{actor}` may not decide{under}");
             self.add(Authorised, No, record, cites, reason);
         }
-        for review in self
-            .records
-            .iter()
-            .filter(|one| is_review_of(**one, record))
-        {
+        for review in self.reviews(record) {
             let actor = &review.entry.actor;
             if !authorities().any(|authority| authority.review.contains(actor)) {
                 let reason = format!("`{actor}` may not review{under}");
-                self.add(Authorised, No, *review, cites, reason);
+                self.add(Authorised, No, review, cites, reason);
             }
         }
     }
 
-    fn against_mandate(&mut self, used: &Use<'_>) {
-        let record = used.record;
+    /// Judges a decision that says of itself that it needs a review.
+    fn own_review(&mut self, record: Record<'a>) {
         let is_set = |name| record.field(name) == Some(&Value::Bool(true));
-        let is_reviewed = || self.records.iter().any(|one| is_review_of(*one, record));
-        if is_set("review_required") && !is_set("reviewed") && !is_reviewed() {
+        let is_valid = |review| is_in_order(review, record, self.reading);
+        if !is_set("review_required") || self.reviews(record).any(is_valid) {
+            return;
+        }
+        if !is_set("reviewed") {
             let reason = "the decision awaits human review";
             self.add(WithinBounds, NotEvidenced, record, &[], reason);
+        } else if self.reading != Reading::V1 {
+            let reason = "the decision says that it was reviewed, but no review is recorded";
+            let mut finding = Finding::new(WithinBounds, Yes, record, &[], reason.to_owned());
+            finding.set_as_stated();
+            self.push(finding);
         }
-        let terms = used.approval.and_then(|one| Some((one.seq, one.terms()?)));
-        let Some((approval, mandate)) = terms else {
+    }
+
+    fn against_mandate(&mut self, used: &Use<'a>) {
+        let record = used.record;
+        self.own_review(record);
+        let Some((approval, mandate)) = used.terms() else {
             for question in [Reconstructable, WithinBounds, Usual] {
                 self.add(question, NotEvidenced, record, &[], "no mandate applies");
             }
@@ -321,7 +348,7 @@ impl Judge<'_> {
         self.usual(used, mandate, approval);
     }
 
-    fn reconstructable(&mut self, used: &Use<'_>, mandate: &Mandate, approval: Seq) {
+    fn reconstructable(&mut self, used: &Use<'a>, mandate: &Mandate, approval: Seq) {
         let (record, requires, cites) = (used.record, &mandate.requires, &[approval]);
         if requires.is_empty() {
             let reason = "the mandate states no requirements";
@@ -329,7 +356,10 @@ impl Judge<'_> {
         }
         for path in requires.fields.iter().filter(|p| used.values(p).is_empty()) {
             let name = path.split('.').next().unwrap_or_default();
-            let may_be_erasable = fields::type_of(&record.body.kind, name).is_none();
+            // The schemas of revision 1 lacked these.
+            let is_newer = [tenant::KEY_FIELD, tenant::PERSONS_FIELD].contains(&name);
+            let may_be_erasable = fields::type_of(&record.body.kind, name).is_none()
+                || (is_newer && self.reading == Reading::V1);
             if record.body.content.contains_key(ERASABLE_FIELDS_ROLE)
                 && (may_be_erasable || name == "explanation")
             {
@@ -353,8 +383,12 @@ impl Judge<'_> {
         for required in &requires.records {
             let found = self.records.iter().filter(|one| one.is(&required.kind));
             let what = format!("a record of kind `{}`", required.kind);
-            let due = Due::new(Reconstructable, what, required.within_hours, approval);
-            self.expect(record, found.copied(), &due);
+            let due = Due {
+                used: record,
+                hours: required.within_hours,
+                found: found.copied().collect(),
+            };
+            self.expect(Reconstructable, &what, &due, approval);
         }
         let reason = if erasures.is_empty() {
             "everything required is recorded"
@@ -362,7 +396,7 @@ impl Judge<'_> {
             "everything required was recorded, but contents have since been erased"
         };
         erasures.insert(0, approval);
-        self.conclude(Reconstructable, record, &erasures, reason);
+        self.conclude(Reconstructable, used, &erasures, reason);
     }
 
     /// Returns the entry that erased a content or its key.
@@ -375,7 +409,7 @@ impl Judge<'_> {
         })
     }
 
-    fn within_bounds(&mut self, used: &Use<'_>, mandate: &Mandate, approval: Seq) {
+    fn within_bounds(&mut self, used: &Use<'a>, mandate: &Mandate, approval: Seq) {
         let (record, cites) = (used.record, &[approval]);
         if mandate.bounds.is_empty() {
             let reason = "the mandate states no bounds";
@@ -397,19 +431,19 @@ impl Judge<'_> {
             };
             let result = result_of(&name, value);
             if bound.review_within_hours.is_some() {
-                let reviews = self
-                    .records
-                    .iter()
-                    .filter(|one| is_review_of(**one, record));
+                let due = Due {
+                    used: record,
+                    hours: bound.review_within_hours,
+                    found: self.reviews(record).collect(),
+                };
                 let what = format!("{result}, so a review");
-                let due = Due::new(WithinBounds, what, bound.review_within_hours, approval);
-                self.expect(record, reviews.copied(), &due);
+                self.expect(WithinBounds, &what, &due, approval);
             } else {
                 let reason = format!("{result}, which the mandate does not allow");
                 self.add(WithinBounds, No, record, cites, reason);
             }
         }
-        self.conclude(WithinBounds, record, cites, "all bounds are met");
+        self.conclude(WithinBounds, used, cites, "all bounds are met");
     }
 
     fn usual(&mut self, used: &Use<'_>, mandate: &Mandate, approval: Seq) {
@@ -430,69 +464,20 @@ impl Judge<'_> {
                 self.add(Usual, No, record, cites, reason);
             }
         }
-        self.conclude(Usual, record, cites, "within the reference limits");
+        self.conclude(Usual, used, cites, "within the reference limits");
     }
 
-    /// Adds a finding unless one of the records that were `found` meets the deadline.
-    fn expect<'r>(
-        &mut self,
-        record: Record<'_>,
-        found: impl Iterator<Item = Record<'r>>,
-        due: &Due,
-    ) {
-        let first = found.min_by_key(|one| one.occurred());
-        let (what, mut cites) = (&due.what, vec![due.approval]);
-        let Some(hours) = due.hours else {
-            if first.is_none() {
-                let reason = format!("{what} is required, and none is recorded yet");
-                self.add(due.question, NotEvidenced, record, &cites, reason);
-            }
+    /// Adds a finding unless the record that is due arrived in time.
+    fn expect(&mut self, question: Question, what: &str, due: &Due<'_>, approval: Seq) {
+        let Some(shortfall) = due.shortfall(self.reading, self.as_of) else {
             return;
         };
-        let deadline = record
-            .occurred()
-            .plus_millis(u64::from(hours) * HOUR_MILLIS);
-        let is_pending = first.is_none() && self.as_of <= deadline;
-        let (answer, state) = match first {
-            Some(first) if first.occurred() <= deadline => return,
-            // In an imported history, the time of recording says nothing about the event.
-            Some(first) if record.is_late() && first.field("occurred").is_none() => {
-                (NotEvidenced, "the one recorded states no time")
-            }
-            Some(_) => (No, "it came later"),
-            None if is_pending => (NotEvidenced, "none is recorded yet"),
-            None => (No, "none is recorded"),
-        };
-        cites.extend(first.map(|first| first.entry.seq));
-        let reason = format!("{what} is required by {}; {state}", seconds(deadline));
-        self.add(due.question, answer, record, &cites, reason);
-        if let Some(finding) = self.findings.last_mut() {
-            finding.deadline = is_pending.then_some(deadline);
-        }
+        let cites: Vec<_> = [approval].into_iter().chain(shortfall.cites).collect();
+        let reason = format!("{what} {}", shortfall.reason);
+        let mut finding = Finding::new(question, shortfall.answer, due.used, &cites, reason);
+        finding.deadline = shortfall.deadline;
+        self.push(finding);
     }
-}
-
-/// A record that a mandate requires to follow.
-struct Due {
-    question: Question,
-    what: String,
-    hours: Option<u32>,
-    approval: Seq,
-}
-
-impl Due {
-    fn new(question: Question, what: String, hours: Option<u32>, approval: Seq) -> Self {
-        Self {
-            question,
-            what,
-            hours,
-            approval,
-        }
-    }
-}
-
-fn is_review_of(review: Record<'_>, record: Record<'_>) -> bool {
-    review.is("review") && review.entry.seq > record.entry.seq
 }
 
 fn check_name(guardrail: Option<&str>, field: &str) -> String {

@@ -7,6 +7,8 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use serde_json::{Value, json};
 
+use crate::view::Record;
+
 /// A question about a use of a model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -35,6 +37,21 @@ pub enum Answer {
     No,
 }
 
+/// An answer as people are shown it, ordered from best to worst. It sets apart one kind of
+/// [`Answer::NotEvidenced`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Rating {
+    /// The ledger shows that it holds.
+    Yes,
+    /// It holds only if you believe what writers stated afterwards, as in an imported history.
+    AsStated,
+    /// The records do not settle it.
+    NotEvidenced,
+    /// The records show that it does not hold.
+    No,
+}
+
 /// One answer about one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -51,6 +68,7 @@ pub struct Finding {
     pub reason: String,
     /// The time at which the answer becomes "no" unless a missing record arrives.
     pub deadline: Option<Micros>,
+    as_stated: bool,
 }
 
 /// The findings about a case. Its `Display` output is safe to print.
@@ -102,12 +120,88 @@ impl Answer {
     }
 }
 
+impl Rating {
+    /// All ratings, from best to worst.
+    pub const ALL: [Self; 4] = [Self::Yes, Self::AsStated, Self::NotEvidenced, Self::No];
+
+    /// Returns the answer, which is "not evidenced" for "as stated afterwards".
+    pub fn answer(self) -> Answer {
+        match self {
+            Self::Yes => Answer::Yes,
+            Self::AsStated | Self::NotEvidenced => Answer::NotEvidenced,
+            Self::No => Answer::No,
+        }
+    }
+
+    /// Returns whether only statements would give a "yes".
+    pub fn is_as_stated(self) -> bool {
+        self == Self::AsStated
+    }
+
+    /// Returns the name in URLs and style sheets.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::AsStated => "as_stated",
+            other => other.answer().name(),
+        }
+    }
+}
+
+impl From<Answer> for Rating {
+    fn from(answer: Answer) -> Self {
+        match answer {
+            Answer::Yes => Self::Yes,
+            Answer::NotEvidenced => Self::NotEvidenced,
+            Answer::No => Self::No,
+        }
+    }
+}
+
 impl Finding {
+    pub(super) fn new(
+        question: Question,
+        answer: Answer,
+        record: Record<'_>,
+        cites: &[Seq],
+        reason: String,
+    ) -> Self {
+        Self {
+            question,
+            answer,
+            entry: record.entry.seq,
+            cites: cites.to_vec(),
+            reason,
+            deadline: None,
+            as_stated: false,
+        }
+    }
+
+    /// The reason says so too, for readers that know only the three answers.
+    pub(super) fn set_as_stated(&mut self) {
+        (self.answer, self.as_stated) = (Answer::NotEvidenced, true);
+        self.reason.insert_str(0, "as stated afterwards: ");
+    }
+
+    /// Returns whether only statements would give a "yes". The answer is then "not evidenced".
+    pub fn is_as_stated(&self) -> bool {
+        self.as_stated
+    }
+
+    /// Returns the answer for people.
+    pub fn rating(&self) -> Rating {
+        if self.as_stated {
+            Rating::AsStated
+        } else {
+            self.answer.into()
+        }
+    }
+
     /// Returns the finding as every program prints it in JSON.
     pub fn to_json(&self) -> Value {
         json!({
             "question": self.question.name(),
             "answer": self.answer.name(),
+            "as_stated": self.as_stated,
             "entry": self.entry.0,
             "cites": self.cites.iter().map(|seq| seq.0).collect::<Vec<_>>(),
             "reason": self.reason,
@@ -118,22 +212,42 @@ impl Finding {
 impl Judgement {
     /// Returns the worst answer to a question.
     pub fn answer(&self, question: Question) -> Answer {
-        let own = self.findings.iter().filter(|one| one.question == question);
-        let worst = own.map(|finding| finding.answer).max();
-        worst.unwrap_or(Answer::NotEvidenced)
+        self.rating_of(question).answer()
     }
 
     /// Returns the worst answer to the binding questions.
     pub fn governed(&self) -> Answer {
+        self.rating().answer()
+    }
+
+    /// Like [`Judgement::answer`], for people.
+    pub fn rating_of(&self, question: Question) -> Rating {
+        let own = self.findings.iter().filter(|one| one.question == question);
+        let worst = own.map(Finding::rating).max();
+        worst.unwrap_or(Rating::NotEvidenced)
+    }
+
+    /// Like [`Judgement::governed`], for people.
+    pub fn rating(&self) -> Rating {
         let binding = Question::ALL.into_iter().filter(|one| one.is_binding());
-        let worst = binding.map(|question| self.answer(question)).max();
-        worst.unwrap_or(Answer::NotEvidenced)
+        let worst = binding.map(|question| self.rating_of(question)).max();
+        worst.unwrap_or(Rating::NotEvidenced)
+    }
+
+    /// Returns whether the case is governed only as stated afterwards. [`Judgement::governed`] is
+    /// then "not evidenced".
+    pub fn is_as_stated(&self) -> bool {
+        self.rating().is_as_stated()
     }
 
     /// Returns the judgement as every program prints it in JSON.
     pub fn to_json(&self) -> Value {
         let findings: Vec<_> = self.findings.iter().map(Finding::to_json).collect();
-        json!({ "governed": self.governed().name(), "findings": findings })
+        json!({
+            "governed": self.governed().name(),
+            "as_stated": self.is_as_stated(),
+            "findings": findings,
+        })
     }
 }
 
@@ -159,6 +273,15 @@ impl fmt::Display for Answer {
     }
 }
 
+impl fmt::Display for Rating {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AsStated => f.pad("As stated afterwards"),
+            other => other.answer().fmt(f),
+        }
+    }
+}
+
 /// Prints the reason and the entries, without the question and the answer.
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -174,16 +297,17 @@ impl fmt::Display for Finding {
 
 impl fmt::Display for Judgement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "Governed? {}.", self.governed())?;
+        writeln!(f, "Governed? {}.", self.rating())?;
         if self.findings.is_empty() {
             return writeln!(f, "  No decision or model call is recorded.");
         }
         self.findings.iter().try_for_each(|finding| {
-            writeln!(
-                f,
-                "  {:17} {:14} {finding}",
-                finding.question, finding.answer
-            )
+            let answer = match finding.rating() {
+                // The reason has the full name.
+                Rating::AsStated => "As stated".to_owned(),
+                other => other.to_string(),
+            };
+            writeln!(f, "  {:17} {answer:14} {finding}", finding.question)
         })
     }
 }

@@ -9,17 +9,21 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use crate::timeline::seconds;
+use crate::view::SHIPPING_ALLOWANCE;
 
 mod approvals;
+mod due;
 mod judge;
 mod judgement;
+mod reading;
 mod reference;
 #[cfg(test)]
 mod tests;
+mod uses;
 
 pub use approvals::Approvals;
-pub use judge::judge;
-pub use judgement::{Answer, Finding, Judgement, Question};
+pub use judge::{judge, judge_under};
+pub use judgement::{Answer, Finding, Judgement, Question, Rating};
 pub use reference::{Histogram, Limit, Reference, Tail};
 
 /// The terms on which a model version is approved for one category of decisions.
@@ -104,6 +108,13 @@ impl Mandate {
         mandate.reference.iter().try_for_each(Reference::check)?;
         Ok(mandate)
     }
+
+    /// Returns the shortest deadline in hours.
+    fn first_deadline(&self) -> Option<u32> {
+        let reviews = self.bounds.iter().map(|bound| bound.review_within_hours);
+        let records = self.requires.records.iter().map(|one| one.within_hours);
+        reviews.chain(records).flatten().min()
+    }
 }
 
 impl Requirements {
@@ -147,6 +158,20 @@ fn end_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Micros>
     let expected = "expected a date or time, such as 2027-12-31";
     let invalid = |_| D::Error::custom(format!("invalid `until` `{text}`: {expected}"));
     Micros::parse_typed_end(&text).map(Some).map_err(invalid)
+}
+
+fn deadline(from: Micros, hours: u32) -> Micros {
+    from.plus_millis(u64::from(hours) * 3_600_000)
+}
+
+/// Returns the last time of recording that meets a deadline.
+fn with_allowance(deadline: Micros) -> Micros {
+    deadline.plus_millis(SHIPPING_ALLOWANCE.as_secs() * 1_000)
+}
+
+/// Many systems report whole seconds, so such a `time` stands for all of its second.
+fn is_not_after(event: Micros, time: Micros) -> bool {
+    event <= time || (time.0.is_multiple_of(1_000_000) && time.as_seconds() == event.as_seconds())
 }
 
 fn json_text(value: &Value) -> String {

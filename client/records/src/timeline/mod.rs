@@ -1,24 +1,30 @@
 //! The timeline of a decision: its records in plain language, for non-technical readers.
 //!
-//! Reports are verified by rendering them again, so a change of wording here changes their layout.
+//! Reports are verified by rendering them again, so a change of wording needs a new [`Revision`].
 //! It also runs in the browser verifier, where reading a clock panics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::canonical::{Object, Value};
-use candor_ledger::entry::{Body, Entry, Erase, RecordAdd, Subject};
+use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::{Body, Entry, Erase, RecordAdd, Subject, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 
 use crate::privacy::ERASABLE_FIELDS_ROLE;
-use crate::view::Record;
+use crate::view::{Record, Revision, SHIPPING_ALLOWANCE};
 
+mod capture;
 mod model_events;
 
+pub use capture::{Capture, capture};
 pub use model_events::irregular_model_events;
 
 /// The role of the content that is the key of a record's other contents.
 const KEY_ROLE: &str = "key";
+
+/// The heading of the records of a tenant's register, which is no case.
+const REGISTER: &str = "The tenant's keys and settings";
 
 /// The entries that a timeline describes.
 #[derive(Clone, Debug, Default)]
@@ -32,6 +38,8 @@ pub struct Timeline<'t> {
     pub results: Vec<&'t Entry>,
     /// The media type and bytes of the contents that were read, by entry and role.
     pub contents: BTreeMap<(Seq, &'t str), (&'t str, &'t [u8])>,
+    /// The wording. Only the verification of a report needs one that is not the current.
+    pub revision: Revision,
 }
 
 /// The chapters in display order, each with the record kinds that it lists.
@@ -111,14 +119,20 @@ pub struct Step {
 struct RecordEntry<'s> {
     entry: &'s Entry,
     record: &'s RecordAdd,
+    revision: Revision,
 }
 
 impl Timeline<'_> {
+    fn item<'s>(&self, entry: &'s Entry) -> Option<RecordEntry<'s>> {
+        Some(RecordEntry {
+            entry,
+            record: Record::of(entry)?.body,
+            revision: self.revision,
+        })
+    }
+
     fn records(&self) -> Vec<RecordEntry<'_>> {
-        let records = self.entries.iter().filter_map(|entry| match &entry.body {
-            Body::RecordAdd(record) => Some(RecordEntry { entry, record }),
-            _ => None,
-        });
+        let records = self.entries.iter().filter_map(|entry| self.item(entry));
         let mut records: Vec<_> = records.collect();
         records.sort_by_key(RecordEntry::order);
         records
@@ -128,8 +142,8 @@ impl Timeline<'_> {
     pub fn chapters(&self) -> Vec<Chapter> {
         let records = self.records();
         let is_known = |kind: &str| CHAPTERS.iter().any(|(_, kinds)| kinds.contains(&kind));
-        let chapter = |heading, is_in: &dyn Fn(&str) -> bool| {
-            let records: Vec<_> = records.iter().filter(|item| is_in(item.kind())).collect();
+        let chapter = |heading, is_in: &dyn Fn(&RecordEntry<'_>) -> bool| {
+            let records: Vec<_> = records.iter().filter(|item| is_in(item)).collect();
             let steps = as_tree(&records);
             let steps = steps
                 .into_iter()
@@ -140,9 +154,12 @@ impl Timeline<'_> {
             }
         };
         let known = CHAPTERS.iter();
-        let known = known.map(|(heading, kinds)| chapter(heading, &|kind| kinds.contains(&kind)));
+        let known =
+            known.map(|(heading, kinds)| chapter(heading, &|it| kinds.contains(&it.kind())));
         let mut chapters: Vec<Chapter> = known.collect();
-        chapters.push(chapter("Other records", &|kind| !is_known(kind)));
+        let is_other = |item: &RecordEntry<'_>| !is_known(item.kind()) && !item.is_register();
+        chapters.push(chapter("Other records", &is_other));
+        chapters.push(chapter(REGISTER, &|item| item.is_register()));
         chapters.push(Chapter {
             heading: "Model lifecycle",
             steps: self.model_lifecycle(),
@@ -175,8 +192,8 @@ impl Timeline<'_> {
         }
     }
 
-    /// Like [`Timeline::chapters`], and adds what the ledger knows beside what a record states: who
-    /// was authenticated, and when a late record arrived.
+    /// Like [`Timeline::chapters`], and puts the authenticated actor first where a record names
+    /// a reviewer or an approver.
     pub fn chapters_with_provenance(&self) -> Vec<Chapter> {
         let entries = self.entries.iter().chain(&self.models);
         let records = entries.filter_map(|entry| Some((entry.seq, Record::of(entry)?)));
@@ -193,7 +210,7 @@ impl Timeline<'_> {
                 let actor = record.entry.actor.clone();
                 step.details.insert(0, ("recorded by".to_owned(), actor));
             }
-            if record.is_late() {
+            if self.revision == Revision::V1 && record.is_late() {
                 let time = seconds(record.entry.time);
                 step.details.insert(0, ("recorded late".to_owned(), time));
             }
@@ -202,11 +219,10 @@ impl Timeline<'_> {
     }
 
     fn step(&self, item: &RecordEntry<'_>, depth: usize) -> Step {
-        let RecordEntry { entry, record } = item;
+        let RecordEntry { entry, record, .. } = item;
         let (headline, in_headline) = item.headline();
         let members = record.record.iter();
-        let members = members
-            .filter(|(name, _)| !in_headline.contains(name) && !HIDDEN_FIELDS.contains(name));
+        let members = members.filter(|(name, _)| !in_headline.contains(name) && item.shows(name));
         let labelled = |(name, value): (&str, &Value)| {
             // Its nested lists cannot be told apart in plain language.
             if name == "mandate" && value.as_object().is_some() {
@@ -217,7 +233,17 @@ impl Timeline<'_> {
                 label.map_or_else(|| name.replace('_', " "), |(_, label)| (*label).to_owned());
             (name, format_value(value))
         };
-        let mut details: Vec<_> = members.map(labelled).collect();
+        let mut details = Vec::new();
+        for (name, value) in members {
+            match name {
+                "person" | tenant::PERSONS_FIELD if self.revision != Revision::V1 => {
+                    let several = value.as_array();
+                    let persons = several.unwrap_or_else(|| std::slice::from_ref(value));
+                    details.extend(persons.iter().map(describe_person));
+                }
+                _ => details.push(labelled((name, value))),
+            }
+        }
         for (role, content) in record.content.iter().filter(|(role, _)| *role != KEY_ROLE) {
             let read = self.contents.get(&(entry.seq, role.as_str()));
             match (self.erased(&content.digest), read) {
@@ -240,6 +266,7 @@ impl Timeline<'_> {
                 }
             }
         }
+        details.extend(item.provenance());
         Step {
             time: item.time(),
             depth,
@@ -259,16 +286,24 @@ impl Timeline<'_> {
     fn model_lifecycle(&self) -> Vec<Step> {
         let events = self.models.iter();
         let events = events.filter_map(|entry| {
-            let (Body::RecordAdd(record), Subject::Model(model)) = (&entry.body, &entry.subject)
-            else {
+            let Subject::Model(model) = &entry.subject else {
                 return None;
             };
-            let step = self.step(&RecordEntry { entry, record }, 0);
+            let step = self.step(&self.item(entry)?, 0);
             let headline = format!("{} {}: {}", model.name, model.version, step.headline);
             Some(Step { headline, ..step })
         });
         events.collect()
     }
+}
+
+/// Earlier ledgers took any value for a person, so only a digest is called a pseudonym.
+fn describe_person(person: &Value) -> (String, String) {
+    let label = match person.as_str().and_then(TaggedDigest::parse_tagged) {
+        Some(_) => "person concerned (pseudonym)",
+        None => "person concerned (recorded in clear text)",
+    };
+    (label.to_owned(), format_value(person))
 }
 
 /// Describes a content that was read, as labels and values. Erasable fields are listed one by one.
@@ -293,6 +328,9 @@ pub fn missing_chapters(chapters: &[Chapter]) -> Vec<&'static str> {
         ("Human review", "No human review is recorded."),
         ("Outcome", "No outcome is recorded."),
     ];
+    if matches!(chapters, [only] if only.heading == REGISTER) {
+        return Vec::new();
+    }
     let is_missing = |heading| chapters.iter().all(|chapter| chapter.heading != heading);
     let missing = EXPECTED
         .into_iter()
@@ -343,8 +381,44 @@ impl RecordEntry<'_> {
         &self.record.kind
     }
 
+    fn is_register(&self) -> bool {
+        self.revision != Revision::V1 && tenant::is_register(self.entry)
+    }
+
+    /// Returns the record, unless the revision takes its stated time as it is.
+    fn checked(&self) -> Option<Record<'_>> {
+        Record::of(self.entry).filter(|_| self.revision != Revision::V1)
+    }
+
+    fn shows(&self, field: &str) -> bool {
+        !HIDDEN_FIELDS.contains(&field)
+            && (self.revision == Revision::V1 || field != tenant::KEY_FIELD)
+    }
+
+    /// Returns how the record was captured, and any time that differs from the step's.
+    fn provenance(&self) -> Vec<(String, String)> {
+        let (Some(record), entry) = (self.checked(), self.entry) else {
+            return Vec::new();
+        };
+        let mut facts = vec![("captured".to_owned(), capture(entry).by(&entry.actor))];
+        if record.delay() > SHIPPING_ALLOWANCE {
+            let late = if record.is_late() { " late" } else { "" };
+            facts.push((format!("recorded{late}"), seconds(entry.time)));
+        }
+        let stated = record.text("occurred").map(Micros::parse_typed);
+        let soon = entry.time.plus_millis(SHIPPING_ALLOWANCE.as_secs() * 1_000);
+        if let Some(future) = stated.and_then(Result::ok).filter(|time| *time > soon) {
+            let warning = format!("it states a time after its recording, {}", seconds(future));
+            facts.push(("warning".to_owned(), warning));
+        }
+        facts
+    }
+
     /// The time of the event according to the record, or else the time of the entry.
     fn time(&self) -> String {
+        if let Some(record) = self.checked() {
+            return seconds(record.occurred());
+        }
         let occurred = text(&self.record.record, "occurred").and_then(|time| {
             let (truncated, _) = time
                 .split_once('.')
@@ -360,6 +434,7 @@ impl RecordEntry<'_> {
         let step = self.record.record.get("step").and_then(Value::as_int);
         let occurred = text(&self.record.record, "occurred");
         let occurred = occurred.and_then(|time| Micros::parse(&time).ok());
+        let occurred = self.checked().map(Record::occurred).or(occurred);
         let occurred = occurred.unwrap_or(self.entry.time);
         (self.time(), step.unwrap_or(0), occurred, self.entry.seq)
     }
@@ -431,6 +506,7 @@ impl RecordEntry<'_> {
                 )
             }
             "model" => (of("event").replace('_', " "), &["event"]),
+            _ if self.is_register() => ("changed the register".to_owned(), &[]),
             other => (other.to_owned(), &[]),
         }
     }

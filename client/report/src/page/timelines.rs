@@ -7,8 +7,7 @@ use candor_records::mandate::{Judgement, Question};
 use candor_records::timeline::{Step, Timeline, describe_content, missing_chapters, seconds};
 use candor_records::view::Record;
 
-use super::NOT_VERIFIED;
-use super::html::{Badge, Html, Text, cell};
+use super::html::{Badge, Html, NOT_VERIFIED, Text, cell};
 use crate::bundle::Content;
 use crate::cases::{Case, DETAILED_MAX, Selection};
 
@@ -51,6 +50,7 @@ fn case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
         );
     }
     let mut timeline = Timeline::default();
+    timeline.revision = bundle.revision();
     timeline.entries.clone_from(&case.entries);
     timeline.results.clone_from(&case.results);
     let contents = |seq| {
@@ -85,7 +85,7 @@ fn case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
 }
 
 /// Renders a timeline by itself, for a page that is no report.
-pub(in crate::page) fn fragment(timeline: &Timeline<'_>) -> String {
+pub(super) fn fragment(timeline: &Timeline<'_>) -> String {
     let mut page = Html::default();
     let missing = chapters(&mut page, timeline, "h2", |_| Vec::new());
     not_evidenced(&mut page, &missing, "h2");
@@ -150,10 +150,10 @@ fn step(page: &mut Html, step: &Step, contents: &[&Content]) {
 
 fn judgement(page: &mut Html, judgement: &Judgement) {
     page.line("<dl class=\"judgement\">");
-    let governed = Badge(judgement.governed());
+    let governed = Badge(judgement.rating());
     page.line(format_args!("<dt>Governed?</dt><dd>{governed}</dd>"));
     for question in Question::ALL {
-        let answer = judgement.answer(question);
+        let answer = judgement.rating_of(question);
         page.line(format_args!("<dt>{question}</dt><dd>"));
         if question.is_binding() {
             page.line(Badge(answer));
@@ -165,7 +165,7 @@ fn judgement(page: &mut Html, judgement: &Judgement) {
             .iter()
             .filter(|it| it.question == question)
         {
-            let text = if finding.answer == answer {
+            let text = if finding.rating() == answer || finding.is_as_stated() {
                 finding.to_string()
             } else {
                 format!("{}, {finding}", finding.answer)
@@ -180,6 +180,7 @@ fn judgement(page: &mut Html, judgement: &Judgement) {
 /// Lists the events of the models, which the judgements cite by entry.
 pub(super) fn approvals(page: &mut Html, selection: &Selection<'_>) {
     let mut timeline = Timeline::default();
+    timeline.revision = selection.bundle.revision();
     timeline.models = selection.lifecycles.values().flatten().copied().collect();
     let chapters = timeline.chapters_with_provenance();
     if chapters.is_empty() {

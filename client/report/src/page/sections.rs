@@ -1,24 +1,18 @@
-//! Layout 1. It is frozen, because a verifier compares every byte of the reports that have it.
+//! The sections of a report. A verifier compares every byte, so each difference between the layouts
+//! depends on the bundle's revision.
 
 use std::fmt;
 
-use candor_records::mandate::{Answer, Question};
-use candor_records::timeline::seconds;
-use candor_records::view::value_text;
+use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_records::mandate::{Answer, Question, Rating};
+use candor_records::timeline::{Capture, capture, seconds};
+use candor_records::view::{Revision, value_text};
 
-use super::id;
+use super::html::{Badge, Html, NOT_VERIFIED, Text, cell};
+use super::timelines;
 use crate::bundle::{Bundle, Completeness, DATA_END, DATA_START, Gap, Table};
 use crate::cases::{Case, DETAILED_MAX, Selection};
 use crate::scope::Scope;
-
-mod html;
-mod rules;
-mod timelines;
-
-use html::{Badge, Html, Text, cell};
-pub(super) use rules::judge_cases;
-pub use timelines::evidence_file_name;
-pub(super) use timelines::fragment;
 
 const HEAD: &str = "<!doctype html>
 <html lang=\"en\">
@@ -28,13 +22,10 @@ const HEAD: &str = "<!doctype html>
 style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'\">
 <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">";
 
-/// Marks a part that rests on the producer's word.
-const NOT_VERIFIED: &str = "<b class=\"badge\">Not verified</b>";
-
 const VIOLATIONS_MAX: usize = 200;
 
 /// Renders the page. `data` is its bundle as JSON.
-pub(super) fn render(selection: &Selection<'_>, data: &str) -> String {
+pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
     let (mut page, scope) = (Html::default(), &selection.bundle.scope);
     let title = format!("Report: {scope}");
     page.line(HEAD);
@@ -63,12 +54,27 @@ pub(super) fn render(selection: &Selection<'_>, data: &str) -> String {
     page.0
 }
 
+/// Identifies a report by its data.
+pub(crate) fn id(data: &str) -> String {
+    TaggedDigest::sha3(sha3_256(data.as_bytes())).to_string()
+}
+
+fn is_layout_1(selection: &Selection<'_>) -> bool {
+    selection.bundle.revision() == Revision::V1
+}
+
+/// Returns the number of records in the cases that were captured in this way.
+fn captured(selection: &Selection<'_>, kind: Capture) -> usize {
+    let records = selection.cases.iter().flat_map(Case::records);
+    records.filter(|it| capture(it.entry) == kind).count()
+}
+
 pub(crate) fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 /// Returns what a report leaves unproved, whatever the verifier's policy.
-pub(super) fn limits(selection: &Selection<'_>) -> Vec<String> {
+pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
     let Bundle {
         scope, unverified, ..
     } = selection.bundle;
@@ -82,6 +88,10 @@ pub(super) fn limits(selection: &Selection<'_>) -> Vec<String> {
             true,
             "that a decision occurred when its record says: the ledger proves when it was \
              recorded, and a period goes by the earlier of the two times",
+        ),
+        (
+            !is_layout_1(selection) && captured(selection, Capture::Observed) > 0,
+            "that a gateway observed a call: the ledger proves only which actor says so",
         ),
         (
             scope.person.is_some(),
@@ -127,6 +137,14 @@ fn source(page: &mut Html, selection: &Selection<'_>) {
         let notice = format!("It leaves out {older}. Request shorter periods to get them.");
         page.text("p class=\"notice\"", &notice);
     }
+    if let (moved @ 1.., false) = (selection.dated_elsewhere(), is_layout_1(selection)) {
+        let moved = count(moved, "case");
+        let notice = format!(
+            "A period goes by the times that records state. That leaves out {moved} with a \
+             decision or call that was recorded in this period."
+        );
+        page.text("p class=\"notice\"", &notice);
+    }
     if let others @ 1.. = selection.other_cases.len() {
         let others = count(others, "case");
         let notice = format!(
@@ -141,36 +159,53 @@ fn summary(page: &mut Html, selection: &Selection<'_>) {
     let (cases, governed) = (&selection.cases, selection.governed());
     page.line("<section>\n<h2>Summary</h2>");
     page.text(
-        &format!("p class=\"answer {}\"", governed.name()),
+        &format!("p class=\"answer {}\"", governed.answer().name()),
         &format!("{}. Governed? {governed}.", count(cases.len(), "case")),
     );
-    let row = |question: &str, answers: Vec<Answer>| {
-        let count = |answer| answers.iter().filter(|it| **it == answer).count();
-        let counts = Answer::ALL.map(|answer| count(answer).to_string());
+    let mut ratings = Rating::ALL.to_vec();
+    ratings.retain(|it| !(it.is_as_stated() && is_layout_1(selection)));
+    let row = |question: &str, answers: Vec<Rating>| {
+        let count = |rating| answers.iter().filter(|it| *it == rating).count();
+        let counts = ratings.iter().map(|rating| count(rating).to_string());
         [question.to_owned()].into_iter().chain(counts).collect()
     };
     let judged = || cases.iter().filter(|case| case.governed().is_some());
     let questions = Question::ALL.map(|question| {
         let answers = judged().map(|case| {
             let judgement = case.judgement.as_ref();
-            judgement.map_or(Answer::NotEvidenced, |it| it.answer(question))
+            judgement.map_or(Rating::NotEvidenced, |it| it.rating_of(question))
         });
         row(&question.to_string(), answers.collect())
     });
     let all = row("Governed?", judged().filter_map(Case::governed).collect());
-    let columns = [
-        "Cases with a decision or model call",
-        "Yes",
-        "Not evidenced",
-        "No",
-    ];
+    let mut columns = vec!["Cases with a decision or model call".to_owned()];
+    columns.extend(ratings.iter().map(ToString::to_string));
     page.table("Answers", &columns, [all].into_iter().chain(questions));
     page.line(
         "<p class=\"quiet\">A case is governed if it was approved, authorised, reconstructable \
          and within bounds. An unusual result is not a violation.</p>",
     );
+    if !is_layout_1(selection) {
+        provenance(page, selection);
+    }
     violations(page, cases);
     page.line("</section>");
+}
+
+/// Says how much of the report rests on what was stated afterwards.
+fn provenance(page: &mut Html, selection: &Selection<'_>) {
+    if let stated @ 1.. = selection.count(Rating::AsStated) {
+        let notice = format!(
+            "As stated afterwards: {}. The answer would be yes only if you believe what the \
+             records state. The ledger does not show that each approval came first, and that each \
+             required record came in time.",
+            count(stated, "case")
+        );
+        page.text("p class=\"notice\"", &notice);
+    }
+    let counts = Capture::ALL.map(|kind| format!("{} {kind}", captured(selection, kind)));
+    let remark = format!("Records in these cases: {}.", counts.join(", "));
+    page.text("p class=\"quiet\"", &remark);
 }
 
 fn violations(page: &mut Html, cases: &[Case<'_>]) {
@@ -205,15 +240,18 @@ fn list(page: &mut Html, selection: &Selection<'_>) {
         let [model, version, result] = ["model", "model_version", "prediction"]
             .map(|name| cell(&field(name).unwrap_or_default()));
         let id = Text(case.id);
-        let late = record.filter(|record| record.is_late());
+        let how = record.map(|record| match capture(record.entry) {
+            kind if !is_layout_1(selection) => format!("<br>{kind}"),
+            Capture::ImportedLater => ", late".to_owned(),
+            _ => String::new(),
+        });
         vec![
             match number {
                 ..=DETAILED_MAX => format!("<a href=\"#case-{number}\">{id}</a>"),
                 _ => id.to_string(),
             },
             record.map(|it| seconds(it.occurred())).unwrap_or_default(),
-            record.map(|it| seconds(it.entry.time)).unwrap_or_default()
-                + late.map_or("", |_| ", late"),
+            record.map(|it| seconds(it.entry.time)).unwrap_or_default() + &how.unwrap_or_default(),
             format!("{model} {version}"),
             result,
             case.governed()

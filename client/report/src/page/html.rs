@@ -4,7 +4,10 @@
 use std::fmt::{self, Write as _};
 
 use candor_ledger::escape::escaped;
-use candor_records::mandate::Answer;
+use candor_records::mandate::Rating;
+
+/// Marks a part that rests on the producer's word.
+pub(super) const NOT_VERIFIED: &str = "<b class=\"badge\">Not verified</b>";
 
 /// A page that is being written.
 #[derive(Default)]
@@ -15,7 +18,7 @@ pub(super) struct Html(pub(super) String);
 pub(super) struct Text<'t>(pub(super) &'t str);
 
 /// Displays an answer as a badge.
-pub(super) struct Badge(pub(super) Answer);
+pub(super) struct Badge(pub(super) Rating);
 
 impl Html {
     /// Adds a line of trusted markup.
@@ -81,6 +84,7 @@ impl fmt::Display for Text<'_> {
 
 impl fmt::Display for Badge {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "<b class=\"badge {}\">{}</b>", self.0.name(), self.0)
+        let class = self.0.answer().name();
+        write!(f, "<b class=\"badge {class}\">{}</b>", self.0)
     }
 }

@@ -1,12 +1,13 @@
-//! The judging rules of layout 1.
+//! Judges the cases of a report.
 
 use candor_ledger::entry::Subject;
-use candor_records::mandate::{Approvals, Question, judge};
+use candor_records::mandate::{Approvals, Question, judge_under};
+use candor_records::view::Revision;
 
 use crate::cases::{ModelName, Selection};
 
 /// Judges every case, with the same function as the console and `candor-audit mandates`.
-pub(in crate::page) fn judge_cases(selection: &mut Selection<'_>) {
+pub(crate) fn judged(mut selection: Selection<'_>, revision: Revision) -> Selection<'_> {
     let mut approvals = Approvals::default();
     for entry in selection.lifecycles.values().flatten() {
         approvals.add(entry);
@@ -26,7 +27,8 @@ pub(in crate::page) fn judge_cases(selection: &mut Selection<'_>) {
         let is_withheld = |name: ModelName| models.iter().any(|model| name.covers(model));
         let has_withheld_approval = case.models().any(is_withheld);
         case.has_withheld_approval = has_withheld_approval;
-        let mut judgement = judge(&case.entries, &approvals, &approvers, selection.as_of);
+        let (entries, as_of) = (&case.entries, selection.as_of);
+        let mut judgement = judge_under(revision, entries, &approvals, &approvers, as_of);
         // The other answers could rest on the records that are left out.
         if withheld.cases.contains(case.id) {
             let findings = &mut judgement.findings;
@@ -35,4 +37,5 @@ pub(in crate::page) fn judge_cases(selection: &mut Selection<'_>) {
         let is_judged = !has_withheld_approval && !judgement.findings.is_empty();
         case.judgement = is_judged.then_some(judgement);
     }
+    selection
 }

@@ -1,0 +1,88 @@
+//! Decides whether a record that a mandate requires arrived in time.
+
+use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
+
+use super::judgement::Answer::{self, No, NotEvidenced};
+use super::reading::Reading;
+use super::{deadline, is_not_after, seconds, with_allowance};
+use crate::view::Record;
+
+/// A record that a mandate requires for a use.
+pub(super) struct Due<'a> {
+    pub(super) used: Record<'a>,
+    pub(super) hours: Option<u32>,
+    /// The case's records of the required kind.
+    pub(super) found: Vec<Record<'a>>,
+}
+
+/// The reason why a requirement is not met.
+pub(super) struct Shortfall {
+    pub(super) answer: Answer,
+    /// The sentence, after the name of what is required.
+    pub(super) reason: String,
+    pub(super) cites: Option<Seq>,
+    /// The time at which the answer becomes "no".
+    pub(super) deadline: Option<Micros>,
+}
+
+impl Due<'_> {
+    pub(super) fn shortfall(&self, reading: Reading, as_of: Micros) -> Option<Shortfall> {
+        let found = || self.found.iter().copied();
+        let valid = || found().filter(|one| is_in_order(*one, self.used, reading));
+        let first = valid().min_by_key(|one| one.occurred());
+        let cites = first.or_else(|| found().next()).map(|one| one.entry.seq);
+        let shortfall = |answer, reason, deadline| Shortfall {
+            answer,
+            reason,
+            cites,
+            deadline,
+        };
+        let absent = |state| cites.map_or(state, |_| "the one recorded precedes the decision");
+        let Some(hours) = self.hours else {
+            let reason = format!("is required, and {}", absent("none is recorded yet"));
+            let shortfall = shortfall(NotEvidenced, reason, None);
+            return first.is_none().then_some(shortfall);
+        };
+        let due = deadline(self.used.occurred(), hours);
+        let is_v1 = reading == Reading::V1;
+        let limit = if is_v1 { due } else { with_allowance(due) };
+        let is_believed = is_v1 || reading.believes(self.used);
+        let is_timed = |one: Record<'_>| one.field("occurred").is_some();
+        let is_met = |one: Record<'_>| {
+            let is_stated_in_time = one.occurred() <= due;
+            (is_believed && is_stated_in_time)
+                || (one.entry.time <= limit && (is_stated_in_time || !is_timed(one)))
+        };
+        if valid().any(is_met) {
+            return None;
+        }
+        let is_pending = first.is_none() && as_of <= limit;
+        let (answer, state) = match first {
+            // In an imported history, the time of recording says nothing about the event.
+            Some(one) if is_believed && self.used.is_late() && !is_timed(one) => {
+                (NotEvidenced, "the one recorded states no time".to_owned())
+            }
+            Some(one) if one.occurred() <= due => {
+                let recorded = seconds(one.entry.time);
+                (No, format!("it was recorded later, {recorded}"))
+            }
+            Some(_) => (No, "it came later".to_owned()),
+            None if is_pending => (NotEvidenced, absent("none is recorded yet").to_owned()),
+            None => (No, absent("none is recorded").to_owned()),
+        };
+        let reason = format!("is required by {}; {state}", seconds(due));
+        Some(shortfall(answer, reason, is_pending.then_some(limit)))
+    }
+}
+
+/// A review cannot precede its decision, in the ledger or in time. An outcome cannot in time.
+pub(super) fn is_in_order(one: Record<'_>, used: Record<'_>, reading: Reading) -> bool {
+    let follows = || is_not_after(used.occurred(), one.occurred());
+    match one.body.kind.as_str() {
+        _ if reading == Reading::V1 => true,
+        "review" => one.entry.seq > used.entry.seq && follows(),
+        "outcome" => follows(),
+        _ => true,
+    }
+}

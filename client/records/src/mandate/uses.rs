@@ -1,0 +1,147 @@
+//! Finds the uses of models in a case, and the calls that belong to each decision.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use candor_ledger::canonical::Value;
+use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
+
+use super::approvals::{Approvals, Event};
+use super::reading::Reading;
+use super::{Mandate, deadline, with_allowance};
+use crate::view::{LATE_HOURS, Record, value_text};
+
+/// A decision or a model call.
+pub(super) struct Use<'a> {
+    pub(super) record: Record<'a>,
+    /// For a decision, the case's calls to its model. They supply the values that it lacks.
+    pub(super) calls: Vec<Record<'a>>,
+    /// Whether this is one of the calls of a decision, which is judged in its place.
+    pub(super) is_step: bool,
+    pub(super) category: Option<&'a str>,
+    pub(super) approval: Option<&'a Event>,
+    window: Window<'a>,
+}
+
+/// A use, with the time up to which further records can complete it.
+#[derive(Clone, Copy)]
+struct Window<'a> {
+    record: Record<'a>,
+    end: Micros,
+}
+
+impl<'a> Window<'a> {
+    /// The window ends after a day, or at the mandate's first deadline. Otherwise a new decision
+    /// could take the place of a call whose review is overdue.
+    fn of(record: Record<'a>, approvals: &Approvals, reading: Reading) -> Self {
+        if reading == Reading::V1 || reading.believes(record) {
+            let end = Micros::MAX;
+            return Self { record, end };
+        }
+        let approval = approvals.latest(record, record.text("category"), reading);
+        let hours = approval.ok().and_then(|one| one.terms()?.first_deadline());
+        let due = hours.map_or(Micros::MAX, |hours| deadline(record.occurred(), hours));
+        let end = with_allowance(due.min(deadline(record.entry.time, LATE_HOURS)));
+        Self { record, end }
+    }
+
+    fn admits(self, other: Record<'_>) -> bool {
+        other.entry.seq <= self.record.entry.seq || other.entry.time <= self.end
+    }
+
+    /// Returns whether the two are a decision and one of its calls, in either order.
+    fn is_linked(self, other: Self) -> bool {
+        let model = |one: Self| ["model", "model_version"].map(|name| one.record.text(name));
+        model(self) == model(other) && self.admits(other.record) && other.admits(self.record)
+    }
+}
+
+pub(super) fn uses<'a>(
+    records: &[Record<'a>],
+    approvals: &'a Approvals,
+    reading: Reading,
+) -> Vec<Use<'a>> {
+    let [decisions, calls] = ["decision", "inference"].map(|kind| {
+        let own = records.iter().filter(|one| one.is(kind));
+        let windows = own.map(|one| Window::of(*one, approvals, reading));
+        windows.collect::<Vec<_>>()
+    });
+    let to_use = |&window: &Window<'a>| {
+        let (record, is_call) = (window.record, window.record.is("inference"));
+        let is_linked = |other: &&Window<'a>| window.is_linked(**other);
+        let mut category = record.text("category");
+        let mut own_calls = Vec::new();
+        if is_call {
+            let mut timely = decisions.iter().filter(|one| window.admits(one.record));
+            category = category.or_else(|| timely.find_map(|one| one.record.text("category")));
+        } else {
+            own_calls.extend(calls.iter().filter(is_linked).map(|call| call.record));
+        }
+        Use {
+            record,
+            calls: own_calls,
+            is_step: is_call && decisions.iter().any(|one| is_linked(&one)),
+            category,
+            approval: approvals.latest(record, category, reading).ok(),
+            window,
+        }
+    };
+    decisions.iter().chain(&calls).map(to_use).collect()
+}
+
+/// Returns the mandates of a case, each with the first entry for which it can allow a guardrail's
+/// verdict. A use that is added afterwards brings no mandate for the records before it.
+pub(super) fn mandates<'a>(uses: &[Use<'a>]) -> Vec<(Seq, &'a Mandate)> {
+    let first = uses.iter().min_by_key(|used| used.record.entry.seq);
+    let mut mandates = BTreeMap::new();
+    for used in uses {
+        let Some((approval, terms)) = used.terms() else {
+            continue;
+        };
+        let is_timely = first.is_some_and(|first| first.window.admits(used.record));
+        let from = if is_timely {
+            Seq(0)
+        } else {
+            used.record.entry.seq
+        };
+        let (earliest, _) = mandates.entry(approval).or_insert((from, terms));
+        *earliest = from.min(*earliest);
+    }
+    mandates.into_values().collect()
+}
+
+impl<'a> Use<'a> {
+    /// Returns the mandate that applies, with the entry of its approval.
+    pub(super) fn terms(&self) -> Option<(Seq, &'a Mandate)> {
+        let approval = self.approval?;
+        Some((approval.seq, approval.terms()?))
+    }
+
+    pub(super) fn values(&self, path: &str) -> Vec<Cow<'a, str>> {
+        if let Some(value) = self.record.field(path) {
+            return vec![value_text(value)];
+        }
+        let values = self.calls.iter().filter_map(|call| call.field(path));
+        values.map(value_text).collect()
+    }
+
+    pub(super) fn verdicts(&self, guardrail: &str) -> Vec<Cow<'a, str>> {
+        let records = self.calls.iter().chain([&self.record]);
+        let checks = records.flat_map(|record| guardrails(*record));
+        let own = checks.filter(|(name, _)| *name == guardrail);
+        own.map(|(_, verdict)| verdict).collect()
+    }
+}
+
+/// Returns the name and verdict of each guardrail of a record.
+pub(super) fn guardrails(record: Record<'_>) -> impl Iterator<Item = (&str, Cow<'_, str>)> {
+    let checks = record.field("guardrails").and_then(Value::as_array);
+    checks.unwrap_or_default().iter().filter_map(|check| {
+        let check = check.as_object()?;
+        Some((
+            check.get("name")?.as_str()?,
+            value_text(check.get("verdict")?),
+        ))
+    })
+}

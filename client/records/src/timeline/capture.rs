@@ -1,0 +1,70 @@
+//! How a record reached the ledger.
+
+use std::fmt;
+
+use candor_ledger::entry::Entry;
+
+use crate::view::Record;
+
+/// How a record was captured. It informs the reader, and no judgement depends on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Capture {
+    /// A gateway saw the call pass, according to the entry's actor. Show that actor beside it,
+    /// because any token can write the fields that a gateway writes.
+    Observed,
+    /// The actor stated it within a day of the event.
+    StatedAtTheTime,
+    /// It reached the ledger more than a day after the event, whatever else it states.
+    ImportedLater,
+}
+
+/// Returns how an entry was captured.
+pub fn capture(entry: &Entry) -> Capture {
+    // A gateway numbers every call that it sees.
+    let is_call = |record: Record<'_>| {
+        record.text("capture") == Some("gateway") && record.field("source_seq").is_some()
+    };
+    match Record::of(entry) {
+        Some(record) if record.is_late() => Capture::ImportedLater,
+        Some(record) if is_call(record) => Capture::Observed,
+        _ => Capture::StatedAtTheTime,
+    }
+}
+
+impl Capture {
+    /// All kinds, in the order of display.
+    pub const ALL: [Self; 3] = [Self::Observed, Self::StatedAtTheTime, Self::ImportedLater];
+
+    /// Returns the name in JSON, SQL and URLs.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Observed => "observed",
+            Self::StatedAtTheTime => "stated_at_the_time",
+            Self::ImportedLater => "imported_later",
+        }
+    }
+
+    /// Returns the label for people.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Observed => "observed by the gateway",
+            Self::StatedAtTheTime => "stated at the time",
+            Self::ImportedLater => "imported later",
+        }
+    }
+
+    /// Returns the label with the authenticated actor on whose word it rests.
+    pub fn by(self, actor: &str) -> String {
+        match self {
+            Self::Observed => format!("{self}, according to {actor}"),
+            _ => format!("{self} by {actor}"),
+        }
+    }
+}
+
+impl fmt::Display for Capture {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.label())
+    }
+}
