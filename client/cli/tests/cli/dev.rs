@@ -490,6 +490,10 @@ fn the_sample_survives_a_kill_has_one_violation_and_spares_a_cluster_in_use() {
     let audit =
         candor("audit mandates export --trust .candor-dev/policy --approver synthetic-model-risk");
     assert!(audit.contains("not evidenced, 1 no"), "{audit}");
+    // Only the loans that were decided during the load are governed at the time.
+    let (_, counts) = audit.split_once(" cases: 20 yes, ").expect(&audit);
+    let (stated, _) = counts.split_once(" as stated afterwards").unwrap();
+    assert!(stated.parse::<u32>().unwrap() > 2_500, "{audit}");
     assert!(audit.contains("synthetic-loan-2500"), "{audit}");
     let added = candor("record add mine --field model=mine");
     stop(serving, "INT", folder);

@@ -1,7 +1,8 @@
 //! A year of loan decisions, with their reviews and outcomes.
 //!
 //! Every case keeps to its mandate but one, [`UNREVIEWED`]. In the last complete month, applicants
-//! from a new broker lower the model's confidence, which is the drift.
+//! from a new broker lower the model's confidence, which is the drift. The year is imported, so it
+//! is governed only as stated afterwards; the loans in [`LIVE`] are governed at the time.
 
 use std::fmt::Write as _;
 
@@ -15,6 +16,9 @@ use super::year::{Actor, DAY_MS, DAYS, HOUR_MS, MINUTE_MS, Year, customer, thous
 
 /// The loan that was declined with low confidence and never reviewed. It is under a legal hold.
 const UNREVIEWED: u64 = 2_500;
+
+/// The loans that are decided while the sample is loaded.
+const LIVE: std::ops::RangeInclusive<u64> = 9_001..=9_020;
 
 /// The applicant whose data is erased.
 pub(super) const ERASED: u64 = 42;
@@ -46,7 +50,8 @@ const VERSIONS: [Version; 3] = [
 struct Loan {
     number: u64,
     subject: Subject,
-    time: Micros,
+    /// `None` if it is decided when it is recorded.
+    time: Option<Micros>,
     is_approved: bool,
     /// In thousandths.
     confidence: u64,
@@ -67,18 +72,29 @@ pub(super) fn generate(year: &mut Year) -> anyhow::Result<String> {
         let is_drifted = year.is_last_month(year.day(age));
         for time in year.times(age, count) {
             number += 1;
-            let loan = Loan::new(year, number, time, is_drifted);
+            let loan = Loan::new(year, number, Some(time), is_drifted);
             loan.decide(year, version)?;
             let is_granted = loan.review(year, age)?;
             loan.conclude(year, is_granted)?;
             // An erasure does not reach this file, so it leaves the erased applicant out.
             if number != ERASED {
-                let (sex, age_band) = loan.groups();
-                writeln!(groups, "{},{sex},{age_band}", loan_id(number))?;
+                loan.write_groups(&mut groups)?;
             }
         }
     }
     Ok(groups)
+}
+
+/// Adds the loans that state no time, and their applicants' groups.
+pub(super) fn generate_live(year: &mut Year, groups: &mut String) -> anyhow::Result<()> {
+    let [.., newest] = VERSIONS;
+    for number in LIVE {
+        let loan = Loan::new(year, number, None, false);
+        loan.decide(year, newest)?;
+        loan.review(year, 0)?;
+        loan.write_groups(groups)?;
+    }
+    Ok(())
 }
 
 fn loan_id(number: u64) -> String {
@@ -123,7 +139,7 @@ fn usual_confidence(year: &mut Year) -> u64 {
 }
 
 impl Loan {
-    fn new(year: &mut Year, number: u64, time: Micros, is_drifted: bool) -> Self {
+    fn new(year: &mut Year, number: u64, time: Option<Micros>, is_drifted: bool) -> Self {
         let is_brokered = is_drifted && year.chance(420);
         let mut confidence = if is_brokered {
             year.between(550, 870)
@@ -131,7 +147,7 @@ impl Loan {
             usual_confidence(year)
         };
         // A review that would be due after the end of the year would turn into a second violation.
-        if time.plus_millis(2 * DAY_MS) > year.end {
+        if time.is_none_or(|time| time.plus_millis(2 * DAY_MS) > year.end) {
             confidence = confidence.max(REVIEW_BELOW + 20);
         }
         // Steps of the golden ratio spread evenly, so that no small group fails the four-fifths
@@ -156,6 +172,15 @@ impl Loan {
             2 => ("female", "35-and-over"),
             _ => ("male", "35-and-over"),
         }
+    }
+
+    fn write_groups(&self, groups: &mut String) -> std::fmt::Result {
+        let (sex, age_band) = self.groups();
+        writeln!(groups, "{},{sex},{age_band}", loan_id(self.number))
+    }
+
+    fn after(&self, millis: u64) -> Option<Micros> {
+        self.time.map(|time| time.plus_millis(millis))
     }
 
     fn needs_review(&self) -> bool {
@@ -205,7 +230,7 @@ impl Loan {
             let officer = Actor::Officer;
             let hold =
                 json!({ "action": "set", "approver": officer.name(), "reason_code": "complaint" });
-            let time = self.time.plus_millis(9 * DAY_MS);
+            let time = self.after(9 * DAY_MS);
             year.add(officer, (&self.subject, "hold"), time, hold)?;
         }
         Ok(())
@@ -213,7 +238,8 @@ impl Loan {
 
     /// Adds the review, if there is one, and returns whether the loan is granted in the end.
     fn review(&self, year: &mut Year, age: u64) -> anyhow::Result<bool> {
-        let is_waiting = age <= WAITING_DAYS && self.confidence >= REVIEW_BELOW;
+        let is_waiting =
+            self.time.is_some() && age <= WAITING_DAYS && self.confidence >= REVIEW_BELOW;
         if !self.needs_review() || is_waiting {
             return Ok(self.is_approved);
         }
@@ -227,7 +253,7 @@ impl Loan {
             "reason_code": is_override.then_some(if is_granted { "income-verified" } else { "undisclosed-debt" }),
             "duration_ms": year.skewed(2 * MINUTE_MS, 25 * MINUTE_MS),
         });
-        let time = self.time.plus_millis(year.skewed(HOUR_MS, 40 * HOUR_MS));
+        let time = self.after(year.skewed(HOUR_MS, 40 * HOUR_MS));
         year.add(Actor::Reviewer, (&self.subject, "review"), time, fields)?;
         Ok(is_granted)
     }
@@ -244,9 +270,7 @@ impl Loan {
             (false, _) => "bureau-report",
         };
         let fields = json!({ "action": action, "truth": pays, "system": "synthetic-core-banking" });
-        let time = self
-            .time
-            .plus_millis(year.between(45 * DAY_MS, 75 * DAY_MS));
+        let time = self.after(year.between(45 * DAY_MS, 75 * DAY_MS));
         year.add(Actor::Servicing, (&self.subject, "outcome"), time, fields)
             .map(drop)
     }

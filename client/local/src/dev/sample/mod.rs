@@ -76,8 +76,9 @@ pub(super) async fn load(
     write_atomically(&path, &serde_json::to_string(&state)?)?;
     reporter.notice("sample      loading a synthetic year; --no-sample-data leaves it out");
     let mut year = Year::until(Micros::from_millis(state.end * 1_000));
-    let groups = lender::generate(&mut year)?;
+    let mut groups = lender::generate(&mut year)?;
     assistant::generate(&mut year)?;
+    lender::generate_live(&mut year, &mut groups)?;
     let records = year.records.len();
     upload::run(folder, year.records, earlier.is_some()).await?;
     cluster.settle().await?;
@@ -85,8 +86,8 @@ pub(super) async fn load(
     state.complete = true;
     write_atomically(&path, &serde_json::to_string(&state)?)?;
     reporter.notice(&format!(
-        "sample      loaded {records} records in {}; they are backdated, so the console marks them \
-         as recorded late",
+        "sample      loaded {records} records in {}; the year is imported, so only the newest \
+         loans are governed at the time",
         HumanDuration(started.elapsed())
     ));
     Ok(())

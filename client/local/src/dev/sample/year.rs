@@ -6,7 +6,7 @@ use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 pub(super) const MINUTE_MS: u64 = 60_000;
 pub(super) const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -16,7 +16,7 @@ pub(super) const DAY_MS: u64 = 24 * HOUR_MS;
 pub(super) const DAYS: u64 = 364;
 
 /// The holders of the sample's tokens. Their records are added in this order, because an approval
-/// counts only for later entries, and so does a decision for its review.
+/// must be in the ledger before a decision, and a decision before its review.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Actor {
     Platform,
@@ -117,21 +117,21 @@ impl Year {
         self.between(0, 999) < per_mille
     }
 
-    /// Adds a record, unless it would occur after the end.
+    /// Adds a record, unless it would occur after the end. Without a time, it occurs when it is
+    /// recorded.
     pub(super) fn add(
         &mut self,
         actor: Actor,
         (subject, kind): (&Subject, &str),
-        occurred: Micros,
+        occurred: impl Into<Option<Micros>>,
         mut fields: Value,
     ) -> anyhow::Result<Option<&mut Planned>> {
-        if occurred > self.end {
-            return Ok(None);
+        extend(&mut fields, json!({ "environment": "synthetic" }));
+        match occurred.into() {
+            Some(time) if time > self.end => return Ok(None),
+            Some(time) => extend(&mut fields, json!({ "occurred": time.to_string() })),
+            None => {}
         }
-        extend(
-            &mut fields,
-            serde_json::json!({ "environment": "synthetic", "occurred": occurred.to_string() }),
-        );
         let schema = candor_records::schema_of(kind);
         self.records.push(Planned {
             actor,
