@@ -22,6 +22,7 @@ use crate::transport::change::ChangeResponse;
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
 use crate::transport::lookup_queue::PendingGet;
+use crate::transport::register::Needs;
 use crate::transport::write_cache::with_known_writes;
 use crate::verify::lookup::VerifiedLookup;
 use crate::verify::{change, lookup, tagged};
@@ -179,7 +180,25 @@ impl Client {
             ..SetItem::new(fields, output, ttl)?
         };
         let inner = &*self.inner;
-        let item = &inner.conceal_item(item)?;
+        inner.ensure_writer()?;
+        let item = inner.conceal_item(item)?;
+        let deadline = inner.deadline(options.timeout);
+        let needs = [Needs::of_result(&item)];
+        let state = self.admit_all(&needs, deadline).await?;
+        let outcome = self.send_set(&item, &options, deadline).await;
+        if let Some(state) = self.changed_since(&state, outcome.as_ref().err()).await {
+            inner.check_writing(&state, &needs[0])?;
+        }
+        outcome
+    }
+
+    async fn send_set(
+        &self,
+        item: &SetItem,
+        options: &SetOptions,
+        deadline: Instant,
+    ) -> Result<Attested, Error> {
+        let inner = &*self.inner;
         let subject = &Subject::Fingerprint(item.fields.fingerprint());
         let send = |channel: NodeChannel, id: RequestId| {
             let message = wire::SetRequest {
@@ -198,7 +217,6 @@ impl Client {
             let context = inner.request_context(subject, request_id);
             change::set(&context, item, &result, checkpoint.as_ref())
         };
-        let deadline = inner.deadline(options.timeout);
         let set = inner.call(CallKind::Change, deadline, send, verify).await?;
         with_seal(inner, set.value, options.wait_for, deadline).await
     }

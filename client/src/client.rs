@@ -12,12 +12,14 @@ use candor_records::privacy::PrivacyPolicy;
 use crate::config::{Config, ConfigError, Connection};
 use crate::environment::Environment;
 use crate::error::Error;
+use crate::request::key_ring::KeyRing;
 use crate::request::privacy::TenantKey;
 use crate::transport::checkpoint_store::CheckpointStore;
 use crate::transport::endpoint::Endpoints;
 use crate::transport::inner::Inner;
 use crate::transport::lookup_queue::LookupQueue;
 use crate::transport::penalty::{EndpointPenalty, Penalties};
+use crate::transport::register::RegisterCache;
 use crate::transport::request_id::RequestIdGenerator;
 use crate::transport::retry::RetryBudget;
 use crate::transport::trust::TrustStore;
@@ -42,6 +44,8 @@ const RETRIES_MAX: u32 = 1_000;
 pub struct Client {
     pub(crate) inner: Arc<Inner>,
     pub(crate) privacy: Arc<PrivacyPolicy>,
+    /// The ids of the keys without which searches and erasures go on.
+    pub(crate) lost_keys: Arc<[String]>,
 }
 
 /// Builder for a [`Client`]. Endpoints, tenant and policy are required.
@@ -147,6 +151,12 @@ impl ClientBuilder {
     pub fn tenant_key(mut self, key: impl Into<Arc<TenantKey>>) -> Self {
         self.tenant_key = Some(key.into());
         self
+    }
+
+    /// Sets the tenant's keys. The client reads with all of them, and writes with the last.
+    #[must_use]
+    pub fn key_ring(self, ring: &KeyRing) -> Self {
+        self.tenant_key(ring.to_key())
     }
 
     /// Sets which custom fields of records are permanent. [`crate::read_privacy_policy`] reads it from
@@ -292,7 +302,9 @@ impl ClientBuilder {
             trust,
             origin,
             tenant,
+            key_ring: self.tenant_key.clone().map(KeyRing::from),
             tenant_key: self.tenant_key,
+            register: RegisterCache::default(),
             max_age: self.max_age.unwrap_or(MAX_AGE),
             timeout: self.timeout.unwrap_or(TIMEOUT),
             attempt_timeout: self.attempt_timeout.unwrap_or(ATTEMPT_TIMEOUT),
@@ -304,6 +316,7 @@ impl ClientBuilder {
         Ok(Client {
             inner,
             privacy: Arc::new(self.privacy),
+            lost_keys: Arc::default(),
         })
     }
 }

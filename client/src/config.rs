@@ -15,6 +15,7 @@ use serde::Deserialize;
 use zeroize::Zeroizing;
 
 use crate::environment;
+use crate::request::key_ring::KeyRing;
 use crate::request::privacy::TenantKey;
 
 /// The default client configuration, which `candor dev` writes.
@@ -91,7 +92,8 @@ pub struct Config {
     pub endpoints: Vec<String>,
     /// The tenant that the client acts for.
     pub tenant: String,
-    /// The tenant key. With it, nodes see only pseudonyms and ciphertext.
+    /// The tenant key. With it, nodes see only pseudonyms and ciphertext. It brings along the
+    /// earlier keys of its ring, which [`KeyRing::from`] lists.
     pub tenant_key: Option<Arc<TenantKey>>,
     /// The log to use if the trust policy names several.
     pub origin: Option<String>,
@@ -127,9 +129,9 @@ struct ConfigFile {
     token: Option<String>,
     /// A file with the bearer token. Without this key and `token`, `$CANDOR_TOKEN` is used.
     token_file: Option<PathBuf>,
-    /// A file with the tenant key. With it, nodes see only pseudonyms and ciphertext of prompts and
-    /// outputs, and the pseudonyms of people are keyed. On Unix, the file must not be accessible to
-    /// other users (mode 600, or 640 if root owns it).
+    /// A file with the tenant key, or with a key ring. With it, nodes see only pseudonyms and
+    /// ciphertext of prompts and outputs, and the pseudonyms of people are keyed. On Unix, the file
+    /// must not be accessible to other users (mode 600, or 640 if root owns it).
     tenant_key_file: Option<PathBuf>,
     /// The custom record fields that are stored permanently, such as `["region", "product"]`. With this
     /// list, even an empty one, every other field outside the schema is erasable. Without it, a short
@@ -184,7 +186,7 @@ impl Config {
             endpoints: file.endpoints,
             tenant: file.tenant,
             tenant_key: match file.tenant_key_file {
-                Some(name) => Some(Arc::new(tenant_key(&resolve_path(&name))?)),
+                Some(name) => Some(key_ring(&resolve_path(&name))?.to_key()),
                 None => None,
             },
             origin: file.origin,
@@ -208,6 +210,8 @@ pub struct Connection {
     pub tls: Option<TlsFiles>,
     /// The address of the index service, if one is configured.
     pub index: Option<String>,
+    /// The path of the key ring, if one is configured.
+    pub tenant_key_file: Option<PathBuf>,
 }
 
 impl Connection {
@@ -227,6 +231,7 @@ impl Connection {
             endpoints: file.endpoints,
             tls: tls?,
             index: file.index,
+            tenant_key_file: resolve(file.tenant_key_file),
         })
     }
 }
@@ -280,10 +285,10 @@ pub fn find_config(given: Option<&Path>) -> Result<PathBuf, ConfigError> {
     }
 }
 
-fn tenant_key(path: &Path) -> Result<TenantKey, ConfigError> {
+fn key_ring(path: &Path) -> Result<KeyRing, ConfigError> {
     check_secret_permissions(path)?;
     let text = Zeroizing::new(read_text(path)?);
-    TenantKey::parse_secret_text(&text).map_err(|error| {
+    KeyRing::parse_secret_text(&text).map_err(|error| {
         let problem = format!("is invalid: `{}`: {error}", path.display());
         ConfigError::setting("tenant_key_file", problem)
     })

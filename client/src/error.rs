@@ -12,6 +12,7 @@ use candor_proto::ErrorCode;
 use crate::config::ConfigError;
 use crate::proof::misbehaviour::Misbehaviour;
 use crate::proof::unproven::Unproven;
+use crate::request::key_ring::KeyError;
 use crate::request::privacy::OpenError;
 
 /// The reason why a call returned no verified response.
@@ -46,6 +47,9 @@ pub enum Error {
     /// A field is invalid. Nothing was sent.
     #[error(transparent)]
     Field(#[from] FieldError),
+    /// The client's keys do not fit the tenant's register.
+    #[error(transparent)]
+    Key(#[from] KeyError),
     /// The checkpoint file could not be read or written.
     ///
     /// The client accepts nothing without it, because it is the protection against a rollback of
@@ -179,6 +183,7 @@ impl Error {
             Self::Config(_) => "CONFIG",
             Self::Conflict { .. } => "CONFLICT",
             Self::Field(_) => ErrorCode::InvalidField.as_str(),
+            Self::Key(_) => "TENANT_KEY",
             Self::Memory { .. } => "MEMORY",
             Self::Misbehaviour(_) => "MISBEHAVIOUR",
             Self::NotOpened { .. } => "NOT_OPENED",
@@ -201,6 +206,7 @@ impl Error {
             | Self::Config(_)
             | Self::Conflict { .. }
             | Self::Field(_)
+            | Self::Key(_)
             | Self::Memory { .. }
             | Self::NotOpened { .. }
             | Self::NotText { .. }

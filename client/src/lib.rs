@@ -49,7 +49,8 @@
 //!
 //! A digest of a prompt hides nothing from someone who can guess the prompt. With a [`TenantKey`]
 //! ([`ClientBuilder::tenant_key`]), the nodes and the ledger see only pseudonyms and ciphertext.
-//! Nothing else changes for the caller.
+//! Nothing else changes for the caller. The ledger registers each key, so that a search for a person
+//! covers all keys of the [`KeyRing`], or fails with the id of the one that is missing.
 //!
 //! # Retries
 //!
@@ -112,15 +113,16 @@ pub use proof::unproven::Unproven;
 pub use range::{RangeBoundary, RangeItem, RangeReader};
 pub use record::deduplicate::Deduplicator;
 pub use record::erase::{ErasedValue, Erasure, ErasurePreview, Remaining, RemainingReason};
+pub use record::person::Gap;
+pub use record::search::{NextPage, SearchPage};
 pub use record::waiting::{ErasureGuard, WaitingRecord};
-pub use record::{NextPage, SearchPage};
 pub use request::fields::{
     Fields, FieldsWithParameters, FingerprintFields, ResultOnlyFields, SemanticFields,
 };
 pub use request::finish_reason::{finish_reason, is_truncated};
 pub use request::inference::{HARDWARE_UNDISCLOSED, prompt_hash};
 pub use request::item::SetItem;
-pub use request::key_ring::KeyRing;
+pub use request::key_ring::{KeyError, KeyRing};
 pub use request::options::{ChangeOptions, GetOptions, Metadata, Moment, SetOptions, WaitFor};
 pub use request::parameters::{ParameterValue, Parameters};
 pub use request::privacy::{OpenError, TenantKey, TenantKeyError};

@@ -5,20 +5,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use candor_ledger::canonical::{Object, Value};
-use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_ledger::digest::{sha3_256};
+use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::entry::{Body, Content, Entry, Op, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::{RequestId, Seq};
-use candor_ledger::rules::{Index, names};
 use candor_proto::record_v1 as wire;
-use candor_records::privacy::{self, PrivacyPolicy};
+use candor_records::privacy::PrivacyPolicy;
 use zeroize::Zeroizing;
 
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
-use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
-use crate::record::conceal::conceal;
+use crate::record::conceal::{conceal, needs_of, spell, spell_subject};
 use crate::request::options::{ChangeOptions, acknowledgement};
 use crate::request::privacy::TenantKey;
 use crate::request::record::{KEY_ROLE, NewContent, NewRecord, Search};
@@ -29,8 +28,8 @@ use crate::transport::batch::{ItemOutcome, Round, complete, done};
 use crate::transport::call::CallKind;
 use crate::transport::change::ChangeResponse;
 use crate::transport::endpoint::NodeChannel;
-use crate::transport::inner::Inner;
-use crate::verify::entry::{proved, recorded};
+use crate::transport::register::{Needs, TenantState};
+use crate::verify::entry::proved;
 use crate::verify::own_entry::own_entry;
 use crate::verify::{operation, tagged};
 
@@ -40,8 +39,11 @@ pub(crate) mod deduplicate;
 pub(crate) mod erase;
 mod erasure_request;
 mod newer;
+pub(crate) mod person;
+mod register;
 mod reserved;
 mod schema;
+pub(crate) mod search;
 pub(crate) mod waiting;
 
 /// Maximum records per call. Larger batches are split.
@@ -60,63 +62,21 @@ const KEY_MEDIA_TYPE: &str = "application/vnd.candor.record-key";
 const ANSWER_ROLE: &str = "answer";
 const ANSWER_TEXT_ROLE: &str = "answer_text";
 
-/// Entries requested per page.
-const PAGE_SIZE: u32 = 500;
-
-/// A page of search results, newest first.
-#[derive(Clone, Debug)]
-pub struct SearchPage {
-    /// The verified entries.
-    pub entries: Vec<Recorded>,
-    /// The checkpoint that they were verified against. The client cannot verify that the node
-    /// omitted no entry.
-    pub checkpoint: Option<Arc<VerifiedCheckpoint>>,
-    /// The cursor for [`Client::find_more`], or `None` after the last page.
-    pub next: Option<NextPage>,
-}
-
-/// The cursor for the next page of a search.
-#[derive(Clone, Debug)]
-pub struct NextPage {
-    search: Search,
-    token: String,
-    /// The first page's checkpoint. All pages are verified against it, even if the client has since
-    /// seen a newer one.
-    checkpoint: Option<Arc<VerifiedCheckpoint>>,
-    /// Another pseudonym of the same person, to search for afterwards.
-    then: Option<String>,
-    size: u32,
-    /// A second name in the trace index that entries must have. The client applies it.
-    filter: Option<String>,
-}
-
-impl NextPage {
-    /// Returns the cursor for the first page of a search whose names are already encoded.
-    fn first(search: Search) -> Self {
-        Self {
-            search,
-            token: String::new(),
-            checkpoint: None,
-            then: None,
-            size: PAGE_SIZE,
-            filter: None,
-        }
-    }
-}
-
 /// A record that is validated, encrypted and ready to send.
 struct PreparedRecord {
     record: NewRecord,
     text: String,
     len: usize,
+    needs: Needs,
 }
 
 impl Client {
     /// Adds one record and waits until it is sealed.
     ///
     /// # Errors
-    /// [`Error::Rejected`] with `INVALID_FIELD` if the ledger cannot store the record. See
-    /// [`Error`] for the rest.
+    /// [`Error::Rejected`] with `INVALID_FIELD` if the ledger cannot store the record.
+    /// [`Error::Key`] if it has a person, a digest or a content, and the client's key is not one
+    /// with which the tenant may write. See [`Error`] for the rest.
     pub async fn add_record(
         &self,
         record: NewRecord,
@@ -137,15 +97,68 @@ impl Client {
         records: Vec<NewRecord>,
         options: ChangeOptions,
     ) -> Vec<Result<Recorded, Error>> {
+        if let Err(error) = self.inner.ensure_writer() {
+            return vec![Err(error.into()); records.len()];
+        }
+        let (state, mut outcomes) = self.add_admitted(records.iter().collect(), options).await;
+        let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+        if self.changed_since(&state, errors).await.is_some() {
+            let (rejected, records): (Vec<_>, Vec<_>) = outcomes
+                .iter_mut()
+                .zip(&records)
+                .filter(|(outcome, _)| matches!(outcome, Err(Error::Rejected { .. })))
+                .unzip();
+            let (_, repeated) = self.add_admitted(records, options).await;
+            for (outcome, repeated) in rejected.into_iter().zip(repeated) {
+                *outcome = repeated;
+            }
+        }
+        outcomes
+    }
+
+    /// Adds the records that the tenant's register allows, and returns the state that decided.
+    async fn add_admitted(
+        &self,
+        records: Vec<&NewRecord>,
+        options: ChangeOptions,
+    ) -> (Arc<TenantState>, Vec<Result<Recorded, Error>>) {
+        let prepare = |state: &TenantState| {
+            let prepared = records.iter().map(|record| self.prepare(record, state));
+            prepared.collect::<Vec<_>>()
+        };
+        // Preparing comes first, so that an invalid record causes no call and creates no register.
+        let mut state = self.inner.register.known();
+        let mut prepared = prepare(&state);
+        let needs = prepared.iter().flatten().map(|it| it.needs.clone());
+        let needs: Vec<_> = needs.collect();
+        let deadline = self.inner.deadline(options.timeout);
+        let admitted = self.admit(&needs, deadline).await;
+        if let Ok(newer) = &admitted
+            && !Arc::ptr_eq(newer, &state)
+        {
+            state = Arc::clone(newer);
+            prepared = prepare(&state);
+        }
+        let checked = prepared.into_iter().map(|record| {
+            let record = record?;
+            match &admitted {
+                Err(error) if record.needs.is_protected => return Err(error.clone()),
+                _ => self.inner.check_writing(&state, &record.needs)?,
+            }
+            Ok(record)
+        });
+        let outcomes = self.add_prepared(checked.collect(), options).await;
+        (state, outcomes)
+    }
+
+    async fn add_prepared(
+        &self,
+        records: Vec<Result<PreparedRecord, Error>>,
+        options: ChangeOptions,
+    ) -> Vec<Result<Recorded, Error>> {
         let (mut errors, mut valid) = (Vec::new(), Vec::new());
         for record in records {
-            match self.prepare(&record).map_err(Error::from) {
-                Ok(record) => {
-                    valid.push(record);
-                    errors.push(None);
-                }
-                Err(error) => errors.push(Some(error)),
-            }
+            errors.push(record.map(|record| valid.push(record)).err());
         }
         let (mut outcomes, mut chunk, mut bytes) = (Vec::new(), Vec::new(), 0);
         for record in valid {
@@ -165,11 +178,6 @@ impl Client {
             .collect()
     }
 
-    /// Returns the pseudonym that identifies a person in the ledger.
-    pub fn pseudonym(&self, person: &str) -> String {
-        privacy::pseudonym(person, |digest| self.inner.apply_tenant_key(digest))
-    }
-
     /// Returns the policy that decides which fields of this client's records are permanent.
     pub fn privacy_policy(&self) -> &PrivacyPolicy {
         &self.privacy
@@ -183,57 +191,39 @@ impl Client {
     }
 
     /// Returns a record's fields as the ledger will store them: without erasable fields, with
-    /// pseudonyms, and with keyed hashes of its contents if the client has a tenant key.
+    /// pseudonyms, and with keyed hashes of its contents if the client has a tenant key. The name of
+    /// that key is left out.
     pub fn ledger_fields(&self, record: &NewRecord) -> Object {
-        conceal(
-            record.under(&self.privacy).record,
-            self.inner.tenant_key.as_deref(),
-            true,
-        )
+        let fold_case = self.inner.register.known().register.folds_case();
+        let fields = spell(record.under(&self.privacy).record, fold_case);
+        conceal(fields, self.inner.tenant_key.as_deref(), true)
     }
 
-    /// Encrypts the contents with a new per-record key, which is stored as one more content. Then
-    /// applies pseudonyms and validates the record.
-    fn prepare(&self, record: &NewRecord) -> Result<PreparedRecord, FieldError> {
+    /// Encrypts the contents, applies pseudonyms, names the key, and validates the record.
+    fn prepare(
+        &self,
+        record: &NewRecord,
+        state: &TenantState,
+    ) -> Result<PreparedRecord, FieldError> {
         schema::check_subject(record)?;
+        let given = &record.record;
         let mut record = record.under(&self.privacy);
-        let inner = &*self.inner;
-        if !record.contents.is_empty() {
-            let invalid = |field, problem: String| FieldError { field, problem };
-            let bytes: usize = record
-                .contents
-                .iter()
-                .map(|content| content.value.len())
-                .sum();
-            if bytes > BYTES_MAX {
-                let problem = format!("total {bytes} bytes, more than the limit of {BYTES_MAX}");
-                return Err(invalid("contents", problem));
-            }
-            let key = TenantKey::generate(&inner.tenant, &mut |bytes| inner.env.fill(bytes));
-            let key = key.map_err(|error| invalid("tenant", error.to_string()))?;
-            for content in &mut record.contents {
-                if content.role == KEY_ROLE {
-                    let problem = format!("cannot use the reserved role `{KEY_ROLE}`");
-                    return Err(invalid("contents", problem));
-                }
-                (content.media_type, content.value) =
-                    key.seal(&content.media_type, &content.value)?;
-            }
-            let secret = key.to_secret_text();
-            let (media_type, value) = match &inner.tenant_key {
-                Some(tenant_key) => tenant_key.seal(KEY_MEDIA_TYPE, secret.as_bytes())?,
-                None => (
-                    KEY_MEDIA_TYPE.to_owned(),
-                    Bytes::copy_from_slice(secret.as_bytes()),
-                ),
-            };
-            record.contents.push(NewContent {
-                role: KEY_ROLE.to_owned(),
-                media_type,
-                value,
-            });
+        let is_set = |name: &&str| given.get(name).or(record.record.get(name)).is_some();
+        if let Some(name) = [KEY_FIELD, PERSONS_FIELD].into_iter().find(is_set) {
+            let problem = format!("cannot have the field `{name}`, which the SDK sets");
+            return Err(FieldError::new("record", problem));
         }
-        record.record = conceal(record.record, inner.tenant_key.as_deref(), true);
+        let needs = needs_of(&record);
+        let key = self.inner.writing_key(state, &needs);
+        if !record.contents.is_empty() {
+            self.encrypt(&mut record.contents, key)?;
+        }
+        record.subject = spell_subject(&record.subject);
+        let fields = spell(record.record, state.register.folds_case());
+        record.record = conceal(fields, key, true);
+        if let Some(key) = key.filter(|_| needs.is_protected && state.can_register()) {
+            record.record.insert(KEY_FIELD.to_owned(), key.id().into());
+        }
         let text = Value::Object(record.record.clone()).to_text();
         #[cfg(feature = "schemas")]
         schema::check(&record, &text)?;
@@ -242,7 +232,64 @@ impl Client {
             len: RECORD_BYTES + text.len() + contents.sum::<usize>(),
             record,
             text,
+            needs,
         })
+    }
+
+    /// Encrypts contents with a new key, which is stored as one more content.
+    fn encrypt(
+        &self,
+        contents: &mut Vec<NewContent>,
+        tenant_key: Option<&TenantKey>,
+    ) -> Result<(), FieldError> {
+        let inner = &*self.inner;
+        let bytes: usize = contents.iter().map(|content| content.value.len()).sum();
+        if bytes > BYTES_MAX {
+            let problem = format!("total {bytes} bytes, more than the limit of {BYTES_MAX}");
+            return Err(FieldError::new("contents", problem));
+        }
+        let key = TenantKey::generate(&inner.tenant, &mut |bytes| inner.env.fill(bytes));
+        let key = key.map_err(|error| FieldError::new("tenant", error.to_string()))?;
+        for content in contents.iter_mut() {
+            if content.role == KEY_ROLE {
+                let problem = format!("cannot use the reserved role `{KEY_ROLE}`");
+                return Err(FieldError::new("contents", problem));
+            }
+            (content.media_type, content.value) = key.seal(&content.media_type, &content.value)?;
+        }
+        let secret = key.to_secret_text();
+        let (media_type, value) = match tenant_key {
+            Some(tenant_key) => tenant_key.seal(KEY_MEDIA_TYPE, secret.as_bytes())?,
+            None => (
+                KEY_MEDIA_TYPE.to_owned(),
+                Bytes::copy_from_slice(secret.as_bytes()),
+            ),
+        };
+        contents.push(NewContent {
+            role: KEY_ROLE.to_owned(),
+            media_type,
+            value,
+        });
+        Ok(())
+    }
+
+    /// Adds a record exactly as it is.
+    async fn add_verbatim(
+        &self,
+        record: NewRecord,
+        options: ChangeOptions,
+    ) -> Result<Recorded, Error> {
+        let text = Value::Object(record.record.clone()).to_text();
+        let prepared = PreparedRecord {
+            len: text.len(),
+            needs: Needs::default(),
+            record,
+            text,
+        };
+        let mut outcomes = self.add_chunk(&[prepared], options).await;
+        outcomes
+            .pop()
+            .expect("invariant: each record has an outcome")
     }
 
     async fn add_chunk(
@@ -296,121 +343,6 @@ impl Client {
             });
         }
         settled
-    }
-
-    /// Returns the newest entries that match all criteria of a search. With a tenant key, a search
-    /// for a person also finds the entries that were written without it; these come last.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn find_records(&self, search: &Search) -> Result<SearchPage, Error> {
-        self.find_more(&self.first_page(search)).await
-    }
-
-    /// Encodes a search's names as the ledger stores them.
-    fn first_page(&self, search: &Search) -> NextPage {
-        let mut search = search.clone();
-        for name in [
-            &mut search.model,
-            &mut search.model_version,
-            &mut search.trace_id,
-        ] {
-            *name = name.as_deref().map(privacy::encode_name);
-        }
-        let person = search.person.take();
-        search.person = person.as_ref().map(|person| self.pseudonym(person));
-        // Records from before the tenant had a key carry the unkeyed pseudonym.
-        let unkeyed = person.map(|person| privacy::pseudonym(&person, |digest| digest));
-        let then = unkeyed.filter(|unkeyed| search.person.as_ref() != Some(unkeyed));
-        NextPage {
-            then,
-            ..NextPage::first(search)
-        }
-    }
-
-    /// Returns the next page of a search.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn find_more(&self, page: &NextPage) -> Result<SearchPage, Error> {
-        let mut found = self.find_page(page).await?;
-        if let (None, Some(person)) = (&found.next, &page.then) {
-            let search = Search {
-                person: Some(person.clone()),
-                ..page.search.clone()
-            };
-            let page = NextPage {
-                filter: page.filter.clone(),
-                ..NextPage::first(search)
-            };
-            let mut older = self.find_page(&page).await?;
-            found.entries.append(&mut older.entries);
-            found
-                .entries
-                .sort_by_key(|item| std::cmp::Reverse(item.seq()));
-            found.next = older.next;
-        }
-        Ok(found)
-    }
-
-    async fn find_page(&self, page: &NextPage) -> Result<SearchPage, Error> {
-        let inner = &*self.inner;
-        let NextPage { search, token, .. } = page;
-        let send = |channel: NodeChannel, _| {
-            let channel = channel.announcing(page.checkpoint.as_ref());
-            let name = |name: &Option<String>| name.clone().unwrap_or_default();
-            let request = channel.request(wire::FindRequest {
-                decision: name(&search.decision),
-                trace_id: name(&search.trace_id),
-                person: name(&search.person),
-                model: name(&search.model),
-                model_version: name(&search.model_version),
-                actor: name(&search.actor),
-                kind: name(&search.kind),
-                page_size: page.size,
-                page_token: token.clone(),
-                known_size: channel.known_size(),
-            });
-            async move { channel.records().find(request).await }
-        };
-        let verify = |channel: NodeChannel, _, response: wire::FindResponse| async move {
-            let channel = channel.announcing(page.checkpoint.as_ref());
-            let checkpoint = inner
-                .verify_checkpoint(&channel, response.checkpoint.as_ref())
-                .await?;
-            let mut entries: Vec<Recorded> = Vec::new();
-            for proof in &response.entries {
-                let item = recorded(Some(proof), checkpoint.as_ref())?;
-                same("the entry's tenant", &inner.tenant, &item.entry.tenant)?;
-                if !search.matches(&item.entry) {
-                    let (want, got) = ("an entry that matches the search", item.seq());
-                    return Err(Unproven::differs("an entry", want, got).into());
-                }
-                if entries.last().is_some_and(|last| last.seq() <= item.seq()) {
-                    let (want, got) = ("an older entry", item.seq());
-                    return Err(Unproven::differs("the next entry", want, got).into());
-                }
-                entries.push(item);
-            }
-            if let Some(name) = &page.filter {
-                let wanted = (Index::Trace, name.clone());
-                entries.retain(|item| names(&item.entry).contains(&wanted));
-            }
-            let (search, token) = (search.clone(), response.next_page_token);
-            Ok(SearchPage {
-                entries,
-                checkpoint: checkpoint.clone(),
-                next: (!token.is_empty()).then_some(NextPage {
-                    search,
-                    token,
-                    checkpoint,
-                    then: page.then.clone(),
-                    size: PAGE_SIZE,
-                    filter: page.filter.clone(),
-                }),
-            })
-        };
-        inner.read(None, send, verify).await
     }
 
     /// Reads and decrypts one content of a record. The read is recorded in the ledger before the
@@ -485,16 +417,6 @@ impl Client {
             story.contents = self.read_contents(&story.trail).await?;
         }
         Ok(story)
-    }
-
-    pub(crate) async fn find_all(&self, search: &Search) -> Result<Vec<Recorded>, Error> {
-        let mut page = self.find_records(search).await?;
-        let mut all = std::mem::take(&mut page.entries);
-        while let Some(next) = page.next.take() {
-            page = self.find_more(&next).await?;
-            all.append(&mut page.entries);
-        }
-        Ok(all)
     }
 
     /// Reads all contents in a lifecycle that have not been erased.
@@ -623,14 +545,6 @@ impl Client {
             .inner
             .change(Op::ValueErase, subject, options, send, check);
         Ok(change.await?.0)
-    }
-}
-
-impl Inner {
-    /// Turns the digest of a person's name into a keyed one, if the client has a tenant key.
-    fn apply_tenant_key(&self, digest: TaggedDigest) -> TaggedDigest {
-        let key = self.tenant_key.as_ref();
-        key.map_or(digest, |key| key.pseudonym("person", digest))
     }
 }
 

@@ -14,6 +14,7 @@ pub(crate) mod lookup_queue;
 pub(crate) mod membership;
 pub(crate) mod penalty;
 pub(crate) mod reachability;
+pub(crate) mod register;
 pub(crate) mod request_id;
 pub(crate) mod retry;
 pub(crate) mod trust;

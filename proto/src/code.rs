@@ -292,6 +292,12 @@ const CLIENT_CODES: &[[&str; 3]] = &[
         "Retry, and check that the cluster is sealing.",
     ],
     [
+        "TENANT_KEY",
+        "The client's key ring does not fit the keys that the tenant has registered.",
+        "Get the tenant's current ring, or register the key. See \
+         [tenant keys](../guides/tenant-keys.md).",
+    ],
+    [
         "UNAVAILABLE",
         "No node responded before the deadline.",
         "Check the endpoints and the network, then retry.",

@@ -22,6 +22,7 @@ use crate::transport::call::CallKind;
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
 use crate::transport::lookup_queue::PendingGet;
+use crate::transport::register::Needs;
 use crate::transport::write_cache::with_known_writes;
 use crate::verify::{change, lookup};
 
@@ -72,13 +73,15 @@ impl Client {
     /// sealed within `timeout` is returned without its proof.
     ///
     /// # Errors
-    /// Fails before sending anything if a field is invalid. All other errors are reported per item.
+    /// Fails before sending anything if a field is invalid, or the client has an auditor's key. All
+    /// other errors are reported per item.
     pub async fn set_batch(
         &self,
         items: Vec<SetItem>,
         wait_for: Option<WaitFor>,
         timeout: Option<Duration>,
     ) -> Result<Vec<Result<Attested, Error>>, Error> {
+        self.inner.ensure_writer()?;
         let prepare = |item: SetItem| {
             let item = self.inner.conceal_item(item)?;
             let subject = Subject::Fingerprint(item.fields.fingerprint());
@@ -88,6 +91,11 @@ impl Client {
             .into_iter()
             .map(prepare)
             .collect::<Result<_, FieldError>>()?;
+        let needs: Vec<_> = items.iter().map(|it| Needs::of_result(&it.item)).collect();
+        let state = match self.admit_all(&needs, self.inner.deadline(timeout)).await {
+            Ok(state) => state,
+            Err(error) => return Ok(vec![Err(error); items.len()]),
+        };
         let mut outcomes = Vec::new();
         let (mut chunk, mut bytes) = (Vec::new(), 0);
         for item in items {
@@ -101,6 +109,9 @@ impl Client {
             chunk.push(item);
         }
         outcomes.extend(self.set_chunk(&chunk, wait_for, timeout).await);
+        // The next batch then fails with the cause, before it is sent.
+        let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+        self.changed_since(&state, errors).await;
         Ok(outcomes)
     }
 

@@ -1,9 +1,8 @@
 //! Finds the records of calls by their IDs, or by the model that the provider named.
 
 use candor_ledger::rules::{id_name, observed_model_name};
-use candor_records::privacy::encode_name;
 
-use super::{NextPage, SearchPage};
+use super::search::{NextPage, SearchPage, spellings, vary};
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::record::Search;
@@ -15,11 +14,12 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn find_by_id(&self, id: &str) -> Result<SearchPage, Error> {
-        let search = Search {
-            trace_id: Some(id_name(&encode_name(id))),
+        let search = |id: String| Search {
+            trace_id: Some(id_name(&id)),
             ..Search::default()
         };
-        self.find_more(&NextPage::first(search)).await
+        let searches = spellings(id).into_iter().map(search);
+        self.find_more(&NextPage::of(searches)).await
     }
 
     /// Returns the newest records that have `name` as their `observed_model` and match `search`.
@@ -32,13 +32,14 @@ impl Client {
         name: &str,
         search: &Search,
     ) -> Result<SearchPage, Error> {
-        let name = observed_model_name(&encode_name(name));
-        let mut page = self.first_page(search);
+        let names = spellings(name).into_iter();
+        let names: Vec<_> = names.map(|name| observed_model_name(&name)).collect();
+        let mut searches = self.searches(search).await?;
         // Both names are in one index, of which a request can use only one.
-        match page.search.trace_id {
-            Some(_) => page.filter = Some(name),
-            None => page.search.trace_id = Some(name),
+        if search.trace_id.is_some() {
+            return self.find_more(&NextPage::of(searches).having(names)).await;
         }
-        self.find_more(&page).await
+        vary(&mut searches, &names, |it| &mut it.trace_id);
+        self.find_more(&NextPage::of(searches)).await
     }
 }

@@ -1,18 +1,96 @@
-//! Replaces identifying fields with pseudonyms and keyed hashes.
+//! Spells a record's names as the ledger stores them, and replaces identifying fields with
+//! pseudonyms and keyed hashes.
+
+use std::collections::BTreeSet;
 
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_ledger::entry::tenant::PERSONS_FIELD;
+use candor_ledger::entry::{Model, Subject};
+use candor_ledger::rules::ID_FIELDS;
+use candor_records::names;
 use candor_records::privacy::{self, Storage};
 
+use super::person::{Deferred, stated, written};
 use crate::request::privacy::TenantKey;
+use crate::request::record::NewRecord;
+use crate::transport::register::Needs;
+
+/// The fields that searches go by, apart from `person` and [`ID_FIELDS`].
+const NAME_FIELDS: [&str; 4] = ["model", "model_version", "observed_model", "trace_id"];
+
+pub(super) fn spell_subject(subject: &Subject) -> Subject {
+    match subject {
+        Subject::Decision(id) => Subject::Decision(names::name(id)),
+        Subject::Model(model) => Subject::Model(Model {
+            name: names::name(&model.name),
+            version: names::name(&model.version),
+        }),
+        other => other.clone(),
+    }
+}
+
+/// Spells a record's names. Its persons become unkeyed digests, of which the first stays in `person`.
+pub(super) fn spell(mut fields: Object, fold_case: bool) -> Object {
+    for name in NAME_FIELDS.into_iter().chain(ID_FIELDS) {
+        if let Some(text) = fields.get(name).and_then(Value::as_str) {
+            fields.insert(name.to_owned(), names::name(text).into());
+        }
+    }
+    // Anything else is left for schema validation to reject.
+    let is_text = |value: &Value| value.as_str().is_some();
+    let is_list = |value: &Value| value.as_array().is_some_and(|it| it.iter().all(is_text));
+    if !fields.get("person").is_some_and(|it| is_text(it) || is_list(it)) {
+        return fields;
+    }
+    let mut seen = BTreeSet::new();
+    let persons = stated(&fields).into_iter();
+    let persons = persons.map(|person| written(person, fold_case).to_string());
+    let persons: Vec<_> = persons.filter(|it| seen.insert(it.clone())).collect();
+    let mut persons = persons.into_iter().map(Value::from);
+    match persons.next() {
+        Some(first) => fields.insert("person".to_owned(), first),
+        None => fields.remove("person"),
+    };
+    if persons.len() > 0 {
+        fields.insert(PERSONS_FIELD.to_owned(), Value::Array(persons.collect()));
+    }
+    fields
+}
+
+/// Describes a record that is not concealed yet.
+pub(super) fn needs_of(record: &NewRecord) -> Needs {
+    let persons = stated(&record.record);
+    let key = |person: &&str| Some(Deferred::parse(person)?.key?.to_owned());
+    let is_concealed = |(name, _): (&str, _)| {
+        name != "person"
+            && (privacy::storage_in_entry(name) != Storage::Permanent
+                || name.ends_with("_pseudonym"))
+    };
+    Needs {
+        is_protected: !persons.is_empty()
+            || !record.contents.is_empty()
+            || record.record.iter().any(is_concealed),
+        persons: persons.iter().collect::<BTreeSet<_>>().len(),
+        person_keys: persons.iter().filter_map(key).collect(),
+    }
+}
 
 /// Conceals a record's fields. `key_digests` is false only to reproduce what release 821061c wrote.
 pub(super) fn conceal(mut fields: Object, key: Option<&TenantKey>, key_digests: bool) -> Object {
+    let pseudonym = |text: &str| {
+        privacy::pseudonym(text, |digest| {
+            key.map_or(digest, |key| key.pseudonym("person", digest))
+        })
+    };
+    if let Some(others) = fields.get(PERSONS_FIELD).and_then(Value::as_array) {
+        let others = others.iter().filter_map(Value::as_str);
+        let others = others.map(|person| pseudonym(person).into()).collect();
+        fields.insert(PERSONS_FIELD.to_owned(), Value::Array(others));
+    }
     let concealed = |(name, value): (&str, &Value)| {
         let text = match (privacy::storage_in_entry(name), value.as_str()?, key) {
-            (Storage::Pseudonym, text, key) => privacy::pseudonym(text, |digest| {
-                key.map_or(digest, |key| key.pseudonym("person", digest))
-            }),
+            (Storage::Pseudonym, text, _) => pseudonym(text),
             (Storage::KeyedDigest, text, Some(key)) if key_digests && is_digest(text) => {
                 // Untagged digests come from any algorithm, so their text is what is hashed.
                 let tagged = text

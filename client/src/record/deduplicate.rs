@@ -4,13 +4,15 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::sha3_256;
+use candor_ledger::entry::tenant::{self, KEY_FIELD};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::fingerprint::Fingerprint;
 use futures::future::try_join_all;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::conceal::conceal;
+use crate::record::conceal::{conceal, spell, spell_subject};
+use crate::request::key_ring::{KeyError, KeyRing};
 use crate::request::options::{GetOptions, WaitFor};
 use crate::request::record::{NewRecord, Search};
 
@@ -30,6 +32,8 @@ pub struct Deduplicator {
     /// Digests of the known records, by subject and kind.
     known: HashMap<(Subject, String), HashSet<[u8; 32]>>,
     len: usize,
+    /// The keys that those records name, and that the client lacks.
+    foreign_keys: BTreeSet<String>,
 }
 
 impl Deduplicator {
@@ -39,6 +43,7 @@ impl Deduplicator {
             client,
             known: HashMap::new(),
             len: 0,
+            foreign_keys: BTreeSet::new(),
         }
     }
 
@@ -51,7 +56,8 @@ impl Deduplicator {
         // A shipped log line is one record, whichever release mapped its fields.
         let is_shipped =
             |record: &NewRecord| record.record.get("capture") == Some(&"shipped".into());
-        self.find_by(records, is_shipped, |_| Vec::new()).await
+        self.fetch(records).await?;
+        Ok(self.find_by(records, is_shipped, |_| Vec::new()))
     }
 
     /// Like [`Deduplicator::find_duplicates`], for the results of [`NewRecord::imported`]. They are
@@ -59,13 +65,22 @@ impl Deduplicator {
     /// returns the fields that earlier releases stored for the record at an index.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// [`KeyError::Missing`] if the ledger may have the rows under a key that the client lacks,
+    /// unless that key is retired. See [`Error`] for the rest.
     pub async fn find_imported(
         &mut self,
         records: &[NewRecord],
         earlier_forms: impl Fn(usize) -> Vec<Object>,
     ) -> Result<Vec<bool>, Error> {
-        self.find_by(records, |_| true, earlier_forms).await
+        self.fetch(records).await?;
+        let state = self.client.inner.register.known();
+        let missing = self.foreign_keys.iter();
+        let missing = missing.filter(|id| state.register.is_usable(id));
+        let missing: Vec<_> = missing.cloned().collect();
+        if !missing.is_empty() {
+            return Err(KeyError::Missing(missing).into());
+        }
+        Ok(self.find_by(records, |_| true, earlier_forms))
     }
 
     /// Whether the next check will clear the cache. Records that are new must be added before it.
@@ -73,14 +88,20 @@ impl Deduplicator {
         self.len > KNOWN_MAX
     }
 
-    async fn find_by(
+    fn find_by(
         &mut self,
         records: &[NewRecord],
         by_source: impl Fn(&NewRecord) -> bool,
         earlier_forms: impl Fn(usize) -> Vec<Object>,
-    ) -> Result<Vec<bool>, Error> {
-        self.fetch(records).await?;
-        let key = self.client.inner.tenant_key.as_deref();
+    ) -> Vec<bool> {
+        let inner = &*self.client.inner;
+        let (key, state) = (inner.tenant_key.as_deref(), inner.register.known());
+        let (folds, ever_folded) = (state.register.folds_case(), state.register.ever_folded());
+        let ring = inner.key_ring.as_ref().map(KeyRing::keys);
+        // Written by this release or an earlier one, under any key, or before there was one.
+        let keys = ring.unwrap_or_default().iter().rev().map(|key| Some(&**key));
+        let keyings = keys.flat_map(|key| [(key, true), (key, false)]);
+        let keyings: Vec<_> = keyings.chain([(None, false)]).collect();
         let duplicates = records.iter().enumerate().map(|(at, record)| {
             let (fields, schema) = (record.under(&self.client.privacy).record, &record.schema);
             let identity = |fields: Object| match source_digest(&fields) {
@@ -91,12 +112,16 @@ impl Deduplicator {
                 .known
                 .entry((record.subject.clone(), record.kind.clone()))
                 .or_default();
-            let stored = identity(conceal(fields.clone(), key, true));
+            let stored = identity(conceal(spell(fields.clone(), folds), key, true));
             let has_any = |fields: &Object, identity: &dyn Fn(Object) -> [u8; 32]| {
-                // Written by this release, by an earlier one, or before there was a tenant key.
-                let forms = [(key, true), (key, false), (None, false)];
-                forms.iter().any(|(key, digests)| {
-                    known.contains(&identity(conceal(fields.clone(), *key, *digests)))
+                let spelled = [ever_folded, false].map(|fold| spell(fields.clone(), fold));
+                let mut spellings = Vec::from(spelled);
+                spellings.push(fields.clone());
+                spellings.dedup();
+                spellings.iter().any(|fields| {
+                    keyings.iter().any(|(key, digests)| {
+                        known.contains(&identity(conceal(fields.clone(), *key, *digests)))
+                    })
                 })
             };
             let is_duplicate = !known.is_empty()
@@ -110,7 +135,7 @@ impl Deduplicator {
             }
             is_duplicate
         });
-        Ok(duplicates.collect())
+        duplicates.collect()
     }
 
     /// Loads what the ledger has about each subject and kind that is not cached yet.
@@ -120,6 +145,7 @@ impl Deduplicator {
         }
         if self.known.is_empty() && !records.is_empty() {
             self.client.read_barrier().await?;
+            self.client.inner.fetch_register(None).await?;
         }
         let keys = records
             .iter()
@@ -133,7 +159,10 @@ impl Deduplicator {
             let searches = keys
                 .iter()
                 .map(|(subject, kind)| self.client.known_digests(subject, kind));
-            for (key, digests) in keys.iter().zip(try_join_all(searches).await?) {
+            for (key, (digests, named)) in keys.iter().zip(try_join_all(searches).await?) {
+                let ring = self.client.key_ring();
+                let is_foreign = |id: &String| ring.is_none_or(|ring| ring.key(id).is_none());
+                self.foreign_keys.extend(named.into_iter().filter(is_foreign));
                 self.len += digests.len() + 1;
                 self.known.insert(key.clone(), digests);
             }
@@ -144,6 +173,7 @@ impl Deduplicator {
     /// Clears the cache, so that the next check queries the ledger.
     pub fn clear(&mut self) {
         self.known.clear();
+        self.foreign_keys.clear();
         self.len = 0;
     }
 }
@@ -160,12 +190,12 @@ impl Client {
         self.look_up(sentinel, None, options).await.map(drop)
     }
 
-    /// Returns the digests of a subject's records of one kind.
+    /// Returns the digests of a subject's records of one kind, and the keys that they name.
     async fn known_digests(
         &self,
         subject: &Subject,
         kind: &str,
-    ) -> Result<HashSet<[u8; 32]>, Error> {
+    ) -> Result<(HashSet<[u8; 32]>, BTreeSet<String>), Error> {
         let mut search = Search {
             kind: Some(kind.to_owned()),
             ..Search::default()
@@ -176,13 +206,17 @@ impl Client {
                 search.model = Some(model.name.clone());
                 search.model_version = Some(model.version.clone());
             }
-            _ => return Ok(HashSet::new()),
+            _ => return Ok(Default::default()),
         }
         let (mut page, mut known_digests) = (self.find_records(&search).await?, HashSet::new());
+        let (subjects, mut keys) = ([subject.clone(), spell_subject(subject)], BTreeSet::new());
         loop {
             for fetched in page.entries {
+                let key = tenant::key_id(&fetched.entry).map(str::to_owned);
                 match fetched.entry.body {
-                    Body::RecordAdd(record) if fetched.entry.subject == *subject => {
+                    Body::RecordAdd(mut record) if subjects.contains(&fetched.entry.subject) => {
+                        keys.extend(key);
+                        record.record.remove(KEY_FIELD);
                         known_digests.extend(source_digest(&record.record));
                         known_digests.insert(digest(&record.schema, record.record));
                     }
@@ -191,7 +225,7 @@ impl Client {
             }
             match &page.next {
                 Some(next) => page = self.find_more(next).await?,
-                None => return Ok(known_digests),
+                None => return Ok((known_digests, keys)),
             }
         }
     }

@@ -3,16 +3,19 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use candor_ledger::canonical::Value;
+use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::tenant::{self, KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::entry::{Body, Entry, RecordAdd, Subject};
 use candor_ledger::escape::escaped;
-use candor_ledger::fingerprint::FieldError;
+use candor_ledger::fingerprint::{FieldError, name_problem};
 use candor_ledger::ids::Seq;
 use candor_records::privacy::{self, PrivacyPolicy, Storage};
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::record::conceal::spell_subject;
 use crate::record::erasure_request::{Request, decision_target};
+use crate::record::person::{Coverage, Gap, is_keyed};
 use crate::request::options::{ChangeOptions, WaitFor};
 use crate::request::record::{KEY_ROLE, Search};
 use crate::response::recorded::Recorded;
@@ -26,6 +29,8 @@ pub struct Erasure {
     pub erased: Vec<ErasedValue>,
     /// What still exists, and why.
     pub remaining: Vec<Remaining>,
+    /// The parts of the ledger in which the erasure could not look for the person.
+    pub not_covered: Vec<Gap>,
 }
 
 /// The effect that an erasure would have.
@@ -36,6 +41,8 @@ pub struct ErasurePreview {
     pub erasable: Vec<(Subject, String)>,
     /// What would still exist, and why.
     pub remaining: Vec<Remaining>,
+    /// The parts of the ledger in which it could not look for the person.
+    pub not_covered: Vec<Gap>,
 }
 
 /// One erased content or cached output.
@@ -106,24 +113,45 @@ impl fmt::Display for Remaining {
 }
 
 impl Client {
-    /// Erases the contents of every decision about a person, and the cached outputs of their calls.
+    /// Erases the contents of every decision about a person, and the cached outputs of their calls,
+    /// under all of [`Client::pseudonyms`]. A record about several persons is erased for any of them.
     /// It first records a request, which [`crate::ErasureGuard`] applies to records that still wait.
-    /// Repeating it is safe. Both lists of the result are empty if the ledger does not know the person.
+    /// Repeating it is safe. Nothing is erased or remains if the ledger does not know the person.
     ///
     /// # Errors
     /// Refuses a reason or approver that contains the person's identifier, because both are
-    /// permanent. After other errors, some values may have been erased.
+    /// permanent. [`Error::Key`] names the registered keys that the client lacks, after everything
+    /// under the others has been erased. After other errors, some values may have been erased.
     pub async fn erase_person(
         &self,
         person: &str,
         reason: &str,
         approver: &str,
     ) -> Result<Erasure, Error> {
+        let erasure = self.erase_person_partly(person, reason, approver).await?;
+        Gap::ensure_no_missing_key(&erasure.not_covered)?;
+        Ok(erasure)
+    }
+
+    /// Like [`Client::erase_person`], but reports missing keys in [`Erasure::not_covered`].
+    ///
+    /// # Errors
+    /// See [`Client::erase_person`].
+    pub async fn erase_person_partly(
+        &self,
+        person: &str,
+        reason: &str,
+        approver: &str,
+    ) -> Result<Erasure, Error> {
         check_request(person, reason, approver)?;
-        // This also is a read barrier: searches see only sealed entries, and a node may lag.
-        Request::new(self.pseudonym(person), &[], reason, approver)
-            .record(self)
-            .await?;
+        let targets = request_targets(self.coverage(person).await?).into_iter();
+        let requests = targets.map(|target| Request::new(target, &[], reason, approver));
+        let requests: Vec<_> = requests.collect();
+        // Requests also are a read barrier: searches see only sealed entries, and a node may lag.
+        if requests.is_empty() {
+            self.read_barrier().await?;
+        }
+        Request::record(&requests, self).await?;
         let mut eraser = Eraser::new(self, reason, approver, WaitFor::Committed);
         eraser.person(person).await?;
         if !eraser.result.erased.is_empty() {
@@ -136,14 +164,16 @@ impl Client {
     /// that a held subject of someone else shares is listed, although the nodes would keep it.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// [`Error::Key`] names the registered keys that the client lacks. See [`Error`] for the rest.
     pub async fn preview_person_erasure(&self, person: &str) -> Result<ErasurePreview, Error> {
         let mut eraser = Eraser::new(self, "", "", WaitFor::Committed);
         eraser.dry_run = Some(Vec::new());
         eraser.person(person).await?;
+        Gap::ensure_no_missing_key(&eraser.result.not_covered)?;
         Ok(ErasurePreview {
             erasable: eraser.dry_run.unwrap_or_default(),
             remaining: eraser.result.remaining,
+            not_covered: eraser.result.not_covered,
         })
     }
 
@@ -160,14 +190,19 @@ impl Client {
         approver: &str,
     ) -> Result<Erasure, Error> {
         let mut eraser = Eraser::new(self, reason, approver, WaitFor::Sealed);
-        if matches!(subject, Subject::Decision(_))
-            && self.trail_or_empty(subject).await?.hold().is_none()
+        let spelled = spell_subject(subject);
+        if matches!(spelled, Subject::Decision(_))
+            && self.trail_or_empty(&spelled).await?.hold().is_none()
         {
-            Request::new(decision_target(subject), roles, reason, approver)
-                .record(self)
-                .await?;
+            let request = Request::new(decision_target(&spelled), roles, reason, approver);
+            Request::record(&[request], self).await?;
         }
-        eraser.subject(subject, roles).await?;
+        eraser.subject(&spelled, roles).await?;
+        // Earlier releases stored an id as it was typed.
+        let is_valid = matches!(subject, Subject::Decision(id) if name_problem(id).is_none());
+        if is_valid && *subject != spelled {
+            eraser.subject(subject, roles).await?;
+        }
         Ok(eraser.result)
     }
 
@@ -215,14 +250,23 @@ impl Client {
     }
 }
 
+/// Returns the pseudonyms that an erasure's requests name: one for each key and spelling, because a
+/// program may still hold only an older key. With a tenant key none is unkeyed, because anyone could
+/// test guesses against it for ever.
+fn request_targets(coverage: Coverage) -> Vec<String> {
+    let is_keyed = |target: &String| TaggedDigest::parse_tagged(target).is_some_and(is_keyed);
+    let mut targets = coverage.pseudonyms;
+    if coverage.is_keyed || targets.iter().any(is_keyed) {
+        targets.retain(is_keyed);
+    }
+    targets
+}
+
 fn check_request(person: &str, reason: &str, approver: &str) -> Result<(), FieldError> {
     let invalid = |field, problem: &str| {
         let problem = problem.to_owned();
         Err(FieldError { field, problem })
     };
-    if person.is_empty() {
-        return invalid("person", "is empty");
-    }
     for (field, text) in [("reason", reason), ("approver", approver)] {
         if privacy::mentions(text, person) {
             let problem = "contains the person's identifier, and would stay in the ledger \
@@ -238,8 +282,8 @@ struct Eraser<'e> {
     reason: &'e str,
     approver: &'e str,
     options: ChangeOptions,
-    /// The person's keyed and unkeyed pseudonym, if a person is being erased.
-    pseudonyms: Option<[String; 2]>,
+    /// The person's pseudonyms, if a person is being erased.
+    pseudonyms: Option<Vec<String>>,
     /// Decisions under a hold, whose cached outputs must stay too.
     held: BTreeSet<String>,
     seen_outputs: BTreeSet<[u8; 32]>,
@@ -269,15 +313,10 @@ impl<'e> Eraser<'e> {
     }
 
     async fn person(&mut self, person: &str) -> Result<(), Error> {
-        self.pseudonyms = Some([
-            self.client.pseudonym(person),
-            privacy::pseudonym(person, |digest| digest),
-        ]);
-        let search = Search {
-            person: Some(person.to_owned()),
-            ..Search::default()
-        };
-        let found = self.client.find_all(&search).await?;
+        let coverage = self.client.coverage(person).await?;
+        let found = self.client.find_pseudonyms(&coverage.pseudonyms).await?;
+        self.pseudonyms = Some(coverage.pseudonyms);
+        self.result.not_covered = coverage.gaps;
         let subjects: BTreeSet<_> = found
             .iter()
             .filter(|item| matches!(item.entry.body, Body::RecordAdd(_)))
@@ -310,7 +349,7 @@ impl<'e> Eraser<'e> {
         for event in &trail.entries {
             match &event.entry.body {
                 Body::RecordAdd(record) if self.is_about_another(record) => {
-                    let description = format!("entry {} is about another person", event.entry.seq);
+                    let description = self.describe_other(&event.entry);
                     self.remains(subject, RemainingReason::OtherPerson, description);
                 }
                 Body::RecordAdd(record) => {
@@ -331,9 +370,18 @@ impl<'e> Eraser<'e> {
     }
 
     fn is_about_another(&self, record: &RecordAdd) -> bool {
-        let person = record.record.get("person").and_then(Value::as_str);
-        let pair = person.zip(self.pseudonyms.as_ref());
-        pair.is_some_and(|(person, own)| !own.iter().any(|own| own == person))
+        let mut persons = tenant::persons_of(&record.record).peekable();
+        self.pseudonyms.as_ref().is_some_and(|own| {
+            persons.peek().is_some() && !persons.any(|person| own.iter().any(|own| own == person))
+        })
+    }
+
+    fn describe_other(&self, entry: &Entry) -> String {
+        let (ring, seq) = (self.client.key_ring(), entry.seq);
+        match tenant::key_id(entry).filter(|id| ring.is_none_or(|it| it.check(id).is_none())) {
+            Some(id) => format!("entry {seq} names its person under the missing key `{id}`"),
+            None => format!("entry {seq} is about another person"),
+        }
     }
 
     async fn contents(
@@ -461,6 +509,9 @@ fn permanent_fields(records: &[&RecordAdd]) -> String {
     let (mut names, mut sensitive) = (BTreeSet::new(), BTreeSet::new());
     for record in records {
         for (name, value) in candor_records::json::from_canonical(&record.record) {
+            if name == KEY_FIELD || name == PERSONS_FIELD {
+                continue;
+            }
             let is_sensitive =
                 PrivacyPolicy::default().storage(&record.kind, &name, &value) == Storage::Erasable;
             if is_sensitive {

@@ -15,6 +15,8 @@ use crate::request::record::NewRecord;
 /// The start of a target that is a decision. Any other target is a person's pseudonym.
 const DECISION_PREFIX: &str = "decision:";
 
+const FIELDS: [&str; 4] = ["approver", "erased_roles", "erasure_reason", "erasure_target"];
+
 /// An order to erase what was produced about a decision or a person until a point in time.
 #[derive(Clone, Debug)]
 pub(super) struct Request {
@@ -68,37 +70,42 @@ impl Request {
         !self.target.starts_with(DECISION_PREFIX)
     }
 
-    /// Adds the request to the ledger, and waits until it is sealed.
-    pub(super) async fn record(&self, client: &Client) -> Result<(), Error> {
+    /// Adds requests to the ledger, and waits until they are sealed.
+    pub(super) async fn record(requests: &[Self], client: &Client) -> Result<(), Error> {
+        let records = requests.iter().map(Self::to_record);
+        let records = records.collect::<Result<_, _>>()?;
+        let options = ChangeOptions {
+            wait_for: Some(WaitFor::Sealed),
+            ..ChangeOptions::default()
+        };
+        let client = client.clone().with_permanent_fields(&FIELDS.map(str::to_owned));
+        let outcomes = client.add_records(records, options).await;
+        outcomes.into_iter().try_for_each(|it| it.map(drop))
+    }
+
+    fn to_record(&self) -> Result<NewRecord, FieldError> {
         for (field, name) in [("reason", &self.reason), ("approver", &self.approver)] {
             if let Some(problem) = name_problem(name) {
-                return Err(FieldError { field, problem }.into());
+                return Err(FieldError { field, problem });
             }
         }
         let roles = self.roles.iter().map(|role| role.as_str().into());
-        let fields = [
-            ("approver", self.approver.as_str().into()),
-            ("erased_roles", Value::Array(roles.collect())),
-            ("erasure_reason", self.reason.as_str().into()),
-            ("erasure_target", self.target.as_str().into()),
+        let values = [
+            self.approver.as_str().into(),
+            Value::Array(roles.collect()),
+            self.reason.as_str().into(),
+            self.target.as_str().into(),
         ];
-        let names = fields.each_ref().map(|(name, _)| (*name).to_owned());
         let mut record = Object::new();
-        for (name, value) in fields {
+        for (name, value) in FIELDS.into_iter().zip(values) {
             record.insert(name.to_owned(), value);
         }
-        let record = NewRecord {
+        Ok(NewRecord {
             subject: Subject::Decision(DECISION.to_owned()),
             kind: KIND.to_owned(),
             schema: candor_records::schema_of(KIND),
             record,
             contents: Vec::new(),
-        };
-        let options = ChangeOptions {
-            wait_for: Some(WaitFor::Sealed),
-            ..ChangeOptions::default()
-        };
-        let client = client.clone().with_permanent_fields(&names);
-        client.add_record(record, options).await.map(drop)
+        })
     }
 }

@@ -4,7 +4,7 @@ use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 
-use super::NextPage;
+use super::search::NextPage;
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::record::Search;
@@ -24,10 +24,8 @@ impl Client {
         after: Option<Seq>,
         since: Micros,
     ) -> Result<Vec<Entry>, Error> {
-        let mut next = Some(NextPage {
-            size: FIRST_PAGE_SIZE,
-            ..self.first_page(search)
-        });
+        let first = NextPage::of(self.searches(search).await?);
+        let mut next = Some(first.sized(FIRST_PAGE_SIZE));
         let mut entries = Vec::new();
         while let Some(request) = next {
             let page = self.find_more(&request).await?;

@@ -2,13 +2,13 @@
 //! runs.
 
 use bytes::Bytes;
-use candor_ledger::canonical::{Object, Value};
+use candor_ledger::canonical::Object;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Subject, reserved};
 use candor_ledger::ids::RequestId;
 use candor_proto::{ErrorCode, audit_v1, record_v1};
 
-use super::{PreparedRecord, content_of};
+use super::content_of;
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
 use crate::proof::unproven::same;
@@ -32,7 +32,6 @@ impl Client {
         record: Object,
         contents: Vec<NewContent>,
     ) -> Result<Recorded, Error> {
-        let text = Value::Object(record.clone()).to_text();
         let record = NewRecord {
             subject,
             kind: kind.to_owned(),
@@ -40,12 +39,7 @@ impl Client {
             record,
             contents,
         };
-        let len = text.len();
-        let prepared = [PreparedRecord { record, text, len }];
-        let mut outcomes = self.add_chunk(&prepared, ChangeOptions::default()).await;
-        outcomes
-            .pop()
-            .expect("invariant: each record has an outcome")
+        self.add_verbatim(record, ChangeOptions::default()).await
     }
 
     /// Returns the newest reserved records of a subject, newest first: at most `limit`, and at most

@@ -48,7 +48,8 @@ impl NewRecord {
         policy: &candor_records::privacy::PrivacyPolicy,
     ) -> Result<(), FieldError> {
         check_subject(self)?;
-        let fields = super::conceal::conceal(self.under(policy).record, None, true);
+        let fields = super::conceal::spell(self.under(policy).record, false);
+        let fields = super::conceal::conceal(fields, None, true);
         check(
             self,
             &candor_ledger::canonical::Value::Object(fields).to_text(),

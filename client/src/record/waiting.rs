@@ -7,16 +7,18 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use candor_ledger::canonical::Value;
+use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::tenant::PERSONS_FIELD;
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::erasure_request::{DECISION, KIND};
 use candor_ledger::time::Micros;
-use candor_records::privacy;
 use tokio::time::Instant;
 
-use super::NextPage;
+use super::conceal::spell_subject;
 use super::erasure_request::{Request, decision_target};
+use super::person::stated;
+use super::search::NextPage;
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::record::{KEY_ROLE, NewRecord, Search};
@@ -57,7 +59,7 @@ pub struct ErasureGuard {
 #[derive(Clone, Debug)]
 pub struct WaitingRecord {
     subject: Subject,
-    person: Option<String>,
+    persons: Vec<String>,
     since: Micros,
 }
 
@@ -65,10 +67,13 @@ impl WaitingRecord {
     /// Describes a record whose data has existed since the given time. Erasures that were requested
     /// before that time do not cover it.
     pub fn new(record: &NewRecord, since: Micros) -> Self {
-        let person = record.record.get("person").and_then(Value::as_str);
+        // A record that was read from the ledger has its persons in two fields.
+        let others = record.record.get(PERSONS_FIELD).and_then(|it| it.as_array());
+        let others = others.unwrap_or_default().iter().filter_map(|it| it.as_str());
+        let persons = stated(&record.record).into_iter().chain(others);
         Self {
-            subject: record.subject.clone(),
-            person: person.map(str::to_owned),
+            subject: spell_subject(&record.subject),
+            persons: persons.map(str::to_owned).collect(),
             since,
         }
     }
@@ -196,12 +201,11 @@ impl ErasureGuard {
         if self.requests.is_empty() {
             return Vec::new();
         }
-        let pseudonyms = record.person.as_ref().map(|person| {
-            let unkeyed = privacy::pseudonym(person, |digest| digest);
-            [self.client.pseudonym(person), unkeyed]
-        });
+        let state = self.client.inner.register.known();
+        let of_person = |person: &String| self.client.pseudonyms_under(&state.register, person);
+        let pseudonyms: Vec<_> = record.persons.iter().flat_map(of_person).collect();
         let decision = decision_target(&record.subject);
-        for pseudonym in pseudonyms.iter().flatten() {
+        for pseudonym in &pseudonyms {
             for request in self.requests.get(pseudonym).cloned().unwrap_or_default() {
                 if record.since <= request.time {
                     self.insert(decision.clone(), request);
@@ -209,8 +213,9 @@ impl ErasureGuard {
             }
         }
         let is_about_another = |request: &Request| {
-            let own = pseudonyms.as_ref();
-            request.is_about_a_person() && own.is_some_and(|own| !own.contains(&request.target))
+            request.is_about_a_person()
+                && !pseudonyms.is_empty()
+                && !pseudonyms.contains(&request.target)
         };
         let requests = self.requests.get(&decision).into_iter().flatten();
         requests
@@ -238,10 +243,7 @@ impl ErasureGuard {
             kind: Some(KIND.to_owned()),
             ..Search::default()
         };
-        let first = NextPage {
-            size: FIRST_PAGE_SIZE,
-            ..NextPage::first(search)
-        };
+        let first = NextPage::of([search]).sized(FIRST_PAGE_SIZE);
         let mut page = self.client.find_more(&first).await?;
         let covered = page.checkpoint.as_ref().map(|checkpoint| checkpoint.size());
         let newest = page.entries.first().map(|item| item.entry.seq);
@@ -265,12 +267,10 @@ impl ErasureGuard {
     /// Stores a request. Erasing a person also erases those records of their decisions that name
     /// nobody.
     async fn learn(&mut self, request: Request) -> Result<(), Error> {
-        if request.is_about_a_person() {
-            let search = Search {
-                person: Some(request.target.clone()),
-                ..Search::default()
-            };
-            for item in self.client.find_all(&search).await? {
+        if request.is_about_a_person() && TaggedDigest::parse_tagged(&request.target).is_some() {
+            // This also fetches the register, which says how to spell the persons that wait.
+            let pseudonyms = self.client.coverage(&request.target).await?.pseudonyms;
+            for item in self.client.find_pseudonyms(&pseudonyms).await? {
                 if matches!(item.entry.body, Body::RecordAdd(_)) && item.entry.time <= request.time
                 {
                     self.insert(decision_target(&item.entry.subject), request.clone());

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::SemanticMatch;
 use candor_ledger::fingerprint::{FieldError, FingerprintFields};
+use candor_records::names;
 use candor_records::privacy::encode_name;
 
 use crate::request::fields::Fields;
@@ -54,11 +55,14 @@ impl SetItem {
         Self { options, ..self }
     }
 
-    /// Encodes the observed model version like the version in the fields, because nodes compare the
-    /// two.
-    pub(crate) fn with_encoded_version(mut self) -> Self {
-        let version = &mut self.options.told.observed_model_version;
-        *version = version.as_deref().map(encode_name);
+    /// Spells the metadata's names as the ledger stores them. The observed model version is encoded
+    /// like the version in the fields, because nodes compare the two.
+    pub(crate) fn with_encoded_names(mut self) -> Self {
+        let told = &mut self.options.told;
+        told.observed_model_version = told.observed_model_version.as_deref().map(encode_name);
+        for name in [&mut told.decision, &mut told.trace_id] {
+            *name = name.as_deref().map(names::name);
+        }
         self
     }
 

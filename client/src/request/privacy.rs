@@ -8,6 +8,8 @@
 //! comparisons work as they do without a key, both for key holders and for those who see only the
 //! ledger.
 
+use std::sync::Arc;
+
 use aes_siv::KeyInit as _;
 use aes_siv::siv::Aes256Siv;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -41,18 +43,24 @@ const VALUE: &[u8] = b"candor.value.v1";
 /// If the key is lost, no value can be read again. If it changes, every fingerprint changes and the
 /// cache starts cold. Anyone who has it can test guesses about prompts, so give it only to the
 /// programs that call models, never to the nodes.
+///
+/// The key in a [`Config`](crate::Config) is the last of its [`KeyRing`](crate::KeyRing), and also
+/// decrypts with the earlier ones.
 pub struct TenantKey {
-    secret: Zeroizing<[u8; 32]>,
-    value: Zeroizing<[u8; 64]>,
-    pseudonyms: AuditorKey,
-}
-
-/// The part of a tenant key that computes pseudonyms. The rest cannot be derived from it.
-#[derive(Clone)]
-pub(crate) struct AuditorKey {
     tenant: String,
     digest: Zeroizing<[u8; 32]>,
     id: [u8; 4],
+    /// `None` in an auditor's key.
+    secrets: Option<Secrets>,
+    /// The other keys of this key's ring, oldest first.
+    earlier: Vec<Arc<TenantKey>>,
+}
+
+/// The parts of a key that cannot be derived from an auditor's key.
+#[derive(Clone)]
+struct Secrets {
+    root: Zeroizing<[u8; 32]>,
+    value: Zeroizing<[u8; 64]>,
 }
 
 /// An invalid tenant key file. The message never includes the secret.
@@ -104,50 +112,75 @@ impl TenantKey {
     /// # Errors
     /// [`TenantKeyError`] unless the text is exactly what [`Self::to_secret_text`] writes.
     pub fn parse_secret_text(text: &str) -> Result<Self, TenantKeyError> {
+        let (tenant, secret) = read_file(text, HEADER).ok_or(TenantKeyError::Malformed)?;
+        let secret = <[u8; 32]>::try_from(secret.as_slice());
+        let secret = Zeroizing::new(secret.map_err(|_| TenantKeyError::Malformed)?);
+        Self::of(tenant, secret)?.written_as(text)
+    }
+
+    /// Parses an auditor's key file.
+    pub(super) fn parse_auditor_text(text: &str) -> Result<Self, TenantKeyError> {
         let read = || {
-            let rest = text.strip_prefix(HEADER)?.strip_prefix("\ntenant ")?;
-            let (tenant, rest) = rest.split_once("\nsecret ")?;
-            let decoded = BASE64_STANDARD.decode(rest.strip_suffix('\n')?).ok()?;
-            let decoded = Zeroizing::new(decoded);
-            let secret = <[u8; 32]>::try_from(decoded.as_slice()).ok()?;
-            Some((tenant, Zeroizing::new(secret)))
+            let (tenant, secret) = read_file(text, AUDITOR_HEADER)?;
+            let (id, digest) = secret.split_first_chunk()?;
+            Some(Self {
+                tenant: tenant.to_owned(),
+                digest: Zeroizing::new(digest.try_into().ok()?),
+                id: *id,
+                secrets: None,
+                earlier: Vec::new(),
+            })
         };
-        let (tenant, secret) = read().ok_or(TenantKeyError::Malformed)?;
-        let key = Self::of(tenant, secret)?;
-        if *key.to_secret_text() == *text {
-            Ok(key)
-        } else {
-            Err(TenantKeyError::Malformed)
-        }
+        read().ok_or(TenantKeyError::Malformed)?.written_as(text)
+    }
+
+    fn written_as(self, text: &str) -> Result<Self, TenantKeyError> {
+        let is_exact = *self.to_secret_text() == *text;
+        is_exact.then_some(self).ok_or(TenantKeyError::Malformed)
     }
 
     /// Returns the three lines of the key file.
     pub fn to_secret_text(&self) -> Zeroizing<String> {
+        let (header, secret) = match &self.secrets {
+            Some(secrets) => (HEADER, secrets.root.to_vec()),
+            None => (AUDITOR_HEADER, [&self.id, self.digest.as_slice()].concat()),
+        };
         // Allocate once: growing the string would leave copies of the secret in memory.
-        let capacity = HEADER.len() + self.tenant().len() + 64;
+        let capacity = header.len() + self.tenant.len() + 72;
         let mut text = Zeroizing::new(String::with_capacity(capacity));
-        for part in [HEADER, "\ntenant ", self.tenant(), "\nsecret "] {
+        for part in [header, "\ntenant ", &self.tenant, "\nsecret "] {
             text.push_str(part);
         }
-        BASE64_STANDARD.encode_string(self.secret.as_slice(), &mut text);
+        BASE64_STANDARD.encode_string(Zeroizing::new(secret).as_slice(), &mut text);
         text.push('\n');
         text
     }
 
     /// The tenant that owns this key. A client of another tenant rejects it.
     pub fn tenant(&self) -> &str {
-        self.pseudonyms.tenant()
+        &self.tenant
     }
 
     /// The key id used in media types: 8 hex digits that reveal nothing about the key.
     pub fn id(&self) -> String {
-        self.pseudonyms.id()
+        hex::encode(self.id)
     }
 
     /// Computes the pseudonym of a digest in the given field. An existing pseudonym is returned
     /// unchanged.
     pub fn pseudonym(&self, field: &str, digest: TaggedDigest) -> TaggedDigest {
-        self.pseudonyms.pseudonym(field, digest)
+        if digest.algorithm == DigestAlgorithm::HmacSha3_256 {
+            return digest;
+        }
+        let mut mac = SimpleHmac::<Sha3_256>::new_from_slice(self.digest.as_slice())
+            .expect("invariant: HMAC takes keys of any length");
+        for part in [field, "\n", &digest.to_string()] {
+            mac.update(part.as_bytes());
+        }
+        TaggedDigest {
+            algorithm: DigestAlgorithm::HmacSha3_256,
+            bytes: mac.finalize().into_bytes().into(),
+        }
     }
 
     /// Replaces each digest in the fields with a pseudonym: the prompt, the system prompt, and
@@ -175,8 +208,11 @@ impl TenantKey {
     /// The ciphertext is longer than the output by 17 bytes plus the length of the media type.
     ///
     /// # Errors
-    /// [`FieldError`] for a media type of more than 200 bytes.
+    /// [`FieldError`] for a media type of more than 200 bytes, and for an auditor's key.
     pub fn seal(&self, media_type: &str, output: &[u8]) -> Result<(String, Bytes), FieldError> {
+        let mut cipher = self.cipher().ok_or_else(|| {
+            FieldError::new("tenant_key_file", "is an auditor's key, which cannot encrypt")
+        })?;
         let len = u8::try_from(media_type.len())
             .ok()
             .filter(|len| usize::from(*len) <= candor_ledger::entry::MEDIA_TYPE_LEN_MAX);
@@ -185,8 +221,7 @@ impl TenantKey {
             problem: format!("is too long: `{}` bytes", media_type.len()),
         })?;
         let framed = Zeroizing::new([&[len], media_type.as_bytes(), output].concat());
-        let sealed = self
-            .cipher()
+        let sealed = cipher
             .encrypt([VALUE], &framed)
             .expect("invariant: one header, and any length of plaintext");
         Ok((format!("{MEDIA_TYPE}{}", self.id()), sealed.into()))
@@ -200,12 +235,16 @@ impl TenantKey {
         let Some(found) = media_type.strip_prefix(MEDIA_TYPE) else {
             return Err(OpenError::NotSealed(media_type.to_owned()));
         };
-        if found != self.id() {
-            let (found, held) = (found.to_owned(), self.id());
+        let mut keys = self.earlier.iter().map(Arc::as_ref).chain([self]);
+        let cipher = keys.find(|key| key.id() == found).and_then(Self::cipher);
+        let Some(mut cipher) = cipher else {
+            let (found, mut held) = (found.to_owned(), self.id());
+            if self.is_for_auditor() {
+                held.push_str(" (an auditor's key, which cannot decrypt)");
+            }
             return Err(OpenError::OtherKey { found, held });
-        }
-        let framed = self
-            .cipher()
+        };
+        let framed = cipher
             .decrypt([VALUE], value)
             .map_err(|_| OpenError::Forged)?;
         let framed = Bytes::from(framed);
@@ -218,8 +257,38 @@ impl TenantKey {
         read().ok_or(OpenError::Forged)
     }
 
-    pub(crate) fn for_auditor(&self) -> &AuditorKey {
-        &self.pseudonyms
+    pub(crate) fn is_for_auditor(&self) -> bool {
+        self.secrets.is_none()
+    }
+
+    /// Computes the value by which the tenant's register recognises this key.
+    pub(crate) fn check(&self) -> TaggedDigest {
+        let id = TaggedDigest::sha3(sha3_256(self.id().as_bytes()));
+        self.pseudonym("key-check", id)
+    }
+
+    pub(super) fn earlier(&self) -> &[Arc<Self>] {
+        &self.earlier
+    }
+
+    /// Returns this key as the last of a ring.
+    pub(super) fn after(&self, earlier: Vec<Arc<Self>>) -> Self {
+        Self {
+            secrets: self.secrets.clone(),
+            earlier,
+            ..self.for_auditor()
+        }
+    }
+
+    /// Returns the part of this key that computes pseudonyms.
+    pub(super) fn for_auditor(&self) -> Self {
+        Self {
+            tenant: self.tenant.clone(),
+            digest: self.digest.clone(),
+            id: self.id,
+            secrets: None,
+            earlier: Vec::new(),
+        }
     }
 
     pub(crate) fn conceal_match(&self, semantic: SemanticMatch) -> SemanticMatch {
@@ -240,28 +309,27 @@ impl TenantKey {
         }
     }
 
-    fn of(tenant: &str, secret: Zeroizing<[u8; 32]>) -> Result<Self, TenantKeyError> {
+    fn of(tenant: &str, root: Zeroizing<[u8; 32]>) -> Result<Self, TenantKeyError> {
         if tenant.is_empty() || !tenant.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(TenantKeyError::Tenant(tenant.to_owned()));
         }
-        let mut key = Self {
-            value: Zeroizing::new([0; 64]),
-            pseudonyms: AuditorKey {
-                tenant: tenant.to_owned(),
-                digest: Zeroizing::new([0; 32]),
-                id: [0; 4],
-            },
-            secret,
-        };
-        let AuditorKey { digest, id, .. } = &mut key.pseudonyms;
-        derive(&key.secret, "digest", tenant, digest.as_mut_slice());
-        derive(&key.secret, "value", tenant, key.value.as_mut_slice());
-        derive(&key.secret, "id", tenant, id);
-        Ok(key)
+        let (mut digest, mut value) = (Zeroizing::new([0; 32]), Zeroizing::new([0; 64]));
+        let mut id = [0; 4];
+        derive(&root, "digest", tenant, digest.as_mut_slice());
+        derive(&root, "value", tenant, value.as_mut_slice());
+        derive(&root, "id", tenant, &mut id);
+        Ok(Self {
+            tenant: tenant.to_owned(),
+            digest,
+            id,
+            secrets: Some(Secrets { root, value }),
+            earlier: Vec::new(),
+        })
     }
 
-    fn cipher(&self) -> Aes256Siv {
-        Aes256Siv::new_from_slice(self.value.as_slice()).expect("invariant: 64 bytes")
+    fn cipher(&self) -> Option<Aes256Siv> {
+        let value = self.secrets.as_ref()?.value.as_slice();
+        Some(Aes256Siv::new_from_slice(value).expect("invariant: 64 bytes"))
     }
 
     fn exact(&self, fields: ExactFields) -> Result<ExactFields, FieldError> {
@@ -297,80 +365,18 @@ impl std::fmt::Debug for TenantKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let id = self.id();
         f.debug_struct("TenantKey")
-            .field("tenant", &self.tenant())
+            .field("tenant", &self.tenant)
             .field("id", &id)
             .finish_non_exhaustive()
     }
 }
 
-impl AuditorKey {
-    /// Returns `None` unless the text is exactly what [`Self::to_secret_text`] writes.
-    pub(crate) fn parse_secret_text(text: &str) -> Option<Self> {
-        let rest = text
-            .strip_prefix(AUDITOR_HEADER)?
-            .strip_prefix("\ntenant ")?;
-        let (tenant, rest) = rest.split_once("\nsecret ")?;
-        let decoded = Zeroizing::new(BASE64_STANDARD.decode(rest.strip_suffix('\n')?).ok()?);
-        let (id, digest) = decoded.split_first_chunk()?;
-        Some(Self {
-            tenant: tenant.to_owned(),
-            digest: Zeroizing::new(digest.try_into().ok()?),
-            id: *id,
-        })
-    }
-
-    pub(crate) fn to_secret_text(&self) -> Zeroizing<String> {
-        let bytes = Zeroizing::new([&self.id, self.digest.as_slice()].concat());
-        let secret = Zeroizing::new(BASE64_STANDARD.encode(&*bytes));
-        let tenant = self.tenant();
-        let parts = [
-            AUDITOR_HEADER,
-            "\ntenant ",
-            tenant,
-            "\nsecret ",
-            &secret,
-            "\n",
-        ];
-        Zeroizing::new(parts.concat())
-    }
-
-    pub(crate) fn tenant(&self) -> &str {
-        &self.tenant
-    }
-
-    pub(crate) fn id(&self) -> String {
-        hex::encode(self.id)
-    }
-
-    pub(crate) fn pseudonym(&self, field: &str, digest: TaggedDigest) -> TaggedDigest {
-        if digest.algorithm == DigestAlgorithm::HmacSha3_256 {
-            return digest;
-        }
-        let mut mac = SimpleHmac::<Sha3_256>::new_from_slice(self.digest.as_slice())
-            .expect("invariant: HMAC takes keys of any length");
-        for part in [field, "\n", &digest.to_string()] {
-            mac.update(part.as_bytes());
-        }
-        TaggedDigest {
-            algorithm: DigestAlgorithm::HmacSha3_256,
-            bytes: mac.finalize().into_bytes().into(),
-        }
-    }
-
-    /// Computes the value by which the tenant's register recognises this key.
-    pub(crate) fn check(&self) -> TaggedDigest {
-        let id = TaggedDigest::sha3(sha3_256(self.id().as_bytes()));
-        self.pseudonym("key-check", id)
-    }
-}
-
-impl std::fmt::Debug for AuditorKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let id = self.id();
-        f.debug_struct("AuditorKey")
-            .field("id", &id)
-            .finish_non_exhaustive()
-    }
+/// Returns the tenant and the secret of a key file with this first line.
+fn read_file<'t>(text: &'t str, header: &str) -> Option<(&'t str, Zeroizing<Vec<u8>>)> {
+    let rest = text.strip_prefix(header)?.strip_prefix("\ntenant ")?;
+    let (tenant, rest) = rest.split_once("\nsecret ")?;
+    let secret = BASE64_STANDARD.decode(rest.strip_suffix('\n')?).ok()?;
+    Some((tenant, Zeroizing::new(secret)))
 }
 
 /// HKDF-Expand (RFC 5869) with SHA3-256. The secret is uniformly random, so there is no extract
@@ -421,6 +427,8 @@ mod tests {
             let key = TenantKey::parse_secret_text(file).unwrap();
             assert_eq!(key.tenant(), case["tenant"]);
             assert_eq!(key.id(), case["id"]);
+            assert_eq!(key.check().to_string(), case["check"]);
+            assert_eq!(*key.for_auditor().to_secret_text(), case["auditor_file"]);
             let concealed = key.conceal(exact(&case["fields"])).unwrap();
             assert_eq!(concealed, exact(&case["concealed"]));
             assert_eq!(concealed.fingerprint().to_string(), case["fingerprint"]);

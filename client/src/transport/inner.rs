@@ -17,11 +17,13 @@ use crate::environment::Environment;
 use crate::error::Error;
 use crate::proof::misbehaviour::Misbehaviour;
 use crate::request::item::SetItem;
+use crate::request::key_ring::KeyRing;
 use crate::request::privacy::TenantKey;
 use crate::transport::checkpoint_store::CheckpointStore;
 use crate::transport::endpoint::Endpoints;
 use crate::transport::lookup_queue::LookupQueue;
 use crate::transport::penalty::Penalties;
+use crate::transport::register::RegisterCache;
 use crate::transport::request_id::RequestIdGenerator;
 use crate::transport::retry::RetryBudget;
 use crate::transport::trust::TrustStore;
@@ -39,7 +41,10 @@ pub(crate) struct Inner {
     pub(crate) trust: TrustStore,
     pub(crate) origin: String,
     pub(crate) tenant: String,
+    /// The last key of `key_ring`.
     pub(crate) tenant_key: Option<Arc<TenantKey>>,
+    pub(crate) key_ring: Option<KeyRing>,
+    pub(crate) register: RegisterCache,
     pub(crate) max_age: Duration,
     pub(crate) timeout: Duration,
     pub(crate) attempt_timeout: Duration,
@@ -121,7 +126,7 @@ impl Inner {
     /// Also fails if the output is too large. A node would drop the connection, leaving the outcome
     /// unknown.
     pub(crate) fn conceal_item(&self, item: SetItem) -> Result<SetItem, FieldError> {
-        let item = item.with_encoded_version();
+        let item = item.with_encoded_names();
         let item = match &self.tenant_key {
             Some(key) => item.concealed(key)?,
             None => item,

@@ -45,6 +45,8 @@ class TenantKey:
         self.digest = derive(b"digest", 32)
         self.value = derive(b"value", 64)
         self.id = derive(b"id", 4).hex()
+        part = base64.b64encode(bytes.fromhex(self.id) + self.digest).decode("ascii")
+        self.auditor_file = f"candor-auditor-key v1\ntenant {tenant}\nsecret {part}\n"
 
     def pseudonym(self, field, digest):
         if not digest or digest.startswith("hmac-sha3-256:"):
@@ -112,6 +114,8 @@ def case(rng, tenant):
         "tenant": tenant,
         "file": key.file,
         "id": key.id,
+        "check": key.pseudonym("key-check", sha3(key.id.encode("ascii"))),
+        "auditor_file": key.auditor_file,
         "fields": with_digests(digests),
         "concealed": with_digests(pseudonyms),
         "fingerprint": fingerprint(with_digests(pseudonyms)),

@@ -1,0 +1,254 @@
+//! From a person's identifier to their pseudonyms: the one to write, and all that a search must try.
+
+use std::fmt;
+use std::sync::Arc;
+
+use candor_ledger::canonical::{Object, Value};
+use candor_ledger::digest::{DigestAlgorithm, TaggedDigest, sha3_256};
+use candor_ledger::entry::tenant::{self, Register};
+use candor_ledger::fingerprint::FieldError;
+use candor_records::names;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::request::key_ring::{KeyError, KeyRing};
+use crate::transport::register::TenantState;
+
+/// The start of the text that [`Client::deferred_pseudonym`] returns.
+const DEFERRED: &str = "candor-person,";
+
+/// A part of the ledger in which a search for a person may have missed something.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Gap {
+    /// The client lacks the registered key with this id.
+    MissingKey(String),
+    /// The same, and the caller has declared the key lost.
+    LostKey(String),
+    /// The ledger is too old to register keys.
+    NoRegister,
+    /// The tenant takes or took entries that name no key.
+    UnnamedKeys,
+    /// The tenant has folded case, but not always.
+    OtherCase,
+    /// A keyed pseudonym was given, from which those under the other keys cannot be computed.
+    OtherKeys,
+}
+
+impl Gap {
+    /// Returns the stable name that JSON output uses.
+    pub fn as_str(&self) -> &'static str {
+        match self {
+            Self::MissingKey(_) => "missing_key",
+            Self::LostKey(_) => "lost_key",
+            Self::NoRegister => "no_register",
+            Self::UnnamedKeys => "unnamed_keys",
+            Self::OtherCase => "other_case",
+            Self::OtherKeys => "other_keys",
+        }
+    }
+
+    /// Fails if any of the gaps is a missing key.
+    ///
+    /// # Errors
+    /// [`KeyError::Missing`] names all of them.
+    pub fn ensure_no_missing_key(gaps: &[Self]) -> Result<(), KeyError> {
+        let missing = gaps.iter().filter_map(|gap| match gap {
+            Self::MissingKey(id) => Some(id.clone()),
+            _ => None,
+        });
+        let missing: Vec<_> = missing.collect();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        Err(KeyError::Missing(missing))
+    }
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::MissingKey(id) => write!(f, "entries under tenant key `{id}`, which is missing"),
+            Self::LostKey(id) => write!(f, "entries under tenant key `{id}`, which is lost"),
+            Self::NoRegister => f.write_str(
+                "entries under any other tenant key, because this ledger's keys are not registered",
+            ),
+            Self::UnnamedKeys => f.write_str(
+                "entries of earlier releases under an unregistered tenant key, because the tenant \
+                 is not strict, or was not always",
+            ),
+            Self::OtherCase => f.write_str(
+                "entries that spell the identifier in another letter case, from a time when the \
+                 tenant did not fold case",
+            ),
+            Self::OtherKeys => f.write_str(
+                "entries under another tenant key than that of this pseudonym: give the identifier",
+            ),
+        }
+    }
+}
+
+/// A person's pseudonyms as far as a client can compute them.
+pub(super) struct Coverage {
+    /// The first is the one that the client would write.
+    pub(super) pseudonyms: Vec<String>,
+    pub(super) gaps: Vec<Gap>,
+    /// Whether the tenant has a registered key.
+    pub(super) is_keyed: bool,
+}
+
+/// A person's pseudonym under both settings of `fold_case`.
+pub(super) struct Deferred<'t> {
+    /// The id of the key, if they are keyed.
+    pub(super) key: Option<&'t str>,
+    exact: TaggedDigest,
+    folded: TaggedDigest,
+}
+
+impl<'t> Deferred<'t> {
+    pub(super) fn parse(text: &'t str) -> Option<Self> {
+        let (key, digests) = text.strip_prefix(DEFERRED)?.split_once(',')?;
+        let (exact, folded) = digests.split_once(',')?;
+        Some(Self {
+            key: Some(key).filter(|id| tenant::is_key_id(id)),
+            exact: TaggedDigest::parse_tagged(exact)?,
+            folded: TaggedDigest::parse_tagged(folded)?,
+        })
+    }
+}
+
+impl Client {
+    /// Returns the pseudonym under which this client writes a person. It folds case as the register
+    /// said when the client last fetched it, which [`Client::register`] and the first write do. To
+    /// compare with entries, use [`Client::pseudonyms`].
+    pub fn pseudonym(&self, person: &str) -> String {
+        let fold_case = self.inner.register.known().register.folds_case();
+        self.keyed(written(person, fold_case)).to_string()
+    }
+
+    /// Returns a text that can stand in a record's `person` and does not reveal the identifier, for
+    /// programs that queue records on disk. Unlike a pseudonym, it stays right whatever the register
+    /// says when the record is added.
+    pub fn deferred_pseudonym(&self, person: &str) -> String {
+        let [exact, folded] = [false, true].map(|fold| self.keyed(written(person, fold)));
+        let key = self.inner.tenant_key.as_ref().map(|key| key.id());
+        format!("{DEFERRED}{},{exact},{folded}", key.unwrap_or_default())
+    }
+
+    /// Returns every pseudonym under which the ledger may know a person: each spelling, without a key
+    /// and under each key of the ring. The first is the one that this client writes. A keyed
+    /// pseudonym stands only for itself.
+    ///
+    /// # Errors
+    /// [`KeyError::Missing`] if the ring lacks a registered key. See [`Error`] for the rest.
+    pub async fn pseudonyms(&self, person: &str) -> Result<Vec<String>, Error> {
+        let coverage = self.coverage(person).await?;
+        Gap::ensure_no_missing_key(&coverage.gaps)?;
+        Ok(coverage.pseudonyms)
+    }
+
+    /// Returns a client whose searches and erasures go on without the keys that have these ids.
+    /// Use it only for a key that is lost for good: what was recorded under it is not found.
+    #[must_use]
+    pub fn with_lost_keys(mut self, ids: &[String]) -> Self {
+        self.lost_keys = Arc::from(ids);
+        self
+    }
+
+    /// Fetches the register, and computes what can be computed.
+    pub(super) async fn coverage(&self, person: &str) -> Result<Coverage, Error> {
+        if names::normalise(person).is_empty() {
+            return Err(FieldError::new("person", "is empty").into());
+        }
+        let state = self.inner.fetch_register(None).await?;
+        let keys = state.register.keys().len();
+        let gaps = if is_keyed(written(person, false)) {
+            let has_others = keys > 1 || !state.has_always(Register::is_strict);
+            Vec::from_iter(has_others.then_some(Gap::OtherKeys))
+        } else {
+            self.gaps(&state)
+        };
+        Ok(Coverage {
+            pseudonyms: self.pseudonyms_under(&state.register, person),
+            gaps,
+            is_keyed: keys > 0,
+        })
+    }
+
+    pub(super) fn pseudonyms_under(&self, register: &Register, person: &str) -> Vec<String> {
+        let mut digests = vec![written(person, register.folds_case())];
+        if let Some(deferred) = Deferred::parse(person) {
+            digests.push(deferred.exact);
+            digests.extend(register.ever_folded().then_some(deferred.folded));
+        } else {
+            let spellings = names::person_spellings(person, register.ever_folded());
+            digests.extend(spellings.iter().map(|spelling| digest(spelling)));
+        }
+        let keys = self.key_ring().map(KeyRing::keys).unwrap_or_default();
+        let mut all = Vec::new();
+        for digest in digests {
+            let keyed = keys.iter().rev().map(|key| key.pseudonym("person", digest));
+            for pseudonym in keyed.chain([digest]) {
+                if !all.contains(&pseudonym) {
+                    all.push(pseudonym);
+                }
+            }
+        }
+        all.iter().map(ToString::to_string).collect()
+    }
+
+    fn gaps(&self, state: &TenantState) -> Vec<Gap> {
+        if !state.can_register() {
+            return vec![Gap::NoRegister];
+        }
+        let (register, mut gaps) = (&state.register, Vec::new());
+        for key in register.keys() {
+            if !self.key_ring().is_some_and(|ring| ring.holds(key)) {
+                let is_lost = self.lost_keys.contains(&key.id);
+                let gap = if is_lost { Gap::LostKey } else { Gap::MissingKey };
+                gaps.push(gap(key.id.clone()));
+            }
+        }
+        if !state.has_always(Register::is_strict) {
+            gaps.push(Gap::UnnamedKeys);
+        }
+        if register.ever_folded() && !state.has_always(Register::folds_case) {
+            gaps.push(Gap::OtherCase);
+        }
+        gaps
+    }
+
+    fn keyed(&self, digest: TaggedDigest) -> TaggedDigest {
+        let key = self.inner.tenant_key.as_ref();
+        key.map_or(digest, |key| key.pseudonym("person", digest))
+    }
+}
+
+/// Returns the persons in a record that is not concealed yet. A blank identifier names nobody.
+pub(super) fn stated(fields: &Object) -> Vec<&str> {
+    let all = match fields.get("person") {
+        Some(Value::Array(items)) => items.as_slice(),
+        one => one.map(std::slice::from_ref).unwrap_or_default(),
+    };
+    let all = all.iter().filter_map(Value::as_str);
+    all.filter(|it| !names::normalise(it).is_empty()).collect()
+}
+
+/// Returns the digest from which a writer computes a person's pseudonym.
+pub(super) fn written(person: &str, fold_case: bool) -> TaggedDigest {
+    match Deferred::parse(person) {
+        Some(deferred) if fold_case => deferred.folded,
+        Some(deferred) => deferred.exact,
+        None => digest(&names::person(person, fold_case)),
+    }
+}
+
+pub(super) fn is_keyed(digest: TaggedDigest) -> bool {
+    digest.algorithm == DigestAlgorithm::HmacSha3_256
+}
+
+/// Hashes a spelling, unless it is a tagged digest already.
+fn digest(spelling: &str) -> TaggedDigest {
+    TaggedDigest::parse_tagged(spelling)
+        .unwrap_or_else(|| TaggedDigest::sha3(sha3_256(spelling.as_bytes())))
+}

@@ -1,0 +1,256 @@
+//! Searches for records. A name may have several spellings and a person several pseudonyms, so one
+//! search is many for the nodes. Their results are merged, newest first.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use candor_ledger::fingerprint::name_problem;
+use candor_ledger::ids::Seq;
+use candor_ledger::rules::{self, Index};
+use candor_proto::record_v1 as wire;
+use candor_records::names;
+use futures::future::try_join_all;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::proof::checkpoint::VerifiedCheckpoint;
+use crate::proof::unproven::{Unproven, same};
+use crate::request::record::Search;
+use crate::response::recorded::Recorded;
+use crate::transport::endpoint::NodeChannel;
+use crate::verify::entry::recorded;
+
+/// Entries requested per page.
+const PAGE_SIZE: u32 = 500;
+
+/// Maximum concurrent requests of one search.
+const REQUESTS_MAX: usize = 16;
+
+/// A page of search results, newest first.
+#[derive(Clone, Debug)]
+pub struct SearchPage {
+    /// The verified entries.
+    pub entries: Vec<Recorded>,
+    /// The checkpoint that they were verified against, or the oldest of several. The client cannot
+    /// verify that the node omitted no entry.
+    pub checkpoint: Option<Arc<VerifiedCheckpoint>>,
+    /// The cursor for [`Client::find_more`], or `None` after the last page.
+    pub next: Option<NextPage>,
+}
+
+/// The cursor for the next page of a search.
+#[derive(Clone, Debug)]
+pub struct NextPage {
+    cursors: Vec<Cursor>,
+    size: u32,
+    /// Further names in the trace index, of which entries must have one. The client applies them.
+    filter: Option<Vec<String>>,
+}
+
+/// The position in the results of one search by the nodes.
+#[derive(Clone, Debug)]
+struct Cursor {
+    search: Search,
+    /// The token of the next page, or `None` after the last.
+    token: Option<String>,
+    /// The first page's checkpoint. All pages are verified against it, even if the client has since
+    /// seen a newer one.
+    checkpoint: Option<Arc<VerifiedCheckpoint>>,
+    /// Entries that wait until no other cursor can have a newer one, newest first.
+    fetched: Vec<Recorded>,
+}
+
+impl NextPage {
+    /// Returns the cursor for the first page of searches whose names are as the ledger stores them.
+    pub(super) fn of(searches: impl IntoIterator<Item = Search>) -> Self {
+        let cursor = |search| Cursor {
+            search,
+            token: Some(String::new()),
+            checkpoint: None,
+            fetched: Vec::new(),
+        };
+        Self {
+            cursors: searches.into_iter().map(cursor).collect(),
+            size: PAGE_SIZE,
+            filter: None,
+        }
+    }
+
+    /// Sets the size of this page only.
+    pub(super) fn sized(self, size: u32) -> Self {
+        Self { size, ..self }
+    }
+
+    pub(super) fn having(self, names: Vec<String>) -> Self {
+        let filter = Some(names);
+        Self { filter, ..self }
+    }
+
+    /// Takes the entries that are newer than all that are still to be fetched.
+    fn take_ready(&mut self) -> Vec<Recorded> {
+        let unfinished = self.cursors.iter().filter(|it| it.token.is_some());
+        let oldest = |it: &Cursor| it.fetched.last().map_or(Seq(u64::MAX), Recorded::seq);
+        let bound = unfinished.map(oldest).max().unwrap_or(Seq(0));
+        let mut ready = Vec::new();
+        for cursor in &mut self.cursors {
+            let count = cursor.fetched.partition_point(|item| item.seq() >= bound);
+            ready.extend(cursor.fetched.drain(..count));
+        }
+        ready.sort_by_key(|item| Reverse(item.seq()));
+        ready.dedup_by_key(|item| item.seq());
+        ready
+    }
+}
+
+impl Client {
+    /// Returns the newest entries that match all criteria of a search, under any spelling of its
+    /// names. For a person, it covers all of [`Client::pseudonyms`].
+    ///
+    /// # Errors
+    /// [`Error::Key`] if the search is for a person, and the client lacks a key that the tenant has
+    /// registered. See [`Error`] for the rest.
+    pub async fn find_records(&self, search: &Search) -> Result<SearchPage, Error> {
+        let searches = self.searches(search).await?;
+        self.find_more(&NextPage::of(searches)).await
+    }
+
+    /// Returns the next page of a search. A page may be empty without being the last.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn find_more(&self, page: &NextPage) -> Result<SearchPage, Error> {
+        let mut next = page.clone().sized(PAGE_SIZE);
+        for cursors in next.cursors.chunks_mut(REQUESTS_MAX) {
+            let drained = cursors.iter_mut().filter(|it| it.fetched.is_empty());
+            let requests: Vec<_> = drained.map(|it| self.advance(it, page.size)).collect();
+            try_join_all(requests).await?;
+        }
+        let mut entries = next.take_ready();
+        if let Some(filter) = &page.filter {
+            let is_wanted = |(by, name): &(Index, String)| *by == Index::Trace && filter.contains(name);
+            entries.retain(|item| rules::names(&item.entry).iter().any(is_wanted));
+        }
+        let checkpoints = next.cursors.iter().filter_map(|it| it.checkpoint.clone());
+        let has_more = |it: &Cursor| it.token.is_some() || !it.fetched.is_empty();
+        Ok(SearchPage {
+            entries,
+            checkpoint: checkpoints.min_by_key(|checkpoint| checkpoint.size()),
+            next: next.cursors.iter().any(has_more).then_some(next),
+        })
+    }
+
+    pub(crate) async fn find_all(&self, search: &Search) -> Result<Vec<Recorded>, Error> {
+        self.find_rest(NextPage::of(self.searches(search).await?))
+            .await
+    }
+
+    /// Returns all entries about any of these pseudonyms.
+    pub(super) async fn find_pseudonyms(&self, all: &[String]) -> Result<Vec<Recorded>, Error> {
+        let mut searches = vec![Search::default()];
+        vary(&mut searches, all, |it| &mut it.person);
+        self.find_rest(NextPage::of(searches)).await
+    }
+
+    async fn find_rest(&self, first: NextPage) -> Result<Vec<Recorded>, Error> {
+        let (mut next, mut all) = (Some(first), Vec::new());
+        while let Some(request) = next {
+            let mut page = self.find_more(&request).await?;
+            all.append(&mut page.entries);
+            next = page.next;
+        }
+        Ok(all)
+    }
+
+    /// Returns a search for each combination of the names that the ledger may have stored.
+    pub(super) async fn searches(&self, search: &Search) -> Result<Vec<Search>, Error> {
+        let of = |name: &Option<String>| name.as_deref().map(spellings).unwrap_or_default();
+        let mut all = vec![search.clone()];
+        vary(&mut all, &of(&search.decision), |it| &mut it.decision);
+        vary(&mut all, &of(&search.trace_id), |it| &mut it.trace_id);
+        vary(&mut all, &of(&search.model), |it| &mut it.model);
+        let versions = of(&search.model_version);
+        vary(&mut all, &versions, |it| &mut it.model_version);
+        if let Some(person) = &search.person {
+            let pseudonyms = self.pseudonyms(person).await?;
+            vary(&mut all, &pseudonyms, |it| &mut it.person);
+        }
+        Ok(all)
+    }
+
+    /// Fetches a cursor's next page, if it has one.
+    async fn advance(&self, cursor: &mut Cursor, size: u32) -> Result<(), Error> {
+        let inner = &*self.inner;
+        let (search, known) = (&cursor.search, cursor.checkpoint.as_ref());
+        let Some(token) = &cursor.token else {
+            return Ok(());
+        };
+        let send = |channel: NodeChannel, _| {
+            let channel = channel.announcing(known);
+            let name = |name: &Option<String>| name.clone().unwrap_or_default();
+            let request = channel.request(wire::FindRequest {
+                decision: name(&search.decision),
+                trace_id: name(&search.trace_id),
+                person: name(&search.person),
+                model: name(&search.model),
+                model_version: name(&search.model_version),
+                actor: name(&search.actor),
+                kind: name(&search.kind),
+                page_size: size,
+                page_token: token.clone(),
+                known_size: channel.known_size(),
+            });
+            async move { channel.records().find(request).await }
+        };
+        let verify = |channel: NodeChannel, _, response: wire::FindResponse| async move {
+            let channel = channel.announcing(known);
+            let checkpoint = inner
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
+            let mut entries: Vec<Recorded> = Vec::new();
+            for proof in &response.entries {
+                let item = recorded(Some(proof), checkpoint.as_ref())?;
+                same("the entry's tenant", &inner.tenant, &item.entry.tenant)?;
+                if !search.matches(&item.entry) {
+                    let (want, got) = ("an entry that matches the search", item.seq());
+                    return Err(Unproven::differs("an entry", want, got).into());
+                }
+                if entries.last().is_some_and(|last| last.seq() <= item.seq()) {
+                    let (want, got) = ("an older entry", item.seq());
+                    return Err(Unproven::differs("the next entry", want, got).into());
+                }
+                entries.push(item);
+            }
+            let token = Some(response.next_page_token).filter(|token| !token.is_empty());
+            Ok((entries, token, checkpoint))
+        };
+        (cursor.fetched, cursor.token, cursor.checkpoint) = inner.read(None, send, verify).await?;
+        Ok(())
+    }
+}
+
+/// Returns the spellings of a name that a ledger can hold. If there is none, the nodes say why.
+pub(super) fn spellings(typed: &str) -> Vec<String> {
+    let (valid, mut invalid): (Vec<_>, Vec<_>) = names::spellings(typed)
+        .into_iter()
+        .partition(|name| name_problem(name).is_none());
+    invalid.truncate(1);
+    if valid.is_empty() { invalid } else { valid }
+}
+
+/// Replaces each search with one for each name, unless there is no name.
+pub(super) fn vary(
+    searches: &mut Vec<Search>,
+    names: &[String],
+    criterion: fn(&mut Search) -> &mut Option<String>,
+) {
+    if names.is_empty() {
+        return;
+    }
+    for search in std::mem::take(searches) {
+        searches.extend(names.iter().map(|name| {
+            let mut search = search.clone();
+            *criterion(&mut search) = Some(name.clone());
+            search
+        }));
+    }
+}
