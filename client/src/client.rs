@@ -146,7 +146,7 @@ impl ClientBuilder {
     }
 
     /// Sets the tenant key. The client then sends only pseudonyms and ciphertext, and reads only
-    /// values written with the same key.
+    /// values written with the same key, or with an earlier key of its ring.
     #[must_use]
     pub fn tenant_key(mut self, key: impl Into<Arc<TenantKey>>) -> Self {
         self.tenant_key = Some(key.into());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use candor_ledger::canonical::{Object, Value};
-use candor_ledger::digest::{sha3_256};
+use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::entry::{Body, Content, Entry, Op, Subject};
 use candor_ledger::fingerprint::FieldError;

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use candor_client::{
-    ChangeOptions, Client, Deduplicator, ErasureGuard, Error, Fault, NewContent, NewRecord,
-    WaitFor, WaitingRecord,
+    ChangeOptions, Client, Deduplicator, ErasureGuard, Error, Fault, KeyError, NewContent,
+    NewRecord, WaitFor, WaitingRecord,
 };
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::ENTRY_LEN_MAX;
@@ -67,6 +67,8 @@ struct Item<'a> {
     left_out: Vec<NewContent>,
     /// The version of the stand-in to send in the record's place.
     stand_in: Option<usize>,
+    /// Whether the stand-in goes without the person, whose pseudonym no search would try.
+    omits_person: bool,
     /// The reason why the record is not sent as it is.
     reason: Option<String>,
     /// The result of [`ErasureGuard::erased_roles`].
@@ -236,6 +238,7 @@ impl<'a> Item<'a> {
             oversized: 0,
             left_out: Vec::new(),
             stand_in: None,
+            omits_person: false,
             reason: None,
             erased: None,
         })
@@ -251,7 +254,13 @@ impl<'a> Item<'a> {
         }
         let version = *self.stand_in.get_or_insert(0);
         let record = self.pending.stand_in(version);
-        record.expect("invariant: `reduce` selects only versions that exist")
+        let mut record = record.expect("invariant: `reduce` selects only versions that exist");
+        if self.omits_person {
+            // An erasure of the person could not find the contents either.
+            record.record.remove("person");
+            record.contents.clear();
+        }
+        record
     }
 
     fn build_original(&mut self, client: &Client) -> Result<NewRecord, String> {
@@ -316,6 +325,7 @@ impl<'a> Item<'a> {
         // One more than it has, because the privacy policy may add a content.
         let has_contents = self.left_out.len() <= self.pending.contents.len()
             && self.oversized <= self.left_out.len();
+        self.omits_person |= is_under_unregistered_key(error);
         match self.stand_in {
             None if is_content_too_large && has_contents => self.oversized += 1,
             None => (self.stand_in, self.reason) = (Some(0), Some(error.to_string())),
@@ -359,5 +369,11 @@ impl<'a> Item<'a> {
 }
 
 fn is_rejection(error: &Error) -> bool {
-    REJECTIONS.contains(&error.code())
+    REJECTIONS.contains(&error.code()) || is_under_unregistered_key(error)
+}
+
+/// Such a record was queued before the program got the right key, and must not hold up later ones.
+/// While the program's own key is wrong, all records wait.
+fn is_under_unregistered_key(error: &Error) -> bool {
+    matches!(error, Error::Key(KeyError::UnregisteredPerson(_)))
 }

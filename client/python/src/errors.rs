@@ -8,7 +8,7 @@ use pyo3::prelude::*;
 /// Returns the Python exception for an SDK error.
 pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
     let name = match error {
-        Error::Config(_) | Error::Memory { .. } => "ConfigError",
+        Error::Config(_) | Error::Key(_) | Error::Memory { .. } => "ConfigError",
         Error::Field(_) | Error::Ambiguous { .. } => "FieldError",
         Error::Conflict { .. } => "Conflict",
         Error::Misbehaviour(_) => "Misbehaviour",

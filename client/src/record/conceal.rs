@@ -40,7 +40,10 @@ pub(super) fn spell(mut fields: Object, fold_case: bool) -> Object {
     // Anything else is left for schema validation to reject.
     let is_text = |value: &Value| value.as_str().is_some();
     let is_list = |value: &Value| value.as_array().is_some_and(|it| it.iter().all(is_text));
-    if !fields.get("person").is_some_and(|it| is_text(it) || is_list(it)) {
+    if !fields
+        .get("person")
+        .is_some_and(|it| is_text(it) || is_list(it))
+    {
         return fields;
     }
     let mut seen = BTreeSet::new();

@@ -99,7 +99,11 @@ impl Deduplicator {
         let (folds, ever_folded) = (state.register.folds_case(), state.register.ever_folded());
         let ring = inner.key_ring.as_ref().map(KeyRing::keys);
         // Written by this release or an earlier one, under any key, or before there was one.
-        let keys = ring.unwrap_or_default().iter().rev().map(|key| Some(&**key));
+        let keys = ring
+            .unwrap_or_default()
+            .iter()
+            .rev()
+            .map(|key| Some(&**key));
         let keyings = keys.flat_map(|key| [(key, true), (key, false)]);
         let keyings: Vec<_> = keyings.chain([(None, false)]).collect();
         let duplicates = records.iter().enumerate().map(|(at, record)| {
@@ -162,7 +166,8 @@ impl Deduplicator {
             for (key, (digests, named)) in keys.iter().zip(try_join_all(searches).await?) {
                 let ring = self.client.key_ring();
                 let is_foreign = |id: &String| ring.is_none_or(|ring| ring.key(id).is_none());
-                self.foreign_keys.extend(named.into_iter().filter(is_foreign));
+                self.foreign_keys
+                    .extend(named.into_iter().filter(is_foreign));
                 self.len += digests.len() + 1;
                 self.known.insert(key.clone(), digests);
             }

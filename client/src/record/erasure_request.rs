@@ -15,7 +15,12 @@ use crate::request::record::NewRecord;
 /// The start of a target that is a decision. Any other target is a person's pseudonym.
 const DECISION_PREFIX: &str = "decision:";
 
-const FIELDS: [&str; 4] = ["approver", "erased_roles", "erasure_reason", "erasure_target"];
+const FIELDS: [&str; 4] = [
+    "approver",
+    "erased_roles",
+    "erasure_reason",
+    "erasure_target",
+];
 
 /// An order to erase what was produced about a decision or a person until a point in time.
 #[derive(Clone, Debug)]
@@ -78,7 +83,9 @@ impl Request {
             wait_for: Some(WaitFor::Sealed),
             ..ChangeOptions::default()
         };
-        let client = client.clone().with_permanent_fields(&FIELDS.map(str::to_owned));
+        let client = client
+            .clone()
+            .with_permanent_fields(&FIELDS.map(str::to_owned));
         let outcomes = client.add_records(records, options).await;
         outcomes.into_iter().try_for_each(|it| it.map(drop))
     }

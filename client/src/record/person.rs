@@ -205,7 +205,11 @@ impl Client {
         for key in register.keys() {
             if !self.key_ring().is_some_and(|ring| ring.holds(key)) {
                 let is_lost = self.lost_keys.contains(&key.id);
-                let gap = if is_lost { Gap::LostKey } else { Gap::MissingKey };
+                let gap = if is_lost {
+                    Gap::LostKey
+                } else {
+                    Gap::MissingKey
+                };
                 gaps.push(gap(key.id.clone()));
             }
         }

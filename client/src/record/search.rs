@@ -127,7 +127,8 @@ impl Client {
         }
         let mut entries = next.take_ready();
         if let Some(filter) = &page.filter {
-            let is_wanted = |(by, name): &(Index, String)| *by == Index::Trace && filter.contains(name);
+            let is_wanted =
+                |(by, name): &(Index, String)| *by == Index::Trace && filter.contains(name);
             entries.retain(|item| rules::names(&item.entry).iter().any(is_wanted));
         }
         let checkpoints = next.cursors.iter().filter_map(|it| it.checkpoint.clone());

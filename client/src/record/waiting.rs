@@ -68,8 +68,14 @@ impl WaitingRecord {
     /// before that time do not cover it.
     pub fn new(record: &NewRecord, since: Micros) -> Self {
         // A record that was read from the ledger has its persons in two fields.
-        let others = record.record.get(PERSONS_FIELD).and_then(|it| it.as_array());
-        let others = others.unwrap_or_default().iter().filter_map(|it| it.as_str());
+        let others = record
+            .record
+            .get(PERSONS_FIELD)
+            .and_then(|it| it.as_array());
+        let others = others
+            .unwrap_or_default()
+            .iter()
+            .filter_map(|it| it.as_str());
         let persons = stated(&record.record).into_iter().chain(others);
         Self {
             subject: spell_subject(&record.subject),

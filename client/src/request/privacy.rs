@@ -211,7 +211,10 @@ impl TenantKey {
     /// [`FieldError`] for a media type of more than 200 bytes, and for an auditor's key.
     pub fn seal(&self, media_type: &str, output: &[u8]) -> Result<(String, Bytes), FieldError> {
         let mut cipher = self.cipher().ok_or_else(|| {
-            FieldError::new("tenant_key_file", "is an auditor's key, which cannot encrypt")
+            FieldError::new(
+                "tenant_key_file",
+                "is an auditor's key, which cannot encrypt",
+            )
         })?;
         let len = u8::try_from(media_type.len())
             .ok()

@@ -7,7 +7,7 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::rules::{Index, model_name, names};
 use candor_records::privacy::{ERASABLE_FIELDS_ROLE, Fields, PrivacyPolicy, Storage};
 use candor_records::{MappedRecord, apply_aliases, json, schema_of};
-use serde_json::{Map, Value as Json};
+use serde_json::Map;
 
 const JSON: &str = "application/json";
 
@@ -24,7 +24,7 @@ pub struct NewRecord {
     /// The schema that the record follows, such as `candor.decision/1`.
     pub schema: String,
     /// The permanent fields; see [`NewRecord::new`]. `person` is sent as a pseudonym: the digest of
-    /// the name, keyed if the client has a tenant key. It may be a list of several persons.
+    /// the name, keyed if the client has a tenant key.
     pub record: Object,
     /// Erasable contents. They are encrypted with a per-record key before they leave this process.
     pub contents: Vec<NewContent>,
@@ -50,7 +50,7 @@ pub struct Search {
     pub decision: Option<String>,
     /// The trace id.
     pub trace_id: Option<String>,
-    /// The person concerned, by the name that was passed when recording, or by a pseudonym.
+    /// The person concerned, by the name that was passed when recording.
     pub person: Option<String>,
     /// The model's name.
     pub model: Option<String>,
@@ -80,15 +80,19 @@ impl NewRecord {
     ) -> Result<Self, FieldError> {
         let parsed =
             json::parse(record).map_err(|error| invalid(format!("is not valid JSON: {error}")))?;
-        let Json::Object(mut fields) = parsed else {
+        let serde_json::Value::Object(mut fields) = parsed else {
             return Err(invalid("is not a JSON object".to_owned()));
         };
         fields.retain(|_, value| !value.is_null());
         apply_aliases(kind, &mut fields);
-        gather_persons(&mut fields);
-        if fields.get("person").is_some_and(|it| persons(it).is_none()) {
-            let expected = "expected a string, an integer, or a list of them";
-            return Err(invalid(format!("has an invalid `person`: {expected}")));
+        match fields.get_mut("person") {
+            None | Some(serde_json::Value::String(_)) => {}
+            Some(id @ serde_json::Value::Number(_)) => *id = id.to_string().into(),
+            Some(_) => {
+                return Err(invalid(
+                    "has an invalid `person`: expected a string or an integer".to_owned(),
+                ));
+            }
         }
         Self::from_fields(subject, kind, schema, Fields::new(fields, Map::new()))
     }
@@ -126,7 +130,6 @@ impl NewRecord {
         schema: &str,
         mut fields: Fields,
     ) -> Result<Self, FieldError> {
-        gather_persons(&mut fields.permanent);
         PrivacyPolicy::default().apply(kind, &mut fields);
         let (kind, schema) = (kind.to_owned(), schema.to_owned());
         let record = Self {
@@ -146,11 +149,10 @@ impl NewRecord {
     /// Moves fields between the entry and the erasable content, as a client's policy demands.
     pub(crate) fn under(&self, policy: &PrivacyPolicy) -> Self {
         let mut fields = Fields::new(json::from_canonical(&self.record), Map::new());
-        let had_persons = gather_persons(&mut fields.permanent);
         let is_permanent = |(name, value): (&String, _)| {
             policy.storage(&self.kind, name, value) != Storage::Erasable
         };
-        if !had_persons && !policy.lists_fields() && fields.permanent.iter().all(is_permanent) {
+        if !policy.lists_fields() && fields.permanent.iter().all(is_permanent) {
             return self.clone();
         }
         let mut record = self.clone();
@@ -221,43 +223,6 @@ impl Search {
         let indexed = names(entry);
         let mut wanted = wanted.into_iter();
         wanted.all(|(by, name)| name.is_none_or(|name| indexed.contains(&(by, name))))
-    }
-}
-
-/// Moves the field `persons` into `person`, which becomes one text or a list of texts. Returns
-/// whether there was such a field. A number in it counts people, and stays a custom field.
-fn gather_persons(fields: &mut Map<String, Json>) -> bool {
-    let Some(mut all) = fields.get("person").map_or(Some(Vec::new()), persons) else {
-        return false;
-    };
-    let others = fields.get("persons").filter(|value| !value.is_number());
-    let others = others.and_then(persons);
-    let had_persons = others.is_some();
-    if let Some(others) = others {
-        fields.remove("persons");
-        all.extend(others);
-    }
-    match all.as_slice() {
-        [] => fields.remove("person"),
-        [one] => fields.insert("person".to_owned(), one.as_str().into()),
-        _ => fields.insert("person".to_owned(), all.into()),
-    };
-    had_persons
-}
-
-/// Returns the identifiers in a value, or `None` if it holds anything else.
-fn persons(value: &Json) -> Option<Vec<String>> {
-    let identifier = |value: &Json| match value {
-        Json::String(text) => Some(text.clone()),
-        Json::Number(number) => Some(number.to_string()),
-        _ => None,
-    };
-    match value {
-        Json::Array(items) => {
-            let items = items.iter().filter(|item| !item.is_null());
-            items.map(identifier).collect()
-        }
-        one => Some(vec![identifier(one)?]),
     }
 }
 

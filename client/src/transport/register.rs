@@ -12,13 +12,13 @@ use candor_proto::record_v1::{GetRegisterRequest, GetRegisterResponse};
 use tokio::time::Instant;
 
 use crate::error::Error;
-use crate::proof::unproven::same;
+use crate::proof::unproven::{Unproven, same};
 use crate::request::item::SetItem;
 use crate::request::key_ring::KeyError;
 use crate::request::privacy::TenantKey;
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
-use crate::verify::entry::recorded;
+use crate::verify::entry::proved;
 
 /// The first rules version with registers.
 const REGISTER_RULES: u32 = 4;
@@ -150,7 +150,10 @@ impl Inner {
                 .await?;
             let mut entries = Vec::new();
             for proof in &response.entries {
-                let entry = recorded(Some(proof), checkpoint.as_ref())?.entry;
+                let checkpoint = checkpoint.as_ref();
+                let checkpoint =
+                    checkpoint.ok_or(Unproven::Missing("the register's checkpoint"))?;
+                let entry = proved("the register's entry", Some(proof), checkpoint)?;
                 same("the entry's tenant", &self.tenant, &entry.tenant)?;
                 same("the entry's subject", &tenant::subject(), &entry.subject)?;
                 entries.push(entry);

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use candor_client::{ConfigError, Error};
+use candor_client::{ConfigError, Error, KeyError};
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FieldError;
 pub(crate) use candor_services::Usage;
@@ -65,6 +65,9 @@ fn classify(error: &anyhow::Error) -> (&str, u8) {
     }
     if error.is::<ConfigError>() {
         return ("CONFIG", FAILED);
+    }
+    if error.is::<KeyError>() {
+        return ("TENANT_KEY", FAILED);
     }
     if let Some(code) = error.downcast_ref().and_then(archive_code) {
         return (code, ARCHIVE_FAILED);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use candor_client::{Client, ClientBuilder, Config, Error, TlsFiles, find_config};
+use candor_client::{Client, ClientBuilder, Config, Error, KeyError, TlsFiles, find_config};
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::Fingerprint;
 pub(crate) use candor_services::files::read_text;
@@ -47,6 +47,30 @@ pub(crate) struct TlsFlags {
         requires = "certificate"
     )]
     key: Option<PathBuf>,
+}
+
+/// The flag by which a command goes on without a tenant key.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct LostKeys {
+    /// Go on without the registered tenant key that has this ID, because it is lost for good. What
+    /// was recorded under it cannot be found by person. Repeatable.
+    #[arg(long = "lost-key", id = "lost_key", value_name = "ID")]
+    pub(crate) ids: Vec<String>,
+}
+
+impl LostKeys {
+    /// Points out the flag in an error about a missing key.
+    pub(crate) fn explain<T>(result: Result<T, Error>) -> anyhow::Result<T> {
+        result.map_err(|error| match &error {
+            Error::Key(KeyError::Missing(ids)) => {
+                let flags = ids.join(" --lost-key ");
+                let hint =
+                    format!("a key is missing (if it is lost for good, pass --lost-key {flags})");
+                anyhow::Error::from(error).context(hint)
+            }
+            _ => error.into(),
+        })
+    }
 }
 
 impl TlsFlags {

@@ -15,8 +15,10 @@ use crate::common::secrets::{fill_random, read_secret, write_secret};
 
 #[cfg(feature = "server")]
 mod install;
+mod ring_file;
 #[cfg(feature = "server")]
 mod rotate;
+mod tenant;
 #[cfg(feature = "server")]
 mod tokens;
 
@@ -83,6 +85,9 @@ Examples:
     Revoke(tokens::RevokeArgs),
     #[cfg(feature = "server")]
     Rotate(rotate::RotateArgs),
+    /// Show, rotate, register and retire a tenant's keys.
+    #[command(subcommand)]
+    Tenant(tenant::Command),
     #[cfg(feature = "server")]
     Token(tokens::TokenArgs),
 }
@@ -98,10 +103,6 @@ pub(crate) enum Purpose {
 }
 
 /// Runs `candor keys`.
-#[cfg_attr(
-    not(feature = "server"),
-    expect(unused_variables, reason = "only the commands of servers use it")
-)]
 pub(crate) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> {
     match command {
         Command::Generate {
@@ -126,6 +127,7 @@ pub(crate) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> 
         Command::Revoke(args) => tokens::revoke(&args)?,
         #[cfg(feature = "server")]
         Command::Rotate(args) => return rotate::run(&args, output),
+        Command::Tenant(command) => return tenant::run(command, output),
         #[cfg(feature = "server")]
         Command::Token(args) => tokens::create(&args)?,
     }

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::bail;
-use candor_client::{Client, Erasure, RemainingReason};
+use candor_client::{Client, Erasure, Gap, RemainingReason};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::common::entry_status::{recorded_json, recorded_text};
 use crate::common::output::{Lines, Output};
-use crate::common::session::{self, Connection};
+use crate::common::session::{self, Connection, LostKeys};
 
 const WAITING: &str = "Records that still wait in a journal will arrive without their contents";
 
@@ -21,7 +21,8 @@ const WAITING: &str = "Records that still wait in a journal will arrive without 
 /// For a decision or a person, this also erases the cached outputs of their calls, and then lists
 /// what remains and why. Records that still wait in a gateway's journal or in a spool reach the
 /// ledger without their contents. Ledger entries and their proofs stay valid. Older backups still contain
-/// the erased bytes. The exit status is 1 if a legal hold prevents any of it.
+/// the erased bytes. The exit status is 1 if a legal hold prevents any of it, or if the client lacks a
+/// key that the tenant has registered; everything else is erased even then.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -44,12 +45,14 @@ pub(crate) struct Arguments {
     #[arg(long)]
     approver: String,
     #[command(flatten)]
+    lost: LostKeys,
+    #[command(flatten)]
     connection: Connection,
 }
 
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let erasure = session::block_on(async {
-        let client = args.connection.client()?;
+        let client = args.connection.client()?.with_lost_keys(&args.lost.ids);
         match (&args.person, &args.subject) {
             (Some(person), _) => erase_person(&client, person, args).await,
             (None, subject) => {
@@ -64,8 +67,12 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     let remaining = erasure.remaining.iter().map(|item| {
         json!({ "subject": item.subject.to_string(), "reason": item.reason.as_str(), "description": item.description })
     });
-    let fields =
-        json!({ "erased": erased.collect::<Vec<_>>(), "remaining": remaining.collect::<Vec<_>>() });
+    let gaps = erasure.not_covered.iter();
+    let gaps = gaps.map(|gap| json!({ "reason": gap.as_str(), "description": gap.to_string() }));
+    let fields = json!({
+        "erased": erased.collect::<Vec<_>>(), "remaining": remaining.collect::<Vec<_>>(),
+        "not_covered": gaps.collect::<Vec<_>>(),
+    });
     output.print(fields, || {
         let mut text = Lines::default();
         for value in &erasure.erased {
@@ -78,8 +85,12 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
             text.push(format_args!("remains    {item}"));
         }
         text.push("remains    anything in backups that were made before now");
+        for gap in &erasure.not_covered {
+            text.push(format_args!("not covered: {gap}"));
+        }
         text.into_text()
     })?;
+    LostKeys::explain(Gap::ensure_no_missing_key(&erasure.not_covered).map_err(Into::into))?;
     Ok(if erasure.is_blocked() {
         ExitCode::FAILURE
     } else {
@@ -89,13 +100,16 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
 
 async fn erase_person(client: &Client, person: &str, args: &Arguments) -> anyhow::Result<Erasure> {
     let erasure = client
-        .erase_person(person, &args.reason, &args.approver)
+        .erase_person_partly(person, &args.reason, &args.approver)
         .await?;
     if erasure.erased.is_empty() && erasure.remaining.is_empty() {
+        LostKeys::explain(Gap::ensure_no_missing_key(&erasure.not_covered).map_err(Into::into))?;
+        let gaps = erasure.not_covered.iter();
+        let gaps: Vec<_> = gaps.map(|gap| format!(". Not covered: {gap}")).collect();
         bail!(
-            "found nothing to erase about `{}`: the identifier must match the recorded one exactly, \
-             and the client needs the tenant key under which it was recorded. {WAITING}",
-            escaped(person)
+            "found nothing to erase about `{}`: the identifier must be the recorded one. {WAITING}{}",
+            escaped(person),
+            gaps.concat()
         );
     }
     Ok(erasure)

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::process::ExitCode;
 
-use candor_client::{Client, Recorded, Search};
+use candor_client::{Client, Error, Recorded, Search};
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;
@@ -16,7 +16,7 @@ use serde_json::json;
 use super::complete::{EvidenceArgs, Find};
 use crate::common::error::Usage;
 use crate::common::output::{Lines, Output};
-use crate::common::session::{self, Connection};
+use crate::common::session::{self, Connection, LostKeys};
 
 /// The nodes have no index by time, so a time range alone searches these kinds.
 const KINDS: [&str; 10] = [
@@ -45,7 +45,8 @@ pub(crate) struct Arguments {
     /// Filter by trace ID.
     #[arg(long, value_name = "ID")]
     trace: Option<String>,
-    /// Filter by the person concerned, using the identifier that was recorded.
+    /// Filter by the person concerned, using the identifier that was recorded. This needs all keys
+    /// that the tenant has registered.
     #[arg(long, value_name = "ID")]
     person: Option<String>,
     /// Filter by model name: the requested one, or the one that the provider's response named.
@@ -74,6 +75,8 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 50, value_name = "N")]
     limit: usize,
     #[command(flatten)]
+    lost: LostKeys,
+    #[command(flatten)]
     proof: EvidenceArgs,
     #[command(flatten)]
     connection: Connection,
@@ -84,6 +87,10 @@ type Query = (Search, Option<String>);
 
 pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     if let Some(path) = &args.proof.evidence {
+        if !args.lost.ids.is_empty() {
+            let problem = "`--lost-key` cannot be used with `--evidence`: a proof needs all keys";
+            return Err(Usage(problem.to_owned()).into());
+        }
         let is_by_name = args.observed_model.is_none() && args.from.or(args.to).is_none();
         let find = Find {
             search: is_by_name.then(|| args.search()),
@@ -96,9 +103,9 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     let queries = args.queries()?;
     let (mut matches, mut size) = (Vec::new(), None);
     session::block_on(async {
-        let client = args.connection.client()?;
+        let client = args.connection.client()?.with_lost_keys(&args.lost.ids);
         for query in &queries {
-            let covered = args.collect(&client, query, &mut matches).await?;
+            let covered = LostKeys::explain(args.collect(&client, query, &mut matches).await)?;
             size = size.or(covered);
         }
         Ok(())
@@ -182,7 +189,7 @@ impl Arguments {
         client: &Client,
         (search, observed): &Query,
         matches: &mut Vec<Recorded>,
-    ) -> anyhow::Result<Option<TreeSize>> {
+    ) -> Result<Option<TreeSize>, Error> {
         let range = self.from.unwrap_or(Micros(0))..=self.to.unwrap_or(Micros(u64::MAX));
         let enough = matches.len().saturating_add(self.limit);
         let mut page = match observed {

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use candor_client::Config;
+use candor_client::{Client, Config};
+use candor_ledger::entry::tenant::{Change, RegisteredKey};
 use candor_node::principal::{Right, new_token, token_line};
 use candor_services::files::read_text;
 use candor_services::secrets::{fill_random, write_secret};
@@ -135,6 +136,21 @@ impl DevDirectory {
             &config,
             fs::read_to_string(&config)? + settings,
         )?)
+    }
+
+    /// Registers the tenant key, unless the tenant has a register or the ledger cannot have one.
+    pub(crate) async fn register_key(&self) -> anyhow::Result<()> {
+        let client = Client::from_config(&self.path("client.toml"))?;
+        let key = client.key_ring().and_then(|ring| {
+            let id = ring.current()?.id();
+            Some(RegisteredKey::new(&id, ring.check(&id)?))
+        });
+        if key.is_some() && client.register().await?.is_some_and(|it| !it.exists()) {
+            let mut change = Change::default();
+            change.key = key;
+            client.change_register(change).await?;
+        }
+        Ok(())
     }
 
     /// Adds an actor's token, unless it exists. Call this before the nodes start.

@@ -172,6 +172,7 @@ impl<'a> Dev<'a> {
             self.reporter
                 .notice(&format!("initialized cluster {id} with {nodes} nodes"));
             self.folder.add_privacy_settings()?;
+            self.folder.register_key().await?;
             self.folder.mark_initialized()?;
         }
         // A reopened cluster must elect a leader first.

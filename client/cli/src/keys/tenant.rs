@@ -1,0 +1,300 @@
+//! `candor keys tenant`: a tenant's key ring, and its register in the ledger.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail, ensure};
+use candor_client::{Client, Gap, KeyError, KeyRing, TenantKey};
+use candor_ledger::entry::tenant::{Change, Register, RegisteredKey};
+use candor_ledger::escape::escaped;
+use clap::{ArgGroup, Subcommand};
+use serde_json::json;
+
+use super::ring_file::{RingFile, read_ring};
+use crate::common::error::Usage;
+use crate::common::output::{Lines, Output};
+use crate::common::secrets::write_secret;
+use crate::common::session::{self, Connection, LostKeys};
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// List the tenant's keys and settings.
+    Show {
+        #[command(flatten)]
+        connection: Connection,
+    },
+    /// Generate a new key, add it to the key ring, and register it.
+    ///
+    /// The ring is the file that `tenant_key_file` names. It keeps all earlier keys, for reading,
+    /// searching and erasing. After an interruption, run the command again.
+    Rotate {
+        #[command(flatten)]
+        lost: LostKeys,
+        #[command(flatten)]
+        connection: Connection,
+    },
+    /// Register existing keys, and add them to the key ring.
+    ///
+    /// Searches, erasures and proofs then need these keys. The key that writes stays the same.
+    Register {
+        /// Key file or key ring, with mode 0600. Default: the configured ring.
+        file: Option<PathBuf>,
+        #[command(flatten)]
+        connection: Connection,
+    },
+    /// Forbid further writing with a key.
+    ///
+    /// This cannot be undone. Keep the key in the ring: searches and erasures still need it.
+    Retire {
+        /// ID of the key.
+        id: String,
+        #[command(flatten)]
+        connection: Connection,
+    },
+    /// Change the tenant's settings.
+    #[command(group(ArgGroup::new("settings").required(true).multiple(true)))]
+    Set {
+        /// Whether the nodes refuse a person who is not under a registered key that the entry names.
+        /// Clients of release 0.1.0 name no key in their records.
+        #[arg(long, group = "settings", value_name = "BOOL")]
+        strict: Option<bool>,
+        /// Whether identifiers that differ only in letter case are one person.
+        #[arg(long, group = "settings", value_name = "BOOL")]
+        fold_case: Option<bool>,
+        #[command(flatten)]
+        connection: Connection,
+    },
+    /// Write an auditor's key ring, which computes pseudonyms and cannot decrypt contents.
+    ///
+    /// Use it as `tenant_key_file` to search, or with `candor-audit verify --tenant-key`. Write a
+    /// new one after each rotation.
+    Auditor {
+        /// File to create. It must not exist.
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
+        /// Key ring to derive it from. Default: the configured ring.
+        #[arg(long, value_name = "FILE")]
+        ring: Option<PathBuf>,
+        /// Client configuration file. Default: `$CANDOR_CONFIG`, then `./.candor-dev/client.toml`.
+        #[arg(long, value_name = "FILE", conflicts_with = "ring")]
+        config: Option<PathBuf>,
+    },
+}
+
+pub(super) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> {
+    session::block_on(async {
+        let (connection, headline) = match command {
+            Command::Auditor { out, ring, config } => {
+                return auditor(&out, ring, config.as_deref());
+            }
+            Command::Show { connection } => (connection, None),
+            Command::Rotate { lost, connection } => {
+                let headline = rotate(&connection, &lost.ids).await?;
+                (connection, Some(headline))
+            }
+            Command::Register { file, connection } => {
+                let headline = register(&connection, file.as_deref()).await?;
+                (connection, Some(headline))
+            }
+            Command::Retire { id, connection } => {
+                let headline = retire(&connection.client()?, id).await?;
+                (connection, Some(headline))
+            }
+            Command::Set {
+                strict,
+                fold_case,
+                connection,
+            } => {
+                let mut change = Change::default();
+                (change.strict, change.fold_case) = (strict, fold_case);
+                connection.client()?.change_register(change).await?;
+                (connection, None)
+            }
+        };
+        show(&connection.client()?, headline, output).await
+    })
+}
+
+async fn rotate(connection: &Connection, lost: &[String]) -> anyhow::Result<String> {
+    let file = RingFile::lock(&ring_path(&connection.file()?)?)?;
+    let (ring, client) = (file.read()?, connection.client()?);
+    let current = Arc::clone(ring.current().ok_or(KeyError::Auditor)?);
+    let register = register_of(&client).await?;
+    // A rotation from an outdated copy would leave nobody with all keys.
+    let is_missing = |key: &&RegisteredKey| !ring.holds(key) && !lost.contains(&key.id);
+    let missing = register.keys().iter().filter(is_missing);
+    let missing: Vec<_> = missing.map(|key| Gap::MissingKey(key.id.clone())).collect();
+    LostKeys::explain(Gap::ensure_no_missing_key(&missing).map_err(Into::into))?;
+    let next = file.next_key(ring.tenant())?;
+    let ring = ring.with_last(Arc::clone(&next))?;
+    // The ring has the key before the ledger demands it, and writes with it only afterwards.
+    file.write(&ring.clone().with_last(current)?)?;
+    register_all(&client, &register, &ring).await?;
+    file.write(&ring)?;
+    file.forget_next_key()?;
+    Ok(format!(
+        "rotated to tenant key {}\n\
+         Back up `{}`, copy it to every client of the tenant, and restart those that run. Until then \
+         they write with their old key, and cannot search for persons. The cache starts empty under \
+         the new key.",
+        next.id(),
+        file.name()
+    ))
+}
+
+async fn register(connection: &Connection, given: Option<&Path>) -> anyhow::Result<String> {
+    let (path, client) = (ring_path(&connection.file()?)?, connection.client()?);
+    let register = register_of(&client).await?;
+    let keys = read_ring(given.unwrap_or(&path))?;
+    let own = client.key_ring().and_then(KeyRing::current);
+    own.and(keys.current()).ok_or(KeyError::Auditor)?;
+    if let Some(given) = given {
+        let file = RingFile::lock(&path)?;
+        let merged = merge(file.read()?, &keys).with_context(|| {
+            let (given, tenant) = (given.display(), client.tenant());
+            format!("`{given}` does not fit the key ring of tenant `{tenant}`")
+        })?;
+        if let Some(ring) = merged {
+            file.write(&ring)?;
+        }
+    }
+    register_all(&client, &register, &keys).await?;
+    // Once there is a key, the client's own no longer registers itself.
+    if let Some(own) = own.filter(|_| register.keys().is_empty()) {
+        let register = register_of(&client).await?;
+        register_all(&client, &register, &KeyRing::from(Arc::clone(own))).await?;
+    }
+    Ok(format!("registered tenant key {}", keys.ids().join(", ")))
+}
+
+/// Adds keys to a ring, before its last. Returns `None` if it has them all.
+fn merge(mut ring: KeyRing, keys: &KeyRing) -> anyhow::Result<Option<KeyRing>> {
+    let current = Arc::clone(ring.current().ok_or(KeyError::Auditor)?);
+    let count = ring.ids().len();
+    for key in full_keys(keys) {
+        ring = ring.with_last(Arc::clone(key))?;
+    }
+    let ring = ring.with_last(current)?;
+    Ok((ring.ids().len() > count).then_some(ring))
+}
+
+fn full_keys(ring: &KeyRing) -> impl Iterator<Item = &Arc<TenantKey>> {
+    ring.ids().into_iter().filter_map(|id| ring.key(&id))
+}
+
+/// Registers the keys of a ring that are not registered yet.
+async fn register_all(client: &Client, register: &Register, ring: &KeyRing) -> anyhow::Result<()> {
+    for id in ring.ids() {
+        if let Some(known) = register.key(&id) {
+            ensure!(ring.holds(known), "another key has the ID `{id}` already");
+            continue;
+        }
+        let mut change = Change::default();
+        change.key = ring.check(&id).map(|check| RegisteredKey::new(&id, check));
+        client.change_register(change).await?;
+    }
+    Ok(())
+}
+
+async fn retire(client: &Client, id: String) -> anyhow::Result<String> {
+    let register = register_of(client).await?;
+    let headline = format!("retired tenant key {id}");
+    if register.key(&id).is_none() {
+        let id = escaped(&id);
+        bail!("tenant key `{id}` is not registered: `candor keys tenant show` lists the keys");
+    }
+    if !register.is_usable(&id) {
+        return Ok(headline);
+    }
+    let own = client.key_ring().and_then(KeyRing::current);
+    let is_other = |key: &RegisteredKey| key.id != id && register.is_usable(&key.id);
+    ensure!(
+        own.is_none_or(|own| own.id() != id) && register.keys().iter().any(is_other),
+        "tenant key `{id}` is the one that writes: run `candor keys tenant rotate` first"
+    );
+    let mut change = Change::default();
+    change.retire = Some(id);
+    client.change_register(change).await?;
+    Ok(headline)
+}
+
+fn auditor(out: &Path, ring: Option<PathBuf>, config: Option<&Path>) -> anyhow::Result<ExitCode> {
+    let path = match ring {
+        Some(path) => path,
+        None => ring_path(&candor_client::find_config(config)?)?,
+    };
+    write_secret(out, &read_ring(&path)?.for_auditor().to_secret_text())?;
+    eprintln!(
+        "wrote {}; keep it secret, because it confirms guesses of names and prompts",
+        out.display()
+    );
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn show(
+    client: &Client,
+    headline: Option<String>,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    let found = client.register().await?;
+    let (register, ring) = (found.clone().unwrap_or_default(), client.key_ring());
+    let current = ring.and_then(KeyRing::current).map(|key| key.id());
+    let registered = register.keys().iter().map(|key| {
+        let is_usable = register.is_usable(&key.id);
+        let state = if is_usable { "registered" } else { "retired" };
+        (key.id.clone(), state, ring.is_some_and(|it| it.holds(key)))
+    });
+    let others = ring.map(KeyRing::ids).unwrap_or_default().into_iter();
+    let others = others.filter(|id| register.key(id).is_none());
+    let keys: Vec<_> = registered
+        .chain(others.map(|id| (id, "unregistered", true)))
+        .map(|(id, state, is_held)| (is_held && current.as_ref() == Some(&id), id, state, is_held))
+        .collect();
+    let listed = keys.iter().map(|(writes, id, state, is_held)| {
+        json!({ "id": id, "state": state, "in_ring": is_held, "writes": writes })
+    });
+    let setting = |value: bool| register.exists().then_some(value);
+    let (strict, fold_case) = (
+        setting(register.is_strict()),
+        setting(register.folds_case()),
+    );
+    let fields = json!({
+        "tenant": client.tenant(), "can_register": found.is_some(),
+        "keys": listed.collect::<Vec<_>>(), "strict": strict, "fold_case": fold_case,
+    });
+    output.print(fields, || {
+        let mut text = Lines::default();
+        if let Some(headline) = &headline {
+            text.push(format_args!("{headline}\n"));
+        }
+        text.push(format_args!("tenant     {}", escaped(client.tenant())));
+        for (writes, id, state, is_held) in &keys {
+            let note = match (writes, is_held) {
+                (true, _) => ", current",
+                (false, true) => "",
+                (false, false) => ", missing from this client's ring",
+            };
+            text.push(format_args!("key        {id}  {state}{note}"));
+        }
+        match strict.zip(fold_case) {
+            Some((strict, fold_case)) => {
+                text.push(format_args!("strict     {strict}\nfold case  {fold_case}"));
+            }
+            None if found.is_some() => text.push("register   none until its first use"),
+            None => text.push(format_args!("register   {}", KeyError::NoRegister)),
+        }
+        text.into_text()
+    })
+}
+
+async fn register_of(client: &Client) -> Result<Register, candor_client::Error> {
+    Ok(client.register().await?.ok_or(KeyError::NoRegister)?)
+}
+
+fn ring_path(config: &Path) -> anyhow::Result<PathBuf> {
+    let path = candor_client::Connection::read(config)?.tenant_key_file;
+    let problem = "the configuration has no `tenant_key_file`: set it to the tenant's key ring, or \
+                   to a first key from `candor keys generate --purpose tenant`";
+    Ok(path.ok_or_else(|| Usage(problem.to_owned()))?)
+}
