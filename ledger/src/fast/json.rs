@@ -15,6 +15,25 @@ pub(super) fn object_len(text: &str, levels: usize) -> Option<usize> {
     Some(scanner.at)
 }
 
+/// Returns the text of the values of these members of a canonical object.
+pub(super) fn members<'a, const N: usize>(
+    text: &'a str,
+    names: [&str; N],
+) -> Option<[Option<&'a str>; N]> {
+    let mut found = [None; N];
+    Scanner { text, at: 0 }.list(b'}', |this| {
+        let key = this.string()?;
+        this.take(b':').then_some(())?;
+        let start = this.at;
+        this.value(1)?;
+        if let Some((_, value)) = names.iter().zip(&mut found).find(|(name, _)| **name == key) {
+            *value = text.get(start..this.at);
+        }
+        Some(())
+    })?;
+    Some(found)
+}
+
 /// `at` is always on a character boundary.
 struct Scanner<'a> {
     text: &'a str,

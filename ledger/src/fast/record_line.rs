@@ -6,12 +6,12 @@ use core::str::from_utf8;
 
 use super::envelope::{Caller, Envelope, Recent};
 use super::hash_with;
-use super::json::object_len;
+use super::json::{members, object_len};
 use super::line::Line;
 use super::subject::SubjectKey;
 use super::time::TimeParser;
 use candor_verify::entry::{
-    CONTENTS_MAX, Entry, Op, RECORD_DEPTH_MAX, RECORD_LEN_MAX, Subject, media_type_problem,
+    CONTENTS_MAX, Entry, Op, RECORD_DEPTH_MAX, RECORD_LEN_MAX, Subject, media_type_problem, tenant,
 };
 use candor_verify::fingerprint::name_problem;
 
@@ -20,6 +20,7 @@ use candor_verify::fingerprint::name_problem;
 pub(crate) struct RecordLine {
     pub(crate) envelope: Envelope<SubjectKey>,
     pub(crate) body: RecordBody,
+    pub(crate) is_about_the_register: bool,
     text: Box<str>,
 }
 
@@ -51,10 +52,11 @@ impl RecordLines {
         let actor = line.after(b"{\"actor\":\"")?.text()?;
         let start = text.position(line.after(b",\"body\":{")?);
         let body = text.body(line)?;
-        let mut subject = "";
+        let (mut subject, mut is_about_the_register) = ("", false);
         let key = |line: &mut Line<'_>| {
             (subject, _) = text.string(line)?;
             let parsed = Subject::parse(subject).ok()?;
+            is_about_the_register = tenant::is_subject(&parsed);
             matches!(parsed, Subject::Decision(_) | Subject::Model(_))
                 .then(|| SubjectKey::of_text(subject))
         };
@@ -70,6 +72,7 @@ impl RecordLines {
         let record = RecordLine {
             envelope,
             body,
+            is_about_the_register,
             text: text.0.into(),
         };
         Some((record, request))
@@ -88,6 +91,11 @@ impl RecordLine {
     /// The record as canonical JSON.
     pub(crate) fn record(&self) -> &str {
         self.part(&self.body.record)
+    }
+
+    /// Returns the JSON text of each of these fields that the record has.
+    pub(crate) fn fields<const N: usize>(&self, names: [&str; N]) -> [Option<&str>; N] {
+        members(self.record(), names).expect("invariant: the record is a canonical object")
     }
 
     pub(crate) fn to_entry(&self) -> Entry {
@@ -240,6 +248,10 @@ mod tests {
         assert_eq!(read.body.request, body.request);
         assert_eq!([read.kind(), read.schema()], [&body.kind, &body.schema]);
         assert_eq!(read.record(), Value::from(body.record.clone()).to_text());
+        // `z` is nested, so it is no field.
+        let names = ["a", "f", "version", "z"];
+        let fields = names.map(|name| body.record.get(name).map(Value::to_text));
+        assert_eq!(read.fields(names), fields.each_ref().map(Option::as_deref));
         assert_eq!(read.envelope.subject, SubjectKey::of(&entry.subject));
         assert_eq!(Digests::of(&entry, line).request, Some(request));
         true

@@ -26,11 +26,14 @@ pub const RULES_V2: u32 = 2;
 /// The version that forbids erasing a value under a legal hold.
 pub const RULES_V3: u32 = 3;
 
+/// The version that introduced each tenant's register of keys.
+pub const RULES_V4: u32 = 4;
+
 /// The newest version that this program can apply.
-pub const RULES_NEWEST: u32 = RULES_V3;
+pub const RULES_NEWEST: u32 = RULES_V4;
 
 /// Every version of the rules that this program can apply.
-pub const RULES_KNOWN: [u32; 3] = [RULES_V1, RULES_V2, RULES_V3];
+pub const RULES_KNOWN: [u32; 4] = [RULES_V1, RULES_V2, RULES_V3, RULES_V4];
 
 /// Maximum number of successors that are followed to detect a cycle.
 pub const SUCCESSORS_MAX: usize = 64;

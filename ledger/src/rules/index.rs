@@ -1,6 +1,6 @@
 //! Secondary indexes, by which nodes look up entries. No rule reads them.
 
-use candor_verify::entry::{Body, Entry, Model, RecordAdd, Subject};
+use candor_verify::entry::{Body, Entry, Model, RecordAdd, Subject, tenant};
 use candor_verify::fingerprint::name_problem;
 use candor_verify::words;
 
@@ -17,8 +17,9 @@ words! {
         Model = "model",
         /// The person concerned, by a pseudonym.
         Person = "person",
-        /// The trace that the entry belongs to. This index also holds the names of [`id_name`] and
-        /// [`observed_model_name`], which contain a space and so are never a trace ID.
+        /// The trace that the entry belongs to. This index also holds the names of [`id_name`],
+        /// [`key_name`] and [`observed_model_name`], and the changes of the tenant's register. These
+        /// contain a space, and so are never a trace ID.
         Trace = "trace",
     }
 }
@@ -67,7 +68,11 @@ fn names_of_record(entry: &Entry, body: &RecordAdd) -> Vec<(Index, String)> {
         }
         _ => {}
     }
-    names.extend(field("person").map(|person| (Index::Person, person)));
+    let persons = tenant::persons_of(&body.record);
+    names.extend(persons.map(|person| (Index::Person, person.to_owned())));
+    // Not for a write, whose media type names a key too: the stored states of released ledgers
+    // must stay as they are.
+    names.extend(tenant::key_id(entry).map(|id| (Index::Trace, key_name(id))));
     names.extend(field("trace_id").map(|trace| (Index::Trace, trace)));
     let ids = ID_FIELDS.into_iter().filter_map(field);
     names.extend(ids.map(|id| (Index::Trace, id_name(&id))));
@@ -92,6 +97,11 @@ pub fn model_name(name: &str) -> String {
 /// Returns the name in [`Index::Trace`] of the records that have `id` in one of [`ID_FIELDS`].
 pub fn id_name(id: &str) -> String {
     format!("id {id}")
+}
+
+/// Returns the name in [`Index::Trace`] of the records whose `candor_key` is `id`.
+pub fn key_name(id: &str) -> String {
+    format!("key {id}")
 }
 
 /// Returns the name in [`Index::Trace`] of the records with this `observed_model`.

@@ -22,18 +22,19 @@ mod operation;
 mod outcome;
 mod overlay;
 mod past;
+pub mod register;
 mod state;
 
 pub use allowed::{
-    Effective, RULES_KNOWN, RULES_NEWEST, RULES_V1, RULES_V2, RULES_V3, SUCCESSORS_MAX, effective,
-    model_of,
+    Effective, RULES_KNOWN, RULES_NEWEST, RULES_V1, RULES_V2, RULES_V3, RULES_V4, SUCCESSORS_MAX,
+    effective, model_of,
 };
 pub use candor_verify::entry::Params;
 pub use decide::{DecideError, Ruling, SealDue, ValueName, decide};
 pub use error::{EvolveError, Rule};
 pub(crate) use evolve::{Digests, advance};
 pub use evolve::{evolve, evolve_all};
-pub use index::{ID_FIELDS, Index, id_name, model_name, names, observed_model_name};
+pub use index::{ID_FIELDS, Index, id_name, key_name, model_name, names, observed_model_name};
 pub use operation::{
     AddRecord, Admin, Attest, Change, EraseValue, Get, Item, ModelSupersede, Operation, ReadAsOf,
     ReadContent, Request, RequestError, Revoke, Set, Stamp, Supersede,

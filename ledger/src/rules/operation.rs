@@ -10,7 +10,7 @@ use candor_verify::entry::{
     self, ATTEST_SIGNATURE_LEN, Attestation, Body, Content, Genesis, KeysChange, LOG_ACTOR,
     MemberChange, Metadata, Model, Params, ParamsChange, REASON_LEN_MAX, Revocation, RulesChange,
     SemanticMatch, Subject, SupersedeBy, Verdict, Write, contents_problem, media_type_problem,
-    number_problem, record_problem, text_problem,
+    number_problem, record_problem, tenant, text_problem,
 };
 /// A request that is invalid in every state; the caller's error.
 pub use candor_verify::fingerprint::FieldError as RequestError;
@@ -337,6 +337,21 @@ impl Operation {
 }
 
 impl AddRecord {
+    /// Returns the first field of the request that has a meaning only from rules version 4 on.
+    /// Earlier rules allow it, so nodes refuse it on admission.
+    pub fn field_of_version_4(&self) -> Option<&'static str> {
+        let has = |name| self.record.get(name).is_some();
+        let fields = [
+            (tenant::is_subject(&self.subject), "subject"),
+            (self.kind == tenant::KIND, "kind"),
+            (has(tenant::KEY_FIELD), "record.candor_key"),
+            (has(tenant::PERSONS_FIELD), "record.candor_persons"),
+        ];
+        fields
+            .into_iter()
+            .find_map(|(is_used, field)| is_used.then_some(field))
+    }
+
     fn validate(&self, params: &Params) -> Result<(), RequestError> {
         check_recorded(&self.subject)?;
         check("kind", name_problem(&self.kind))?;

@@ -2,12 +2,14 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::state::{
     Changes, Edits, Holds, Key, LegalHold, ModelSuperseded, Prefix, Record, StateView, ViewError,
-    model_superseded_by_key,
+    model_superseded_by_key, register,
 };
 use candor_verify::entry::Model;
+use candor_verify::entry::tenant::{Change, Register};
 
 /// Changes layered over a view. Reads are cached, because deciding, building and checking an entry
 /// read the same records, and the view may be on disk.
@@ -21,6 +23,8 @@ pub(super) struct Overlay<'a, V> {
     /// The last tenant and model that were looked up, and the model's supersession. Most lookups in
     /// a command are for one model.
     model: RefCell<Option<(String, Model, Option<ModelSuperseded>)>>,
+    /// The changes of each tenant's register, in ledger order.
+    register_changes: BTreeMap<String, Vec<Change>>,
 }
 
 impl<'a, V: StateView> Overlay<'a, V> {
@@ -31,11 +35,16 @@ impl<'a, V: StateView> Overlay<'a, V> {
             read: RefCell::default(),
             passed: RefCell::default(),
             model: RefCell::default(),
+            register_changes: BTreeMap::new(),
         }
     }
 
+    /// Applies the changes of one entry.
     pub(super) fn apply(&mut self, changes: Changes) {
         self.model.take();
+        for (key, _) in changes.iter() {
+            self.follow_register(key);
+        }
         self.changes.merge(changes);
     }
 
@@ -45,7 +54,15 @@ impl<'a, V: StateView> Overlay<'a, V> {
             if matches!(key, Key::ModelSuperseded { .. }) {
                 self.model.take();
             }
+            self.follow_register(&key);
             self.changes.put(key, record);
+        }
+    }
+
+    fn follow_register(&mut self, key: &Key) {
+        if let Some((tenant, change)) = register::change_in(key) {
+            let changes = self.register_changes.entry(tenant.to_owned());
+            changes.or_default().push(change);
         }
     }
 
@@ -110,6 +127,14 @@ impl<V: StateView> StateView for Overlay<'_, V> {
             (None, here) => here,
             (below, _) => below,
         })
+    }
+
+    fn register(&self, tenant: &str) -> Result<Arc<Register>, ViewError> {
+        let mut register = self.below.register(tenant)?;
+        for change in self.register_changes.get(tenant).into_iter().flatten() {
+            Arc::make_mut(&mut register).apply(change);
+        }
+        Ok(register)
     }
 
     fn finds_again(&self) -> bool {

@@ -6,7 +6,7 @@ use super::principal::Right::{
 };
 
 /// Each call with the rights that permit it. Any one of them is sufficient.
-pub const CALLS: [(&str, &[Right]); 48] = [
+pub const CALLS: [(&str, &[Right]); 49] = [
     ("/candor.cache.v1.CacheService/get", &[Read]),
     ("/candor.cache.v1.CacheService/batch_get", &[Read]),
     ("/candor.cache.v1.CacheService/get_as_of", &[Audit]),
@@ -16,10 +16,7 @@ pub const CALLS: [(&str, &[Right]); 48] = [
     ("/candor.cache.v1.CacheService/revoke", &[Write]),
     ("/candor.cache.v1.CacheService/reinstate", &[Write]),
     ("/candor.cache.v1.CacheService/supersede_model", &[Write]),
-    (
-        "/candor.record.v1.RecordService/batch_add",
-        &[Append, Write, Anchor],
-    ),
+    (BATCH_ADD, &[Append, Write, Anchor]),
     (
         "/candor.record.v1.RecordService/find",
         &[Read, Audit, Anchor],
@@ -29,6 +26,7 @@ pub const CALLS: [(&str, &[Right]); 48] = [
         &[Read, Audit, AuditAll, Anchor],
     ),
     ("/candor.record.v1.RecordService/erase", &[Write]),
+    ("/candor.record.v1.TenantService/get_register", &Right::ALL),
     ("/candor.audit.v1.AuditService/attest", &[Audit]),
     (
         "/candor.audit.v1.AuditService/get_entry",
@@ -110,6 +108,8 @@ pub const CALLS: [(&str, &[Right]); 48] = [
     ("GET /readyz", &[]),
 ];
 
+/// The call that adds records.
+pub(crate) const BATCH_ADD: &str = "/candor.record.v1.RecordService/batch_add";
 /// The route for entry bundles, which contain the entries of every tenant.
 pub const ENTRY_TILES: &str = "GET /tile/entries/";
 /// The metrics route. Without TLS, which means on loopback, it needs no credentials.

@@ -196,6 +196,12 @@ impl<E: Env> Cluster<E> {
         })
     }
 
+    /// Returns the rules version with which the ledger began, or 0 before genesis.
+    pub(crate) fn genesis_rules(&self) -> u32 {
+        let genesis = self.own.genesis.borrow();
+        genesis.as_ref().map_or(0, |genesis| genesis.rules)
+    }
+
     /// Starts Raft with the members listed in the genesis.
     pub async fn initialize(
         &self,

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::io;
 
 use candor_ledger::canonical::Value;
-use candor_ledger::entry::{Body, Entry, RecordAdd, Revocation, Subject, SupersedeBy};
+use candor_ledger::entry::{Body, Entry, RecordAdd, Revocation, Subject, SupersedeBy, tenant};
 use candor_ledger::rules::{
     AddRecord, Answer, EraseValue, HOLD_KIND, ModelSupersede, Operation, Outcome, RULES_V2,
-    Request, Revoke, Supersede,
+    RULES_V4, Request, Revoke, Supersede,
 };
 use serde::{Deserialize, Serialize};
 
@@ -69,7 +69,7 @@ impl Redo {
                 continue;
             };
             // The lost entries used newer rules than the backup.
-            if operation.rules() > rules() {
+            if rules_for(&operation) > rules() {
                 cluster.upgrade_rules(ACTOR).await?;
             }
             match submit(cluster, &entry.tenant, operation.clone()).await {
@@ -142,6 +142,14 @@ async fn submit<E: Env>(
     Ok(!matches!(&applied.outcome, Outcome::Answered(it) if is_refused(&it.answer)))
 }
 
+/// Returns the oldest rules version under which an operation has its meaning.
+fn rules_for(operation: &Operation) -> u32 {
+    match operation {
+        Operation::AddRecord(add) if add.field_of_version_4().is_some() => RULES_V4,
+        other => other.rules(),
+    }
+}
+
 /// Returns the operation that repeats an entry, if it must be repeated.
 fn operation_of(entry: &Entry) -> Option<Operation> {
     let fingerprint = match entry.subject {
@@ -182,7 +190,11 @@ fn operation_of(entry: &Entry) -> Option<Operation> {
             to: supersede.to.clone(),
             reason: supersede.reason.clone(),
         })),
-        Body::RecordAdd(add) if add.kind == HOLD_KIND || revokes_a_token(entry, add) => {
+        Body::RecordAdd(add)
+            if add.kind == HOLD_KIND
+                || tenant::is_register(entry)
+                || revokes_a_token(entry, add) =>
+        {
             Operation::AddRecord(Box::new(AddRecord {
                 subject: entry.subject.clone(),
                 kind: add.kind.clone(),

@@ -8,15 +8,17 @@ use crate::error::ApiError;
 
 /// A check that sees the state after every operation that precedes its own in the log.
 ///
-/// Consecutive operations with preconditions share a command, so they must not affect each other's
-/// checks. No other client operation is in flight before or after that command.
+/// Consecutive operations with preconditions share a command, so one that affects the checks of
+/// others must be [`Precondition::last_in_command`]. No other client operation is in flight before or after that command.
 pub(crate) struct Precondition {
     check: Box<dyn FnOnce() -> Result<(), ApiError> + Send + Sync>,
     refusal: oneshot::Sender<ApiError>,
+    /// Whether later operations with preconditions must wait for the next command.
+    pub(super) is_last: bool,
 }
 
 /// Receives the error of a failed [`Precondition`].
-pub(super) type Refusal = oneshot::Receiver<ApiError>;
+pub(crate) type Refusal = oneshot::Receiver<ApiError>;
 
 impl Precondition {
     /// Creates a precondition and the receiver of its error.
@@ -25,7 +27,23 @@ impl Precondition {
     ) -> (Self, Refusal) {
         let (refusal, receiver) = oneshot::channel();
         let check = Box::new(check);
-        (Self { check, refusal }, receiver)
+        let is_last = false;
+        (
+            Self {
+                check,
+                refusal,
+                is_last,
+            },
+            receiver,
+        )
+    }
+
+    /// Lets no later operation with a precondition join the command.
+    pub(crate) fn last_in_command(self) -> Self {
+        Self {
+            is_last: true,
+            ..self
+        }
     }
 
     /// Runs the check, and sends its error if it fails.

@@ -464,12 +464,14 @@ impl<E: Env, P: Propose> Task<E, P> {
         self.is_exclusive = false;
         while let Some(waiting) = following {
             let is_conditional = waiting.precondition.is_some();
+            let is_last = waiting.precondition.as_ref().is_some_and(|it| it.is_last);
             is_settled &= is_conditional;
             self.is_exclusive |= is_settled;
             if is_conditional && !is_settled {
                 // Later operations overtake it, so that it does not break up their batch.
                 deferred.push_back(waiting);
             } else if waiting.precondition.is_none_or(Precondition::passes) {
+                is_settled &= !is_last;
                 bytes += waiting.item.cost();
                 self.group.add(awaits_seal(&waiting.item.item));
                 // Only `request_seal` queues a tick.

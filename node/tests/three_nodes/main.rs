@@ -15,6 +15,7 @@ mod faults;
 mod lag;
 mod members;
 mod nodes;
+mod register;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -35,6 +35,8 @@ use tonic_types::StatusExt as _;
 use tracing::instrument::WithSubscriber as _;
 
 const TOKEN: &str = "test-token";
+/// A token of the same tenant that has only the right `append`.
+const APPEND_TOKEN: &str = "append-token";
 
 #[derive(Clone, Default)]
 pub(crate) struct Log(Arc<Mutex<Vec<u8>>>);
@@ -105,7 +107,11 @@ impl TestNode {
                 Right::AuditAll,
                 Right::Operate,
             ];
-            let tokens = Tokens::parse(&token_line(TOKEN, "acme", "service-a", &rights)).unwrap();
+            let lines = [
+                token_line(TOKEN, "acme", "service-a", &rights),
+                token_line(APPEND_TOKEN, "acme", "gateway", &[Right::Append]),
+            ];
+            let tokens = Tokens::parse(&lines.join("\n")).unwrap();
             let stop = async {
                 let _ = stopped.await;
             };
@@ -478,11 +484,19 @@ pub(crate) async fn retried<T, F: Future<Output = Result<tonic::Response<T>, Sta
 }
 
 pub(crate) fn authorized<M>(message: M) -> Request<M> {
+    with_token(TOKEN, message)
+}
+
+pub(crate) fn append_only<M>(message: M) -> Request<M> {
+    with_token(APPEND_TOKEN, message)
+}
+
+fn with_token<M>(token: &str, message: M) -> Request<M> {
     let mut request = Request::new(message);
     request.set_timeout(Duration::from_secs(20));
     request
         .metadata_mut()
-        .insert("authorization", format!("Bearer {TOKEN}").parse().unwrap());
+        .insert("authorization", format!("Bearer {token}").parse().unwrap());
     request
 }
 
@@ -532,7 +546,7 @@ pub(crate) fn get(fingerprint: &str) -> GetRequest {
     }
 }
 
-fn new_request_id() -> String {
+pub(crate) fn new_request_id() -> String {
     uuid::Uuid::now_v7().to_string()
 }
 

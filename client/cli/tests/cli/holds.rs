@@ -11,7 +11,7 @@ use candor_client::{
 };
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, Model, Subject};
-use candor_ledger::rules::RULES_V2;
+use candor_ledger::rules::{RULES_NEWEST, RULES_V2};
 use candor_local::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_node::principal::Right;
 use futures::future::join_all;
@@ -141,7 +141,10 @@ async fn nodes_refuse_to_erase_held_values_before_and_after_the_upgrade_to_rules
     let leader = cluster.leader().await.unwrap();
     let operator = cluster.operator(leader).unwrap();
     let upgraded = operator.upgrade_rules().await.unwrap();
-    assert_eq!((upgraded.rules, upgraded.seq.is_some()), (3, true));
+    assert_eq!(
+        (upgraded.rules, upgraded.seq.is_some()),
+        (RULES_NEWEST, true)
+    );
     // The next leader must find the holds in its own files.
     cluster.stop(leader).await.unwrap();
     cluster.start(leader).await.unwrap();
@@ -159,7 +162,7 @@ async fn nodes_refuse_to_erase_held_values_before_and_after_the_upgrade_to_rules
 #[tokio::test(flavor = "multi_thread")]
 async fn an_erasure_that_races_with_a_hold_is_never_recorded_after_it() {
     let mut cluster = setup().bootstrap().await.unwrap();
-    assert_eq!(cluster.status(1).await.unwrap().rules, 3);
+    assert_eq!(cluster.status(1).await.unwrap().rules, RULES_NEWEST);
     let client = &cluster.client("service-a").unwrap();
     let race = |number| async move {
         let subject = decision(&format!("loan-{number}"));

@@ -11,6 +11,7 @@ use super::operation::{
     request_digest,
 };
 use super::outcome::{ChangeError, Hit, Miss, Outcome, PastRead, RecordedResponse};
+use super::register::breach_of;
 use super::state::{Lifecycle, LogState, ResultRecord, StateView, StoredResult, get_result};
 use candor_verify::entry::{
     self, Body, Genesis, LOG_ACTOR, ReadHit, ReadMiss, RecordAdd, RecordRead, Refusal, Refused,
@@ -198,6 +199,10 @@ fn decide_request<V: StateView>(
     {
         let problem = format!("belongs to {hold}");
         return Ok(Outcome::Malformed(RequestError::new("digest", problem)));
+    }
+    let (view, subject) = (evaluation.transaction.view(), &evaluation.subject);
+    if let Some(breach) = breach_of(view, log.rules, &request.tenant, subject, &draft)? {
+        return Ok(Outcome::Malformed(breach.into()));
     }
     evaluation.change(draft, digest)
 }

@@ -106,6 +106,7 @@ pub(crate) fn advance<V: StateView>(
         *log = after;
     } else {
         step.check_holds()?;
+        step.change_register(&mut effects.edits)?;
         effects.edits.hold_fact = HoldFact::of(entry, step.log.rules);
         effects.answer = step.change_tenant(before, &mut effects.edits)?;
         step.remember(effects.answer.as_ref(), &mut effects.edits)?;

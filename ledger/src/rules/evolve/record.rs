@@ -1,14 +1,17 @@
 //! Records of decisions and models, their contents, and erasures.
 
 use super::Step;
-use crate::rules::allowed::forbids_erasure;
+use crate::rules::allowed::{RULES_V4, forbids_erasure};
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::index::names;
+use crate::rules::register::breach_of;
+use crate::rules::state::register::key_of_change;
 use crate::rules::state::{Edits, Key, Record, Response, StateView};
-use candor_verify::entry::{Body, Erase, RecordAdd, RecordRead};
+use candor_verify::entry::tenant::{Change, is_register};
+use candor_verify::entry::{Body, Entry, Erase, RecordAdd, RecordRead};
 
 impl<V: StateView> Step<'_, V> {
-    /// Applies a record, which no state refuses. A reference to an erased content is kept, but the
+    /// Applies a record. A reference to an erased content is kept, but the
     /// bytes are not stored again.
     pub(super) fn record_add(
         &self,
@@ -54,6 +57,31 @@ impl<V: StateView> Step<'_, V> {
             let found = format!("a value of {hold}");
             Err(self.broken(Rule::State, "a value that may be erased", found))
         })
+    }
+
+    /// Checks that the tenant's register allows the entry, and stores the entry's change to it.
+    pub(super) fn change_register(&self, changes: &mut Edits) -> Result<(), EvolveError> {
+        let Entry {
+            tenant,
+            subject,
+            body,
+            ..
+        } = self.entry;
+        if let Some(breach) = breach_of(self.view, self.log.rules, tenant, subject, body)? {
+            let expected = "an entry that the tenant's register allows";
+            return Err(self.broken(Rule::State, expected, format!("that {breach}")));
+        }
+        if self.log.rules >= RULES_V4
+            && is_register(self.entry)
+            && let Body::RecordAdd(add) = body
+            && let Ok(change) = Change::read(&add.record)
+        {
+            changes.put(
+                key_of_change(tenant, self.entry.seq, &change),
+                Record::Present,
+            );
+        }
+        Ok(())
     }
 
     /// Marks a value as erased. Erasing it again is allowed and appends another entry.

@@ -20,6 +20,9 @@ const REQUEST: u8 = 0x30;
 const DEDUP_FLOOR: u8 = 0x31;
 const INDEXED: u8 = 0x40;
 
+/// The start of the names in [`Index::Trace`] that store the changes of a tenant's register.
+pub(super) const REGISTER_NAME: &str = "register ";
+
 /// The initial buffer capacity, enough for a key with short names.
 const KEY_LEN_USUAL: usize = 96;
 
@@ -153,6 +156,14 @@ impl Prefix {
     pub fn indexed(tenant: &str, by: Index, name: &str) -> Self {
         let mut writer = Writer::default();
         writer.u8(INDEXED).name(tenant).u8(code_of(by)).name(name);
+        Self(writer.finish())
+    }
+
+    /// The changes of a tenant's register, in no useful order.
+    pub(super) fn register(tenant: &str) -> Self {
+        let mut writer = Writer::default();
+        writer.u8(INDEXED).name(tenant).u8(code_of(Index::Trace));
+        writer.raw(REGISTER_NAME.as_bytes());
         Self(writer.finish())
     }
 

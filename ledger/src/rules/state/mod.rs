@@ -6,9 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use crate::codec::Malformed;
 use candor_verify::entry::Model;
+use candor_verify::entry::tenant::Register;
 use candor_verify::fingerprint::Fingerprint;
 
 mod compact;
@@ -18,6 +20,7 @@ mod holds;
 mod keys;
 mod read;
 mod records;
+pub(super) mod register;
 
 pub(crate) use compact::CompactState;
 pub use digest::{StateDigest, StateHasher};
@@ -85,8 +88,17 @@ pub trait StateView {
         model_superseded_by_key(self, tenant, model)
     }
 
+    /// Returns a tenant's register. Writes need it, so a view should keep it in memory.
+    ///
+    /// # Errors
+    /// The same as [`StateView::next`].
+    fn register(&self, tenant: &str) -> Result<Arc<Register>, ViewError> {
+        register::read(self, tenant).map(Arc::new)
+    }
+
     /// Returns whether the view stores the secondary indexes, [`Key::Content`] and
     /// [`Key::Indexed`]. Nodes use them to find entries and values; no rule reads them.
+    /// The keys that store a register are among the changes regardless.
     fn finds_again(&self) -> bool {
         true
     }

@@ -238,9 +238,9 @@ fn commands_under_rules_that_are_not_in_force_do_nothing() {
     let mut world = World::new();
     let request = world.request(set(exact("one"), "x", 1_000));
     let mut stamp = crate::rules::support::stamp(world.now, 1);
-    stamp.rules = 4;
+    stamp.rules = rules::RULES_NEWEST + 1;
     let decided = rules::decide(&world.state, &stamp, &[Item::Client(request.clone())], true);
-    assert_eq!(decided, Err(DecideError::UnknownRules(4)));
+    assert_eq!(decided, Err(DecideError::UnknownRules(stamp.rules)));
 
     stamp.rules = 1;
     let empty = MemoryState::new();

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::Api;
 use super::call::Call;
+use crate::api::access::BATCH_ADD;
 use crate::api::drain::wait_for_stop;
 use crate::api::principal::{Principal, Right};
 use crate::api::token_changes;
@@ -22,7 +23,6 @@ use crate::cluster::events::{self, Event};
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
-const BATCH_ADD: &str = "/candor.record.v1.RecordService/batch_add";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long retries reuse a request ID. This is well within the ledger's deduplication window.

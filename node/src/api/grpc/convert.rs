@@ -19,6 +19,10 @@ use candor_proto::cache_v1::{
 
 use crate::error::{ApiError, ErrorCode};
 
+/// The problem of a `person` that is no pseudonym.
+pub(super) const NOT_A_PSEUDONYM: &str = "expected a pseudonym, never a name: `sha3-256:` or \
+    `hmac-sha3-256:` and 64 lower-case hex digits, as the SDK computes it";
+
 /// The position of an operation in its request, displayed as the prefix of its field names.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum At {
@@ -279,7 +283,9 @@ fn metadata(input: wire::Told, at: At) -> Result<Told, ApiError> {
         model_checksum: digest(input.model_checksum, "model_checksum")?,
         observed_model_version: some(input.observed_model_version),
         output_tokens: input.output_tokens,
-        person: digest(input.person, "person")?,
+        // The parser's own error would repeat the name.
+        person: digest(input.person, "person")
+            .map_err(|_| ApiError::field(format!("{at}told.person"), NOT_A_PSEUDONYM))?,
         trace_id: some(input.trace_id),
     })
 }

@@ -27,6 +27,8 @@ mod proofs;
 mod records;
 mod reserved;
 mod submission;
+mod tenant;
+mod validation;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -223,20 +225,21 @@ impl<E: Env> Api<E> {
         };
         let (method, message) = (forwarded.method.as_str(), forwarded.message);
         let result = async {
-            let result = match self.forwarded_cache(method, &call, message.clone()).await {
-                Some(result) => result,
-                None => match self.forwarded_record(method, &call, message.clone()).await {
-                    Some(result) => result,
-                    None => match self.forwarded_audit(method, &call, message.clone()).await {
-                        Some(result) => result,
-                        None => Box::pin(self.forwarded_keys(method, &call, message))
-                            .await
-                            .unwrap_or_else(|| {
-                                Err(ApiError::field("method", "cannot be forwarded"))
-                            }),
-                    },
-                },
-            };
+            let mut result = self.forwarded_cache(method, &call, message.clone()).await;
+            if result.is_none() {
+                result = self.forwarded_record(method, &call, message.clone()).await;
+            }
+            if result.is_none() {
+                result = self.forwarded_audit(method, &call, message.clone()).await;
+            }
+            if result.is_none() {
+                result = Box::pin(self.forwarded_tenant(method, &call, message.clone())).await;
+            }
+            if result.is_none() {
+                result = Box::pin(self.forwarded_keys(method, &call, message)).await;
+            }
+            let unknown = || Err(ApiError::field("method", "cannot be forwarded"));
+            let result = result.unwrap_or_else(unknown);
             result.map_err(|error| {
                 self.record_denial(method, Some(&call.principal), &error);
                 self.count(error)

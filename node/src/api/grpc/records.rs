@@ -25,6 +25,7 @@ use super::call::Call;
 use super::convert::At;
 use super::pages::{page_size, page_token};
 use super::{Api, convert};
+use crate::api::access::BATCH_ADD;
 use crate::api::principal::Right;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
@@ -111,8 +112,7 @@ impl<E: Env> Api<E> {
             _ => return Ok(()),
         };
         let error = ApiError::new(ErrorCode::PermissionDenied, message);
-        let method = "/candor.record.v1.RecordService/batch_add";
-        self.record_denial(method, Some(&call.principal), &error);
+        self.record_denial(BATCH_ADD, Some(&call.principal), &error);
         Err(error)
     }
 

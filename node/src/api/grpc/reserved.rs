@@ -9,6 +9,7 @@ use candor_proto::record_v1::{ReadContentRequest, ReadContentResponse};
 
 use super::Api;
 use super::call::{Call, require_right};
+use crate::api::access::BATCH_ADD;
 use crate::api::principal::{Principal, Right};
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
@@ -55,8 +56,7 @@ impl<E: Env> Api<E> {
             _ => return Ok(()),
         };
         let error = ApiError::new(ErrorCode::PermissionDenied, message);
-        let method = "/candor.record.v1.RecordService/batch_add";
-        self.record_denial(method, Some(principal), &error);
+        self.record_denial(BATCH_ADD, Some(principal), &error);
         Err(error)
     }
 

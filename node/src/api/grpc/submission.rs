@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::{RequestId, Seq};
-use candor_ledger::rules::{LogState, Operation, Outcome, Request};
+use candor_ledger::rules::{Item, LogState, Operation, Outcome, Request};
 use candor_ledger::time::Micros;
 use candor_proto::error_metadata;
 use tokio::time::Instant;
@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::call::Call;
 use super::convert::At;
 use super::{Api, convert};
+use crate::api::access::BATCH_ADD;
 use crate::api::principal::Principal;
 use crate::commit::outcome;
 use crate::commit::proposer::Pending;
@@ -114,6 +115,7 @@ impl<E: Env> Api<E> {
             );
             return Err(ApiError::field("operation", message));
         }
+        self.validate(&request, log.rules, at)?;
         let now = self.cluster.env.monotonic();
         if now >= call.deadline {
             return Err(ApiError::new(
@@ -126,7 +128,13 @@ impl<E: Env> Api<E> {
         let op = convert::operation_name(&request.operation);
         // Each item of a batch is an operation with its own request ID.
         let span = tracing::debug_span!("operation", op, %request_id);
-        let pending = self.cluster.queue_request(request, value);
+        let pending = match self.first_use_only(call, &request) {
+            Some(condition) => self
+                .cluster
+                .proposer
+                .queue_if(Item::Client(request), condition),
+            None => self.cluster.queue_request(request, value),
+        };
         Ok(Queued {
             at,
             subject,
@@ -144,6 +152,8 @@ impl<E: Env> Api<E> {
                 let message = "the deadline passed while waiting for the outcome";
                 ApiError::new(ErrorCode::OutcomeUnknown, message)
             })?
+            // Only the precondition of a change to the register denies access.
+            .inspect_err(|error| self.record_denial(BATCH_ADD, Some(&call.principal), error))
             .map_err(|error| self.with_leader(error))?;
         if queued.is_new && applied.line.is_some() {
             let now = self.cluster.env.monotonic();

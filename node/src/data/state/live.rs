@@ -1,11 +1,15 @@
 //! The live state, which apply changes and the rules read: a write buffer over the store.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::Subject;
+use candor_ledger::entry::tenant::Register;
 use candor_ledger::ids::TreeSize;
-use candor_ledger::rules::{Changes, Key, Prefix, Record, StateDigest, StateView, ViewError};
+use candor_ledger::rules::{
+    Changes, Key, Prefix, Record, StateDigest, StateView, ViewError, register,
+};
 
 use super::cached_store::CachedStore;
 use super::check::read_all;
@@ -28,6 +32,8 @@ pub struct LiveState {
     store: Arc<CachedStore>,
     buffer: WriteBuffer,
     windows: Mutex<Windows>,
+    /// The registers that were read since their last change, by tenant.
+    registers: Mutex<BTreeMap<String, Arc<Register>>>,
     limits: MemoryLimits,
     /// The claim of the last flush batch taken; `None` before the first.
     last_batch: Option<Claim>,
@@ -52,6 +58,7 @@ impl LiveState {
             store: Arc::new(CachedStore::new(store, &limits)),
             buffer: WriteBuffer::default(),
             windows: Mutex::new(Windows::new(limits.windows)),
+            registers: Mutex::default(),
             limits,
             last_batch: None,
             size: TreeSize(0),
@@ -105,6 +112,14 @@ impl LiveState {
             let records = [before.as_deref(), after.as_deref()];
             (&**key, records)
         }));
+        let registers = self.registers.get_mut();
+        let registers = registers.unwrap_or_else(PoisonError::into_inner);
+        for (tenant, _) in changes
+            .iter()
+            .filter_map(|(key, _)| register::change_in(key))
+        {
+            registers.remove(tenant);
+        }
         let windows = self.windows.get_mut();
         let windows = windows.unwrap_or_else(PoisonError::into_inner);
         for ((key, record), _) in encoded {
@@ -334,6 +349,21 @@ impl StateView for LiveState {
             None => Ok(None),
             Some((key, record)) => Ok(Some((Key::from_bytes(&key)?, Record::from_bytes(&record)?))),
         }
+    }
+
+    fn register(&self, tenant: &str) -> Result<Arc<Register>, ViewError> {
+        let registers = || {
+            self.registers
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        if let Some(register) = registers().get(tenant) {
+            return Ok(Arc::clone(register));
+        }
+        // Read without the lock: the state cannot change while it is borrowed.
+        let register = Arc::new(register::read(self, tenant)?);
+        registers().insert(tenant.to_owned(), Arc::clone(&register));
+        Ok(register)
     }
 }
 

@@ -14,7 +14,7 @@ use candor_ledger::entry::{
 use candor_ledger::head::Head;
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
 use candor_ledger::note::{Note, NoteSignature, VerifierKey};
-use candor_ledger::rules::{AddRecord, EraseValue, Operation, RULES_V3, Request};
+use candor_ledger::rules::{AddRecord, EraseValue, Operation, RULES_V3, RULES_V4, Request};
 use candor_ledger::signing::{CosignerKey, HeadKey, SigningKeys};
 use candor_ledger::tree::{consistency_path, root_at};
 use reqwest::Method;
@@ -398,6 +398,10 @@ fn record(sample: &mut Sample, kind: &str, action: &str) {
             .into_iter()
             .collect(),
     };
+    push_record(sample, add);
+}
+
+fn push_record(sample: &mut Sample, add: AddRecord) {
     let request = digest(Operation::AddRecord(Box::new(add.clone())));
     let AddRecord {
         subject,
@@ -440,6 +444,35 @@ fn erase(sample: &mut Sample) -> Seq {
             request,
         })),
     )
+}
+
+#[test]
+fn the_saved_state_knows_which_of_a_tenants_keys_are_retired() {
+    let mut sample = Sample::new("watch");
+    let rules = Body::Rules(RulesChange { rules: RULES_V4 });
+    sample.push_by("operator", Subject::Ledger, rules);
+    let add = |sample: &mut Sample, id: &str, kind: &str, record| {
+        let add = AddRecord {
+            subject: Subject::Decision(id.to_owned()),
+            kind: kind.to_owned(),
+            schema: format!("{kind}/1"),
+            record,
+            content: [].into(),
+        };
+        push_record(sample, add);
+        sample.seal();
+    };
+    let id = |field| Object::from([(field, "0000000a".into())]);
+    let check = format!("hmac-sha3-256:{}", "ab".repeat(32));
+    let (register, key) = ("candor.tenant", id("key").with("check", Some(check.into())));
+    add(&mut sample, register, register, key);
+    let outsider = Outsider::of(&sample);
+    outsider.assert_follows(&sample);
+    add(&mut sample, "1", "note", id("candor_key"));
+    add(&mut sample, register, register, id("retire"));
+    outsider.assert_follows(&sample);
+    add(&mut sample, "2", "note", id("candor_key"));
+    outsider.assert_accuses(&sample, "which is retired");
 }
 
 #[test]

@@ -1,13 +1,15 @@
 //! A memory-efficient state for auditing a ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::{
     Counted, Edits, Holds, Key, Kind, Lifecycle, ModelSuperseded, Prefix, Record, ResultRecord,
-    StateView, ViewError, next_in, read,
+    StateView, ViewError, next_in, read, register,
 };
 use crate::codec::{Reader, Writer};
 use crate::fast::SubjectKey;
+use candor_verify::entry::tenant::Register;
 use candor_verify::entry::{Model, Subject};
 use candor_verify::fingerprint::Fingerprint;
 use candor_verify::ids::Seq;
@@ -39,6 +41,7 @@ pub(crate) struct CompactState {
     /// Lifecycles of decisions and models, by [`SubjectKey`].
     lifecycles: Table,
     holds: CompactHolds,
+    registers: BTreeMap<String, Arc<Register>>,
     requests: Requests,
     strings: Interner,
     active: Active,
@@ -76,8 +79,13 @@ impl CompactState {
                     self.active.change(&key, record);
                     self.trim_deadlines();
                 }
-                // No rule reads them.
-                (Key::Content { .. } | Key::Indexed { .. }, _) => {}
+                // No rule reads them, except for the changes of a register.
+                (key @ (Key::Content { .. } | Key::Indexed { .. }), _) => {
+                    if let Some((tenant, change)) = register::change_in(&key) {
+                        let register = self.registers.entry(tenant.to_owned()).or_default();
+                        Arc::make_mut(register).apply(&change);
+                    }
+                }
                 (key @ (Key::DedupFloor { .. } | Key::Request { .. }), record) => {
                     self.requests.change(key, record);
                 }
@@ -215,6 +223,10 @@ impl StateView for CompactState {
         Ok(bytes
             .map(|bytes| unpack(bytes, &self.strings))
             .transpose()?)
+    }
+
+    fn register(&self, tenant: &str) -> Result<Arc<Register>, ViewError> {
+        Ok(self.registers.get(tenant).cloned().unwrap_or_default())
     }
 
     fn finds_again(&self) -> bool {

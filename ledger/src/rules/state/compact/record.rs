@@ -5,8 +5,10 @@
 use super::CompactState;
 use super::lookup::{continued, is_first, may_follow};
 use crate::fast::RecordLine;
+use crate::rules::allowed::RULES_V4;
+use crate::rules::register::{is_keyed, requires_keys};
 use crate::rules::state::{HOLD_KIND, Lifecycle, LogState, Response};
-use candor_verify::entry::Op;
+use candor_verify::entry::{Op, tenant};
 
 impl CompactState {
     /// Applies a record if the rules certainly allow it. The caller has checked its position and
@@ -23,7 +25,8 @@ impl CompactState {
             && Op::RecordAdd.rules() <= log.rules
             && body.longest_content <= log.params.value_len_max
             && self.requests.is_new(&log.params, envelope)
-            && record.kind() != HOLD_KIND;
+            && record.kind() != HOLD_KIND
+            && (log.rules < RULES_V4 || self.register_allows_record(record));
         let lifecycle = Lifecycle {
             n: envelope.n,
             last: envelope.seq,
@@ -40,4 +43,23 @@ impl CompactState {
             .remember(&log.params, envelope, body.request, Response::Recorded);
         true
     }
+
+    fn register_allows_record(&self, record: &RecordLine) -> bool {
+        if record.kind() == tenant::KIND || record.is_about_the_register {
+            return false;
+        }
+        let [key, others, person] =
+            record.fields([tenant::KEY_FIELD, tenant::PERSONS_FIELD, "person"]);
+        let Some(register) = self.registers.get(&record.envelope.caller.tenant) else {
+            return key.is_none();
+        };
+        let is_covered = |person| key.is_some() && unquoted(person).is_some_and(is_keyed);
+        key.is_none_or(|key| unquoted(key).is_some_and(|id| register.is_usable(id)))
+            && (!requires_keys(register) || (others.is_none() && person.is_none_or(is_covered)))
+    }
+}
+
+/// Returns a JSON string without its quotes. Escapes stay, and no key id or pseudonym has any.
+fn unquoted(json: &str) -> Option<&str> {
+    json.strip_prefix('"')?.strip_suffix('"')
 }

@@ -7,6 +7,7 @@ use super::lookup::{continued, is_first, may_follow};
 use super::packed::pack_first;
 use crate::codec::Writer;
 use crate::fast::{Envelope, ExactWrite, SubjectKey};
+use crate::rules::register::check_cached_person;
 use crate::rules::state::{LogState, Response};
 use candor_verify::entry::{Op, Params, Subject};
 
@@ -27,7 +28,8 @@ impl CompactState {
             && self.was_never_set(tenant, envelope)
             && !self.superseded.contains(&model)
             && !self.erased.contains(&write.unique.output_hash)
-            && self.requests.is_new(&log.params, envelope);
+            && self.requests.is_new(&log.params, envelope)
+            && self.register_allows_write(write);
         if !is_allowed || !self.try_add_output(log, tenant, write) {
             return false;
         }
@@ -52,6 +54,14 @@ impl CompactState {
         self.requests
             .remember(&log.params, envelope, write.unique.request, answer);
         true
+    }
+
+    fn register_allows_write(&self, write: &ExactWrite) -> bool {
+        let register = self.registers.get(&write.envelope.caller.tenant);
+        let person = write.unique.metadata.person;
+        register.zip(person).is_none_or(|(register, person)| {
+            check_cached_person(register, person, &write.settings.media_type).is_ok()
+        })
     }
 
     /// Adds the output to the values of the decision that the write names, if any.

@@ -6,11 +6,13 @@ use candor_ledger::entry::{
     Seal, Subject,
 };
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
-use candor_ledger::rules::{Change, EvolveError, MemoryState, Params, Rule};
+use candor_ledger::rules::{Change, EvolveError, MemoryState, Params, RULES_NEWEST, Rule};
 
 use super::{accepted, evolve, forge, refused};
 use crate::rules::dedup::admin;
 use crate::rules::support::{ACTOR, TENANT, World, genesis, keys, member};
+
+const UNKNOWN: u32 = RULES_NEWEST + 1;
 
 #[test]
 fn the_first_entry_and_no_other_is_a_usable_genesis() {
@@ -66,7 +68,7 @@ fn the_first_entry_and_no_other_is_a_usable_genesis() {
         Rule::Genesis,
     );
     let mut newer = first.clone();
-    with(|g| g.rules = 4)(&mut newer);
+    with(|g| g.rules = UNKNOWN)(&mut newer);
     let error = evolve(&empty, &newer).unwrap_err();
     assert!(
         matches!(error, EvolveError::NotUnderstood { seq: Seq(0), .. }),
@@ -157,7 +159,7 @@ fn seals_keys_members_and_numbers_change_only_by_the_rules() {
     let back = join(3, 33);
     refused(&world, &ledger(&world, back), Rule::Change);
 
-    let newer = ledger(&world, Body::Rules(RulesChange { rules: 4 }));
+    let newer = ledger(&world, Body::Rules(RulesChange { rules: UNKNOWN }));
     let error = evolve(&world.state, &newer).unwrap_err();
     assert!(
         matches!(error, EvolveError::NotUnderstood { .. }),

@@ -22,6 +22,7 @@ mod log;
 mod place;
 mod records;
 mod refusals;
+mod register;
 mod results;
 mod rewritten;
 

@@ -1,0 +1,70 @@
+//! The tenants' registers in the state.
+//!
+//! Each change is one index key whose name contains the change itself. So a register can be read
+//! without its entries, and a ledger without one has the same state as under earlier rules.
+
+use candor_verify::canonical::{Value, parse_canonical};
+use candor_verify::entry::tenant::{Change, Register};
+use candor_verify::ids::Seq;
+
+use super::keys::REGISTER_NAME;
+use super::{Key, Prefix, StateView, ViewError};
+use crate::rules::index::Index;
+
+/// Returns the key that stores the change which this entry made.
+pub(in crate::rules) fn key_of_change(tenant: &str, seq: Seq, change: &Change) -> Key {
+    let change = Value::Object(change.to_object()).to_text();
+    Key::Indexed {
+        tenant: tenant.to_owned(),
+        by: Index::Trace,
+        name: format!("{REGISTER_NAME}{change}"),
+        seq,
+    }
+}
+
+/// Returns the tenant and the change, if the key stores a change of a register.
+pub fn change_in(key: &Key) -> Option<(&str, Change)> {
+    let Key::Indexed {
+        tenant,
+        by: Index::Trace,
+        name,
+        ..
+    } = key
+    else {
+        return None;
+    };
+    let record = parse_canonical(name.strip_prefix(REGISTER_NAME)?.as_bytes()).ok()?;
+    Some((tenant, Change::read(record.as_object()?).ok()?))
+}
+
+/// Returns the changes of a tenant's register with their entries, oldest first.
+///
+/// # Errors
+/// [`ViewError`] when the state cannot be read.
+pub fn changes<V: StateView + ?Sized>(
+    view: &V,
+    tenant: &str,
+) -> Result<Vec<(Seq, Change)>, ViewError> {
+    let (within, mut after, mut changes) = (Prefix::register(tenant), None, Vec::new());
+    while let Some((key, _)) = view.next(&within, after.as_ref())? {
+        let (Key::Indexed { seq, .. }, Some((_, change))) = (&key, change_in(&key)) else {
+            return Err(ViewError("a change of a register is invalid".to_owned()));
+        };
+        changes.push((*seq, change));
+        after = Some(key);
+    }
+    changes.sort_by_key(|(seq, _)| *seq);
+    Ok(changes)
+}
+
+/// Reads a tenant's register from the records. [`StateView::register`] may be quicker.
+///
+/// # Errors
+/// [`ViewError`] when the state cannot be read.
+pub fn read<V: StateView + ?Sized>(view: &V, tenant: &str) -> Result<Register, ViewError> {
+    let mut register = Register::default();
+    for (_, change) in changes(view, tenant)? {
+        register.apply(&change);
+    }
+    Ok(register)
+}

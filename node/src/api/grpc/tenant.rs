@@ -1,0 +1,94 @@
+//! `candor.record.v1.TenantService`, and the right to change a tenant's register. The rules decide
+//! which changes are valid.
+
+use candor_ledger::entry::tenant::{self, Change, Register};
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::rules::{Operation, RULES_V4, Request, StateView as _, register};
+use candor_proto::error_metadata;
+use candor_proto::record_v1::tenant_service_server::TenantService;
+use candor_proto::record_v1::{GetRegisterRequest, GetRegisterResponse};
+
+use super::Api;
+use super::call::Call;
+use super::validation::is_repeated;
+use crate::api::principal::Right;
+use crate::commit::precondition::{Precondition, Refusal};
+use crate::env::Env;
+use crate::error::{ApiError, ErrorCode};
+
+impl<E: Env> Api<E> {
+    async fn get_register(
+        &self,
+        call: &Call,
+        request: GetRegisterRequest,
+    ) -> Result<GetRegisterResponse, ApiError> {
+        // Unlike a search, this fails without a leader: a stale register would hide a key.
+        self.cluster.require_ready_leader().await?;
+        let rules = self.log()?.rules;
+        let changes = register::changes(&*self.ledger.state.read(), &call.principal.tenant)?;
+        let seqs: Vec<Seq> = changes.into_iter().map(|(seq, _)| seq).collect();
+        if let Some(&last) = seqs.last()
+            && !self.wait_for_seal(Some(last), None, call.deadline).await
+        {
+            let message = format!("entry {last} is committed and not sealed yet");
+            let error = ApiError::new(ErrorCode::NotSealed, message);
+            return Err(error.with(error_metadata::SEQ, last));
+        }
+        let known = TreeSize(request.known_size);
+        let anchor = self.anchor(known, &seqs, None)?;
+        let mut entries = Vec::with_capacity(seqs.len());
+        for seq in seqs {
+            let line = self.read_entry(call, seq).await?;
+            entries.push(self.proof(seq, Some(line), anchor.as_ref())?);
+        }
+        let checkpoint = anchor.map(|anchor| self.checkpoint_proof(&anchor, known));
+        Ok(GetRegisterResponse {
+            entries,
+            checkpoint: checkpoint.transpose()?,
+            rules,
+            genesis_rules: self.cluster.genesis_rules(),
+        })
+    }
+
+    /// Returns the condition under which a caller without `write` may make this request, if it
+    /// changes the register. Of two such callers with different keys, only one must succeed.
+    pub(super) fn first_use_only(
+        &self,
+        call: &Call,
+        request: &Request,
+    ) -> Option<(Precondition, Refusal)> {
+        let Operation::AddRecord(add) = &request.operation else {
+            return None;
+        };
+        if add.kind != tenant::KIND || call.principal.may(Right::Write) {
+            return None;
+        }
+        // The rules refuse an invalid change, with a better message.
+        let change = Change::read(&add.record).ok()?;
+        let (state, request) = (self.ledger.state.clone(), request.clone());
+        let is_new_ledger = self.cluster.genesis_rules() >= RULES_V4;
+        let (precondition, refusal) = Precondition::new(move || {
+            let state = state.read();
+            let register = state.register(&request.tenant)?;
+            if is_first_use(&register, &change, is_new_ledger) || is_repeated(&state, &request)? {
+                return Ok(());
+            }
+            let message = "this change of the tenant's register requires the right `write`";
+            Err(ApiError::new(ErrorCode::PermissionDenied, message))
+        });
+        Some((precondition.last_in_command(), refusal))
+    }
+}
+
+/// Returns whether a change creates the register with the ledger's defaults, or adds its first key.
+fn is_first_use(register: &Register, change: &Change, is_new_ledger: bool) -> bool {
+    let setting = (!register.exists()).then_some(is_new_ledger);
+    register.keys().is_empty()
+        && change.retire.is_none()
+        && [change.strict, change.fold_case] == [setting; 2]
+}
+
+methods! {
+    impl TenantService in "candor.record.v1", forwarded by forwarded_tenant;
+    get_register(GetRegisterRequest) -> GetRegisterResponse;
+}

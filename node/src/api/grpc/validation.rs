@@ -1,0 +1,252 @@
+//! Refuses on admission what the SDK would not send, so that a plain gRPC client cannot make it
+//! permanent. The rules allow all of it, and no error repeats a value.
+
+use candor_ledger::canonical::{Object, Value};
+use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::Subject;
+use candor_ledger::entry::tenant::{self, PERSONS_FIELD, Register};
+use candor_ledger::fingerprint::FingerprintFields;
+use candor_ledger::rules::register::{is_keyed, is_under_a_usable_key, requires_keys};
+use candor_ledger::rules::{
+    AddRecord, Key, Operation, RULES_V4, Record, Request, Set, StateView as _, ViewError,
+};
+use candor_schemas::Verdict;
+use candor_schemas::personal::{CONTENT_DIGESTS, is_person_alias};
+
+use super::Api;
+use super::convert::{At, NOT_A_PSEUDONYM};
+use crate::cluster::events;
+use crate::data::state::LiveState;
+use crate::env::Env;
+use crate::error::ApiError;
+
+const NOT_KEYED: &str = "is not under a registered tenant key, although the tenant is strict: \
+    write with a client that has the tenant's current key";
+/// The role of the content that holds the key of a record's other contents.
+const KEY_ROLE: &str = "key";
+
+/// A refused field of a request, and its problem.
+type Checked = Result<(), (String, String)>;
+
+/// The settings by which a tenant's request is checked.
+struct Checks<'a> {
+    rules: u32,
+    register: &'a Register,
+    /// Whether to refuse what released clients could write.
+    is_strict: bool,
+}
+
+impl<E: Env> Api<E> {
+    /// Checks a record or cache write.
+    pub(super) fn validate(&self, request: &Request, rules: u32, at: At) -> Result<(), ApiError> {
+        let is_write = matches!(
+            request.operation,
+            Operation::AddRecord(_) | Operation::Set(_)
+        );
+        // Only nodes write the access trail, and they retry an event until it is recorded.
+        if !is_write || request.tenant == events::TENANT {
+            return Ok(());
+        }
+        let register = self.ledger.state.read().register(&request.tenant)?;
+        let is_strict = if register.exists() {
+            register.is_strict()
+        } else {
+            self.cluster.genesis_rules() >= RULES_V4
+        };
+        let checks = Checks {
+            rules,
+            register: &register,
+            is_strict,
+        };
+        let Err((field, problem)) = checks.operation(&request.operation) else {
+            return Ok(());
+        };
+        // A follower may not know the tenant's settings yet.
+        self.cluster.require_leader()?;
+        if is_repeated(&self.ledger.state.read(), request)? {
+            return Ok(());
+        }
+        Err(ApiError::field(format!("{at}{field}"), problem))
+    }
+}
+
+/// Returns whether the request already took effect. A retry must get the first response, even if
+/// the request would be refused by now.
+pub(super) fn is_repeated(state: &LiveState, request: &Request) -> Result<bool, ViewError> {
+    let known = state.get(&Key::Request {
+        tenant: request.tenant.clone(),
+        request_id: request.request_id,
+        actor: request.actor.clone(),
+    })?;
+    Ok(matches!(known, Some(Record::Request(known)) if Some(known.digest) == request.digest()))
+}
+
+impl Checks<'_> {
+    fn operation(&self, operation: &Operation) -> Checked {
+        match operation {
+            Operation::AddRecord(add) => self.record(add),
+            Operation::Set(set) => self.write(set),
+            _ => Ok(()),
+        }
+    }
+
+    fn record(&self, add: &AddRecord) -> Checked {
+        if let Some(field) = add.field_of_version_4().filter(|_| self.rules < RULES_V4) {
+            let problem = format!(
+                "requires version 4 of the ledger's rules, but version {} is in force: run \
+                 `candor cluster upgrade`",
+                self.rules
+            );
+            return refuse(field, problem);
+        }
+        check_persons(&add.record)?;
+        self.schema(add)?;
+        if add.schema == "candor.model/1" && !matches!(add.subject, Subject::Model(_)) {
+            return refuse("subject", "a model's event needs `model:<name>/<version>`");
+        }
+        if self.is_strict {
+            check_aliases(&add.record)?;
+        }
+        if requires_keys(self.register) {
+            check_digests(&add.record)?;
+            self.contents(add)?;
+        }
+        Ok(())
+    }
+
+    fn schema(&self, add: &AddRecord) -> Checked {
+        let check = if self.is_strict {
+            candor_schemas::check_text
+        } else {
+            candor_schemas::check_as_first_released
+        };
+        let text = Value::Object(add.record.clone()).to_text();
+        let Verdict::Differs(violations) = check(&add.kind, &add.schema, &text) else {
+            return Ok(());
+        };
+        let violations: Vec<_> = violations.iter().map(ToString::to_string).collect();
+        let (schema, violations) = (&add.schema, violations.join("; "));
+        refuse(
+            "record",
+            format!("does not match schema `{schema}`: {violations}"),
+        )
+    }
+
+    /// Checks that each content is encrypted: with a usable key, or with the record's own key,
+    /// which in turn is.
+    fn contents(&self, add: &AddRecord) -> Checked {
+        let has_own_key = add.content.contains_key(KEY_ROLE);
+        let is_protected = add.content.iter().all(|(role, content)| {
+            if has_own_key && role != KEY_ROLE {
+                content.media_type.starts_with(tenant::ENCRYPTED_MEDIA_TYPE)
+            } else {
+                is_under_a_usable_key(self.register, &content.media_type)
+            }
+        });
+        require(is_protected, "contents", NOT_KEYED)
+    }
+
+    fn write(&self, set: &Set) -> Checked {
+        let is_a_case = set.told.decision.as_deref() != Some(tenant::DECISION);
+        require(
+            is_a_case,
+            "told.decision",
+            "is reserved for the register: use another id",
+        )?;
+        if !requires_keys(self.register) {
+            return Ok(());
+        }
+        let is_protected = is_under_a_usable_key(self.register, &set.media_type);
+        require(is_protected, "media_type", NOT_KEYED)?;
+        if let FingerprintFields::Exact(fields) | FingerprintFields::Semantic(fields) = &set.fields
+        {
+            let system = &fields.system_prompt_hash;
+            require(is_keyed(&fields.prompt_hash), "prompt_hash", NOT_KEYED)?;
+            require(
+                system.is_empty() || is_keyed(system),
+                "system_prompt_hash",
+                NOT_KEYED,
+            )?;
+        }
+        let mut originals = set
+            .semantic
+            .iter()
+            .map(|it| it.original_prompt_hash.to_string());
+        require(
+            originals.all(|it| is_keyed(&it)),
+            "original_prompt_hash",
+            NOT_KEYED,
+        )
+    }
+}
+
+fn check_persons(record: &Object) -> Checked {
+    let is_pseudonym = |value: &Value| {
+        value
+            .as_str()
+            .and_then(TaggedDigest::parse_tagged)
+            .is_some()
+    };
+    let first = record.get("person");
+    require(
+        first.is_none_or(is_pseudonym),
+        "record.person",
+        NOT_A_PSEUDONYM,
+    )?;
+    let Some(others) = record.get(PERSONS_FIELD) else {
+        return Ok(());
+    };
+    let field = "record.candor_persons";
+    let Some(others) = others.as_array().filter(|_| first.is_some()) else {
+        return refuse(
+            field,
+            "expected a list of the persons after the one in `person`",
+        );
+    };
+    require(others.iter().all(is_pseudonym), field, NOT_A_PSEUDONYM)
+}
+
+/// Refuses a field that the SDK would have turned into `person`, because no search would find it.
+/// Beside a `person`, such a field is a custom one, which a client may list as permanent.
+fn check_aliases(record: &Object) -> Checked {
+    if record.get("person").is_some() {
+        return Ok(());
+    }
+    let alias = record.iter().find(|(name, value)| match value {
+        Value::Str(_) | Value::Array(_) => *name == "persons" || is_person_alias(name),
+        Value::Int(_) => is_person_alias(name),
+        _ => false,
+    });
+    let problem = "names a person: put their pseudonym in `person` instead";
+    alias.map_or(Ok(()), |(name, _)| {
+        refuse(format!("record.{name}"), problem)
+    })
+}
+
+/// Refuses an unkeyed hash in the fields that the SDK keys.
+fn check_digests(record: &Object) -> Checked {
+    let is_hash = |text: &str| {
+        let hex = text.rsplit(':').next().unwrap_or(text);
+        hex.len() >= 32 && hex.bytes().all(|byte| byte.is_ascii_hexdigit())
+    };
+    let unkeyed = CONTENT_DIGESTS
+        .into_iter()
+        .chain(["source_id"])
+        .find(|name| {
+            let text = record.get(name).and_then(Value::as_str);
+            text.is_some_and(|text| is_hash(text) && !is_keyed(text))
+        });
+    unkeyed.map_or(Ok(()), |name| refuse(format!("record.{name}"), NOT_KEYED))
+}
+
+fn require(condition: bool, field: &str, problem: &str) -> Checked {
+    if condition {
+        Ok(())
+    } else {
+        refuse(field, problem)
+    }
+}
+
+fn refuse(field: impl Into<String>, problem: impl Into<String>) -> Checked {
+    Err((field.into(), problem.into()))
+}
