@@ -3,9 +3,9 @@
 use candor_ledger::time::Micros;
 use datafusion::arrow::array::RecordBatch;
 
-use super::{DAY_MICROS, Rules};
+use super::{DAY_MICROS, ERASED, Rules, periods};
 use crate::replica::now;
-use crate::sql::Tables;
+use crate::sql::{Tables, number};
 
 /// The number of days that a forecast looks ahead.
 const LOOKAHEAD_DAYS: u64 = 90;
@@ -19,6 +19,8 @@ pub(crate) struct Forecast {
     /// The counts of each rule that decides about at least one record.
     by_rule: Vec<(String, Counts)>,
     pub(crate) total: Counts,
+    /// The number of records with contents that no rule matches.
+    pub(crate) unmatched: i64,
     /// The records that are due first.
     pub(crate) records: Vec<RecordBatch>,
 }
@@ -34,6 +36,16 @@ pub(crate) struct Counts {
     pub(crate) held: u64,
     /// Not due yet.
     pub(crate) soon: u64,
+}
+
+async fn unmatched(rules: &Rules, tables: &Tables) -> anyhow::Result<i64> {
+    let sql = format!(
+        "SELECT COUNT(*) AS records FROM ({}) AS r LEFT JOIN ({ERASED}) AS e ON e.content = r.content
+         WHERE e.content IS NULL AND r.rule IS NULL",
+        periods::sql(&rules.rule)?
+    );
+    let result = tables.query_composed(&sql, Vec::new(), None).await?;
+    Ok(number(&result, "records")?.unwrap_or(0))
 }
 
 impl Forecast {
@@ -72,6 +84,7 @@ impl Forecast {
         };
         let params = vec![("by".to_owned(), by.to_string())];
         tables.each_row(&sql, params, add).await?;
+        forecast.unmatched = unmatched(rules, tables).await?;
         if !forecast.by_rule.is_empty() {
             forecast.records = rules.due(tables, by, Some(LISTED_MAX)).await?;
         }

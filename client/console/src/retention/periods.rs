@@ -1,19 +1,20 @@
 //! The query that finds the rule for each record, and the end of its retention period.
+//!
+//! A minimum counts from when the ledger recorded a record, and a maximum from when its event
+//! occurred, at the latest then. So no stated time shortens the one or lengthens the other.
 
 use std::fmt::Write as _;
 
 use super::Rule;
 
 /// Selects each record with contents, its `rule`, and `until` when it is kept. Of the rules that
-/// match its case, the longest minimum and the shortest maximum count, and the later of the two
+/// match its case, the longest minimum and the shortest maximum count, and the one that ends later
 /// applies. Without a match, both columns are null.
 pub(super) fn sql(rules: &[Rule]) -> anyhow::Result<String> {
     let periods = rules.iter().map(|rule| Ok((rule.days()?, rule)));
     let mut periods = periods.collect::<anyhow::Result<Vec<_>>>()?;
-    // In this order, a higher position means a later end.
     periods.sort_by_key(|((_, days), _)| *days);
-    let (mut joins, mut names, mut ends) = (String::new(), String::new(), String::new());
-    let (mut minimums, mut maximums) = (Vec::new(), Vec::new());
+    let (mut joins, mut minimums, mut maximums) = (String::new(), Vec::new(), Vec::new());
     for (position, ((name, days), rule)) in periods.into_iter().enumerate() {
         let mut matches = "TRUE".to_owned();
         if let Some(condition) = &rule.condition {
@@ -25,30 +26,36 @@ pub(super) fn sql(rules: &[Rule]) -> anyhow::Result<String> {
                   ON {cases}.subject = r.subject"
             )?;
         }
-        let choice = format!("WHEN {matches} THEN {position}");
         if rule.at_most {
-            maximums.push(choice);
+            maximums.push((matches, name, days));
         } else {
-            minimums.insert(0, choice);
+            minimums.insert(0, (matches, name, days));
         }
-        write!(names, " WHEN {position} THEN '{name}'")?;
-        write!(
-            ends,
-            " WHEN {position} THEN LEAST(occurred, time) + INTERVAL '{days} days'"
-        )?;
     }
-    let first_matches: Vec<_> = [minimums, maximums]
-        .iter()
-        .filter(|choices| !choices.is_empty())
-        .map(|choices| format!("CASE {} END", choices.join(" ")))
-        .collect();
     Ok(format!(
-        "SELECT *, CASE chosen{names} END AS rule, CASE chosen{ends} END AS until FROM (
-           SELECT r.seq, r.subject, r.content, r.decision, r.kind, r.occurred, r.time,
-             GREATEST({}) AS chosen
+        "SELECT *, GREATEST(minimum_end, maximum_end) AS until,
+           CASE WHEN minimum IS NULL OR maximum_end > minimum_end THEN maximum ELSE minimum END AS rule
+         FROM (
+           SELECT r.seq, r.subject, r.content, r.decision, r.kind, r.occurred, r.time, {}, {}
            FROM entries AS r{joins}
-           WHERE r.op = 'record.add' AND r.content IS NOT NULL
+           WHERE r.op = 'record.add' AND r.content IS NOT NULL AND r.kind <> 'candor.tenant'
          ) AS matched",
-        first_matches.join(", ")
+        first_match("minimum", "r.time", &minimums),
+        first_match("maximum", "LEAST(r.occurred, r.time)", &maximums),
     ))
+}
+
+/// Selects the name of the first rule that matches as `column`, and the end of its period.
+fn first_match(column: &str, start: &str, rules: &[(String, &str, u32)]) -> String {
+    // The first branch gives the columns their types if there is no rule.
+    let mut names = vec!["WHEN FALSE THEN ''".to_owned()];
+    let mut ends = vec![format!("WHEN FALSE THEN {start}")];
+    for (matches, name, days) in rules {
+        names.push(format!("WHEN {matches} THEN '{name}'"));
+        ends.push(format!(
+            "WHEN {matches} THEN {start} + INTERVAL '{days} days'"
+        ));
+    }
+    let (names, ends) = (names.join(" "), ends.join(" "));
+    format!("CASE {names} END AS {column}, CASE {ends} END AS {column}_end")
 }

@@ -1,5 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "test")]
 
+use std::time::Duration;
+
 use candor_ledger::time::Micros;
 use serde_json::json;
 
@@ -36,24 +38,59 @@ fn the_later_of_the_longest_minimum_and_the_shortest_maximum_applies() {
             // The rules match one record, and the content belongs to another of its case.
             let id = format!("case-{names}");
             ledger.add(json!({"id": id, "kind": "tool", "purpose": names}));
-            ledger.add(json!({"id": id, "occurred": "2021-01-01", "content": id}));
+            ledger.add(json!({"id": id, "content": id}));
             let matching = |rules: [(char, u32); 3]| {
                 let rules = rules.into_iter().filter(|(name, _)| names.contains(*name));
                 rules.map(|(name, days)| (days, name)).collect::<Vec<_>>()
             };
             let longest = matching(minimums).into_iter().max();
             let applying = longest.max(matching(maximums).into_iter().min());
-            if let Some((days, name)) = applying.filter(|(days, _)| *days <= 25) {
-                expected.push(format!("{id},{name},2021-01-{:02}T00:00:00Z", days + 1));
+            if let Some((days, name)) = applying.filter(|(days, _)| *days <= 15) {
+                expected.push(format!("{id},{name},2025-05-{}T10:00:00Z", days + 14));
             }
         }
         let tables = tables(&ledger.replica().await).await;
         let rules = Rules::read(ledger.folder()).unwrap();
-        let due = rules.due(&tables, time("2021-01-26"), None).await.unwrap();
+        let due = rules.due(&tables, time("2025-05-30"), None).await.unwrap();
         let mut due = rows(&due, "decision,rule,until");
         due.sort();
         expected.sort();
         assert_eq!(due, expected);
+    });
+}
+
+#[test]
+fn no_stated_time_shortens_a_minimum_lengthens_a_maximum_or_lifts_a_hold() {
+    with_ledger(async |ledger| {
+        let rules = "[[rule]]\nname = 'min'\ndays = 10\nwhere = \"purpose LIKE '%min%'\"\n\
+            [[rule]]\nname = 'max'\ndays = 15\nat_most = true\nwhere = \"purpose LIKE '%max%'\"";
+        ledger.write(FILE, rules);
+        for purpose in ["min", "max", "minmax"] {
+            for occurred in ["2001-01-01", "2100-01-01"] {
+                let id = format!("{purpose}-{occurred}");
+                ledger.add(
+                    json!({"id": id, "purpose": purpose, "occurred": occurred, "content": id}),
+                );
+            }
+        }
+        let holds = json!([
+            {"action": "lift", "occurred": "2100-01-01"},
+            {"action": "set", "occurred": "2000-01-01"},
+        ]);
+        ledger.advance(Duration::from_secs(1));
+        ledger.add_all(&json!({"id": "max-2001-01-01", "kind": "hold"}), &holds);
+        let tables = tables(&ledger.replica().await).await;
+        let rules = Rules::read(ledger.folder()).unwrap();
+        let due = rules.due(&tables, time("2199-01-01"), None).await.unwrap();
+        let expected = [
+            "max-2001-01-01,max,2001-01-16T00:00:00Z,service",
+            "min-2001-01-01,min,2025-05-24T10:00:00Z,",
+            "min-2100-01-01,min,2025-05-24T10:00:00Z,",
+            "minmax-2001-01-01,min,2025-05-24T10:00:00Z,",
+            "max-2100-01-01,max,2025-05-29T10:00:00Z,",
+            "minmax-2100-01-01,max,2025-05-29T10:00:00Z,",
+        ];
+        assert_eq!(rows(&due, "decision,rule,until,held_by"), expected);
     });
 }
 
@@ -92,6 +129,10 @@ fn held_contents_are_marked_erased_ones_are_not_due_and_bad_rules_are_refused() 
         assert_eq!(
             found.warnings,
             ["the rule `nhs` matches no entry: check its `where`"]
+        );
+        assert_eq!(
+            (found.unmatched, forecast(mistyped).await.unwrap().unmatched),
+            (0, 3)
         );
         assert!(forecast("").await.unwrap().records.is_empty());
 
