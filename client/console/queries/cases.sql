@@ -7,7 +7,7 @@
 SELECT LEAST(occurred, time) AS occurred, time, time > LEAST(occurred, time) + INTERVAL '1 day' AS late,
   decision, kind, model, model_version, prediction, action
 FROM entries
-WHERE decision IS NOT NULL AND kind IS NOT NULL
-  AND ($case = '' OR decision = $case) AND ($person = '' OR person = $person) AND ($model = '' OR model = $model)
+WHERE decision IS NOT NULL AND kind <> 'candor.tenant'
+  AND ($case = '' OR decision = $case) AND ($person = '' OR concerns(line, $person)) AND ($model = '' OR model = $model)
   AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
 ORDER BY 1 DESC, seq DESC

@@ -1,11 +1,12 @@
--- Gaps in each gateway's call sequence numbers (excluding the last ten minutes)
+-- Gaps in the sequence numbers of each gateway and buffered SDK (excluding the last ten minutes)
 SELECT n.source AS gateway, COUNT(DISTINCT n.source_seq) AS recorded, MAX(s.newest) AS newest,
   MAX(s.newest) - MAX(s.before) AS numbered,
   MAX(s.newest) - MAX(s.before) - COUNT(DISTINCT n.source_seq) AS missing,
-  COUNT(DISTINCT CASE WHEN n.error_type = 'gateway-stopped' THEN n.source_seq END) AS without_outcome
+  COUNT(DISTINCT CASE WHEN n.error_type = 'gateway-stopped' THEN n.source_seq END) AS without_outcome,
+  COUNT(DISTINCT n.actor) - 1 AS other_actors
 FROM (
   SELECT source, MAX(source_seq) AS newest,
-    -- If the replica was pruned, skip the numbers near its start: calls can be recorded out of order.
+    -- If the replica was pruned, skip the numbers near its start: records can arrive out of order.
     CASE WHEN (SELECT first_entry FROM copy) = 0 THEN 0 ELSE COALESCE(
       MAX(CASE WHEN seq < (SELECT first_entry FROM copy) + 10000 THEN source_seq END), MIN(source_seq) - 1
     ) END AS before

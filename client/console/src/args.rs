@@ -130,7 +130,7 @@ pub(crate) enum AnalysisCommand {
     /// month.
     ///
     /// An empty `month` or `group` stands for all of them. Groups of fewer than 20 decisions are
-    /// hidden.
+    /// hidden. The verdict is `not_evidenced` if a hidden group or a missing value could change it.
     Fairness {
         #[command(flatten)]
         analysis: Analysis,
@@ -175,7 +175,7 @@ pub(crate) enum RetentionCommand {
 #[derive(Args)]
 pub(crate) struct QueryArgs {
     /// Set the query parameter `$NAME`, as in `--param model=credit-risk` (repeatable). Only saved
-    /// queries convert a `person` parameter to its pseudonym.
+    /// queries convert a `person` parameter to pseudonyms.
     #[arg(long = "param", alias = "with", value_name = "NAME=VALUE", value_parser = parse_param)]
     pub(crate) params: Vec<(String, String)>,
     /// The output format.

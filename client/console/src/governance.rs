@@ -10,9 +10,9 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::text;
 use candor_ledger::time::Micros;
-use candor_records::mandate::{Answer, Approvals, Finding, Judgement, Question, judge};
+use candor_records::mandate::{Approvals, Finding, Judgement, Question, Rating, judge};
 use candor_records::view::Record;
-use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
+use datafusion::arrow::array::{ArrayRef, AsArray as _, RecordBatch, StringArray, UInt64Array};
 
 use crate::replica::Snapshot;
 use crate::sql::Tables;
@@ -23,8 +23,8 @@ mod tests;
 /// The file in the console's directory that lists the accepted approvers, one actor per line.
 const APPROVERS_FILE: &str = "approvers";
 
-/// The entries that a judgement depends on.
-const JUDGED: &str = "(kind IS NOT NULL OR op = 'value.erase')";
+/// The entries that a judgement depends on. The tenant's register is no case.
+const JUDGED: &str = "(kind <> 'candor.tenant' OR op = 'value.erase')";
 
 /// The number of entries that are in memory at once while cases are judged.
 const ROUND_ENTRIES: usize = 100_000;
@@ -39,8 +39,8 @@ pub(crate) struct Judge {
 /// The answers about one case.
 #[derive(Clone, Copy)]
 pub(crate) struct Summary {
-    answers: [Answer; Question::ALL.len()],
-    governed: Answer,
+    answers: [Rating; Question::ALL.len()],
+    governed: Rating,
     /// The case's newest judged record.
     seq: Seq,
     /// The earliest time at which an answer changes by itself.
@@ -49,7 +49,7 @@ pub(crate) struct Summary {
 
 /// The number of cases with each answer. The question `None` is "Governed?".
 #[derive(Clone, Default)]
-pub(crate) struct Tally(BTreeMap<(Option<Question>, Answer), u64>);
+pub(crate) struct Tally(BTreeMap<(Option<Question>, Rating), u64>);
 
 /// The answers about all cases, kept up to date by judging only those that changed.
 #[derive(Default)]
@@ -227,28 +227,50 @@ pub(crate) fn findings_table(rows: &[(String, Finding)]) -> anyhow::Result<Recor
         ("decision", text(|(id, _)| id.clone())),
         ("entry", Arc::new(UInt64Array::from_iter_values(entries))),
         ("question", text(|(_, one)| one.question.name().to_owned())),
-        ("answer", text(|(_, one)| one.answer.name().to_owned())),
+        ("answer", text(|(_, one)| one.rating().name().to_owned())),
         ("reason", text(|(_, one)| one.reason.clone())),
         ("cites", text(cites)),
     ])?)
+}
+
+/// Replaces "as stated afterwards" in a column by "not evidenced", for readers of JSON, who know
+/// three answers. The row's reason tells them apart.
+pub(crate) fn with_three_answers(rows: &RecordBatch, column: &str) -> anyhow::Result<RecordBatch> {
+    let stated = Rating::AsStated;
+    let plain = |name| {
+        if name == stated.name() {
+            stated.answer().name()
+        } else {
+            name
+        }
+    };
+    let mut columns = rows.columns().to_vec();
+    if let Some(answers) = columns.get_mut(rows.schema_ref().index_of(column)?) {
+        let names = rows
+            .column_by_name(column)
+            .and_then(|it| it.as_string_opt::<i32>());
+        let names = names.context("the answers are not text")?.iter();
+        *answers = Arc::new(names.map(|name| name.map(plain)).collect::<StringArray>());
+    }
+    Ok(RecordBatch::try_new(rows.schema(), columns)?)
 }
 
 impl Summary {
     pub(crate) fn of(judgement: &Judgement) -> Self {
         let findings = || judgement.findings.iter();
         Self {
-            answers: Question::ALL.map(|question| judgement.answer(question)),
-            governed: judgement.governed(),
+            answers: Question::ALL.map(|question| judgement.rating_of(question)),
+            governed: judgement.rating(),
             seq: findings().map(|one| one.entry).max().unwrap_or_default(),
             deadline: findings().filter_map(|one| one.deadline).min(),
         }
     }
 
-    fn has(self, question: Option<Question>, answer: Answer) -> bool {
+    fn has(self, question: Option<Question>, answer: Rating) -> bool {
         self.answers().any(|key| key == (question, answer))
     }
 
-    fn answers(self) -> impl Iterator<Item = (Option<Question>, Answer)> {
+    fn answers(self) -> impl Iterator<Item = (Option<Question>, Rating)> {
         let each = Question::ALL.into_iter().map(Some).zip(self.answers);
         each.chain([(None, self.governed)])
     }
@@ -267,7 +289,7 @@ impl Tally {
         }
     }
 
-    pub(crate) fn count(&self, question: Option<Question>, answer: Answer) -> u64 {
+    pub(crate) fn count(&self, question: Option<Question>, answer: Rating) -> u64 {
         self.0.get(&(question, answer)).copied().unwrap_or(0)
     }
 
@@ -344,7 +366,7 @@ impl Summaries {
             if let Some(since) = version.and_then(|version| versions.get(version)) {
                 let is_approved = case
                     .summary
-                    .is_some_and(|one| one.has(Some(Question::Approved), Answer::Yes));
+                    .is_some_and(|one| one.has(Some(Question::Approved), Rating::Yes));
                 case.is_stale |=
                     !is_approved || second.unwrap_or_default().parse::<u64>()? >= *since;
             }
@@ -441,7 +463,7 @@ impl Summaries {
     }
 
     /// Returns a query for the IDs of the newest cases with this answer.
-    pub(crate) fn newest(&self, question: Option<Question>, answer: Answer, max: usize) -> String {
+    pub(crate) fn newest(&self, question: Option<Question>, answer: Rating, max: usize) -> String {
         self.newest_within(&(Micros(0)..=Micros::MAX), question, answer, max)
     }
 
@@ -450,7 +472,7 @@ impl Summaries {
         &self,
         period: &RangeInclusive<Micros>,
         question: Option<Question>,
-        answer: Answer,
+        answer: Rating,
         max: usize,
     ) -> String {
         let summaries = self.within(period);

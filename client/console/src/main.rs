@@ -37,7 +37,7 @@ mod web;
 use args::{AnalysisCommand, Arguments, Command, QueryArgs, RetentionCommand};
 use bucket::Bucket;
 use bucket::recent::Uploader;
-use governance::Judge;
+use governance::{Judge, with_three_answers};
 use monitoring::{SharedIndex, drift, fairness};
 use replica::{CheckResult, Replica};
 use reports::Sources;
@@ -157,7 +157,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Sql { sql, args } => run_query(&replica, &sql, None, args).await,
         Command::Query { name, args } => {
             let saved_query = saved::find(&name.unwrap_or_default())?;
-            let params = saved_query.bind(&replica.client, &args.params)?;
+            let params = saved_query.bind(&replica.client, &args.params).await?;
             let args = QueryArgs { params, ..args };
             run_query(&replica, saved_query.sql, Some(saved_query), args).await
         }
@@ -297,31 +297,34 @@ async fn run_analysis(
     let tables = engine
         .tables(&snapshot, Some(client.tenant()), None)
         .await?;
-    let judge = Judge::load(&tables, &snapshot, folder).await?;
     let index = SharedIndex::default();
-    let (rows, format) = match command {
+    let (mut rows, answers, format) = match command {
         AnalysisCommand::Findings {
             filter,
             all,
             format,
         } => {
+            let judge = Judge::load(&tables, &snapshot, folder).await?;
             let accept = |finding: &Finding| all || finding.answer != Answer::Yes;
-            (
-                judge
-                    .findings(&tables, filter.query(client)?, accept)
-                    .await?,
-                format,
-            )
+            let backdated = filter.backdated(client, &tables, &judge).await?;
+            if let Some(warning) = reports::backdated::warning(&backdated) {
+                eprintln!("warning: {warning}");
+            }
+            let rows = judge.findings(&tables, filter.query(client)?, accept);
+            (rows.await?, "answer", format)
         }
-        AnalysisCommand::Fairness { analysis, format } => (
-            fairness::to_table(&analysis.run(&tables, &index, client).await?)?,
-            format,
-        ),
-        AnalysisCommand::Drift { selection, format } => (
-            drift::measure(&tables, &index, &judge.approvals, &selection).await?,
-            format,
-        ),
+        AnalysisCommand::Fairness { analysis, format } => {
+            let rows = analysis.run(&tables, &index, client).await?;
+            (fairness::to_table(&rows)?, "four_fifths", format)
+        }
+        AnalysisCommand::Drift { selection, format } => {
+            let rows = drift::measure(&tables, &index, &selection).await?;
+            (rows, "drifted", format)
+        }
     };
+    if matches!(format, Format::Json) {
+        rows = with_three_answers(&rows, answers)?;
+    }
     output::write(&[rows], format)?;
     eprintln!("{}", snapshot.as_of());
     Ok(())

@@ -284,7 +284,11 @@ class Tasks(BrowserTest):
         self.assertIn("less than the 366 days", text(page))
         page.get_by_label("Days", exact=True).first.fill("400")
         press(page, "Preview")
-        self.assertIn("pci-dss At least 400 days category = 'old' 1 1 0", text(page))
+        # A minimum counts from today's import, and a maximum from the stated time.
+        self.assertIn("pci-dss At least 400 days category = 'old' 0 0 0", text(page))
+        page.get_by_label("Keep contents").first.select_option("maximum")
+        press(page, "Preview")
+        self.assertIn("pci-dss At most 400 days category = 'old' 1 1 0", text(page))
         self.assert_accessible(page, "retention-rules")
         save = page.get_by_role("button", name="Save the rules").get_attribute("value")
         self.assert_guarded(page.locator("form[action$=rules]"), save=save)
@@ -420,10 +424,10 @@ class Tasks(BrowserTest):
             "Daily anchors": "Unknown",
             "No records are missing": "Unknown",
             "Approvers are named": "Needs attention",
-            "Deciding models have mandates": "Needs attention .*without a mandate: credit",
+            "Deciding models have mandates": "Needs attention .*approver's mandate: credit",
             "Cases are within what was approved": "Failed",
             "No review is overdue": "Failed .*1 decision, of which 1 for more than 30 days",
-            "An old case can be retrieved": "Passed .*of 2020-01-01",
+            "An old case can be retrieved": "Passed .*, recorded .* ago",
             "A backup was started recently": "Unknown",
             "A tenant key protects pseudonyms": "Needs attention",
             "Retention runs on a schedule": "Needs attention",
@@ -433,7 +437,7 @@ class Tasks(BrowserTest):
         review = ["--kind", "review", "--field", "action=confirm", "--field", "reviewer=anna"]
         self.candor("record", "add", "unreviewed", *review)
         page = self.open("/readiness", "Waiting for review: 0")
-        self.assertRegex(item(page, "No review is overdue"), "^Passed")
+        self.assertRegex(item(page, "No review is overdue"), "^Unknown .*actor that decided: 1")
 
     def test_witnesses_time_stamps_and_anchors_are_verified(self) -> None:
         policy, anchors = self.anchor_once()

@@ -90,12 +90,12 @@ class Verdicts(unittest.TestCase):
         cls.add([{**approval, "model_version": "failed", "evaluations": failed}], cls.risk)
         cls.add([{**approval, "model_version": "unlisted", "approver": "board"}], anna)
         cls.add([{**approval, "model_version": "own"}], cls.service)
-        shared = {**GOOD, "decision": "shared"}
+        shared, significant = {**GOOD, "decision": "shared"}, {"consequence": "significant"}
         cls.add(
             [
                 {**GOOD, "decision": "good"},
                 *({**GOOD, "decision": case, **change} for case, (_, change) in PLANTED.items()),
-                {**shared, "person": "ada", "explanation": "Her income suffices."},
+                {**shared, **significant, "person": "ada", "explanation": "Her income suffices."},
                 {**shared, "person": "bo", "prediction": "refused", "explanation": "His debts."},
                 {"decision": "shared", "kind": "outcome", "action": "bankruptcy-noted"},
                 {"decision": "shared", "kind": "outcome", "action": "paid", "person": "ada"},
@@ -236,6 +236,8 @@ class Verdicts(unittest.TestCase):
             self.assertIn(expected, report)
         # The outcome is from today, but the decision is not.
         found = self.rows("findings", "--since", "2014-01-01")
+        warning = run(*self.console, "findings", "--since", "2014-01-01")
+        self.assertIn("state an earlier time: 1, of which 1 with a violation", warning)
         self.assertNotIn("approved-late", {row["decision"] for row in found})
 
     def test_the_retention_page_warns_of_a_rule_that_matches_nothing(self) -> None:
@@ -249,13 +251,13 @@ class Verdicts(unittest.TestCase):
         options = ["--contents", "--law", "gdpr", "--evidence", str(evidence)]
         report = self.report("--person", "ada", *options)
         self.assertLess(report.index("Her income suffices."), report.index("Summary"))
-        self.assertIn("one of explanation, policy and consequence was not found: 1.", report)
+        self.assertIn("the policy applied and the level of consequence: 1.", report)
         [file] = evidence.iterdir()
         for withheld in ("His debts", "refused", "anna@", "bankruptcy", "SOC 2", "without gaps"):
             self.assertNotIn(withheld, report + file.read_text())
         run(CANDOR, "audit", "verify", str(file), "--trust", str(self.cluster / "policy"))
         report = text(self.get("/report?person=ada&contents=1&law=eu-ai-act"))
-        self.assertIn("Decisions with the model's result and an explanation: 1.", report)
+        self.assertIn("with the model's result, and an explanation or a reference to one: 1.", report)
 
     def test_rates_and_drift_match_the_counts(self) -> None:
         # Group, prediction, truth and the number of such decisions.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_records::mandate::{Answer, Question};
+use candor_records::mandate::{Question, Rating};
 use serde_json::{Value, json};
 
 use super::{Judge, Summaries};
@@ -28,15 +28,15 @@ fn decide(ledger: &Ledger, decisions: &Value) {
     ledger.add_all(&good, decisions);
 }
 
-/// Updates the summaries, and returns the cases that are governed, not evidenced and not governed.
-async fn verdicts(ledger: &Ledger, replica: &Replica, summaries: &mut Summaries) -> [String; 3] {
+/// Updates the summaries, and returns the cases with each rating, from best to worst.
+async fn verdicts(ledger: &Ledger, replica: &Replica, summaries: &mut Summaries) -> [String; 4] {
     let (tables, snapshot) = (tables(replica).await, replica.snapshot().unwrap());
     let judge = Judge::load(&tables, &snapshot, ledger.folder())
         .await
         .unwrap();
     summaries.update(&judge, &tables, &snapshot).await.unwrap();
-    let mut verdicts = [const { String::new() }; 3];
-    for (answer, verdict) in Answer::ALL.into_iter().zip(&mut verdicts) {
+    let mut verdicts = [const { String::new() }; 4];
+    for (answer, verdict) in Rating::ALL.into_iter().zip(&mut verdicts) {
         let sql = format!("{} ORDER BY seq", summaries.newest(None, answer, 9));
         let ids = rows(
             &tables.query(&sql, Vec::new(), None).await.unwrap(),
@@ -55,7 +55,7 @@ async fn verdicts(ledger: &Ledger, replica: &Replica, summaries: &mut Summaries)
 fn verdicts_follow_later_records_approvers_and_the_passing_of_time() {
     with_ledger(async |ledger| {
         let mut summaries = Summaries::default();
-        let mut expect = async |step: &str, expected: [&str; 3]| {
+        let mut expect = async |step: &str, expected: [&str; 4]| {
             let found = verdicts(&ledger, &ledger.replica().await, &mut summaries).await;
             assert_eq!(found, expected, "{step}");
         };
@@ -63,32 +63,50 @@ fn verdicts_follow_later_records_approvers_and_the_passing_of_time() {
         let decisions = json!([
             {"id": "2021", "occurred": "2021-01-01"},
             {"id": "2023", "occurred": "2023-01-01"},
+            {"id": "today"},
             {"id": "unsure", "confidence": 0.5},
             {"id": "new", "model_version": "2", "occurred": "2021-01-01"},
         ]);
         decide(&ledger, &decisions);
         ledger.add(json!({"id": "no-decision", "kind": "outcome"}));
-        expect("no list of approvers", ["", "2021 2023 unsure", "new"]).await;
+        // A record of this kind would have a finding in any case.
+        ledger.add(json!({"id": "candor.tenant", "kind": "candor.tenant", "policy": {"outcome": "failed"}}));
+        expect(
+            "no list of approvers",
+            ["", "", "2021 2023 today unsure", "new"],
+        )
+        .await;
 
         ledger.write("approvers", "\u{feff}# Model risk\r\nrisk\r\n");
-        expect("approvers", ["2021 2023", "unsure", "new"]).await;
+        expect("approvers", ["today", "2021 2023", "unsure", "new"]).await;
 
         ledger.advance(Duration::from_hours(2));
         approve(&ledger, "model:m/2");
         expect(
             "a missed review, a backdated approval",
-            ["2021 2023", "new", "unsure"],
+            ["today", "2021 2023 new", "", "unsure"],
+        )
+        .await;
+
+        ledger.add(json!({"id": "unsure", "kind": "review", "by": "anna", "occurred": "2025-05-14T10:30:00Z"}));
+        expect(
+            "a backdated review",
+            ["today", "2021 2023 new", "", "unsure"],
         )
         .await;
 
         let rollback = json!({"id": "model:m/1", "kind": "model", "event": "rollback", "occurred": "2022-01-01"});
         ledger.add(rollback);
-        expect("a backdated withdrawal", ["2021", "new", "2023 unsure"]).await;
+        expect(
+            "a backdated withdrawal",
+            ["", "2021 new", "", "2023 today unsure"],
+        )
+        .await;
 
         ledger.add(json!({"id": "2021", "kind": "review", "by": "bob"}));
         expect(
             "a review without authority",
-            ["", "new", "2023 unsure 2021"],
+            ["", "new", "", "2023 today unsure 2021"],
         )
         .await;
 
@@ -96,8 +114,8 @@ fn verdicts_follow_later_records_approvers_and_the_passing_of_time() {
             Micros::parse_typed("2023-01-01").unwrap()..=Micros::parse_typed("2024-01-01").unwrap();
         let tally = summaries.tally_within(&year);
         assert_eq!(
-            Answer::ALL.map(|it| tally.count(Some(Question::Approved), it)),
-            [0, 0, 1]
+            Rating::ALL.map(|it| tally.count(Some(Question::Approved), it)),
+            [0, 0, 0, 1]
         );
     });
 }
@@ -117,12 +135,12 @@ fn an_approval_that_was_pruned_is_not_evidenced() {
         let (replica, mut summaries) = (ledger.replica().await, Summaries::default());
         assert_eq!(
             verdicts(&ledger, &replica, &mut summaries).await,
-            ["approved", "", "other"]
+            ["approved", "", "", "other"]
         );
         replica.remove(Seq(64)).unwrap();
         assert_eq!(
             verdicts(&ledger, &replica, &mut summaries).await,
-            ["", "approved other", ""]
+            ["", "", "approved other", ""]
         );
     });
 }

@@ -12,12 +12,9 @@ use clap::Args;
 use datafusion::arrow::array::RecordBatch;
 
 use super::index::{Index, Months, Numbered, SharedIndex};
-use super::{Selection, counts, groups, numbers, texts};
+use super::parity::{ByGroup, GROUP_MIN, Parity, Results};
+use super::{Filter, PRUNED, Selection, counts, groups, numbers, texts};
 use crate::sql::Tables;
-
-/// Smaller groups are hidden, as are rates over fewer decisions. They would be unreliable, and
-/// could identify people.
-pub(crate) const GROUP_MIN: u32 = 20;
 
 /// The true results that count as positive by default, besides the positive predictions.
 const TRUE_WORDS: [&str; 3] = ["1", "true", "yes"];
@@ -54,7 +51,8 @@ struct Decision {
     id: Arc<str>,
     /// The number of its model version and month.
     slice: usize,
-    is_selected: bool,
+    /// `None` if it has no prediction.
+    is_selected: Option<bool>,
     truth: Option<bool>,
     group: Option<usize>,
 }
@@ -70,12 +68,16 @@ pub(crate) struct Slice {
 /// A confusion matrix, with the decisions whose true result is unknown.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Counts {
+    /// The decisions with a prediction.
     pub(crate) decisions: u32,
+    unpredicted: u32,
     selected: u32,
     positives: u32,
     negatives: u32,
     false_positives: u32,
     false_negatives: u32,
+    /// Whether the rates must not be shown.
+    is_withheld: bool,
 }
 
 /// The figures of one group, or of all decisions, in a slice.
@@ -87,14 +89,8 @@ pub(crate) struct Row {
     pub(crate) parity: Option<Parity>,
 }
 
-/// A comparison of the groups' selection rates.
-#[derive(Clone, Copy)]
-pub(crate) struct Parity {
-    /// The lowest rate over the highest.
-    pub(crate) ratio: Option<f64>,
-    /// The decisions in hidden groups or in none.
-    pub(crate) not_compared: u32,
-}
+/// The counts of each group. The group `None` has the decisions whose group is not known.
+type Groups<'g> = BTreeMap<Option<&'g str>, Counts>;
 
 impl Analysis {
     pub(crate) async fn run(
@@ -103,42 +99,40 @@ impl Analysis {
         index: &SharedIndex,
         client: &Client,
     ) -> anyhow::Result<Vec<Row>> {
-        let (mut decisions, slices) = self.decisions(tables, &*index.updated(tables).await?)?;
-        let groups = self.assign_groups(&mut decisions, tables, client).await?;
-        let mut cells: BTreeMap<(usize, Option<usize>), Counts> = BTreeMap::new();
-        for one in decisions {
-            cells
-                .entry((one.slice, one.group))
-                .or_default()
-                .add(one.is_selected, one.truth);
-        }
-        let mut sums: BTreeMap<Slice, BTreeMap<Option<String>, Counts>> = BTreeMap::new();
-        for ((slice, group), counts) in cells {
-            let (slice, group) = (slices.get(slice), group.map(|group| groups.get(group)));
-            let all_months = Slice {
-                month: None,
-                ..slice.clone()
-            };
-            for slice in [all_months, slice.clone()] {
-                let sums = sums.entry(slice).or_default();
-                for group in [None].into_iter().chain(group.cloned().map(Some)) {
-                    sums.entry(group).or_default().merge(counts);
-                }
+        let (filter, file) = (self.selection.filter(tables).await?, self.file()?);
+        let index = index.updated(tables).await?;
+        let (mut decisions, slices) = self.decisions(&filter, &index)?;
+        let unrecorded = unrecorded(file.as_ref(), &index);
+        drop(index);
+        let names = self
+            .assign_groups(&mut decisions, file.as_ref(), tables, client)
+            .await?;
+        let sums = sums(&decisions, &slices, &names);
+        let mut rows = Vec::new();
+        for (slice, groups) in &sums {
+            let mut parity = Parity::of(&results(groups), &unplaced(slice, &sums, &unrecorded));
+            if filter.is_pruned(slice.month.as_deref()) {
+                parity.is_met = Err(PRUNED);
             }
+            rows.extend(rows_of(slice, groups, parity));
         }
-        let rows = sums.into_iter();
-        Ok(rows
-            .flat_map(|(slice, groups)| rows_of(&slice, groups))
-            .collect())
+        Ok(rows)
+    }
+
+    /// Returns the groups by decision ID, if they come from a file.
+    fn file(&self) -> anyhow::Result<Option<HashMap<String, String>>> {
+        let id_column = self.id_column.as_deref().unwrap_or("decision");
+        let file = self.groups.as_ref().zip(self.attribute.as_ref());
+        file.map(|(path, attribute)| groups::from_file(path, id_column, attribute))
+            .transpose()
     }
 
     /// Returns the decisions, newest first, and their slices.
     fn decisions(
         &self,
-        tables: &Tables,
+        filter: &Filter<'_>,
         index: &Index,
     ) -> anyhow::Result<(Vec<Decision>, Numbered<Slice>)> {
-        let filter = self.selection.filter(tables)?;
         let mut truths = vec![None; index.cases.len()];
         for truth in index.truths.iter().filter(|one| one.seq.0 < filter.end) {
             if let Some(latest) = truths.get_mut(truth.case) {
@@ -153,7 +147,7 @@ impl Analysis {
         });
         let latest: Vec<_> = latest.collect();
         ensure!(
-            !latest.is_empty(),
+            latest.iter().any(|one| one.prediction.is_some()),
             "no decisions with a prediction match the model and the period"
         );
         let positive = words(&self.positive);
@@ -161,7 +155,7 @@ impl Analysis {
         if positive_truth.is_empty() {
             positive_truth.extend(positive.iter().cloned().chain(TRUE_WORDS.map(String::from)));
         }
-        let predictions = latest.iter().map(|one| one.prediction);
+        let predictions = latest.iter().filter_map(|one| one.prediction);
         let positive = matching("prediction", &positive, predictions, index)?;
         let known = latest.iter().filter_map(|one| truth_of(one.case));
         let positive_truth = matching("true result", &positive_truth, known, index)?;
@@ -183,7 +177,7 @@ impl Analysis {
                 seq: one.seq,
                 id: Arc::clone(index.cases.get(one.case)),
                 slice,
-                is_selected: positive.contains(&one.prediction),
+                is_selected: one.prediction.map(|label| positive.contains(&label)),
                 truth: truth_of(one.case).map(|truth| positive_truth.contains(&truth)),
                 group: None,
             }
@@ -195,6 +189,7 @@ impl Analysis {
     async fn assign_groups(
         &self,
         all: &mut [Decision],
+        file: Option<&HashMap<String, String>>,
         tables: &Tables,
         client: &Client,
     ) -> anyhow::Result<Numbered<String>> {
@@ -202,13 +197,13 @@ impl Analysis {
         let Some(attribute) = &self.attribute else {
             return Ok(names);
         };
-        if let Some(path) = &self.groups {
-            let id_column = self.id_column.as_deref().unwrap_or("decision");
-            let groups = groups::from_file(path, id_column, attribute)?;
+        let mut number = |name: &str| {
+            let name = Some(name.trim()).filter(|name| !name.is_empty());
+            name.map(|name| names.number(name.to_owned()))
+        };
+        if let Some(groups) = file {
             for decision in &mut *all {
-                decision.group = groups
-                    .get(&*decision.id)
-                    .map(|name| names.number(name.clone()));
+                decision.group = groups.get(&*decision.id).and_then(|name| number(name));
             }
         } else {
             let (mut groups, readable) = permanent_groups(tables, all, attribute).await?;
@@ -219,7 +214,7 @@ impl Analysis {
             let read = groups::from_contents(client, unread.collect(), attribute, &self.progress);
             groups.extend(read.await?);
             for decision in &mut *all {
-                decision.group = groups.remove(&decision.seq).map(|name| names.number(name));
+                decision.group = groups.remove(&decision.seq).and_then(|name| number(&name));
             }
         }
         ensure!(
@@ -288,28 +283,104 @@ fn matching(
     Ok(found)
 }
 
-/// Returns the row for all decisions of a slice, then one for each group that is large enough.
-fn rows_of(slice: &Slice, mut groups: BTreeMap<Option<String>, Counts>) -> Vec<Row> {
-    groups.retain(|group, counts| group.is_none() || counts.decisions >= GROUP_MIN);
-    let shown = || groups.iter().filter(|(group, _)| group.is_some());
-    let rates = || shown().filter_map(|(_, counts)| counts.selection_rate());
-    let (lowest, highest) = (rates().fold(1.0, f64::min), rates().fold(0.0, f64::max));
-    let ratio = (rates().count() > 1 && highest > 0.0).then(|| lowest / highest);
-    let compared: u32 = shown().map(|(_, counts)| counts.decisions).sum();
-    let row = |(group, counts): (Option<String>, Counts)| Row {
-        slice: slice.clone(),
-        parity: group.is_none().then(|| Parity {
-            ratio,
-            not_compared: counts.decisions - compared,
-        }),
-        group,
-        counts,
+/// Counts the decisions that a file of groups has and the ledger lacks.
+fn unrecorded<'f>(file: Option<&'f HashMap<String, String>>, index: &Index) -> ByGroup<'f> {
+    let mut groups = ByGroup::new();
+    for (id, group) in file.into_iter().flatten() {
+        if !index.cases.contains(&id.as_str().into()) {
+            groups.entry(Some(group.trim())).or_default().unknown += 1;
+        }
+    }
+    groups
+}
+
+/// Counts the decisions by month, and in all months.
+fn sums<'n>(
+    decisions: &[Decision],
+    slices: &Numbered<Slice>,
+    names: &'n Numbered<String>,
+) -> BTreeMap<Slice, Groups<'n>> {
+    let mut cells: BTreeMap<(usize, Option<usize>), Counts> = BTreeMap::new();
+    for one in decisions {
+        let cell = cells.entry((one.slice, one.group)).or_default();
+        cell.add(one.is_selected, one.truth);
+    }
+    let mut sums: BTreeMap<Slice, Groups<'n>> = BTreeMap::new();
+    for ((slice, group), counts) in cells {
+        let (slice, group) = (slices.get(slice), group.map(|it| names.get(it).as_str()));
+        let all_months = Slice {
+            month: None,
+            ..slice.clone()
+        };
+        for slice in [all_months, slice.clone()] {
+            let groups = sums.entry(slice).or_default();
+            groups.entry(group).or_default().merge(counts);
+        }
+    }
+    sums
+}
+
+fn results<'g>(groups: &Groups<'g>) -> ByGroup<'g> {
+    let results = |counts: &Counts| Results {
+        selected: counts.selected,
+        rejected: counts.decisions - counts.selected,
+        unknown: counts.unpredicted,
     };
-    groups.into_iter().map(row).collect()
+    let groups = groups.iter();
+    groups.map(|(group, it)| (*group, results(it))).collect()
+}
+
+/// Returns the decisions that may belong to a slice without being in it: those that the ledger
+/// lacks, and those of its model that name no version.
+fn unplaced<'g>(
+    slice: &Slice,
+    sums: &BTreeMap<Slice, Groups<'g>>,
+    unrecorded: &ByGroup<'g>,
+) -> ByGroup<'g> {
+    let unversioned = Slice {
+        version: String::new(),
+        ..slice.clone()
+    };
+    let mut unplaced = unrecorded.clone();
+    if let Some(groups) = sums.get(&unversioned).filter(|_| unversioned != *slice) {
+        for (group, results) in results(groups) {
+            unplaced.entry(group).or_default().unknown += results.all();
+        }
+    }
+    unplaced
+}
+
+/// Returns the row for all decisions of a slice, then one for each group that is large enough.
+fn rows_of(slice: &Slice, groups: &Groups<'_>, parity: Parity) -> Vec<Row> {
+    let row = |group: Option<&str>, counts, parity| Row {
+        slice: slice.clone(),
+        group: group.map(str::to_owned),
+        counts,
+        parity,
+    };
+    let (mut all, mut rows) = (Counts::default(), Vec::new());
+    let (mut not_shown, mut has_hidden) = (0, false);
+    for (group, counts) in groups {
+        all.merge(*counts);
+        if group.is_some() && counts.decisions >= GROUP_MIN {
+            rows.push(row(*group, *counts, None));
+        } else {
+            not_shown += counts.decisions;
+            has_hidden |= group.is_some() && counts.decisions > 0;
+        }
+    }
+    // Subtracting the shown groups from these rates would leave those of the hidden ones.
+    all.is_withheld = has_hidden && not_shown < GROUP_MIN;
+    rows.insert(0, row(None, all, Some(parity)));
+    rows
 }
 
 impl Counts {
-    fn add(&mut self, is_selected: bool, truth: Option<bool>) {
+    fn add(&mut self, is_selected: Option<bool>, truth: Option<bool>) {
+        let Some(is_selected) = is_selected else {
+            self.unpredicted += 1;
+            return;
+        };
         self.decisions += 1;
         self.selected += u32::from(is_selected);
         self.positives += u32::from(truth == Some(true));
@@ -320,6 +391,7 @@ impl Counts {
 
     fn merge(&mut self, other: Self) {
         self.decisions += other.decisions;
+        self.unpredicted += other.unpredicted;
         self.selected += other.selected;
         self.positives += other.positives;
         self.negatives += other.negatives;
@@ -333,36 +405,24 @@ impl Counts {
     }
 
     pub(crate) fn selection_rate(self) -> Option<f64> {
-        rate(self.selected, self.decisions)
+        self.rate(self.selected, self.decisions)
     }
 
     pub(crate) fn accuracy(self) -> Option<f64> {
         let errors = self.false_positives + self.false_negatives;
-        rate(self.outcomes() - errors, self.outcomes())
+        self.rate(self.outcomes() - errors, self.outcomes())
     }
 
     pub(crate) fn false_positive_rate(self) -> Option<f64> {
-        rate(self.false_positives, self.negatives)
+        self.rate(self.false_positives, self.negatives)
     }
 
     pub(crate) fn false_negative_rate(self) -> Option<f64> {
-        rate(self.false_negatives, self.positives)
+        self.rate(self.false_negatives, self.positives)
     }
-}
 
-fn rate(part: u32, whole: u32) -> Option<f64> {
-    (whole >= GROUP_MIN).then(|| f64::from(part) / f64::from(whole))
-}
-
-impl Parity {
-    /// Returns whether the ratio is at least four fifths.
-    pub(crate) fn four_fifths(self) -> &'static str {
-        match self.ratio {
-            None => "not_evidenced",
-            // The margin keeps 0.6 / 0.75 from rounding to less than 0.8.
-            Some(ratio) if ratio >= 0.8 - 1e-12 => "yes",
-            Some(_) => "no",
-        }
+    fn rate(self, part: u32, whole: u32) -> Option<f64> {
+        (whole >= GROUP_MIN && !self.is_withheld).then(|| f64::from(part) / f64::from(whole))
     }
 }
 
@@ -397,5 +457,6 @@ pub(crate) fn to_table(rows: &[Row]) -> anyhow::Result<RecordBatch> {
             "not_compared",
             counts(rows, |row| Some(row.parity?.not_compared)),
         ),
+        ("reason", texts(rows, |row| row.parity?.is_met.err())),
     ])?)
 }

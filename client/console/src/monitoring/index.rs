@@ -37,12 +37,14 @@ pub(crate) struct Index {
     pub(super) labels: Numbered<Arc<str>>,
     /// The name and version of each model.
     pub(super) models: Numbered<(String, String)>,
-    /// The decisions with a prediction, in the ledger's order.
+    /// The decisions, in the ledger's order.
     pub(super) decisions: Vec<Decision>,
     /// The outcomes with a true result, in the ledger's order.
     pub(super) truths: Vec<Truth>,
     /// By approval, and by the position of the field among the bins of its reference.
     pub(super) series: BTreeMap<(Seq, usize), Series>,
+    /// The time at which each model event was recorded.
+    recorded: HashMap<Seq, Micros>,
 }
 
 /// Distinct values, each with a number.
@@ -57,7 +59,9 @@ pub(super) struct Decision {
     pub(super) occurred: Micros,
     pub(super) case: usize,
     pub(super) model: usize,
-    pub(super) prediction: usize,
+    pub(super) prediction: Option<usize>,
+    /// Whether it is in a series.
+    pub(super) has_reference: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -73,8 +77,18 @@ pub(super) struct Series {
     pub(super) version: String,
     pub(super) category: Option<String>,
     pub(super) reference: Histogram,
-    /// Each record, when it occurred, and the bin of its value.
-    pub(super) values: Vec<(Seq, Micros, Option<usize>)>,
+    pub(super) uses: Vec<Use>,
+}
+
+/// A decision or a call in a series.
+pub(super) struct Use {
+    pub(super) seq: Seq,
+    pub(super) occurred: Micros,
+    pub(super) is_call: bool,
+    /// Whether it occurred before the reference was recorded.
+    pub(super) is_as_stated: bool,
+    pub(super) has_value: bool,
+    pub(super) bin: Option<usize>,
 }
 
 /// Numbers calendar months, without formatting a date for each record.
@@ -101,6 +115,11 @@ impl SharedIndex {
         }
         // A record's mandate is an earlier entry, so later approvals change nothing.
         let approvals = crate::governance::approvals(tables).await?;
+        let add = |entry: Entry| {
+            index.recorded.insert(entry.seq, entry.time);
+        };
+        let sql = "SELECT line FROM lifecycle";
+        tables.each_entry(sql, Vec::new(), add).await?;
         while index.entries.end < end {
             let until = end.min(index.entries.end + STEP);
             index.extend(tables, &approvals, until).await?;
@@ -121,7 +140,7 @@ impl Index {
         self.decisions.retain(|one| one.seq.0 < from);
         self.truths.retain(|one| one.seq.0 < from);
         for series in self.series.values_mut() {
-            series.values.retain(|(seq, ..)| seq.0 < from);
+            series.uses.retain(|one| one.seq.0 < from);
         }
         let calls = if approvals.has_mandate() {
             ", 'inference'"
@@ -134,8 +153,8 @@ impl Index {
         );
         let add = |entry: Entry| {
             if let Some(record) = Record::of(&entry) {
-                self.add_to_case(record);
-                self.add_to_series(record, approvals);
+                let has_reference = self.add_to_series(record, approvals);
+                self.add_to_case(record, has_reference);
             }
         };
         tables.each_entry(&sql, Vec::new(), add).await?;
@@ -145,7 +164,7 @@ impl Index {
         Ok(())
     }
 
-    fn add_to_case(&mut self, record: Record<'_>) {
+    fn add_to_case(&mut self, record: Record<'_>, has_reference: bool) {
         let (seq, Subject::Decision(id)) = (record.entry.seq, &record.entry.subject) else {
             return;
         };
@@ -158,9 +177,8 @@ impl Index {
                 case: self.cases.number(id.as_str().into()),
                 label: self.labels.number(value_text(truth).into()),
             });
-        } else if record.is("decision")
-            && let Some(prediction) = column("prediction")
-        {
+        } else if record.is("decision") {
+            let prediction = column("prediction").filter(|text| !text.trim().is_empty());
             let [model, version] =
                 ["model", "model_version"].map(|name| column(name).unwrap_or_default());
             self.decisions.push(Decision {
@@ -168,37 +186,39 @@ impl Index {
                 occurred: record.occurred(),
                 case: self.cases.number(id.as_str().into()),
                 model: self.models.number((model, version)),
-                prediction: self.labels.number(prediction.into()),
+                prediction: prediction.map(|text| self.labels.number(text.into())),
+                has_reference,
             });
         }
     }
 
-    fn add_to_series(&mut self, record: Record<'_>, approvals: &Approvals) {
+    /// Returns whether the record's mandate has a reference with bins.
+    fn add_to_series(&mut self, record: Record<'_>, approvals: &Approvals) -> bool {
         let used = Some(record).filter(|record| !record.is("outcome"));
         let Some((approval, mandate)) = used.and_then(|record| approvals.mandate_of(record)) else {
-            return;
+            return false;
         };
-        for (at, reference) in mandate
-            .reference
-            .iter()
-            .flat_map(|one| &one.bins)
-            .enumerate()
-        {
-            let Some(value) = record.field(reference.field()) else {
-                continue;
-            };
+        let (occurred, approved) = (record.occurred(), self.recorded.get(&approval));
+        let references = || mandate.reference.iter().flat_map(|one| &one.bins);
+        for (at, reference) in references().enumerate() {
             let series = self.series.entry((approval, at)).or_insert_with(|| Series {
                 model: record.text("model").unwrap_or_default().to_owned(),
                 version: record.text("model_version").unwrap_or_default().to_owned(),
                 category: mandate.category.clone(),
                 reference: reference.clone(),
-                values: Vec::new(),
+                uses: Vec::new(),
             });
-            let bin = reference.bin_of(&value_text(value));
-            series
-                .values
-                .push((record.entry.seq, record.occurred(), bin));
+            let value = record.field(reference.field());
+            series.uses.push(Use {
+                seq: record.entry.seq,
+                occurred,
+                is_call: record.is("inference"),
+                is_as_stated: approved.is_none_or(|time| time.as_seconds() > occurred.as_seconds()),
+                has_value: value.is_some(),
+                bin: value.and_then(|value| reference.bin_of(&value_text(value))),
+            });
         }
+        references().next().is_some()
     }
 }
 
@@ -223,6 +243,10 @@ impl<T: Clone + Eq + Hash> Numbered<T> {
         self.values
             .get(number)
             .expect("invariant: `number` returned it")
+    }
+
+    pub(super) fn contains(&self, value: &T) -> bool {
+        self.numbers.contains_key(value)
     }
 
     pub(super) fn len(&self) -> usize {

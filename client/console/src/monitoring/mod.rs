@@ -8,17 +8,21 @@ use candor_ledger::time::Micros;
 use clap::Args;
 use datafusion::arrow::array::{ArrayRef, Float64Array, StringArray, UInt32Array};
 
-use crate::sql::Tables;
 use crate::sql::saved::time_bound;
+use crate::sql::{Tables, number};
 
 pub(crate) mod drift;
 pub(crate) mod fairness;
 mod groups;
 mod index;
+mod parity;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use index::SharedIndex;
+pub(crate) use parity::GROUP_MIN;
+
+const PRUNED: &str = "records of this period may have been pruned from the replica";
 
 /// The records to analyse.
 #[derive(Args, Clone, Default)]
@@ -49,15 +53,24 @@ struct Filter<'s> {
     model: &'s str,
     period: RangeInclusive<Micros>,
     end: u64,
+    /// The latest time at which a pruned record can have occurred.
+    pruned_until: Option<Micros>,
 }
 
 impl Selection {
-    fn filter(&self, tables: &Tables) -> anyhow::Result<Filter<'_>> {
+    async fn filter(&self, tables: &Tables) -> anyhow::Result<Filter<'_>> {
         let time = |name, text: &str| anyhow::Ok(Micros::parse(&time_bound(name, text.trim())?)?);
+        let mut pruned_until = None;
+        if tables.entries.start != 0 {
+            let sql = "SELECT CAST(MIN(time) AS BIGINT) AS first FROM ledger";
+            let first = number(&tables.query(sql, Vec::new(), None).await?, "first")?;
+            pruned_until = Some(first.map_or(Micros::MAX, |time| Micros(time.unsigned_abs())));
+        }
         Ok(Filter {
             model: self.model.trim(),
             period: time("since", &self.since)?..=time("until", &self.until)?,
             end: tables.entries.end,
+            pruned_until,
         })
     }
 }
@@ -66,6 +79,13 @@ impl Filter<'_> {
     fn accepts(&self, seq: Seq, model: &str, occurred: Micros) -> bool {
         let is_model = self.model.is_empty() || self.model == model;
         is_model && seq.0 < self.end && self.period.contains(&occurred)
+    }
+
+    /// Returns whether pruned records could belong to one month of the period, or to any.
+    fn is_pruned(&self, month: Option<&str>) -> bool {
+        self.pruned_until.is_some_and(|until| {
+            *self.period.start() <= until && month.is_none_or(|it| *it <= *until.to_string())
+        })
     }
 }
 

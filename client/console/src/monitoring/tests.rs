@@ -1,12 +1,14 @@
 #![allow(clippy::unwrap_used, reason = "test")]
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use serde_json::json;
+use candor_ledger::ids::Seq;
+use serde_json::{Value, json};
 
 use super::fairness::{Analysis, to_table};
 use super::{Selection, SharedIndex, drift};
-use crate::governance::approvals;
+use crate::governance::with_three_answers;
 use crate::testing::{assert_contains, error_of, rows, tables, with_ledger};
 
 fn analysis(model: &str, positive: &str, attribute: &str) -> Analysis {
@@ -114,40 +116,134 @@ fn rates_match_the_counts_and_too_few_decisions_evidence_nothing() {
 }
 
 #[test]
-fn drift_is_measured_by_month_from_500_records_on() {
+fn hidden_missing_or_foreign_decisions_that_could_change_a_yes_leave_it_not_evidenced() {
+    with_ledger(async |ledger| {
+        let mut ids = 0..;
+        let mut add = |model: &str, count, change: Value| {
+            for id in ids.by_ref().take(count) {
+                let common = json!({
+                    "id": format!("d{id}"), "model": model, "model_version": "1", "prediction": "no", "band": "c",
+                });
+                ledger.add_all(&common, &json!([change]));
+            }
+        };
+        let cases = [
+            ("tenant", 19, json!({"tenant": "other"}), "yes,0.9"),
+            (
+                "few",
+                1,
+                json!({"band": "a", "prediction": null}),
+                "yes,0.9",
+            ),
+            ("hidden", 19, json!({}), "not_evidenced,"),
+            ("blank", 10, json!({"band": " "}), "not_evidenced,0.72"),
+            (
+                "unpredicted",
+                9,
+                json!({"band": "a", "prediction": null}),
+                "not_evidenced,0.9",
+            ),
+            (
+                "version",
+                19,
+                json!({"model_version": null}),
+                "not_evidenced,0.9",
+            ),
+        ];
+        for (model, count, change, _) in &cases {
+            for band in ["a", "b"] {
+                add(model, 18, json!({"band": band, "prediction": "ok"}));
+                add(model, 2, json!({"band": band}));
+            }
+            add(model, *count, change.clone());
+        }
+        let replica = ledger.replica().await;
+        let run = async |analysis: Analysis| {
+            let (tables, index) = (tables(&replica).await, SharedIndex::default());
+            let mut found = analysis.run(&tables, &index, &ledger.client).await.unwrap();
+            found.retain(|row| row.group.is_none() && row.slice.version == "1");
+            rows(&[to_table(&found).unwrap()], "four_fifths,selection_rate")
+        };
+        for (model, _, _, expected) in cases {
+            // The second row is that of the month.
+            assert_eq!(
+                run(analysis(model, "ok", "band")).await,
+                [expected; 2],
+                "{model}"
+            );
+        }
+        for (listed, expected) in [(40, "yes,0.9"), (59, "not_evidenced,0.9")] {
+            let lines: Vec<_> = (0..listed).map(|id| format!("d{id},{}", id / 20)).collect();
+            let file = format!("decision,band\n{}", lines.join("\n"));
+            let analysis = Analysis {
+                groups: Some(ledger.write("groups.csv", &file)),
+                ..analysis("tenant", "ok", "band")
+            };
+            assert_eq!(run(analysis).await, [expected; 2]);
+        }
+        replica.remove(Seq(64)).unwrap();
+        let found = run(analysis("few", "ok", "band")).await;
+        assert!(
+            found.iter().all(|row| row.starts_with("not_evidenced")),
+            "{found:?}"
+        );
+    });
+}
+
+#[test]
+fn drift_needs_500_records_an_earlier_reference_and_too_few_missing_values_to_matter() {
     with_ledger(async |ledger| {
         let bins = json!([{"field": "prediction", "labels": ["yes", "no"], "counts": [70, 30]}]);
         ledger.add(json!({
             "id": "model:m/1", "kind": "model", "event": "deployment_approved", "occurred": "2020-01-01",
             "mandate": {"reference": {"data": "sha256:00", "bins": bins}},
         }));
-        let add = |occurred: &str, prediction: &str, count| {
+        ledger.advance(Duration::from_hours(24 * 365));
+        let add = |occurred: &str, [yes, no, missing]: [usize; 3]| {
             let common =
                 json!({"id": "d", "model": "m", "model_version": "1", "occurred": occurred});
-            ledger.add_all(
-                &common,
-                &vec![json!({"prediction": prediction}); count].into(),
-            );
+            for (prediction, count) in [(Some("yes"), yes), (Some("no"), no), (None, missing)] {
+                let records = vec![json!({"prediction": prediction}); count];
+                ledger.add_all(&common, &records.into());
+            }
         };
         let index = SharedIndex::default();
         let measure = async || {
             let tables = tables(&ledger.replica().await).await;
-            let (approvals, all) = (approvals(&tables).await.unwrap(), Selection::default());
-            [drift::measure(&tables, &index, &approvals, &all)
+            [drift::measure(&tables, &index, &Selection::default())
                 .await
                 .unwrap()]
         };
-        add("2024-01-31T23:59:59Z", "yes", 350);
-        add("2024-01-01", "no", 150);
-        add("2024-02-01", "yes", 200);
-        add("2024-02-01", "no", 299);
-        let expected = ["2024-01,500,0.0,no", "2024-02,499,,not_evidenced"];
+        add("2025-04-01", [350, 150, 0]);
+        add("2025-06-30T23:59:59Z", [350, 150, 2]);
+        ledger.add(json!({"id": "d", "kind": "inference", "model": "m", "model_version": "1", "occurred": "2025-06-01"}));
+        add("2025-07-01", [350, 150, 40]);
+        add("2025-08-01", [260, 240, 100]);
+        add("2025-09-01", [200, 299, 5]);
+        ledger.add(json!({"id": "d", "model": "a", "occurred": "2025-06-01"}));
+        let expected = [
+            ",2025-06,1,0,not_evidenced",
+            "prediction,2025-04,500,0,as_stated",
+            "prediction,2025-06,500,2,no",
+            "prediction,2025-07,500,40,not_evidenced",
+            "prediction,2025-08,500,100,not_evidenced",
+            "prediction,2025-09,499,5,not_evidenced",
+        ];
+        let [found] = measure().await;
+        let in_json = rows(
+            &[with_three_answers(&found, "drifted").unwrap()],
+            "drifted,reason",
+        );
+        assert_contains(
+            in_json.get(1).unwrap(),
+            "not_evidenced,no drift as stated afterwards",
+        );
         assert_eq!(
-            rows(&measure().await, "month,records,psi,drifted"),
+            rows(&[found], "field,month,records,missing,drifted"),
             expected
         );
 
-        add("2024-02-29", "no", 1);
+        add("2025-09-30", [0, 1, 0]);
         let found = rows(&measure().await, "records,drifted,psi").pop().unwrap();
         let psi: f64 = found.strip_prefix("500,yes,").unwrap().parse().unwrap();
         let expected = (0.4 - 0.7) * (0.4_f64 / 0.7).ln() + (0.6 - 0.3) * (0.6_f64 / 0.3).ln();

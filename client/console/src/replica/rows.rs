@@ -117,7 +117,7 @@ const FIELD_COLUMNS: [(&str, Column, &str); 41] = [
     (
         "person",
         Column::Text("person"),
-        "The pseudonym of the person concerned.",
+        "The pseudonym of the first person concerned. `concerns(line, pseudonyms)` also finds the others.",
     ),
     (
         "policy",
@@ -173,7 +173,7 @@ const FIELD_COLUMNS: [(&str, Column, &str); 41] = [
     (
         "source_seq",
         Column::Integer("source_seq"),
-        "The call's sequence number at its gateway, from 1.",
+        "The record's sequence number at its `source`, a gateway or a buffered SDK, from 1.",
     ),
     (
         "span_id",

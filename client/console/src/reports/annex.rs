@@ -1,13 +1,16 @@
 //! The parts of a report that come from the console's queries, and that no verifier checks.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use candor_client::Client;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_records::mandate::{Answer, Finding, Judgement, Question};
 use candor_report::Bundle;
+use datafusion::arrow::array::{ArrayRef, RecordBatch, UInt64Array};
 
+use super::interventions::Machines;
 use super::law::Law;
 use super::table::{COUNTED_MAX, Table};
 use super::{CaseFilter, explanations};
@@ -26,15 +29,18 @@ pub(super) struct Annexes<'a> {
 }
 
 impl Annexes<'_> {
-    pub(super) async fn add_to(mut self, bundle: &mut Bundle) -> anyhow::Result<()> {
-        let mut all = Vec::new();
+    pub(super) async fn add_to(
+        mut self,
+        bundle: &mut Bundle,
+        backdated: &Tally,
+    ) -> anyhow::Result<()> {
+        let title =
+            "Cases that were recorded in the period, but state an earlier time and are not listed";
+        let mut all = vec![Table::of(title, &[backdated.to_table()?])?];
         // The page's own judgements then leave something out.
         let is_partial = !bundle.withheld.models.is_empty() || bundle.withheld.older_cases > 0;
         if is_partial || !self.laws.is_empty() {
             let (tally, findings) = self.judge_all().await?;
-            let explained = explanations::to_table(std::mem::take(&mut self.explained))?;
-            self.tables.register("explained", explained)?;
-            self.tables.register("verdicts", tally.to_table()?)?;
             if is_partial {
                 all.push(Table::of("Answers for all cases", &[tally.to_table()?])?);
                 all.push(Table::of("Findings", &[findings_table(&findings)?])?);
@@ -53,10 +59,13 @@ impl Annexes<'_> {
     }
 
     /// Returns the answers, and the findings to list: all for a person, and otherwise violations.
-    async fn judge_all(&mut self) -> anyhow::Result<(Tally, Vec<(String, Finding)>)> {
+    /// Also registers the tables that the queries of laws use.
+    pub(super) async fn judge_all(&mut self) -> anyhow::Result<(Tally, Vec<(String, Finding)>)> {
         let (client, filter, explained) = (self.client, self.filter, &mut self.explained);
         let (mut tally, mut listed) = (Tally::default(), Vec::new());
+        let (machines, mut interventions) = (Machines::load(self.tables).await?, Vec::new());
         let add = |id: &str, case: &[&Entry], mut judgement: Judgement| {
+            interventions.extend(machines.interventions(case, &judgement));
             restrict(&mut judgement, &filter.withheld(client, case));
             if judgement.findings.is_empty() {
                 return;
@@ -71,8 +80,19 @@ impl Annexes<'_> {
         };
         let cases = filter.query(client)?;
         self.judge.each_case(self.tables, cases, add).await?;
+        let explained = seq_table(std::mem::take(&mut self.explained))?;
+        self.tables.register("explained", explained)?;
+        self.tables
+            .register("interventions", seq_table(interventions)?)?;
+        self.tables.register("verdicts", tally.to_table()?)?;
         Ok((tally, listed))
     }
+}
+
+fn seq_table(seqs: impl IntoIterator<Item = Seq>) -> anyhow::Result<RecordBatch> {
+    let seqs = seqs.into_iter().map(|seq| seq.0);
+    let seqs: ArrayRef = Arc::new(UInt64Array::from_iter_values(seqs));
+    Ok(RecordBatch::try_from_iter([("seq", seqs)])?)
 }
 
 /// Removes the findings that could rest on withheld records. Their questions become "not evidenced".

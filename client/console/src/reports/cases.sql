@@ -7,7 +7,7 @@ SELECT decision FROM (
   SELECT decision, kind,
     LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ) AS is_inside
   FROM ledger
-  WHERE decision IS NOT NULL AND kind IS NOT NULL
+  WHERE decision IS NOT NULL AND kind <> 'candor.tenant'
     AND (decision = $case OR ($case = '' AND kind NOT IN ('erasure', 'removal')))
     AND ($person = '' OR decision IN (SELECT decision FROM ledger WHERE person IN ($person, $unkeyed)))
 ) AS dated

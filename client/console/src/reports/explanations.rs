@@ -1,14 +1,11 @@
 //! Finds the decisions that have an explanation, for the table `explained`.
 
-use std::sync::Arc;
-
 use candor_client::Story;
 use candor_ledger::canonical;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
 use candor_records::privacy::ERASABLE_FIELDS_ROLE;
 use candor_records::view::{Record, value_at};
-use datafusion::arrow::array::{ArrayRef, RecordBatch, UInt64Array};
 
 const EXPLANATION: &str = "explanation";
 
@@ -41,10 +38,4 @@ pub(super) fn read(story: &Story) -> impl Iterator<Item = Seq> {
         let fields = canonical::parse(&content.value).ok()?;
         value_at(fields.as_object()?, EXPLANATION).map(|_| *seq)
     })
-}
-
-pub(super) fn to_table(seqs: impl IntoIterator<Item = Seq>) -> anyhow::Result<RecordBatch> {
-    let seqs = seqs.into_iter().map(|seq| seq.0);
-    let seqs: ArrayRef = Arc::new(UInt64Array::from_iter_values(seqs));
-    Ok(RecordBatch::try_from_iter([("seq", seqs)])?)
 }

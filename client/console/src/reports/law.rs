@@ -42,13 +42,18 @@ struct Duty {
     #[serde(alias = "asks")]
     requirement: String,
     /// A query that returns one row with the counts `found` (evidence) and `lacking` (gaps).
+    /// If the duty has a text for `stated`, it returns that count too.
     sql: String,
     /// The text for a nonzero `found`, with `{}` for the count.
     found: String,
+    /// The text for a nonzero `stated`: the evidence that was only stated afterwards.
+    stated: Option<String>,
     /// The text for a nonzero `lacking`, with `{}` for the count.
     lacking: Option<String>,
-    /// The text to show if `found` is zero.
+    /// The text to show if `found` and `stated` are zero.
     none: Option<String>,
+    /// The part of the duty that no record can evidence.
+    limit: Option<String>,
 }
 
 impl Law {
@@ -76,6 +81,9 @@ impl Law {
         let mut table = Table::default();
         table.title.clone_from(&self.name);
         table.remark = format!("{}. Mapping version {}.", self.source, self.version);
+        if tables.entries.start != 0 {
+            table.remark += " The counts lack the entries that were pruned from the replica.";
+        }
         table.columns = ["Section", "Requirement", "Evidence"]
             .map(str::to_owned)
             .into();
@@ -94,21 +102,29 @@ impl Duty {
     async fn evaluate(&self, tables: &Tables) -> anyhow::Result<Vec<String>> {
         let batches = tables.query(&self.sql, Vec::new(), None).await?;
         let number = |name| anyhow::Ok(number(&batches, name)?.unwrap_or(0));
-        let (found, lacking) = (number("found")?, number("lacking")?);
-        let fill_in = |sentence: &str, number: i64| sentence.replace("{}", &number.to_string());
-        let none = || self.none.as_deref().unwrap_or("Not evidenced.").to_owned();
-        let gap = self.lacking.as_deref().filter(|_| lacking > 0);
+        let stated = self.stated.as_ref().map(|_| number("stated"));
+        let (found, stated) = (number("found")?, stated.transpose()?.unwrap_or(0));
+        let lacking = number("lacking")?;
+        let answer = match (found > 0, stated > 0) {
+            (false, false) => Some(self.none.as_deref().unwrap_or("Not evidenced.")),
+            _ if lacking > 0 || tables.entries.start != 0 => Some("Not evidenced for all."),
+            (false, true) => Some("As stated afterwards."),
+            (true, true) => Some("In part as stated afterwards."),
+            (true, false) => None,
+        };
+        let counts = [
+            (found, Some(&self.found)),
+            (stated, self.stated.as_ref()),
+            (lacking, self.lacking.as_ref()),
+        ];
+        let counts = counts.into_iter().filter(|(count, _)| *count > 0);
+        let mut evidence = Vec::from_iter(answer.map(str::to_owned));
+        evidence.extend(counts.filter_map(|(n, text)| Some(text?.replace("{}", &n.to_string()))));
+        evidence.extend(self.limit.clone());
         let section = match &self.since {
             Some(since) => format!("{}, applicable from {since}", self.section),
             None => self.section.clone(),
         };
-        let found = if found > 0 {
-            fill_in(&self.found, found)
-        } else {
-            none()
-        };
-        let gap = gap.map(|sentence| format!(" {}", fill_in(sentence, lacking)));
-        let evidence = found + &gap.unwrap_or_default();
-        Ok(vec![section, self.requirement.clone(), evidence])
+        Ok(vec![section, self.requirement.clone(), evidence.join(" ")])
     }
 }

@@ -19,12 +19,16 @@ use futures::{StreamExt as _, TryStreamExt as _};
 
 mod annex;
 mod assemble;
+pub(crate) mod backdated;
 mod case;
 mod explanations;
+mod interventions;
 pub(crate) mod law;
 mod person;
 mod proof;
 pub(crate) mod table;
+#[cfg(test)]
+mod tests;
 pub(crate) mod verdict;
 
 use crate::governance::Judge;
@@ -144,7 +148,13 @@ impl CaseFilter {
         ];
         let params = params.into_iter();
         let params = params.filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)));
-        let mut params = CASES.bind(client, &params.collect::<Vec<_>>())?;
+        let mut params = CASES.bind_as_given(&params.collect::<Vec<_>>())?;
+        for (_, person) in params
+            .iter_mut()
+            .filter(|it| it.0 == "person" && !it.1.is_empty())
+        {
+            *person = client.pseudonym(person);
+        }
         let unkeyed = self.person(client).map(|person| person.unkeyed);
         params.push(("unkeyed".to_owned(), unkeyed.unwrap_or_default()));
         Ok((CASES.sql, params))
@@ -234,10 +244,13 @@ impl ReportArgs {
                 .add_details(client, &mut bundle, (&outline, &ids))
                 .await?,
         };
-        annexes.add_to(&mut bundle).await?;
+        let backdated = self.filter.backdated(client, &tables, &judge).await?;
+        annexes.add_to(&mut bundle, &backdated).await?;
+        let mut warnings = warnings(&bundle, &outline);
+        warnings.extend(backdated::warning(&backdated));
         Ok(Report {
             html: tokio::task::block_in_place(|| render(&bundle, client))?,
-            warnings: warnings(&bundle, &outline),
+            warnings,
         })
     }
 

@@ -89,22 +89,23 @@ impl Cell {
         }
     }
 
-    /// Formats `yes`, `no` or `not_evidenced`, and marks the `alarming` one.
+    /// Formats the name of an answer, and marks the `alarming` one.
     pub(crate) fn answer(name: &str, alarming: &str) -> Self {
         let badge = match name {
             _ if name == alarming => "bad",
             "yes" | "no" => "ok",
             _ => "warn",
         };
+        let text = name.replace("as_stated", "as stated afterwards");
         Self {
             badge: Some(badge),
-            ..Self::text(&name.replace('_', " "))
+            ..Self::text(&text.replace('_', " "))
         }
     }
 
     fn of(column: &str, text: String, data_type: &DataType) -> Self {
         let is_number = data_type.is_numeric();
-        let is_answer = matches!(text.as_str(), "yes" | "no" | "not_evidenced");
+        let is_answer = matches!(text.as_str(), "yes" | "no" | "as_stated" | "not_evidenced");
         match (column, text.as_str()) {
             ("late", "true") => Self {
                 badge: Some("neutral"),
@@ -131,6 +132,8 @@ fn heading(name: &str, names: &[String]) -> String {
     let heading = match name {
         "time" if names.iter().any(|other| other == "occurred") => "recorded",
         "actor" => "recorded by",
+        "as_stated" => "as stated afterwards",
+        "gateway" if names.iter().any(|other| other == "numbered") => "gateway or SDK",
         "stated_by" => "named in the record",
         "from_the_cache" => "cache hits",
         "tokens_in" => "input tokens",

@@ -1,7 +1,7 @@
 //! Summary verdicts on the records, with their reasons.
 
 use askama::Template;
-use candor_records::mandate::{Answer, Finding, Judgement, Question};
+use candor_records::mandate::{Finding, Judgement, Question, Rating};
 
 use crate::governance::Tally;
 
@@ -23,8 +23,8 @@ pub(crate) struct Reason {
 #[derive(Template)]
 #[template(path = "judgement.html")]
 pub(crate) struct CaseVerdict {
-    governed: Answer,
-    questions: Vec<(Question, Answer, Vec<Finding>)>,
+    governed: Rating,
+    questions: Vec<(Question, Rating, Vec<Finding>)>,
 }
 
 impl CaseVerdict {
@@ -35,10 +35,14 @@ impl CaseVerdict {
                 .findings
                 .iter()
                 .filter(|one| one.question == question);
-            (question, judgement.answer(question), own.cloned().collect())
+            (
+                question,
+                judgement.rating_of(question),
+                own.cloned().collect(),
+            )
         };
         (!judgement.findings.is_empty()).then(|| Self {
-            governed: judgement.governed(),
+            governed: judgement.rating(),
             questions: Question::ALL.map(answer).into(),
         })
     }
@@ -46,36 +50,19 @@ impl CaseVerdict {
 
 /// Summarizes the judgements of many cases. It is "yes" only if it is for every case.
 pub(crate) fn governed(tally: &Tally) -> Verdict {
-    let counts = |question| Answer::ALL.map(|answer| (answer, tally.count(question, answer)));
-    let worst = |question| counts(question).into_iter().rfind(|(_, count)| *count > 0);
-    let Some((answer, _)) = worst(None) else {
+    let counts = Rating::ALL.map(|answer| (answer, tally.count(None, answer)));
+    let Some((answer, _)) = counts.into_iter().rfind(|(_, count)| *count > 0) else {
         let mut verdict = Verdict::new("Governed?", None, "Not evidenced.");
         verdict.add_reason("No decisions or model calls are recorded.".to_owned(), None);
         return verdict;
     };
-    let passed = (answer != Answer::NotEvidenced).then_some(answer == Answer::Yes);
+    let passed = matches!(answer, Rating::Yes | Rating::No).then_some(answer == Rating::Yes);
     let mut verdict = Verdict::new("Governed?", passed, &format!("{answer}."));
-    let cases: u64 = counts(None).iter().map(|(_, count)| count).sum();
-    verdict.add_reason(
-        format!("Cases with a decision or model call: {cases}."),
-        None,
-    );
-    for question in Question::ALL {
-        let present = counts(Some(question)).into_iter().rev();
-        let present = present.filter(|(_, count)| *count > 0);
-        let parts: Vec<_> = present
-            .map(|(one, count)| format!("{one}: {count}."))
-            .collect();
-        let open = worst(Some(question)).filter(|(answer, _)| *answer != Answer::Yes);
-        let link = open.map(|(answer, _)| {
-            format!(
-                "/findings?question={}&answer={}",
-                question.name(),
-                answer.name()
-            )
-        });
-        verdict.add_reason(format!("{question} {}", parts.join(" ")), link);
-    }
+    let cases: u64 = counts.iter().map(|(_, count)| count).sum();
+    let mut parts = vec![format!("Cases with a decision or model call: {cases}.")];
+    let present = counts.iter().rev().filter(|(_, count)| *count > 0);
+    parts.extend(present.map(|(answer, count)| format!("{answer}: {count}.")));
+    verdict.add_reason(parts.join(" "), None);
     verdict
 }
 

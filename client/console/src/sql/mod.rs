@@ -26,6 +26,7 @@ mod field;
 pub(crate) mod guard;
 mod lines;
 pub(crate) mod output;
+pub(crate) mod persons;
 mod planner;
 #[cfg(test)]
 mod reference;
@@ -154,6 +155,7 @@ impl Engine {
         context.register_table("copy", context.sql(&first).await?.into_view())?;
         context.register_table("entries", entries.into_view())?;
         context.register_udf(field::function());
+        context.register_udf(persons::function());
         // The output of these functions is not subject to the memory limit.
         for function in ["lpad", "repeat", "rpad"] {
             context.deregister_udf(function);

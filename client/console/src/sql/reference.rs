@@ -21,14 +21,15 @@ tenant, unless you pass `--all-tenants`.
 | `entries` | One per ledger entry. |
 {views}
 | `ledger` | All entries of the tenant. In the queries of a report, `entries` and every view except `lifecycle` are restricted to the report's cases, and `ledger` is not. |
-| `verdicts` | Only in a report: the number of `cases` for each `question` and `answer` of the [judgement](../guides/mandates.md#the-five-questions). |
+| `verdicts` | Only in a report: the number of `cases` for each `question` and `answer` of the [judgement](../guides/mandates.md#the-five-questions). An answer is `yes`, `as_stated`, `not_evidenced` or `no`. |
+| `interventions` | Only in a report: the `seq` of each review that [counts as a human intervention](../guides/reports.md#what-the-law-tables-count). |
 | `explained` | Only in a report: the `seq` of each record for which an explanation was found. |
 | `copy` | One row that describes the replica. `first_entry` (`BIGINT`) is its first sequence number, which is 0 unless it was pruned. `sealed` (`TIMESTAMPTZ`) is the time of its checkpoint. |
 
 ## Columns
 
 `entries`, `ledger` and the views have these columns, as do the Parquet files. A column is null \
-if the entry has no such value. `field(line, 'policy.outcome')` returns any permanent field of a record as text, by its dotted path; a number selects an item of a list.
+if the entry has no such value. `field(line, 'policy.outcome')` returns any permanent field of a record as text, by its dotted path; a number selects an item of a list. `concerns(line, 'A,B')` is true if a record names one of these pseudonyms among its persons.
 
 | Column | Type | Description |
 | --- | --- | --- |
@@ -38,7 +39,7 @@ if the entry has no such value. `field(line, 'policy.outcome')` returns any perm
 
 Run a saved query with `candor-console query NAME --param KEY=VALUE`, or open `/queries/NAME` in the \
 web console, which also shows its SQL. Dates and times are in UTC, and a date in `until` includes the \
-whole day. A `person` parameter is converted to its pseudonym.
+whole day. A `person` parameter is converted to all of its pseudonyms.
 
 | Name | Result | Parameters |
 | --- | --- | --- |

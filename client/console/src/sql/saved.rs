@@ -8,6 +8,8 @@ use candor_client::Client;
 use candor_ledger::time::Micros;
 use datafusion::arrow::array::RecordBatch;
 
+use super::persons::pseudonyms;
+
 macro_rules! saved_queries {
     ($($name:literal)*) => {
         [$(SavedQuery { name: $name, sql: include_str!(concat!("../../queries/", $name, ".sql")) }),*]
@@ -100,9 +102,23 @@ impl SavedQuery {
 
     /// Validates the parameters and converts them to the form that the ledger stores. An omitted
     /// time bound is unlimited.
-    pub(crate) fn bind(
+    pub(crate) async fn bind(
         &self,
         client: &Client,
+        params: &[(String, String)],
+    ) -> anyhow::Result<Vec<(String, String)>> {
+        let mut params = self.bind_as_given(params)?;
+        for (name, value) in &mut params {
+            if name == "person" && !value.is_empty() {
+                *value = pseudonyms(client, value).await?;
+            }
+        }
+        Ok(params)
+    }
+
+    /// Like [`Self::bind`], and leaves a person's name as it is.
+    pub(crate) fn bind_as_given(
+        &self,
         params: &[(String, String)],
     ) -> anyhow::Result<Vec<(String, String)>> {
         for (name, _) in params {
@@ -122,7 +138,6 @@ impl SavedQuery {
                         "invalid `{name}` `{price}`: expected a number such as 2.5 ({description})"
                     )
                 }
-                ("person", person) => client.pseudonym(person),
                 _ => value.to_owned(),
             };
             Ok((name.to_owned(), value))
@@ -134,7 +149,7 @@ impl SavedQuery {
     /// CSV by position.
     pub(crate) fn in_csv_order(&self, batches: &[RecordBatch]) -> anyhow::Result<Vec<RecordBatch>> {
         let is_later = |column: &str| {
-            ["late", "occurred", "stated_by"].contains(&column)
+            ["as_stated", "late", "occurred", "stated_by"].contains(&column)
                 || (self.name, column) == ("without-approval", "calls")
         };
         let reorder = |batch: &RecordBatch| {

@@ -16,10 +16,11 @@ fn add_cases(ledger: &Ledger) {
     ]);
     let model = json!({"id": "model:credit/1", "kind": "model", "by": "risk"});
     ledger.add_all(&model, &events);
+    let person = |name| ledger.client.pseudonym(name);
     let decisions = json!([
         {"id": "early", "occurred": "2019-12-31T23:59:59Z", "policy": null, "content": "why"},
-        {"id": "fine", "occurred": "2021-01-01", "person": ledger.client.pseudonym("ann")},
-        {"id": "waits", "occurred": "2021-02-01", "review_required": true, "confidence": 0.5},
+        {"id": "fine", "occurred": "2021-01-01", "person": person("ann")},
+        {"id": "waits", "occurred": "2021-02-01", "person": person("bo"), "candor_persons": [person("cy")], "review_required": true, "confidence": 0.5},
         {"id": "changed", "occurred": "2021-03-01", "review_required": true},
         {"id": "stated", "occurred": "2021-04-01", "override": true, "human_decision": "yes"},
         // A time in the future counts as the time of recording.
@@ -68,6 +69,11 @@ fn add_calls(ledger: &Ledger) {
     ]);
     let desk = json!({"id": "s", "kind": "inference", "model": "desk", "workflow": "desk"});
     ledger.add_all(&desk, &semantic);
+    let buffered = json!({"id": "b", "kind": "tool", "capture": "sdk", "source": "sdk"});
+    ledger.add_all(
+        &buffered,
+        &json!([{"source_seq": 1}, {"source_seq": 3, "by": "other"}]),
+    );
     ledger.advance(Duration::from_mins(11));
     // Its predecessors may still be on their way.
     ledger.add(json!({"id": "c", "kind": "api_call", "source": "g", "source_seq": 9}));
@@ -84,8 +90,8 @@ const RESULTS: [(&str, &str, &str); saved::ALL.len()] = [
     ("latency", "model,calls,half", "llm,3,20.0"),
     ("cache", "model,calls,from_the_cache,tokens_in,cost", "desk,8,0,,14.5 llm,3,1,3000,"),
     ("savings input=1000 output=10000 model=llm", "percent,paid,saved", "33.3,4.0,4.0"),
-    ("completeness", "recorded,numbered,missing,without_outcome", "3,5,2,1"),
-    ("without-approval", "model,decisions,calls", "rates,20,0 credit,2,0 desk,0,8 llm,0,3"),
+    ("completeness", "gateway,recorded,numbered,missing,without_outcome,other_actors", "g,3,5,2,1,0 sdk,2,3,1,0,1"),
+    ("without-approval", "model,decisions,calls,as_stated", "rates,20,0,0 credit,2,0,4 desk,0,8,0 llm,0,3,0"),
     ("without-policy", "decision,late", "early,true"),
     ("waiting-for-review", "decision", "waits"),
     ("overrides", "decision,before,after", "changed,no,yes stated,no,yes"),
@@ -115,9 +121,16 @@ fn every_saved_query_gives_the_known_result() {
         for (query, (request, columns, expected)) in saved::ALL.into_iter().zip(RESULTS) {
             let mut words = request.split(' ');
             assert_eq!(words.next(), Some(query.name));
-            let params = query.bind(&ledger.client, &params(words)).unwrap();
+            let params = query.bind(&ledger.client, &params(words)).await.unwrap();
             let result = tables.query(query.sql, params, None).await.unwrap();
             assert_eq!(rows(&result, columns).join(" "), expected, "{request}");
+        }
+        let cases = saved::find("cases").unwrap();
+        for (person, expected) in [("bo", "waits"), ("cy", "waits"), ("di", "")] {
+            let given = [("person".to_owned(), person.to_owned())];
+            let bound = cases.bind(&ledger.client, &given).await.unwrap();
+            let result = tables.query(cases.sql, bound, None).await.unwrap();
+            assert_eq!(rows(&result, "decision").join(" "), expected, "{person}");
         }
         for (name, param, expected) in [
             ("cases", "persn=ann", "has no parameter `persn`"),
@@ -125,9 +138,7 @@ fn every_saved_query_gives_the_known_result() {
             ("person", "person= ", "missing parameter `person`"),
             ("savings", "input=2,5", "invalid `input`"),
         ] {
-            let bound = saved::find(name)
-                .unwrap()
-                .bind(&ledger.client, &params([param]));
+            let bound = saved::find(name).unwrap().bind_as_given(&params([param]));
             assert_contains(&error_of(bound), expected);
         }
     });

@@ -6,6 +6,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use candor_client::{AnchorOptions, ChangeOptions, Client, NewRecord, Story};
+use candor_ledger::entry::tenant;
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::ids::Seq;
@@ -48,6 +49,7 @@ pub(super) struct ReviewForm {
     action: String,
     prediction: String,
     reason: String,
+    contested: Option<String>,
     form: String,
     #[serde(default)]
     token: String,
@@ -55,6 +57,10 @@ pub(super) struct ReviewForm {
 
 async fn story(client: &Client, params: &CaseParams) -> Result<Story, PageError> {
     let subject = candor_records::parse_subject(&params.id).map_err(anyhow::Error::msg)?;
+    if tenant::is_subject(&subject) {
+        let error = "This is the tenant's register, not a case. Ledger entries lists its records.";
+        return Err(PageError::Status(StatusCode::NOT_FOUND, error.to_owned()));
+    }
     Ok(client.story(&subject, params.contents.is_some()).await?)
 }
 
@@ -129,6 +135,7 @@ pub(super) async fn review(
     let prediction = Some(form.prediction.trim()).filter(|text| !text.is_empty());
     let fields = serde_json::json!({
         "action": form.action, "reviewer": form.reviewer.trim(), "prediction": prediction,
+        "reason_code": form.contested.as_ref().map(|_| "contested"),
     });
     let subject = candor_records::parse_subject(&form.id).map_err(anyhow::Error::msg)?;
     let schema = candor_records::schema_of("review");

@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use askama::Template;
 use axum::extract::State;
 use candor_ledger::escape::escaped;
+use candor_records::mandate::Rating;
 use datafusion::arrow::array::{AsArray as _, RecordBatch};
 use datafusion::arrow::datatypes::Float64Type;
 
@@ -17,7 +18,6 @@ use super::frame::Frame;
 use super::listing::{Listing, ROWS_ALONE};
 use super::session::User;
 use super::unit::Unit;
-use crate::governance::Judge;
 use crate::monitoring::drift::{self, THRESHOLD};
 use crate::reports::table::Table;
 use crate::sql::window::Source;
@@ -25,9 +25,11 @@ use crate::sql::window::Source;
 #[derive(Template)]
 #[template(path = "drift.html")]
 struct Page {
-    /// The number of rows with enough records, and of those that drifted.
-    judged: usize,
+    /// The number of rows with each answer.
     drifted: usize,
+    stable: usize,
+    as_stated: usize,
+    open: usize,
     chart: Chart,
     table: Table,
     as_of: String,
@@ -39,28 +41,42 @@ type Indexes = BTreeMap<String, BTreeMap<String, f64>>;
 pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
     let (view, frame) = (console.view().await?, Frame::current());
     let selection = frame.range.selection(frame.param("model"));
-    let judge = Judge::load(&view.tables, &view.snapshot, &console.folder).await?;
-    let rows = drift::measure(&view.tables, &console.index, &judge.approvals, &selection).await?;
-    let (indexes, all) = indexes(&rows).context("the drift table lacks a column")?;
+    let rows = drift::measure(&view.tables, &console.index, &selection).await?;
+    let columns = indexes(&rows).zip(answers(&rows));
+    let (indexes, [drifted, as_stated, open, stable]) =
+        columns.context("the drift table lacks a column")?;
     let table = view.list(Listing {
         id: "rows",
         title: "Population stability index (PSI) by month",
         source: Source::Rows(rows),
         rows: ROWS_ALONE,
-        empty: "No record in this time range has a mandate with a reference. \
-                The command candor mandate reference derives one from evaluation data.",
+        empty: "No decision, and no call with a reference, is in this time range.",
     });
     render(&Page {
-        judged: all.len(),
-        drifted: all.iter().filter(|psi| **psi >= THRESHOLD).count(),
+        drifted,
+        stable,
+        as_stated,
+        open,
         chart: chart(indexes),
         table: table.await?,
         as_of: view.snapshot.as_of(),
     })
 }
 
-/// Returns the known indexes by series, and as one list.
-fn indexes(rows: &RecordBatch) -> Option<(Indexes, Vec<f64>)> {
+/// Counts the rows with each of [`Rating::ALL`].
+fn answers(rows: &RecordBatch) -> Option<[usize; 4]> {
+    let answers = rows.column_by_name("drifted")?.as_string_opt::<i32>()?;
+    let count = |grade: Rating| {
+        answers
+            .iter()
+            .filter(|it| *it == Some(grade.name()))
+            .count()
+    };
+    Some(Rating::ALL.map(count))
+}
+
+/// Returns the known indexes by series.
+fn indexes(rows: &RecordBatch) -> Option<Indexes> {
     let text = |name, row| {
         Some(
             rows.column_by_name(name)?
@@ -81,7 +97,7 @@ fn indexes(rows: &RecordBatch) -> Option<(Indexes, Vec<f64>)> {
         let highest = months.entry(text("month", row)?.to_owned()).or_default();
         *highest = highest.max(psi);
     }
-    Some((indexes, values.iter().flatten().collect()))
+    Some(indexes)
 }
 
 fn chart(indexes: Indexes) -> Chart {

@@ -30,7 +30,8 @@ use super::range::Range;
 use super::session::{User, new_secret};
 use super::unit::Unit;
 use super::view::View;
-use crate::monitoring::fairness::{Analysis, Counts, GROUP_MIN, Row, Slice, to_table};
+use crate::monitoring::GROUP_MIN;
+use crate::monitoring::fairness::{Analysis, Counts, Row, Slice, to_table};
 use crate::reports::table::Table;
 use crate::sql::window::Source;
 
@@ -269,7 +270,7 @@ async fn tables(view: &View, rows: &[Row], has_groups: bool) -> anyhow::Result<V
         let is_shown = |column: &usize| match all.schema_ref().field(*column).name().as_str() {
             "month" => by_month,
             "group" => by_group,
-            "ratio" | "four_fifths" | "not_compared" => has_groups && !by_group,
+            "ratio" | "four_fifths" | "not_compared" | "reason" => has_groups && !by_group,
             _ => true,
         };
         let columns: Vec<_> = (0..all.num_columns()).filter(is_shown).collect();
@@ -350,14 +351,18 @@ fn trend(rows: &[Row], has_groups: bool) -> Chart {
         });
         Series::new(name, colour, values.collect())
     });
-    let (title, unit) = if has_groups {
-        ("Selection ratio", Unit::Ratio)
+    let (title, note, unit) = if has_groups {
+        (
+            "Selection ratio",
+            "per month, of the shown groups",
+            Unit::Ratio,
+        )
     } else {
-        ("Selection rate", Unit::Rate)
+        ("Selection rate", "per month", Unit::Rate)
     };
     Chart {
         title: title.to_owned(),
-        note: "per month".to_owned(),
+        note: note.to_owned(),
         series: series.collect(),
         periods,
         unit,

@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::extract::{Query, State};
 use candor_ledger::time::Micros;
-use candor_records::mandate::{Answer, Finding, Question};
+use candor_records::mandate::{Finding, Question, Rating};
 use serde::Deserialize;
 
 use super::error::{PageResult, render};
@@ -36,11 +36,11 @@ struct Page {
 /// The number of cases with each answer to a question.
 pub(super) struct Answers {
     pub(super) question: Question,
-    counts: [Count; 3],
+    counts: [Count; Rating::ALL.len()],
 }
 
 pub(super) struct Count {
-    pub(super) answer: Answer,
+    pub(super) answer: Rating,
     pub(super) cases: String,
     is_zero: bool,
     /// The class of its badge.
@@ -50,7 +50,7 @@ pub(super) struct Count {
 
 impl Answers {
     pub(super) fn of(tally: &Tally) -> Vec<Self> {
-        let count = |question: Question, answer: Answer| {
+        let count = |question: Question, answer: Rating| {
             let cases = tally.count(Some(question), answer);
             let params = [("question", question.name()), ("answer", answer.name())];
             Count {
@@ -58,8 +58,8 @@ impl Answers {
                 cases: grouped(&cases.to_string()),
                 is_zero: cases == 0,
                 class: match answer {
-                    Answer::Yes => "ok",
-                    Answer::No if question.is_binding() => "bad",
+                    Rating::Yes => "ok",
+                    Rating::No if question.is_binding() => "bad",
                     _ => "warn",
                 },
                 url: url("/findings", &params),
@@ -67,7 +67,7 @@ impl Answers {
         };
         let answers = Question::ALL.map(|question| Self {
             question,
-            counts: Answer::ALL.map(|answer| count(question, answer)),
+            counts: Rating::ALL.map(|answer| count(question, answer)),
         });
         answers.into()
     }
@@ -98,10 +98,10 @@ pub(super) async fn page(
     let question = Question::ALL
         .into_iter()
         .find(|one| one.name() == params.question);
-    let answer = Answer::ALL
+    let answer = Rating::ALL
         .into_iter()
         .find(|one| one.name() == params.answer);
-    let answer = answer.unwrap_or(Answer::No);
+    let answer = answer.unwrap_or(Rating::No);
     let range = Frame::current().range.clone();
     let period = range.since.unwrap_or(Micros(0))..=range.until.unwrap_or(Micros::MAX);
     let select = |all: &Summaries| {
@@ -113,7 +113,7 @@ pub(super) async fn page(
             );
         }
         let tally = all.tally_within(&period);
-        let hidden = all.tally.count(None, Answer::No) - tally.count(None, Answer::No);
+        let hidden = all.tally.count(None, Rating::No) - tally.count(None, Rating::No);
         (
             tally,
             hidden,
@@ -124,7 +124,7 @@ pub(super) async fn page(
     let accept = |finding: &Finding| {
         let is_asked =
             question.map_or(finding.question.is_binding(), |one| one == finding.question);
-        is_asked && finding.answer == answer
+        is_asked && finding.rating() == answer
     };
     let findings = judge.findings(&view.tables, (&cases, Vec::new()), accept);
     let title = match question {

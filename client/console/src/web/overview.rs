@@ -18,8 +18,14 @@ use crate::reports::table::Table;
 use crate::reports::verdict::{Verdict, governed};
 use crate::sql::number;
 
-/// The columns of the `completeness` query that are summed over all gateways.
-const COMPLETENESS_COLUMNS: [&str; 4] = ["recorded", "numbered", "missing", "without_outcome"];
+/// The columns of the `completeness` query that are summed over all sources.
+const COMPLETENESS_COLUMNS: [&str; 5] = [
+    "recorded",
+    "numbered",
+    "missing",
+    "without_outcome",
+    "other_actors",
+];
 
 /// Counts the decisions and calls that have no sequence number, so that no gap could show a loss.
 const UNCOUNTED_SQL: &str = "SELECT COUNT(*) AS records FROM entries WHERE kind IN ('decision', 'inference') AND source_seq IS NULL";
@@ -58,13 +64,10 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
         Figures::load(&view, &frame.range, &measures),
         completeness(&view),
     )?;
-    let mut governed = governed(&tally);
-    // The other reasons are the answers, which this page shows as badges.
-    governed.reasons.truncate(1);
     let mut questions = Answers::of(&tally);
     questions.retain(|row| !row.worst_first().is_empty());
     render(&Page {
-        verdicts: vec![unaltered, complete, governed],
+        verdicts: vec![unaltered, complete, governed(&tally)],
         is_new: questions.is_empty(),
         questions,
         tiles: vec![
@@ -147,11 +150,11 @@ pub(super) async fn completeness(view: &View) -> anyhow::Result<Verdict> {
 
 /// Is "yes" only if every decision and call has a sequence number, and none is missing.
 fn complete(sums: &Table, uncounted: i64) -> Verdict {
-    let mut verdict = gateway_calls_complete(sums);
+    let mut verdict = numbered_complete(sums);
     if uncounted > 0 {
         if verdict.passed == Some(true) {
             verdict.passed = None;
-            "Only for gateway calls.".clone_into(&mut verdict.answer);
+            "Only for numbered records.".clone_into(&mut verdict.answer);
         }
         let text = format!(
             "Decisions and calls recorded in other ways: {uncounted}. They have no sequence \
@@ -162,8 +165,8 @@ fn complete(sums: &Table, uncounted: i64) -> Verdict {
     verdict
 }
 
-/// Checks that the sequence numbers of the gateways' calls have no gaps.
-fn gateway_calls_complete(sums: &Table) -> Verdict {
+/// Checks that the sequence numbers of gateways and buffered SDKs have no gaps.
+fn numbered_complete(sums: &Table) -> Verdict {
     let number = |index: usize| {
         let cell = sums.rows.first().and_then(|row| row.get(index));
         cell.and_then(|cell| cell.text.parse::<f64>().ok())
@@ -174,23 +177,28 @@ fn gateway_calls_complete(sums: &Table) -> Verdict {
     if numbered <= 0.0 {
         let mut verdict = Verdict::new("Complete?", None, "Not evidenced.");
         verdict.add_reason(
-            "No gateway calls older than ten minutes are recorded.".to_owned(),
+            "No gateway or buffered SDK has numbered a record more than ten minutes ago."
+                .to_owned(),
             None,
         );
         return verdict;
     }
-    let passed = missing <= 0.0 && without_outcome <= 0.0;
-    let answer = if passed {
-        "Yes, for gateway calls."
-    } else {
-        "No."
+    let (passed, answer) = match (missing > 0.0 || without_outcome > 0.0, number(4) > 0.0) {
+        (true, _) => (Some(false), "No."),
+        (false, true) => (None, "Not evidenced."),
+        (false, false) => (Some(true), "Yes, for numbered records."),
     };
-    let mut verdict = Verdict::new("Complete?", Some(passed), answer);
-    // Round down, so that a missing call never shows as 100 %.
+    let mut verdict = Verdict::new("Complete?", passed, answer);
+    if number(4) > 0.0 {
+        let text = "Several actors used the numbers of one source, so one may have filled a gap.";
+        verdict.add_reason(text.to_owned(), None);
+    }
+    // Round down, so that a missing record never shows as 100 %.
     let share = (10_000.0 * recorded / numbered).floor() / 100.0;
     let text = format!(
-        "{recorded} of {numbered} gateway calls are recorded ({share:.2} %); {without_outcome} of them \
-             have no known outcome. Calls that bypass the gateway are not counted."
+        "{recorded} of the {numbered} records that gateways and buffered SDKs numbered are in the \
+         ledger ({share:.2} %); {without_outcome} of them have no known outcome. Calls that bypass \
+         both are not counted, and the loss of a source's newest records leaves no gap."
     );
     verdict.add_reason(text, Some("/queries/completeness".to_owned()));
     verdict

@@ -16,6 +16,7 @@ use super::session::User;
 use super::view::View;
 use crate::reports::table::Table;
 use crate::sql::output::csv;
+use crate::sql::persons::pseudonyms;
 use crate::sql::saved::{self, Parameter, SavedQuery};
 use crate::sql::window::Source;
 
@@ -58,18 +59,26 @@ pub(super) async fn cases(console: Shared, user: User) -> Result<Response, PageE
     run_saved(console, user, Path("cases".to_owned())).await
 }
 
-/// Turns a query's form into its URL, in which a person appears only as a pseudonym.
-pub(super) async fn submit(user: User, Form(mut form): Form<Vec<(String, String)>>) -> Redirect {
+/// Turns a query's form into its URL, in which a person appears only as pseudonyms.
+pub(super) async fn submit(
+    State(console): Shared,
+    user: User,
+    Form(mut form): Form<Vec<(String, String)>>,
+) -> Result<Redirect, PageError> {
     for (name, value) in &mut form {
         if name == "person" && !value.trim().is_empty() {
-            *value = user.client.pseudonym(value.trim());
+            let all = pseudonyms(&user.client, value.trim()).await?;
+            *value = match console.view().await?.tables.recorded(&all).await? {
+                (_, 0) => user.client.pseudonym(value.trim()),
+                (recorded, _) => recorded,
+            };
         }
     }
     let params: Vec<_> = form
         .iter()
         .map(|(name, value)| (name.as_str(), value.trim()))
         .collect();
-    Redirect::to(&url(&Frame::current().path, &params))
+    Ok(Redirect::to(&url(&Frame::current().path, &params)))
 }
 
 pub(super) async fn run_saved(
@@ -113,7 +122,7 @@ pub(super) async fn run_saved(
             } else {
                 "Result"
             },
-            source: Source::Sql(query.sql, query.bind(&user.client, &params)?),
+            source: Source::Sql(query.sql, query.bind(&user.client, &params).await?),
             rows: ROWS_ALONE,
             empty: empty_text(&name),
         };
@@ -194,9 +203,7 @@ fn csv_url(name: &str, mut params: Vec<(&str, &str)>) -> String {
 /// Explains why a saved query may have no rows.
 fn empty_text(name: &str) -> &'static str {
     match name {
-        "cases" | "person" => {
-            "No records match in this time range. A name must be exactly as it was recorded."
-        }
+        "cases" | "person" => "No records match in this time range. Part of a name finds nothing.",
         "anomalies" => {
             "No decision or call in this time range had low confidence, high latency or an error."
         }
@@ -206,7 +213,9 @@ fn empty_text(name: &str) -> &'static str {
         "cache" | "calls-by-hour" | "latency" => {
             "No model calls in this time range. The gateway records them."
         }
-        "completeness" => "No gateway calls older than ten minutes are recorded.",
+        "completeness" => {
+            "No gateway or buffered SDK has numbered a record more than ten minutes ago."
+        }
         "erased" => "Nothing has been erased.",
         "holds" => "No case is under a legal hold.",
         "model-changes" => "No model events in this time range.",
@@ -290,7 +299,7 @@ impl View {
         params: &[(String, String)],
         max_rows: Option<usize>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
-        let bound = saved_query.bind(&user.client, params)?;
+        let bound = saved_query.bind(&user.client, params).await?;
         self.tables.query(saved_query.sql, bound, max_rows).await
     }
 }

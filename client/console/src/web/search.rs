@@ -12,6 +12,7 @@ use super::error::{PageError, PageResult, render};
 use super::frame::{Frame, url};
 use super::session::User;
 use super::unit::grouped;
+use crate::sql::persons::pseudonyms;
 
 const TEXT_BYTES_MAX: usize = 2_000;
 
@@ -19,17 +20,16 @@ const TEXT_BYTES_MAX: usize = 2_000;
 const FINGERPRINT_DIGITS_MIN: usize = 8;
 
 /// Finds exact matches first, then the cases whose ID contains the text.
-const SQL: &str = "SELECT what, CASE what WHEN 'Person' THEN person WHEN 'Trace' THEN trace_id
+const SQL: &str = "SELECT what, CASE what WHEN 'Trace' THEN trace_id
     WHEN 'Model' THEN model WHEN 'Subject' THEN subject ELSE decision END AS name, COUNT(*) AS entries
   FROM (
-    SELECT decision, person, trace_id, model, subject, CASE
+    SELECT decision, trace_id, model, subject, CASE
       WHEN decision = $text OR (subject = $text AND decision IS NOT NULL) THEN 'Case'
-      WHEN person = $person THEN 'Person'
       WHEN trace_id IN ($text, $lower) OR (span_id IN ($text, $lower) AND trace_id IS NOT NULL) THEN 'Trace'
       WHEN model = $text THEN 'Model'
       WHEN subject = $text OR starts_with(subject, $fingerprint) THEN 'Subject'
       WHEN strpos(lower(decision), $lower) > 0 THEN 'Similar case' END AS what
-    FROM entries
+    FROM entries WHERE subject <> 'decision:candor.tenant'
   ) AS matched
   WHERE what IS NOT NULL GROUP BY 1, 2 ORDER BY what = 'Similar case', what, name LIMIT 25";
 
@@ -38,6 +38,8 @@ const SQL: &str = "SELECT what, CASE what WHEN 'Person' THEN person WHEN 'Trace'
 struct Page {
     text: String,
     matches: Vec<Match>,
+    /// The reason why persons could not be searched.
+    error: Option<String>,
     as_of: String,
 }
 
@@ -77,10 +79,18 @@ pub(super) async fn search(
     let seq = seq.parse::<u64>().ok();
     let seq = seq.filter(|seq| *seq < view.snapshot.checkpoint.size().0);
     let mut matches = Vec::from_iter(seq.map(|seq| Match::of("Entry", &seq.to_string(), "1")));
+    let (persons, mut error) = (pseudonyms(&user.client, text).await, None);
+    match persons {
+        Ok(all) => {
+            if let (recorded, records @ 1..) = view.tables.recorded(&all).await? {
+                matches.push(Match::of("Person", &recorded, &records.to_string()));
+            }
+        }
+        Err(cause) => error = Some(format!("{cause:#}")),
+    }
     let params = [
         ("text", text.to_owned()),
         ("lower", text.to_lowercase()),
-        ("person", user.client.pseudonym(text)),
         ("fingerprint", fingerprint_subject(text)),
     ];
     let params = params.map(|(name, value)| (name.to_owned(), value));
@@ -94,12 +104,13 @@ pub(super) async fn search(
         .iter()
         .filter(|one| one.what != "Similar case")
         .collect();
-    if let [only] = exact.as_slice() {
+    if let ([only], None) = (exact.as_slice(), &error) {
         return Ok(Redirect::to(&only.url).into_response());
     }
     let page = Page {
         text: escaped(text).to_string(),
         matches,
+        error,
         as_of: view.snapshot.as_of(),
     };
     Ok(render(&page)?.into_response())

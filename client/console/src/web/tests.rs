@@ -350,6 +350,66 @@ fn recorded_and_typed_text_is_never_markup() {
 }
 
 #[test]
+fn imported_history_is_not_green_and_a_second_person_is_found() {
+    with_ledger(async |ledger| {
+        ledger.write("approvers", "risk");
+        let mandate = json!({
+            "requires": {"fields": ["prediction"]}, "bounds": [{"field": "prediction", "one_of": ["no"]}],
+            "authorities": [{"name": "desk", "decide": ["service"]}],
+        });
+        let [ann, bo] = ["ann", "bo"].map(|name| ledger.client.pseudonym(name));
+        ledger.add(json!({"id": "candor.tenant", "kind": "candor.tenant", "strict": false}));
+        ledger.add(json!({
+            "id": "model:m/1", "kind": "model", "by": "risk", "event": "deployment_approved",
+            "occurred": "2020-01-01", "mandate": mandate,
+        }));
+        ledger.add(json!({
+            "id": "joint", "model": "m", "model_version": "1", "prediction": "no", "occurred": "2021-01-01",
+            "person": ann, "candor_persons": [bo],
+        }));
+        let user = Browser::new(&ledger).await.signed_in().await;
+        for (path, expected) in [
+            (
+                "/",
+                "warn\">\n<h3>Governed?</h3>\n<p class=\"answer\">As stated afterwards.",
+            ),
+            ("/findings?answer=as_stated", "as stated afterwards: "),
+            ("/drift", "notice warn"),
+        ] {
+            user.get(path).await.expect(200, expected);
+        }
+        let items = super::tasks::readiness::record_items(Arc::clone(&user.console));
+        let items: Vec<_> = items
+            .await
+            .unwrap()
+            .into_iter()
+            .map(|it| it.evidence)
+            .collect();
+        let items = items.join("\n");
+        for expected in [
+            "an approver gave each its latest mandate",
+            "1 passed only as stated afterwards, and 0 passed",
+            "Past the deadline of a mandate: 0.",
+        ] {
+            assert_contains(&items, expected);
+        }
+        for (path, form) in [("/search", "q=bo"), ("/cases", "person=bo")] {
+            let found = user.post(path, form).await;
+            user.get(found.header("location"))
+                .await
+                .expect(200, "joint");
+        }
+        assert!(!user.get("/cases").await.html.contains("id=candor.tenant"));
+        user.post("/search", "q=tenant")
+            .await
+            .expect(200, "Nothing matches");
+        user.get("/case?id=candor.tenant")
+            .await
+            .expect(404, "not a case");
+    });
+}
+
+#[test]
 fn former_routes_and_the_order_of_csv_columns_stay() {
     with_ledger(async |ledger| {
         ledger.add(json!({"id": "model:m/1", "kind": "model", "event": "=deployed"}));

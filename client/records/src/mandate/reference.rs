@@ -122,6 +122,11 @@ impl Histogram {
         &self.field
     }
 
+    /// Returns the number of the reference's values in each bin.
+    pub fn counts(&self) -> &[u32] {
+        &self.counts
+    }
+
     /// Returns a value's bin. Values that the reference never had share one more bin, `None`.
     pub fn bin_of(&self, value: &str) -> Option<usize> {
         if self.edges.is_empty() {

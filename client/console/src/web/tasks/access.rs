@@ -10,7 +10,6 @@ use axum::response::Redirect;
 use candor_client::{ChangeOptions, Client, NewRecord, Search};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::time::Micros;
-use candor_records::privacy;
 use candor_records::view::Record;
 use serde::Deserialize;
 
@@ -19,6 +18,7 @@ use super::submission::{Done, Guard, Outcome, Submission};
 use super::{count, counted, grouped, shown, time};
 use crate::replica::{format_time, now};
 use crate::sql::Tables;
+use crate::sql::persons::pseudonyms;
 use crate::web::Shared;
 use crate::web::error::{PageError, PageResult, render};
 use crate::web::session::User;
@@ -34,10 +34,10 @@ const CASES_SQL: &str = "
       last_value(r.model ORDER BY r.seq) FILTER (WHERE r.model IS NOT NULL) AS model,
       last_value(r.prediction ORDER BY r.seq) FILTER (WHERE r.prediction IS NOT NULL) AS prediction,
       COUNT(r.content) - COUNT(e.content) AS stored, COUNT(e.content) AS erased,
-      COUNT(CASE WHEN r.kind = 'access' AND r.reason_code = $reason THEN 1 END) AS answers
+      COUNT(CASE WHEN r.kind = 'access' AND r.reason_code = $reason THEN 1 END) AS answers, MIN(r.time) AS time
     FROM entries AS r
     LEFT JOIN (SELECT DISTINCT content FROM entries WHERE op = 'value.erase') AS e ON e.content = r.content
-    WHERE r.person IN ($keyed, $unkeyed) AND r.decision IS NOT NULL
+    WHERE concerns(r.line, $person) AND r.decision IS NOT NULL
     GROUP BY r.decision ORDER BY 2 DESC";
 
 #[derive(Template)]
@@ -63,11 +63,14 @@ struct Held {
     cached_answers: String,
     /// Whether there is more than the answers to earlier requests.
     has_data: bool,
+    /// Whether the cases come from a pruned replica.
+    is_partial: bool,
 }
 
 struct Case {
     id: String,
     occurred: String,
+    recorded: String,
     model: String,
     prediction: String,
     records: u64,
@@ -196,8 +199,7 @@ impl Held {
     async fn of(tables: &Tables, client: &Client, person: &str) -> anyhow::Result<Self> {
         let mut held = Self::default();
         let params = vec![
-            ("keyed".to_owned(), client.pseudonym(person)),
-            ("unkeyed".to_owned(), privacy::pseudonym(person, |it| it)),
+            ("person".to_owned(), pseudonyms(client, person).await?),
             ("reason".to_owned(), REASON.to_owned()),
         ];
         tables
@@ -212,12 +214,16 @@ impl Held {
         let writes = entries.filter(|entry| matches!(entry.body, Body::Write(_)));
         let answers: BTreeSet<_> = writes.map(|entry| &entry.subject).collect();
         let more = if found.next.is_some() { " or more" } else { "" };
-        held.has_data |= !answers.is_empty();
+        // The replica can lag behind the ledger, or be pruned.
+        let is_answer = |it: Record<'_>| it.is("access") && it.text("reason_code") == Some(REASON);
+        let mut records = found.entries.iter().filter_map(|it| Record::of(&it.entry));
+        held.is_partial = tables.entries.start != 0;
+        held.has_data |= !answers.is_empty() || found.next.is_some() || !records.all(is_answer);
         held.cached_answers = format!("{}{more}", answers.len());
         Ok(held)
     }
 
-    fn add(&mut self, row: [Option<&str>; 8]) -> anyhow::Result<()> {
+    fn add(&mut self, row: [Option<&str>; 9]) -> anyhow::Result<()> {
         let [
             id,
             occurred,
@@ -227,6 +233,7 @@ impl Held {
             stored,
             erased,
             answers,
+            recorded,
         ] = row;
         let (records, stored, erased) = (count(records)?, count(stored)?, count(erased)?);
         self.has_data |= count(answers)? < records;
@@ -238,6 +245,7 @@ impl Held {
             self.cases.push(Case {
                 id: id.unwrap_or_default().to_owned(),
                 occurred: format_time(time(occurred)?),
+                recorded: format_time(time(recorded)?),
                 model: shown(model),
                 prediction: shown(prediction),
                 records,

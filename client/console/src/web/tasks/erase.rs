@@ -8,9 +8,8 @@ use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
-use candor_client::{Client, Erasure, ErasurePreview, Remaining, RemainingReason};
+use candor_client::{Client, Erasure, ErasurePreview, Gap, Remaining, RemainingReason};
 use candor_ledger::entry::Subject;
-use candor_records::privacy;
 
 use super::access::PersonForm;
 use super::counted;
@@ -25,8 +24,7 @@ const LISTED_MAX: usize = 200;
 
 const PREVIEW_TIMEOUT: Duration = Duration::from_mins(1);
 
-const NOT_FOUND: &str = "The identifier must match the recorded one exactly, and the console \
-    needs the tenant key under which it was recorded.";
+const NOT_FOUND: &str = "Check that the identifier is the one that was recorded.";
 
 #[derive(Template)]
 #[template(path = "tasks/erase.html")]
@@ -44,6 +42,7 @@ struct Preview {
     contents: usize,
     cached_answers: usize,
     held: usize,
+    not_covered: Vec<String>,
 }
 
 /// The effect on one case or cached answer.
@@ -104,7 +103,15 @@ pub(super) async fn confirm(
 
 fn outcome(erasure: &Erasure, client: &Client) -> Outcome {
     let erased = counted(erasure.erased.len(), "value");
+    let lacks_key = Gap::ensure_no_missing_key(&erasure.not_covered).is_err();
     let (status, text) = match (erasure.erased.first(), erasure.remaining.is_empty()) {
+        _ if lacks_key => (
+            Status::Failed,
+            format!(
+                "The erasure is incomplete: the console lacks a tenant key. Erased {erased}. \
+                 Repeat the erasure once an operator has given it the key."
+            ),
+        ),
         _ if erasure.is_blocked() => (
             Status::Failed,
             format!(
@@ -131,6 +138,7 @@ fn outcome(erasure: &Erasure, client: &Client) -> Outcome {
         format!("{name}: {what}, erased in entry {seq}")
     });
     let details = vec![
+        ("Not searched", described(&erasure.not_covered)),
         (
             "Kept under a legal hold",
             remaining(RemainingReason::LegalHold),
@@ -176,7 +184,11 @@ fn permanent(client: &Client) -> Vec<String> {
 }
 
 pub(super) fn has_tenant_key(client: &Client) -> bool {
-    client.pseudonym("") != privacy::pseudonym("", |digest| digest)
+    client.key_ring().is_some()
+}
+
+fn described(gaps: &[Gap]) -> Vec<String> {
+    gaps.iter().map(Gap::to_string).collect()
 }
 
 fn cut(mut lines: Vec<String>) -> Vec<String> {
@@ -240,6 +252,7 @@ impl Preview {
             contents,
             cached_answers,
             held,
+            not_covered: described(&found.not_covered),
         })
     }
 }

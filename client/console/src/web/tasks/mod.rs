@@ -19,7 +19,7 @@ mod answers;
 mod cached;
 mod erase;
 mod prices;
-mod readiness;
+pub(super) mod readiness;
 mod retention;
 mod rules;
 mod runs;

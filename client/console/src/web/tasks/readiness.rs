@@ -6,8 +6,9 @@ use std::time::Instant;
 use askama::Template;
 use axum::extract::State;
 use candor_ledger::entry::Subject;
+use candor_ledger::entry::tenant::Register;
 use candor_ledger::time::Micros;
-use candor_records::mandate::{Answer, Finding, Question};
+use candor_records::mandate::{Answer, Finding, Mandate, Question, Rating};
 
 use super::cached::Dated;
 use super::erase::has_tenant_key;
@@ -17,7 +18,7 @@ use crate::governance::{Judge, Summaries, Tally, approvers};
 use crate::replica::{format_time, now};
 use crate::reports::verdict::Verdict;
 use crate::retention::{DAY_MICROS, Rules, schedule};
-use crate::sql::{Tables, saved};
+use crate::sql::{Tables, number, saved};
 use crate::web::error::{PageResult, render};
 use crate::web::session::User;
 use crate::web::{Console, Shared, overview};
@@ -33,15 +34,25 @@ const CASES_MAX: usize = 100;
 /// The number of models that an item names.
 const NAMED_MAX: usize = 10;
 
-/// Selects the models in use whose latest approval has no mandate, or that have no approval.
+/// Selects the model versions that made decisions, each with its latest approval.
 const MANDATES_SQL: &str = "
-    SELECT u.model, u.model_version, a.has_mandate
+    SELECT u.model, u.model_version, a.actor, a.mandate
     FROM (SELECT DISTINCT model, model_version FROM decisions) AS u
     LEFT JOIN (
-      SELECT model, model_version, last_value(line LIKE '%\"mandate\":%' ORDER BY seq) AS has_mandate
-      FROM lifecycle WHERE event = 'deployment_approved' GROUP BY model, model_version
-    ) AS a ON a.model = u.model AND a.model_version = u.model_version
+      SELECT model, model_version, actor, field(line, 'mandate') AS mandate,
+        ROW_NUMBER() OVER (PARTITION BY model, model_version ORDER BY seq DESC) AS place
+      FROM lifecycle WHERE event = 'deployment_approved'
+    ) AS a ON a.model = u.model AND a.model_version = u.model_version AND a.place = 1
     ORDER BY 1, 2";
+
+/// Counts the decisions, and those whose required review only their own actor vouches for.
+const SELF_REVIEWED_SQL: &str = "
+    SELECT COUNT(*) AS decisions, COUNT(CASE WHEN is_claimed AND NOT is_reviewed THEN 1 END) AS own
+    FROM (
+      SELECT BOOL_OR(d.review_required AND (d.reviewed OR r.seq IS NOT NULL)) AS is_claimed,
+        BOOL_OR(COALESCE(r.actor <> d.actor, FALSE)) AS is_reviewed
+      FROM reviews AS r RIGHT JOIN decisions AS d ON r.decision = d.decision AND r.seq > d.seq GROUP BY d.seq
+    ) AS checked";
 
 #[derive(Template)]
 #[template(path = "tasks/readiness.html")]
@@ -112,7 +123,8 @@ pub(super) async fn groups(console: &Arc<Console>) -> (Groups, Option<Micros>) {
     let has_rules = rules.is_ok_and(|rules| !rules.rule.is_empty());
     let rules = forecast.map(|it| retention_rules(has_rules, &it.value));
     let privacy = vec![
-        tenant_key(console),
+        Item::of("A tenant key protects pseudonyms", tenant_key(console).await)
+            .next_step("An operator sets `tenant_key_file` in every client's configuration, and runs `candor keys tenant set --strict true`."),
         Item::of("Retention rules are set and followed", rules).link("/retention", "Retention"),
         Item::of("Retention runs on a schedule", retention_schedule(console))
             .link("/retention#schedule", "Schedule"),
@@ -126,31 +138,34 @@ pub(super) async fn groups(console: &Arc<Console>) -> (Groups, Option<Micros>) {
 }
 
 /// Returns the items that need queries over all records.
-async fn record_items(console: Arc<Console>) -> anyhow::Result<Vec<Item>> {
+pub(in crate::web) async fn record_items(console: Arc<Console>) -> anyhow::Result<Vec<Item>> {
     let select = |all: &Summaries| {
-        let beyond = all.newest(Some(Question::WithinBounds), Answer::No, CASES_MAX);
+        let beyond = all.newest(Some(Question::WithinBounds), Rating::No, CASES_MAX);
         (all.tally.clone(), beyond)
     };
     let (view, judge, (tally, beyond)) = console.judged(select).await?;
     let tables = &view.tables;
-    let beyond_count = tally.count(Some(Question::WithinBounds), Answer::No);
-    let is_partial = beyond_count > CASES_MAX.try_into()?;
     let complete = overview::completeness(&view).await;
     Ok(vec![
         Item::of("No records are missing", complete.map(|it| of_verdict(&it)))
-            .next_step("Send model calls through the gateway, which numbers them.")
-            .link("/queries/completeness", "Gaps by gateway"),
+            .next_step(
+                "Record through the gateway or an SDK's buffered mode, which number their records.",
+            )
+            .link("/queries/completeness", "Gaps by source"),
         Item::of("Approvers are named", approver_list(&console)).next_step(
             "An operator lists their actors in `approvers`, in the console's directory.",
         ),
-        Item::of("Deciding models have mandates", mandates(tables).await)
-            .next_step("An approver runs `candor mandate approve`.")
-            .link("/dashboards/models", "Models"),
+        Item::of(
+            "Deciding models have mandates",
+            mandates(tables, &judge).await,
+        )
+        .next_step("An approver runs `candor mandate approve`.")
+        .link("/dashboards/models", "Models"),
         Item::new("Cases are within what was approved", findings(&tally))
             .link("/findings", "Findings"),
         Item::of(
             "No review is overdue",
-            reviews(tables, &judge, &beyond, is_partial).await,
+            reviews(tables, &judge, &beyond, &tally).await,
         )
         .link("/dashboards/reviews", "Reviews"),
         Item::of(
@@ -175,17 +190,17 @@ fn of_verdict(verdict: &Verdict) -> Check {
 }
 
 fn findings(tally: &Tally) -> Check {
-    let [yes, unevidenced, no] = Answer::ALL.map(|answer| tally.count(None, answer));
-    let status = match (no, unevidenced, yes) {
+    let [yes, stated, unevidenced, no] = Rating::ALL.map(|answer| tally.count(None, answer));
+    let status = match (no, stated + unevidenced, yes) {
         (1.., _, _) => Status::Failed,
         (0, 0, 1..) => Status::Ok,
         _ => Status::Unknown,
     };
-    let all = counted(yes + unevidenced + no, "case");
-    let [yes, unevidenced, no] = [yes, unevidenced, no].map(grouped);
+    let all = counted(yes + stated + unevidenced + no, "case");
+    let [yes, stated, unevidenced, no] = [yes, stated, unevidenced, no].map(grouped);
     let text = format!(
         "Of {all} with a decision or model call, {no} had a violation, {unevidenced} lacked \
-         evidence, and {yes} passed."
+         evidence, {stated} passed only as stated afterwards, and {yes} passed."
     );
     (status, text)
 }
@@ -210,24 +225,37 @@ fn pinned_policy(console: &Console) -> Item {
         .next_step("An operator gives the console a policy from `candor cluster policy`.")
 }
 
-fn tenant_key(console: &Console) -> Item {
-    let (status, text) = if has_tenant_key(&console.replica.client) {
+async fn tenant_key(console: &Console) -> anyhow::Result<Check> {
+    if !has_tenant_key(&console.replica.client) {
+        let text = "The console has no tenant key. Without one, anyone who can read the ledger can \
+            test likely names against pseudonyms.";
+        return Ok((Status::Attention, text.to_owned()));
+    }
+    let tables = console.view().await?.tables;
+    let sql = "SELECT COUNT(*) AS records FROM entries WHERE person NOT LIKE 'hmac-%'";
+    let unkeyed = number(&tables.query(sql, Vec::new(), None).await?, "records")?;
+    if let Some(unkeyed @ 1..) = unkeyed {
+        let text = format!("Records that name a person without the tenant key: {unkeyed}.");
+        return Ok((Status::Attention, text));
+    }
+    let mut entries = Vec::new();
+    let sql = "SELECT line FROM entries WHERE kind = 'candor.tenant' ORDER BY seq";
+    tables
+        .each_entry(sql, Vec::new(), |it| entries.push(it))
+        .await?;
+    let register = Register::of(&entries);
+    let (status, text) = if register.is_strict() && !register.keys().is_empty() {
         (
             Status::Ok,
-            "The console has a tenant key. It cannot tell whether every writer uses it.",
+            "The nodes refuse a person without a registered key.",
         )
     } else {
         (
-            Status::Attention,
-            "The console has no tenant key. Without one, anyone who can read the ledger can test \
-             likely names against pseudonyms.",
+            Status::Unknown,
+            "The console has a tenant key, but the nodes do not make writers use it.",
         )
     };
-    Item::new(
-        "A tenant key protects pseudonyms",
-        (status, text.to_owned()),
-    )
-    .next_step("An operator sets `tenant_key_file` in every client's configuration.")
+    Ok((status, text.to_owned()))
 }
 
 fn retention_rules(has_rules: bool, forecast: &crate::retention::forecast::Forecast) -> Check {
@@ -245,6 +273,11 @@ fn retention_rules(has_rules: bool, forecast: &crate::retention::forecast::Forec
         ),
         _ if total.overdue > 0 => (Status::Failed, counts),
         Some(warning) => (Status::Attention, format!("Warning: {warning}. {counts}")),
+        None if forecast.unmatched > 0 => {
+            let unmatched = counted(forecast.unmatched, "record");
+            let text = format!("{counts} Kept for ever because no rule matches: {unmatched}.");
+            (Status::Unknown, text)
+        }
         None => (Status::Ok, counts),
     }
 }
@@ -280,11 +313,13 @@ fn approver_list(console: &Console) -> anyhow::Result<Check> {
     Ok((Status::Ok, format!("Approvals are accepted from {names}.")))
 }
 
-async fn mandates(tables: &Tables) -> anyhow::Result<Check> {
+async fn mandates(tables: &Tables, judge: &Judge) -> anyhow::Result<Check> {
     let (mut versions, mut without) = (0_usize, Vec::new());
-    let add = |[model, version, has_mandate]: [Option<&str>; 3]| {
+    let add = |[model, version, actor, mandate]: [Option<&str>; 4]| {
         versions += 1;
-        if has_mandate != Some("true") {
+        let is_accepted = judge.approvers.iter().any(|it| Some(it.as_str()) == actor);
+        let mandate = mandate.and_then(|text| serde_json::from_str(text).ok());
+        if !is_accepted || mandate.is_none_or(|json| Mandate::parse(&json).is_err()) {
             let name = [model.or(Some("(no model named)")), version]
                 .map(shown)
                 .join(" ");
@@ -298,29 +333,32 @@ async fn mandates(tables: &Tables) -> anyhow::Result<Check> {
         _ if versions == 0 => (Status::Unknown, "No decision is recorded.".to_owned()),
         0 => (
             Status::Ok,
-            format!("{all} made decisions, and the latest approval of each has a mandate."),
+            format!("{all} made decisions, and an approver gave each its latest mandate."),
         ),
         missing => {
             let more = if missing > NAMED_MAX { " and more" } else { "" };
             without.truncate(NAMED_MAX);
             let names = without.join(", ");
-            let text = format!("{all} made decisions, {missing} without a mandate: {names}{more}.");
+            let text = format!(
+                "{all} made decisions, {missing} without an approver's mandate: {names}{more}."
+            );
             (Status::Attention, text)
         }
     })
 }
 
-/// `beyond` selects the cases beyond their mandate's bounds: all of them, unless `is_partial`.
+/// `beyond` selects the cases beyond their mandate's bounds. `tally` covers all cases.
 async fn reviews(
     tables: &Tables,
     judge: &Judge,
     beyond: &str,
-    is_partial: bool,
+    tally: &Tally,
 ) -> anyhow::Result<Check> {
+    // A review that came late is a violation, but is no longer awaited.
     let is_missed = |finding: &Finding| {
         finding.answer == Answer::No
             && finding.reason.contains("a review is required by")
-            && finding.reason.ends_with("none is recorded")
+            && !finding.reason.contains(" later")
     };
     let missed = judge.findings(tables, (beyond, Vec::new()), is_missed);
     let missed = missed.await?.num_rows();
@@ -336,43 +374,76 @@ async fn reviews(
         Ok(())
     };
     tables.each_row(&sql, Vec::new(), set).await?;
-    let mut text = format!(
-        "Waiting for review: {}, of which {old} for more than {REVIEW_DAYS_MAX} days. Past the \
-         deadline of a mandate: {missed}.",
-        counted(waiting, "decision")
-    );
-    if is_partial {
-        text =
-            format!("{text} Only the newest {CASES_MAX} cases beyond their bounds were searched.");
-    }
-    let status = match (old > 0 || missed > 0, is_partial) {
+    let doubts = review_doubts(tables, tally).await?;
+    let status = match (old > 0 || missed > 0, doubts.is_empty()) {
         (true, _) => Status::Failed,
-        (false, true) => Status::Unknown,
-        (false, false) => Status::Ok,
+        (false, false) => Status::Unknown,
+        (false, true) => Status::Ok,
     };
-    Ok((status, text))
+    let text = format!(
+        "Waiting for review: {}, of which {old} for more than {REVIEW_DAYS_MAX} days. Past the \
+         deadline of a mandate: {missed}. {}",
+        counted(waiting, "decision"),
+        doubts.join(" ")
+    );
+    Ok((status, text.trim_end().to_owned()))
 }
 
-/// Retrieves and verifies the case of the oldest decision.
+/// Returns the reasons why a review could be overdue although none was found to be.
+async fn review_doubts(tables: &Tables, tally: &Tally) -> anyhow::Result<Vec<String>> {
+    let result = tables.query(SELF_REVIEWED_SQL, Vec::new(), None).await?;
+    let (decisions, own) = (number(&result, "decisions")?, number(&result, "own")?);
+    let cases = |answer| tally.count(Some(Question::WithinBounds), answer);
+    let mut doubts = Vec::new();
+    if decisions == Some(0) {
+        doubts.push("No decision is recorded.".to_owned());
+    }
+    if let Some(own @ 1..) = own {
+        doubts.push(format!(
+            "Reviewed only according to the actor that decided: {own}."
+        ));
+    }
+    if let stated @ 1.. = cases(Rating::AsStated) {
+        doubts.push(format!(
+            "Within bounds only as stated afterwards: {stated}."
+        ));
+    }
+    if let open @ 1.. = cases(Rating::NotEvidenced) {
+        doubts.push(format!(
+            "Not known to be within bounds, so a review may be needed: {open}."
+        ));
+    }
+    if cases(Rating::No) > CASES_MAX.try_into()? {
+        doubts.push(format!(
+            "Only the newest {CASES_MAX} cases beyond their bounds were searched."
+        ));
+    }
+    if tables.entries.start != 0 {
+        doubts.push("Pruned entries were not searched.".to_owned());
+    }
+    Ok(doubts)
+}
+
+/// Retrieves and verifies the case of the decision that was recorded first.
 async fn drill(console: &Console, tables: &Tables) -> anyhow::Result<Check> {
-    let sql = "SELECT decision, LEAST(occurred, time) AS occurred FROM decisions
-        WHERE decision IS NOT NULL ORDER BY 2 LIMIT 1";
+    let sql =
+        "SELECT decision, time FROM decisions WHERE decision IS NOT NULL ORDER BY seq LIMIT 1";
     let mut oldest = None;
-    let set = |[id, occurred]: [Option<&str>; 2]| {
-        oldest = Some((id.unwrap_or_default().to_owned(), time(occurred)?));
+    let set = |[id, recorded]: [Option<&str>; 2]| {
+        oldest = Some((id.unwrap_or_default().to_owned(), time(recorded)?));
         Ok(())
     };
     tables.each_row(sql, Vec::new(), set).await?;
-    let Some((id, occurred)) = oldest else {
+    let Some((id, recorded)) = oldest else {
         return Ok((Status::Unknown, "No decision is recorded.".to_owned()));
     };
     let (subject, started) = (Subject::Decision(id.clone()), Instant::now());
-    let (id, occurred) = (shown(Some(&id)), format_time(occurred));
+    let (id, recorded) = (shown(Some(&id)), with_age(recorded));
     Ok(match console.replica.client.story(&subject, false).await {
         Ok(_) => {
             let millis = started.elapsed().as_millis();
             let text = format!(
-                "The oldest case, {id} of {occurred}, was retrieved from the cluster and verified \
+                "The oldest case, {id}, recorded {recorded}, was retrieved from the cluster and verified \
                  in {millis} ms."
             );
             (Status::Ok, text)

@@ -1,0 +1,163 @@
+#![allow(clippy::unwrap_used, reason = "test")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use candor_test_support::mock::TENANT;
+use serde_json::{Value, json};
+
+use super::annex::Annexes;
+use super::law::Law;
+use super::{CaseFilter, backdated};
+use crate::governance::Judge;
+use crate::sql::Engine;
+use crate::testing::{Ledger, assert_contains, tables, with_ledger};
+
+/// Returns the evidence in a report on one case, by the start of each section.
+async fn evidence(ledger: &Ledger, case: &str, laws: &[&str]) -> BTreeMap<String, String> {
+    let (client, snapshot) = (&ledger.client, ledger.replica().await.snapshot().unwrap());
+    let filter = CaseFilter {
+        case: Some(case.to_owned()),
+        ..CaseFilter::default()
+    };
+    let (engine, scope) = (Engine::new(crate::REPORT_LIMITS), filter.scope(client));
+    let (engine, scope) = (engine.unwrap(), Some(scope.unwrap()));
+    let tables = engine.tables(&snapshot, Some(TENANT), scope).await.unwrap();
+    let judge = Judge::load(&tables, &snapshot, ledger.folder()).await;
+    let mut annexes = Annexes {
+        client,
+        tables: &tables,
+        judge: &judge.unwrap(),
+        filter: &filter,
+        laws: Vec::new(),
+        explained: BTreeSet::new(),
+    };
+    annexes.judge_all().await.unwrap();
+    let mut evidence = BTreeMap::new();
+    for law in laws {
+        let law = Law::load(Path::new(law)).unwrap();
+        for row in law.evaluate(&tables).await.unwrap().rows {
+            let section = row.first().unwrap().split(", applicable").next().unwrap();
+            evidence.insert(section.to_owned(), row.last().unwrap().clone());
+        }
+    }
+    evidence
+}
+
+#[test]
+fn only_a_timely_review_by_someone_else_evidences_a_human_intervention() {
+    with_ledger(async |ledger| {
+        let mandate =
+            json!({"authorities": [{"name": "desk", "review": ["anna", "service", "job"]}]});
+        ledger.add(json!({
+            "id": "model:m/1", "kind": "model", "by": "risk", "event": "deployment_approved", "mandate": mandate,
+        }));
+        ledger.add(json!({"id": "other", "kind": "tool", "by": "job"}));
+        let review = json!({
+            "kind": "review", "by": "anna", "reviewer": "anna", "action": "override", "reason_code": "contested",
+        });
+        let add = |id: &str, reviews: Value| {
+            ledger.add(json!({"id": id, "model": "m", "model_version": "1"}));
+            ledger.advance(Duration::from_hours(1));
+            ledger.add_all(&review, &reviews);
+        };
+        // The first of them claims to be half an hour older than it is.
+        let worthless = json!([
+            {"id": "none", "occurred": "2025-05-14T10:30:00Z"},
+            {"id": "none", "by": "service", "action": "stop"},
+            {"id": "none", "by": "job"},
+            {"id": "none", "by": "not-in-the-mandate"},
+            {"id": "none", "reviewer": "M"},
+            {"id": "none", "role": "review-bot"},
+            {"id": "none", "action": "confirm", "reason_code": null},
+        ]);
+        add("none", worthless);
+        add("overridden", json!([{"id": "overridden"}]));
+        add(
+            "stopped",
+            json!([{"id": "stopped", "action": "stop", "reason_code": null}]),
+        );
+        for (case, expected) in [
+            ("none", [false, false, false]),
+            ("overridden", [true, false, true]),
+            ("stopped", [false, true, false]),
+        ] {
+            let rows = evidence(&ledger, case, &["eu-ai-act", "gdpr"]).await;
+            let sections = ["Article 14(4)(d)", "Article 14(4)(e)", "Article 22(3)"];
+            let found = sections.map(|it| !rows.get(it).unwrap().starts_with("Not evidenced"));
+            assert_eq!(found, expected, "{case}: {rows:#?}");
+        }
+    });
+}
+
+#[test]
+fn a_law_table_counts_nothing_foreign_missing_or_stated_afterwards_as_evidence() {
+    with_ledger(async |ledger| {
+        let described = json!({
+            "kind": "model", "by": "risk", "event": "deployment_approved", "occurred": "2020-01-01",
+            "purpose": "credit", "evaluations": [{"metric": "auc", "passed": true}],
+        });
+        let models = json!([{"id": "model:m/1"}, {"id": "model:unused/1", "occurred": null}]);
+        ledger.add_all(&described, &models);
+        let imported = json!({
+            "id": "a", "model": "m", "model_version": "1", "occurred": "2021-01-01", "prediction": "no",
+            "explanation_ref": "x",
+        });
+        let records = json!([
+            {"content": "why"},
+            {"kind": "inference", "status": "error"},
+            {"id": "b", "consequence": "significant", "occurred": null},
+        ]);
+        ledger.add_all(&imported, &records);
+        ledger.erase("a", "why");
+        let rows = evidence(&ledger, "a", &["eu-ai-act", "gdpr", "pci-dss", "soc-2"]).await;
+        for (section, evidence) in &rows {
+            let expected = match section.as_str() {
+                "Article 12(1)" | "Article 12(2)(a)" | "Article 12(2)(c)" | "Article 13(3)(b)"
+                | "CC7.2" | "CC8.1, approval" => "As stated afterwards. ",
+                "Articles 5(1)(e) and 17" => "Records whose contents were erased",
+                // The call is complete, and the contents of the decision were erased early.
+                "Articles 19(1) and 26(6)" | "Requirement 10.5.1" => "Not evidenced for all. ",
+                _ => "Not evidenced. ",
+            };
+            assert!(evidence.starts_with(expected), "{section}: {evidence}");
+        }
+        let rows = evidence(&ledger, "b", &["eu-ai-act"]).await;
+        for section in ["Article 12(1)", "Article 13(3)(b)", "Article 86(1)"] {
+            let evidence = rows.get(section).unwrap();
+            assert!(
+                evidence.split(". ").next().unwrap().ends_with(": 1"),
+                "{evidence}"
+            );
+        }
+    });
+}
+
+#[test]
+fn a_period_counts_the_cases_that_a_stated_time_moves_out_of_it() {
+    with_ledger(async |ledger| {
+        ledger.add(json!({"id": "earlier", "model": "m"}));
+        ledger.advance(Duration::from_hours(48));
+        let records = json!([
+            {"id": "inside"},
+            {"id": "postdated", "occurred": "2100-01-01"},
+            {"id": "backdated", "occurred": "2001-01-01"},
+            {"id": "moved", "kind": "inference"},
+            {"id": "moved", "occurred": "2001-01-01"},
+        ]);
+        ledger.add_all(&json!({"model": "m"}), &records);
+        let replica = ledger.replica().await;
+        let (tables, snapshot) = (tables(&replica).await, replica.snapshot().unwrap());
+        let judge = Judge::load(&tables, &snapshot, ledger.folder())
+            .await
+            .unwrap();
+        let filter = CaseFilter {
+            since: Some("2025-05-15".to_owned()),
+            ..CaseFilter::default()
+        };
+        let tally = filter.backdated(&ledger.client, &tables, &judge).await;
+        let warning = backdated::warning(&tally.unwrap()).unwrap();
+        assert_contains(&warning, ": 2, of which 2 with a violation");
+    });
+}
