@@ -26,8 +26,9 @@ pub(crate) enum Command {
 
 /// Record the approval of a model version, with its mandate.
 ///
-/// The mandate is validated first, and is permanent. Use the approver's own token: an approval by
-/// the actor that makes the decisions counts as a violation.
+/// The mandate is validated first, and is permanent. It covers the decisions that occur from now
+/// on. Use the approver's own token: an approval by the actor that makes the decisions counts as a
+/// violation.
 #[derive(Args)]
 #[command(after_help = "\
 Example:
@@ -91,7 +92,8 @@ impl JudgeArgs {
         timeline: &Story,
         (mut fields, text): (Value, String),
     ) -> (Value, String) {
-        if !self.judge && self.approvers.is_empty() && !timeline.approvals().has_mandate() {
+        let is_requested = self.judge || !self.approvers.is_empty();
+        if timeline.is_register() || !(is_requested || timeline.approvals().has_mandate()) {
             return (fields, text);
         }
         let judgement = timeline.judge(&self.approvers);

@@ -41,7 +41,7 @@ const LAYOUT_1_SOURCES: [(&str, &str); 11] = [
     ("../ledger/schemas/json/inference-1.json", "8a9031481086"),
     ("records/src/lifecycle.rs", "d83c4249aa4b"),
     ("records/src/mandate", "e102ba351f7c"),
-    ("records/src/timeline", "3dfb5cf0a511"),
+    ("records/src/timeline", "45be9721ff00"),
     ("records/src/view.rs", "e334a3b0240a"),
     ("report/src/cases.rs", "f617ca37f68d"),
     ("report/src/judge.rs", "801b423b0d2a"),
@@ -103,6 +103,8 @@ fn a_yes_that_rests_on_stated_times_is_not_passed_on_in_silence() {
     let counted = format!("{} as stated afterwards", stated.len());
     assert!(older.report.caveats[0].contains(&counted), "{older:?}");
     assert_eq!(older.outdated.as_ref(), older.report.caveats.first());
+    let (_, judgements) = &older.statements[1];
+    assert!(judgements.reasons[0].contains(&counted), "{judgements:?}");
     assert_eq!(newer.outdated, None);
     assert!(newer.governed.unwrap().contains(&counted));
 

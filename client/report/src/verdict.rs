@@ -351,8 +351,8 @@ fn statements(
     tests: &Tests,
 ) -> Vec<(String, Judgement)> {
     let mut answer = format!("they give: Governed? {}", selection.governed());
-    if current.governed() != selection.governed() {
-        answer = format!("{answer} by older rules, but today: {}", current.governed());
+    if outdated(selection, current).is_some() {
+        answer = format!("{answer} by older rules; by today's: {}", tally(current));
     } else if let stated @ 1.. = current.count(Rating::AsStated) {
         answer = format!(
             "{answer}; as stated afterwards: {}",

@@ -4,7 +4,6 @@
 use askama::Template;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{EvidenceError, EvidenceFile};
 use candor_report::timeline_html;
@@ -75,10 +74,7 @@ impl Story {
     /// # Errors
     /// [`PageError::Template`].
     pub fn page_with(&self, evidence: &EvidenceFile) -> Result<String, PageError> {
-        let name = match &self.trail.subject {
-            Subject::Decision(id) => format!("decision {id}"),
-            other => other.to_string(),
-        };
+        let name = self.title();
         let checkpoint = self.trail.checkpoint.as_ref();
         let letters = name.chars().map(|char| {
             if char.is_ascii_alphanumeric() {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use candor_ledger::entry::Subject;
+use candor_ledger::entry::{Subject, tenant};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::timeline::Timeline;
@@ -44,6 +44,20 @@ impl Story {
         self.timeline().chapters()
     }
 
+    /// Returns whether this is the timeline of the tenant's register, which is no case.
+    pub fn is_register(&self) -> bool {
+        let entries = &self.trail.entries;
+        !entries.is_empty() && entries.iter().all(|one| tenant::is_register(&one.entry))
+    }
+
+    pub(crate) fn title(&self) -> String {
+        match &self.trail.subject {
+            _ if self.is_register() => "the tenant's register".to_owned(),
+            Subject::Decision(id) => format!("decision {id}"),
+            other => other.to_string(),
+        }
+    }
+
     pub(crate) fn timeline(&self) -> Timeline<'_> {
         let mut timeline = Timeline::default();
         timeline.entries = self.trail.entries.iter().map(|one| &one.entry).collect();
@@ -70,11 +84,7 @@ impl Story {
 
 impl fmt::Display for Story {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let subject = match &self.trail.subject {
-            Subject::Decision(id) => format!("decision {id}"),
-            other => other.to_string(),
-        };
-        writeln!(f, "Timeline of {}", escaped(&subject))?;
+        writeln!(f, "Timeline of {}", escaped(&self.title()))?;
         for Chapter { heading, steps } in self.chapters() {
             writeln!(f, "\n{heading}")?;
             for step in steps {

@@ -233,17 +233,15 @@ impl Timeline<'_> {
                 label.map_or_else(|| name.replace('_', " "), |(_, label)| (*label).to_owned());
             (name, format_value(value))
         };
-        let mut details = Vec::new();
+        let (mut details, mut persons) = (Vec::new(), item.persons());
         for (name, value) in members {
             match name {
-                "person" | tenant::PERSONS_FIELD if self.revision != Revision::V1 => {
-                    let several = value.as_array();
-                    let persons = several.unwrap_or_else(|| std::slice::from_ref(value));
-                    details.extend(persons.iter().map(describe_person));
-                }
+                // They are listed together, at the place of the first.
+                "person" if self.revision != Revision::V1 => details.append(&mut persons),
                 _ => details.push(labelled((name, value))),
             }
         }
+        details.append(&mut persons);
         for (role, content) in record.content.iter().filter(|(role, _)| *role != KEY_ROLE) {
             let read = self.contents.get(&(entry.seq, role.as_str()));
             match (self.erased(&content.digest), read) {
@@ -391,8 +389,17 @@ impl RecordEntry<'_> {
     }
 
     fn shows(&self, field: &str) -> bool {
-        !HIDDEN_FIELDS.contains(&field)
-            && (self.revision == Revision::V1 || field != tenant::KEY_FIELD)
+        let is_internal = [tenant::KEY_FIELD, tenant::PERSONS_FIELD].contains(&field);
+        !HIDDEN_FIELDS.contains(&field) && (self.revision == Revision::V1 || !is_internal)
+    }
+
+    fn persons(&self) -> Vec<(String, String)> {
+        let fields = ["person", tenant::PERSONS_FIELD].map(|name| self.checked()?.field(name));
+        let persons = fields.into_iter().flatten().flat_map(|value| {
+            let several = value.as_array();
+            several.unwrap_or_else(|| std::slice::from_ref(value))
+        });
+        persons.map(describe_person).collect()
     }
 
     /// Returns how the record was captured, and any time that differs from the step's.

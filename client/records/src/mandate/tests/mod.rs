@@ -281,8 +281,8 @@ fn a_timeline_says_how_each_record_was_captured_and_whom_it_concerns() {
     let of_this_test = ["at: ", "by: ", "kind: "];
     let details = details.filter(|line| !of_this_test.iter().any(|it| line.starts_with(it)));
     let expected = [
-        &format!("person concerned (pseudonym): {pseudonym}"),
         "person concerned (recorded in clear text): kim@example.org",
+        &format!("person concerned (pseudonym): {pseudonym}"),
         "captured: imported later by gw",
         "recorded late: 2026-04-01T00:00:00Z",
     ];
