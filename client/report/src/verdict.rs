@@ -8,6 +8,7 @@ use candor_ledger::index::is_indexed;
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
+use candor_ledger::verify::clock::check_dates;
 use candor_ledger::verify::known_trees::for_outcome;
 use candor_ledger::verify::{
     CheckpointVerdict, Fault, Finding, Judgement, NOT_AUDITED, Outcome, Report, Tests, Verdict,
@@ -88,7 +89,7 @@ pub fn verify(
     let shown = entries.as_ref().ok().map(|entries| &entries.by_seq);
     let needed = shown.and_then(|shown| shown.last_key_value()?.0.size_including());
     let (note, needed) = (bundle.note.as_bytes(), needed.unwrap_or(TreeSize(1)));
-    let signed = verify_checkpoint(note, &changes, &proofs, needed, policy, options);
+    let mut signed = verify_checkpoint(note, &changes, &proofs, needed, policy, options);
     let mut findings = [&*signed.findings, &expected.index.replay_findings].concat();
 
     let selection = entries.as_ref().map_err(Clone::clone);
@@ -111,6 +112,10 @@ pub fn verify(
     }
     let trusted = signed.checkpoint.is_some();
     let intact = intact(&findings, trusted);
+    let own = shown.into_iter().flat_map(|shown| shown.values());
+    let own = own.filter(|entry| entry.tenant == bundle.tenant);
+    let (outside, dates) = (&mut signed.outside, own.map(|it| (it.seq, it.time)));
+    check_dates((outside, policy), &signed.note, dates, &mut findings);
     let other_questions = selection.as_ref().map(|it| unmet(it, expected));
     findings.extend(other_questions.unwrap_or_default());
     let vouched = vouched(bundle, &signed, expected);

@@ -12,10 +12,10 @@ use candor_verify::entry::{Body, Entry, reserved};
 use candor_verify::head::Head;
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::note::Note;
-use candor_verify::policy::{GENESIS_SIZE, VerifiedHead, WitnessCosignature};
-use candor_verify::text::parse_base64;
+use candor_verify::policy::{GENESIS_SIZE, Policy, VerifiedHead, WitnessCosignature};
 use candor_verify::time::Micros;
 use candor_verify::tree::NodeHash;
+use candor_verify::verify::clock::{self, ClockCheck, Dated};
 use candor_verify::verify::known_trees::{
     drop_unwitnessed_caveat, not_cosigned, not_witnessed, read_head, rewritten,
 };
@@ -64,6 +64,11 @@ pub(super) struct Outside {
     /// See [`Replay::allow_unwitnessed`].
     tail_ms: Option<u64>,
     founded: Option<Micros>,
+    clock: ClockCheck,
+    /// The oldest seal that nobody outside has seen so far.
+    unseen: Option<Dated>,
+    /// See [`Replay::ignore_clock`].
+    ignores_clock: bool,
 }
 
 #[derive(Debug)]
@@ -94,6 +99,22 @@ impl Outside {
     fn recent_at(&self, size: TreeSize) -> Option<&RecentSeal> {
         let at = self.recent.binary_search_by_key(&size, |seal| seal.size);
         self.recent.get(at.ok()?)
+    }
+
+    /// Compares the ledger's clock with the statements about `size` entries that were just added.
+    /// `time` is that of the last of these entries.
+    fn check_clock(&mut self, policy: &Policy, size: TreeSize, time: Option<Micros>) {
+        if let Some(last) = size.last().zip(time) {
+            self.clock.compare(policy, &self.seen, last);
+        }
+        if let Some(unseen) = self.unseen
+            && self.clock.measure(policy, &self.seen, unseen)
+        {
+            let next = self.recent.partition_point(|seal| seal.size <= size);
+            let next = self.recent.get(next);
+            self.unseen = next.and_then(|seal| Some((seal.size.last()?, seal.time)));
+        }
+        self.seen.compact();
     }
 }
 
@@ -155,6 +176,12 @@ impl Replay<'_> {
         self.outside.tail_ms = Some(millis);
     }
 
+    /// Reports no finding if outside evidence contradicts the ledger's clock. Such a finding is
+    /// permanent, and must not prevent a restore or the recomputation of an index.
+    pub fn ignore_clock(&mut self) {
+        self.outside.ignores_clock = true;
+    }
+
     /// Adds a root to compare with, unless the replay has passed its size.
     pub(super) fn know(&mut self, tree: Head, source: &str, authority: Authority) {
         if tree.size <= self.size() {
@@ -187,6 +214,8 @@ impl Replay<'_> {
                 Authority::Witnesses(cosignatures) => seen.add_head(size, cosignatures),
                 Authority::Timestamp(timestamp) => seen.add_timestamp(size, timestamp),
             }
+            let time = self.log.as_ref().map(|log| log.time);
+            self.outside.check_clock(self.policy, size, time);
         }
     }
 
@@ -198,6 +227,9 @@ impl Replay<'_> {
         if !is_housekeeping(entry) {
             outside.require(size);
         }
+        if let Body::Seal(_) = entry.body {
+            outside.unseen.get_or_insert((entry.seq, entry.time));
+        }
         if !outside.has_witnesses {
             return;
         }
@@ -208,6 +240,8 @@ impl Replay<'_> {
             let (root, time) = (self.tree.root(), entry.time);
             outside.recent.push_back(RecentSeal { size, root, time });
         } else if let Some(head) = self.stored_head(entry) {
+            let clock = &mut self.outside.clock;
+            clock.push_stored(self.policy, (entry.seq, entry.time), &head);
             self.compare_stored(entry.seq, &head);
         }
     }
@@ -246,6 +280,10 @@ impl Replay<'_> {
                 ));
             }
         }
+        let contradictions = std::mem::take(&mut self.outside.clock).finish(&mut report);
+        if !self.outside.ignores_clock {
+            clock::add_new(&mut self.findings, contradictions);
+        }
         let (silences, caveat) = self.outside.silences.finish();
         self.caveats.extend(caveat);
         (report.silences, report.founded) = (silences, self.outside.founded);
@@ -260,17 +298,9 @@ impl Replay<'_> {
         seal.is_some_and(|seal| newest.sealed <= seal.time.plus_millis(tail_ms))
     }
 
-    /// Returns the head in a `candor.head` record, if a witness in the policy cosigned it. Any other
-    /// content is ignored: the record is permanent, and must not fail every later audit.
     fn stored_head(&self, entry: &Entry) -> Option<VerifiedHead> {
-        let (Body::RecordAdd(add), Some(reserved::HEAD)) = (&entry.body, reserved::kind_of(entry))
-        else {
-            return None;
-        };
-        let note = parse_base64(add.record.get("note")?.as_str()?)?;
-        let head = read_head("", &note, self.policy).ok()?;
-        let is_ours = self.log.as_ref()?.origin == head.head.origin;
-        (is_ours && !head.cosignatures.is_empty()).then_some(head)
+        let stored = clock::stored_head(entry, self.policy)?;
+        (self.log.as_ref()?.origin == stored.head.origin).then_some(stored)
     }
 
     fn compare_stored(&mut self, seq: Seq, stored: &VerifiedHead) {
@@ -286,8 +316,9 @@ impl Replay<'_> {
     }
 
     fn add_cosignatures(&mut self, verified: &VerifiedHead) {
-        let seen = &mut self.outside.seen;
-        seen.add_head(verified.head.size, &verified.cosignatures);
-        seen.compact();
+        let (outside, size) = (&mut self.outside, verified.head.size);
+        outside.seen.add_head(size, &verified.cosignatures);
+        let time = outside.recent_at(size).map(|seal| seal.time);
+        outside.check_clock(self.policy, size, time);
     }
 }

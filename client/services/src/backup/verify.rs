@@ -221,6 +221,7 @@ impl<'a> BackupAudit<'a> {
             let label = format!("the checkpoint of size {size}");
             self.replay.push_beyond(&label, &note);
         }
+        self.replay.ignore_clock();
         require_proved(self.replay.finish())
     }
 }

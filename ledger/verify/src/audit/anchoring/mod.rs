@@ -22,10 +22,13 @@ pub use crate::audit::evidence::{
 };
 #[doc(hidden)]
 pub use report::Observations;
-pub use report::{Attested, OutsideReport};
+pub use report::{Attested, ClockGap, OutsideReport};
 pub use silence::Silence;
 #[doc(hidden)]
 pub use silence::Silences;
+
+/// The difference between the ledger's clock and an outsider's that is not held against the ledger.
+pub const CLOCK_TOLERANCE_MS: u64 = 300_000;
 
 /// The auditor's inputs besides the policy.
 #[derive(Clone, Debug, Default)]

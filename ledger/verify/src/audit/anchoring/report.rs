@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::{Silence, VerifiedTimestamp};
 use crate::format::escape::escaped;
-use crate::format::ids::TreeSize;
+use crate::format::ids::{Seq, TreeSize};
 use crate::format::time::Micros;
 use crate::trust::policy::{GENESIS_SIZE, Policy, WitnessCosignature};
 
@@ -22,6 +22,28 @@ pub struct Attested {
     pub size: TreeSize,
     /// The time of the statement by the source's own clock, if it gives one.
     pub time: Option<Micros>,
+}
+
+/// The time between an entry's date and the first outside statement that covers it. Within it, the
+/// date is the operator's word.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClockGap {
+    /// The entry.
+    pub seq: Seq,
+    /// Its time by the ledger's clock.
+    pub dated: Micros,
+    /// The witnesses or the authority that saw it first.
+    pub source: String,
+    /// The time at which they did.
+    pub seen: Micros,
+}
+
+impl ClockGap {
+    /// The length in milliseconds.
+    pub fn millis(&self) -> u64 {
+        self.seen.as_millis().saturating_sub(self.dated.as_millis())
+    }
 }
 
 /// The outside evidence behind a verdict.
@@ -45,6 +67,13 @@ pub struct OutsideReport {
     pub known: Vec<Attested>,
     /// The earliest time at which the needed entries, or else as many as possible, provably existed.
     pub no_later_than: Option<Attested>,
+    /// The latest time at which enough witnesses knew no newer ledger. Unlike the ledger's own times,
+    /// the operator cannot move it forward alone.
+    pub confirmed: Option<Attested>,
+    /// The longest gap above [`super::CLOCK_TOLERANCE_MS`] among the entries of the verdict.
+    pub clock_gap: Option<ClockGap>,
+    /// Doubts about the ledger's clock that the evidence does not settle.
+    pub clock_warnings: Vec<String>,
     /// The time of the genesis entry by the ledger's clock, in a full audit.
     pub founded: Option<Micros>,
     /// The periods without a seal; at most the 1,000 longest.
@@ -53,11 +82,12 @@ pub struct OutsideReport {
     pub caveats: Vec<String>,
     /// Whether tampering was found. Nothing above is reported then.
     pub refuted: bool,
+    pub(crate) seen: Observations,
 }
 
 /// Verified statements about one history, from which a report is made.
 #[doc(hidden)]
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
     cosignatures: Vec<Attested>,
     timestamps: Vec<Attested>,
@@ -140,14 +170,50 @@ impl Observations {
             timestamps: self.timestamps.clone(),
             known: self.known.clone(),
             no_later_than: bounds.min_by_key(|one| (Reverse(one.size.min(needed)), one.time)),
+            confirmed: witnessed.and_then(|size| self.confirmed_at(policy, size.min(needed))),
+            seen: self.clone(),
             ..OutsideReport::default()
         }
+    }
+
+    pub(crate) fn cosignatures(&self) -> &[Attested] {
+        &self.cosignatures
+    }
+
+    pub(crate) fn timestamps(&self) -> &[Attested] {
+        &self.timestamps
+    }
+
+    /// Returns the source and the time of the earliest statement that covers an entry.
+    pub(crate) fn first_seen(&self, policy: &Policy, seq: Seq) -> Option<(String, Micros)> {
+        let stamps = self.timestamps.iter().filter(|it| it.size.covers(seq));
+        let stamped = stamps.map(|it| (format!("time-stamp authority {}", it.name), it.time));
+        let cosigned = self.cosigned_at(policy, seq.size_including()?);
+        let statements = stamped.chain(cosigned.map(|it| (it.name, it.time)));
+        let timed = statements.filter_map(|(source, time)| Some((source, time?)));
+        timed.min_by_key(|(_, time)| *time)
+    }
+
+    /// Returns the latest time since which enough witnesses have cosigned `size` entries. One
+    /// witness with a wrong clock cannot raise it, unless the policy trusts that witness alone.
+    fn confirmed_at(&self, policy: &Policy, size: TreeSize) -> Option<Attested> {
+        let covering = self.cosignatures.iter().filter(|one| one.size >= size);
+        let mut timed: Vec<_> = covering.filter(|one| one.time.is_some()).collect();
+        timed.sort_by_key(|one| Reverse(one.time));
+        let mut signers = BTreeSet::new();
+        let last = timed.into_iter().find(|one| {
+            signers.insert(one.name.clone());
+            policy.is_witnessed_by(&signers)
+        })?;
+        let (name, time) = (Vec::from_iter(signers).join(", "), last.time);
+        Some(Attested { name, size, time })
     }
 
     /// Returns the earliest time by which enough witnesses had cosigned `size` entries. One
     /// witness with a wrong clock cannot lower it, unless the policy trusts that witness alone.
     fn cosigned_at(&self, policy: &Policy, size: TreeSize) -> Option<Attested> {
-        let times: BTreeSet<_> = self.cosignatures.iter().filter_map(|c| c.time).collect();
+        let covering = self.cosignatures.iter().filter(|one| one.size >= size);
+        let times: BTreeSet<_> = covering.filter_map(|one| one.time).collect();
         times.into_iter().find_map(|time| {
             let signers = self.signers(size, Some(time));
             policy.is_witnessed_by(&signers).then(|| Attested {

@@ -4,11 +4,13 @@ use super::file::IndexEvidence;
 use super::listing::Listing;
 use super::name::{By, Name};
 use crate::audit::anchoring::{AuditOptions, OutsideReport};
+use crate::audit::verify::clock::{Dated, check_dates};
 use crate::audit::verify::known_trees::for_outcome;
 use crate::audit::verify::{
     Fault, Finding, Judgement, NOT_AUDITED, NoteReport, Outcome, Report, Tests, Verdict,
     mismatches, quoted, verify_checkpoint,
 };
+use crate::entry::Entry;
 use crate::format::escape::escaped;
 use crate::format::ids::{Seq, TreeSize};
 use crate::format::time::Micros;
@@ -94,9 +96,11 @@ pub fn verify_index_evidence(
         .and_then(|last| last.index.size_including());
     let needed = last.unwrap_or(TreeSize(1));
     let (note, changes) = (file.note.as_bytes(), &file.changes);
-    let signed = verify_checkpoint(note, changes, &file.outside, needed, policy, options);
+    let mut signed = verify_checkpoint(note, changes, &file.outside, needed, policy, options);
     let mut findings = signed.findings;
     let listing = list(file).map_err(|finding| findings.push(*finding)).ok();
+    let outside = (&mut signed.outside, policy);
+    check_dates(outside, &signed.note, dates(file), &mut findings);
     findings.extend_from_slice(&expected.replay_findings);
     let until = listing.as_ref().and_then(|listing| listing.until);
     findings.extend(unmet_expectations(file, expected, listing.as_ref()));
@@ -162,6 +166,14 @@ pub fn verify_index_evidence(
         to: file.to,
         until,
     }
+}
+
+/// Returns the dates of the tenant's own entries in the file.
+fn dates(file: &IndexEvidence) -> impl Iterator<Item = Dated> {
+    let entries = file.entries.iter();
+    let entries = entries.filter_map(|it| Entry::parse(it.line.as_bytes()).ok());
+    let own = entries.filter(|entry| entry.tenant == file.tenant);
+    own.map(|entry| (entry.seq, entry.time))
 }
 
 /// Checks the proofs even under a checkpoint that the policy rejects, so that tampering is named.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::notes::{CheckedNote, escape_message};
-use super::{Fault, Finding, Judgement, NoteReport, Outcome, Verdict};
+use super::{Fault, Finding, Judgement, NoteReport, Outcome, Verdict, clock};
 use crate::audit::anchoring::{
     AuditOptions, LinkedHead, LinkedTimestamp, Observations, OutsideProofs, OutsideReport,
     TimestampError,
@@ -77,6 +77,10 @@ impl<'p> History<'p> {
         if self.head.shared_with(GENESIS_SIZE, &leaf, path).is_ok() {
             self.add_root(GENESIS_SIZE, leaf);
         }
+    }
+
+    pub(crate) fn observations(&self) -> &Observations {
+        &self.observations
     }
 
     /// Whether another checkpoint is proved to belong to this history.
@@ -212,6 +216,11 @@ impl<'p> History<'p> {
             (Ok(timestamp), Ok(tree)) => {
                 if let Some(covered) = self.link(place, &tree, &linked.path) {
                     self.observations.add_timestamp(covered, &timestamp);
+                    let sealed = Checkpoint::parse(&text).ok().map(|it| it.sealed);
+                    let source = format!("time-stamp authority {}", timestamp.authority);
+                    let seal = tree.size.last().zip(sealed);
+                    let ahead = seal.and_then(|it| clock::ahead(it, &source, timestamp.time));
+                    clock::add_new(&mut self.findings, ahead);
                 }
             }
         }

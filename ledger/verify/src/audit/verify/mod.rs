@@ -6,8 +6,8 @@
 //!
 //! Each step has its own module: checkpoints are checked against the policy (`notes`), entries
 //! against their checkpoint and the format (`entries`), entries against each other (`lifecycle`),
-//! the newest checkpoint against what is known outside the operator (`known_trees`), and claims against
-//! all of these (`claims`).
+//! the newest checkpoint against what is known outside the operator (`known_trees`), dates against
+//! outsiders' clocks (`clock`), and claims against all of these (`claims`).
 //!
 //! Verification cannot prove that an output was correct, that a caller reported its model
 //! truthfully, that the named actor made the request, or that every event was recorded.
@@ -20,6 +20,8 @@ use crate::trust::policy::Policy;
 
 mod checkpoint;
 mod claims;
+#[doc(hidden)]
+pub mod clock;
 #[doc(hidden)]
 pub mod entries;
 #[doc(hidden)]
@@ -97,10 +99,16 @@ fn verify(
     let matches_request = findings.is_empty();
     let check = |place: &str, note: &[u8], found: &mut _| audit.members.check(place, note, found);
     let mut notes = notes::check_notes(evidence, check, &mut findings);
-    let outside = audit.judge_evidence(evidence, newest, &mut notes, &mut findings);
+    let mut outside = audit.judge_evidence(evidence, newest, &mut notes, &mut findings);
     let entries = entries::check_entries(evidence, &notes, &mut findings);
     entries::check_values(evidence, &entries, &mut findings);
     lifecycle::check_order(&entries, &mut findings);
+    let at = evidence.notes.iter().position(|note| note == newest);
+    if let Some(newest) = at.and_then(|at| notes.get(at)) {
+        let own = entries.iter().filter(|checked| checked.about_subject);
+        let dates = own.filter_map(|checked| Some((checked.seq(), checked.entry.as_ref()?.time)));
+        clock::check_dates((&mut outside, policy), &newest.report, dates, &mut findings);
+    }
     let judge = claims::Judge::new(evidence, &notes, &entries, &findings, matches_request);
     let claims: Vec<ClaimReport> = evidence.claims.iter().map(|c| judge.judge(c)).collect();
     let tests = judge.tests(&claims);

@@ -7,7 +7,7 @@ use crate::audit::export::{CHECKPOINT_FILE, Export};
 use crate::audit::receipt::Receipt;
 use crate::audit::verify::known_trees::for_outcome;
 use crate::audit::verify::{
-    Fault, Finding, Judgement, NOT_AUDITED, Outcome, Tests, Verdict, mismatches, quoted,
+    Fault, Finding, Judgement, NOT_AUDITED, Outcome, Tests, Verdict, clock, mismatches, quoted,
 };
 use crate::entry::Body;
 use crate::format::ids::{Seq, TreeSize};
@@ -92,6 +92,13 @@ impl ExportCheck<'_> {
             let (silences, caveat) = self.silences.finish();
             outside.silences = silences;
             self.caveats.extend(caveat);
+            let mut clock = std::mem::take(&mut self.clock);
+            if let Some(signed) = &checkpoint.checkpoint
+                && let Some(seal) = signed.size.last()
+            {
+                clock.push(self.policy, &outside.seen, (seal, signed.sealed));
+            }
+            clock::add_new(&mut self.findings, clock.finish(&mut outside));
         }
         outside
     }

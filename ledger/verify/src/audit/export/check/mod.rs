@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use super::{Export, GENESIS_FILE, parse_hidden};
 use crate::audit::anchoring::{AuditOptions, OutsideProofs, Silences};
 use crate::audit::receipt::Receipt;
+use crate::audit::verify::clock::{ClockCheck, stored_head};
 use crate::audit::verify::entries::{
     attestation_problem, fingerprint_problem, seal_problem, unreadable,
 };
@@ -130,6 +131,7 @@ pub struct ExportCheck<'p> {
     /// it.
     roots: BTreeMap<TreeSize, Option<NodeHash>>,
     silences: Silences,
+    clock: ClockCheck,
     export: Export,
     note: Vec<u8>,
     checkpoint: Option<CheckedNote>,
@@ -175,6 +177,7 @@ impl<'p> ExportCheck<'p> {
             audit: None,
             roots: policy.pins().iter().map(|pin| (pin.size, None)).collect(),
             silences: Silences::default(),
+            clock: ClockCheck::default(),
             export,
             note: Vec::new(),
             checkpoint: None,
@@ -330,6 +333,7 @@ impl<'p> ExportCheck<'p> {
         self.check_against_previous(entry);
         self.check_lifecycle(entry);
         self.silences.push(entry);
+        self.check_date(entry);
         let checkpoint = self.checkpoint.as_ref();
         let own = fingerprint_problem(entry)
             .or_else(|| attestation_problem(entry, checkpoint?.signed_origin()?))
@@ -342,6 +346,16 @@ impl<'p> ExportCheck<'p> {
         self.time = Some(entry.time);
         self.before = Some(ChainHash::of(line));
         self.push_leaf(leaf_hash(line));
+    }
+
+    fn check_date(&mut self, entry: &Entry) {
+        let dated = (entry.seq, entry.time);
+        if let Some(history) = self.audit.as_ref().and_then(|it| it.history.as_ref()) {
+            self.clock.push(self.policy, history.observations(), dated);
+        }
+        if let Some(stored) = stored_head(entry, self.policy) {
+            self.clock.push_stored(self.policy, dated, &stored);
+        }
     }
 
     /// Checks that an entry belongs to the export's tenant or to the log itself.
