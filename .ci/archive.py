@@ -232,7 +232,7 @@ def change_an_object(s3: Any, key: str) -> None:
     forged = gzip.decompress(intact).replace(b'"declined"', b'"approved"', 1)
     put = {"Bucket": "archive", "Key": key, "ChecksumAlgorithm": "SHA256"}
     s3.put_object(Body=gzip.compress(forged, 1), **put)
-    report = candor(f"audit ledger cold --trust policy --archive {BUCKET}", 1)
+    report = candor(f"audit ledger cold --verbose --trust policy --archive {BUCKET}", 1)
     check(key in report, "the audit names a changed object")
     with node("cold", BUCKET):
         error = candor("record show loan-1500 --timeout 10s", 3)

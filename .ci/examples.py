@@ -33,7 +33,7 @@ VOLATILE = [
     (r"\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|\+00:00)?)?", "<time>"),
     (r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", "<id>"),
     (r"(?<!\d\.)\b[0-9a-f]{8,}\b", "<id>"),
-    (r"[A-Za-z0-9+/]{40,}=*", "<base64>"),
+    (r"[A-Za-z0-9+/]{40,}=*|(?<=`)[A-Za-z0-9+/]{12}\.\.(?=`)", "<base64>"),
     (r"\b\d[\d,.]* ?(µs|ms|s|min)\b|(?<=latency in milliseconds: )\d+", "<duration>"),
     (r"\b\d[\d,]*(?= rows per second)", "<rate>"),
     # The cluster adds seals and access events at its own pace, which shifts positions and sizes.
@@ -41,7 +41,7 @@ VOLATILE = [
     (r"\b(checkpoint of|sent|replayed +|included +|disclosed +all) ?\d+ entries", r"\1 <size>"),
     (r"\b\d+ applied, \d+ sealed", "<size>"),
     # Any two nodes may have cosigned, or all three.
-    (r"\bnodes \d, \d(, \d)?\b|\b[23] nodes(?= and \d+ outside witnesses cosigned)", "<majority>"),
+    (r"\bnodes \d, \d(, \d)?\b|\b[23] nodes(?=( and \d+ outside \w+)? cosigned)", "<majority>"),
 ]
 
 

@@ -39,7 +39,7 @@ pub enum Command {
     Watch(Box<watch::WatchArgs>),
 }
 
-/// Verify an evidence file and report a verdict for each claim in it.
+/// Verify an evidence file, a complete answer or a report.
 ///
 /// An evidence file contains ledger entries, their inclusion proofs, a signed checkpoint and a list
 /// of claims. This command verifies the three log signatures and the policy's quorum on each
@@ -51,7 +51,8 @@ pub enum Command {
 /// page's text follows from the entries.
 ///
 /// Pass --tenant, --subject and --origin to reject evidence that is authentic but about something
-/// other than what you requested.
+/// other than what you requested. Without them the file chooses the question, and the verdict
+/// warns of that.
 #[derive(Debug, clap::Args)]
 #[command(after_long_help = EXIT_STATUS)]
 pub struct VerifyArgs {
@@ -89,7 +90,25 @@ pub struct VerifyArgs {
     pub(crate) require: Option<Requirement>,
 
     #[command(flatten)]
+    pub(crate) verdict: VerdictArgs,
+
+    #[command(flatten)]
     pub(crate) index: Box<IndexArgs>,
+}
+
+/// Options that apply to the verdict on any file.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub(crate) struct VerdictArgs {
+    /// Reject a file that is older than this, such as `1h` or `7d`, or is dated in the future.
+    ///
+    /// If witnesses of your policy cosigned the file, its age counts from their time or the
+    /// ledger's, whichever is earlier. Otherwise it is the operator's word.
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    pub(crate) max_age: Option<Duration>,
+
+    /// Print every check, key, finding and limit, instead of at most eight lines.
+    #[arg(long, short = 'v')]
+    pub(crate) verbose: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -146,6 +165,9 @@ pub struct ExportArgs {
     /// Require a property in addition to what the export states.
     #[arg(long, value_enum)]
     pub(crate) require: Option<Requirement>,
+
+    #[command(flatten)]
+    pub(crate) verdict: VerdictArgs,
 }
 
 /// Verify an entire ledger by replaying it from a directory or a running node.
@@ -168,6 +190,7 @@ pub struct ExportArgs {
 /// Memory use grows with the number of subjects, not with the number of entries.
 #[derive(Debug, clap::Args)]
 #[command(after_long_help = EXIT_STATUS)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub struct LedgerArgs {
     /// A node's data directory, its `ledger` directory, or the URL of its client or HTTP port.
     #[arg(value_name = "DIR|URL")]
@@ -200,6 +223,10 @@ pub struct LedgerArgs {
     /// or `2h`. An active log signs at least one checkpoint per minute.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) max_age: Option<Duration>,
+
+    /// Print every check, key, finding and limit, instead of at most eight lines.
+    #[arg(long, short = 'v')]
+    pub(crate) verbose: bool,
 
     /// Use only the reference parser and rules, without fast paths or compact tables.
     ///
@@ -326,7 +353,8 @@ Exit status:
   2  usage error
   3  could not check: the input is unreadable, unsupported or insufficient
   4  policy not met: no tampering was found, but the keys, the quorum, the witnesses, --since,
-     --tenant, --subject, --origin or --require do not match
+     --tenant, --subject, --origin, --require or --max-age do not match, or outside evidence
+     contradicts the ledger's clock
 
 Each verdict is `proved`, `refuted` or `not proved`. Anything that could not be checked is
 never reported as `proved`.";

@@ -4,11 +4,12 @@ use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::Judgement;
 use candor_records::mandate::{Answer, Rating};
+use candor_report::summary::{self, Age};
 use candor_report::{Bundle, CaseSummary, Expected, Verification, verify};
 use serde_json::{Value, json};
 
 use crate::args::{Output, Requirement, VerifyArgs};
-use crate::read::{self, ReadError};
+use crate::read::ReadError;
 use crate::records::{Checked, Records};
 use crate::report::{self, TextReport};
 use crate::trust::TrustSummary;
@@ -32,7 +33,11 @@ pub(crate) fn run(
     subject.map_err(|problem| ReadError::new("--subject".as_ref(), problem))?;
     complete::replay(args, &bundle.note, policy, &mut expected.index)?;
     let options = saved_heads::options(&args.since)?;
-    let verified = verify(page, &bundle, policy, &expected, &options).map_err(unreadable)?;
+    let mut verified = verify(page, &bundle, policy, &expected, &options).map_err(unreadable)?;
+    let report = &mut verified.report;
+    let age = Age::new(verified.as_of, &report.notes, &verified.outside);
+    args.verdict
+        .require_age(&age, &mut report.findings, &mut report.outcome);
 
     let mut records = Records::new(output);
     for entry in verified.cases.iter().flat_map(|case| &case.entries) {
@@ -40,14 +45,17 @@ pub(crate) fn run(
             records.add(entry.seq, checked);
         }
     }
-    read::print(&match output {
-        Output::Json => format!("{:#}\n", to_json(&verified, trust, &records)),
-        Output::Text => to_text(&verified, trust, &records),
-    });
-    Ok(verified.report.outcome.exit_code())
+    let asked = args
+        .index
+        .asked(args.subject.as_deref(), args.tenant.as_deref());
+    let mut summary = summary::of_report(&verified, &asked);
+    summary.warnings.extend(records.warnings());
+    let details = || details(&verified, trust, &records);
+    let json = || to_json(&verified, trust, &records);
+    Ok(args.verdict.print(&summary, output, details, json))
 }
 
-fn to_text(verified: &Verification, trust: &TrustSummary, records: &Records) -> String {
+fn details(verified: &Verification, trust: &TrustSummary, records: &Records) -> String {
     let (mut page, report) = (TextReport::default(), &verified.report);
     page.line("report", escaped(&report.subject));
     page.line("", &verified.id);
@@ -55,7 +63,7 @@ fn to_text(verified: &Verification, trust: &TrustSummary, records: &Records) -> 
         page.judgement("claim", statement, judgement);
     }
     for (at, item) in verified.not_proved.iter().enumerate() {
-        let label = if at == 0 { "not proved" } else { "" };
+        let label = if at == 0 { "limits" } else { "" };
         page.line(label, format_args!("- {item}"));
     }
     page.gap();
@@ -65,11 +73,10 @@ fn to_text(verified: &Verification, trust: &TrustSummary, records: &Records) -> 
     for note in &report.notes {
         page.note(note);
     }
-    page.tests(&report.tests);
+    page.tests(&report.tests, report.outcome);
     page.findings(&report.findings);
     page.text.push_str(&records.to_text());
     page.caveats(&report.caveats);
-    page.outcome(report.outcome);
     page.text
 }
 

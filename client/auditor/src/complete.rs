@@ -11,11 +11,12 @@ use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::replay::Replay;
 use candor_ledger::verify::Outcome;
+use candor_report::summary::{self, Age};
 use clap::{Args as _, FromArgMatches as _};
 use serde_json::{Value, json};
 
 use crate::args::{LedgerArgs, Output, VerifyArgs};
-use crate::read::{self, ReadError};
+use crate::read::ReadError;
 use crate::recompute::Recomputation;
 use crate::records::{Checked, Records};
 use crate::report::{self, TextReport};
@@ -37,12 +38,16 @@ pub(crate) fn run(
     expected.origin.clone_from(&args.origin);
     expected.tenant.clone_from(&args.tenant);
     replay(args, &file.note, policy, &mut expected)?;
-    let report = verify_index_evidence(
+    let mut report = verify_index_evidence(
         &file,
         policy,
         &expected,
         &saved_heads::options(&args.since)?,
     );
+    let verdict = &mut report.report;
+    let age = Age::new(report.until, &verdict.notes, &report.outside);
+    args.verdict
+        .require_age(&age, &mut verdict.findings, &mut verdict.outcome);
 
     let (mut records, mut matches) = (Records::new(output), Vec::new());
     let listed = report.matches.as_deref().unwrap_or_default();
@@ -57,11 +62,14 @@ pub(crate) fn run(
             matches.extend(is_match.then_some(entry));
         }
     }
-    read::print(&match output {
-        Output::Json => format!("{:#}\n", to_json(&report, &matches, trust, &records)),
-        Output::Text => to_text(&report, &matches, trust, &records),
-    });
-    Ok(report.report.outcome.exit_code())
+    let asked = args
+        .index
+        .asked(args.subject.as_deref(), args.tenant.as_deref());
+    let mut summary = summary::of_index(&report, &matches, &asked);
+    summary.warnings.extend(records.warnings());
+    let details = || details(&report, &matches, trust, &records);
+    let json = || to_json(&report, &matches, trust, &records);
+    Ok(args.verdict.print(&summary, output, details, json))
 }
 
 /// Returns the arguments of `candor-audit ledger SOURCE`, with its defaults.
@@ -114,6 +122,7 @@ pub(crate) fn replay(
         pinned.map_err(|error| ReadError::new(&source.trust.policy, error))?
     };
     let mut replay = Replay::new(&policy);
+    replay.ignore_clock();
     Recomputation::attach(&mut replay, false);
     let ((report, _), _) = ledger::audit_source(source, replay, &mut Records::new(Output::Text))?;
     if report.outcome == Outcome::Proved && report.origin == Some(origin) && report.size >= size {
@@ -123,14 +132,14 @@ pub(crate) fn replay(
     Ok(())
 }
 
-fn to_text(
+fn details(
     index: &IndexReport,
     matches: &[Entry],
     trust: &TrustSummary,
     records: &Records,
 ) -> String {
     let (mut page, report) = (TextReport::default(), &index.report);
-    page.judgement("answer", &index.statement, &report.tests.complete);
+    page.judgement("claim", &index.statement, &report.tests.complete);
     page.outside(&index.outside);
     page.line("log", escaped(&report.origin));
     page.trust(trust);
@@ -152,11 +161,10 @@ fn to_text(
             format_args!("and {more} more (use --output json to list all)"),
         );
     }
-    page.tests(&report.tests);
+    page.tests(&report.tests, report.outcome);
     page.findings(&report.findings);
     page.text.push_str(&records.to_text());
     page.caveats(&report.caveats);
-    page.outcome(report.outcome);
     page.text
 }
 

@@ -25,6 +25,7 @@ use crate::progress::Progress;
 use crate::read::{self, ReadError};
 use crate::report;
 use crate::saved_heads;
+use crate::summary;
 use crate::trust::TrustSummary;
 
 /// Large enough for 2,000 receipts.
@@ -39,6 +40,15 @@ pub(crate) struct CheckedExport {
     pub(crate) trust: TrustSummary,
 }
 
+impl CheckedExport {
+    /// Renders the verdict as text.
+    pub(crate) fn to_text(&self, args: &ExportArgs) -> String {
+        let summary = summary::of_export(&self.report, &self.outside, args);
+        let details = || report::export_details(&self.report, &self.outside, &self.id, &self.trust);
+        args.verdict.text(&summary, details)
+    }
+}
+
 pub(crate) fn run(args: &ExportArgs, output: Output) -> CommandResult {
     let CheckedExport {
         report,
@@ -46,14 +56,10 @@ pub(crate) fn run(args: &ExportArgs, output: Output) -> CommandResult {
         id,
         trust,
     } = check(args, &mut |_| ())?;
-    read::print(&match output {
-        Output::Json => format!(
-            "{:#}\n",
-            report::export_json(&report, &outside, &id, &trust)
-        ),
-        Output::Text => report::export_text(&report, &outside, &id, &trust),
-    });
-    Ok(report.outcome.exit_code())
+    let summary = summary::of_export(&report, &outside, args);
+    let details = || report::export_details(&report, &outside, &id, &trust);
+    let json = || report::export_json(&report, &outside, &id, &trust);
+    Ok(args.verdict.print(&summary, output, details, json))
 }
 
 /// Checks an export directory. `on_line` receives each line that is checked.
@@ -89,6 +95,9 @@ pub(crate) fn check(
     if args.require == Some(Requirement::Complete) {
         require_complete(&mut report);
     }
+    let age = summary::age_of_export(&report, &outside);
+    args.verdict
+        .require_age(&age, &mut report.findings, &mut report.outcome);
     Ok(CheckedExport {
         report,
         outside,

@@ -7,7 +7,9 @@ use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::index::{By, ExpectedIndex, Name};
 use candor_ledger::time::Micros;
+use candor_ledger::verify::quoted;
 use candor_records::privacy::{encode_name, pseudonym};
+use candor_report::summary::Asked;
 
 use crate::read::ReadError;
 
@@ -85,6 +87,32 @@ impl IndexArgs {
         let problem = "your flags ask for a complete answer, but this file is not from `candor \
              record find --evidence`; to check the subject of other evidence, pass --subject";
         Err(ReadError::new(file, problem))
+    }
+
+    /// Returns the auditor's question in the words that they typed.
+    pub(crate) fn asked(&self, subject: Option<&str>, tenant: Option<&str>) -> Asked {
+        let named = [
+            ("person", self.person.clone()),
+            (
+                "pseudonym",
+                self.pseudonym
+                    .filter(|_| self.person.is_none())
+                    .map(|it| it.to_string()),
+            ),
+            ("decision", self.decision.clone()),
+            ("result", self.fingerprint.map(|it| it.to_string())),
+            ("model", self.model.clone()),
+            ("version", self.model_version.clone()),
+            ("trace", self.trace.clone()),
+        ];
+        let named = named.into_iter();
+        let named = named.filter_map(|(kind, text)| Some(format!("{kind} {}", quoted(&text?))));
+        let mut asked = Asked::of_subject(subject, tenant);
+        let parts: Vec<_> = named.chain(asked.about.take()).collect();
+        asked.about = (!parts.is_empty()).then(|| parts.join(", "));
+        asked.until = self.until;
+        asked.flags = Some("--person, --decision or --subject");
+        asked
     }
 
     /// Returns the auditor's question, without origin and tenant. `subject` is that of --subject.

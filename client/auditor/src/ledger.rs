@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::entry::Params;
@@ -15,10 +15,11 @@ use candor_ledger::replay::{LedgerReport, Mode, ReadEntry, Replay};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
 use candor_ledger::verify::{Fault, Finding};
+use candor_report::summary::{Age, FUTURE_TOLERANCE_MS};
 
 use crate::CommandResult;
 use crate::archive::Archive;
-use crate::args::{LedgerArgs, Output};
+use crate::args::{LedgerArgs, Output, VerdictArgs};
 use crate::directory::{
     DerivedFile, Difference, LedgerDir, checkpoint_file, entry_file, offsets_file, tree_file,
 };
@@ -29,6 +30,7 @@ use crate::recompute::Recomputation;
 use crate::records::Records;
 use crate::report;
 use crate::saved_heads;
+use crate::summary::{self, now};
 use crate::trust::TrustSummary;
 #[cfg(feature = "online")]
 use crate::{grpc, tiles};
@@ -39,10 +41,16 @@ use candor_client::{TlsFiles, tls_from_environment};
 #[cfg(feature = "online")]
 const TOKEN_LEN_MAX: usize = 1_024;
 
-/// The allowed clock skew between the cluster and the auditor.
-const CLOCK_TOLERANCE_MS: u64 = 60_000;
-
 pub(crate) fn run(args: &LedgerArgs, output: Output) -> CommandResult {
+    let verdict = VerdictArgs {
+        max_age: None,
+        verbose: args.verbose,
+    };
+    run_with(args, verdict, output)
+}
+
+/// Audits a ledger, and treats its verdict like that on a file.
+pub(crate) fn run_with(args: &LedgerArgs, verdict: VerdictArgs, output: Output) -> CommandResult {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
     let mode = if args.no_fast_path {
         Mode::Plain
@@ -60,35 +68,37 @@ pub(crate) fn run(args: &LedgerArgs, output: Output) -> CommandResult {
     }
     if let Some(max_age) = args.max_age {
         replay.require_sealed_since(before_now(max_age));
-        replay.require_sealed_until(before_now(Duration::ZERO).plus_millis(CLOCK_TOLERANCE_MS));
+        replay.require_sealed_until(now().plus_millis(FUTURE_TOLERANCE_MS));
     }
     let index = Recomputation::attach(&mut replay, args.skip_index);
     let mut records = Records::new(output);
-    let anchors = args.anchors.load(&mut replay, before_now(Duration::ZERO))?;
+    let anchors = args.anchors.load(&mut replay, now())?;
     let ((mut report, outside), compared) = audit_source(args, replay, &mut records)?;
     if let Some(anchors) = anchors {
         anchors.finish(&mut report, outside.founded);
     }
-    read::print(&match output {
-        Output::Json => {
-            let json = report::ledger_json(&report, &outside, &trust, &records.to_json());
-            format!("{:#}\n", index.add_to_json(json))
-        }
-        Output::Text => {
-            let compared = index.add_to_text(compared);
-            report::ledger_text(&report, &outside, &trust, &compared, &records.to_text())
-        }
-    });
-    Ok(report.outcome.exit_code())
+    // The `--max-age` of this command goes by the ledger's clock, so the age must too.
+    let nobody = OutsideReport::default();
+    let witnesses = args.max_age.map_or(&outside, |_| &nobody);
+    let age = Age::of_checkpoint(report.newest.as_slice(), witnesses);
+    verdict.require_age(&age, &mut report.findings, &mut report.outcome);
+    let mut summary = summary::of_ledger(&report, &outside, age);
+    summary.warnings.extend(records.warnings());
+    let details = || {
+        let compared = index.add_to_text(compared);
+        report::ledger_details(&report, &outside, &trust, &compared, &records.to_text())
+    };
+    let json = || {
+        let json = report::ledger_json(&report, &outside, &trust, &records.to_json());
+        index.add_to_json(json)
+    };
+    Ok(verdict.print(&summary, output, details, json))
 }
 
 /// Returns the local time minus `age`.
 fn before_now(age: Duration) -> Micros {
-    let now = SystemTime::now()
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .unwrap_or_default();
-    let micros = now.saturating_sub(age).as_micros();
-    Micros(u64::try_from(micros).unwrap_or(u64::MAX))
+    let micros = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
+    Micros(now().0.saturating_sub(micros))
 }
 
 /// The reports on the ledger and on the outside evidence for it.

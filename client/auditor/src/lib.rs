@@ -29,6 +29,7 @@ mod recompute;
 mod records;
 mod report;
 mod saved_heads;
+mod summary;
 #[cfg(feature = "online")]
 mod tiles;
 #[cfg(feature = "timestamps")]

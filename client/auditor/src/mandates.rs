@@ -35,6 +35,7 @@ struct Case {
 pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
     let mut tenants = BTreeMap::new();
     let checked = export::check(&args.export, &mut |line| add(&mut tenants, line))?;
+    let verdict = checked.to_text(&args.export);
     let (export, outside) = (checked.report, checked.outside);
     let (id, trust) = (checked.id, checked.trust);
     let is_proved = export.outcome.exit_code() == 0;
@@ -62,11 +63,8 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
             });
             format!("{report:#}\n")
         }
-        Output::Text if is_proved => {
-            report::export_text(&export, &outside, &id, &trust)
-                + &text(&cases, governed, is_partial)
-        }
-        Output::Text => report::export_text(&export, &outside, &id, &trust),
+        Output::Text if is_proved => verdict + &text(&cases, governed, is_partial),
+        Output::Text => verdict,
     });
     Ok(match governed {
         _ if !is_proved => export.outcome.exit_code(),

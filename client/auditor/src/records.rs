@@ -127,6 +127,16 @@ impl Records {
         }
     }
 
+    /// Returns the remarks for a summary.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        let remarks = [
+            ("records that do not fit their schema", self.invalid.count),
+            ("erasures of contents", self.erased.count),
+        ];
+        let remarks = remarks.into_iter().filter(|(_, count)| *count > 0);
+        remarks.map(|(remark, count)| format!("{remark}: {count}"))
+    }
+
     pub(crate) fn to_text(&self) -> String {
         let mut page = TextReport::default();
         if self.valid + self.not_checked > 0 || self.invalid.count > 0 {

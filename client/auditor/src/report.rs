@@ -1,8 +1,7 @@
-//! Renders reports as text or JSON.
+//! Renders reports as JSON, and their details as text for `--verbose`.
 //!
-//! The first screen shows the outside evidence, the log, the trusted keys and their source, the range, what was checked,
-//! and the verdicts. The three tests have their own section. All text from a ledger or an evidence
-//! file is escaped.
+//! The details are the outside evidence, the log, the trusted keys and their source, the range, what
+//! was checked, and the verdicts. All text from a ledger or an evidence file is escaped.
 
 use std::fmt::{self, Write as _};
 
@@ -12,7 +11,8 @@ use candor_ledger::export::check::ExportReport;
 use candor_ledger::ids::Seq;
 use candor_ledger::replay::LedgerReport;
 use candor_ledger::time::Micros;
-use candor_ledger::verify::{Finding, Judgement, NoteReport, Outcome, Report, Tests};
+use candor_ledger::verify::{Finding, Judgement, NoteReport, Outcome, Report, Tests, Verdict};
+use candor_report::summary::reworded;
 use serde_json::{Value, json};
 
 use crate::trust::TrustSummary;
@@ -23,8 +23,8 @@ const FINDINGS_SHOWN_MAX: usize = 20;
 /// The width of the label column in text output.
 const LABEL_WIDTH: usize = 14;
 
-/// Renders the report on an evidence file as text.
-pub(crate) fn evidence_text(
+/// Renders the details of the report on an evidence file.
+pub(crate) fn evidence_details(
     report: &Report,
     outside: &OutsideReport,
     trust: &TrustSummary,
@@ -43,11 +43,10 @@ pub(crate) fn evidence_text(
     for claim in &report.claims {
         page.judgement("claim", &claim.statement, &claim.judgement);
     }
-    page.tests(&report.tests);
+    page.tests(&report.tests, report.outcome);
     page.findings(&report.findings);
     page.text.push_str(records);
     page.caveats(&report.caveats);
-    page.outcome(report.outcome);
     page.text
 }
 
@@ -85,8 +84,8 @@ pub(crate) fn evidence_json(
     })
 }
 
-/// Renders the report on a ledger as text.
-pub(crate) fn ledger_text(
+/// Renders the details of the report on a ledger.
+pub(crate) fn ledger_details(
     report: &LedgerReport,
     outside: &OutsideReport,
     trust: &TrustSummary,
@@ -125,11 +124,10 @@ pub(crate) fn ledger_text(
     if let Some(newest) = &report.newest {
         page.note(newest);
     }
-    page.tests(&report.tests);
+    page.tests(&report.tests, report.outcome);
     page.findings(&report.findings);
     page.text.push_str(records);
     page.caveats(&report.caveats);
-    page.outcome(report.outcome);
     page.text
 }
 
@@ -163,8 +161,8 @@ pub(crate) fn ledger_json(
     })
 }
 
-/// Renders the report on an export as text.
-pub(crate) fn export_text(
+/// Renders the details of the report on an export.
+pub(crate) fn export_details(
     report: &ExportReport,
     outside: &OutsideReport,
     id: &str,
@@ -200,10 +198,9 @@ pub(crate) fn export_text(
     if let Some(checkpoint) = &report.checkpoint {
         page.note(checkpoint);
     }
-    page.tests(&report.tests);
+    page.tests(&report.tests, report.outcome);
     page.findings(&report.findings);
     page.caveats(&report.caveats);
-    page.outcome(report.outcome);
     page.text
 }
 
@@ -268,9 +265,11 @@ impl TextReport {
 
     /// Prints the first lines of a verdict: how far it holds against the operator.
     pub(crate) fn outside(&mut self, outside: &OutsideReport) {
-        for (index, line) in outside.summary().iter().enumerate() {
-            self.line(if index == 0 { "assurance" } else { "" }, line);
-        }
+        let gap = outside.clock_gap.iter().map(|gap| {
+            let (seq, dated, source, seen) = (gap.seq, gap.dated, escaped(&gap.source), gap.seen);
+            format!("entry {seq} is dated {dated}; its first outside time is {seen}, by {source}")
+        });
+        self.list("assurance", &[outside.summary(), gap.collect()].concat());
     }
 
     pub(crate) fn trust(&mut self, trust: &TrustSummary) {
@@ -289,7 +288,7 @@ impl TextReport {
             "checkpoint",
             format_args!("size {size}{sealed} ({}): {verdict}", escaped(&note.place)),
         );
-        for reason in &note.judgement.reasons {
+        for reason in note.judgement.reasons.iter().filter_map(|it| reworded(it)) {
             self.line("", reason);
         }
         let vouched: Vec<String> = note.vouched.iter().map(ToString::to_string).collect();
@@ -305,20 +304,28 @@ impl TextReport {
     }
 
     pub(crate) fn judgement(&mut self, label: &str, statement: &str, judgement: &Judgement) {
-        self.line(
-            label,
-            format_args!("{}: {statement}", judgement.verdict.in_words()),
-        );
-        for reason in &judgement.reasons {
+        let verdict = judgement.verdict.in_words();
+        self.line(label, format_args!("{verdict}: {statement}"));
+        self.reasons(judgement);
+    }
+
+    fn reasons(&mut self, judgement: &Judgement) {
+        for reason in judgement.reasons.iter().filter_map(|it| reworded(it)) {
             self.line("", format_args!("- {reason}"));
         }
     }
 
-    pub(crate) fn tests(&mut self, tests: &Tests) {
+    pub(crate) fn tests(&mut self, tests: &Tests, outcome: Outcome) {
         self.gap();
         for (name, judgement) in named_tests(tests) {
             let label = if name == TAMPER_EVIDENT { "tests" } else { "" };
-            self.judgement(label, name, judgement);
+            // A file can prove all its claims without claiming this.
+            if (outcome, judgement.verdict) == (Outcome::Proved, Verdict::NotProved) {
+                self.line(label, format_args!("not claimed: {name}"));
+                self.reasons(judgement);
+            } else {
+                self.judgement(label, name, judgement);
+            }
         }
     }
 
@@ -344,13 +351,22 @@ impl TextReport {
 
     pub(crate) fn caveats(&mut self, caveats: &[String]) {
         self.gap();
-        for (index, caveat) in caveats.iter().enumerate() {
-            self.line(if index == 0 { "note" } else { "" }, caveat);
+        self.list("note", caveats);
+    }
+
+    /// Prints one line for each item, with the label before the first.
+    pub(crate) fn list(&mut self, label: &str, items: &[String]) {
+        for (index, item) in items.iter().enumerate() {
+            self.line(if index == 0 { label } else { "" }, item);
         }
     }
 
     pub(crate) fn outcome(&mut self, outcome: Outcome) {
         self.gap();
+        self.outcome_line(outcome);
+    }
+
+    pub(crate) fn outcome_line(&mut self, outcome: Outcome) {
         let word = outcome.as_str().to_uppercase();
         self.line(
             "outcome",
@@ -375,6 +391,10 @@ pub(crate) fn outside_json(outside: &OutsideReport) -> Value {
     let silences = outside.silences.iter().map(
         |it| json!({ "after": it.after.0, "from": it.from.to_string(), "to": it.to.to_string() }),
     );
+    let gap = outside.clock_gap.as_ref().map(|it| {
+        let (dated, seen) = (it.dated.to_string(), it.seen.to_string());
+        json!({ "seq": it.seq.0, "dated": dated, "source": it.source, "seen": seen })
+    });
     json!({
         "summary": outside.summary(),
         "genesis_pinned": outside.genesis_pinned,
@@ -385,6 +405,8 @@ pub(crate) fn outside_json(outside: &OutsideReport) -> Value {
         "timestamps": list(&outside.timestamps),
         "known": list(&outside.known),
         "no_later_than": outside.no_later_than.as_ref().map(attested),
+        "confirmed": outside.confirmed.as_ref().map(attested),
+        "clock_gap": gap,
         "silences": silences.collect::<Vec<_>>(),
     })
 }

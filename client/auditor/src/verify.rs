@@ -2,11 +2,12 @@
 
 use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::evidence::{EVIDENCE_LEN_MAX, EvidenceFile};
+use candor_ledger::evidence::{EVIDENCE_LEN_MAX, Evidence, EvidenceFile};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::index::is_index_evidence;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{ExpectedEvidence, Report, verify_evidence_file};
+use candor_report::summary::{self, Age, Asked, Summary};
 
 use crate::CommandResult;
 use crate::args::{Output, Requirement, VerifyArgs};
@@ -52,11 +53,9 @@ pub(crate) fn run_on(
     let file = EvidenceFile::parse(text.as_bytes())
         .map_err(|error| ReadError::new(&args.evidence, error))?;
     let checked = CheckedEvidence::new(&file, args, policy, output)?;
-    read::print(&match output {
-        Output::Json => format!("{:#}\n", checked.to_json(trust)),
-        Output::Text => checked.to_text(trust),
-    });
-    Ok(checked.report.outcome.exit_code())
+    let summary = checked.summary(("this evidence", &file.evidence), args);
+    let (details, json) = (|| checked.details(trust), || checked.to_json(trust));
+    Ok(args.verdict.print(&summary, output, details, json))
 }
 
 impl CheckedEvidence {
@@ -72,6 +71,9 @@ impl CheckedEvidence {
         if args.require == Some(Requirement::Complete) {
             report = report.require_complete();
         }
+        let age = Age::of_checkpoint(&report.notes, &outside);
+        args.verdict
+            .require_age(&age, &mut report.findings, &mut report.outcome);
         let mut records = Records::new(output);
         for disclosed in &file.evidence.entries {
             // An entry that cannot be parsed is already reported as a finding.
@@ -88,12 +90,21 @@ impl CheckedEvidence {
         })
     }
 
+    /// Summarises the verdict on a file, which is given after its name in a question.
+    pub(crate) fn summary(&self, file: (&str, &Evidence), args: &VerifyArgs) -> Summary {
+        let mut asked = Asked::of_subject(args.subject.as_deref(), args.tenant.as_deref());
+        asked.flags = Some("--subject");
+        let mut summary = summary::of_evidence(file, &self.report, &self.outside, &asked);
+        summary.warnings.extend(self.records.warnings());
+        summary
+    }
+
     pub(crate) fn to_json(&self, trust: &TrustSummary) -> serde_json::Value {
         report::evidence_json(&self.report, &self.outside, trust, &self.records.to_json())
     }
 
-    pub(crate) fn to_text(&self, trust: &TrustSummary) -> String {
-        report::evidence_text(&self.report, &self.outside, trust, &self.records.to_text())
+    pub(crate) fn details(&self, trust: &TrustSummary) -> String {
+        report::evidence_details(&self.report, &self.outside, trust, &self.records.to_text())
     }
 }
 

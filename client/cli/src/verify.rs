@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use candor_audit::file::FileArgs;
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
+use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding};
 use candor_services::backup;
 use candor_storage::Storage;
@@ -19,6 +20,8 @@ use crate::common::session::block_on;
 /// The kind of file is recognised by its content: a receipt, an evidence file, a timeline page, a
 /// complete answer, a report, a checkpoint, a witnessed head, a time-stamp token, a feed or a proof
 /// of misbehaviour. A directory may be an export, a backup, a ledger or a set of daily anchors.
+///
+/// The verdict has at most eight lines; --verbose prints every check.
 ///
 /// Keys in the file are never trusted. Pass --subject, --tenant and --origin to reject a file that
 /// is authentic but not the one you requested. `candor audit` has further options for exports and
@@ -34,7 +37,7 @@ pub(crate) struct Arguments {
 const EXAMPLES: &str = "\
 Examples:
   candor verify loan-17.receipt --trust policy --subject decision:loan-17
-  candor verify report.html --trust policy
+  candor verify report.html --trust policy --max-age 7d --verbose
   candor verify export --trust policy --output json";
 
 /// Runs `candor verify`.
@@ -42,7 +45,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> ExitCode {
     candor_audit::file::run(args.file, verify_backup, output.into())
 }
 
-fn verify_backup(dir: &Path, policy: &Policy) -> Result<String, Box<Finding>> {
+fn verify_backup(dir: &Path, policy: &Policy) -> Result<(String, Option<Micros>), Box<Finding>> {
     let verified = block_on(async {
         let storage = Storage::open(&dir.to_string_lossy(), false)?;
         backup::verify(&storage, policy, |_, _| ()).await
@@ -53,9 +56,9 @@ fn verify_backup(dir: &Path, policy: &Policy) -> Result<String, Box<Finding>> {
     })?;
     let (entries, outputs) = (verified.backup.entries, verified.outputs);
     let missing = verified.backup.missing_outputs;
-    Ok(format!(
-        "entries: {entries}; outputs: {outputs}; outputs that no node had: {missing}"
-    ))
+    let contents =
+        format!("entries: {entries}; outputs: {outputs}; outputs that no node had: {missing}");
+    Ok((contents, verified.backup.sealed))
 }
 
 /// Classifies the failure of a backup's audit, which has only a message.

@@ -144,7 +144,7 @@ class Reports(BrowserTest):
                 self.assertEqual(tab.inner_text("#verdict h2").lower(), outcome)
                 shown = tab.locator("section:has(h2:text('What is wrong')) code").all_inner_texts()
                 self.assertEqual(shown, [f"[{one}]" for one in codes])
-                shown = tab.locator("section:has(h2:text('Not proved')) li").all_inner_texts()
+                shown = tab.locator("section:has(h2:text('Not covered')) li").all_inner_texts()
                 self.assertEqual(shown, verdict.get("not_proved", []))
 
     def test_a_period_lists_the_cases_that_occurred_in_it_and_admits_what_else_it_holds(self):

@@ -18,6 +18,7 @@ mod judge;
 mod outline;
 mod page;
 mod scope;
+pub mod summary;
 #[cfg(test)]
 mod tests;
 mod verdict;

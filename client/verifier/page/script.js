@@ -12,17 +12,18 @@ const OUTCOMES = {
   "could not check": ["unknown", "Could not check", "This is no proof of anything, good or bad."],
 };
 const PROVED_REPORT =
-  "The report lists every case in its scope, and its text follows from the ledger. Read “Not proved” below for what this leaves open.";
+  "The report lists every case in its scope, and its text follows from the ledger. Read “Not covered” below for what this leaves open.";
 const VERDICTS = {
   "proved": ["good", "Proved"],
   "refuted": ["bad", "Refuted"],
   "not proved": ["unknown", "Not proved"],
+  "not claimed": ["unknown", "Not claimed"],
 };
 // Above the module's own limits, which it reports. This one only keeps a huge file out of memory.
 const FILE_BYTES_MAX = 300 * 1024 * 1024;
 
 const byId = (id) => document.getElementById(id);
-const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1) + ".";
+const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 let compiled;
 let newestCheck = 0;
 
@@ -53,7 +54,7 @@ async function verify(inputs) {
 async function readInputs(files) {
   const read = async (file) => new Uint8Array(await file.slice(0, FILE_BYTES_MAX).arrayBuffer());
   const values = ["subject", "tenant", "origin"].map((id) => byId(id).value.trim());
-  values.push(byId("complete").checked ? "yes" : "");
+  values.push(byId("complete").checked ? "yes" : "", String(Date.now()));
   const encoder = new TextEncoder();
   return [...(await Promise.all(files.map(read))), ...values.map((value) => encoder.encode(value))];
 }
@@ -98,9 +99,17 @@ function unchecked(report) {
   return items;
 }
 
+// A file can prove all its claims without claiming that no record is missing.
+function tests(report) {
+  const isUnclaimed = (test) => report.outcome === "proved" && test.verdict === "not proved";
+  return report.tests.map((test) => judgement(isUnclaimed(test) ? { ...test, verdict: "not claimed" } : test));
+}
+
+const summaryLine = ([label, text]) => (label ? [element("strong", "", `${capitalised(label)}:`), ` ${text}`] : text);
+
 function showReport(report) {
   const [style, title, meaning] = OUTCOMES[report.outcome];
-  const lines = report.problem ? [report.problem] : report.outside.map(sentence);
+  const lines = report.problem ? [report.problem] : report.summary.map(summaryLine);
   if (report.timestamps > 0) lines.push("This page cannot check the file's time stamps, and has ignored them.");
   const isProvedReport = report.id && report.outcome === "proved";
   showStatus(style, element("h2", "", title), paragraph(isProvedReport ? PROVED_REPORT : meaning), ...lines.map((line) => paragraph(line)));
@@ -109,11 +118,13 @@ function showReport(report) {
   byId("report").replaceChildren(
     ...(findings.length ? [section("What is wrong", list(findings))] : []),
     section("What the file claims", facts(report), report.claims.map(judgement), entries(report)),
-    ...(report.not_proved.length ? [section("Not proved", list(report.not_proved))] : []),
-    section("The three tests", report.tests.map(judgement)),
+    ...(report.not_proved.length ? [section("Not covered", list(report.not_proved))] : []),
+    section("The three tests", tests(report)),
+    section("Outside evidence", list(report.outside)),
     section("Signatures", report.checkpoints.map(judgement), paragraph("Your policy trusts these key sets:"), list(report.keysets)),
     section("Not checked on this page", list(unchecked(report))),
     section("Limits of this verdict", list(report.caveats)),
+    ...(report.warnings.length ? [section("Warnings", list(report.warnings))] : []),
   );
 }
 

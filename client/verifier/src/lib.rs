@@ -9,10 +9,11 @@ use std::cell::RefCell;
 mod verdict;
 mod view;
 
+use candor_verify::time::Micros;
 use verdict::Request;
 
-/// The number of inputs: the fields of [`Request`], in order.
-const INPUTS: usize = 6;
+/// The number of inputs: the fields of [`Request`] in order, then the time in milliseconds as text.
+const INPUTS: usize = 7;
 
 thread_local! {
     static BUFFERS: RefCell<[Vec<u8>; INPUTS]> = RefCell::default();
@@ -37,7 +38,7 @@ pub extern "C" fn reserve(input: usize, len: usize) -> *mut u8 {
 #[expect(unsafe_code, reason = "the attribute exports the function")]
 #[unsafe(no_mangle)]
 pub extern "C" fn check() -> usize {
-    let [evidence, policy, subject, tenant, origin, complete] = BUFFERS.take();
+    let [evidence, policy, subject, tenant, origin, complete, now] = BUFFERS.take();
     let stated = |bytes: &[u8]| (!bytes.is_empty()).then(|| String::from_utf8_lossy(bytes).into());
     let request = Request {
         evidence,
@@ -47,7 +48,8 @@ pub extern "C" fn check() -> usize {
         origin: stated(&origin),
         require_complete: !complete.is_empty(),
     };
-    REPORT.set(view::of(&verdict::verify(&request)).to_bytes());
+    let now = String::from_utf8_lossy(&now).parse().unwrap_or_default();
+    REPORT.set(view::of(&verdict::verify(&request), Micros::from_millis(now)).to_bytes());
     REPORT.with_borrow(Vec::len)
 }
 

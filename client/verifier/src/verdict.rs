@@ -1,5 +1,6 @@
 //! Passes the files to the trusted core, as `candor-audit verify` does. It decides nothing itself.
 
+use candor_report::summary::{self, Asked, Summary};
 use candor_report::{Bundle, Expected, is_html};
 use candor_verify::anchoring::{AuditOptions, OutsideReport};
 use candor_verify::digest::TaggedDigest;
@@ -24,9 +25,16 @@ pub(crate) struct Request {
     pub(crate) require_complete: bool,
 }
 
+impl Request {
+    fn asked(&self) -> Asked {
+        Asked::of_subject(self.subject.as_deref(), self.tenant.as_deref())
+    }
+}
+
 /// The core's reports on a file that could be read.
 pub(crate) struct Verified {
     pub(crate) policy: Policy,
+    pub(crate) summary: Summary,
     pub(crate) report: Report,
     pub(crate) outside: OutsideReport,
     /// The statements of a completeness proof or a report, with their verdicts.
@@ -75,9 +83,12 @@ fn verify_evidence(file: EvidenceFile, policy: Policy, request: &Request) -> Ver
     if request.require_complete {
         report = report.require_complete();
     }
+    let named = ("this evidence", &file.evidence);
+    let summary = summary::of_evidence(named, &report, &outside, &request.asked());
     let entries = file.evidence.entries.into_iter();
     Verified {
         policy,
+        summary,
         report,
         outside,
         statements: Vec::new(),
@@ -99,20 +110,20 @@ fn verify_completeness(
         .names
         .extend(request.subject.as_deref().map(name).transpose()?);
     let index = verify_index_evidence(&file, &policy, &expected, &AuditOptions::default());
-    let matches = index.matches.unwrap_or_default();
-    let entries = file
-        .entries
-        .into_iter()
-        .map(|entry| (entry.index, entry.line));
+    let matches = index.matches.as_deref().unwrap_or_default();
+    let entries = file.entries.into_iter().map(|it| (it.index, it.line));
+    let entries = entries.filter(|(seq, _)| matches.binary_search(seq).is_ok());
+    let entries: Vec<_> = entries.collect();
+    let parsed = entries.iter().map(|(_, line)| line.as_bytes());
+    let parsed: Vec<_> = parsed.filter_map(|it| Entry::parse(it).ok()).collect();
     Ok(Verified {
         policy,
+        summary: summary::of_index(&index, &parsed, &request.asked()),
         statements: vec![(index.statement, index.report.tests.complete.clone())],
         bundle: None,
         report: index.report,
         outside: index.outside,
-        entries: entries
-            .filter(|(seq, _)| matches.binary_search(seq).is_ok())
-            .collect(),
+        entries,
         timestamps: file.outside.timestamps.len(),
     })
 }
@@ -134,6 +145,7 @@ fn verify_report(
     let line = |entry: &Entry| (entry.seq, String::from_utf8_lossy(&entry.encode()).into());
     Ok(Verified {
         policy,
+        summary: summary::of_report(&verified, &request.asked()),
         entries: entries.map(line).collect(),
         report: verified.report,
         outside: verified.outside,

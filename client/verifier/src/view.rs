@@ -1,9 +1,11 @@
 //! The report as JSON for the page. All text from the files is escaped, so that invisible and
 //! right-to-left characters cannot disguise it.
 
+use candor_report::summary::reworded;
 use candor_verify::canonical::{Object, Value};
 use candor_verify::escape::escaped;
 use candor_verify::policy::Policy;
+use candor_verify::time::Micros;
 use candor_verify::verify::{Finding, Judgement, NoteReport, Outcome, Tests};
 
 use crate::verdict::Verified;
@@ -11,9 +13,9 @@ use crate::verdict::Verified;
 /// Longer lists would stall the page, and nobody reads them there.
 const ENTRIES_MAX: usize = 500;
 
-pub(crate) fn of(result: &Result<Verified, String>) -> Value {
+pub(crate) fn of(result: &Result<Verified, String>, now: Micros) -> Value {
     match result {
-        Ok(verified) => report(verified),
+        Ok(verified) => report(verified, now),
         Err(problem) => object([
             ("outcome", Outcome::CouldNotCheck.as_str().into()),
             ("problem", text(problem)),
@@ -21,7 +23,7 @@ pub(crate) fn of(result: &Result<Verified, String>) -> Value {
     }
 }
 
-fn report(verified: &Verified) -> Value {
+fn report(verified: &Verified, now: Micros) -> Value {
     let report = &verified.report;
     let claims = report.claims.iter();
     let claims = claims.map(|claim| judgement(&claim.statement, &claim.judgement));
@@ -30,7 +32,11 @@ fn report(verified: &Verified) -> Value {
     let (id, not_proved) = verified.bundle.clone().unwrap_or_default();
     let entries = verified.entries.iter().take(ENTRIES_MAX);
     let entries = entries.map(|(seq, line)| object([("seq", number(seq)), ("line", text(line))]));
+    let summary = verified.summary.lines(now, "below").into_iter();
+    let summary = summary.map(|(label, line)| list([label.to_owned(), line]));
     object([
+        ("summary", list(summary)),
+        ("warnings", list(verified.summary.all_warnings())),
         ("outcome", report.outcome.as_str().into()),
         ("origin", text(&report.origin)),
         ("tenant", text(&report.tenant)),
@@ -79,7 +85,10 @@ fn judgement(statement: &str, judgement: &Judgement) -> Value {
     object([
         ("statement", statement.into()),
         ("verdict", judgement.verdict.in_words().into()),
-        ("reasons", list(judgement.reasons.clone())),
+        (
+            "reasons",
+            list(judgement.reasons.iter().filter_map(|it| reworded(it))),
+        ),
     ])
 }
 

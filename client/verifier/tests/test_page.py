@@ -141,10 +141,15 @@ class Verifier(unittest.TestCase):
         self.assertEqual(self.texts("What is wrong", "code"), codes)
         tests = [report["tests"][name] for name in TESTS]
         verdicts = [test["verdict"].replace("_", " ").replace("-", " ") for test in tests]
+        if outcome == "proved":
+            verdicts = [verdict.replace("not proved", "not claimed") for verdict in verdicts]
         shown = [word.lower().rstrip(":") for word in self.texts("The three tests", "strong")]
         self.assertEqual(shown, verdicts)
         reasons = [reason for test in tests for reason in test["reasons"]]
+        reasons = [it.replace(" and 0 outside witnesses", "") for it in reasons]
+        reasons = [it for it in reasons if not it.startswith("nobody outside the operator")]
         self.assertEqual(self.texts("The three tests", "li"), reasons)
+        self.assertIn(report["question"]["text"], self.page.inner_text("#verdict"))
         self.assertEqual(self.texts("Limits of this verdict", "li"), report["caveats"])
 
     def test_dropped_files_are_checked_and_their_text_stays_text(self):

@@ -19,7 +19,7 @@ use candor_ledger::tree::{NodeHash, consistency_path, inclusion_path, leaf_hash,
 use crate::pack::pack;
 use crate::sample::{ORIGIN, Sample, TENANT, bytes_from};
 
-/// The time of every cosignature: 2025-05-14T11:00:00Z.
+/// The usual time of a cosignature: 2025-05-14T11:00:00Z.
 const COSIGNED_S: u64 = 1_747_220_400;
 
 fn witness(name: &str) -> WitnessKey {
@@ -42,10 +42,17 @@ impl Sample {
 
     /// Returns the head of this size, cosigned by these witnesses.
     pub fn head(&self, size: TreeSize, witnesses: &[&str]) -> String {
+        let timed: Vec<_> = witnesses.iter().map(|name| (*name, COSIGNED_S)).collect();
+        self.head_at(size, &timed)
+    }
+
+    /// Returns the head of this size, cosigned by each witness at its time in seconds.
+    pub fn head_at(&self, size: TreeSize, witnesses: &[(&str, u64)]) -> String {
         let key = HeadKey::generate(ORIGIN, &mut bytes_from("head")).unwrap();
         let head = Head::new(ORIGIN, size, root_at(&self.nodes, size).unwrap());
         let mut note = key.sign(&head).unwrap();
-        let cosign = |name: &&str| witness(name).cosign(&head.text(), COSIGNED_S).unwrap();
+        let cosign =
+            |(name, time): &(&str, u64)| witness(name).cosign(&head.text(), *time).unwrap();
         note.signatures.extend(witnesses.iter().map(cosign));
         note.encode()
     }

@@ -16,6 +16,7 @@ use candor_ledger::note::Note;
 use candor_ledger::policy::TimestampAuthority;
 use candor_ledger::replay::{LedgerReport, Replay};
 use candor_ledger::time::Micros;
+use candor_ledger::verify::clock::ahead;
 use candor_ledger::verify::{Fault, Finding, Outcome};
 
 use self::source::AnchorFile;
@@ -128,6 +129,13 @@ impl Anchors {
         let mut anchors = anchors.map_err(|error| error.to_string())?;
         let missing = anchors.missing(None, Day::of(now).previous());
         anchors.findings.extend(missing);
+        // A replay makes this comparison itself.
+        let postdated = anchors.timestamps.iter().find_map(|(place, note, stamp)| {
+            let checkpoint = Checkpoint::parse(&Note::parse(note).ok()?.text).ok()?;
+            let source = format!("time-stamp authority {}", stamp.authority);
+            seen_early(place, &checkpoint, &source, stamp.time)
+        });
+        anchors.findings.extend(postdated);
         Ok(anchors)
     }
 
@@ -175,6 +183,13 @@ impl Anchors {
             |problem| Finding::new(Fault::PolicyNotMet, "anchor-missing", &self.place, problem);
         problems.into_iter().map(finding).collect()
     }
+}
+
+/// Returns a finding if an anchor is dated after the time at which `source` received it.
+fn seen_early(place: &str, anchor: &Checkpoint, source: &str, seen: Micros) -> Option<Finding> {
+    let mut finding = ahead((anchor.size.last()?, anchor.sealed), source, seen)?;
+    place.clone_into(&mut finding.place);
+    Some(finding)
 }
 
 /// Returns the first and last day of each run of days in `from..=to` that is not anchored.
@@ -279,6 +294,9 @@ impl Check<'_> {
             }
             _ => {
                 self.anchors.days.insert(file.day);
+                let place = self.place_of(file);
+                let early = |time| seen_early(&place, &checkpoint, "the bucket", time);
+                self.anchors.findings.extend(file.uploaded.and_then(early));
                 return true;
             }
         };

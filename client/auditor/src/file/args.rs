@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::kind::Kind;
-use crate::args::{Family, Requirement, Trust, VerifyArgs};
+use crate::args::{Family, Requirement, Trust, VerdictArgs, VerifyArgs};
 use crate::index_args::IndexArgs;
 use crate::read::ReadError;
 
@@ -55,6 +55,9 @@ pub struct FileArgs {
     archive: Option<PathBuf>,
 
     #[command(flatten)]
+    verdict: VerdictArgs,
+
+    #[command(flatten)]
     index: Box<IndexArgs>,
 }
 
@@ -85,6 +88,7 @@ impl FileArgs {
             origin: self.origin,
             approvers: self.approvers,
             require: self.require,
+            verdict: self.verdict,
             index: self.index,
         };
         Ok(Request {
@@ -139,6 +143,10 @@ impl Request {
             (
                 "--checkpoint",
                 self.checkpoint.is_some() && kind != Kind::Timestamp,
+            ),
+            (
+                "--max-age",
+                args.verdict.max_age.is_some() && kind == Kind::Misbehaviour,
             ),
             ("--archive", self.archive.is_some() && kind != Kind::Ledger),
         ];

@@ -10,8 +10,7 @@ use candor_ledger::verify::{Fault, Finding, Outcome};
 use serde_json::Value;
 
 use super::kind::Kind;
-use crate::args::Output;
-use crate::read;
+use crate::args::{Output, VerifyArgs};
 use crate::report::TextReport;
 use crate::trust::TrustSummary;
 use crate::verify::CheckedEvidence;
@@ -19,8 +18,8 @@ use crate::verify::CheckedEvidence;
 const EVIDENCE_LINK: &str = "href=\"data:application/json;base64,";
 
 const PAGE_NOT_VERIFIED: &str = "the evidence inside this page is proved, but the page's text cannot \
-     be checked, and anyone could have edited it: rely on the entries printed here, verify the \
-     evidence file that the page links to, or ask for a report, whose text is verified too";
+     be checked, and anyone could have edited it: read its entries with --verbose, or ask for a \
+     report, whose text is verified too";
 
 /// Restates a receipt as evidence with the one claim that its entry is in the ledger.
 pub(super) fn of_receipt(text: &str) -> Result<EvidenceFile, Box<dyn std::error::Error>> {
@@ -50,11 +49,11 @@ pub(super) fn of_page(page: &str) -> Result<EvidenceFile, Box<dyn std::error::Er
     Ok(EvidenceFile::parse(&bytes)?)
 }
 
-/// Prints the verdict after the entries that it proves, and returns the exit status.
+/// Prints the verdict, whose details start with the entries that it proves, and returns the exit status.
 pub(super) fn print(
     (kind, evidence): (Kind, &Evidence),
     mut checked: CheckedEvidence,
-    trust: &TrustSummary,
+    (args, trust): (&VerifyArgs, &TrustSummary),
     output: Output,
 ) -> u8 {
     let is_proved = checked.report.outcome == Outcome::Proved;
@@ -69,23 +68,27 @@ pub(super) fn print(
     let entries = entries.filter(|_| is_proved);
     let entries = entries.filter_map(|it| Some((Entry::parse(it.line.as_bytes()).ok()?, &it.line)));
     let entries = entries.filter(|(entry, _)| entry.subject.to_string() == evidence.subject);
-    read::print(&match output {
-        Output::Json => {
-            let entries = entries.filter_map(|(_, line)| serde_json::from_str::<Value>(line).ok());
-            let mut report = checked.to_json(trust);
-            if let Some(report) = report.as_object_mut() {
-                report.insert("kind".to_owned(), kind.names().0.into());
-                report.insert("entries".to_owned(), entries.collect());
-            }
-            format!("{report:#}\n")
+    let entries: Vec<_> = entries.collect();
+    let json = || {
+        let lines = entries.iter().map(|(_, line)| line);
+        let entries = lines.filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let mut report = checked.to_json(trust);
+        if let Some(report) = report.as_object_mut() {
+            report.insert("kind".to_owned(), kind.names().0.into());
+            report.insert("entries".to_owned(), entries.collect());
         }
-        Output::Text => {
-            let mut page = TextReport::default();
-            entries.for_each(|(entry, _)| describe(&entry, &mut page));
-            page.text + &checked.to_text(trust)
+        report
+    };
+    let details = || {
+        let mut page = TextReport::default();
+        for (entry, _) in &entries {
+            describe(entry, &mut page);
         }
-    });
-    checked.report.outcome.exit_code()
+        page.text + &checked.details(trust)
+    };
+    let name = format!("this {}", kind.names().0);
+    let summary = checked.summary((&name, evidence), args);
+    args.verdict.print(&summary, output, details, json)
 }
 
 fn describe(entry: &Entry, page: &mut TextReport) {

@@ -252,7 +252,6 @@ impl Check<'_> {
     fn finish(self, require_complete: bool) -> Verdict {
         let (mut verdict, size) = (self.verdict, self.tree.size());
         let (shown, hidden, skipped) = (self.shown, self.hidden, self.skipped);
-        verdict.outside = None;
         verdict.claim = format!(
             "these {shown} entries are in the ledger, unchanged and in order; of the first {size}, \
              {hidden} others appear as hashes, and {skipped} are skipped"

@@ -103,6 +103,21 @@ impl Kind {
         }
     }
 
+    /// Returns the question that a file with a single claim answers.
+    pub(super) fn question(self) -> String {
+        match self {
+            Self::Anchors => "Did the ledger sign these daily anchors, and is no day missing?",
+            Self::Backup => "Is this a backup of the ledger, unchanged and within its rules?",
+            Self::Checkpoint => "Is this a checkpoint that the ledger signed?",
+            Self::Feed => "Are the entries of this feed in the ledger, unchanged?",
+            Self::Head => "Is this a head that keys of your policy signed?",
+            Self::Misbehaviour => "Is the ledger consistent, despite this proof of misbehaviour?",
+            Self::Timestamp => "Is this a time-stamp token over a checkpoint of the ledger?",
+            other => return format!("Is this {other} that you can rely on?"),
+        }
+        .to_owned()
+    }
+
     /// Recognises a directory by the files in it.
     pub(super) fn of_directory(dir: &Path) -> Result<Self, &'static str> {
         let has_any = |names: [&str; 2]| names.iter().any(|name| dir.join(name).exists());

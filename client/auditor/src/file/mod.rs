@@ -5,6 +5,7 @@ use std::io::{self, BufReader, Read};
 use std::path::Path;
 use std::process::ExitCode;
 
+use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EVIDENCE_LEN_MAX;
 use candor_ledger::export::EXPORT_FILE;
@@ -12,7 +13,9 @@ use candor_ledger::ids::Seq;
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::text;
+use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, Outcome};
+use candor_report::summary::Age;
 use serde_json::json;
 
 use self::args::Request;
@@ -43,9 +46,9 @@ const START_LEN: u64 = 1 << 20;
 const MEMBER_ONLY: &str = "this is the JSON output of a command: only the signed text inside it is \
      verified, not its other members";
 
-/// Audits a backup directory, and describes what it contains. Backups are read by a crate that
-/// depends on this one.
-pub type BackupVerifier = fn(&Path, &Policy) -> Result<String, Box<Finding>>;
+/// Audits a backup directory, and returns a description of its contents and the time of its newest
+/// checkpoint. Backups are read by a crate that depends on this one.
+pub type BackupVerifier = fn(&Path, &Policy) -> Result<(String, Option<Micros>), Box<Finding>>;
 
 /// Verifies a file, prints the report, and returns one of the [`crate::EXIT_STATUS`] values.
 pub fn run(args: FileArgs, backup: BackupVerifier, output: Output) -> ExitCode {
@@ -103,6 +106,7 @@ impl Check {
                     tenant: args.tenant.clone(),
                     origin: args.origin.clone(),
                     require: args.require,
+                    verdict: args.verdict,
                 };
                 return export::run(&args, self.output);
             }
@@ -110,13 +114,16 @@ impl Check {
                 let mut ledger = complete::ledger_args(args, dir)?;
                 ledger.since = args.since.first().cloned();
                 ledger.archive.clone_from(&self.request.archive);
-                return ledger::run(&ledger, self.output);
+                return ledger::run_with(&ledger, args.verdict, self.output);
             }
             Kind::Backup => {
                 let mut verdict =
                     Verdict::new("the backup holds a signed ledger that follows the rules");
                 match backup(dir, &self.policy) {
-                    Ok(contents) => verdict.claim = format!("{}; {contents}", verdict.claim),
+                    Ok((contents, sealed)) => {
+                        verdict.claim = format!("{}; {contents}", verdict.claim);
+                        verdict.age = Some(Age::new(sealed, &[], &OutsideReport::default()));
+                    }
                     Err(finding) => verdict.findings.push(*finding),
                 }
                 verdict
@@ -193,8 +200,8 @@ impl Check {
             report.caveats.extend(verdict::advice(&report.findings));
         }
         report.caveats.extend(caveat);
-        let (file, trust) = ((kind, &file.evidence), &self.trust);
-        Ok(embedded::print(file, checked, trust, self.output))
+        let (file, request) = ((kind, &file.evidence), (&self.request.args, &self.trust));
+        Ok(embedded::print(file, checked, request, self.output))
     }
 
     /// Judges a watcher's or a client's proof. It never succeeds: a valid one shows tampering.
@@ -229,10 +236,10 @@ impl Check {
         (outcome, reason.to_owned())
     }
 
-    /// Says what was recognised. Returns an exit status if the policy came with the data.
+    /// Says what was recognised, among the details. Returns an exit status if the policy came with the data.
     fn begin(&self, kind: Kind) -> Result<Option<u8>, ReadError> {
         self.request.require_applicable(kind)?;
-        if self.output == Output::Text {
+        if self.output == Output::Text && self.request.args.verdict.verbose {
             let mut page = TextReport::default();
             page.line("file", kind);
             read::print(&page.text);
@@ -262,7 +269,7 @@ impl Check {
     }
 
     fn print(&self, kind: Kind, verdict: Verdict) -> u8 {
-        verdict.print(kind.names().0, &self.trust, self.output)
+        verdict.print(kind, (self.request.args.verdict, &self.trust), self.output)
     }
 
     fn open(&self) -> Result<Box<dyn Read>, ReadError> {

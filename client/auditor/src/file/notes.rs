@@ -4,12 +4,18 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use candor_ledger::anchoring::{AuditOptions, LinkedTimestamp, OutsideProofs};
+use candor_ledger::anchoring::{
+    AuditOptions, LinkedTimestamp, Observations, OutsideProofs, OutsideReport,
+};
 use candor_ledger::escape::escaped;
 use candor_ledger::head::Head;
+use candor_ledger::ids::TreeSize;
 use candor_ledger::policy::{GENESIS_SIZE, Policy};
+use candor_ledger::time::Micros;
+use candor_ledger::verify::clock::{ClockCheck, check_dates};
 use candor_ledger::verify::known_trees::{read_head, rewritten};
 use candor_ledger::verify::{CheckpointVerdict, Fault, Finding, verify_checkpoint};
+use candor_report::summary::Age;
 
 use super::verdict::Verdict;
 use crate::anchors::{Anchors, CHECKPOINT_EXTENSION};
@@ -66,7 +72,10 @@ pub(super) fn check(
 ) -> CheckpointVerdict {
     let size = Head::parse_prefix(note).map(|head| head.size);
     let needed = size.unwrap_or_default();
-    verify_checkpoint(note.as_bytes(), &[], proofs, needed, policy, options)
+    let mut checked = verify_checkpoint(note.as_bytes(), &[], proofs, needed, policy, options);
+    let outside = (&mut checked.outside, policy);
+    check_dates(outside, &checked.note, [], &mut checked.findings);
+    checked
 }
 
 pub(super) fn checkpoint(note: &str, unpinned: Unpinned, options: &AuditOptions) -> Verdict {
@@ -106,6 +115,10 @@ pub(super) fn head(note: &str, policy: &Policy) -> Verdict {
         verdict.findings.push(unmet("signature-missing", problem));
     }
     verdict.findings.extend(contradicted_pin(head, policy));
+    let mut seen = Observations::default();
+    seen.add_head(head.size, &verified.cosignatures);
+    let outside = seen.report(policy, head.size);
+    (verdict.age, verdict.outside) = (Some(Age::of_head(&outside)), Some(outside));
     let caveat = "a head shows no entry: pass it to `candor audit ledger --heads`";
     verdict.caveats.push(caveat.to_owned());
     verdict
@@ -177,11 +190,12 @@ pub(super) fn anchors(dir: &Path, unpinned: Unpinned) -> Result<Verdict, ReadErr
     // The ledger's audit does not ask for witnesses of its anchors either.
     let policy = unpinned.policy.without_witnessed();
     let (proofs, options) = (OutsideProofs::default(), AuditOptions::default());
-    let mut newest = None;
+    let (mut newest, mut seals) = (None, Vec::new());
     for file in files {
         let (place, note) = text_of(&file)?;
         let checked = check(&note, &proofs, &policy, &options);
         newest = newest.max(checked.checkpoint.as_ref().map(|it| it.sealed));
+        seals.extend(checked.checkpoint.as_ref().map(|it| (it.size, it.sealed)));
         verdict.add_checkpoint(&place, checked);
     }
     let authorities = policy.timestamp_authorities();
@@ -189,7 +203,7 @@ pub(super) fn anchors(dir: &Path, unpinned: Unpinned) -> Result<Verdict, ReadErr
     let anchors = anchors.map_err(|problem| ReadError::new(dir, problem))?;
     let stamps = anchors.timestamps.len();
     verdict.claim = format!("{}; valid time stamps: {stamps}", verdict.claim);
-    verdict.outside = None;
+    verdict.outside = Some(stamped(&anchors, &seals, &policy));
     verdict.findings.extend(anchors.findings);
     verdict.caveats.extend(anchors.remarks);
     let caveat = "the anchors were not compared with the ledger or with each other, and later ones \
@@ -197,6 +211,24 @@ pub(super) fn anchors(dir: &Path, unpinned: Unpinned) -> Result<Verdict, ReadErr
     verdict.caveats.push(caveat.to_owned());
     verdict.caveats.extend(unpinned.caveat);
     Ok(verdict)
+}
+
+/// Returns what the time stamps of daily anchors show about the seals of these sizes and times.
+fn stamped(anchors: &Anchors, seals: &[(TreeSize, Micros)], policy: &Policy) -> OutsideReport {
+    let mut seen = Observations::default();
+    for (_, note, stamp) in &anchors.timestamps {
+        if let Ok(head) = Head::parse_prefix(&String::from_utf8_lossy(note)) {
+            seen.add_timestamp(head.size, stamp);
+        }
+    }
+    let mut clock = ClockCheck::default();
+    for seal in seals.iter().filter_map(|it| Some((it.0.last()?, it.1))) {
+        clock.measure(policy, &seen, seal);
+    }
+    let needed = seals.iter().map(|(size, _)| *size).max();
+    let mut outside = seen.report(policy, needed.unwrap_or_default());
+    clock.finish(&mut outside);
+    outside
 }
 
 /// Lists the checkpoints in a directory of daily anchors, oldest first.

@@ -2,10 +2,11 @@
 
 use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::verify::{CheckpointVerdict, Finding, NoteReport, Outcome};
-use serde_json::json;
+use candor_report::summary::{Age, Basis, Summary};
+use serde_json::{Value, json};
 
-use crate::args::Output;
-use crate::read;
+use super::kind::Kind;
+use crate::args::{Output, VerdictArgs};
 use crate::report::{self, TextReport};
 use crate::trust::TrustSummary;
 
@@ -19,6 +20,8 @@ pub(super) struct Verdict {
     pub(super) claim: String,
     pub(super) outside: Option<OutsideReport>,
     pub(super) note: Option<NoteReport>,
+    /// The age, unless it is that of `note`.
+    pub(super) age: Option<Age>,
     pub(super) findings: Vec<Finding>,
     pub(super) caveats: Vec<String>,
 }
@@ -47,18 +50,42 @@ impl Verdict {
         self.outside = Some(checked.outside);
     }
 
-    /// Prints the verdict on a file of the named kind, and returns its exit status.
-    pub(super) fn print(mut self, kind: &str, trust: &TrustSummary, output: Output) -> u8 {
+    /// Prints the verdict on a file of this kind, and returns its exit status.
+    pub(super) fn print(
+        mut self,
+        kind: Kind,
+        (args, trust): (VerdictArgs, &TrustSummary),
+        output: Output,
+    ) -> u8 {
         self.caveats.extend(advice(&self.findings));
-        let outcome = Outcome::of(&self.findings);
-        read::print(&match output {
-            Output::Json => self.to_json(kind, outcome, trust),
-            Output::Text => self.to_text(outcome, trust),
-        });
-        outcome.exit_code()
+        let (outside, notes) = (
+            self.outside.clone().unwrap_or_default(),
+            self.note.as_slice(),
+        );
+        let age = self.age.take();
+        let age = age.unwrap_or_else(|| Age::of_checkpoint(notes, &outside));
+        let mut outcome = Outcome::of(&self.findings);
+        if outcome == Outcome::Proved {
+            args.require_age(&age, &mut self.findings, &mut outcome);
+        }
+        let basis = Basis::new(outcome, (&self.findings, &self.caveats), notes, &outside);
+        let answer = format!("Yes: {}", self.claim);
+        let mut summary = Summary::new(kind.question(), answer, age, basis);
+        match (kind, outcome) {
+            (Kind::Misbehaviour, Outcome::Tampered) => summary.no_answer = "No: it misbehaved",
+            (Kind::Backup, _) => {
+                summary.vouched =
+                    "the operator, and any witnesses that your policy requires".into();
+                summary.limit("later entries, and whether the records are true");
+            }
+            (Kind::Timestamp, _) => summary.limit("any entry"),
+            _ => (),
+        }
+        let json = || self.to_json(kind.names().0, outcome, trust);
+        args.print(&summary, output, || self.details(outcome, trust), json)
     }
 
-    fn to_text(&self, outcome: Outcome, trust: &TrustSummary) -> String {
+    fn details(&self, outcome: Outcome, trust: &TrustSummary) -> String {
         let mut page = TextReport::default();
         let word = match outcome {
             Outcome::Proved => "proved",
@@ -75,13 +102,12 @@ impl Verdict {
         if !self.caveats.is_empty() {
             page.caveats(&self.caveats);
         }
-        page.outcome(outcome);
         page.text
     }
 
-    fn to_json(&self, kind: &str, outcome: Outcome, trust: &TrustSummary) -> String {
+    fn to_json(&self, kind: &str, outcome: Outcome, trust: &TrustSummary) -> Value {
         let outside = self.outside.as_ref().filter(|_| self.findings.is_empty());
-        let report = json!({
+        json!({
             "report": REPORT,
             "kind": kind,
             "outcome": outcome.as_str(),
@@ -92,8 +118,7 @@ impl Verdict {
             "checkpoint": self.note.as_ref().map(report::note_json),
             "findings": self.findings.iter().map(report::finding_json).collect::<Vec<_>>(),
             "caveats": self.caveats,
-        });
-        format!("{report:#}\n")
+        })
     }
 }
 

@@ -26,6 +26,7 @@ use candor_ledger::verify::entries::unreadable;
 use candor_storage::index::Directory;
 
 use super::alarm::{Accusation, Alarms};
+use super::clock::Clock;
 use super::download::Download;
 use super::error::WatchError;
 use super::metrics::Metrics;
@@ -54,6 +55,7 @@ pub(super) struct Follower {
     /// The newest checkpoint that was ever replayed. It is ahead while the state is rebuilt.
     remembered: Option<SignedCheckpoint>,
     pub(super) ledger: Arc<Replayed>,
+    pub(super) clock: Clock,
     dir: Arc<StateDir>,
     metrics: Arc<Metrics>,
 }
@@ -80,7 +82,7 @@ impl Follower {
     pub(super) fn open(
         source: Source,
         policy: &Policy,
-        ledger: Arc<Replayed>,
+        (ledger, clock): (Arc<Replayed>, Clock),
         dir: Arc<StateDir>,
         metrics: Arc<Metrics>,
     ) -> Result<Self, WatchError> {
@@ -100,6 +102,7 @@ impl Follower {
             signed: signed.transpose().map_err(WatchError::damaged)?,
             remembered: remembered.map_err(|e| WatchError::file(&dir.path(CHECKPOINT_FILE), e))?,
             ledger,
+            clock,
             dir,
             metrics,
         };
@@ -295,6 +298,7 @@ impl Follower {
                     return Err(accusation.map_err(WatchError::damaged)?.into());
                 }
             };
+            self.clock.push(&entry);
             // A rotation takes effect with the next seal, whose receipt therefore belongs to it.
             let ends_rotation = entry.op() == Op::LedgerSeal && std::mem::take(&mut is_rotating);
             is_rotating |= entry.op() == Op::LedgerKeys;
@@ -379,6 +383,7 @@ impl Follower {
             self.dir.write(CHECKPOINT_FILE, &signed.note)?;
             self.remembered = Some(signed.clone());
         }
+        self.clock.push_checkpoint(&signed.checkpoint);
         self.metrics.replayed_size.set(size.0);
         self.metrics
             .sealed

@@ -18,6 +18,7 @@ pub(super) struct Metrics {
     pub(super) source_size: Gauge,
     pub(super) sealed: Gauge,
     pub(super) index_size: Gauge,
+    pub(super) clock_contradicted: Gauge,
     pub(super) errors: Counter,
     pub(super) misbehaviour: Family<Label, Gauge>,
     pub(super) cosigned_size: Family<Label, Gauge>,
@@ -46,6 +47,8 @@ impl Metrics {
         registry.register("sealed_timestamp_seconds", help, self.sealed.clone());
         let help = "Entries that are covered by index runs which the watcher recomputed";
         registry.register("index_size", help, self.index_size.clone());
+        let help = "1 if the watcher has seen the ledger's clock contradicted since it started";
+        registry.register("clock_contradicted", help, self.clock_contradicted.clone());
         let help = "Failed attempts to follow the ledger";
         registry.register("errors", help, self.errors.clone());
         let help = "1 if the log `origin` misbehaved and is no longer cosigned";

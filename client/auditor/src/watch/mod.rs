@@ -21,10 +21,11 @@ use tokio::runtime::Runtime;
 use crate::args::Output;
 use crate::args::watch::WatchArgs;
 use crate::read::{self, ReadError};
-use crate::report::TextReport;
+use crate::report::{TextReport, finding_json};
 use crate::{COULD_NOT_CHECK, trust};
 
 mod alarm;
+mod clock;
 mod download;
 mod error;
 mod follower;
@@ -43,6 +44,7 @@ mod tree;
 pub(crate) mod witness;
 
 use alarm::Alarms;
+use clock::Clock;
 use error::WatchError;
 use follower::Follower;
 use keys::Keys;
@@ -115,7 +117,12 @@ fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
             wake,
         };
         let source = source(args, &runtime)?;
-        Follower::open(source, &policy, ledger.into(), dir.clone(), metrics.clone())
+        let own = Keys::read(&args.state)?;
+        let followed = (
+            ledger.into(),
+            Clock::new(&policy, own.as_ref(), metrics.clone()),
+        );
+        Follower::open(source, &policy, followed, dir.clone(), metrics.clone())
     });
     let mut follower = follower.transpose()?;
     if let Some(follower) = follower.as_mut().filter(|_| args.once) {
@@ -303,7 +310,10 @@ fn once(follower: &mut Follower, alarms: &Alarms, output: Output) -> Result<u8, 
     let file = explanation
         .as_ref()
         .map(|_| alarms.file(&origin).display().to_string());
-    let outcome = file.as_ref().map_or(Outcome::Proved, |_| Outcome::Tampered);
+    let findings = &follower.clock.findings;
+    let outcome = file
+        .as_ref()
+        .map_or(Outcome::of(findings), |_| Outcome::Tampered);
     let position = follower.ledger.position();
     let checkpoint = position
         .as_ref()
@@ -318,6 +328,7 @@ fn once(follower: &mut Follower, alarms: &Alarms, output: Output) -> Result<u8, 
             "sealed": checkpoint.map(|checkpoint| checkpoint.sealed.to_string()),
             "misbehaviour": explanation,
             "file": file,
+            "findings": findings.iter().map(finding_json).collect::<Vec<_>>(),
         });
         read::print(&format!("{report:#}\n"));
         return Ok(outcome.exit_code());
@@ -332,6 +343,7 @@ fn once(follower: &mut Follower, alarms: &Alarms, output: Output) -> Result<u8, 
         page.line("misbehaviour", escaped(&explanation));
         page.line("proof", escaped(&file));
     }
+    page.findings(findings);
     page.outcome(outcome);
     read::print(&page.text);
     Ok(outcome.exit_code())

@@ -36,7 +36,7 @@ fn audit(fixture: &Path, more: &[&str]) -> (i32, Value, String) {
     let run = |output: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_candor-audit"));
         command
-            .args(["export", "export", "--output", output])
+            .args(["export", "export", "--verbose", "--output", output])
             .args(more);
         if !more.contains(&"--trust") {
             command.args(["--trust", "policy"]);

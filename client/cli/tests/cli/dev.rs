@@ -48,7 +48,7 @@ fn check_demo_steps(printed: &str) {
         ("step 1", ["saved", "p50"]),
         ("step 2", ["found in the ledger", "are identical"]),
         ("step 3", ["exit 1", "entry "]),
-        ("step 4", ["exit 0", "proved"]),
+        ("step 4", ["exit 0", "answer Yes"]),
         ("step 5", ["report     misbehaviour", "audit misbehaviour"]),
     ] {
         let lines = printed.lines().skip_while(|line| !line.starts_with(step));

@@ -58,16 +58,16 @@ const COMMANDS: &str = "
     certs/127.0.0.1/ca.crt    candor config check tls.toml
     policy             candor-audit policy --check policy
     policy             candor-audit policy --export-c2sp policy
-    policy             candor-audit verify evidence.json --trust policy
-    evidence.json      candor-audit verify evidence.json --trust policy
-    kept.note          candor-audit ledger copy --trust policy --since kept.note
-    policy             candor-audit export export --trust policy
-    export/export.json      candor-audit export export --trust policy
-    export/entries.jsonl    candor-audit export export --trust policy
-    export/checkpoint       candor-audit export export --trust policy
-    export/genesis.receipt  candor-audit export export --trust policy
-    export/policy.txt       candor-audit export export --trust policy
-    export/README.txt       candor-audit export export --trust policy
+    policy             candor-audit verify evidence.json --trust policy --output json
+    evidence.json      candor-audit verify evidence.json --trust policy --output json
+    kept.note          candor-audit ledger copy --trust policy --since kept.note --output json
+    policy             candor-audit export export --trust policy --output json
+    export/export.json      candor-audit export export --trust policy --output json
+    export/entries.jsonl    candor-audit export export --trust policy --output json
+    export/checkpoint       candor-audit export export --trust policy --output json
+    export/genesis.receipt  candor-audit export export --trust policy --output json
+    export/policy.txt       candor-audit export export --trust policy --output json
+    export/README.txt       candor-audit export export --trust policy --output json
 ";
 
 #[tokio::test(flavor = "multi_thread")]

@@ -24,19 +24,24 @@ const HARMLESS: [Change; 3] = [
 const FUZZ: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../jepsen-tests/fuzz");
 const REPORTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../auditor/tests/reports");
 
-/// Asserts the exit status and a part of the output, and that JSON output has the same status.
+/// Asserts the exit status, and a part of the short or else the verbose output. JSON output must have
+/// the same status.
 #[track_caller]
 fn expect(dir: &Path, arguments: &str, status: i32, part: &str) {
     let run = |format| {
         let mut command = candor(dir);
-        command.args(["verify", "--output", format]);
+        command.args(["verify", format]);
         if !arguments.contains("--trust") {
             command.args(["--trust", "policy"]);
         }
         command.args(arguments.split(' ')).output().unwrap()
     };
-    let (text, json) = (run("text"), run("json"));
-    let printed = output_text(&text);
+    let (text, json) = (run("--output=text"), run("--output=json"));
+    let mut printed = output_text(&text);
+    assert!(printed.lines().count() <= 8, "{arguments}: {printed}");
+    if !printed.contains(part) {
+        printed = output_text(&run("--verbose"));
+    }
     assert_eq!(text.status.code(), Some(status), "{arguments}: {printed}");
     assert!(printed.contains(part), "{arguments}: {printed}");
     let report: Value = serde_json::from_slice(&json.stdout).unwrap();
@@ -94,6 +99,7 @@ async fn every_file_of_a_cluster_is_recognised_and_no_altered_one_passes() {
         ("anchors", "1 anchor"),
     ] {
         expect(dir, file, 0, part);
+        expect(dir, &format!("{file} --max-age 0s"), 4, "too-old");
         expect(dir, &format!("{file} --trust other"), 4, "POLICY NOT MET");
     }
     expect(dir, "page", 3, "text-not-verified");
@@ -165,7 +171,12 @@ fn altered_files_fail(dir: &Path) {
 }
 
 fn requests_and_policies_are_never_ignored(dir: &Path) {
-    expect(dir, "receipt --subject decision:loan-17", 0, "PROVED");
+    expect(
+        dir,
+        "receipt --subject decision:loan-17 --max-age 1h",
+        0,
+        "PROVED",
+    );
     expect(
         dir,
         "receipt --subject decision:loan-18",

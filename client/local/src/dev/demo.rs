@@ -198,7 +198,7 @@ impl Demo<'_> {
         if run.exit_code != Some(0) {
             return Err(run.unexpected("the auditor rejected genuine evidence"));
         }
-        for label in ["checkpoint", "vouched", "claim"] {
+        for label in ["answer", "vouched by", "not covered"] {
             if let Some(line) = run.line_with(label) {
                 self.report_line(format!("  report     {line}"))?;
             }

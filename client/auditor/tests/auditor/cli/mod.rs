@@ -174,7 +174,7 @@ fn evidence_is_verified_without_a_network() {
 }
 
 #[test]
-fn valid_evidence_exits_0_and_the_first_screen_has_the_essentials() {
+fn valid_evidence_exits_0_and_the_details_name_keys_claims_and_tests() {
     let fixture = Fixture::new();
     let subject = fingerprint("what?").to_string();
     let expectations = [
@@ -197,7 +197,7 @@ fn valid_evidence_exits_0_and_the_first_screen_has_the_essentials() {
     let bare = subject.strip_prefix("fingerprint:").unwrap();
     assert_eq!(fixture.verify(&["--subject", bare])["exit_code"], 0);
 
-    let output = fixture.run(&["verify", "evidence.json", "--trust", "policy"]);
+    let output = fixture.run(&["verify", "evidence.json", "--trust", "policy", "--verbose"]);
     assert_eq!(output.status.code(), Some(0));
     assert!(
         output.stderr.is_empty(),
@@ -213,7 +213,7 @@ fn valid_evidence_exits_0_and_the_first_screen_has_the_essentials() {
         "claim         proved: events 1..2",
         "tests         proved: tamper-evident",
         "proved: independently verifiable",
-        "not proved: complete",
+        "not claimed: complete",
         "outcome       PROVED (exit status 0)",
     ] {
         assert!(
@@ -221,13 +221,6 @@ fn valid_evidence_exits_0_and_the_first_screen_has_the_essentials() {
             "{expected:?} is not in:\n{screen}"
         );
     }
-    assert!(
-        screen
-            .lines()
-            .take(24)
-            .any(|line| line.contains("not proved: complete")),
-        "{screen}"
-    );
 }
 
 #[test]
@@ -239,7 +232,7 @@ fn changed_evidence_exits_1_and_names_the_entry() {
     assert_tampered(&fixture.verify(&[]), "entry-not-committed", 2);
     let screen = text(&fixture.run(&["verify", "evidence.json", "--trust", "policy"]));
     assert!(
-        screen.contains("finding       entry 2: the entry does not match the checkpoint"),
+        screen.starts_with("problem       entry 2: the entry does not match the checkpoint"),
         "{screen}"
     );
     assert!(screen.contains("TAMPERED (exit status 1)"));
@@ -344,9 +337,10 @@ fn untrusted_text_cannot_imitate_a_verdict() {
     let mut evidence = Evidence::parse(&fs::read(&path).unwrap()).unwrap();
     evidence.origin = "x\noutcome       PROVED (exit status 0)\n\u{1b}[2J\u{202e}".to_owned();
     fs::write(&path, evidence.render()).unwrap();
-    let output = fixture.run(&["verify", "evidence.json", "--trust", "policy"]);
-    assert_eq!(output.status.code(), Some(1));
-    let screen = text(&output);
+    let verify = ["verify", "evidence.json", "--trust", "policy"];
+    let outputs = [&[][..], &["--verbose"]].map(|more| fixture.run(&[&verify, more].concat()));
+    assert!(outputs.iter().all(|it| it.status.code() == Some(1)));
+    let screen = outputs.map(|output| text(&output)).concat();
     assert!(
         !screen
             .lines()
@@ -421,7 +415,7 @@ fn an_untouched_ledger_exits_0_from_either_folder_and_since_an_older_checkpoint(
     }
     let report = fixture.json(&["ledger", "node/ledger", "--trust", "policy"]);
     assert_eq!(report["exit_code"], 0, "{report:#}");
-    let screen = text(&fixture.run(&["ledger", "node", "--trust", "policy"]));
+    let screen = text(&fixture.run(&["ledger", "node", "--trust", "policy", "--verbose"]));
     for expected in [
         "range         entries 0 to 298, all replayed",
         "proved: complete",
@@ -616,7 +610,7 @@ fn records_are_validated_up_to_the_first_tampered_entry() {
     assert_eq!(report["exit_code"], 0, "{report:#}");
     assert_eq!(seqs(&report["records"]["differ"]), differ);
     assert_eq!(seqs(&report["records"]["erased"]), [305]);
-    let output_text = text(&fixture.run(&["ledger", "node", "--trust", "policy"]));
+    let output_text = text(&fixture.run(&["ledger", "node", "--trust", "policy", "--verbose"]));
     for expected in [
         "286 records valid, 15 invalid, 1 not checked",
         "entry 200: `model`: is missing",

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::SystemTime;
 
 use candor_ledger::anchoring::OutsideProofs;
 use candor_ledger::canonical::Object;
@@ -15,9 +16,11 @@ use candor_ledger::text::base64;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use candor_test_support::pack::pack;
 use candor_test_support::sample::Sample;
 use candor_test_support::witnessed::with_witnesses;
 
+const DAY: i64 = 86_400;
 const PROVED: (i64, &str) = (0, "");
 const INPUTS: [[&str; 2]; 3] = [
     ["verify", "evidence.json"],
@@ -82,6 +85,153 @@ fn decide(sample: &mut Sample, first: &[u8]) -> Seq {
     seq
 }
 
+/// Returns the newest head, cosigned by each witness this many seconds after the ledger's time.
+fn head(sample: &Sample, witnesses: &[(&str, i64)]) -> String {
+    let time = sample.entries.last().unwrap().time.as_seconds();
+    let timed = witnesses.iter();
+    let timed = timed.map(|(name, later)| (*name, time.strict_add_signed(*later)));
+    sample.head_at(sample.sealed(), &timed.collect::<Vec<_>>())
+}
+
+/// Returns a ledger that takes records, and whose clock is this many seconds behind the real one.
+fn aged(seconds: i64) -> Sample {
+    let mut sample = Sample::new("bank");
+    let rules = Body::Rules(RulesChange { rules: RULES_V2 });
+    sample.push_by("operator", Subject::Ledger, rules);
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let elapsed = now - sample.entries[0].time.as_seconds();
+    sample.move_clock(i64::try_from(elapsed).unwrap() - seconds);
+    sample
+}
+
+#[test]
+fn a_verdict_has_at_most_eight_lines_and_none_denies_another() {
+    let mut sample = aged(0);
+    let loan = decide(&mut sample, b"declined");
+    let policy = with_witnesses(&sample.pinned_policy());
+    let files = Files::new(&sample, loan, &[], &[&head(&sample, &[("a", 0), ("c", 0)])]);
+    for input in INPUTS {
+        let (short, long) = (
+            files.run(input, &policy, &[]),
+            files.run(input, &policy, &["-v"]),
+        );
+        assert!(
+            short.lines().count() <= 8 && short.starts_with("question"),
+            "{short}"
+        );
+        for text in [short, long] {
+            assert!(text.contains("witnessed by a, c"), "{text}");
+            assert!(text.ends_with("PROVED (exit status 0)\n"), "{text}");
+            assert!(
+                !text.contains("not proved") && !text.contains("0 outside"),
+                "{text}"
+            );
+        }
+        let failed = files.run(input, &Sample::new("other").policy(), &[]);
+        assert!(
+            failed.lines().count() <= 8 && failed.starts_with("problem"),
+            "{failed}"
+        );
+    }
+    let subject = sample.entries[3].subject.to_string();
+    let stated = ["--subject", &subject, "--tenant", "acme"];
+    for (flags, is_chosen) in [
+        (&stated[..], false),
+        (&stated[..2], true),
+        (&stated[2..], true),
+    ] {
+        let report = files.report(INPUTS[0], &policy, flags);
+        assert_eq!(report["question"]["chosen_by_file"], is_chosen);
+        let text = files.run(INPUTS[0], &policy, flags);
+        assert_eq!(text.contains("warning       you did not state"), is_chosen);
+    }
+}
+
+#[test]
+fn the_operator_alone_cannot_make_a_witnessed_file_younger() {
+    let verdicts = |sample: &Sample, heads: &[&str], expected| {
+        let files = Files::new(sample, Seq(3), &[], heads);
+        let mut policy = sample.pinned_policy();
+        if !heads.is_empty() {
+            policy = with_witnesses(&policy);
+        }
+        for input in &INPUTS[..2] {
+            let report = files.report(*input, &policy, &["--max-age", "1h"]);
+            assert_eq!(verdict(&report), expected, "{input:?}: {report:#}");
+        }
+    };
+    let decided = |seconds| {
+        let mut sample = aged(seconds);
+        decide(&mut sample, b"declined");
+        sample
+    };
+    let (fresh, mut old, too_old) = (decided(60), decided(DAY), (4, "too-old"));
+    verdicts(&fresh, &[], PROVED);
+    verdicts(&fresh, &[&head(&fresh, &[("a", 0), ("b", 0)])], PROVED);
+    verdicts(&decided(-DAY), &[], (4, "time-ahead"));
+    verdicts(&old, &[], too_old);
+    // The old state is cosigned again.
+    verdicts(&old, &[&head(&old, &[("a", DAY), ("b", DAY)])], too_old);
+    // A new checkpoint is put on top of it, and one of the two witnesses helps.
+    let witnessed = head(&old, &[("a", 0), ("b", DAY)]);
+    old.move_clock(DAY);
+    old.seal();
+    verdicts(&old, &[&witnessed], too_old);
+}
+
+#[test]
+fn a_clock_that_is_ahead_of_enough_witnesses_is_a_finding() {
+    let mut sample = aged(0);
+    let loan = decide(&mut sample, b"declined");
+    let policy = with_witnesses(&sample.pinned_policy());
+    // The head covers the entry, but not the checkpoint of the files.
+    let heads = [(-DAY, -DAY), (-200, -200), (-DAY, 0)];
+    let heads = heads.map(|(a, b)| head(&sample, &[("a", a), ("b", b)]));
+    sample.seal();
+    let [ahead, tolerated, disputed] = heads.map(|it| Files::new(&sample, loan, &[], &[&it]));
+    ahead.expect(&policy, &[], [(4, "clock-ahead"); 3]);
+    tolerated.expect(&policy, &[], [PROVED; 3]);
+    for input in INPUTS {
+        let report = disputed.report(input, &policy, &[]);
+        assert_eq!(verdict(&report), PROVED);
+        assert!(report["warnings"].to_string().contains("too few witnesses"));
+    }
+}
+
+#[test]
+fn backdating_is_a_finding_only_if_a_slow_anchor_cannot_explain_it() {
+    for (waits, expected) in [(true, PROVED), (false, (4, "clock-behind"))] {
+        let mut sample = aged(30 * DAY);
+        let late = [("a", 30 * DAY), ("b", 30 * DAY)];
+        let loan = decide(&mut sample, b"declined");
+        let head = head(&sample, &late);
+        // An honest ledger stores a late cosignature at a late time.
+        sample.move_clock(if waits { 30 * DAY } else { 0 });
+        let record = Object::from([("note", base64(head.as_bytes()).into())]);
+        sample.record_of(reserved::TENANT, "decision:head", reserved::HEAD, record);
+        let stored = sample.entries.last().unwrap().seq;
+        sample.seal();
+        let policy = with_witnesses(&sample.pinned_policy());
+        let files = Files::new(&sample, loan, &[], &[&head]);
+        files.expect(&policy, &[], [PROVED, PROVED, expected]);
+        for input in INPUTS {
+            let gap = &files.report(input, &policy, &[])["outside"]["clock_gap"];
+            assert_eq!(gap["source"], "a, b", "{input:?}");
+        }
+        let text = files.run(INPUTS[0], &policy, &[]);
+        assert!(
+            text.contains("first outside time is 30 days later"),
+            "{text}"
+        );
+
+        for (name, bytes) in pack(&sample, loan.0, stored.0, None) {
+            fs::write(files.0.path().join("export").join(name), bytes).unwrap();
+        }
+        let report = files.report(INPUTS[1], &policy.without_witnessed(), &[]);
+        assert_eq!(verdict(&report), expected);
+    }
+}
+
 #[test]
 fn a_second_ledger_with_the_same_keys_is_refused_under_a_pinned_genesis() {
     let mut genuine = Sample::new("bank");
@@ -101,11 +251,8 @@ fn a_second_ledger_with_the_same_keys_is_refused_under_a_pinned_genesis() {
     forgery.expect(&genuine.policy(), &[], [PROVED; 3]);
     for input in INPUTS {
         let printed = forgery.run(input, &genuine.policy(), &[]);
-        let first = printed.lines().next().unwrap();
-        assert!(
-            first.contains("the operator alone could have made this ledger"),
-            "{first}"
-        );
+        let warning = "the operator alone could have made this ledger";
+        assert!(printed.contains(warning), "{printed}");
     }
     let pinned = genuine.pinned_policy();
     forgery.expect(&pinned, &[], [(1, "history-rewritten"); 3]);
@@ -155,7 +302,7 @@ fn a_ledger_is_witnessed_by_the_heads_that_it_stores_except_for_its_newest_entri
     sample.push_by("operator", Subject::Ledger, rules);
     let loan = decide(&mut sample, b"declined");
     let policy = with_witnesses(&sample.pinned_policy());
-    let head = base64(sample.head(sample.sealed(), &["a", "b"]).as_bytes());
+    let head = base64(head(&sample, &[("a", 0), ("b", 0)]).as_bytes());
     for note in [head.as_str(), "not a head"] {
         let record = Object::from([("note", note.into())]);
         sample.record_of(reserved::TENANT, "decision:head", reserved::HEAD, record);

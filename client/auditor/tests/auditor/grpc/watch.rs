@@ -9,13 +9,14 @@ use candor_ledger::canonical::Object;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::{
     Body, Content, Erase, KeysChange, LogKeys, Member, MemberChange, RecordAdd, RulesChange,
-    Subject,
+    Subject, reserved,
 };
 use candor_ledger::head::Head;
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
 use candor_ledger::note::{Note, NoteSignature, VerifierKey};
 use candor_ledger::rules::{AddRecord, EraseValue, Operation, RULES_V3, RULES_V4, Request};
-use candor_ledger::signing::{CosignerKey, HeadKey, SigningKeys};
+use candor_ledger::signing::{CosignerKey, HeadKey, SigningKeys, WitnessKey};
+use candor_ledger::text::base64;
 use candor_ledger::tree::{consistency_path, root_at};
 use reqwest::Method;
 use serde_json::Value;
@@ -210,6 +211,35 @@ fn history(outputs: &[&str]) -> Sample {
         sample.seal();
     }
     sample
+}
+
+#[test]
+fn a_wrong_ledger_clock_is_reported_but_is_no_misbehaviour() {
+    let mut ahead = Sample::new("clock");
+    ahead.move_clock(100 * 365 * 86_400);
+    ahead.seal();
+    let mut behind = Sample::new("clock");
+    let rules = Body::Rules(RulesChange { rules: RULES_V3 });
+    behind.push_by("operator", Subject::Ledger, rules);
+    let outsider = Outsider::of(&behind);
+    let key = fs::read_to_string(outsider.dir.path().join("state/checker.key")).unwrap();
+    let key = WitnessKey::parse_secret_text(&key).unwrap();
+    let mut note = Note::parse(behind.head(behind.sealed(), &[]).as_bytes()).unwrap();
+    let next_day = behind.entries[0].time.as_seconds() + 86_400;
+    note.signatures
+        .push(key.cosign(&note.text, next_day).unwrap());
+    let record = Object::from([("note", base64(note.encode().as_bytes()).into())]);
+    behind.record_of(reserved::TENANT, "decision:head", reserved::HEAD, record);
+    behind.seal();
+    for (outsider, sample, code) in [
+        (Outsider::of(&ahead), &ahead, "clock-ahead"),
+        (outsider, &behind, "clock-behind"),
+    ] {
+        let (status, report) = outsider.once(NodeState::of(sample));
+        let found = (status, report["findings"][0]["code"].as_str());
+        assert_eq!(found, (4, Some(code)), "{report}");
+        assert!(report["misbehaviour"].is_null());
+    }
 }
 
 #[test]

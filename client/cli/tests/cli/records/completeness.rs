@@ -109,7 +109,7 @@ fn find(root: &Path, filter: &str) -> Vec<String> {
 fn verify(root: &Path, flags: &str, status: i32, parts: &[&str]) {
     let output = command(
         root,
-        &format!("audit verify proof.json --trust policy {flags}"),
+        &format!("audit verify proof.json --trust policy --verbose {flags}"),
     );
     let text = output_text(&output);
     assert_eq!(output.status.code(), Some(status), "{flags}: {text}");
@@ -194,7 +194,7 @@ async fn all_entries_under_a_name_are_proved_to_its_tenant_alone() {
 
     record_a_false_run(&cluster).await;
     verify(root, &keyed, 1, &["index-false"]);
-    let ledger = replay.replace("--replay", "audit ledger --trust policy");
+    let ledger = replay.replace("--replay", "audit ledger --verbose --trust policy");
     assert_contains(&run_failing(root, &ledger), &["index-false", "TAMPERED"]);
 }
 

@@ -73,7 +73,7 @@ fn verify_evidence(root: &Path, evidence: &str) -> String {
     for name in [evidence, "policy"] {
         fs::copy(root.join(name), empty.path().join(name)).unwrap();
     }
-    let verify = ["verify", evidence, "--trust", "policy"];
+    let verify = ["verify", evidence, "--trust", "policy", "--verbose"];
     let audit = Installed::copy()
         .auditor(empty.path())
         .args(verify)

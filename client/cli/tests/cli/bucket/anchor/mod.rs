@@ -181,7 +181,7 @@ async fn anchors_prove_the_time_of_evidence_and_refuse_a_fork_after_the_genesis(
     );
     cluster.stop(1).await.unwrap();
     // The fork has the same keys and genesis, so nothing but the anchors can refuse it.
-    let audit = format!("audit ledger {data} --trust policy");
+    let audit = format!("audit ledger --verbose {data} --trust policy");
     world.run(0, &audit, &[]);
     world.run(
         1,
@@ -193,7 +193,7 @@ async fn anchors_prove_the_time_of_evidence_and_refuse_a_fork_after_the_genesis(
 
 fn check_evidence_and_exports(world: &World, cluster: &Cluster) {
     let evidence = "evidence decision:loan-2 --config as-reader.toml --out loan.json";
-    let verify = "audit verify loan.json --trust strict";
+    let verify = "audit verify --verbose loan.json --trust strict";
     world.run(
         1,
         &format!("{evidence} --wait-for-witness=1ms"),
@@ -211,7 +211,7 @@ fn check_evidence_and_exports(world: &World, cluster: &Cluster) {
     let proved = ["witnessed by w1, w2", "recorded no later than"];
     world.run(0, &format!("{verify} --since saved.note"), &proved);
     world.run(0, "export --out export --wait-for-witness", &[]);
-    world.run(0, "audit export export --trust strict", &proved);
+    world.run(0, "audit export --verbose export --trust strict", &proved);
 
     // Neither an idle round nor reading the time stamp adds anything.
     world.anchor(&[]);
@@ -318,7 +318,7 @@ fn check_the_directory(world: &World, data: &str) {
         "for note in anchors/*.checkpoint; do openssl ts -verify -token_in -CAfile tsa/root.pem \
          -data $note -in ${note%.checkpoint}.notary.tst || exit; done",
     );
-    let audit = format!("audit ledger {data} --trust policy --anchors");
+    let audit = format!("audit ledger --verbose {data} --trust policy --anchors");
     world.run(
         0,
         &format!("{audit} anchors"),
@@ -349,7 +349,7 @@ fn check_the_bucket(world: &World, audit_of_the_fork: &str) {
         return eprintln!("WAIVED: minio");
     };
     let anchors = "--anchors s3://locked/ledger";
-    let honest = format!("audit ledger honest --trust policy {anchors}");
+    let honest = format!("audit ledger --verbose honest --trust policy {anchors}");
     world.run(0, &honest, &["locks new objects in compliance mode"]);
     minio.python(
         "key = s3.list_objects_v2(Bucket='locked')['Contents'][0]['Key']\n\

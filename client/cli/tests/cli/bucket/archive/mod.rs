@@ -185,7 +185,7 @@ async fn archived_entries_are_served_audited_and_copied_and_an_outage_stops_no_w
     wait_for_retention(&cluster).await;
     let lookup = client.get(&cached, GetOptions::default()).await.unwrap();
     assert!(matches!(lookup, Lookup::Hit(_)), "{lookup:?}");
-    let audit = "audit ledger node-1 --trust policy";
+    let audit = "audit ledger node-1 --trust policy --verbose";
     assert!(s3.expect(root, 3, audit).contains("--archive"));
     s3.expect(root, 0, &format!("{audit} --archive {ARCHIVE}"));
 

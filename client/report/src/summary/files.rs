@@ -1,0 +1,197 @@
+//! The summaries of the files that both `candor-audit` and the browser verifier read.
+
+use candor_ledger::anchoring::OutsideReport;
+use candor_ledger::canonical::Value;
+use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::{Body, Entry};
+use candor_ledger::escape::escaped;
+use candor_ledger::evidence::{Claim, Evidence};
+use candor_ledger::ids::Seq;
+use candor_ledger::index::{By, IndexReport, Name};
+use candor_ledger::verify::{Report, Verdict, quoted};
+use candor_records::timeline::seconds;
+
+use super::age::Age;
+use super::layout::{cut, some_of};
+use super::question::Asked;
+use super::verdict::{Basis, Summary};
+use crate::verdict::Verification;
+
+/// The characters that an answer spends on a record's fields.
+const FIELDS_CHARS_MAX: usize = 140;
+
+/// Summarises the verdict on evidence. `kind` names the file, such as "this receipt".
+pub fn of_evidence(
+    (kind, evidence): (&str, &Evidence),
+    report: &Report,
+    outside: &OutsideReport,
+    asked: &Asked,
+) -> Summary {
+    let about = asked.describe(&quoted(&report.subject), &report.tenant);
+    let question = format!("Is what {kind} shows about {about} in the ledger, unchanged?");
+    let entries = evidence.entries.iter();
+    let entries = entries.filter_map(|it| Entry::parse(it.line.as_bytes()).ok());
+    let is_own =
+        |it: &Entry| it.tenant == report.tenant && it.subject.to_string() == report.subject;
+    let entries: Vec<_> = entries.filter(is_own).collect();
+    let age = Age::of_checkpoint(&report.notes, outside);
+    let answer = format!("Yes: {}", describe(&entries, report));
+    let mut summary = Summary::new(question, answer, age, Basis::of(report, outside));
+    summary.unstated = asked.warning(&report.tenant);
+    let is_from_first = |claim: &Claim| {
+        let last = entries.last().map(|entry| entry.n);
+        matches!(claim, Claim::SubjectLifecycle { from_n: 1, to_n } if Some(*to_n) == last)
+    };
+    summary.limit(if evidence.claims.iter().any(is_from_first) {
+        "later entries about it"
+    } else {
+        "other entries about it"
+    });
+    if summary.causes.is_empty() {
+        summary.causes = unproved_claims(report);
+    }
+    summary
+}
+
+/// Summarises the verdict on a complete answer. `matches` are the entries under its names.
+pub fn of_index(index: &IndexReport, matches: &[Entry], asked: &Asked) -> Summary {
+    let (report, chosen) = (&index.report, chosen(&index.names));
+    let about = asked.describe(&chosen, &report.tenant);
+    let question = format!("Which entries does the ledger have about {about}?");
+    let count = match index.matches.as_ref().map_or(0, Vec::len) {
+        0 => "no entry".to_owned(),
+        1 => "exactly 1 entry".to_owned(),
+        count => format!("exactly {count} entries"),
+    };
+    let is_partial = index.from > Seq(0) || index.until.is_none();
+    let range = is_partial.then(|| format!(" among entries {} to {}", index.from, index.to));
+    let subjects = matches.iter().map(|it| it.subject.to_string());
+    let subjects = some_of(subjects.map(|it| escaped(&it).to_string()));
+    let answer = format!(
+        "Tenant {} has {count} about {}{}{}{subjects}",
+        quoted(&report.tenant),
+        asked.about.as_ref().unwrap_or(&chosen),
+        range.unwrap_or_default(),
+        if matches.is_empty() { "" } else { ": " },
+    );
+    let age = Age::new(index.until, &report.notes, &index.outside);
+    let mut summary = Summary::new(question, answer, age, Basis::of(report, &index.outside));
+    summary.unstated = asked.warning(&report.tenant);
+    if is_partial {
+        summary.limit("the rest of the ledger");
+    }
+    add_own_replay(&mut summary, report);
+    summary
+}
+
+/// Summarises the verdict on a report.
+pub fn of_report(verified: &Verification, asked: &Asked) -> Summary {
+    let (report, outside) = (&verified.report, &verified.outside);
+    let about = asked.describe(&escaped(&report.subject).to_string(), &report.tenant);
+    let question = format!("Is this a genuine and complete report on {about}?");
+    let count = verified.cases.len();
+    let answer = format!(
+        "Yes, and there {} exactly {}. Governed{}? {}",
+        if count == 1 { "is" } else { "are" },
+        crate::page::count(count, "case"),
+        verified
+            .outdated
+            .as_ref()
+            .map_or("", |_| " by today's rules"),
+        verified.governed.as_deref().unwrap_or_default()
+    );
+    let age = Age::new(verified.as_of, &report.notes, outside);
+    let mut summary = Summary::new(question, answer, age, Basis::of(report, outside));
+    summary.unstated = asked.warning(&report.tenant);
+    // The answer already has the counts with which this warning ends.
+    let outdated = verified.outdated.iter();
+    let outdated = outdated.filter_map(|it| it.split(", and give:").next());
+    summary.warnings.splice(..0, outdated.map(str::to_owned));
+    verified.not_proved.iter().for_each(|it| summary.limit(it));
+    add_own_replay(&mut summary, report);
+    summary
+}
+
+/// A list that no checker has recomputed rests on the reader's own replay.
+fn add_own_replay(summary: &mut Summary, report: &Report) {
+    let reasons = &report.tests.complete.reasons;
+    if reasons
+        .iter()
+        .any(|it| it.ends_with("your own replay of the ledger"))
+    {
+        summary
+            .vouched
+            .push_str("; your own replay confirms the list");
+    }
+}
+
+/// Names what a file is about. A pseudonym means nothing to a reader.
+fn chosen(names: &[Name]) -> String {
+    let describe = |name: &Name| match name.by() {
+        By::Person | By::KeyedPerson => "the person whom the file chose".to_owned(),
+        _ => name.to_string(),
+    };
+    let mut names: Vec<_> = names.iter().map(describe).collect();
+    names.dedup();
+    names.join(" or ")
+}
+
+fn describe(entries: &[Entry], report: &Report) -> String {
+    let kind = |entry: &Entry| match &entry.body {
+        Body::RecordAdd(body) => escaped(&body.kind).to_string(),
+        _ => entry.op().to_string(),
+    };
+    match entries {
+        [] => some_of(report.claims.iter().map(|claim| claim.statement.clone())),
+        [entry] => {
+            let (time, actor) = (seconds(entry.time), escaped(&entry.actor));
+            let (kind, content) = (kind(entry), content(entry));
+            format!("1 entry, dated {time}, by {actor}: {kind}{content}")
+        }
+        [first, .., last] => format!(
+            "{} entries, dated {} to {}: {}",
+            entries.len(),
+            seconds(first.time),
+            seconds(last.time),
+            some_of(entries.iter().map(kind))
+        ),
+    }
+}
+
+/// Returns a record's fields without the digests among them, or an attestation's result.
+fn content(entry: &Entry) -> String {
+    match &entry.body {
+        Body::RecordAdd(body) => {
+            let mut fields = body.record.clone();
+            for (name, value) in body.record.iter() {
+                let is_digest = value
+                    .as_str()
+                    .and_then(TaggedDigest::parse_tagged)
+                    .is_some();
+                if is_digest || name.starts_with("candor_") {
+                    fields.remove(name);
+                }
+            }
+            let fields = escaped(&Value::Object(fields).to_text()).to_string();
+            format!(" {}", cut(&fields, FIELDS_CHARS_MAX))
+        }
+        Body::Verify(it) => format!(", in which an auditor attests: {}", it.result.in_words()),
+        _ => String::new(),
+    }
+}
+
+/// Explains a failure that has no finding.
+fn unproved_claims(report: &Report) -> Vec<String> {
+    if report.claims.is_empty() {
+        return vec!["the file makes no claim".to_owned()];
+    }
+    let mut claims: Vec<_> = report.claims.iter().collect();
+    claims.retain(|claim| claim.judgement.verdict != Verdict::Proved);
+    claims.sort_by_key(|claim| claim.judgement.verdict != Verdict::Refuted);
+    let describe = claims.into_iter().map(|claim| {
+        let (verdict, reasons) = (claim.judgement.verdict, &claim.judgement.reasons);
+        let (verdict, reasons) = (verdict.in_words(), reasons.join("; "));
+        format!("{reasons}, so this claim is {verdict}: {}", claim.statement)
+    });
+    describe.collect()
+}

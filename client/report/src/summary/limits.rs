@@ -1,0 +1,80 @@
+//! The short forms of the caveats that verdicts routinely have.
+//!
+//! A sentence that is not listed here keeps its wording, and comes first: a new caveat is never
+//! lost among the routine ones. Sentences are recognised by their start, which no file controls.
+
+use candor_ledger::verify::{NOT_AUDITED, ROTATED};
+
+/// How much a limit can change the meaning of an answer. The weightiest sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Weight {
+    /// It has no short form, so its weight is unknown.
+    Unusual,
+    /// It is particular to this file or question.
+    Particular,
+    /// Every verdict on this kind of file has it.
+    Usual,
+    /// Every verdict has it.
+    Technical,
+}
+
+const CRYPTOGRAPHY: &str = "flaws in the cryptography";
+const ELSEWHERE: &str = "entries made later or under another name, and what was never recorded";
+const TRUE_AND_ALL: &str = "whether the records are true, and what was never recorded";
+
+#[rustfmt::skip]
+const SHORT_FORMS: &[(&str, Weight, &str)] = &[
+    ("a keyed pseudonym stands for a person only under one", Weight::Particular, "entries under another tenant key"),
+    ("entries made without the tenant key are not", Weight::Particular, "entries made without the tenant key"),
+    ("entries made with a tenant key are not", Weight::Particular, "entries made with a tenant key"),
+    ("that a case has no further records", Weight::Particular, "records of these cases that do not name the person"),
+    ("that a model has no later events", Weight::Particular, "later approvals or withdrawals of the models"),
+    ("that the pseudonym belongs to the person", Weight::Particular, "whether the pseudonym is this person's"),
+    ("that the approvers whom the report accepts", Weight::Particular, "whether the approvers were entitled"),
+    ("the newest entry is not sealed yet", Weight::Particular, "the newest entry, which is not sealed"),
+    ("this kind of file does not contain the ledger's first", Weight::Particular, "whether this is the ledger that your policy pins"),
+    ("records that state the fingerprint in upper case", Weight::Usual, "fingerprints that were recorded in upper case"),
+    ("`all` means all that was recorded", Weight::Usual, ELSEWHERE),
+    ("anything that was recorded after", Weight::Usual, ELSEWHERE),
+    ("that a decision occurred when its record says", Weight::Usual, "when the decisions really occurred"),
+    ("that a gateway observed a call", Weight::Usual, "whether a gateway really observed the calls"),
+    ("the contents, such as prompts", Weight::Usual, "the decrypted contents"),
+    ("the sections marked \"Not verified\"", Weight::Usual, "sections marked \"Not verified\""),
+    ("the evidence files that single cases link to", Weight::Usual, "linked evidence files"),
+    ("a checkpoint shows no entry", Weight::Usual, "any entry, and whether the ledger still extends it"),
+    ("a head shows no entry", Weight::Usual, "any entry"),
+    ("the anchors were not compared with the ledger", Weight::Usual, "whether the ledger matches them, and later anchors"),
+    ("the ledger's rules were not replayed, and", Weight::Usual, "later entries, and the ledger's rules"),
+    ("the ledger's rules were not fully replayed", Weight::Usual, "the ledger's rules"),
+    ("this check does not prove that an output", Weight::Usual, "whether the records are true"),
+    ("this check does not disclose the outputs", Weight::Usual, TRUE_AND_ALL),
+    ("this audit does not prove that outputs", Weight::Usual, TRUE_AND_ALL),
+    ("each inclusion proof relies on", Weight::Technical, CRYPTOGRAPHY),
+    ("an export relies on SHA-256", Weight::Technical, CRYPTOGRAPHY),
+    ("a full replay relies on both", Weight::Technical, CRYPTOGRAPHY),
+    (NOT_AUDITED, Weight::Technical, CRYPTOGRAPHY),
+];
+
+/// Caveats that limit nothing, or that another line of the summary states.
+const STATED_OTHERWISE: &[&str] = &[
+    ROTATED,
+    "the membership changed: your policy was extended",
+    "members that are not in your policy signed",
+    "a root in this range was compared",
+    "the head outside.heads[",
+    "the page was judged by older rules",
+    "the file chose the ",
+    "the report chose ",
+];
+
+/// Returns the weight and the short form of a caveat, or `None` if the summary needs neither.
+pub(super) fn shorten(caveat: &str) -> Option<(Weight, String)> {
+    let is_housekeeping = caveat.starts_with("the entries from ")
+        && caveat.ends_with("they only record seals, anchors and reads of the ledger");
+    if is_housekeeping || STATED_OTHERWISE.iter().any(|it| caveat.starts_with(it)) {
+        return None;
+    }
+    let known = SHORT_FORMS.iter().find(|it| caveat.starts_with(it.0));
+    let (weight, text) = known.map_or((Weight::Unusual, caveat), |it| (it.1, it.2));
+    Some((weight, text.to_owned()))
+}

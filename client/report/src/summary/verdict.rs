@@ -1,0 +1,215 @@
+//! The parts of a summary, and their order.
+
+use std::cmp::Reverse;
+
+use candor_ledger::anchoring::OutsideReport;
+use candor_ledger::escape::escaped;
+use candor_ledger::time::Micros;
+use candor_ledger::verify::clock::interval;
+use candor_ledger::verify::{Finding, NoteReport, Outcome, Report};
+
+use super::age::Age;
+use super::layout::{ITEM_CHARS_MAX, brief, cut, pack};
+use super::limits::{Weight, shorten};
+use super::vouching;
+
+/// The greatest number of lines in a summary, with the outcome.
+pub const LINES_MAX: usize = 8;
+
+/// The lines that limits and warnings share, and the most that either takes.
+const SHARED_LINES: usize = LINES_MAX - 5;
+const OWN_LINES_MAX: usize = 2;
+
+/// The number of causes that a failure shows.
+const CAUSES_MAX: usize = 2;
+
+/// A label, which is empty in a continuation, and its text.
+type Line = (&'static str, String);
+
+/// The results that the verifiers of all kinds of files have in common.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Basis<'a> {
+    outcome: Outcome,
+    findings: &'a [Finding],
+    caveats: &'a [String],
+    notes: &'a [NoteReport],
+    outside: &'a OutsideReport,
+}
+
+/// A verdict in few words. Untrusted text in it is escaped.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Summary {
+    /// The outcome.
+    pub outcome: Outcome,
+    /// The question, as far as possible in the reader's words.
+    pub question: String,
+    /// The warning that the file chose the question, if it did.
+    pub unstated: Option<String>,
+    /// The answer. It is shown only if the outcome is "proved".
+    pub answer: String,
+    /// The text that replaces the answer otherwise.
+    pub no_answer: &'static str,
+    /// Those who vouch for the answer.
+    pub vouched: String,
+    /// How recent the answer is.
+    pub age: Age,
+    /// The reasons of a failure, the gravest first.
+    pub causes: Vec<String>,
+    /// Warnings that are not among the caveats of the detailed report.
+    pub warnings: Vec<String>,
+    /// The caveats that have no short form.
+    notes: Vec<String>,
+    limits: Vec<(Weight, String)>,
+}
+
+impl<'a> Basis<'a> {
+    /// Collects the results of a verifier.
+    pub fn new(
+        outcome: Outcome,
+        (findings, caveats): (&'a [Finding], &'a [String]),
+        notes: &'a [NoteReport],
+        outside: &'a OutsideReport,
+    ) -> Self {
+        Self {
+            outcome,
+            findings,
+            caveats,
+            notes,
+            outside,
+        }
+    }
+
+    pub(super) fn of(report: &'a Report, outside: &'a OutsideReport) -> Self {
+        let remarks = (&*report.findings, &*report.caveats);
+        Self::new(report.outcome, remarks, &report.notes, outside)
+    }
+}
+
+impl Summary {
+    /// Summarises a verdict. The answer need only be true if the outcome is "proved".
+    pub fn new(question: String, answer: String, age: Age, basis: Basis<'_>) -> Self {
+        let shortened = basis.caveats.iter().filter_map(|caveat| shorten(caveat));
+        let (notes, mut limits): (Vec<_>, _) = shortened.partition(|it| it.0 == Weight::Unusual);
+        limits.extend(basis.outside.clock_gap.as_ref().map(|gap| {
+            let (seq, later) = (gap.seq, interval(gap.dated, gap.seen));
+            let limit =
+                format!("the date of entry {seq} (the first outside time is {later} later)");
+            (Weight::Particular, limit)
+        }));
+        Self {
+            outcome: basis.outcome,
+            question,
+            unstated: None,
+            answer,
+            no_answer: match basis.outcome {
+                Outcome::Tampered => "None: this contradicts what was signed. Do not rely on it",
+                _ => "None that you can rely on",
+            },
+            vouched: vouching::describe(basis.outside),
+            age,
+            causes: causes(basis.findings),
+            warnings: warnings(&basis),
+            notes: notes.into_iter().map(|(_, note)| note).collect(),
+            limits,
+        }
+    }
+
+    /// Adds something that the answer does not cover. It ranks above the routine limits.
+    pub fn limit(&mut self, limit: &str) {
+        let limit = shorten(limit).unwrap_or((Weight::Usual, limit.to_owned()));
+        self.limits.push(limit);
+    }
+
+    /// Returns the lines that precede the outcome: fewer than [`LINES_MAX`]. `details` names where
+    /// the reader finds the rest, such as "--verbose".
+    pub fn lines(&self, now: Micros, details: &str) -> Vec<Line> {
+        let question = ("question", cut(&self.question, ITEM_CHARS_MAX));
+        if self.outcome != Outcome::Proved {
+            let shown = self.causes.iter().take(CAUSES_MAX).map(|it| brief(it));
+            let left = self.causes.len().saturating_sub(CAUSES_MAX);
+            let mut lines = labelled("problem", (shown.collect(), left), details);
+            lines.extend([question, ("answer", self.no_answer.to_owned())]);
+            lines.extend(labelled("note", pack(&self.notes, 1), details));
+            return lines;
+        }
+        let warnings = self.all_warnings();
+        let label = if warnings.is_empty() {
+            "note"
+        } else {
+            "warning"
+        };
+        let remarks = pack(&self.remarks(), OWN_LINES_MAX);
+        let room = OWN_LINES_MAX.min(SHARED_LINES - remarks.0.len());
+        let mut lines = vec![
+            question,
+            ("answer", brief(&self.answer)),
+            ("vouched by", brief(&self.vouched)),
+            ("age", brief(&self.age.describe(now))),
+        ];
+        lines.extend(labelled("not covered", pack(&self.limits(), room), details));
+        lines.extend(labelled(label, remarks, details));
+        lines
+    }
+
+    /// Returns the warnings, including that about the question.
+    pub fn all_warnings(&self) -> Vec<String> {
+        let warnings = self.unstated.iter().chain(&self.warnings);
+        warnings.cloned().collect()
+    }
+
+    /// Returns what the answer does not cover, the weightiest first.
+    pub fn limits(&self) -> Vec<String> {
+        let mut limits = self.limits.clone();
+        limits.sort_by_key(|(weight, _)| *weight);
+        limits.dedup();
+        limits.into_iter().map(|(_, limit)| limit).collect()
+    }
+
+    fn remarks(&self) -> Vec<String> {
+        [self.all_warnings(), self.notes.clone()].concat()
+    }
+}
+
+/// Labels the first of the lines, and ends the last with the number of items that were left out.
+fn labelled(
+    label: &'static str,
+    (mut lines, left): (Vec<String>, usize),
+    details: &str,
+) -> Vec<Line> {
+    if let Some(last) = lines.last_mut().filter(|_| left > 0) {
+        *last = format!("{last}; and {left} more (see {details})");
+    }
+    let labels = std::iter::once(label).chain(std::iter::repeat(""));
+    labels.zip(lines).collect()
+}
+
+fn causes(findings: &[Finding]) -> Vec<String> {
+    let mut findings: Vec<_> = findings.iter().collect();
+    findings.sort_by_key(|finding| Reverse(finding.fault));
+    let describe = |finding: &Finding| {
+        let mut finding = finding.clone();
+        if finding.place.starts_with("notes[") {
+            "checkpoint".clone_into(&mut finding.place);
+        }
+        // The code must survive the cut of a long sentence.
+        let text = cut(&brief(&finding.to_string()), ITEM_CHARS_MAX - 40);
+        format!("{text} [{}]", finding.code)
+    };
+    findings.into_iter().map(describe).collect()
+}
+
+fn warnings(basis: &Basis<'_>) -> Vec<String> {
+    let mut warnings = basis.outside.clock_warnings.clone();
+    if basis.notes.iter().any(|note| note.one_machine) {
+        warnings.push("under your policy, one compromised machine could have made this".to_owned());
+    }
+    if let Some(early) = basis.notes.iter().find_map(|note| note.early.first()) {
+        let early = escaped(early);
+        warnings.push(format!(
+            "a checkpoint is dated after its cosignature by {early}"
+        ));
+    }
+    warnings
+}

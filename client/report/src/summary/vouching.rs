@@ -1,0 +1,49 @@
+//! The parties that stand behind a verdict.
+
+use candor_ledger::anchoring::{Attested, OutsideReport};
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::TreeSize;
+use candor_ledger::policy::Caveat;
+
+use super::layout::some_of;
+
+/// Names those who vouch, and how far each of them does.
+pub(super) fn describe(outside: &OutsideReport) -> String {
+    let part = |size: TreeSize| {
+        let is_partial = size < outside.needed;
+        let limit = is_partial.then(|| format!(", but only before entry {size}"));
+        limit.unwrap_or_default()
+    };
+    let name = |it: &Attested| escaped(&it.name).to_string();
+    let mut others = Vec::new();
+    if let Some(size) = outside.witnessed {
+        let covers = |it: &&Attested| it.size >= size.min(outside.needed);
+        let names = some_of(outside.witnesses.iter().filter(covers).map(name));
+        others.push(format!("witnessed by {names}{}", part(size)));
+    }
+    let best = |list: &'_ [Attested]| list.iter().max_by_key(|it| it.size).cloned();
+    for (verb, list) in [
+        ("replayed by the checker", &outside.checkers),
+        ("time-stamped by", &outside.timestamps),
+        ("consistent with", &outside.known),
+    ] {
+        others.extend(best(list).map(|it| format!("{verb} {}{}", name(&it), part(it.size))));
+    }
+    match (others.is_empty(), outside.witnessed) {
+        (true, _) => "no outsider: the operator alone could have made this ledger".to_owned(),
+        (false, None) => format!(
+            "the operator, without enough witnesses; {}",
+            others.join("; ")
+        ),
+        (false, Some(_)) => format!("the operator; {}", others.join("; ")),
+    }
+}
+
+/// Rewords a reason of a checkpoint's verdict, or returns `None` to leave it out.
+///
+/// A checkpoint counts only its own signature lines, whereas witnesses usually cosign a separate
+/// head. Its reasons would then seem to deny the outside evidence that is reported beside them.
+pub fn reworded(reason: &str) -> Option<String> {
+    let is_about_outsiders = reason == Caveat::NotWitnessed.to_string();
+    (!is_about_outsiders).then(|| reason.replace(" and 0 outside witnesses cosigned", " cosigned"))
+}
