@@ -167,18 +167,21 @@ class Records(unittest.TestCase):
         self.assertNotIn(logged.input_hash, record["input_hash"])
         self.assertIn("120.5", self.client.read(match.seq, "input"))
 
-    def test_without_a_tenant_key_the_logger_records_the_hash_that_it_returns(self) -> None:
+    def test_a_client_without_the_tenants_key_neither_records_nor_finds_a_person(self) -> None:
         config = Path(os.environ["CANDOR_CONFIG"])
         with tempfile.NamedTemporaryFile("w", dir=config.parent) as keyless:
             keyless.write(config.read_text().replace("tenant_key_file", "# tenant_key_file"))
             keyless.flush()
             client = candor.Client(config=keyless.name)
         logger = candor.AIAuditLogger("fraud-detector", "2.1.0", client=client)
-        logged = logger.log_decision(self.decision, {"amount": 120.5}, "fraud", 0.87, 12.5)
-        # The logger does not wait for a seal. This call does, so the search sees both.
-        client.add(self.decision, {"model": "m"})
-        (match,) = client.find(trace_id=self.decision)
-        self.assertEqual(match.entry["body"]["record"]["input_hash"], logged.input_hash)
+        with self.assertRaisesRegex(candor.ConfigError, "this client has none"):
+            logger.log_decision(self.decision, {"amount": 120.5}, "fraud", 0.87, 12.5)
+        with self.assertRaisesRegex(candor.ConfigError, "lacks tenant key") as raised:
+            client.erase_person(self.decision, reason="gdpr-17", approver="dpo")
+        lost = str(raised.exception).split("`")[1:2]
+        self.assertEqual(list(client.find(person=self.decision, lost_keys=lost)), [])
+        erasure = client.erase_person(self.decision, reason="r", approver="dpo", lost_keys=lost)
+        self.assertIn("which is lost", erasure.not_covered[0])
 
 
 class Processes(unittest.TestCase):

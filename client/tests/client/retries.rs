@@ -265,7 +265,8 @@ async fn a_call_ends_at_its_deadline_though_a_connection_hangs() {
     };
     let began = tokio::time::Instant::now();
     let set = client.set(&fields("hangs?"), "yes", HOUR, options).await;
-    assert_code(set, "OUTCOME_UNKNOWN");
+    // A client's first write is not sent until the tenant's register is known.
+    assert_code(set, "UNAVAILABLE");
     // Timers have a resolution of a millisecond.
     assert!(began.elapsed() <= timeout + Duration::from_millis(1));
 }

@@ -379,7 +379,8 @@ fn audit_commands(installed: &Installed, folder: &Path) {
     let named = output_text(&run(
         "set output --model-name m --model-version 1 --prompt p --hardware-class c --decision 模型",
     ));
-    assert!(named.contains("contains `模`"), "{named}");
+    let found = output_text(&run("record find --decision 模型"));
+    assert!(found.contains("1 found"), "{named}{found}");
     let unknown = run("auditlog decision:D-2");
     assert_eq!(unknown.status.code(), Some(1), "{}", output_text(&unknown));
 

@@ -52,7 +52,7 @@ const COMMANDS: &str = "
     tenant.key       ! candor get --config private.toml --request request.json FIELDS
     request.json     ! candor get --request request.json FIELDS
     prompt             candor get --prompt-file prompt --trim --model-name m FIELDS
-    trace.jsonl      ! candor replay trace.jsonl
+    trace.jsonl      ! candor replay trace.jsonl --config private.toml
     certs/127.0.0.1/node.crt  candor config check tls.toml
     certs/127.0.0.1/node.key  candor config check tls.toml
     certs/127.0.0.1/ca.crt    candor config check tls.toml

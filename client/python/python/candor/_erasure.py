@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from candor._candor import Recorded
 
@@ -24,6 +24,8 @@ class Erasure:
     erased: list[Recorded]
     """One ledger entry for each content or cached output that this call erased."""
     remaining: list[Remaining]
+    not_covered: list[str] = field(default_factory=list)
+    """The parts of the ledger in which the erasure could not look for the person."""
 
     @property
     def is_blocked(self) -> bool:
@@ -31,7 +33,7 @@ class Erasure:
         return any(item.reason == "legal_hold" for item in self.remaining)
 
 
-def to_erasure(result: tuple[list[Recorded], list[tuple[str, str, str]]]) -> Erasure:
+def to_erasure(result: tuple[list[Recorded], list[tuple[str, str, str]], list[str]]) -> Erasure:
     """Converts the result of the native module."""
-    erased, remaining = result
-    return Erasure(erased, [Remaining(*item) for item in remaining])
+    erased, remaining, not_covered = result
+    return Erasure(erased, [Remaining(*item) for item in remaining], not_covered)

@@ -51,6 +51,13 @@ async fn a_hidden_input_leaves_no_trace_that_could_confirm_a_guess() {
         .unwrap();
     assert_eq!(trail.entries.len(), 2);
 
+    // As a control, the same scan must find an input that is not hidden.
+    let visible = "What is the capital of France?";
+    plain
+        .set_attested(&fields(visible), "Paris, of course.", TTL)
+        .await
+        .unwrap();
+
     let key = TenantKey::generate(plain.tenant(), &mut |bytes| rand::fill(bytes)).unwrap();
     let keyed = cluster.client_builder("service-a", 1).unwrap();
     let keyed = keyed.tenant_key(key).build().unwrap();
@@ -63,12 +70,6 @@ async fn a_hidden_input_leaves_no_trace_that_could_confirm_a_guess() {
     let read: Option<Verified<String>> = keyed.get_verified(&request).await.unwrap();
     assert_eq!(read.unwrap().value(), output);
 
-    // As a control, the same scan must find an input that is not hidden.
-    let visible = "What is the capital of France?";
-    plain
-        .set_attested(&fields(visible), "Paris, of course.", TTL)
-        .await
-        .unwrap();
     cluster.settle().await.unwrap();
     cluster.stop_all().await.unwrap();
     let hidden = HIDDEN.into_iter().chain([output]);

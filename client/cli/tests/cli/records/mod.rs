@@ -20,6 +20,7 @@ mod cached_results;
 mod completeness;
 mod journal;
 mod personal_data;
+mod tenant_keys;
 
 const HOUR: Duration = Duration::from_hours(1);
 
