@@ -7,6 +7,7 @@ use std::path::Path;
 use candor_client::{
     ChangeOptions, Client, ErasureGuard, NewRecord, Recorded, Search, WaitingRecord,
 };
+use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Subject, tenant};
 use candor_ledger::time::Micros;
 
@@ -44,10 +45,12 @@ fn key_id(client: &Client) -> String {
 }
 
 fn record(id: &str, persons: &[&str]) -> NewRecord {
-    let fields = serde_json::json!({ "model": "m", "person": persons }).to_string();
     let subject = Subject::Decision(id.to_owned());
-    let record = NewRecord::new(subject, "decision", "candor.decision/1", &fields);
-    record.unwrap().with("prompt", "text/plain", "a secret")
+    let fields = r#"{"model": "m"}"#;
+    let mut record = NewRecord::new(subject, "decision", "candor.decision/1", fields).unwrap();
+    let persons = Value::Array(persons.iter().map(|it| (*it).into()).collect());
+    record.record.insert("person".to_owned(), persons);
+    record.with("prompt", "text/plain", "a secret")
 }
 
 async fn add(client: &Client, id: &str, persons: &[&str]) -> Result<Recorded, String> {
