@@ -206,6 +206,7 @@ impl Connection {
         py: Python<'py>,
         filters: [Option<String>; 7],
         after: Option<Bound<'py, SearchPage>>,
+        lost_keys: Vec<String>,
     ) -> PyResult<Bound<'py, PyAny>> {
         let next = after.map(|page| page.get().next());
         self.run(py, async move |client: Client| {
@@ -231,6 +232,7 @@ impl Connection {
                         actor,
                         kind,
                     };
+                    let client = client.with_lost_keys(&lost_keys);
                     Some(client.find_records(&search).await?)
                 }
             };
@@ -267,16 +269,20 @@ impl Connection {
         })
     }
 
-    /// Returns the erasure entries, and the subject, reason and description of what remains.
+    /// Returns the erasure entries, the subject, reason and description of what remains, and what is
+    /// not covered.
     fn erase_person<'py>(
         &self,
         py: Python<'py>,
         person: String,
         reason: String,
         approver: String,
+        lost_keys: Vec<String>,
     ) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
+            let client = client.with_lost_keys(&lost_keys);
             let erasure = client.erase_person(&person, &reason, &approver).await?;
+            let gaps = erasure.not_covered.iter().map(ToString::to_string);
             let erased = erasure
                 .erased
                 .into_iter()
@@ -289,7 +295,11 @@ impl Connection {
                     item.description,
                 )
             });
-            Ok((erased.collect::<Vec<_>>(), remaining.collect::<Vec<_>>()))
+            Ok((
+                erased.collect::<Vec<_>>(),
+                remaining.collect::<Vec<_>>(),
+                gaps.collect::<Vec<_>>(),
+            ))
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use candor_client::{ChangeOptions, Client, Deduplicator, Error, NewRecord, Recorded, Search};
-use candor_ledger::entry::{Body, Subject};
+use candor_ledger::entry::Subject;
 use candor_ledger::ids::RequestId;
 
 use crate::errors::field_error;
@@ -121,13 +121,8 @@ async fn find_existing(
         }
         _ => return Ok(None),
     }
-    let fields = client.ledger_fields(record);
     let is_match = |found: &Recorded| {
-        let Body::RecordAdd(added) = &found.entry.body else {
-            return false;
-        };
-        found.entry.subject == record.subject
-            && (added.schema == record.schema && added.record == fields)
+        client.is_recorded_in(record, &found.entry)
             && (deduplicate || found.entry.request_id == item.attempt)
     };
     let mut page = client.find_records(&search).await?;

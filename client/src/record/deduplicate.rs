@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::tenant::{self, KEY_FIELD};
-use candor_ledger::entry::{Body, Subject};
+use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::fingerprint::Fingerprint;
 use futures::future::try_join_all;
 
@@ -184,6 +184,24 @@ impl Deduplicator {
 }
 
 impl Client {
+    /// Returns whether an entry holds this record, under any key of the ring and any spelling. As in
+    /// [`Deduplicator`], contents are not compared.
+    pub fn is_recorded_in(&self, record: &NewRecord, entry: &Entry) -> bool {
+        let subjects = [record.subject.clone(), spell_subject(&record.subject)];
+        let add = match &entry.body {
+            Body::RecordAdd(add) if add.kind == record.kind => add,
+            _ => return false,
+        };
+        let mut fields = add.record.clone();
+        fields.remove(KEY_FIELD);
+        let mut one = Deduplicator::new(self.clone());
+        let known = HashSet::from([digest(&add.schema, fields)]);
+        let key = (record.subject.clone(), record.kind.clone());
+        one.known.insert(key, known);
+        subjects.contains(&entry.subject)
+            && one.find_by(std::slice::from_ref(record), |_| false, |_| Vec::new()) == [true]
+    }
+
     /// Read barrier: makes everything recorded before this call visible to this client's later
     /// searches, which then skip lagging nodes. Appends an entry and waits until it is sealed.
     pub(crate) async fn read_barrier(&self) -> Result<(), Error> {

@@ -166,13 +166,14 @@ class Client(_Base):
         model_version: str | None = None,
         actor: str | None = None,
         kind: str | None = None,
+        lost_keys: Sequence[str] = (),
     ) -> Iterator[Recorded]:
         """Yields the entries that match all the given filters, newest first."""
         filters = [*_to_identifiers(decision, trace_id, person), model, model_version, actor, kind]
-        page = cast("SearchPage | None", self._connection.find(filters, None))
+        page = cast("SearchPage | None", self._connection.find(filters, None, lost_keys))
         while page is not None:
             yield from page.entries
-            page = cast("SearchPage | None", self._connection.find(filters, page))
+            page = cast("SearchPage | None", self._connection.find(filters, page, lost_keys))
 
     def read(self, seq: int, role: str) -> Any:
         """Returns the content named `role` of the record at `seq`, as `str` or `bytes`.
@@ -189,12 +190,17 @@ class Client(_Base):
         call = self._connection.erase(subject, digest, reason, approver)
         return cast(Recorded, call)
 
-    def erase_person(self, person: Identifier, *, reason: str, approver: str) -> Erasure:
+    def erase_person(
+        self, person: Identifier, *, reason: str, approver: str, lost_keys: Sequence[str] = ()
+    ) -> Erasure:
         """Erases the contents of every decision about a person, and their calls' cached outputs.
 
-        A legal hold raises no error: check `Erasure.is_blocked`.
+        A legal hold raises no error: check `Erasure.is_blocked`. If the client lacks a key that the
+        tenant has registered, this erases the rest and raises `ConfigError`, unless `lost_keys`
+        has the ID of that key.
         """
-        return to_erasure(self._connection.erase_person(_to_person(person), reason, approver))
+        call = self._connection.erase_person(_to_person(person), reason, approver, lost_keys)
+        return to_erasure(call)
 
 
 class AsyncClient(_Base):
@@ -261,14 +267,15 @@ class AsyncClient(_Base):
         model_version: str | None = None,
         actor: str | None = None,
         kind: str | None = None,
+        lost_keys: Sequence[str] = (),
     ) -> AsyncIterator[Recorded]:
         """See `Client.find`."""
         filters = [*_to_identifiers(decision, trace_id, person), model, model_version, actor, kind]
-        page = cast("SearchPage | None", await self._connection.find(filters, None))
+        page = cast("SearchPage | None", await self._connection.find(filters, None, lost_keys))
         while page is not None:
             for entry in page.entries:
                 yield entry
-            page = cast("SearchPage | None", await self._connection.find(filters, page))
+            page = cast("SearchPage | None", await self._connection.find(filters, page, lost_keys))
 
     async def read(self, seq: int, role: str) -> Any:
         """See `Client.read`."""
@@ -279,9 +286,12 @@ class AsyncClient(_Base):
         call = self._connection.erase(subject, digest, reason, approver)
         return cast(Recorded, await call)
 
-    async def erase_person(self, person: Identifier, *, reason: str, approver: str) -> Erasure:
+    async def erase_person(
+        self, person: Identifier, *, reason: str, approver: str, lost_keys: Sequence[str] = ()
+    ) -> Erasure:
         """See `Client.erase_person`."""
-        return to_erasure(await self._connection.erase_person(_to_person(person), reason, approver))
+        call = self._connection.erase_person(_to_person(person), reason, approver, lost_keys)
+        return to_erasure(await call)
 
 
 def _to_person(person: Identifier) -> str:

@@ -83,6 +83,8 @@ async fn after_two_rotations_one_erasure_reaches_the_contents_under_all_three_ke
         assert_eq!(tenant::key_id(&record.entry), Some(&*key_id(writer)));
         assert!(is_readable(&third, record).await);
     }
+    let is_first = |person| third.is_recorded_in(&record("1", &[person]), &records[0].entry);
+    assert!(is_first("ann") && !is_first("bob"));
     assert_eq!(third.key_ring().unwrap().ids().len(), 3);
     assert_contains(&run(root, import), &["0 added, 1 already"]);
 
