@@ -103,9 +103,9 @@ pub use config::{
 pub use environment::{Environment, tls_from_environment};
 pub use error::{Error, Fault};
 pub use follower::{Diverged, Follower, Poller};
-#[doc(hidden)]
-pub use index::wire as index_wire;
 pub use index::{IndexOptions, IndexQuery};
+#[doc(hidden)]
+pub use index::{IndexProofs, wire as index_wire};
 pub use operator::Operator;
 pub use proof::checkpoint::{AsOf, VerifiedCheckpoint};
 pub use proof::misbehaviour::{ContradictingEntry, Misbehaviour};

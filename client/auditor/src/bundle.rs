@@ -110,6 +110,7 @@ fn to_json(verified: &Verification, trust: &TrustSummary, records: &Records) -> 
         "size": report.size.0,
         "claims": verified.statements.iter().map(claim).collect::<Vec<_>>(),
         "not_proved": verified.not_proved,
+        "coverage": verified.coverage.as_ref().map(candor_report::coverage_json),
         "cases": verified.cases.iter().map(case).collect::<Vec<_>>(),
         "trust": trust.to_json(),
         "outside": report::outside_json(&verified.outside),

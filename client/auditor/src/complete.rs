@@ -192,6 +192,7 @@ fn to_json(
         "origin": report.origin,
         "tenant": report.tenant,
         "names": names.collect::<Vec<_>>(),
+        "coverage": index.coverage.as_ref().map(candor_report::coverage_json),
         "statement": index.statement,
         "recomputed_by": index.recomputed_by,
         "from": index.from.0,

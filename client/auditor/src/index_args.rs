@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::Fingerprint;
-use candor_ledger::index::{By, ExpectedIndex, Name};
+use candor_ledger::index::{ExpectedIndex, ExpectedPerson, Name};
 use candor_ledger::time::Micros;
 use candor_ledger::verify::quoted;
-use candor_records::privacy::{encode_name, pseudonym};
+use candor_records::{lookup, names};
 use candor_report::summary::Asked;
 
 use crate::read::ReadError;
@@ -19,8 +19,8 @@ use crate::read::ReadError;
     next_help_heading = "Complete answers (reports, and files from `candor record find --evidence`)"
 )]
 pub(crate) struct IndexArgs {
-    /// Reject a file about any other person. If the tenant has used a tenant key, also pass
-    /// --pseudonym or that key.
+    /// Reject a file about any other person. If the tenant has used tenant keys, also pass those,
+    /// or --pseudonym in place of one.
     #[arg(long, value_name = "ID")]
     person: Option<String>,
 
@@ -28,17 +28,18 @@ pub(crate) struct IndexArgs {
     #[arg(long, value_name = "DIGEST", value_parser = parse_pseudonym)]
     pseudonym: Option<TaggedDigest>,
 
-    /// The tenant key, to compute the keyed pseudonym of --person.
+    /// The tenant's key ring or an auditor's key, to compute the pseudonyms of --person. Repeatable.
+    /// Together the files must have every key that the tenant has registered.
     #[cfg(feature = "online")]
     #[arg(long, value_name = "FILE", requires = "person")]
-    tenant_key: Option<PathBuf>,
+    tenant_key: Vec<PathBuf>,
 
     /// Reject a file about any other decision.
     #[arg(long, value_name = "ID")]
     decision: Option<String>,
 
     /// Reject a file about any other fingerprint.
-    #[arg(long, value_name = "DIGEST", value_parser = Fingerprint::parse)]
+    #[arg(long, value_name = "DIGEST", value_parser = parse_fingerprint)]
     fingerprint: Option<Fingerprint>,
 
     /// Reject a file about any other model.
@@ -123,53 +124,43 @@ impl IndexArgs {
     ) -> Result<ExpectedIndex, ReadError> {
         let mut expected = ExpectedIndex::default();
         (expected.until, expected.allow_partial) = (self.until, self.partial);
-        let names = &mut expected.names;
-        names.extend(
-            self.pseudonym
-                .map(|digest| Name::person(&digest.to_string())),
-        );
-        if let Some(person) = &self.person {
-            names.push(Name::person(&pseudonym(person, |digest| digest)));
-            names.extend(self.keyed_pseudonym(person, tenant)?);
-            if names.iter().all(|name| name.by() != By::KeyedPerson) {
-                names.push(Name::any_keyed_person());
-            }
+        if let Some(typed) = &self.person {
+            self.add_keys(expected.person.insert(lookup::person(typed)), tenant)?;
         }
-        names.extend(self.decision.as_deref().map(|id| match Subject::parse(id) {
-            Ok(Subject::Decision(id)) => Name::decision(&id),
-            _ => Name::decision(&encode_name(id)),
-        }));
-        names.extend(self.fingerprint.as_ref().map(Name::fingerprint));
-        let version = self.model_version.as_deref().map(encode_name);
-        let model = self.model.as_deref().map(encode_name);
-        names.extend(model.map(|model| Name::model(&model, version.as_deref())));
-        names.extend(
-            self.trace
+        let version = self.model_version.as_deref();
+        let spelled = [
+            self.decision.as_deref().map(lookup::decision),
+            self.model
                 .as_deref()
-                .map(|id| Name::trace(&encode_name(id))),
-        );
+                .map(|name| lookup::model(name, version)),
+            self.trace.as_deref().map(lookup::trace),
+        ];
+        for mut spellings in spelled.into_iter().flatten() {
+            expected.names.extend(spellings.pop());
+            expected.other_spellings.append(&mut spellings);
+        }
+        let names = &mut expected.names;
+        names.extend(self.pseudonym.map(|it| Name::person(&it.to_string())));
+        names.extend(self.fingerprint.as_ref().map(Name::fingerprint));
         names.extend(subject.map(name_of_subject).transpose()?);
         Ok(expected)
     }
 
     #[cfg(feature = "online")]
-    fn keyed_pseudonym(&self, person: &str, tenant: &str) -> Result<Option<Name>, ReadError> {
-        const KEY_LEN_MAX: usize = 4_096;
-        let Some(path) = &self.tenant_key else {
-            return Ok(None);
-        };
-        let key =
-            candor_client::TenantKey::parse_secret_text(&crate::read::text(path, KEY_LEN_MAX)?);
-        let key = key.map_err(|error| ReadError::new(path, error))?;
-        if key.tenant() != tenant {
-            let problem = format!(
-                "this is the key of tenant `{}`, not of `{tenant}`",
-                key.tenant()
-            );
-            return Err(ReadError::new(path, problem));
+    fn add_keys(&self, person: &mut ExpectedPerson, tenant: &str) -> Result<(), ReadError> {
+        const RING_LEN_MAX: usize = 1 << 20;
+        for path in &self.tenant_key {
+            let text = crate::read::text(path, RING_LEN_MAX)?;
+            let keys = candor_client::KeyRing::parse_secret_text(&text);
+            let keys = keys.map_err(|error| ReadError::new(path, error))?;
+            if keys.tenant() != tenant {
+                let owner = keys.tenant();
+                let problem = format!("this is the key of tenant `{owner}`, not of `{tenant}`");
+                return Err(ReadError::new(path, problem));
+            }
+            keys.add_to(person);
         }
-        let keyed = pseudonym(person, |digest| key.pseudonym("person", digest));
-        Ok(Some(Name::person(&keyed)))
+        Ok(())
     }
 
     #[cfg(not(feature = "online"))]
@@ -178,13 +169,16 @@ impl IndexArgs {
         clippy::unused_self,
         reason = "mirrors the online build"
     )]
-    fn keyed_pseudonym(&self, _: &str, _: &str) -> Result<Option<Name>, ReadError> {
-        Ok(None)
+    fn add_keys(&self, _: &mut ExpectedPerson, _: &str) -> Result<(), ReadError> {
+        Ok(())
     }
 }
 
 fn name_of_subject(subject: &str) -> Result<Name, ReadError> {
-    match (Subject::parse(subject), Fingerprint::parse(subject)) {
+    match (
+        Subject::parse(&names::normalise(subject)),
+        Fingerprint::parse(&names::digest(subject)),
+    ) {
         (_, Ok(fingerprint)) => Ok(Name::fingerprint(&fingerprint)),
         (Ok(Subject::Decision(id)), _) => Ok(Name::decision(&id)),
         (Ok(Subject::Model(model)), _) => Ok(Name::model(&model.name, Some(&model.version))),
@@ -196,7 +190,11 @@ fn name_of_subject(subject: &str) -> Result<Name, ReadError> {
     }
 }
 
+fn parse_fingerprint(text: &str) -> Result<Fingerprint, String> {
+    Fingerprint::parse(&names::digest(text)).map_err(|error| error.to_string())
+}
+
 fn parse_pseudonym(text: &str) -> Result<TaggedDigest, String> {
     let expected = || "expected `hmac-sha3-256:` or `sha3-256:` and 64 hex digits".to_owned();
-    TaggedDigest::parse_tagged(text).ok_or_else(expected)
+    TaggedDigest::parse_tagged(&names::digest(text)).ok_or_else(expected)
 }

@@ -40,6 +40,8 @@ mod verify;
 mod watch;
 
 pub use args::{Command, EXIT_STATUS, Output};
+#[doc(hidden)]
+pub use candor_report::coverage_json;
 use read::ReadError;
 // For its fuzz target.
 #[cfg(feature = "watch")]

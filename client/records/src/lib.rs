@@ -14,6 +14,7 @@ pub mod json;
 #[doc(hidden)]
 pub mod legacy;
 mod lifecycle;
+pub mod lookup;
 pub mod mandate;
 mod mapping;
 pub mod names;

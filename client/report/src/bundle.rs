@@ -47,6 +47,9 @@ pub struct Bundle {
     pub spans: Vec<Span>,
     /// The proof that no case is missing, or the reason why there is none.
     pub completeness: Completeness,
+    /// In a report on a person, the proof of the tenant's register.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) register: Vec<RunSlices>,
     /// The actors whose approvals count. `None` if the producer has no such list.
     pub approvers: Option<BTreeSet<String>>,
     /// The parts that were left out on purpose.
@@ -192,6 +195,7 @@ impl Bundle {
             outside: candor_ledger::anchoring::OutsideProofs::default().render(),
             spans: Vec::new(),
             completeness: Completeness::Missing(Gap::NotRequested),
+            register: Vec::new(),
             approvers: None,
             withheld: Withheld::default(),
             unverified: Unverified::default(),
@@ -220,6 +224,11 @@ impl Bundle {
         }
     }
 
+    /// Adds the proof of the tenant's register. The spans must show the entries that it lists.
+    pub fn set_register(&mut self, runs: &[RunProof]) {
+        self.register = runs.iter().map(RunSlices::pack).collect();
+    }
+
     /// Returns the bundle as JSON that cannot end the element around it.
     pub(crate) fn to_json(&self) -> String {
         let json = serde_json::to_string(self).expect("invariant: all keys are strings");
@@ -242,20 +251,30 @@ impl Span {
 impl Completeness {
     /// Packs the proofs of the index service.
     pub fn index(before: Option<Seq>, runs: &[RunProof]) -> Self {
+        Self::Index {
+            before: before.map(|seq| seq.0),
+            runs: runs.iter().map(RunSlices::pack).collect(),
+        }
+    }
+}
+
+impl RunSlices {
+    fn pack(run: &RunProof) -> Self {
         let slice = |slice: &Slice| PackedSlice {
             start: slice.start,
             leaves: Packed(slice.leaves.iter().flat_map(|it| it.to_bytes()).collect()),
             frontier: Packed::of_hashes(&slice.frontier),
             path: Packed::of_hashes(&slice.path),
         };
-        let run = |run: &RunProof| RunSlices {
+        Self {
             record: run.record.0,
             slices: run.slices.iter().map(slice).collect(),
-        };
-        Self::Index {
-            before: before.map(|seq| seq.0),
-            runs: runs.iter().map(run).collect(),
         }
+    }
+
+    pub(crate) fn unpack(&self) -> Result<RunProof, Failure> {
+        let slices: Result<_, _> = self.slices.iter().map(PackedSlice::unpack).collect();
+        Ok(RunProof::new(Seq(self.record), slices?))
     }
 }
 

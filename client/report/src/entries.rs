@@ -6,18 +6,21 @@ use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::entry::Entry;
 use candor_ledger::export::parse_hidden;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::index::ProvedRegister;
 use candor_ledger::note::Note;
 use candor_ledger::tree::{Frontier, leaf_hash, verify_consistency};
 use candor_ledger::verify::entries::unreadable as unreadable_entry;
 use candor_ledger::verify::{Fault, Finding};
 
-use crate::bundle::{Bundle, Span};
+use crate::bundle::{Bundle, RunSlices, Span};
 use crate::{Failure, unreadable};
 
 /// The entries that a checkpoint commits to, each at its position.
 pub(crate) struct Entries {
     pub(crate) checkpoint: Checkpoint,
     pub(crate) by_seq: BTreeMap<Seq, Entry>,
+    /// The tenant's register, if the bundle proves it. Its entries are then not in `by_seq`.
+    pub(crate) register: Option<ProvedRegister>,
 }
 
 impl Entries {
@@ -27,6 +30,7 @@ impl Entries {
         let mut entries = Self {
             checkpoint: checkpoint.ok_or_else(|| unreadable("the checkpoint is malformed"))?,
             by_seq: BTreeMap::new(),
+            register: None,
         };
         for span in &bundle.spans {
             entries.check_committed(span)?;
@@ -35,7 +39,25 @@ impl Entries {
                 entries.by_seq.insert(Seq(seq), parse(line, Seq(seq))?);
             }
         }
+        if !bundle.register.is_empty() {
+            entries.take_register(bundle)?;
+        }
         Ok(entries)
+    }
+
+    fn take_register(&mut self, bundle: &Bundle) -> Result<(), Failure> {
+        if bundle.scope.person.is_none() {
+            return Err(unreadable("only a report on a person has a register"));
+        }
+        let runs = bundle.register.iter().map(RunSlices::unpack);
+        let (runs, tenant) = (runs.collect::<Result<Vec<_>, _>>()?, &bundle.tenant);
+        self.register = ProvedRegister::check(tenant, &runs, &self.by_seq, Seq(bundle.last))?;
+        let listed = ProvedRegister::entries(tenant, &runs);
+        self.by_seq.retain(|seq, entry| {
+            let is_for_register = entry.tenant == *tenant && listed.contains(seq);
+            !is_for_register || bundle.scope.is_own(entry) == Some(true)
+        });
+        Ok(())
     }
 
     /// Returns an entry that the proof needs.

@@ -13,6 +13,7 @@
 mod bundle;
 mod cases;
 mod completeness;
+mod coverage;
 mod entries;
 mod judge;
 mod outline;
@@ -30,6 +31,7 @@ pub use bundle::{
     Withheld, is_html,
 };
 pub use cases::{DETAILED_MAX, ModelName};
+pub use coverage::coverage_json;
 pub use outline::Outline;
 pub use page::{evidence_file_name, timeline_html};
 pub use scope::{Expected, Scope};

@@ -5,9 +5,10 @@ use std::ops::RangeInclusive;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{By, ExpectedIndex, Group, Leaf, Name, names};
+use candor_ledger::index::{By, ExpectedIndex, Group, Leaf, NAMES_MAX_V2, Name, names};
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, quoted};
+use candor_records::names::{self as spelled, person_spellings};
 use candor_records::privacy::pseudonym;
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,10 @@ pub struct Scope {
     pub person: Option<String>,
     /// That person's pseudonym under the tenant key, if there is one.
     pub pseudonym: Option<String>,
+    /// The person's further names in the ledger: pseudonyms of other spellings and under other
+    /// keys, and the spellings themselves, which nodes of 0.1.0 accepted in place of a pseudonym.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<String>,
     /// The first day or time of a decision.
     pub since: Option<String>,
     /// The last day or time of a decision.
@@ -62,6 +67,7 @@ impl Scope {
             Name::person(&pseudonym(person, |digest| digest)),
         ];
         names.dedup();
+        names.extend(self.aliases.iter().map(|alias| Name::person(alias)));
         names
     }
 
@@ -83,8 +89,10 @@ impl Scope {
 
     /// Returns whether an entry names the scope's person, or `None` if it names nobody.
     pub fn is_own(&self, entry: &Entry) -> Option<bool> {
-        let person = names(entry).into_iter().find(is_person)?;
-        Some(self.names().contains(&person))
+        let mut persons = names(entry);
+        persons.retain(Name::is_person);
+        let is_own = || self.names().iter().any(|name| persons.contains(name));
+        (!persons.is_empty()).then(is_own)
     }
 
     /// Returns the period, after checking that every condition is one that entries can meet. The
@@ -93,8 +101,17 @@ impl Scope {
         let is_keyed = |text: &String| {
             TaggedDigest::parse_tagged(text).is_some() && Name::person(text).by() == By::KeyedPerson
         };
+        let is_spelling = |alias: &String| {
+            let mut all = self.person.iter().flat_map(|it| person_spellings(it, true));
+            all.any(|text| text == *alias || pseudonym(&text, |digest| digest) == *alias)
+        };
         let is_valid = self.case.iter().all(|id| Name::decision(id).is_possible())
             && self.pseudonym.iter().all(is_keyed)
+            && self.aliases.len() <= NAMES_MAX_V2
+            && self
+                .aliases
+                .iter()
+                .all(|it| is_spelling(it) || (is_keyed(it) && self.pseudonym.is_some()))
             && (self.person.is_some() || self.pseudonym.is_none());
         let period = parse_period(self.since.as_deref(), self.until.as_deref());
         let period = period.filter(|_| is_valid);
@@ -125,7 +142,9 @@ impl Expected {
         match (Subject::parse(term), term.split_once(':')?) {
             (Ok(Subject::Decision(id)), _) => names.push(Name::decision(&id)),
             (_, ("person", text)) => {
-                names.push(Name::person(&TaggedDigest::parse_tagged(text)?.to_string()));
+                names.push(Name::person(
+                    &TaggedDigest::parse_tagged(&spelled::digest(text))?.to_string(),
+                ));
             }
             (_, ("period", text)) => {
                 let bounds: [&str; 2] = text.split_once("..")?.into();
@@ -138,18 +157,23 @@ impl Expected {
     }
 
     pub(crate) fn has_scope(&self) -> bool {
-        !self.index.names.is_empty() || self.period.is_some()
+        self.index.has_name() || self.period.is_some()
     }
 
     /// Returns a finding unless the scope is the requested one. A further condition in the report
     /// counts as a difference, because it would hide cases.
-    pub(crate) fn compare(&self, scope: &Scope) -> Option<Finding> {
+    pub(crate) fn compare(&self, scope: &Scope, is_same_person: bool) -> Option<Finding> {
         let (asked, mut own) = (&self.index.names, scope.names());
         own.extend(scope.case.as_deref().map(Name::decision));
         let period = self.period.clone().unwrap_or(ALL_TIME);
-        let is_same = asked.iter().all(|it| own.contains(it) || it.is_wildcard())
+        let mut respelled = self.index.other_spellings.iter();
+        let is_respelled = respelled.any(|it| it.by() == By::Decision && own.contains(it));
+        let is_met = |it: &Name| own.contains(it) || (is_respelled && it.by() == By::Decision);
+        let is_same = asked.iter().all(|it| is_met(it) || it.is_wildcard())
+            && is_same_person
             && scope.case.is_some() == asked.iter().any(|it| it.by() == By::Decision)
-            && scope.person.is_some() == asked.iter().any(is_person)
+            && scope.person.is_some()
+                == (self.index.person.is_some() || asked.iter().any(Name::is_person))
             && scope.check().is_ok_and(|own| own == period);
         let other = |code, problem| Finding::new(Fault::OtherQuestion, code, "scope", problem);
         if self.has_scope() && !is_same {
@@ -159,13 +183,9 @@ impl Expected {
         }
         let problem = "the person has a keyed pseudonym, and nothing shows that it is this one: \
              supply the tenant key, or that pseudonym from a source that you trust";
-        let is_unknown = asked.iter().any(|it| !own.contains(it));
+        let is_unknown = asked.iter().any(|it| !is_met(it));
         is_unknown.then(|| other("keyed-pseudonym-unknown", problem.to_owned()))
     }
-}
-
-fn is_person(name: &Name) -> bool {
-    matches!(name.by(), By::Person | By::KeyedPerson)
 }
 
 fn parse_period(since: Option<&str>, until: Option<&str>) -> Option<RangeInclusive<Micros>> {

@@ -4,7 +4,7 @@ use candor_ledger::anchoring::{AuditOptions, OutsideProofs, OutsideReport};
 use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::index::is_indexed;
+use candor_ledger::index::{Coverage, is_indexed};
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
@@ -23,7 +23,7 @@ use crate::cases::{Case, Selection};
 use crate::entries::{Entries, not_shown};
 use crate::judge::judged;
 use crate::scope::Expected;
-use crate::{Failure, completeness, page, unreadable};
+use crate::{Failure, completeness, coverage, page, unreadable};
 
 /// As in index evidence.
 const CHANGES_MAX: usize = 2_048;
@@ -42,6 +42,8 @@ pub struct Verification {
     pub statements: Vec<(String, Judgement)>,
     /// The things that stay unproved even if the outcome is "proved".
     pub not_proved: Vec<String>,
+    /// For a report on a person, the spellings and keys that it covers.
+    pub coverage: Option<Coverage>,
     /// The cases in scope. Rely on them only if the outcome is "proved".
     pub cases: Vec<CaseSummary>,
     /// Whether the cases were governed, with the number of each answer. For a report with an older
@@ -116,7 +118,9 @@ pub fn verify(
     let own = own.filter(|entry| entry.tenant == bundle.tenant);
     let (outside, dates) = (&mut signed.outside, own.map(|it| (it.seq, it.time)));
     check_dates((outside, policy), &signed.note, dates, &mut findings);
-    let other_questions = selection.as_ref().map(|it| unmet(it, expected));
+    let coverage = selection.as_ref().and_then(|it| coverage::of(it, expected));
+    let covered = coverage.as_ref();
+    let other_questions = selection.as_ref().map(|it| unmet(it, expected, covered));
     findings.extend(other_questions.unwrap_or_default());
     let vouched = vouched(bundle, &signed, expected);
     if let Err(finding) = &vouched {
@@ -132,7 +136,8 @@ pub fn verify(
     Ok(Verification {
         id: page::id(&data),
         statements: both.map_or_else(Vec::new, |(own, current)| statements(own, current, &tests)),
-        not_proved: selection.map_or_else(Vec::new, |it| not_proved(it, expected)),
+        not_proved: selection.map_or_else(Vec::new, |it| not_proved(it, expected, covered)),
+        coverage,
         cases: both.map_or_else(Vec::new, |(own, current)| summaries(own, current)),
         governed: both.map(|(_, current)| tally(current)),
         outdated: outdated.clone(),
@@ -221,10 +226,17 @@ fn compare_page(page: &str, selection: &Selection<'_>, data: &str) -> Option<Fin
 }
 
 /// Returns the ways in which the report differs from the auditor's request.
-fn unmet(selection: &Selection<'_>, expected: &Expected) -> Vec<Finding> {
+fn unmet(
+    selection: &Selection<'_>,
+    expected: &Expected,
+    coverage: Option<&Coverage>,
+) -> Vec<Finding> {
     let (bundle, index) = (selection.bundle, &expected.index);
     let other = |code, place, problem| Finding::new(Fault::OtherQuestion, code, place, problem);
-    let mut findings = Vec::from_iter(expected.compare(&bundle.scope));
+    let uncovered = coverage.map(|it| &*it.findings).unwrap_or_default();
+    let is_same_person = uncovered.iter().all(|it| it.code != "other-name");
+    let other_scope = expected.compare(&bundle.scope, is_same_person);
+    let mut findings = other_scope.map_or_else(|| uncovered.to_vec(), |finding| vec![finding]);
     let origin = &selection.entries.checkpoint.origin;
     for (code, place, wanted, found) in [
         ("other-origin", "origin", &index.origin, origin),
@@ -275,7 +287,8 @@ fn vouched(
             return Err(unmet("not-complete", "the list of cases", problem));
         }
     };
-    let covers_runs = |size: TreeSize| runs.iter().all(|run| size.covers(Seq(run.record)));
+    let runs = || runs.iter().chain(&bundle.register);
+    let covers_runs = |size: TreeSize| runs().all(|run| size.covers(Seq(run.record)));
     let checkers = signed.outside.checkers.iter();
     let checkers = checkers.filter(|checker| covers_runs(checker.size));
     let mut names: Vec<_> = checkers
@@ -389,11 +402,15 @@ fn statements(
     statements
 }
 
-fn not_proved(selection: &Selection<'_>, expected: &Expected) -> Vec<String> {
-    let (bundle, asked) = (selection.bundle, &expected.index.names);
+fn not_proved(
+    selection: &Selection<'_>,
+    expected: &Expected,
+    coverage: Option<&Coverage>,
+) -> Vec<String> {
+    let bundle = selection.bundle;
     let mut items = page::limits(selection);
-    if bundle.scope.pseudonym.is_some() && bundle.scope.names().iter().any(|it| !asked.contains(it))
-    {
+    items.extend(coverage.into_iter().flat_map(|it| it.caveats.clone()));
+    if coverage::has_unchecked_pseudonym(bundle, expected) {
         items.push(
             "that the pseudonym belongs to the person who is named: only the tenant key shows that"
                 .to_owned(),

@@ -13,7 +13,8 @@ use candor_ledger::entry::{Body, Entry, Op, Subject};
 use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{
-    By, ExpectedIndex, IndexEntry, IndexEvidence, Leaf, Name, RunProof, verify_index_evidence,
+    By, ExpectedIndex, IndexEntry, IndexEvidence, Leaf, Name, ProvedRegister, RunProof,
+    verify_index_evidence,
 };
 use candor_ledger::receipt::Receipt;
 use candor_ledger::tree::leaf_hash;
@@ -34,6 +35,7 @@ mod service;
 pub mod wire;
 
 pub use query::{IndexOptions, IndexQuery};
+pub use service::IndexProofs;
 
 /// The number of reads in flight.
 const CONCURRENCY: usize = 16;
@@ -41,30 +43,28 @@ const CONCURRENCY: usize = 16;
 impl Client {
     /// Returns a file with all of the tenant's entries under a name, and the proof that they are
     /// all, or that there are none. It accounts for everything that was sealed before the call.
-    /// For a person it also shows the erasures of the records' contents.
+    /// For a person it also shows the tenant's register, and the erasures of the records' contents.
     ///
-    /// Pass the file to [`candor_ledger::index::verify_index_evidence`] for the verdict: unless a
-    /// checker has cosigned, completeness is the operator's word. Needs a token with the right
-    /// `read` or `audit`.
+    /// Pass the file and [`IndexQuery::expected`] to
+    /// [`candor_ledger::index::verify_index_evidence`] for the verdict: unless a checker has
+    /// cosigned, completeness is the operator's word. Needs a token with the right `read` or `audit`.
     ///
     /// # Errors
     /// [`Error::Rejected`] if there are too many matches, or if the tenant has keyed pseudonyms and
-    /// this client lacks the key. [`Error::Unproven`] if the proofs do not hold. See [`Error`] for
-    /// the rest.
+    /// this client has no key. The error of [`Client::pseudonyms`] if it lacks a registered key.
+    /// [`Error::Unproven`] if the proofs do not hold. See [`Error`] for the rest.
     pub async fn index_evidence(
         &self,
         query: &IndexQuery,
         options: &IndexOptions,
     ) -> Result<IndexEvidence, Error> {
-        let names = query.names(|person| self.pseudonym(person))?;
-        let (to, runs) = self
-            .index_proofs((&names, &[]), &query.entries, options)
-            .await?;
+        let (names, proofs) = self.query_proofs(query, options).await?;
+        let IndexProofs { to, runs, register } = proofs;
         let unproven = |problem| Error::Unproven {
             endpoint: options.endpoint.clone(),
             problem,
         };
-        let newest = runs.iter().map(|run| run.record).max();
+        let newest = runs.iter().chain(&register).map(|run| run.record).max();
         let newest = newest.ok_or_else(|| unproven(Unproven::Missing("an index run")))?;
         let sealed = self.receipt(newest).await?.sealed;
         let checkpoint = sealed
@@ -74,9 +74,12 @@ impl Client {
         let note = checkpoint.note().encode();
         let mut file = IndexEvidence::new(self.origin(), self.tenant(), names, note);
         (file.from, file.to, file.runs) = (*query.entries.start(), to, runs);
+        file.register = register;
+        if file.register.is_empty() {
+            drop_unused_clear_names(&mut file);
+        }
         let mut entries = self.receipts(needed(&file), &checkpoint).await?;
-        let is_person = |name: &Name| matches!(name.by(), By::Person | By::KeyedPerson);
-        if file.names.iter().any(is_person) {
+        if file.names.iter().any(Name::is_person) {
             let erasures = self.erasures(&entries, checkpoint.size()).await?;
             entries.append(&mut self.receipts(erasures, &checkpoint).await?);
         }
@@ -101,6 +104,33 @@ impl Client {
             ))),
             None => Ok(file),
         }
+    }
+
+    /// Returns the names that answer a query, and their proofs.
+    async fn query_proofs(
+        &self,
+        query: &IndexQuery,
+        options: &IndexOptions,
+    ) -> Result<(Vec<Name>, IndexProofs), Error> {
+        let mut ever_folded = false;
+        if let Some(person) = query.typed_person() {
+            // A proof fails for a missing key just as a search does.
+            self.pseudonyms(person).await?;
+            ever_folded = self.register().await?.is_some_and(|it| it.ever_folded());
+        }
+        let mut names = query.names(self.tenant(), self.key_ring(), ever_folded)?;
+        let mut proofs = self
+            .request_proofs((&names, &[]), &query.entries, options)
+            .await;
+        let is_clear = |name: &Name| name.by() == By::ClearPerson;
+        // A service of 0.1.0 refuses this kind of name. The verdict says that it is not covered.
+        if matches!(proofs, Err(Error::Rejected { .. })) && names.iter().any(is_clear) {
+            names.retain(|name| !is_clear(name));
+            proofs = self
+                .request_proofs((&names, &[]), &query.entries, options)
+                .await;
+        }
+        Ok((names, proofs?))
     }
 
     /// Asks a node for an entry with somebody else's token, and returns the entry's tenant. The
@@ -214,7 +244,28 @@ fn needed(file: &IndexEvidence) -> BTreeSet<Seq> {
         }
         seqs
     };
-    file.runs.iter().flat_map(listed).collect()
+    let register = ProvedRegister::entries(&file.tenant, &file.register);
+    file.runs.iter().flat_map(listed).chain(register).collect()
+}
+
+/// Removes the names in clear text that no entry has, so that verifiers of 0.1.0 can read the file.
+fn drop_unused_clear_names(file: &mut IndexEvidence) {
+    let is_needed = |(at, name): (usize, &Name)| {
+        let bounds = Leaf::bounds(&file.tenant, name, &(file.from..=file.to));
+        let slices = file.runs.iter().filter_map(|run| run.slices.get(at));
+        let mut leaves = slices.flat_map(|slice| &slice.leaves);
+        name.by() != By::ClearPerson || leaves.any(|leaf| bounds.contains(leaf))
+    };
+    let needed: Vec<_> = file.names.iter().enumerate().map(is_needed).collect();
+    retain_marked(&mut file.names, &needed);
+    for run in &mut file.runs {
+        retain_marked(&mut run.slices, &needed);
+    }
+}
+
+fn retain_marked<T>(items: &mut Vec<T>, marks: &[bool]) {
+    let mut marks = marks.iter();
+    items.retain(|_| marks.next() != Some(&false));
 }
 
 fn index_entry(recorded: Recorded) -> IndexEntry {

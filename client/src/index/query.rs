@@ -3,15 +3,17 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use candor_ledger::entry::tenant::RegisteredKey;
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{By, Name};
+use candor_ledger::index::{ExpectedIndex, ExpectedPerson, NAMES_MAX_V2, Name};
 use candor_ledger::verify::quoted;
-use candor_records::privacy::{encode_name, pseudonym};
+use candor_records::{lookup, names, privacy};
 
 use crate::anchor::AnchorOptions;
+use crate::request::key_ring::KeyRing;
 
-/// The name to list all entries for.
+/// The name to list all entries for. Like a search, it covers every spelling of the name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexQuery {
     target: Target,
@@ -20,39 +22,35 @@ pub struct IndexQuery {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Target {
-    Name(Name),
+    Names(Vec<Name>),
     Person(String),
 }
 
 impl IndexQuery {
     /// Asks for the records and cached results about a person, by the identifier that was
-    /// recorded or by a pseudonym. It finds those written with the tenant key and without it.
+    /// recorded or by a pseudonym. It finds those written with any key of the ring, and without one.
     pub fn person(id: &str) -> Self {
         Self::new(Target::Person(id.to_owned()))
     }
 
     /// Asks for a decision's lifecycle and the results that were cached for it.
     pub fn decision(id: &str) -> Self {
-        Self::new(Target::Name(Name::decision(&encode_name(id))))
+        Self::new(Target::Names(lookup::decision(id)))
     }
 
     /// Asks for a cached result's lifecycle and the records that name it.
     pub fn fingerprint(fingerprint: Fingerprint) -> Self {
-        Self::new(Target::Name(Name::fingerprint(&fingerprint)))
+        Self::new(Target::Names(vec![Name::fingerprint(&fingerprint)]))
     }
 
     /// Asks for the entries that name a model, or one version of it, as requested or as observed.
     pub fn model(name: &str, version: Option<&str>) -> Self {
-        let version = version.map(encode_name);
-        Self::new(Target::Name(Name::model(
-            &encode_name(name),
-            version.as_deref(),
-        )))
+        Self::new(Target::Names(lookup::model(name, version)))
     }
 
     /// Asks for the records and cached results of a trace.
     pub fn trace(id: &str) -> Self {
-        Self::new(Target::Name(Name::trace(&encode_name(id))))
+        Self::new(Target::Names(lookup::trace(id)))
     }
 
     /// Considers only these entries, for a name with more matches than one file can hold.
@@ -67,35 +65,73 @@ impl IndexQuery {
         Self { target, entries }
     }
 
-    /// Returns the names to prove. `own_pseudonym` applies the tenant key, if there is one.
+    /// Returns the request against which to verify the answer. `keys` are the tenant's.
+    pub fn expected(&self, keys: Option<&KeyRing>) -> ExpectedIndex {
+        let mut expected = ExpectedIndex::default();
+        expected.allow_partial = self.entries != (Seq(0)..=Seq(u64::MAX));
+        match &self.target {
+            Target::Names(names) => expected.names.clone_from(names),
+            Target::Person(id) => {
+                let person = expected.person.insert(lookup::person(id));
+                if let Some(keys) = keys {
+                    keys.add_to(person);
+                }
+            }
+        }
+        expected
+    }
+
+    pub(super) fn typed_person(&self) -> Option<&str> {
+        match &self.target {
+            Target::Names(_) => None,
+            Target::Person(id) => Some(id),
+        }
+    }
+
+    /// Returns the names to prove.
     pub(super) fn names(
         &self,
-        own_pseudonym: impl Fn(&str) -> String,
+        tenant: &str,
+        keys: Option<&KeyRing>,
+        ever_folded: bool,
     ) -> Result<Vec<Name>, FieldError> {
-        let mut names = match &self.target {
-            Target::Name(name) => vec![name.clone()],
-            Target::Person(id) if id.is_empty() => Err(FieldError::new("person", "is empty"))?,
-            Target::Person(id) => {
-                let own = Name::person(&own_pseudonym(id));
-                // Without a key, the unkeyed pseudonym is the person's only one just if the tenant
-                // has never used a key. The file proves that too.
-                let other = match own.by() {
-                    By::KeyedPerson => Name::person(&pseudonym(id, |digest| digest)),
-                    _ => Name::any_keyed_person(),
-                };
-                vec![own, other]
-            }
-        };
+        if self
+            .typed_person()
+            .is_some_and(|id| names::normalise(id).is_empty())
+        {
+            return Err(FieldError::new("person", "is empty"));
+        }
+        let expected = self.expected(keys);
+        let of_person = expected.person.map(|it| it.names(tenant, ever_folded));
+        let mut names = of_person.unwrap_or(expected.names);
         names.sort();
         names.dedup();
         if let Some(name) = names.iter().find(|name| !name.is_possible()) {
             let problem = format!("is {}: expected 1 to 200 characters", quoted(name.text()));
             return Err(FieldError::new(name.by().as_str(), problem));
         }
+        if names.len() > NAMES_MAX_V2 {
+            let problem = format!("has more than {NAMES_MAX_V2} pseudonyms, the limit of a proof");
+            return Err(FieldError::new("person", problem));
+        }
         if self.entries.is_empty() {
             return Err(FieldError::new("entries", "end before they start"));
         }
         Ok(names)
+    }
+}
+
+impl KeyRing {
+    /// Adds a person's pseudonyms under each of these keys to a request.
+    pub fn add_to(&self, person: &mut ExpectedPerson) {
+        for id in self.ids() {
+            let Some(check) = self.check(&id) else {
+                continue;
+            };
+            let keyed = |digest| self.pseudonym(&id, "person", digest).unwrap_or(digest);
+            let key = RegisteredKey::new(id.as_str(), check);
+            person.add_key(key, |text| privacy::pseudonym(text, keyed));
+        }
     }
 }
 

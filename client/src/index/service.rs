@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{By, Name, RunProof};
+use candor_ledger::index::{By, Name, RunProof, shows_rules_4};
 use candor_proto::ErrorCode;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Status};
@@ -15,6 +15,18 @@ use crate::client::Client;
 use crate::config::ConfigError;
 use crate::error::Error;
 use crate::transport::endpoint::{NodeChannel, is_loopback};
+
+/// A response of the index service. Nothing in it is verified.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct IndexProofs {
+    /// The last entry accounted for.
+    pub to: Seq,
+    /// The proofs for the names or groups.
+    pub runs: Vec<RunProof>,
+    /// The proof of the tenant's register, if a name is a person's and the ledger has rules 4.
+    pub register: Vec<RunProof>,
+}
 
 impl Client {
     /// Returns the last entry accounted for, and unverified proofs: for some names, or else for all
@@ -29,12 +41,28 @@ impl Client {
         entries: &RangeInclusive<Seq>,
         options: &IndexOptions,
     ) -> Result<(Seq, Vec<RunProof>), Error> {
+        let proofs = self.request_proofs((names, groups), entries, options);
+        proofs.await.map(|proofs| (proofs.to, proofs.runs))
+    }
+
+    /// Like [`Client::index_proofs`], with the register for a person.
+    ///
+    /// # Errors
+    /// See [`Client::index_evidence`].
+    #[doc(hidden)]
+    pub async fn request_proofs(
+        &self,
+        (names, groups): (&[Name], &[By]),
+        entries: &RangeInclusive<Seq>,
+        options: &IndexOptions,
+    ) -> Result<IndexProofs, Error> {
         let channel = self.index_channel(options)?;
         let (from, to) = (entries.start().0, entries.end().0);
         let request = channel.request(ProveRequest {
             tenant: self.tenant().to_owned(),
             names: names.iter().map(Into::into).collect(),
             groups: groups.iter().map(|by| by.as_str().to_owned()).collect(),
+            register: names.iter().any(Name::is_person),
             from,
             to: (to != u64::MAX).then_some(to),
             min_size: self.checkpoint(None).await?.size().0,
@@ -59,10 +87,18 @@ impl Client {
             },
             (None, error) => error,
         })?;
-        Ok((
-            Seq(response.to),
-            response.runs.iter().map(Into::into).collect(),
-        ))
+        let mut proofs = IndexProofs {
+            to: Seq(response.to),
+            runs: response.runs.iter().map(Into::into).collect(),
+            register: response.register.iter().map(Into::into).collect(),
+        };
+        // Under earlier rules it would prove nothing, and verifiers of 0.1.0 could not read it.
+        if let Some(newest) = proofs.register.iter().map(|run| run.record).max()
+            && !shows_rules_4(&self.receipt(newest).await?.entry)
+        {
+            proofs.register.clear();
+        }
+        Ok(proofs)
     }
 
     fn index_channel(&self, options: &IndexOptions) -> Result<NodeChannel, ConfigError> {

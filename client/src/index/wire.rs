@@ -32,6 +32,9 @@ pub struct ProveRequest {
     /// Kinds of names to list in full, instead of `names`.
     #[prost(string, repeated, tag = "6")]
     pub groups: Vec<String>,
+    /// Whether to prove the tenant's register too.
+    #[prost(bool, tag = "7")]
+    pub register: bool,
 }
 
 /// A [`Name`].
@@ -54,6 +57,9 @@ pub struct ProveResponse {
     /// One proof for each run, in order.
     #[prost(message, repeated, tag = "2")]
     pub runs: Vec<WireRun>,
+    /// The proof of the register, over all runs. A service of 0.1.0 gives none.
+    #[prost(message, repeated, tag = "3")]
+    pub register: Vec<WireRun>,
 }
 
 /// A [`RunProof`].

@@ -314,8 +314,9 @@ impl<'e> Eraser<'e> {
 
     async fn person(&mut self, person: &str) -> Result<(), Error> {
         let coverage = self.client.coverage(person).await?;
-        let found = self.client.find_pseudonyms(&coverage.pseudonyms).await?;
-        self.pseudonyms = Some(coverage.pseudonyms);
+        let names = coverage.names();
+        let found = self.client.find_pseudonyms(&names).await?;
+        self.pseudonyms = Some(names);
         self.result.not_covered = coverage.gaps;
         let subjects: BTreeSet<_> = found
             .iter()

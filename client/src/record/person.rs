@@ -6,7 +6,7 @@ use std::sync::Arc;
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest, sha3_256};
 use candor_ledger::entry::tenant::{self, Register};
-use candor_ledger::fingerprint::FieldError;
+use candor_ledger::fingerprint::{FieldError, name_problem};
 use candor_records::names;
 
 use crate::client::Client;
@@ -92,9 +92,19 @@ impl fmt::Display for Gap {
 pub(super) struct Coverage {
     /// The first is the one that the client would write.
     pub(super) pseudonyms: Vec<String>,
+    /// The spellings that an entry may have in place of a pseudonym, because nodes of 0.1.0 accepted
+    /// that over gRPC. They go to the nodes in searches, and must never be written.
+    clear: Vec<String>,
     pub(super) gaps: Vec<Gap>,
     /// Whether the tenant has a registered key.
     pub(super) is_keyed: bool,
+}
+
+impl Coverage {
+    /// Returns every value of `person` that a search must try.
+    pub(super) fn names(&self) -> Vec<String> {
+        [&*self.pseudonyms, &self.clear].concat()
+    }
 }
 
 /// A person's pseudonym under both settings of `fold_case`.
@@ -168,8 +178,13 @@ impl Client {
         } else {
             self.gaps(&state)
         };
+        let pseudonyms = self.pseudonyms_under(&state.register, person);
+        let mut clear = names::person_spellings(person, state.register.ever_folded());
+        let is_possible = !state.is_new_ledger() && Deferred::parse(person).is_none();
+        clear.retain(|it| is_possible && name_problem(it).is_none() && !pseudonyms.contains(it));
         Ok(Coverage {
-            pseudonyms: self.pseudonyms_under(&state.register, person),
+            pseudonyms,
+            clear,
             gaps,
             is_keyed: keys > 0,
         })

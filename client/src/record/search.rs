@@ -15,6 +15,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
+use crate::record::person::Gap;
 use crate::request::record::Search;
 use crate::response::recorded::Recorded;
 use crate::transport::endpoint::NodeChannel;
@@ -172,8 +173,9 @@ impl Client {
         let versions = of(&search.model_version);
         vary(&mut all, &versions, |it| &mut it.model_version);
         if let Some(person) = &search.person {
-            let pseudonyms = self.pseudonyms(person).await?;
-            vary(&mut all, &pseudonyms, |it| &mut it.person);
+            let coverage = self.coverage(person).await?;
+            Gap::ensure_no_missing_key(&coverage.gaps)?;
+            vary(&mut all, &coverage.names(), |it| &mut it.person);
         }
         Ok(all)
     }

@@ -55,7 +55,8 @@ pub fn record_run(sample: &mut Sample, fields: Object) -> Seq {
     add(sample, reserved::TENANT, "index", kind, fields)
 }
 
-fn add(sample: &mut Sample, tenant: &str, id: &str, kind: (&str, &str), record: Object) -> Seq {
+/// Appends a record. `kind` is its kind and schema.
+pub fn add(sample: &mut Sample, tenant: &str, id: &str, kind: (&str, &str), record: Object) -> Seq {
     let add = AddRecord {
         subject: Subject::Decision(id.to_owned()),
         kind: kind.0.to_owned(),

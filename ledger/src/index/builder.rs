@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use candor_verify::canonical::{self, Object, Value};
-use candor_verify::entry::Entry;
+use candor_verify::entry::{Entry, Subject, reserved};
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::index::Run;
 
@@ -59,6 +59,12 @@ impl Builder {
     /// Returns the number of entries read.
     pub fn size(&self) -> TreeSize {
         TreeSize(self.log.now.size)
+    }
+
+    /// Returns the subject under which to record a run. The nodes refuse it if this builder has not
+    /// read the entry that started their rules.
+    pub fn subject(&self) -> Subject {
+        reserved::index_subject(if self.log.now.has_rules_4 { 4 } else { 3 })
     }
 
     /// Returns the recorded runs.

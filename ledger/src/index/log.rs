@@ -9,12 +9,14 @@ use std::io;
 use std::sync::Arc;
 
 use candor_verify::digest::{ChainHash, sha256_parts};
+use candor_verify::entry::tenant::{self, Change};
 use candor_verify::entry::{Body, Entry};
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::index::{By, Group, Leaf, MalformedRun, Name, Run, is_indexed, names};
 use candor_verify::time::Micros;
 use candor_verify::tree::{Frontier, NodeHash};
 
+use super::keys::Keys;
 use super::sort::{SORT_LEAVES, byte_offset, sorted_with_guards};
 use super::storage::{Blob, Buffered, IndexError, Storage, to_u64};
 use crate::replay::ReadEntry;
@@ -32,19 +34,59 @@ pub(super) struct Item<'a> {
     prev: ChainHash,
     tenant: &'a str,
     names: Vec<Name>,
+    /// The parts that count only under rules 4.
+    identity: Identity<'a>,
+    /// Whether the entry starts rules 4 or later ones.
+    starts_rules_4: bool,
     /// The time and hash of a seal.
     seal: Option<(Micros, ChainHash)>,
+}
+
+/// An entry's statements about persons and keys. Earlier rules gave these fields no meaning.
+#[derive(Default)]
+struct Identity<'a> {
+    /// The persons after the first.
+    others: Vec<Name>,
+    /// The id of the key that the entry names.
+    key: Option<&'a str>,
+    /// The id of the key that the entry registers.
+    registers: Option<String>,
+}
+
+impl<'a> Identity<'a> {
+    /// Takes the persons after the first out of the entry's `names`.
+    fn of(entry: &'a Entry, names: &mut Vec<Name>) -> Self {
+        let mut identity = Self {
+            key: tenant::key_id(entry),
+            ..Self::default()
+        };
+        if let Body::RecordAdd(add) = &entry.body {
+            let first = add.record.get("person").and_then(|it| it.as_str());
+            let is_other = |name: &mut Name| name.is_person() && Some(name.text()) != first;
+            identity.others = names.extract_if(.., is_other).collect();
+            let change = tenant::is_register(entry).then(|| Change::read(&add.record));
+            identity.registers = change.and_then(|it| Some(it.ok()?.key?.id));
+        }
+        identity
+    }
 }
 
 impl<'a> Item<'a> {
     pub(super) fn of(entry: &'a Entry) -> Self {
         let is_seal = matches!(entry.body, Body::Seal(_));
+        let mut names = names(entry);
         Self {
             seq: entry.seq,
             run: Run::of(entry),
             prev: entry.prev,
             tenant: &entry.tenant,
-            names: names(entry),
+            identity: Identity::of(entry, &mut names),
+            names,
+            starts_rules_4: match &entry.body {
+                Body::Genesis(genesis) => genesis.rules >= 4,
+                Body::Rules(change) => change.rules >= 4,
+                _ => false,
+            },
             seal: is_seal.then(|| (entry.time, ChainHash::of(&entry.encode()))),
         }
     }
@@ -66,6 +108,8 @@ impl<'a> Item<'a> {
             prev: lookup.prev,
             tenant,
             names: name.into_iter().collect(),
+            identity: Identity::default(),
+            starts_rules_4: false,
             seal: None,
         })
     }
@@ -80,6 +124,9 @@ pub(super) struct Mark {
     pub(super) runs: u64,
     /// The number of entries, from the first, that those runs cover.
     pub(super) covered: u64,
+    /// Whether the ledger is under rules 4. It is stored as a different checksum, so that a builder
+    /// of 0.1.0, which lacks the names of those rules, never continues from here.
+    pub(super) has_rules_4: bool,
     time: Micros,
     /// The sum of the leaves' checksums. A damaged file must never yield a wrong root: a builder
     /// would record it for ever, and a checker would accuse an honest operator.
@@ -93,6 +140,7 @@ impl Mark {
         leaves: 0,
         runs: 0,
         covered: 0,
+        has_rules_4: false,
         time: Micros(0),
         sum: 0,
         head: ChainHash::EMPTY,
@@ -109,7 +157,8 @@ impl Mark {
         ];
         let mut bytes = numbers.map(u64::to_be_bytes).concat();
         bytes.extend(self.head.0);
-        let checksum = sha256_parts(&[&bytes]);
+        let rules: &[u8] = if self.has_rules_4 { b"rules 4" } else { b"" };
+        let checksum = sha256_parts(&[&bytes, rules]);
         bytes.extend(checksum.iter().take(MARK_LEN - bytes.len()));
         bytes
     }
@@ -118,16 +167,18 @@ impl Mark {
         let (numbers, rest) = bytes.split_first_chunk::<48>()?;
         let numbers: [[u8; 8]; 6] = numbers.as_chunks().0.try_into().ok()?;
         let [size, leaves, runs, covered, time, sum] = numbers.map(u64::from_be_bytes);
-        let mark = Self {
+        let head = ChainHash(*rest.first_chunk()?);
+        let marks = [true, false].map(|has_rules_4| Self {
             size,
             leaves,
             runs,
             covered,
+            has_rules_4,
             time: Micros(time),
             sum,
-            head: ChainHash(*rest.first_chunk()?),
-        };
-        (mark.encode() == bytes).then_some(mark)
+            head,
+        });
+        marks.into_iter().find(|mark| mark.encode() == bytes)
     }
 }
 
@@ -149,6 +200,7 @@ pub(super) struct LeafLog {
     marks: Box<dyn Blob>,
     unwritten: Vec<Mark>,
     groups: BTreeMap<String, BTreeMap<By, Group>>,
+    keys: Keys,
     /// Whether a write has failed, which leaves the end of a file unknown.
     failed: bool,
 }
@@ -171,8 +223,14 @@ impl LeafLog {
         marks.truncate(intact * to_u64(MARK_LEN))?;
         marks.sync()?;
         leaves.truncate(byte_offset(sealed.leaves))?;
+        let keys = if sealed.has_rules_4 {
+            Keys::open(&*storage, Seq(sealed.size))?
+        } else {
+            Keys::default()
+        };
         Ok(Self {
             storage,
+            keys,
             sort_leaves: SORT_LEAVES,
             now: sealed,
             sealed,
@@ -203,11 +261,11 @@ impl LeafLog {
     /// Appends the leaves of the next entry.
     pub(super) fn append(&mut self, item: &Item<'_>) -> Result<(), IndexError> {
         for name in &item.names {
-            let group = self.group(item.tenant, name.by());
-            let leaf = Leaf::in_group(group, item.tenant, name, item.seq);
-            self.write(|log| log.leaves.append(&leaf.to_bytes()))?;
-            self.now.leaves += 1;
-            self.now.sum = self.now.sum.wrapping_add(checksum(leaf));
+            self.append_leaf(item, name)?;
+        }
+        self.now.has_rules_4 |= item.starts_rules_4;
+        if self.now.has_rules_4 {
+            self.append_identity(item)?;
         }
         self.now.size += 1;
         if let Some(seal) = item.seal {
@@ -218,6 +276,39 @@ impl LeafLog {
                 self.sync()?;
             }
         }
+        Ok(())
+    }
+
+    fn append_identity(&mut self, item: &Item<'_>) -> Result<(), IndexError> {
+        let Identity {
+            others,
+            key,
+            registers,
+        } = &item.identity;
+        for name in others {
+            self.append_leaf(item, name)?;
+        }
+        if key.is_some_and(|id| self.keys.contains(item.tenant, id)) {
+            let persons = item.names.iter().chain(others);
+            for name in persons.filter_map(Name::under_named_key) {
+                self.append_leaf(item, &name)?;
+            }
+        }
+        if let Some(id) = registers {
+            self.keys.insert(item.tenant, id, item.seq);
+        }
+        if registers.is_some() || item.starts_rules_4 {
+            self.write(|log| log.keys.save(&*log.storage))?;
+        }
+        Ok(())
+    }
+
+    fn append_leaf(&mut self, item: &Item<'_>, name: &Name) -> Result<(), IndexError> {
+        let group = self.group(item.tenant, name.by());
+        let leaf = Leaf::in_group(group, item.tenant, name, item.seq);
+        self.write(|log| log.leaves.append(&leaf.to_bytes()))?;
+        self.now.leaves += 1;
+        self.now.sum = self.now.sum.wrapping_add(checksum(leaf));
         Ok(())
     }
 

@@ -6,6 +6,7 @@
 
 mod builder;
 mod checker;
+mod keys;
 mod log;
 mod sort;
 mod storage;

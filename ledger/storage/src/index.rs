@@ -27,7 +27,7 @@ impl Directory {
     /// Empties the index, so that it is rebuilt from the ledger. After a crash in between, opening
     /// the index finds it either empty or damaged.
     pub fn clear(&self) -> io::Result<()> {
-        self.remove(&|name| ["cover", "leaves", "seals"].contains(&name))?;
+        self.remove(&|name| ["cover", "keys", "leaves", "seals"].contains(&name))?;
         file::sync_directory(&self.0)
     }
 }

@@ -12,7 +12,7 @@ use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EVIDENCE_LEN_MAX;
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{ExpectedIndex, IndexEvidence, IndexReport, verify_index_evidence};
+use candor_ledger::index::{IndexEvidence, IndexReport, verify_index_evidence};
 use clap::Args;
 use serde_json::json;
 
@@ -76,8 +76,7 @@ impl EvidenceArgs {
                 query = query.within(entries);
             }
             let file = self.fetch(&client, &query, find.connection).await?;
-            let mut expected = ExpectedIndex::default();
-            expected.allow_partial = self.entries.is_some();
+            let expected = query.expected(client.key_ring());
             let report =
                 verify_index_evidence(&file, client.policy(), &expected, &AuditOptions::default());
             Ok((file, report))
@@ -198,6 +197,7 @@ fn print(
             "until": report.until.map(|time| time.to_string()),
             "complete": report.report.tests.complete.verdict.as_str(),
             "recomputed_by": report.recomputed_by,
+            "coverage": report.coverage.as_ref().map(candor_audit::coverage_json),
         },
     });
     output.print(fields, || {

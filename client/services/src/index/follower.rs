@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, bail};
 use candor_client::{Client, Diverged, RangeItem, VerifiedCheckpoint};
-use candor_ledger::entry::{Subject, reserved};
+use candor_ledger::entry::reserved;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{Builder, Cover, IndexError};
 use candor_ledger::replay::ReadEntry;
@@ -15,9 +15,6 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::sync::Mutex;
-
-/// The id of the decision under which runs are recorded.
-const SUBJECT: &str = "index";
 
 /// A request gets a new run for an idle ledger only after this long, just to have a current date.
 const IDLE_REUSE_MS: u64 = 60_000;
@@ -200,11 +197,19 @@ impl Follower {
         let Some(run) = run else {
             return Ok(builder);
         };
-        let (subject, fields) = (Subject::Decision(SUBJECT.to_owned()), run.run().to_record());
+        let (subject, fields) = (builder.subject(), run.run().to_record());
+        let is_before_rules_4 = subject == reserved::index_subject(3);
         let added = self
             .client
             .add_reserved(subject, reserved::INDEX, fields, Vec::new());
-        let record = added.await.context("cannot record the index run")?.seq();
+        let record = match added.await {
+            // Only rules 4 refuse this subject. A builder of 0.1.0 may have read past their start.
+            Err(error) if is_before_rules_4 && error.code() == "INVALID_FIELD" => {
+                let reason = format!("it may lack the names of rules 4: {error}");
+                return Err(IndexError::Corrupt(reason).into());
+            }
+            added => added.context("cannot record the index run")?.seq(),
+        };
         let (from, to) = (run.run().from.0, run.run().to.0);
         tracing::info!(from, to, record = record.0, "recorded an index run");
         blocking(move || builder.commit(run, record).map(|()| builder)).await

@@ -15,7 +15,7 @@ use candor_client::index_wire::{
 };
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{
-    By, Cover, Group, IndexError, Leaf, MATCHES_MAX, NAMES_MAX, Name, is_indexed,
+    By, Cover, Group, IndexError, Leaf, MATCHES_MAX, NAMES_MAX_V2, Name, ProvedRegister, is_indexed,
 };
 use candor_ledger::verify::quoted;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -31,7 +31,7 @@ use super::tenants::NewTenants;
 
 const REQUEST_LEN_MAX: usize = 64 << 10;
 
-/// Bounds the memory of proofs, each of which takes up to 15 MiB for names, and 150 MiB for groups.
+/// Bounds the memory of proofs, each of which takes up to 50 MiB for names, and 150 MiB for groups.
 static PROOFS: Semaphore = Semaphore::const_new(4);
 
 /// The age from which a connection takes no new requests.
@@ -118,16 +118,22 @@ async fn prove(
         } else {
             cover.prove_between(&groups, &entries, GROUP_LEAVES_MAX)?
         };
-        Ok(Some(runs.iter().map(WireRun::from).collect()))
+        let mut register = Vec::new();
+        if request.register {
+            let (bounds, all) = (ProvedRegister::bounds(tenant), Seq(0)..=Seq(last));
+            register = cover.prove_between(&bounds, &all, MATCHES_MAX)?;
+        }
+        let proofs = [runs, register].map(|runs| runs.iter().map(WireRun::from).collect());
+        Ok(Some(proofs))
     });
     let runs = runs.await.map_err(|error| failed(follower, &error))?;
-    let runs = runs.ok_or_else(|| {
+    let [runs, register] = runs.ok_or_else(|| {
         Status::failed_precondition(
             "the tenant has records with keyed pseudonyms, so a complete answer about a person \
              needs its key: set `tenant_key_file` in the client configuration",
         )
     })?;
-    let mut response = Response::new(ProveResponse { to, runs });
+    let mut response = Response::new(ProveResponse { to, runs, register });
     response.extensions_mut().insert(Permit { _held: permit });
     Ok(response)
 }
@@ -143,11 +149,11 @@ fn parse_names(request: &ProveRequest) -> Result<Vec<Name>, Status> {
     let parse = |name: &WireName| Name::parse(&name.by, &name.text);
     let names: Option<Vec<Name>> = request.names.iter().map(parse).collect();
     let allowed = if request.groups.is_empty() {
-        1..=NAMES_MAX
+        1..=NAMES_MAX_V2
     } else {
         0..=0
     };
-    let invalid = || format!("expected 1 to {NAMES_MAX} valid names, or else groups");
+    let invalid = || format!("expected 1 to {NAMES_MAX_V2} valid names, or else groups");
     let names = names.filter(|names| allowed.contains(&names.len()));
     names.ok_or_else(|| Status::invalid_argument(invalid()))
 }

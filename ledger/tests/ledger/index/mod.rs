@@ -3,4 +3,5 @@
 mod crashes;
 mod disk;
 mod lies;
+mod persons;
 mod vectors;

@@ -2,7 +2,7 @@
 //! index runs. They are ordinary `record.add` entries of a reserved tenant, so they need no rules
 //! of their own.
 
-use super::{Body, Entry};
+use super::{Body, Entry, Subject};
 
 /// The tenant of all reserved records.
 pub const TENANT: &str = "_anchor";
@@ -12,6 +12,12 @@ pub const HEAD: &str = "candor.head";
 pub const TIMESTAMP: &str = "candor.timestamp";
 /// The kind of a record that holds the root of an index run.
 pub const INDEX: &str = "candor.index";
+
+/// Returns the subject of index records under a version of the rules. Version 4 requires its own:
+/// an earlier builder lacks some names, and would record false runs.
+pub fn index_subject(rules: u32) -> Subject {
+    Subject::Decision(if rules < 4 { "index" } else { "index.v4" }.to_owned())
+}
 
 /// Returns whether a record kind is reserved.
 pub fn is_kind(kind: &str) -> bool {

@@ -18,8 +18,9 @@ use crate::common::{KillOnDrop, candor, free_ports, log, output_text};
 
 const ANN: &str = "ann@example.com";
 
-async fn cluster() -> (Cluster, u16) {
+pub(super) async fn cluster(rules: u32) -> (Cluster, u16) {
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor"))
+        .rules(rules)
         .principal(
             reserved::TENANT,
             "anchor",
@@ -120,9 +121,10 @@ fn decide(root: &Path, id: &str, more: &str) {
     run(root, &format!("record add {id} --field model=risk {more}"));
 }
 
+/// The ledger registers no keys here. `agreement` has one that does.
 #[tokio::test(flavor = "multi_thread")]
 async fn all_entries_under_a_name_are_proved_to_its_tenant_alone() {
-    let (cluster, port) = cluster().await;
+    let (cluster, port) = cluster(3).await;
     let root = cluster.root();
     let replay = format!(
         "--replay grpc://{} --token-file anchor.token",

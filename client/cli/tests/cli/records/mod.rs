@@ -16,6 +16,7 @@ use candor_local::directories::list_files;
 use candor_local::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_node::principal::Right;
 
+mod agreement;
 mod cached_results;
 mod completeness;
 mod journal;

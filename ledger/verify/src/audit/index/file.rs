@@ -2,7 +2,7 @@
 //! all. Like other evidence, it holds no verdict, and no key in it is trusted.
 
 use super::leaf::{LEAF_LEN, Leaf};
-use super::name::{Name, is_indexed};
+use super::name::{By, Name, is_indexed};
 use super::run::{RunProof, Slice};
 use crate::audit::evidence::read::{self, ObjectReader};
 use crate::audit::evidence::{ENTRIES_MAX, EvidenceError, OutsideProofs, PATH_LEN_MAX};
@@ -16,8 +16,16 @@ use crate::tree::NodeHash;
 /// The value of `format`.
 pub const INDEX_FORMAT: &str = "candor.index-evidence.v1";
 
-/// Maximum number of names in a file.
+/// The value of `format` in a file that version 1 cannot express.
+pub const INDEX_FORMAT_V2: &str = "candor.index-evidence.v2";
+
+const FORMATS: [&str; 2] = [INDEX_FORMAT, INDEX_FORMAT_V2];
+
+/// Maximum number of names in a file of version 1.
 pub const NAMES_MAX: usize = 16;
+
+/// Maximum number of names in a file of version 2: three spellings under more than 160 keys.
+pub const NAMES_MAX_V2: usize = 512;
 
 /// The most matches that a producer puts into a file. More would rarely fit its size limit.
 pub const MATCHES_MAX: u64 = 100_000;
@@ -45,10 +53,13 @@ pub struct IndexEvidence {
     pub changes: Vec<Receipt>,
     /// Witnessed heads, time stamps and links to earlier trees.
     pub outside: OutsideProofs,
-    /// The runs' records, the matching entries and erasures of their contents, by position.
+    /// The runs' records, the register, the matching entries and erasures of their contents, by
+    /// position.
     pub entries: Vec<IndexEntry>,
     /// What each run lists under the names, in the order of the runs.
     pub runs: Vec<RunProof>,
+    /// The proof of the tenant's register, from entry 0 on; empty if the file does not show it.
+    pub register: Vec<RunProof>,
 }
 
 /// An entry with its inclusion path.
@@ -73,8 +84,9 @@ impl IndexEntry {
 /// Returns whether a file is index evidence, as opposed to another kind or no JSON at all.
 pub fn is_index_evidence(bytes: &[u8]) -> bool {
     // The search spares other files from being parsed twice.
-    let is_named = core::str::from_utf8(bytes).is_ok_and(|text| text.contains(INDEX_FORMAT));
-    is_named && read::open(bytes, &[INDEX_FORMAT]).is_ok()
+    let is_named =
+        core::str::from_utf8(bytes).is_ok_and(|text| FORMATS.iter().any(|it| text.contains(it)));
+    is_named && read::open(bytes, &FORMATS).is_ok()
 }
 
 impl IndexEvidence {
@@ -92,6 +104,7 @@ impl IndexEvidence {
             outside: OutsideProofs::default(),
             entries: Vec::new(),
             runs: Vec::new(),
+            register: Vec::new(),
         }
     }
 
@@ -100,11 +113,11 @@ impl IndexEvidence {
     /// # Errors
     /// [`EvidenceError`] identifies the invalid part.
     pub fn parse(bytes: &[u8]) -> Result<Self, EvidenceError> {
-        let (_, mut file) = read::open(bytes, &[INDEX_FORMAT])?;
-        let evidence = Self {
+        let (format, mut file) = read::open(bytes, &FORMATS)?;
+        let mut evidence = Self {
             origin: file.text("origin")?,
             tenant: file.text("tenant")?,
-            names: file.list("names", NAMES_MAX, read_name)?,
+            names: file.list("names", NAMES_MAX_V2, read_name)?,
             from: Seq(file.number("from")?),
             to: Seq(file.number("to")?),
             note: file.text("note")?,
@@ -112,10 +125,27 @@ impl IndexEvidence {
             outside: OutsideProofs::from_value(file.take("outside")?)?,
             entries: file.list("entries", ENTRIES_MAX, read_entry)?,
             runs: file.list("runs", RUNS_MAX, read_run)?,
+            register: Vec::new(),
         };
+        if format == INDEX_FORMAT_V2 {
+            evidence.register = file.list("register", RUNS_MAX, read_run)?;
+        } else if evidence.format() != format {
+            let problem = "version 1 has at most 16 names, and no `clear-person`";
+            return Err(invalid("names", problem));
+        }
         file.end()?;
         evidence.check_form()?;
         Ok(evidence)
+    }
+
+    /// Returns the oldest format that can express the file, so that most verifiers can read it.
+    pub fn format(&self) -> &'static str {
+        let has_clear = self.names.iter().any(|name| name.by() == By::ClearPerson);
+        if self.register.is_empty() && self.names.len() <= NAMES_MAX && !has_clear {
+            INDEX_FORMAT
+        } else {
+            INDEX_FORMAT_V2
+        }
     }
 
     /// Renders the file as canonical JSON followed by LF.
@@ -138,10 +168,10 @@ impl IndexEvidence {
             let slices = list(&run.slices, slice_value);
             object([("record", Value::number(run.record.0)), ("slices", slices)])
         };
-        let file = object([
+        let file = Object::from([
             ("changes", list(&self.changes, change)),
             ("entries", list(&self.entries, entry)),
-            ("format", INDEX_FORMAT.into()),
+            ("format", self.format().into()),
             ("from", Value::number(self.from.0)),
             ("names", list(&self.names, name)),
             ("note", self.note.as_str().into()),
@@ -151,7 +181,8 @@ impl IndexEvidence {
             ("tenant", self.tenant.as_str().into()),
             ("to", Value::number(self.to.0)),
         ]);
-        file.to_text() + "\n"
+        let register = (self.format() == INDEX_FORMAT_V2).then(|| list(&self.register, run));
+        Value::from(file.with("register", register)).to_text() + "\n"
     }
 
     /// Checks the constraints between fields.
@@ -213,7 +244,7 @@ fn read_entry(at: &str, item: Value) -> Result<IndexEntry, EvidenceError> {
 fn read_run(at: &str, item: Value) -> Result<RunProof, EvidenceError> {
     let mut reader = ObjectReader::object(item, at)?;
     let record = Seq(reader.number("record")?);
-    let slices = reader.list("slices", NAMES_MAX, read_slice)?;
+    let slices = reader.list("slices", NAMES_MAX_V2, read_slice)?;
     reader.end()?;
     Ok(RunProof::new(record, slices))
 }

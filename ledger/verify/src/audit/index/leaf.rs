@@ -14,6 +14,7 @@ use core::ops::RangeInclusive;
 use super::name::{By, Name};
 use crate::format::digest::sha256_parts;
 use crate::format::ids::Seq;
+use crate::format::text::parse_hex;
 use crate::tree::{NodeHash, leaf_hash};
 
 /// The length of a leaf in bytes.
@@ -30,7 +31,10 @@ pub struct Leaf([u64; LEAF_LEN / 8]);
 impl Group {
     /// Returns the group of a tenant's names of one kind.
     pub fn of(tenant: &str, by: By) -> Self {
-        let by = by.as_str();
+        let by = match by {
+            By::ClearPerson => By::Person.as_str(),
+            _ => by.as_str(),
+        };
         let [first, ..] = words::<4>(&sha256_parts(&[
             b"candor.index.group.v1",
             &length(tenant),
@@ -60,17 +64,17 @@ impl Leaf {
 
     /// Like [`Leaf::new`], for a caller that has computed the name's group already.
     pub fn in_group(group: Group, tenant: &str, name: &Name, seq: Seq) -> Self {
-        let (by, text) = (name.by().as_str(), name.text());
-        let key: [u64; 4] = words(&sha256_parts(&[
-            b"candor.index.v1",
-            &length(tenant),
-            tenant.as_bytes(),
-            &length(by),
-            by.as_bytes(),
-            &length(text),
-            text.as_bytes(),
-        ]));
+        let key: [u64; 4] = words(&key(tenant, name));
         Self([group.0, key[0], key[1], key[2], key[3], seq.0])
+    }
+
+    /// Returns a name with the same leaves that does not spell out a [`By::Person`]. Any other name
+    /// stays as it is.
+    pub fn conceal(tenant: &str, name: &Name) -> Name {
+        match name.by() {
+            By::Person => Name::new(By::ClearPerson, hex::encode(key(tenant, name))),
+            _ => name.clone(),
+        }
     }
 
     /// Returns the least and the greatest leaf that list one of these entries under a name. For
@@ -118,6 +122,24 @@ impl Leaf {
     pub fn hash(self) -> NodeHash {
         leaf_hash(&self.to_bytes())
     }
+}
+
+fn key(tenant: &str, name: &Name) -> [u8; 32] {
+    let (by, text) = (name.by().as_str(), name.text());
+    if name.by() == By::ClearPerson
+        && let Some(key) = parse_hex(text)
+    {
+        return key;
+    }
+    sha256_parts(&[
+        b"candor.index.v1",
+        &length(tenant),
+        tenant.as_bytes(),
+        &length(by),
+        by.as_bytes(),
+        &length(text),
+        text.as_bytes(),
+    ])
 }
 
 fn length(text: &str) -> [u8; 4] {

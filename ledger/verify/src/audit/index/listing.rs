@@ -1,5 +1,6 @@
 //! Checks a file's entries and runs against one checkpoint, whoever vouches for it.
 
+use core::fmt::Display;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::file::{IndexEntry, IndexEvidence};
@@ -38,7 +39,7 @@ impl Listing {
         }
         let mut next = file.from;
         for (at, proof) in file.runs.iter().enumerate() {
-            let run = listing.run(proof.record)?;
+            let run = run_at(&listing.entries, proof.record)?;
             if run.to < next || run.from > next || (at > 0 && run.from != next) {
                 return Err(gap(next));
             }
@@ -51,6 +52,10 @@ impl Listing {
         }
         listing.compare_with_entries(file)?;
         Ok(listing)
+    }
+
+    pub(super) fn entries(&self) -> &BTreeMap<Seq, Entry> {
+        &self.entries
     }
 
     /// Returns the entries under any of these names.
@@ -79,22 +84,6 @@ impl Listing {
             .collect()
     }
 
-    fn run(&self, record: Seq) -> Result<Run, Box<Finding>> {
-        let entry = self.entries.get(&record).ok_or_else(|| not_shown(record))?;
-        match Run::of(entry) {
-            Some(Ok(run)) => Ok(run),
-            Some(Err(error)) => Err(false_index(record, error.to_string())),
-            None => {
-                let problem = "the file uses this entry as an index record, which it is not";
-                Err(Box::new(Finding::tampered(
-                    "index-not-committed",
-                    record,
-                    problem,
-                )))
-            }
-        }
-    }
-
     fn add_run(
         &mut self,
         file: &IndexEvidence,
@@ -103,14 +92,8 @@ impl Listing {
     ) -> Result<(), Box<Finding>> {
         for (name, slice) in file.names.iter().zip(&proof.slices) {
             let bounds = Leaf::bounds(&file.tenant, name, &(file.from..=file.to));
-            let leaves = slice.verify(run, &bounds).map_err(|error| {
-                let code = match error {
-                    SliceError::NotCommitted => "index-not-committed",
-                    SliceError::OutOfOrder => "index-false",
-                    SliceError::NotEnclosed => "index-not-enclosed",
-                };
-                Finding::tampered(code, proof.record, format!("for {name}, {error}"))
-            })?;
+            let leaves = slice.verify(run, &bounds);
+            let leaves = leaves.map_err(|error| refuted(proof.record, name, error))?;
             if name.is_wildcard() && !leaves.is_empty() {
                 let problem = "the file says that the tenant has no keyed pseudonym, but it has";
                 return Err(Box::new(Finding::tampered(
@@ -136,11 +119,10 @@ impl Listing {
             return Err(not_shown(*seq));
         }
         for (seq, entry) in self.entries.range(file.from..=file.to) {
-            let own = if entry.tenant == file.tenant {
-                names(entry)
-            } else {
-                Vec::new()
-            };
+            let mut own = names(entry);
+            own.retain(|_| entry.tenant == file.tenant);
+            let concealed = own.iter().map(|name| Leaf::conceal(&file.tenant, name));
+            own.extend(concealed.collect::<Vec<_>>());
             for (name, listed) in &self.listed {
                 let is_keyed = |own: &Name| name.is_wildcard() && own.by() == By::KeyedPerson;
                 let problem = match (
@@ -158,6 +140,28 @@ impl Listing {
         }
         Ok(())
     }
+}
+
+pub(super) fn run_at(entries: &BTreeMap<Seq, Entry>, record: Seq) -> Result<Run, Box<Finding>> {
+    let entry = entries.get(&record).ok_or_else(|| not_shown(record))?;
+    match Run::of(entry) {
+        Some(Ok(run)) => Ok(run),
+        Some(Err(error)) => Err(false_index(record, error.to_string())),
+        None => {
+            let problem = "the file uses this entry as an index record, which it is not";
+            Err(Finding::tampered("index-not-committed", record, problem).into())
+        }
+    }
+}
+
+/// Returns the finding for a slice of the run at `record` that does not prove `what`.
+pub(super) fn refuted(record: Seq, what: &dyn Display, error: SliceError) -> Finding {
+    let code = match error {
+        SliceError::NotCommitted => "index-not-committed",
+        SliceError::OutOfOrder => "index-false",
+        SliceError::NotEnclosed => "index-not-enclosed",
+    };
+    Finding::tampered(code, record, format!("for {what}, {error}"))
 }
 
 fn committed(source: &IndexEntry, checkpoint: &Checkpoint) -> Result<Entry, Box<Finding>> {
@@ -185,12 +189,12 @@ fn committed(source: &IndexEntry, checkpoint: &Checkpoint) -> Result<Entry, Box<
     fingerprint_problem(&entry).map_or(Ok(entry), |finding| Err(Box::new(finding)))
 }
 
-fn gap(seq: Seq) -> Box<Finding> {
+pub(super) fn gap(seq: Seq) -> Box<Finding> {
     let problem = "the file accounts for this entry, but its runs skip it or overlap before it";
     Box::new(Finding::at(Fault::Tampered, "index-gap", seq, problem))
 }
 
-fn not_shown(seq: Seq) -> Box<Finding> {
+pub(super) fn not_shown(seq: Seq) -> Box<Finding> {
     let problem = "the proof needs this entry, but the file does not show it";
     Box::new(Finding::tampered("entry-hidden", seq, problem))
 }

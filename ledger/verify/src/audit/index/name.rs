@@ -2,10 +2,11 @@
 
 use core::fmt;
 
-use crate::entry::{Body, Entry, Model, Subject, escape, reserved};
+use crate::entry::{Body, Entry, Model, Subject, escape, reserved, tenant};
 use crate::format::canonical::Object;
 use crate::format::escape::escaped;
 use crate::format::fingerprint::{Fingerprint, FingerprintFields, name_problem};
+use crate::format::text::parse_hex;
 
 /// The tag of a pseudonym that was made with a tenant key.
 const KEYED_TAG: &str = "hmac-sha3-256:";
@@ -20,6 +21,9 @@ const ANY: &str = "*";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum By {
+    /// A [`By::Person`] that is given by its hash, so that a file does not spell it out. It is for
+    /// a name that was stored in place of a pseudonym.
+    ClearPerson,
     /// A decision's id.
     Decision,
     /// A fingerprint, as 64 hex digits.
@@ -28,6 +32,8 @@ pub enum By {
     KeyedPerson,
     /// A model's name, or name and version as in a subject.
     Model,
+    /// A keyed pseudonym in an entry that names a registered key. These are only counted.
+    NamedKey,
     /// Any other pseudonym.
     Person,
     /// A trace id.
@@ -37,10 +43,12 @@ pub enum By {
 impl By {
     /// All kinds.
     pub const ALL: &[Self] = &[
+        Self::ClearPerson,
         Self::Decision,
         Self::Fingerprint,
         Self::KeyedPerson,
         Self::Model,
+        Self::NamedKey,
         Self::Person,
         Self::Trace,
     ];
@@ -48,10 +56,12 @@ impl By {
     /// Returns the word that is hashed and written in files.
     pub fn as_str(self) -> &'static str {
         match self {
+            Self::ClearPerson => "clear-person",
             Self::Decision => "decision",
             Self::Fingerprint => "fingerprint",
             Self::KeyedPerson => "keyed-person",
             Self::Model => "model",
+            Self::NamedKey => "named-key",
             Self::Person => "person",
             Self::Trace => "trace",
         }
@@ -118,9 +128,11 @@ impl Name {
         let text = self.text.as_str();
         let is_name = name_problem(text).is_none();
         match self.by {
+            By::ClearPerson => parse_hex::<32>(text).is_some_and(|it| hex::encode(it) == text),
             By::Decision | By::Trace => is_name,
             By::Fingerprint => Fingerprint::parse(text).is_ok_and(|it| it.to_hex() == text),
             By::KeyedPerson => text == ANY || (is_name && text.starts_with(KEYED_TAG)),
+            By::NamedKey => false,
             By::Person => is_name && !text.starts_with(KEYED_TAG),
             By::Model if text.contains('/') => Model::parse(text).is_some(),
             By::Model => Model::parse(&format!("{text}/1")).is_some(),
@@ -142,7 +154,17 @@ impl Name {
         self.by == By::KeyedPerson && self.text == ANY
     }
 
-    fn new(by: By, text: impl Into<String>) -> Self {
+    /// Returns whether this is a name of a person, or the wildcard.
+    pub fn is_person(&self) -> bool {
+        matches!(self.by, By::ClearPerson | By::KeyedPerson | By::Person)
+    }
+
+    /// Returns the second name that a keyed person has in an entry that names a registered key.
+    pub fn under_named_key(&self) -> Option<Self> {
+        (self.by == By::KeyedPerson).then(|| Self::new(By::NamedKey, &self.text))
+    }
+
+    pub(super) fn new(by: By, text: impl Into<String>) -> Self {
         let text = text.into();
         Self { by, text }
     }
@@ -153,6 +175,7 @@ impl fmt::Display for Name {
         let text = escaped(&self.text);
         match self.by {
             _ if self.is_wildcard() => f.write_str("any keyed pseudonym"),
+            By::ClearPerson => f.write_str("the person's name in clear text"),
             By::KeyedPerson | By::Person => write!(f, "person `{text}`"),
             by => write!(f, "{} `{text}`", by.as_str()),
         }
@@ -167,7 +190,8 @@ pub fn is_indexed(tenant: &str) -> bool {
 
 /// Returns the names of an entry, in ascending order and each once.
 ///
-/// This function is part of the format: a change would make old runs false.
+/// This function is part of the format: a change would make old runs false. The persons after a
+/// record's first came with rules 4, and a run lists them only for entries under those rules.
 pub fn names(entry: &Entry) -> Vec<Name> {
     let mut names = Vec::new();
     if !is_indexed(&entry.tenant) {
@@ -205,7 +229,7 @@ fn add_fields(names: &mut Vec<Name>, record: &Object) {
         let text = record.get(key)?.as_str()?;
         name_problem(text).is_none().then_some(text)
     };
-    names.extend(field("person").map(Name::person));
+    names.extend(tenant::persons_of(record).map(Name::person));
     names.extend(field("trace_id").map(Name::trace));
     let fingerprint = field("fingerprint").and_then(|text| Fingerprint::parse(text).ok());
     names.extend(fingerprint.as_ref().map(Name::fingerprint));

@@ -1,6 +1,6 @@
 //! Runs, and the proof that some leaves are all that a run has between two bounds.
 
-use core::ops::RangeInclusive;
+use core::ops::{Range, RangeInclusive};
 
 use super::leaf::Leaf;
 use crate::entry::{Body, Entry, reserved};
@@ -90,6 +90,12 @@ impl Run {
     }
 }
 
+/// Returns whether an entry is an index record of the form that rules 4 require. Every run over an
+/// entry of those rules has one, so a proof cannot hide them.
+pub fn shows_rules_4(entry: &Entry) -> bool {
+    reserved::kind_of(entry) == Some(reserved::INDEX) && entry.subject == reserved::index_subject(4)
+}
+
 /// Consecutive leaves of a run with their proof: those within some bounds, and a neighbour on each
 /// side unless the run ends there.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -141,6 +147,14 @@ impl Slice {
             (first > 0 || self.start == 0) && (after < self.leaves.len() || end == size);
         let within = self.leaves.get(first..after).filter(|_| is_enclosed);
         within.ok_or(SliceError::NotEnclosed)
+    }
+
+    /// Returns a leaf's position in the run, or the empty range where it would be.
+    pub(super) fn positions(&self, run: &Run, leaf: Leaf) -> Result<Range<u64>, SliceError> {
+        let is_listed = !self.verify(run, &(leaf..=leaf))?.is_empty();
+        let before = self.leaves.iter().take_while(|it| **it < leaf);
+        let start = before.fold(self.start, |position, _| position + 1);
+        Ok(start..start + u64::from(is_listed))
     }
 }
 

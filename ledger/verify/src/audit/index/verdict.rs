@@ -1,8 +1,12 @@
 //! The verdict on index evidence.
 
+use super::coverage::{Coverage, Shown, UNKNOWN_PSEUDONYM};
 use super::file::IndexEvidence;
 use super::listing::Listing;
 use super::name::{By, Name};
+use super::person::ExpectedPerson;
+use super::register::ProvedRegister;
+use super::run::shows_rules_4;
 use crate::audit::anchoring::{AuditOptions, OutsideReport};
 use crate::audit::verify::clock::{Dated, check_dates};
 use crate::audit::verify::known_trees::for_outcome;
@@ -22,6 +26,9 @@ use crate::trust::policy::Policy;
 const OPERATORS_WORD: &str = "completeness is the operator's word: no checker in the policy has \
      cosigned this index, and you have not replayed the ledger";
 
+/// The most names that a statement spells out.
+const DESCRIBED_MAX: usize = 4;
+
 /// The question that the auditor asked. A file that answers another one is rejected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -30,8 +37,13 @@ pub struct ExpectedIndex {
     pub origin: Option<String>,
     /// The tenant.
     pub tenant: Option<String>,
-    /// Names that the file must account for. Unless this is empty, the verdict is about these only.
+    /// Names that the file must account for. If any name or person is given, the verdict is about
+    /// those only.
     pub names: Vec<Name>,
+    /// Further spellings of `names`. Only a file from before rules 4 may leave them out.
+    pub other_spellings: Vec<Name>,
+    /// A person that the file must account for, in every spelling and under every registered key.
+    pub person: Option<ExpectedPerson>,
     /// Whether to accept a file about a part of the indexed entries.
     pub allow_partial: bool,
     /// A time up to which the file must account for all entries.
@@ -41,6 +53,13 @@ pub struct ExpectedIndex {
     pub replayed: Option<(TreeSize, NodeHash)>,
     /// The findings of that replay, which count against the file.
     pub replay_findings: Vec<Finding>,
+}
+
+impl ExpectedIndex {
+    /// Returns whether the auditor has said which name or person the file must be about.
+    pub fn has_name(&self) -> bool {
+        !self.names.is_empty() || self.person.is_some()
+    }
 }
 
 /// The result of verifying index evidence.
@@ -57,6 +76,9 @@ pub struct IndexReport {
     pub recomputed_by: Vec<String>,
     /// The names that the verdict is about.
     pub names: Vec<Name>,
+    /// The spellings and keys that are covered, if the verdict is about a person. Its findings and
+    /// caveats are in `report` too.
+    pub coverage: Option<Coverage>,
     /// The entries under these names; `None` if the file's proofs do not hold.
     pub matches: Option<Vec<Seq>>,
     /// Erasures of their contents that the file shows. There may be others.
@@ -74,7 +96,9 @@ impl IndexReport {
     pub fn summary(&self) -> Vec<String> {
         let complete = &self.report.tests.complete;
         let first = format!("{}: {}", complete.verdict.in_words(), self.statement);
+        let coverage = self.coverage.iter();
         std::iter::once(first)
+            .chain(coverage.map(|it| format!("covers: {}", it.summary())))
             .chain(complete.reasons.clone())
             .collect()
     }
@@ -98,12 +122,15 @@ pub fn verify_index_evidence(
     let (note, changes) = (file.note.as_bytes(), &file.changes);
     let mut signed = verify_checkpoint(note, changes, &file.outside, needed, policy, options);
     let mut findings = signed.findings;
-    let listing = list(file).map_err(|finding| findings.push(*finding)).ok();
+    let listed = list(file).map_err(|finding| findings.push(*finding)).ok();
+    let (listing, register) = listed.unzip();
+    let answer = Answer::of(file, expected, (listing.as_ref(), register.flatten()));
     let outside = (&mut signed.outside, policy);
     check_dates(outside, &signed.note, dates(file), &mut findings);
     findings.extend_from_slice(&expected.replay_findings);
     let until = listing.as_ref().and_then(|listing| listing.until);
     findings.extend(unmet_expectations(file, expected, listing.as_ref()));
+    findings.extend_from_slice(&answer.findings);
     let recomputed_by = signed.checkpoint.map_or_else(Vec::new, |checkpoint| {
         recomputers(
             file,
@@ -121,16 +148,7 @@ pub fn verify_index_evidence(
         ));
     }
 
-    let is_asked = |name: &&Name| expected.names.contains(name);
-    let has_all = file.names.iter().filter(is_asked).count() > 0
-        && expected.names.iter().all(|name| file.names.contains(name));
-    let names: Vec<Name> = file
-        .names
-        .iter()
-        .filter(|name| !has_all || is_asked(name))
-        .cloned()
-        .collect();
-    let matches = listing.as_ref().map(|listing| listing.matches(&names));
+    let matches = listing.as_ref().map(|it| it.matches(&answer.names));
     let erasures = listing
         .zip(matches.as_ref())
         .map(|(it, matches)| it.erasures(&file.tenant, matches));
@@ -139,14 +157,14 @@ pub fn verify_index_evidence(
         outcome,
         origin: file.origin.clone(),
         tenant: file.tenant.clone(),
-        subject: describe(&names),
+        subject: answer.subject.clone(),
         size: signed.note.size.unwrap_or(TreeSize(0)),
         claims: Vec::new(),
         tests: tests(&signed.note, &findings, &recomputed_by),
         notes: vec![signed.note],
         findings,
         caveats: [
-            caveats(file, &names, expected),
+            caveats(file, &answer, expected),
             signed.outside.caveats.clone(),
         ]
         .concat(),
@@ -154,12 +172,13 @@ pub fn verify_index_evidence(
     IndexReport {
         report,
         outside: for_outcome(signed.outside, outcome),
-        statement: statement(file, &names, matches.as_deref(), until),
+        statement: statement(file, &answer.subject, matches.as_deref(), until),
         recomputed_by: recomputed_by
             .into_iter()
             .filter(|_| outcome != Outcome::Tampered)
             .collect(),
-        names,
+        names: answer.names,
+        coverage: answer.coverage,
         matches,
         erasures: erasures.unwrap_or_default(),
         from: file.from,
@@ -176,8 +195,86 @@ fn dates(file: &IndexEvidence) -> impl Iterator<Item = Dated> {
     own.map(|entry| (entry.seq, entry.time))
 }
 
+/// The part of a file that answers the auditor's request.
+#[derive(Default)]
+struct Answer {
+    names: Vec<Name>,
+    subject: String,
+    coverage: Option<Coverage>,
+    findings: Vec<Finding>,
+    caveats: Vec<String>,
+}
+
+impl Answer {
+    fn of(
+        file: &IndexEvidence,
+        expected: &ExpectedIndex,
+        (listing, register): (Option<&Listing>, Option<ProvedRegister>),
+    ) -> Self {
+        let mut shown = Shown::new(&file.tenant, &file.names);
+        shown.register = register.as_ref();
+        shown.has_rules_4 = listing.is_some_and(|it| it.entries().values().any(shows_rules_4));
+        let mut answer = Self::default();
+        answer.compare_names(file, expected, shown.has_rules_4);
+
+        let person = expected.person.as_ref();
+        let mut asked = [&*expected.names, &expected.other_spellings].concat();
+        let about = if expected.has_name() {
+            &asked
+        } else {
+            &file.names
+        };
+        if listing.is_some() && (person.is_some() || about.iter().any(Name::is_person)) {
+            let coverage = Coverage::of(&shown, person, &expected.names);
+            answer.findings.extend_from_slice(&coverage.findings);
+            answer.caveats.extend_from_slice(&coverage.caveats);
+            answer.coverage = Some(coverage);
+        }
+        asked.extend(person.map(|it| shown.names_of(it)).unwrap_or_default());
+        answer.names.clone_from(&file.names);
+        let is_other = answer.findings.iter().any(|it| it.code == "other-name");
+        let is_answered = !is_other && file.names.iter().any(|name| asked.contains(name));
+        if is_answered {
+            answer.names.retain(|name| asked.contains(name));
+        }
+        // A name says more than its pseudonyms do, but only if they are all.
+        let is_covered = answer.findings.is_empty() && register.is_some();
+        answer.subject = match person.filter(|_| is_covered) {
+            Some(person) if answer.names.iter().all(Name::is_person) => {
+                format!("person {}", quoted(person.typed()))
+            }
+            _ => describe(&answer.names),
+        };
+        answer
+    }
+
+    fn compare_names(&mut self, file: &IndexEvidence, expected: &ExpectedIndex, has_rules_4: bool) {
+        let other =
+            |code, problem: &str| Finding::new(Fault::OtherQuestion, code, "names", problem);
+        let is_missing = |name: &&Name| !file.names.contains(name);
+        let mut missing = expected.names.iter().filter(is_missing);
+        if let Some(name) = missing.clone().find(|name| !name.is_wildcard()) {
+            let problem = "this is evidence about a different name than requested";
+            let finding = other("other-name", problem).diff(name, describe(&file.names));
+            return self.findings.push(finding);
+        }
+        if missing.next().is_some() {
+            let finding = other("keyed-pseudonym-unknown", UNKNOWN_PSEUDONYM);
+            self.findings.push(finding);
+        }
+        for name in expected.other_spellings.iter().filter(is_missing) {
+            let problem = format!("the file does not cover the spelling {name}");
+            if has_rules_4 {
+                self.findings.push(other("spelling-not-covered", &problem));
+            } else {
+                self.caveats.push(problem);
+            }
+        }
+    }
+}
+
 /// Checks the proofs even under a checkpoint that the policy rejects, so that tampering is named.
-fn list(file: &IndexEvidence) -> Result<Listing, Box<Finding>> {
+fn list(file: &IndexEvidence) -> Result<(Listing, Option<ProvedRegister>), Box<Finding>> {
     let unreadable = |code, problem: String| {
         Finding::new(
             Fault::NotUnderstood,
@@ -204,7 +301,9 @@ fn list(file: &IndexEvidence) -> Result<Listing, Box<Finding>> {
             finding.diff(quoted(&file.origin), quoted(&checkpoint.origin)),
         ));
     }
-    Listing::check(file, &checkpoint)
+    let listing = Listing::check(file, &checkpoint)?;
+    let register = ProvedRegister::check(&file.tenant, &file.register, listing.entries(), file.to)?;
+    Ok((listing, register))
 }
 
 fn unmet_expectations(
@@ -217,18 +316,6 @@ fn unmet_expectations(
     let mut findings = mismatches("evidence about", [origin, tenant]);
     let other =
         |code, place, problem: &str| Finding::new(Fault::OtherQuestion, code, place, problem);
-    let mut missing = expected
-        .names
-        .iter()
-        .filter(|name| !file.names.contains(name));
-    if let Some(name) = missing.clone().find(|name| !name.is_wildcard()) {
-        let problem = "this is evidence about a different name than requested";
-        findings.push(other("other-name", "names", problem).diff(name, describe(&file.names)));
-    } else if missing.next().is_some() {
-        let problem = "the person may also have a keyed pseudonym, and nothing shows which it is: \
-             supply the tenant key, or that pseudonym from a source that you trust";
-        findings.push(other("keyed-pseudonym-unknown", "names", problem));
-    }
     let Some(listing) = listing else {
         return findings;
     };
@@ -252,7 +339,8 @@ fn unmet_expectations(
 
 /// A checker vouches for the index records below the size of its head.
 fn recomputers(file: &IndexEvidence, outside: &OutsideReport, is_replayed: bool) -> Vec<String> {
-    let covers_runs = |size: TreeSize| file.runs.iter().all(|run| size.covers(run.record));
+    let runs = || file.runs.iter().chain(&file.register);
+    let covers_runs = |size: TreeSize| runs().all(|run| size.covers(run.record));
     let checkers = outside
         .checkers
         .iter()
@@ -304,16 +392,17 @@ fn tests(note: &NoteReport, findings: &[Finding], recomputed_by: &[String]) -> T
 }
 
 fn describe(names: &[Name]) -> String {
-    let names = names.iter().filter(|name| !name.is_wildcard());
-    names
-        .map(ToString::to_string)
-        .collect::<Vec<_>>()
-        .join(" or ")
+    let real = names.iter().filter(|name| !name.is_wildcard());
+    let real: Vec<_> = real.map(ToString::to_string).collect();
+    if real.len() > DESCRIBED_MAX && names.iter().all(Name::is_person) {
+        return format!("{} names of persons", real.len());
+    }
+    real.join(" or ")
 }
 
 fn statement(
     file: &IndexEvidence,
-    names: &[Name],
+    subject: &str,
     matches: Option<&[Seq]>,
     until: Option<Micros>,
 ) -> String {
@@ -323,17 +412,15 @@ fn statement(
         Some(1) => "exactly 1 entry".to_owned(),
         Some(count) => format!("exactly {count} entries"),
     };
-    let (tenant, names, from, to) = (quoted(&file.tenant), describe(names), file.from, file.to);
+    let (tenant, from, to) = (quoted(&file.tenant), file.from, file.to);
     let time = until.map_or(String::new(), |time| format!(", up to {time}"));
-    format!("tenant {tenant} has {count} under {names} among entries {from} to {to}{time}")
+    format!("tenant {tenant} has {count} under {subject} among entries {from} to {to}{time}")
 }
 
-fn caveats(file: &IndexEvidence, names: &[Name], expected: &ExpectedIndex) -> Vec<String> {
-    let has = |by| {
-        names
-            .iter()
-            .any(|name| name.by() == by && !name.is_wildcard())
-    };
+fn caveats(file: &IndexEvidence, answer: &Answer, expected: &ExpectedIndex) -> Vec<String> {
+    let names = || answer.names.iter().filter(|name| !name.is_wildcard());
+    let has = |by| names().any(|name| name.by() == by);
+    let has_register = answer.coverage.iter().any(|it| it.register.is_some());
     let is_keyless = file.names.iter().any(Name::is_wildcard);
     let caveats = [
         (
@@ -341,7 +428,7 @@ fn caveats(file: &IndexEvidence, names: &[Name], expected: &ExpectedIndex) -> Ve
             "`all` means all that was recorded under this name in this range: not what went unrecorded, was recorded under another name or tenant, or came later",
         ),
         (
-            expected.names.is_empty(),
+            !expected.has_name(),
             "the file chose the name, and nothing compared it with the one that you meant",
         ),
         (
@@ -349,19 +436,20 @@ fn caveats(file: &IndexEvidence, names: &[Name], expected: &ExpectedIndex) -> Ve
             "the file chose the tenant, and nothing compared it with the one that you meant",
         ),
         (
-            has(By::KeyedPerson),
-            "a keyed pseudonym stands for a person only under one tenant key; entries made with another key are not covered",
+            has(By::Fingerprint),
+            "records that state the fingerprint in upper case, as clients of 0.1.0 could, are not covered",
         ),
         (
             has(By::KeyedPerson) && !has(By::Person),
             "entries made without the tenant key are not covered",
         ),
         (
-            has(By::Person) && !has(By::KeyedPerson) && !is_keyless,
+            has(By::Person) && !has(By::KeyedPerson) && !is_keyless && !has_register,
             "entries made with a tenant key are not covered",
         ),
         (true, NOT_AUDITED),
     ];
     let applying = caveats.into_iter().filter(|(applies, _)| *applies);
-    applying.map(|(_, caveat)| caveat.to_owned()).collect()
+    let applying = applying.map(|(_, caveat)| caveat.to_owned());
+    answer.caveats.iter().cloned().chain(applying).collect()
 }
