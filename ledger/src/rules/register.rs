@@ -8,7 +8,7 @@ use std::fmt;
 use candor_verify::canonical::{Object, Value};
 use candor_verify::digest::{DigestAlgorithm, TaggedDigest};
 use candor_verify::entry::tenant::{self, Change, KEY_FIELD, PERSONS_FIELD, Register};
-use candor_verify::entry::{Body, RecordAdd, Subject};
+use candor_verify::entry::{Body, RecordAdd, Subject, reserved};
 
 use super::allowed::RULES_V4;
 use super::operation::RequestError;
@@ -63,6 +63,11 @@ pub(super) fn breach_of<V: StateView>(
         (Body::RecordAdd(add), true) if add.kind == tenant::KIND => {
             check_change(&*view.register(tenant)?, add)
         }
+        (Body::RecordAdd(add), false)
+            if tenant == reserved::TENANT && add.kind == reserved::INDEX =>
+        {
+            check_index_subject(subject, rules)
+        }
         // Earlier rules allowed contents under this subject.
         (Body::RecordRead(_), _) => Ok(()),
         (_, true) => refuse("subject", "is reserved for the register", "use another id"),
@@ -81,6 +86,19 @@ pub(super) fn breach_of<V: StateView>(
         _ => Ok(()),
     };
     Ok(checked.err())
+}
+
+/// An earlier builder lacks the names that depend on a register, so its runs would be false for good.
+fn check_index_subject(subject: &Subject, rules: u32) -> Result<(), Breach> {
+    if *subject == reserved::index_subject(rules) {
+        return Ok(());
+    }
+    let problem = "is that of an index from before rules 4";
+    refuse(
+        "subject",
+        problem,
+        "upgrade `candor anchor` to 0.2.0 or later",
+    )
 }
 
 fn has_a_key_or_person(record: &Object) -> bool {

@@ -8,7 +8,7 @@ use crate::fast::RecordLine;
 use crate::rules::allowed::RULES_V4;
 use crate::rules::register::{is_keyed, requires_keys};
 use crate::rules::state::{HOLD_KIND, Lifecycle, LogState, Response};
-use candor_verify::entry::{Op, tenant};
+use candor_verify::entry::{Op, reserved, tenant};
 
 impl CompactState {
     /// Applies a record if the rules certainly allow it. The caller has checked its position and
@@ -45,7 +45,8 @@ impl CompactState {
     }
 
     fn register_allows_record(&self, record: &RecordLine) -> bool {
-        if record.kind() == tenant::KIND || record.is_about_the_register {
+        if [tenant::KIND, reserved::INDEX].contains(&record.kind()) || record.is_about_the_register
+        {
             return false;
         }
         let [key, others, person] =

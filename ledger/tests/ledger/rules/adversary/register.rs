@@ -3,7 +3,7 @@
 
 use candor_ledger::canonical::{self, Object};
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Subject, tenant};
+use candor_ledger::entry::{Subject, reserved, tenant};
 use candor_ledger::rules::register::{CHANGES_MAX, KEYS_MAX};
 use candor_ledger::rules::{
     self, AddRecord, Index, Item, Operation, Outcome, RULES_V3, RULES_V4, Rule, StateView as _,
@@ -66,6 +66,11 @@ fn assert_allowed(world: &mut World, operation: Operation) {
 #[track_caller]
 fn assert_forbidden(world: &mut World, operation: Operation, field: &str) {
     let request = world.request(operation);
+    assert_request_forbidden(world, request, field);
+}
+
+#[track_caller]
+fn assert_request_forbidden(world: &mut World, request: rules::Request, field: &str) {
     let outcome = world.send(request.clone());
     let is_expected = matches!(&outcome, Outcome::Malformed(error) if error.field == field);
     assert!(is_expected, "{outcome:?}");
@@ -107,6 +112,20 @@ fn a_record_may_name_only_a_registered_key_that_is_not_retired() {
     assert_forbidden(&mut world, named(), field);
     assert!(matches!(world.send(earlier), Outcome::Answered(it) if it.replayed));
     world.check();
+}
+
+#[test]
+fn an_index_from_before_rules_4_cannot_record_a_run() {
+    let mut world = World::new().upgraded_to(RULES_V4);
+    let [old, new] = [RULES_V3, RULES_V4].map(|rules| {
+        let mut request = world.request(edited(record("{}"), |add| {
+            (add.subject, add.kind) = (reserved::index_subject(rules), reserved::INDEX.to_owned());
+        }));
+        request.tenant = reserved::TENANT.to_owned();
+        request
+    });
+    assert_request_forbidden(&mut world, old, "subject");
+    assert!(matches!(world.send(new), Outcome::Answered(_)));
 }
 
 #[test]
