@@ -57,6 +57,9 @@ impl VerdictArgs {
             page.line("question", &summary.question);
             if summary.outcome == Outcome::Proved {
                 page.line("answer", &summary.answer);
+                if let Some(covers) = &summary.covers {
+                    page.line("covers", covers);
+                }
                 page.line("age", summary.age.describe(now()));
                 page.list("not covered", &summary.limits());
             }

@@ -306,11 +306,12 @@ async fn run_analysis(
         } => {
             let judge = Judge::load(&tables, &snapshot, folder).await?;
             let accept = |finding: &Finding| all || finding.answer != Answer::Yes;
-            let backdated = filter.backdated(client, &tables, &judge).await?;
+            filter.resolve(client).await?;
+            let backdated = filter.backdated(&tables, &judge).await?;
             if let Some(warning) = reports::backdated::warning(&backdated) {
                 eprintln!("warning: {warning}");
             }
-            let rows = judge.findings(&tables, filter.query(client)?, accept);
+            let rows = judge.findings(&tables, filter.query()?, accept);
             (rows.await?, "answer", format)
         }
         AnalysisCommand::Fairness { analysis, format } => {

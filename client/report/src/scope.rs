@@ -95,23 +95,21 @@ impl Scope {
         (!persons.is_empty()).then(is_own)
     }
 
+    /// Returns whether each alias follows from the person's name, as far as that shows without a key.
+    pub(crate) fn has_only_own_aliases(&self) -> bool {
+        let spellings = self.person.iter().flat_map(|it| person_spellings(it, true));
+        let own = spellings.flat_map(|text| [pseudonym(&text, |digest| digest), text]);
+        let own: Vec<_> = own.collect();
+        let is_own = |it: &String| own.contains(it) || (self.pseudonym.is_some() && is_keyed(it));
+        self.aliases.iter().all(is_own)
+    }
+
     /// Returns the period, after checking that every condition is one that entries can meet. The
     /// absence of anything else would be trivial.
     pub(crate) fn check(&self) -> Result<RangeInclusive<Micros>, Failure> {
-        let is_keyed = |text: &String| {
-            TaggedDigest::parse_tagged(text).is_some() && Name::person(text).by() == By::KeyedPerson
-        };
-        let is_spelling = |alias: &String| {
-            let mut all = self.person.iter().flat_map(|it| person_spellings(it, true));
-            all.any(|text| text == *alias || pseudonym(&text, |digest| digest) == *alias)
-        };
         let is_valid = self.case.iter().all(|id| Name::decision(id).is_possible())
-            && self.pseudonym.iter().all(is_keyed)
+            && self.pseudonym.as_deref().is_none_or(is_keyed)
             && self.aliases.len() <= NAMES_MAX_V2
-            && self
-                .aliases
-                .iter()
-                .all(|it| is_spelling(it) || (is_keyed(it) && self.pseudonym.is_some()))
             && (self.person.is_some() || self.pseudonym.is_none());
         let period = parse_period(self.since.as_deref(), self.until.as_deref());
         let period = period.filter(|_| is_valid);
@@ -186,6 +184,10 @@ impl Expected {
         let is_unknown = asked.iter().any(|it| !is_met(it));
         is_unknown.then(|| other("keyed-pseudonym-unknown", problem.to_owned()))
     }
+}
+
+fn is_keyed(text: &str) -> bool {
+    TaggedDigest::parse_tagged(text).is_some() && Name::person(text).by() == By::KeyedPerson
 }
 
 fn parse_period(since: Option<&str>, until: Option<&str>) -> Option<RangeInclusive<Micros>> {

@@ -184,6 +184,10 @@ fn check_listed(selection: &Selection<'_>) -> Result<(), Failure> {
         let finding = Finding::new(Fault::Tampered, "entry-hidden", "withheld", problem);
         return Err(Box::new(finding));
     }
+    if !bundle.scope.has_only_own_aliases() {
+        let problem = "the report counts another name's entries as the person's";
+        return Err(Finding::new(Fault::Tampered, "entry-unrelated", "scope", problem).into());
+    }
     if !is_indexed(&bundle.tenant) {
         return Err(unreadable("the tenant has no cases"));
     }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use candor_client::Client;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_records::mandate::{Answer, Finding, Judgement, Question};
@@ -19,7 +18,6 @@ use crate::sql::{Tables, saved};
 
 /// The inputs of the annexes.
 pub(super) struct Annexes<'a> {
-    pub(super) client: &'a Client,
     pub(super) tables: &'a Tables,
     pub(super) judge: &'a Judge,
     pub(super) filter: &'a CaseFilter,
@@ -61,12 +59,12 @@ impl Annexes<'_> {
     /// Returns the answers, and the findings to list: all for a person, and otherwise violations.
     /// Also registers the tables that the queries of laws use.
     pub(super) async fn judge_all(&mut self) -> anyhow::Result<(Tally, Vec<(String, Finding)>)> {
-        let (client, filter, explained) = (self.client, self.filter, &mut self.explained);
+        let (filter, explained) = (self.filter, &mut self.explained);
         let (mut tally, mut listed) = (Tally::default(), Vec::new());
         let (machines, mut interventions) = (Machines::load(self.tables).await?, Vec::new());
         let add = |id: &str, case: &[&Entry], mut judgement: Judgement| {
             interventions.extend(machines.interventions(case, &judgement));
-            restrict(&mut judgement, &filter.withheld(client, case));
+            restrict(&mut judgement, &filter.withheld(case));
             if judgement.findings.is_empty() {
                 return;
             }
@@ -78,7 +76,7 @@ impl Annexes<'_> {
             let room = COUNTED_MAX - listed.len();
             listed.extend(findings.take(room).map(|one| (id.to_owned(), one)));
         };
-        let cases = filter.query(client)?;
+        let cases = filter.query()?;
         self.judge.each_case(self.tables, cases, add).await?;
         let explained = seq_table(std::mem::take(&mut self.explained))?;
         self.tables.register("explained", explained)?;

@@ -39,6 +39,7 @@ impl Assembler<'_> {
         let note = basis.checkpoint.note().encode();
         let mut bundle = Bundle::new(self.client.tenant(), self.scope.clone(), basis.last, note);
         bundle.completeness = basis.completeness.clone();
+        bundle.set_register(&basis.register);
         let mut wanted = self.replicated(basis.last).await?;
         wanted.extend(&basis.entries);
         let (mut shown, mut read) = (BTreeSet::new(), BTreeSet::new());
@@ -106,7 +107,7 @@ impl Assembler<'_> {
         let mut seqs = BTreeSet::new();
         for trail in self.trails(subjects).await? {
             let entries: Vec<_> = trail.entries.iter().map(|event| &event.entry).collect();
-            let withheld = self.args.filter.withheld(self.client, &entries);
+            let withheld = self.args.filter.withheld(&entries);
             if let (Subject::Decision(id), false) = (&trail.subject, withheld.is_empty()) {
                 bundle.withheld.cases.insert(id.clone());
             }

@@ -1,6 +1,5 @@
 //! Finds the cases that a period leaves out only because of the time that they state.
 
-use candor_client::Client;
 use candor_ledger::entry::Entry;
 use candor_records::mandate::{Judgement, Rating};
 
@@ -10,18 +9,13 @@ use crate::sql::Tables;
 
 impl CaseFilter {
     /// Judges the cases that were recorded in a period, but state that they occurred before it.
-    pub(crate) async fn backdated(
-        &self,
-        client: &Client,
-        tables: &Tables,
-        judge: &Judge,
-    ) -> anyhow::Result<Tally> {
+    pub(crate) async fn backdated(&self, tables: &Tables, judge: &Judge) -> anyhow::Result<Tally> {
         let mut tally = Tally::default();
         let is_set = |it: &Option<String>| it.as_ref().is_some_and(|it| !it.trim().is_empty());
         if !is_set(&self.since) || is_set(&self.case) || is_set(&self.person) {
             return Ok(tally);
         }
-        let (selected, params) = self.query(client)?;
+        let (selected, params) = self.query()?;
         let sql = format!(
             "SELECT decision FROM ledger
              WHERE kind IN ('decision', 'inference') AND time >= CAST($since AS TIMESTAMPTZ)

@@ -65,7 +65,7 @@ async fn read(
         }
     };
     let entries: Vec<_> = story.trail.entries.iter().map(|one| &one.entry).collect();
-    let withheld = args.filter.withheld(client, &entries);
+    let withheld = args.filter.withheld(&entries);
     let evidence = if withheld.is_empty() {
         story.trail.evidence(&[])?
     } else {

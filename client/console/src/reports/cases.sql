@@ -9,7 +9,7 @@ SELECT decision FROM (
   FROM ledger
   WHERE decision IS NOT NULL AND kind <> 'candor.tenant'
     AND (decision = $case OR ($case = '' AND kind NOT IN ('erasure', 'removal')))
-    AND ($person = '' OR decision IN (SELECT decision FROM ledger WHERE person IN ($person, $unkeyed)))
+    AND ($person = '' OR decision IN (SELECT decision FROM ledger WHERE person IS NOT NULL AND concerns(line, $person)))
 ) AS dated
 GROUP BY decision
 -- A case without a decision record is dated by its other records.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
@@ -76,6 +77,8 @@ pub(crate) struct CaseFilter {
     /// Select only cases decided on or before this day.
     #[arg(long, value_name = "DATE")]
     pub(crate) until: Option<String>,
+    #[arg(skip)]
+    resolved: OnceLock<Person>,
 }
 
 /// The scope and options of a report.
@@ -135,11 +138,17 @@ pub(crate) struct Report {
 }
 
 impl CaseFilter {
+    /// Computes the person's names, which every use of the filter needs.
+    pub(crate) async fn resolve(&self, client: &Client) -> anyhow::Result<()> {
+        if let Some(typed) = &self.person {
+            let person = Person::new(client, typed).await?;
+            self.resolved.get_or_init(|| person);
+        }
+        Ok(())
+    }
+
     /// Returns a query for the IDs of the selected cases, and its parameters.
-    pub(crate) fn query(
-        &self,
-        client: &Client,
-    ) -> anyhow::Result<(&'static str, Vec<(String, String)>)> {
+    pub(crate) fn query(&self) -> anyhow::Result<(&'static str, Vec<(String, String)>)> {
         let params = [
             ("case", &self.case),
             ("person", &self.person),
@@ -149,14 +158,9 @@ impl CaseFilter {
         let params = params.into_iter();
         let params = params.filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)));
         let mut params = CASES.bind_as_given(&params.collect::<Vec<_>>())?;
-        for (_, person) in params
-            .iter_mut()
-            .filter(|it| it.0 == "person" && !it.1.is_empty())
-        {
-            *person = client.pseudonym(person);
+        for (_, value) in params.iter_mut().filter(|it| it.0 == "person") {
+            *value = self.person().map(Person::parameter).unwrap_or_default();
         }
-        let unkeyed = self.person(client).map(|person| person.unkeyed);
-        params.push(("unkeyed".to_owned(), unkeyed.unwrap_or_default()));
         Ok((CASES.sql, params))
     }
 
@@ -171,18 +175,23 @@ impl CaseFilter {
         Ok(())
     }
 
-    fn person(&self, client: &Client) -> Option<Person> {
-        self.person.as_ref().map(|name| Person::new(client, name))
+    fn person(&self) -> Option<&Person> {
+        let resolved = || {
+            self.resolved
+                .get()
+                .expect("invariant: `resolve` comes first")
+        };
+        self.person.as_ref().map(|_| resolved())
     }
 
     /// Returns the entries of a case that are not about the selected person.
-    fn withheld(&self, client: &Client, case: &[&Entry]) -> BTreeSet<Seq> {
-        let withheld = self.person(client).map(|person| person.withheld(case));
+    fn withheld(&self, case: &[&Entry]) -> BTreeSet<Seq> {
+        let withheld = self.person().map(|person| person.withheld(case));
         withheld.unwrap_or_default()
     }
 
-    fn scope(&self, client: &Client) -> anyhow::Result<Scope> {
-        let (cases, params) = self.query(client)?;
+    fn scope(&self) -> anyhow::Result<Scope> {
+        let (cases, params) = self.query()?;
         let disclosed = self
             .person
             .as_ref()
@@ -191,15 +200,17 @@ impl CaseFilter {
         Ok(Scope { condition, params })
     }
 
-    fn report_scope(&self, client: &Client) -> candor_report::Scope {
+    fn report_scope(&self) -> candor_report::Scope {
         let text = |value: &Option<String>| {
             let text = value.as_deref().map(str::trim);
             text.filter(|text| !text.is_empty()).map(str::to_owned)
         };
         let mut scope = candor_report::Scope::default();
-        (scope.case, scope.person) = (text(&self.case), text(&self.person));
+        scope.case = text(&self.case);
         (scope.since, scope.until) = (text(&self.since), text(&self.until));
-        scope.pseudonym = self.person(client).and_then(Person::into_keyed);
+        if let Some(person) = self.person() {
+            person.select(&mut scope);
+        }
         scope
     }
 }
@@ -214,12 +225,13 @@ impl ReportArgs {
             "`--person` is empty"
         );
         self.filter.check_period()?;
+        self.filter.resolve(client).await?;
         let laws = self.law.iter().map(|name| Law::load(name));
         let laws = laws.collect::<anyhow::Result<Vec<_>>>()?;
-        let (tenant, condition) = (Some(client.tenant()), Some(self.filter.scope(client)?));
+        let (tenant, condition) = (Some(client.tenant()), Some(self.filter.scope()?));
         let tables = sources.engine.tables(snapshot, tenant, condition).await?;
         let judge = Judge::load(&tables, snapshot, sources.folder).await?;
-        let (scope, ids) = (self.filter.report_scope(client), case_ids(&tables).await?);
+        let (scope, ids) = (self.filter.report_scope(), case_ids(&tables).await?);
         ensure!(
             !ids.is_empty(),
             "no records found for {scope}: check that the names are spelled as recorded and that \
@@ -235,7 +247,6 @@ impl ReportArgs {
         };
         let (mut bundle, outline) = self.bundle(sources, assembler).await?;
         let annexes = Annexes {
-            client,
             tables: &tables,
             judge: &judge,
             filter: &self.filter,
@@ -244,7 +255,7 @@ impl ReportArgs {
                 .add_details(client, &mut bundle, (&outline, &ids))
                 .await?,
         };
-        let backdated = self.filter.backdated(client, &tables, &judge).await?;
+        let backdated = self.filter.backdated(&tables, &judge).await?;
         annexes.add_to(&mut bundle, &backdated).await?;
         let mut warnings = warnings(&bundle, &outline);
         warnings.extend(backdated::warning(&backdated));

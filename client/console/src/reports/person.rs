@@ -6,56 +6,89 @@
 use std::collections::BTreeSet;
 
 use candor_client::{Client, Story};
-use candor_ledger::entry::{Body, Entry};
+use candor_ledger::entry::{Body, Entry, tenant};
 use candor_ledger::evidence::{Claim, Evidence};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Name};
-use candor_records::privacy;
-use candor_records::view::{Record, value_text};
+use candor_records::names::person_spellings;
+use candor_records::view::Record;
+use candor_report::Scope;
 
 /// The same rule as [`Person::withheld`], as a condition on the table `ledger`.
 pub(super) const DISCLOSED_SQL: &str = "seq NOT IN (
     SELECT seq FROM ledger
-    WHERE COALESCE(person, '') NOT IN ($person, $unkeyed)
-      AND decision IN (SELECT decision FROM ledger WHERE person NOT IN ($person, $unkeyed))
+    WHERE decision IN (
+        SELECT decision FROM ledger
+        WHERE person IS NOT NULL AND (
+          strpos(concat(',', $person, ','), concat(',', person, ',')) = 0
+          OR line LIKE '%\"candor_persons\":%'
+        )
+      )
+      AND NOT concerns(line, $person)
+      AND strpos(concat(',', $person, ','), concat(',', person, ',')) = 0
 )";
 
-/// The pseudonyms of a person.
+/// The names under which the ledger may know a person.
 pub(super) struct Person {
-    keyed: String,
-    /// The pseudonym in records from before the tenant had a key.
-    pub(super) unkeyed: String,
+    typed: String,
+    /// The pseudonyms of every spelling under every key, and the spellings themselves, which nodes
+    /// of 0.1.0 accepted in place of a pseudonym.
+    names: Vec<String>,
 }
 
 impl Person {
-    pub(super) fn new(client: &Client, name: &str) -> Self {
-        Self {
-            keyed: client.pseudonym(name.trim()),
-            unkeyed: privacy::pseudonym(name.trim(), |digest| digest),
+    /// Fails if the client lacks a key that the tenant has registered.
+    pub(super) async fn new(client: &Client, typed: &str) -> anyhow::Result<Self> {
+        let mut names = client.pseudonyms(typed).await?;
+        let ever_folded = client.register().await?.is_some_and(|it| it.ever_folded());
+        for text in person_spellings(typed, ever_folded) {
+            let name = Name::person(&text);
+            if name.by() == By::Person && name.is_possible() && !names.contains(&text) {
+                names.push(text);
+            }
         }
+        let typed = typed.to_owned();
+        Ok(Self { typed, names })
     }
 
-    /// Returns the keyed pseudonym, if the client has a tenant key.
-    pub(super) fn into_keyed(self) -> Option<String> {
-        (Name::person(&self.keyed).by() == By::KeyedPerson).then_some(self.keyed)
+    /// Returns the value of `$person`. The proof supplies the entries of a name with a comma.
+    pub(super) fn parameter(&self) -> String {
+        let names = self.names.iter().map(String::as_str);
+        let names: Vec<_> = names.filter(|name| !name.contains(',')).collect();
+        names.join(",")
+    }
+
+    /// Makes a report be about this person.
+    pub(super) fn select(&self, scope: &mut Scope) {
+        let is_keyed = |text: &&String| Name::person(text).by() == By::KeyedPerson;
+        scope.person = Some(self.typed.clone());
+        scope.pseudonym = self.names.iter().find(is_keyed).cloned();
+        let named = scope.names();
+        scope.aliases.clone_from(&self.names);
+        let is_further = |alias: &String| !named.contains(&Name::person(alias));
+        scope.aliases.retain(is_further);
     }
 
     /// Returns the entries of a case that must not be disclosed.
     pub(super) fn withheld(&self, case: &[&Entry]) -> BTreeSet<Seq> {
-        let is_own = |entry: &Entry| {
-            let person = value_text(Record::of(entry)?.field("person")?);
-            Some(person == self.keyed || person == self.unkeyed)
+        let persons = tenant::persons;
+        let is_own = |entry: &Entry| persons(entry).iter().any(|it| self.names.contains(it));
+        // A `person` that is no name, such as a number, is somebody else too.
+        let names_other = |entry: &&Entry| {
+            let has_person = Record::of(entry).is_some_and(|it| it.field("person").is_some());
+            let has_other = persons(entry).iter().any(|it| !self.names.contains(it));
+            has_other || (has_person && !is_own(entry))
         };
-        if !case.iter().any(|entry| is_own(entry) == Some(false)) {
+        if !case.iter().any(names_other) {
             return BTreeSet::new();
         }
-        let own = case.iter().filter(|entry| is_own(entry) == Some(true));
+        let own = case.iter().filter(|entry| is_own(entry));
         let contents = own.filter_map(|entry| Record::of(entry));
         let contents = contents.flat_map(|record| record.body.content.values());
         let digests: BTreeSet<_> = contents.map(|content| content.digest).collect();
         let is_withheld = |entry: &&&Entry| match &entry.body {
             Body::Erase(erase) => !digests.contains(&erase.digest),
-            _ => is_own(entry) != Some(true),
+            _ => !is_own(entry),
         };
         case.iter().filter(is_withheld).map(|one| one.seq).collect()
     }

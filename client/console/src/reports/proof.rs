@@ -4,9 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use candor_client::{Client, Connection, Error, IndexOptions, VerifiedCheckpoint};
+use candor_client::{Client, Connection, Error, IndexOptions, IndexProofs, VerifiedCheckpoint};
+use candor_ledger::digest::TaggedDigest;
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{By, Group, Leaf, RunProof};
+use candor_ledger::index::{By, Group, Leaf, Name, ProvedRegister, RunProof};
 use candor_ledger::time::Micros;
 use candor_report::{Completeness, Gap, Scope};
 
@@ -20,6 +21,8 @@ pub(super) struct Basis {
     pub(super) checkpoint: Arc<VerifiedCheckpoint>,
     pub(super) last: Seq,
     pub(super) completeness: Completeness,
+    /// For a person, the proof of the tenant's register.
+    pub(super) register: Vec<RunProof>,
     /// The entries that the proof itself refers to.
     pub(super) entries: Vec<Seq>,
 }
@@ -31,6 +34,7 @@ impl Basis {
             checkpoint: Arc::clone(&snapshot.checkpoint),
             last,
             completeness: Completeness::Missing(gap),
+            register: Vec::new(),
             entries: vec![last],
         }
     }
@@ -51,15 +55,13 @@ impl Basis {
         let Some(address) = variable.or(Connection::read(config)?.index) else {
             return without(Gap::NoIndex);
         };
-        let (names, options) = (scope.names(), IndexOptions::new(address));
-        let groups: &[By] = if scope.is_period() {
-            &Scope::GROUPS
-        } else {
-            &[]
-        };
-        let entries = Seq(0)..=Seq(u64::MAX);
-        let proofs = client.index_proofs((&names, groups), &entries, &options);
-        let (last, runs) = match proofs.await {
+        let options = IndexOptions::new(address);
+        let IndexProofs {
+            to: last,
+            runs,
+            register,
+            ..
+        } = match request_proofs(client, scope, &options).await {
             Ok(proofs) => proofs,
             Err(error) => {
                 eprintln!("warning: cannot get a proof from the index: {error}");
@@ -71,7 +73,8 @@ impl Basis {
         {
             return without(Gap::Neighbours);
         }
-        let records = runs.iter().map(|run| run.record);
+        let of_register = ProvedRegister::entries(client.tenant(), &register);
+        let records = runs.iter().map(|run| run.record).chain(of_register);
         let newest = records.clone().max().context("the index has no run")?;
         let sealed = client.receipt(newest).await?.sealed;
         let checkpoint = sealed.context("the index is not sealed")?.checkpoint;
@@ -81,7 +84,38 @@ impl Basis {
             last,
             completeness: Completeness::index(before, &runs),
             entries: records.chain(before).chain([last]).collect(),
+            register,
         })
+    }
+}
+
+async fn request_proofs(
+    client: &Client,
+    scope: &Scope,
+    options: &IndexOptions,
+) -> Result<IndexProofs, Error> {
+    let groups: &[By] = if scope.is_period() {
+        &Scope::GROUPS
+    } else {
+        &[]
+    };
+    let conceal = |name: &Name| match TaggedDigest::parse_tagged(name.text()) {
+        Some(_) => name.clone(),
+        None => Leaf::conceal(client.tenant(), name),
+    };
+    let (names, entries) = (scope.names(), Seq(0)..=Seq(u64::MAX));
+    let concealed: Vec<_> = names.iter().map(conceal).collect();
+    match client
+        .request_proofs((&concealed, groups), &entries, options)
+        .await
+    {
+        // A service of 0.1.0 takes a name only as it is.
+        Err(Error::Rejected { code, .. }) if code == "INVALID_FIELD" && concealed != names => {
+            client
+                .request_proofs((&names, groups), &entries, options)
+                .await
+        }
+        proofs => proofs,
     }
 }
 

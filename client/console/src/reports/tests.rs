@@ -16,17 +16,16 @@ use crate::testing::{Ledger, assert_contains, tables, with_ledger};
 
 /// Returns the evidence in a report on one case, by the start of each section.
 async fn evidence(ledger: &Ledger, case: &str, laws: &[&str]) -> BTreeMap<String, String> {
-    let (client, snapshot) = (&ledger.client, ledger.replica().await.snapshot().unwrap());
+    let snapshot = ledger.replica().await.snapshot().unwrap();
     let filter = CaseFilter {
         case: Some(case.to_owned()),
         ..CaseFilter::default()
     };
-    let (engine, scope) = (Engine::new(crate::REPORT_LIMITS), filter.scope(client));
+    let (engine, scope) = (Engine::new(crate::REPORT_LIMITS), filter.scope());
     let (engine, scope) = (engine.unwrap(), Some(scope.unwrap()));
     let tables = engine.tables(&snapshot, Some(TENANT), scope).await.unwrap();
     let judge = Judge::load(&tables, &snapshot, ledger.folder()).await;
     let mut annexes = Annexes {
-        client,
         tables: &tables,
         judge: &judge.unwrap(),
         filter: &filter,
@@ -156,7 +155,7 @@ fn a_period_counts_the_cases_that_a_stated_time_moves_out_of_it() {
             since: Some("2025-05-15".to_owned()),
             ..CaseFilter::default()
         };
-        let tally = filter.backdated(&ledger.client, &tables, &judge).await;
+        let tally = filter.backdated(&tables, &judge).await;
         let warning = backdated::warning(&tally.unwrap()).unwrap();
         assert_contains(&warning, ": 2, of which 2 with a violation");
     });

@@ -7,7 +7,7 @@ use candor_ledger::entry::{Body, Entry};
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{Claim, Evidence};
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{By, IndexReport, Name};
+use candor_ledger::index::{Coverage, IndexReport, Name};
 use candor_ledger::verify::{Report, Verdict, quoted};
 use candor_records::timeline::seconds;
 
@@ -77,6 +77,7 @@ pub fn of_index(index: &IndexReport, matches: &[Entry], asked: &Asked) -> Summar
     let age = Age::new(index.until, &report.notes, &index.outside);
     let mut summary = Summary::new(question, answer, age, Basis::of(report, &index.outside));
     summary.unstated = asked.warning(&report.tenant);
+    summary.covers = index.coverage.as_ref().map(Coverage::summary);
     if is_partial {
         summary.limit("the rest of the ledger");
     }
@@ -108,6 +109,7 @@ pub fn of_report(verified: &Verification, asked: &Asked) -> Summary {
     let outdated = outdated.filter_map(|it| it.split(", and give:").next());
     summary.warnings.splice(..0, outdated.map(str::to_owned));
     verified.not_proved.iter().for_each(|it| summary.limit(it));
+    summary.covers = verified.coverage.as_ref().map(Coverage::summary);
     add_own_replay(&mut summary, report);
     summary
 }
@@ -127,9 +129,11 @@ fn add_own_replay(summary: &mut Summary, report: &Report) {
 
 /// Names what a file is about. A pseudonym means nothing to a reader.
 fn chosen(names: &[Name]) -> String {
-    let describe = |name: &Name| match name.by() {
-        By::Person | By::KeyedPerson => "the person whom the file chose".to_owned(),
-        _ => name.to_string(),
+    let describe = |name: &Name| {
+        if name.is_person() {
+            return "the person whom the file chose".to_owned();
+        }
+        name.to_string()
     };
     let mut names: Vec<_> = names.iter().map(describe).collect();
     names.dedup();

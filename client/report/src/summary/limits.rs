@@ -24,7 +24,12 @@ const TRUE_AND_ALL: &str = "whether the records are true, and what was never rec
 
 #[rustfmt::skip]
 const SHORT_FORMS: &[(&str, Weight, &str)] = &[
-    ("a keyed pseudonym stands for a person only under one", Weight::Particular, "entries under another tenant key"),
+    ("the file does not show the tenant's keys", Weight::Particular, "entries under another tenant key"),
+    ("entries with a keyed person that name no", Weight::Particular, "entries that name no key, if they used another"),
+    ("a keyed pseudonym covers one key and one", Weight::Particular, "the person's other pseudonyms"),
+    ("no key was checked, so nothing shows", Weight::Particular, "whether the pseudonym is this person's"),
+    ("nothing shows that your pseudonym is", Weight::Particular, "whether the pseudonym is this person's"),
+    ("entries with a name in place of a pseudonym", Weight::Usual, "the name itself, if a gRPC client stored it under 0.1.0"),
     ("entries made without the tenant key are not", Weight::Particular, "entries made without the tenant key"),
     ("entries made with a tenant key are not", Weight::Particular, "entries made with a tenant key"),
     ("that a case has no further records", Weight::Particular, "records of these cases that do not name the person"),
@@ -65,6 +70,7 @@ const STATED_OTHERWISE: &[&str] = &[
     "the page was judged by older rules",
     "the file chose the ",
     "the report chose ",
+    "the tenant is not strict, so",
 ];
 
 /// Returns the weight and the short form of a caveat, or `None` if the summary needs neither.

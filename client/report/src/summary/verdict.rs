@@ -51,6 +51,8 @@ pub struct Summary {
     pub answer: String,
     /// The text that replaces the answer otherwise.
     pub no_answer: &'static str,
+    /// The spellings and keys that an answer about a person covers.
+    pub covers: Option<String>,
     /// Those who vouch for the answer.
     pub vouched: String,
     /// How recent the answer is.
@@ -107,6 +109,7 @@ impl Summary {
                 Outcome::Tampered => "None: this contradicts what was signed. Do not rely on it",
                 _ => "None that you can rely on",
             },
+            covers: None,
             vouched: vouching::describe(basis.outside),
             age,
             causes: causes(basis.findings),
@@ -140,14 +143,13 @@ impl Summary {
         } else {
             "warning"
         };
-        let remarks = pack(&self.remarks(), OWN_LINES_MAX);
-        let room = OWN_LINES_MAX.min(SHARED_LINES - remarks.0.len());
-        let mut lines = vec![
-            question,
-            ("answer", brief(&self.answer)),
-            ("vouched by", brief(&self.vouched)),
-            ("age", brief(&self.age.describe(now))),
-        ];
+        let shared = SHARED_LINES - usize::from(self.covers.is_some());
+        let remarks = pack(&self.remarks(), OWN_LINES_MAX.min(shared - 1));
+        let room = OWN_LINES_MAX.min(shared - remarks.0.len());
+        let mut lines = vec![question, ("answer", brief(&self.answer))];
+        lines.extend(self.covers.as_deref().map(|it| ("covers", brief(it))));
+        lines.push(("vouched by", brief(&self.vouched)));
+        lines.push(("age", brief(&self.age.describe(now))));
         lines.extend(labelled("not covered", pack(&self.limits(), room), details));
         lines.extend(labelled(label, remarks, details));
         lines

@@ -9,6 +9,9 @@ use super::person::{ExpectedPerson, Spelling};
 use super::register::ProvedRegister;
 use crate::audit::verify::{Fault, Finding, quoted};
 
+/// The most keys that a summary spells out.
+const LISTED_MAX: usize = 12;
+
 const KEYS_NOT_SHOWN: &str =
     "the file does not show the tenant's keys, so entries made with another key are not covered";
 
@@ -232,8 +235,8 @@ impl Coverage {
                 (Some(_), Err(_)) => continue,
             };
             self.caveats.push(format!(
-                "entries with {} {form} in place of a pseudonym, which nodes of 0.1.0 accepted \
-                 over gRPC, are not covered",
+                "entries with a name in place of a pseudonym, which nodes of 0.1.0 accepted over \
+                 gRPC, are not covered if it is {} {form}",
                 quoted(&spelling.text)
             ));
         }
@@ -282,5 +285,9 @@ fn keyed_count(names: &[Name]) -> usize {
 
 fn listed(noun: &str, items: &[String]) -> Option<String> {
     let plural = if items.len() == 1 { "" } else { "s" };
-    (!items.is_empty()).then(|| format!("{noun}{plural} {}", items.join(", ")))
+    match items.len() {
+        0 => None,
+        1..=LISTED_MAX => Some(format!("{noun}{plural} {}", items.join(", "))),
+        count => Some(format!("{count} {noun}s")),
+    }
 }

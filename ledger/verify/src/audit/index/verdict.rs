@@ -98,8 +98,8 @@ impl IndexReport {
         let first = format!("{}: {}", complete.verdict.in_words(), self.statement);
         let coverage = self.coverage.iter();
         std::iter::once(first)
-            .chain(coverage.map(|it| format!("covers: {}", it.summary())))
             .chain(complete.reasons.clone())
+            .chain(coverage.map(|it| format!("covers: {}", it.summary())))
             .collect()
     }
 }
