@@ -11,6 +11,7 @@ use candor_ledger::entry::{Body, Content, Entry, Op, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::{RequestId, Seq};
 use candor_proto::record_v1 as wire;
+use candor_records::digests::Keyed;
 use candor_records::privacy::PrivacyPolicy;
 use zeroize::Zeroizing;
 
@@ -195,8 +196,8 @@ impl Client {
     /// that key is left out.
     pub fn ledger_fields(&self, record: &NewRecord) -> Object {
         let fold_case = self.inner.register.known().register.folds_case();
-        let fields = spell(record.under(&self.privacy).record, fold_case);
-        conceal(fields, self.inner.tenant_key.as_deref(), true)
+        let fields = spell(&record.kind, record.under(&self.privacy).record, fold_case);
+        conceal(record, fields, self.inner.tenant_key.as_deref(), Keyed::All)
     }
 
     /// Encrypts the contents, applies pseudonyms, names the key, and validates the record.
@@ -219,8 +220,9 @@ impl Client {
             self.encrypt(&mut record.contents, key)?;
         }
         record.subject = spell_subject(&record.subject);
-        let fields = spell(record.record, state.register.folds_case());
-        record.record = conceal(fields, key, true);
+        let fields = std::mem::take(&mut record.record);
+        let fields = spell(&record.kind, fields, state.register.folds_case());
+        record.record = conceal(&record, fields, key, Keyed::All);
         if let Some(key) = key.filter(|_| needs.is_protected && state.can_register()) {
             record.record.insert(KEY_FIELD.to_owned(), key.id().into());
         }

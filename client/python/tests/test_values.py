@@ -103,6 +103,15 @@ class Values(ClusterTest):
             expected = {"model": self.name, "occurred": "2026-01-01T23:00:00.000000Z"}
             self.assertEqual(fields_of(recorded), expected)
 
+    def test_names_are_text_and_a_record_can_concern_several_persons(self) -> None:
+        persons = [uuid.uuid4(), np.int64(uuid.uuid4().int >> 80), np.nan]
+        fields = {"model": self.name, "model_version": 3, "request_id": 12, "person": persons}
+        added = self.client.add(self.name, fields, kind="inference")
+        self.assertEqual(fields_of(added)["request_id"], "12")
+        for person in persons[:2]:
+            found = self.find(model=self.name, model_version=3, person=person)
+            self.assertEqual([each.seq for each in found], [added.seq])
+
     def test_a_refusal_names_the_field(self) -> None:
         circular: list[Any] = []
         circular.append(circular)
@@ -112,6 +121,8 @@ class Values(ClusterTest):
             ({"occurred": datetime(2026, 1, 2)}, "`occurred`: has no time zone"),
             ({"occurred": np.datetime64("2026-01-02")}, "`occurred`: has no time zone"),
             ({"person": 1e17}, "`person`: .* lost digits"),
+            ({"person": ["a", True]}, r"`person\[1\]`: expected a string"),
+            ({"model": "m", "candor_key": "0a1b2c3d"}, "`candor_key`"),
             (np.eye(2), "`fields`: expected a mapping"),
         ]:
             with self.assertRaisesRegex(candor.FieldError, message):

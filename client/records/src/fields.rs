@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
 use serde_json::Value;
 
 pub(crate) use crate::schemas::personal::PEOPLE;
@@ -112,7 +113,9 @@ static KINDS: LazyLock<BTreeMap<&str, Types>> = LazyLock::new(|| {
 
 pub(crate) static NAMES: LazyLock<BTreeMap<String, Match>> = LazyLock::new(|| {
     let own = KINDS.values().flat_map(Types::keys).map(String::as_str);
+    // No column or alias may stand for a field that only the SDK sets.
     let own = own
+        .filter(|field| ![KEY_FIELD, PERSONS_FIELD].contains(field))
         .chain(ALIASES.iter().map(|aliases| aliases.field))
         .chain(["kind"]);
     let mut names = BTreeMap::new();
@@ -212,22 +215,29 @@ pub fn unknown_kind_warning(kind: &str) -> String {
 fn types_of(schema: &str) -> Types {
     let parse = |text| serde_json::from_str::<Value>(text).expect("invariant: a schema is JSON");
     let (schema, common) = (parse(schema), parse(COMMON));
+    properties_of(&schema, &common)
+        .map(|(name, property)| (name.clone(), field_type(property)))
+        .collect()
+}
+
+/// Returns a schema's properties, with those that it includes from the shared definitions.
+pub(crate) fn properties_of<'a>(
+    schema: &'a Value,
+    common: &'a Value,
+) -> impl Iterator<Item = (&'a String, &'a Value)> {
     let included = schema
         .get("allOf")
         .and_then(Value::as_array)
         .into_iter()
         .flatten();
     let included = included.filter_map(|part| common.get("$defs")?.get(definition(part)?));
-    let properties = included
-        .chain([&schema])
-        .filter_map(|part| part.get("properties")?.as_object());
-    properties
+    included
+        .chain([schema])
+        .filter_map(|part| part.get("properties")?.as_object())
         .flatten()
-        .map(|(name, property)| (name.clone(), field_type(property)))
-        .collect()
 }
 
-fn definition(property: &Value) -> Option<&str> {
+pub(crate) fn definition(property: &Value) -> Option<&str> {
     property.get("$ref")?.as_str()?.rsplit('/').next()
 }
 

@@ -29,6 +29,25 @@ pub fn parse(text: &str) -> Result<Value, String> {
     }
 }
 
+/// Like [`parse`], but a number whose spelling `parse` changes, such as `3.10`, becomes that text.
+/// Returns `None` if there is no such number.
+pub(crate) fn parse_as_typed(text: &str) -> Option<Value> {
+    match quote_respelled_numbers(text) {
+        Cow::Borrowed(_) => None,
+        Cow::Owned(quoted) => parse(&quoted).ok(),
+    }
+}
+
+/// Quotes the numbers in a JSON text whose spelling [`parse`] would change.
+pub fn quote_respelled_numbers(text: &str) -> Cow<'_, str> {
+    replace_tokens(text, |token| {
+        // Without a trailing zero or an exponent, a fraction is in its shortest spelling.
+        let is_respelled =
+            token.contains(['e', 'E']) || (token.contains('.') && token.ends_with('0'));
+        (is_respelled && number::normalize(token, 0).is_some()).then(|| format!("\"{token}\""))
+    })
+}
+
 /// Converts a result of [`parse`] to the ledger's JSON. Null members are dropped.
 pub fn to_canonical(fields: &Map<String, Value>) -> canonical::Object {
     let present = fields.iter().filter(|(_, value)| !value.is_null());

@@ -7,6 +7,7 @@
 use candor_schemas as schemas;
 
 mod aliases;
+pub mod digests;
 mod fields;
 #[cfg(feature = "files")]
 pub mod file;
@@ -20,12 +21,15 @@ mod mapping;
 pub mod names;
 mod number;
 mod personal;
+pub mod persons;
 pub mod privacy;
 #[cfg(all(test, feature = "check"))]
 mod reference;
+mod shape;
 mod subject;
 mod time;
 pub mod timeline;
+pub mod typed;
 #[cfg(all(test, feature = "check"))]
 mod typescript;
 pub mod view;

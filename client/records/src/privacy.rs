@@ -16,6 +16,9 @@ use crate::personal::{is_personal_name, is_personal_text, is_personal_value};
 /// The role of the content that holds a record's erasable fields, as one JSON object.
 pub const ERASABLE_FIELDS_ROLE: &str = "texts";
 
+/// The field of an inference in which the gateway states the end user that a request names.
+pub const USER_FIELD: &str = "user_pseudonym";
+
 /// The longest text in a permanent field: bytes of an identifier, or characters of a listed field.
 pub(crate) const TEXT_LEN_MAX: usize = 200;
 
@@ -168,6 +171,10 @@ impl PrivacyPolicy {
         let storage = storage_in_entry(name);
         let is_permanent = match (name, fields::type_of(kind, name)) {
             _ if storage == Storage::Pseudonym => true,
+            // The SDK treats it like `person`.
+            (USER_FIELD, Some(FieldType::Person)) if value.is_string() => {
+                return Storage::Pseudonym;
+            }
             ("explanation", _) => value.as_str().is_some_and(is_reference),
             // The digest by which the gateway recognises a dead letter.
             ("original", _) if kind == "unfit" => all_texts(value, &is_identifier),
@@ -209,6 +216,7 @@ pub fn storage_in_entry(name: &str) -> Storage {
     match name {
         // `source_id` is a hash of a whole imported row, the person included.
         "person" | "source_id" => Storage::Pseudonym,
+        "original" | "shown" | "tools_hash" => Storage::KeyedDigest,
         _ if CONTENT_DIGESTS.contains(&name) => Storage::KeyedDigest,
         _ => Storage::Permanent,
     }

@@ -40,7 +40,7 @@ const NAMES: [(&str, &str); 17] = [
 ];
 
 /// Fields that only Candor's own programs set.
-const INTERNAL: [&str; 7] = [
+const INTERNAL: [&str; 10] = [
     "amended",
     "candor_key",
     "candor_persons",
@@ -48,6 +48,9 @@ const INTERNAL: [&str; 7] = [
     "read_seq",
     "source_id",
     "source_seq",
+    "stated_capture",
+    "stated_source",
+    "stated_source_seq",
 ];
 
 fn camel_case(name: &str) -> String {

@@ -32,9 +32,11 @@ fn import(bytes: impl AsRef<[u8]>, mapping: &str) -> Result<Vec<Value>, String> 
     let policy = PrivacyPolicy::default().with_permanent(&mapping.permanent);
     let mut results = Vec::new();
     for row in rows {
-        match row.columns.and_then(|columns| mapper.map(columns)) {
+        let map = |columns| mapper.map_as_typed(columns, row.as_typed.as_ref());
+        match row.columns.and_then(map) {
             Err(error) => results.push(json!(format!("line {}: {error}", row.line))),
             Ok(valid) => results.extend(valid.records.into_iter().map(|mut record| {
+                record.normalise();
                 policy.apply(&record.kind, &mut record.fields);
                 let mut result = Value::from(record.fields.permanent);
                 result["id"] = json!(record.subject.to_string().replace("decision:", ""));
@@ -238,6 +240,49 @@ fn every_preset_is_valid_and_a_failed_call_is_not_ok() {
             &record["erasable"]["account_id"]
         ],
         ["m", "error", "123"]
+    );
+}
+
+#[test]
+fn a_row_names_several_persons_in_a_list_or_in_several_columns() {
+    for (rows, expected) in [
+        (r#"{"id": 1, "person": ["Ann", 7.0]}"#, json!(["Ann", "7"])),
+        (
+            r#"{"id": 1, "user_id": 7, "persons": ["Ann"]}"#,
+            json!(["7", "Ann"]),
+        ),
+        ("id,person,person\n1,Ann,007\n", json!(["Ann", "007"])),
+        ("id,person\n1,\"['Ann', 'Bo']\"\n", json!(["Ann", "Bo"])),
+        (
+            "id,Persons\n1,\"Doe, Jo; Ann\"\n",
+            json!(["Doe, Jo", "Ann"]),
+        ),
+        ("id,person,persons\n1,Ann,3\n", json!("Ann")),
+    ] {
+        assert_eq!(import(rows, "").unwrap()[0]["person"], expected, "{rows}");
+    }
+    let record = import(
+        "id,model,Candor Key\n1,m,0a1b2c3d\n",
+        "permanent = ['candor_key']",
+    );
+    assert_eq!(record.unwrap()[0]["erasable"]["candor_key"], "0a1b2c3d");
+}
+
+#[test]
+fn a_version_is_imported_as_it_was_written() {
+    let row = r#"{"id": 1, "rel": {"v": 3.10}}"#;
+    let map = "map = {model_version = 'rel.v'}";
+    let wrapped = (
+        format!(r#"{{"data": [{row}]}}"#),
+        format!("rows = 'data'\n{map}"),
+    );
+    for (rows, mapping) in [(row.to_owned(), map.to_owned()), wrapped] {
+        assert_eq!(import(rows, &mapping).unwrap()[0]["model_version"], "3.10");
+    }
+    let event = r#"{"event": "deployed", "model": "Zoe\u0308", "version": 2.0}"#;
+    assert_eq!(
+        import(event, "").unwrap()[0]["id"],
+        "model:Zo%25C3%25AB/2.0"
     );
 }
 

@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 
 use candor_ledger::canonical::{Object, Value};
-use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::tenant::PERSONS_FIELD;
 use candor_ledger::entry::{Model, Subject};
 use candor_ledger::rules::ID_FIELDS;
+use candor_records::digests::{self, Keyed};
 use candor_records::names;
-use candor_records::privacy::{self, Storage};
+use candor_records::privacy::{self, Storage, USER_FIELD};
 
 use super::person::{Deferred, stated, written};
 use crate::request::privacy::TenantKey;
@@ -31,7 +31,12 @@ pub(super) fn spell_subject(subject: &Subject) -> Subject {
 }
 
 /// Spells a record's names. Its persons become unkeyed digests, of which the first stays in `person`.
-pub(super) fn spell(mut fields: Object, fold_case: bool) -> Object {
+pub(super) fn spell(kind: &str, mut fields: Object, fold_case: bool) -> Object {
+    let user = fields.get(USER_FIELD).and_then(Value::as_str);
+    if let Some(user) = user.filter(|_| kind == "inference") {
+        let digest = written(user, fold_case).to_string();
+        fields.insert(USER_FIELD.to_owned(), digest.into());
+    }
     for name in NAME_FIELDS.into_iter().chain(ID_FIELDS) {
         if let Some(text) = fields.get(name).and_then(Value::as_str) {
             fields.insert(name.to_owned(), names::name(text).into());
@@ -67,20 +72,27 @@ pub(super) fn needs_of(record: &NewRecord) -> Needs {
     let key = |person: &&str| Some(Deferred::parse(person)?.key?.to_owned());
     let is_concealed = |(name, _): (&str, _)| {
         name != "person"
-            && (privacy::storage_in_entry(name) != Storage::Permanent
+            && (privacy::storage_in_entry(name) == Storage::Pseudonym
                 || name.ends_with("_pseudonym"))
     };
     Needs {
         is_protected: !persons.is_empty()
             || !record.contents.is_empty()
-            || record.record.iter().any(is_concealed),
+            || record.record.iter().any(is_concealed)
+            || digests::has_any((&record.kind, &record.schema), &record.record),
         persons: persons.iter().collect::<BTreeSet<_>>().len(),
         person_keys: persons.iter().filter_map(key).collect(),
     }
 }
 
-/// Conceals a record's fields. `key_digests` is false only to reproduce what release 821061c wrote.
-pub(super) fn conceal(mut fields: Object, key: Option<&TenantKey>, key_digests: bool) -> Object {
+/// Conceals the spelled fields of `record`. `keyed` is less than all only to reproduce what earlier
+/// releases wrote.
+pub(super) fn conceal(
+    record: &NewRecord,
+    mut fields: Object,
+    key: Option<&TenantKey>,
+    keyed: Keyed,
+) -> Object {
     let pseudonym = |text: &str| {
         privacy::pseudonym(text, |digest| {
             key.map_or(digest, |key| key.pseudonym("person", digest))
@@ -92,30 +104,14 @@ pub(super) fn conceal(mut fields: Object, key: Option<&TenantKey>, key_digests: 
         fields.insert(PERSONS_FIELD.to_owned(), Value::Array(others));
     }
     let concealed = |(name, value): (&str, &Value)| {
-        let text = match (privacy::storage_in_entry(name), value.as_str()?, key) {
-            (Storage::Pseudonym, text, _) => pseudonym(text),
-            (Storage::KeyedDigest, text, Some(key)) if key_digests && is_digest(text) => {
-                // Untagged digests come from any algorithm, so their text is what is hashed.
-                let tagged = text
-                    .contains(':')
-                    .then(|| TaggedDigest::parse(text).ok())
-                    .flatten();
-                let digest =
-                    tagged.unwrap_or_else(|| TaggedDigest::sha3(sha3_256(text.as_bytes())));
-                key.pseudonym(name, digest).to_string()
-            }
-            _ => return None,
-        };
-        Some((name.to_owned(), text))
+        let text = value.as_str()?;
+        let is_pseudonym = privacy::storage_in_entry(name) == Storage::Pseudonym;
+        is_pseudonym.then(|| (name.to_owned(), pseudonym(text)))
     };
     for (name, text) in fields.iter().filter_map(concealed).collect::<Vec<_>>() {
         fields.insert(name, text.into());
     }
-    fields
-}
-
-/// Anything else is left for schema validation to reject.
-fn is_digest(text: &str) -> bool {
-    let hex = text.rsplit(':').next().unwrap_or(text);
-    hex.len() >= 32 && hex.bytes().all(|byte| byte.is_ascii_hexdigit())
+    let Some(key) = key else { return fields };
+    let apply_key = |path: &str, digest| key.pseudonym(path, digest);
+    digests::conceal((&record.kind, &record.schema), &fields, keyed, &apply_key)
 }

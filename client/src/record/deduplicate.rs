@@ -7,6 +7,7 @@ use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::tenant::{self, KEY_FIELD};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::fingerprint::Fingerprint;
+use candor_records::digests::Keyed;
 use futures::future::try_join_all;
 
 use crate::client::Client;
@@ -104,10 +105,12 @@ impl Deduplicator {
             .iter()
             .rev()
             .map(|key| Some(&**key));
-        let keyings = keys.flat_map(|key| [(key, true), (key, false)]);
-        let keyings: Vec<_> = keyings.chain([(None, false)]).collect();
+        let keyings = keys
+            .flat_map(|key| [Keyed::All, Keyed::Contents, Keyed::None].map(|keyed| (key, keyed)));
+        let keyings: Vec<_> = keyings.chain([(None, Keyed::None)]).collect();
         let duplicates = records.iter().enumerate().map(|(at, record)| {
             let (fields, schema) = (record.under(&self.client.privacy).record, &record.schema);
+            let kind = &record.kind;
             let identity = |fields: Object| match source_digest(&fields) {
                 Some(source) if by_source(record) => source,
                 _ => digest(schema, fields),
@@ -116,15 +119,20 @@ impl Deduplicator {
                 .known
                 .entry((record.subject.clone(), record.kind.clone()))
                 .or_default();
-            let stored = identity(conceal(spell(fields.clone(), folds), key, true));
+            let stored = identity(conceal(
+                record,
+                spell(kind, fields.clone(), folds),
+                key,
+                Keyed::All,
+            ));
             let has_any = |fields: &Object, identity: &dyn Fn(Object) -> [u8; 32]| {
-                let spelled = [ever_folded, false].map(|fold| spell(fields.clone(), fold));
+                let spelled = [ever_folded, false].map(|fold| spell(kind, fields.clone(), fold));
                 let mut spellings = Vec::from(spelled);
                 spellings.push(fields.clone());
                 spellings.dedup();
                 spellings.iter().any(|fields| {
                     keyings.iter().any(|(key, digests)| {
-                        known.contains(&identity(conceal(fields.clone(), *key, *digests)))
+                        known.contains(&identity(conceal(record, fields.clone(), *key, *digests)))
                     })
                 })
             };

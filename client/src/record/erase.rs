@@ -14,7 +14,7 @@ use candor_records::privacy::{self, PrivacyPolicy, Storage};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::conceal::spell_subject;
-use crate::record::erasure_request::{Request, decision_target};
+use crate::record::erasure_request::{Request, decision_target, decision_targets};
 use crate::record::person::{Coverage, Gap, is_keyed};
 use crate::request::options::{ChangeOptions, WaitFor};
 use crate::request::record::{KEY_ROLE, Search};
@@ -191,11 +191,14 @@ impl Client {
     ) -> Result<Erasure, Error> {
         let mut eraser = Eraser::new(self, reason, approver, WaitFor::Sealed);
         let spelled = spell_subject(subject);
-        if matches!(spelled, Subject::Decision(_))
-            && self.trail_or_empty(&spelled).await?.hold().is_none()
-        {
-            let request = Request::new(decision_target(&spelled), roles, reason, approver);
-            Request::record(&[request], self).await?;
+        if matches!(spelled, Subject::Decision(_)) {
+            let trail = self.trail_or_empty(&spelled).await?;
+            let keyed = decision_targets(&spelled, self).into_iter().next();
+            let keyed = keyed.filter(|_| trail.entries.is_empty());
+            let target = keyed.unwrap_or_else(|| decision_target(&spelled));
+            if trail.hold().is_none() {
+                Request::record(&[Request::new(target, roles, reason, approver)], self).await?;
+            }
         }
         eraser.subject(&spelled, roles).await?;
         // Earlier releases stored an id as it was typed.

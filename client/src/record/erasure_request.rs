@@ -34,11 +34,22 @@ pub(super) struct Request {
     pub(super) time: Micros,
 }
 
-/// Returns a decision's name in a request. It is hashed, because the request is recorded even if
-/// what the user typed is no decision.
+/// Returns the name in a request of a decision that the ledger has, and whose id is no secret.
 pub(super) fn decision_target(subject: &Subject) -> String {
-    let digest = TaggedDigest::sha3(sha3_256(subject.to_string().as_bytes()));
-    format!("{DECISION_PREFIX}{digest}")
+    format!("{DECISION_PREFIX}{}", digest_of(subject))
+}
+
+/// Returns all names that a decision may have in a request. The first is for one that the ledger
+/// does not have: it is keyed, because what the user typed may be a person and no decision.
+pub(super) fn decision_targets(subject: &Subject, client: &Client) -> Vec<String> {
+    let digests = client.under_each_key(digest_of(subject)).into_iter();
+    digests
+        .map(|digest| format!("{DECISION_PREFIX}{digest}"))
+        .collect()
+}
+
+fn digest_of(subject: &Subject) -> TaggedDigest {
+    TaggedDigest::sha3(sha3_256(subject.to_string().as_bytes()))
 }
 
 impl Request {

@@ -145,6 +145,14 @@ impl Client {
         format!("{DEFERRED}{},{exact},{folded}", key.unwrap_or_default())
     }
 
+    /// Returns a digest as a record's `source_id` has it: under the current key, under each earlier
+    /// key of the ring, and as it is.
+    pub fn under_each_key(&self, digest: TaggedDigest) -> Vec<TaggedDigest> {
+        let keys = self.key_ring().map(KeyRing::keys).unwrap_or_default();
+        let keyed = keys.iter().rev().map(|key| key.pseudonym("person", digest));
+        keyed.chain([digest]).collect()
+    }
+
     /// Returns every pseudonym under which the ledger may know a person: each spelling, without a key
     /// and under each key of the ring. The first is the one that this client writes. A keyed
     /// pseudonym stands only for itself.

@@ -48,8 +48,9 @@ impl NewRecord {
         policy: &candor_records::privacy::PrivacyPolicy,
     ) -> Result<(), FieldError> {
         check_subject(self)?;
-        let fields = super::conceal::spell(self.under(policy).record, false);
-        let fields = super::conceal::conceal(fields, None, true);
+        let fields = super::conceal::spell(&self.kind, self.under(policy).record, false);
+        let fields =
+            super::conceal::conceal(self, fields, None, candor_records::digests::Keyed::All);
         check(
             self,
             &candor_ledger::canonical::Value::Object(fields).to_text(),

@@ -16,7 +16,7 @@ use candor_ledger::time::Micros;
 use tokio::time::Instant;
 
 use super::conceal::spell_subject;
-use super::erasure_request::{Request, decision_target};
+use super::erasure_request::{Request, decision_target, decision_targets};
 use super::person::stated;
 use super::search::NextPage;
 use crate::client::Client;
@@ -223,8 +223,12 @@ impl ErasureGuard {
                 && !pseudonyms.is_empty()
                 && !pseudonyms.contains(&request.target)
         };
-        let requests = self.requests.get(&decision).into_iter().flatten();
+        let targets = decision_targets(&record.subject, &self.client);
+        let requests = targets
+            .iter()
+            .filter_map(|target| self.requests.get(target));
         requests
+            .flatten()
             .filter(|request| record.since <= request.time && !is_about_another(request))
             .cloned()
             .collect()

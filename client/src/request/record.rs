@@ -6,7 +6,7 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::rules::{Index, model_name, names};
 use candor_records::privacy::{ERASABLE_FIELDS_ROLE, Fields, PrivacyPolicy, Storage};
-use candor_records::{MappedRecord, apply_aliases, json, schema_of};
+use candor_records::{MappedRecord, apply_aliases, json, schema_of, typed};
 use serde_json::Map;
 
 const JSON: &str = "application/json";
@@ -66,9 +66,10 @@ impl NewRecord {
     /// Creates a record from a JSON object. Fractions become decimal strings, because the ledger
     /// has only integers. Null fields are omitted.
     ///
-    /// Aliases such as `modelId` become the schema's names. Free text, `features` and recognisably
-    /// personal fields move to one erasable content with the role `texts`. The client applies its
-    /// own [`PrivacyPolicy`] again when it adds the record.
+    /// The schema decides which numbers are text, and names get one spelling. `person` may be a
+    /// list. Aliases such as `modelId` become the schema's names. Free text, `features` and
+    /// recognisably personal fields move to one erasable content with the role `texts`. The client
+    /// applies its own [`PrivacyPolicy`] again when it adds the record.
     ///
     /// # Errors
     /// [`FieldError`] if the text is not a JSON object or the ledger cannot store it.
@@ -78,22 +79,10 @@ impl NewRecord {
         schema: &str,
         record: &str,
     ) -> Result<Self, FieldError> {
-        let parsed =
-            json::parse(record).map_err(|error| invalid(format!("is not valid JSON: {error}")))?;
-        let serde_json::Value::Object(mut fields) = parsed else {
-            return Err(invalid("is not a JSON object".to_owned()));
-        };
+        let mut fields = typed::parse(kind, schema, record).map_err(invalid)?;
         fields.retain(|_, value| !value.is_null());
         apply_aliases(kind, &mut fields);
-        match fields.get_mut("person") {
-            None | Some(serde_json::Value::String(_)) => {}
-            Some(id @ serde_json::Value::Number(_)) => *id = id.to_string().into(),
-            Some(_) => {
-                return Err(invalid(
-                    "has an invalid `person`: expected a string or an integer".to_owned(),
-                ));
-            }
-        }
+        typed::normalise(kind, schema, &mut fields);
         Self::from_fields(subject, kind, schema, Fields::new(fields, Map::new()))
     }
 
@@ -105,7 +94,9 @@ impl NewRecord {
     /// # Errors
     /// [`FieldError`] if the ledger cannot store it.
     pub fn imported(row: &MappedRecord) -> Result<Self, FieldError> {
-        let mut fields = row.fields.clone();
+        let mut normalised = row.clone();
+        normalised.normalise();
+        let mut fields = normalised.fields;
         fields
             .permanent
             .insert("source_id".to_owned(), row.source_id().into());
@@ -130,6 +121,7 @@ impl NewRecord {
         schema: &str,
         mut fields: Fields,
     ) -> Result<Self, FieldError> {
+        typed::check(&fields.permanent).map_err(invalid)?;
         PrivacyPolicy::default().apply(kind, &mut fields);
         let (kind, schema) = (kind.to_owned(), schema.to_owned());
         let record = Self {
@@ -149,10 +141,13 @@ impl NewRecord {
     /// Moves fields between the entry and the erasable content, as a client's policy demands.
     pub(crate) fn under(&self, policy: &PrivacyPolicy) -> Self {
         let mut fields = Fields::new(json::from_canonical(&self.record), Map::new());
+        // A program may have set fields after `new`.
+        let stated = fields.permanent.clone();
+        typed::normalise(&self.kind, &self.schema, &mut fields.permanent);
         let is_permanent = |(name, value): (&String, _)| {
             policy.storage(&self.kind, name, value) != Storage::Erasable
         };
-        if !policy.lists_fields() && fields.permanent.iter().all(is_permanent) {
+        if !policy.lists_fields() && fields.permanent == stated && stated.iter().all(is_permanent) {
             return self.clone();
         }
         let mut record = self.clone();

@@ -8,6 +8,7 @@ use candor_client::{ChangeOptions, Client, NewRecord, Recorded};
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
+use candor_records::typed;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -56,8 +57,9 @@ pub(crate) struct AddArgs {
     /// Read the fields from a JSON object in this file, or `-` for standard input.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Set a field, such as `--field outcome=approved`. Repeatable. Integers, `true` and `false`
-    /// keep their type.
+    /// Set a field, such as `--field outcome=approved`. Repeatable. Names and versions are text,
+    /// exactly as typed; elsewhere integers, `true` and `false` keep their type. Repeat `person` to
+    /// name several persons.
     #[arg(long = "field", alias = "say", value_name = "NAME=VALUE", value_parser = parse_pair)]
     fields: Vec<(String, String)>,
     /// Attach a file as content with a role, such as `--content prompt=prompt.txt`. Repeatable.
@@ -102,25 +104,15 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
         }
         Some(path) => session::read_text(path)?,
     };
-    let mut json = candor_records::json::parse(text.trim_start_matches('\u{feff}'))
-        .map_err(|error| Usage(format!("--json: {error}")))?;
-    let Some(fields) = json.as_object_mut() else {
-        return Err(Usage("--json: expected a JSON object".to_owned()).into());
-    };
-    for (name, value) in &args.fields {
-        let value = match value.parse::<i64>() {
-            Ok(number) if number.to_string() == *value => number.into(),
-            _ if value == "true" || value == "false" => (value == "true").into(),
-            _ => value.as_str().into(),
-        };
-        fields.insert(name.clone(), value);
-    }
     let schema = match &args.schema {
         Some(schema) => schema.clone(),
         None => format!("candor.{}/1", args.kind),
     };
+    let mut fields = typed::parse(&args.kind, &schema, text.trim_start_matches('\u{feff}'))
+        .map_err(|error| Usage(format!("--json: the record {error}")))?;
+    typed::set(&args.kind, &schema, &mut fields, &args.fields);
     let subject = subject(&args.subject)?;
-    let mut record = NewRecord::new(subject, &args.kind, &schema, &json.to_string())?;
+    let mut record = NewRecord::new(subject, &args.kind, &schema, &json!(fields).to_string())?;
     for (role, path) in &args.content {
         let value = std::fs::read(path).with_context(|| format!("cannot read `{path}`"))?;
         let media_type = match std::str::from_utf8(&value) {

@@ -20,6 +20,7 @@ from candor._requests import (
     to_fields,
     to_record,
     to_seconds,
+    to_version,
 )
 from candor._retries import Unconfirmed
 from candor._values import invalid, to_identifier
@@ -163,13 +164,14 @@ class Client(_Base):
         trace_id: Identifier | None = None,
         person: Identifier | None = None,
         model: str | None = None,
-        model_version: str | None = None,
+        model_version: str | int | None = None,
         actor: str | None = None,
         kind: str | None = None,
         lost_keys: Sequence[str] = (),
     ) -> Iterator[Recorded]:
         """Yields the entries that match all the given filters, newest first."""
-        filters = [*_to_identifiers(decision, trace_id, person), model, model_version, actor, kind]
+        version = to_version(model_version)
+        filters = [*_to_identifiers(decision, trace_id, person), model, version, actor, kind]
         page = cast("SearchPage | None", self._connection.find(filters, None, lost_keys))
         while page is not None:
             yield from page.entries
@@ -264,13 +266,14 @@ class AsyncClient(_Base):
         trace_id: Identifier | None = None,
         person: Identifier | None = None,
         model: str | None = None,
-        model_version: str | None = None,
+        model_version: str | int | None = None,
         actor: str | None = None,
         kind: str | None = None,
         lost_keys: Sequence[str] = (),
     ) -> AsyncIterator[Recorded]:
         """See `Client.find`."""
-        filters = [*_to_identifiers(decision, trace_id, person), model, model_version, actor, kind]
+        version = to_version(model_version)
+        filters = [*_to_identifiers(decision, trace_id, person), model, version, actor, kind]
         page = cast("SearchPage | None", await self._connection.find(filters, None, lost_keys))
         while page is not None:
             for entry in page.entries:

@@ -8,6 +8,7 @@ import hashlib
 import math
 import os
 import secrets
+from collections.abc import Collection
 from dataclasses import dataclass
 from datetime import datetime, timezone
 from decimal import Decimal
@@ -92,7 +93,7 @@ class AIAuditLogger:
         human_review_required: bool = False,
         explanation_ref: str | None = None,
         *,
-        person: Identifier | None = None,
+        person: Identifier | Collection[Identifier] | None = None,
         store_input: bool = True,
         decision_id: Identifier | None = None,
         timestamp: datetime | float | None = None,
@@ -102,8 +103,8 @@ class AIAuditLogger:
 
         It returns once a majority of the nodes has the record on disk, or in buffered mode once the
         record is in the spool. The ledger holds the digest of `input_data`. The input itself is
-        stored as encrypted, erasable content, unless `store_input` is false. `person` is recorded
-        as a pseudonym, which `Client.find` can search for.
+        stored as encrypted, erasable content, unless `store_input` is false. `person` is one ID or
+        a list of them. Each is recorded as a pseudonym, which `Client.find` can search for.
 
         `decision_id` defaults to a random ID. `timestamp` is an aware `datetime` or a Unix time,
         and defaults to now. `deduplicate` requires both, and works as in `Client.add_all`.

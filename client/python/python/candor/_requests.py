@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import json
 import os
@@ -126,7 +127,10 @@ def _to_record_fields(record: Record) -> dict[Any, Any]:
     if fields is None:
         raise invalid("fields", f"expected a mapping, not `{type(named).__name__}`")
     if "person" in fields:
-        fields["person"] = to_identifier(fields["person"], "person")
+        fields["person"] = _to_persons(fields["person"], "person")
+    if isinstance(simplify(fields.get("persons"), "persons"), list):
+        with contextlib.suppress(FieldError):  # A list of objects is an ordinary field.
+            fields["persons"] = _to_persons(fields["persons"], "persons")
     if record.schema is None and record.kind in _BUILT_IN_KINDS:
         for name in _IDENTIFIERS:
             if isinstance(value := simplify(fields.get(name), name), (int, float)):
@@ -139,6 +143,14 @@ def _to_record_fields(record: Record) -> dict[Any, Any]:
             # Only a warning, because earlier releases stored this field as ordinary text.
             warnings.warn(f"`timestamp`: {_NAIVE}", stacklevel=2)
     return fields
+
+
+def _to_persons(value: Any, path: str) -> str | list[str | None] | None:
+    """Converts the ID of a person, or a collection of them. The SDK hashes them."""
+    value = simplify(value, path)
+    if isinstance(value, list):
+        return [to_identifier(item, f"{path}[{at}]") for at, item in enumerate(value)]
+    return to_identifier(value, path)
 
 
 def to_version(value: Any) -> Any:

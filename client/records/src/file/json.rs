@@ -47,6 +47,7 @@ fn row(line: u64, text: &str) -> Row {
         line,
         columns: value.and_then(columns),
         json: Some(text.to_owned()),
+        as_typed: crate::json::parse_as_typed(text).and_then(|value| columns(value).ok()),
     }
 }
 

@@ -37,6 +37,8 @@ pub struct Row {
     pub columns: Result<Columns, String>,
     /// The row's text, if it is JSON.
     pub json: Option<String>,
+    /// The values for [`Mapper::map_as_typed`], if the row is JSON with a number such as `3.10`.
+    pub as_typed: Option<Columns>,
 }
 
 /// What the detected format says about the rows.
@@ -150,25 +152,26 @@ impl RowReader {
 
 /// Expands an object that wraps a list of rows, such as a page of an API.
 fn unwrap_rows(mapper: &Mapper, row: Row, layout: Layout, sink: &mut Sink<'_>) -> ControlFlow<()> {
-    let paths = mapper
-        .mapping()
-        .rows
-        .iter()
-        .flat_map(crate::mapping::Alternatives::as_slice);
-    let mut lists = paths.filter_map(|path| resolve(row.columns.as_ref().ok()?, path));
-    let Some(Value::Array(items)) = lists
-        .find(|list| list.is_array())
-        .map(std::borrow::Cow::into_owned)
-    else {
-        drop(lists);
+    let items_of = |columns: &Columns| {
+        let paths = mapper.mapping().rows.iter();
+        let mut paths = paths.flat_map(crate::mapping::Alternatives::as_slice);
+        paths.find_map(|path| match resolve(columns, path)?.into_owned() {
+            Value::Array(items) => Some(items),
+            _ => None,
+        })
+    };
+    let Some(items) = row.columns.as_ref().ok().and_then(items_of) else {
         return sink(row, layout);
     };
+    let as_typed = row.as_typed.as_ref().and_then(items_of);
+    let mut as_typed = as_typed.into_iter().flatten();
     items.into_iter().try_for_each(|item| {
         sink(
             Row {
                 line: row.line,
                 columns: json::columns(item),
                 json: None,
+                as_typed: as_typed.next().and_then(|item| json::columns(item).ok()),
             },
             layout,
         )

@@ -74,6 +74,7 @@ impl Table {
             line,
             columns: self.columns(cells, is_cut),
             json: None,
+            as_typed: None,
         })
     }
 

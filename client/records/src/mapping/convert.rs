@@ -58,7 +58,7 @@ pub(crate) fn convert(
         },
         FieldType::List(_) => list(structure())?,
         FieldType::Tokens => tokens(&structure())?,
-        FieldType::Person => identifier(value)?.into(),
+        FieldType::Person => persons(value)?,
         FieldType::Name | FieldType::Digest => checked_text(&scalar(value)?)?.into(),
         FieldType::Choice(words) => choice(&scalar(value)?, words)?.into(),
         FieldType::Flag => flag(&scalar(value)?)?.into(),
@@ -78,6 +78,15 @@ pub(crate) fn convert(
         }
     };
     Ok(Converted { value, is_assumed })
+}
+
+/// Reads the id of a person, or a list of them.
+pub(crate) fn persons(value: &Value) -> Result<Value, String> {
+    let Value::Array(items) = value else {
+        return identifier(value).map(Value::from);
+    };
+    let items = items.iter().filter(|item| !is_missing(None, item));
+    items.map(identifier).collect()
 }
 
 /// Reads the id of a decision or a person.

@@ -3,7 +3,7 @@
 use jiff::tz::TimeZone;
 use serde_json::{Map, Value};
 
-use super::convert::{Format, convert, identifier};
+use super::convert::{Format, convert, persons};
 use crate::fields::{self, FieldType, Match};
 use crate::privacy::is_reference;
 use crate::time::{ALL_ORDERS, Clock};
@@ -50,7 +50,7 @@ pub(crate) fn move_explanation_reference(fields: &mut Map<String, Value>) {
 
 fn converted(kind: &str, field: &str, value: &Value) -> Option<Value> {
     match fields::type_of(kind, field) {
-        Some(FieldType::Person) => identifier(value).ok().map(Value::from),
+        Some(FieldType::Person) => persons(value).ok(),
         Some(field_type) => {
             let clock = Clock::new(TimeZone::UTC);
             let format = Format {

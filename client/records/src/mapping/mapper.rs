@@ -15,6 +15,7 @@ use super::record::MappedRow;
 use crate::fields::{self, FieldType, Match, squash};
 use crate::number::DecimalMark;
 use crate::time::{ALL_ORDERS, Clock, is_time_of_day, parse_zone};
+use crate::{names, typed};
 
 mod build;
 
@@ -34,6 +35,7 @@ pub struct Mapper {
 }
 
 /// A value on its way to a field.
+#[derive(Clone)]
 struct Assignment {
     field: String,
     /// `None` for a constant.
@@ -155,7 +157,20 @@ impl Mapper {
     ///
     /// # Errors
     /// Names the column whose value is invalid or ambiguous, and the option that settles it.
-    pub fn map(&self, mut columns: Columns) -> Result<MappedRow, String> {
+    pub fn map(&self, columns: Columns) -> Result<MappedRow, String> {
+        self.map_as_typed(columns, None)
+    }
+
+    /// Like [`Mapper::map`]. `as_typed` is the same row of JSON with its numbers as they were
+    /// written, from which a version such as `3.10` is taken.
+    ///
+    /// # Errors
+    /// As [`Mapper::map`].
+    pub fn map_as_typed(
+        &self,
+        mut columns: Columns,
+        as_typed: Option<&Columns>,
+    ) -> Result<MappedRow, String> {
         if !self.is_selected(&columns) {
             return Ok(MappedRow::default());
         }
@@ -188,8 +203,36 @@ impl Mapper {
                 assignments.push(default);
             }
         }
+        let mut earlier = Vec::new();
+        let respelled = |one| self.respelled(one, as_typed);
+        let respelled: Vec<_> = assignments.iter().map(respelled).collect();
+        if respelled.iter().any(Option::is_some) {
+            earlier = build::records(self, assignments.clone(), columns.clone(), &mut Vec::new())?;
+        }
+        for (assignment, text) in assignments.iter_mut().zip(respelled) {
+            assignment.value = text.map_or_else(|| assignment.value.take(), Value::from);
+        }
         let records = build::records(self, assignments, columns, &mut notes)?;
-        Ok(MappedRow { records, notes })
+        Ok(MappedRow {
+            records,
+            notes,
+            earlier,
+        })
+    }
+
+    /// Returns the spelling of a model or a version, if it is not that of the value. The two can
+    /// form a subject, so they cannot wait for [`super::MappedRecord::normalise`].
+    fn respelled(&self, assignment: &Assignment, as_typed: Option<&Columns>) -> Option<String> {
+        let Assignment { field, column, .. } = assignment;
+        let is_version = typed::is_version(field) && type_of_target(field).is_some();
+        if !(is_version || field == "model") || self.mapping.values.contains_key(field) {
+            return None;
+        }
+        let read = text_of(&assignment.value)?;
+        let written = as_typed.zip(column.as_ref()).filter(|_| is_version);
+        let written = written.and_then(|(row, column)| resolve(row, column));
+        let text = written.as_deref().and_then(text_of);
+        Some(names::normalise(text.as_ref().unwrap_or(&read))).filter(|text| *text != read)
     }
 
     fn is_selected(&self, columns: &Columns) -> bool {

@@ -5,8 +5,12 @@ use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::Subject;
 use serde_json::Value;
 
+use super::convert::{self, is_missing};
+use crate::fields::squash;
 use crate::json::to_canonical;
+use crate::number::is_digits;
 use crate::privacy::Fields;
+use crate::{persons, schema_of, typed};
 
 /// The records of one row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,6 +20,8 @@ pub struct MappedRow {
     pub records: Vec<MappedRecord>,
     /// Assumptions that the user should know about. Equal ones are worded identically.
     pub notes: Vec<String>,
+    /// The same records as release 0.1.0 read them, if it spelled a model or a version differently.
+    pub earlier: Vec<MappedRecord>,
 }
 
 /// A record before the privacy policy is applied.
@@ -56,4 +62,38 @@ impl MappedRecord {
         parts.push(self.subject.to_string().into());
         TaggedDigest::sha3(sha3_256(&canonical::Value::Array(parts).to_bytes())).to_string()
     }
+
+    /// Gives names their one spelling, and gathers the persons of all columns in `person`. Call
+    /// [`source_id`](Self::source_id) first: it must stay what earlier releases computed.
+    pub fn normalise(&mut self) {
+        let mut more = Vec::new();
+        for source in &mut self.sources {
+            let value = self.fields.erasable.get(&source.field);
+            if let Some(found) = value.and_then(|value| persons_in(source, value)) {
+                more.extend(found);
+                self.fields.erasable.remove(&source.field);
+                persons::FIELD.clone_into(&mut source.field);
+            }
+        }
+        let fields = &mut self.fields.permanent;
+        persons::gather(fields, more);
+        typed::normalise(&self.kind, &schema_of(&self.kind), fields);
+    }
+}
+
+/// Returns the persons in a column `persons`, or in a further column `person`.
+fn persons_in(source: &Source, value: &Value) -> Option<Vec<String>> {
+    let column = source.column.as_deref().unwrap_or_default();
+    if is_missing(None, value) {
+        return None;
+    }
+    if persons::is_plural(&source.field) || persons::is_plural(column) {
+        // A cell with one number is more likely to count persons than to name one.
+        let is_count = value.as_str().is_some_and(|text| is_digits(text.trim()));
+        return persons::of_plural(value).filter(|_| !is_count);
+    }
+    if squash(column) != persons::FIELD {
+        return None;
+    }
+    persons::of(&convert::persons(value).ok()?)
 }

@@ -78,7 +78,7 @@ impl Input {
             let mapped = row
                 .columns
                 .clone()
-                .and_then(|columns| self.mapper.map(columns));
+                .and_then(|columns| self.mapper.map_as_typed(columns, row.as_typed.as_ref()));
             visit(row, mapped)
         });
         read.with_context(context)

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use candor_client::{Client, NewRecord};
 use candor_ledger::escape::escaped;
 use candor_records::privacy::{self, PrivacyPolicy, Storage};
-use candor_records::{MappedRecord, Mapping, Source};
+use candor_records::{MappedRecord, Mapping, Source, persons};
 use serde_json::{Value, json};
 
 use super::input::Input;
@@ -94,6 +94,7 @@ pub(super) fn run(
 impl Preview {
     fn add(&mut self, mut record: MappedRecord) -> Result<(), String> {
         let new = NewRecord::imported(&record).map_err(|error| error.to_string())?;
+        record.normalise();
         self.policy.apply(&record.kind, &mut record.fields);
         for source in &record.sources {
             let (storage, value) = self.stored(&record, &source.field);
@@ -133,9 +134,11 @@ impl Preview {
             (Some(value), None) => (Storage::Erasable, value.clone()),
             (_, Some(value)) => {
                 let value = value.pointer(&pointer).cloned().unwrap_or_default();
-                match (privacy::storage_in_entry(field), value.as_str()) {
-                    (Storage::Pseudonym, Some(name)) => {
-                        (Storage::Pseudonym, self.pseudonym(name).into())
+                match (privacy::storage_in_entry(field), persons::of(&value)) {
+                    (Storage::Pseudonym, Some(names)) => {
+                        let pseudonyms = names.iter().map(|name| self.pseudonym(name)).collect();
+                        let value = persons::to_value(pseudonyms).unwrap_or_default();
+                        (Storage::Pseudonym, value)
                     }
                     (storage, _) => (storage, value),
                 }

@@ -39,6 +39,8 @@ struct Origin {
     /// The row, if this is its own record and not its review or outcome.
     row: Option<Row>,
     separator: Option<u8>,
+    /// The record that release 0.1.0 made of the row, if that was another.
+    earlier: Option<NewRecord>,
 }
 
 pub(super) async fn run(client: &Client, inputs: Vec<Input>) -> anyhow::Result<Summary> {
@@ -69,10 +71,13 @@ fn read(inputs: &[Input], sender: &mpsc::Sender<Batch>) -> anyhow::Result<()> {
             let records = mapped.and_then(|mapped| {
                 batch.skipped += u64::from(mapped.records.is_empty());
                 batch.notes.extend(mapped.notes);
-                new_records(&mapped.records)
+                let earlier = new_records(&mapped.earlier)?.into_iter().map(Some);
+                let earlier = earlier.chain(std::iter::repeat(None));
+                let records = new_records(&mapped.records)?.into_iter();
+                Ok(records.zip(earlier).collect::<Vec<_>>())
             });
             let mut row = Some(row);
-            for record in records
+            for (record, earlier) in records
                 .map_err(|error| batch.rejected.push((position, error)))
                 .unwrap_or_default()
             {
@@ -80,6 +85,7 @@ fn read(inputs: &[Input], sender: &mpsc::Sender<Batch>) -> anyhow::Result<()> {
                     position,
                     row: row.take(),
                     separator: input.layout.separator,
+                    earlier,
                 };
                 if record.kind == "model" {
                     &mut events
@@ -162,7 +168,7 @@ async fn upload(
             // It is about to forget the pending records, so they must be in the ledger first.
             add(client, std::mem::take(&mut pending), summary).await?;
         }
-        let new = without_duplicates(&mut deduplicator, batch, summary);
+        let new = without_duplicates(client, &mut deduplicator, batch, summary);
         ((), pending) = tokio::try_join!(add(client, pending, summary), new)?;
     }
     add(client, pending, summary).await?;
@@ -171,6 +177,7 @@ async fn upload(
 }
 
 async fn without_duplicates(
+    client: &Client,
     deduplicator: &mut Deduplicator,
     batch: Batch,
     summary: &RefCell<Summary>,
@@ -183,9 +190,24 @@ async fn without_duplicates(
             &record.kind,
         ))
     };
-    let duplicates = deduplicator
+    let mut duplicates = deduplicator
         .find_imported(&batch.records, |at| earlier_forms(at).unwrap_or_default())
         .await?;
+    let respelled = batch.origins.iter().zip(&duplicates).enumerate();
+    let (places, earlier): (Vec<_>, Vec<_>) = respelled
+        .filter(|(_, (_, is_duplicate))| !**is_duplicate)
+        .filter_map(|(at, (origin, _))| Some((at, origin.earlier.clone()?)))
+        .unzip();
+    // A separate one, because these records are only looked for, and never added.
+    let found = Deduplicator::new(client.clone())
+        .find_imported(&earlier, |at| {
+            let place = places.get(at).copied();
+            place.and_then(earlier_forms).unwrap_or_default()
+        })
+        .await?;
+    for (at, is_found) in places.into_iter().zip(found) {
+        duplicates.splice(at..=at, [is_found]);
+    }
     let mut summary = summary.borrow_mut();
     summary.note(batch.notes);
     summary.skipped += batch.skipped;

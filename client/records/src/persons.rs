@@ -1,0 +1,89 @@
+//! The persons whom a record concerns, from any form in which a caller may state them.
+//!
+//! The SDK gets them in the field `person`, as one text or a list of texts. It alone hashes them,
+//! because only it knows the tenant's keys and whether the tenant folds case.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Value};
+
+use crate::fields::squash;
+use crate::{json, names};
+
+/// The field in which the SDK gets the persons.
+pub const FIELD: &str = "person";
+
+/// Returns the persons in a value of `person`: a text, a number, a list of those, or a text that
+/// spells out such a list, as a cell of a table does. Returns `None` for anything else.
+pub fn of(value: &Value) -> Option<Vec<String>> {
+    let one = |value: &Value| match value {
+        Value::Null => Some(String::new()),
+        Value::Number(number) => Some(number.to_string()),
+        other => Some(other.as_str()?.to_owned()),
+    };
+    let all = |items: &Vec<Value>| items.iter().map(one).collect::<Option<Vec<_>>>();
+    if let Some(items) = value.as_array() {
+        return all(items);
+    }
+    let text = one(value)?;
+    let spelled_out = list_in(&text).and_then(|items| all(&items));
+    Some(spelled_out.unwrap_or_else(|| vec![text]))
+}
+
+/// Returns the persons in a value of `persons`. Unlike in `person`, a text is a list, which `;` or
+/// `|` separates, or else `,`. A number is a count, and names nobody.
+pub(crate) fn of_plural(value: &Value) -> Option<Vec<String>> {
+    match value {
+        Value::String(text) if list_in(text).is_none() => {
+            let has_other = text.contains([';', '|']);
+            let separators: &[char] = if has_other { &[';', '|'] } else { &[','] };
+            let parts = text.split(separators);
+            Some(parts.map(|part| part.trim().to_owned()).collect())
+        }
+        Value::Number(_) => None,
+        _ => of(value),
+    }
+}
+
+/// Whether a field's name is `persons`, in any spelling.
+pub(crate) fn is_plural(name: &str) -> bool {
+    name.starts_with(['p', 'P']) && squash(name) == "persons"
+}
+
+/// Returns the value of `person` for these persons, without blank and repeated ones, or `None` if
+/// nobody is left.
+pub fn to_value(mut persons: Vec<String>) -> Option<Value> {
+    let mut seen = BTreeSet::from([String::new()]);
+    persons.retain(|person| seen.insert(names::normalise(person)));
+    match persons.len() {
+        0 | 1 => persons.pop().map(Value::from),
+        _ => Some(persons.into()),
+    }
+}
+
+/// Gathers the persons of `person` and `persons`, and `more`, in `person`. An invalid `person` is
+/// left as it is, for validation to refuse.
+pub(crate) fn gather(fields: &mut Map<String, Value>, more: Vec<String>) {
+    let Some(mut persons) = fields.get(FIELD).map_or(Some(Vec::new()), of) else {
+        return;
+    };
+    fields.retain(|name, value| {
+        let listed = is_plural(name).then(|| of_plural(value)).flatten();
+        listed.map(|listed| persons.extend(listed)).is_none()
+    });
+    persons.extend(more);
+    match to_value(persons) {
+        Some(value) => fields.insert(FIELD.to_owned(), value),
+        None => fields.remove(FIELD),
+    };
+}
+
+/// Parses a list as JSON or Python writes it.
+fn list_in(text: &str) -> Option<Vec<Value>> {
+    let text = Some(text.trim()).filter(|text| text.starts_with('['))?;
+    if let Ok(Value::Array(items)) = json::parse(text) {
+        return Some(items);
+    }
+    let inner = text.strip_prefix("['")?.strip_suffix("']")?;
+    Some(inner.split("', '").map(Value::from).collect())
+}
