@@ -71,8 +71,8 @@ struct FileSummary {
 impl FileSummary {
     fn new(letter: Option<&DeadLetter>, bytes: u64) -> Self {
         let record = letter.and_then(|letter| {
-            // This version has the subject and the person, even if the record is invalid.
-            let stand_in = letter.to_record().stand_in(2)?;
+            // This version has the subject and all persons, even if the record is invalid.
+            let stand_in = letter.to_record().stand_in(1)?;
             Some((
                 WaitingRecord::new(&stand_in, letter.since()),
                 letter.since(),

@@ -12,6 +12,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 mod dead_letter;
+mod derived;
 mod disk;
 mod file;
 mod held;

@@ -9,7 +9,7 @@ use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::{FieldError, name_problem};
 use candor_ledger::rules::ID_FIELDS;
 use candor_ledger::time::Micros;
-use candor_records::Verdict;
+use candor_records::{Verdict, persons, typed};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
 
@@ -42,7 +42,8 @@ pub struct PendingRecord {
 pub struct SpoolRecord {
     pub(crate) record: PendingRecord,
     pub(crate) schema: String,
-    /// Skips the record if the ledger already has one with the same subject, kind and fields.
+    /// Skips the record if the ledger already has one with the same subject, kind and fields. Such a
+    /// record gets no number, because skipping it would leave a gap.
     pub deduplicate: bool,
 }
 
@@ -74,8 +75,8 @@ pub(crate) enum Origin {
 impl SpoolRecord {
     /// Creates a record from its fields as a JSON object.
     ///
-    /// After a crash, records are told apart by their fields only. Give each a unique `source_id`
-    /// if two records of one subject and kind could otherwise have the same fields.
+    /// The spool numbers it in `source`, `source_seq` and `capture`. Fields that it has under these
+    /// names get the prefix `stated_`.
     pub fn new(subject: String, kind: String, schema: String, fields: String) -> Self {
         Self {
             record: PendingRecord {
@@ -96,6 +97,28 @@ impl SpoolRecord {
             .contents
             .push((role, media_type, STANDARD.encode(value)));
         self
+    }
+
+    /// Gives the record its place in a spool's numbering.
+    pub(crate) fn number(&mut self, source: &str, number: u64) -> Result<(), FieldError> {
+        let PendingRecord { kind, record, .. } = &mut self.record;
+        let fields = typed::parse(kind, &self.schema, record);
+        let mut fields = fields.map_err(|problem| invalid("record", problem))?;
+        for (name, value) in [
+            ("capture", json!("sdk")),
+            ("source", json!(source)),
+            ("source_seq", json!(number)),
+        ] {
+            let (mut name, mut value) = (name.to_owned(), value);
+            while let Some(own) = fields.insert(name.clone(), value.clone()) {
+                if own.is_null() || (name == "capture" && own == value) {
+                    break;
+                }
+                (name, value) = (format!("stated_{name}"), own);
+            }
+        }
+        *record = serde_json::Value::Object(fields).to_string();
+        Ok(())
     }
 
     /// Runs the checks that need neither the cluster nor encryption.
@@ -191,14 +214,18 @@ impl PendingRecord {
 
     /// Returns the record that stands in the ledger for this one if the ledger rejects it.
     ///
-    /// There are four versions, to be tried in order, because the contents, the size or the subject
-    /// may be the reason for the rejection. Each holds less than the one before.
+    /// There are four versions, to be tried in order, because the contents, the size, the persons or the
+    /// subject may be the reason for the rejection. Each holds less than the one before.
     pub(crate) fn stand_in(&self, version: usize) -> Option<NewRecord> {
-        let original = json!({ "subject": self.subject, "kind": self.kind, "record": self.record });
-        let original = original.to_string();
-        let digest = TaggedDigest::sha3(sha3_256(original.as_bytes())).to_string();
+        let (original, digest) = (self.original(), self.digest().to_string());
         let fallback = Subject::Decision(digest.trim_start_matches("sha3-256:").to_owned());
         let mut fields = self.identifying_fields();
+        // Every record that has contents names all persons, so that each can erase them.
+        if let Some(serde_json::Value::Array(persons)) = fields.get_mut(persons::FIELD)
+            && version >= 2
+        {
+            persons.truncate(1);
+        }
         fields.insert("original".to_owned(), digest.as_str().into());
         fields.insert("source_id".to_owned(), digest.into());
         let fields = serde_json::Value::Object(fields).to_string();
@@ -220,6 +247,15 @@ impl PendingRecord {
         (version < 4).then_some(record)
     }
 
+    /// Returns the digest by which a stand-in refers to this record. The SDK keys it.
+    pub(crate) fn digest(&self) -> TaggedDigest {
+        TaggedDigest::sha3(sha3_256(self.original().as_bytes()))
+    }
+
+    fn original(&self) -> String {
+        json!({ "subject": self.subject, "kind": self.kind, "record": self.record }).to_string()
+    }
+
     /// Returns a record with some of this one's contents, which the ledger did not take.
     pub(crate) fn remainder(&self, contents: &[NewContent]) -> Self {
         let mut fields = self.identifying_fields();
@@ -238,12 +274,17 @@ impl PendingRecord {
     }
 
     /// Returns the fields by which erasures find a record, its call's IDs, and its place in the
-    /// gateway's numbering. Values that the ledger might reject are left out.
+    /// numbering of a gateway or a spool. Values that the ledger might reject are left out.
     fn identifying_fields(&self) -> Map<String, serde_json::Value> {
-        let mut all: Map<_, _> = serde_json::from_str(&self.record).unwrap_or_default();
+        let schema = candor_records::schema_of(&self.kind);
+        let mut all = typed::parse(&self.kind, &schema, &self.record)
+            .or_else(|_| serde_json::from_str(&self.record))
+            .unwrap_or_default();
         candor_records::apply_aliases(&self.kind, &mut all);
+        typed::normalise(&self.kind, &schema, &mut all);
         all.retain(|name, value| match (name.as_str(), &*value) {
-            ("person", value) => value.is_string() || value.is_number(),
+            ("person", value) => persons::of(value).is_some(),
+            ("capture", value) => value == "sdk",
             ("source_seq", value) => value.as_u64().is_some_and(|number| number < 1 << 53),
             (name, serde_json::Value::String(text)) => {
                 (name == "source" || ID_FIELDS.contains(&name)) && name_problem(text).is_none()

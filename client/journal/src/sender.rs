@@ -11,10 +11,12 @@ use candor_client::{
     NewRecord, WaitFor, WaitingRecord,
 };
 use candor_ledger::canonical::Value;
-use candor_ledger::entry::ENTRY_LEN_MAX;
+use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::{ENTRY_LEN_MAX, Subject};
 use candor_ledger::time::Micros;
 
 use crate::dead_letter::DeadLetter;
+use crate::derived::Derived;
 use crate::record::{DEAD_LETTER_KIND, Origin, PendingBatch, PendingRecord};
 
 /// A round ends once it has this many records.
@@ -73,6 +75,8 @@ struct Item<'a> {
     reason: Option<String>,
     /// The result of [`ErasureGuard::erased_roles`].
     erased: Option<Vec<String>>,
+    /// The subjects of the form being sent, if its decision ID is derived.
+    derived: Option<Derived>,
 }
 
 impl Sender {
@@ -211,14 +215,20 @@ impl Sender {
             is_in_sync && matches!(item.batch.origin, Origin::Call | Origin::Program)
         };
         let uncertain = outgoing.iter().filter(|(item, _)| !is_new(item));
-        let uncertain: Vec<_> = uncertain.map(|(_, record)| record.clone()).collect();
+        let uncertain = uncertain.flat_map(|(item, record)| item.under_each_subject(record));
+        let uncertain: Vec<_> = uncertain.collect();
         if uncertain.is_empty() {
             return Ok(outgoing);
         }
         let duplicates = self.duplicates.find_duplicates(&uncertain).await?;
         let mut duplicates = duplicates.into_iter();
         outgoing.retain(|(item, _)| {
-            let is_duplicate = !is_new(item) && duplicates.next() == Some(true);
+            let forms = if is_new(item) {
+                0
+            } else {
+                1 + item.earlier().len()
+            };
+            let is_duplicate = duplicates.by_ref().take(forms).filter(|it| *it).count() > 0;
             // The process may have died between adding the stand-in and storing the dead letter.
             if is_duplicate && !is_in_sync {
                 round.dead_letters.extend(item.dead_letter());
@@ -241,11 +251,35 @@ impl<'a> Item<'a> {
             omits_person: false,
             reason: None,
             erased: None,
+            derived: None,
         })
     }
 
     /// Returns the form of the record that is to be sent next.
     fn build(&mut self, client: &Client) -> NewRecord {
+        let mut record = self.build_as_stored(client);
+        self.derived = Derived::of(&record.subject, self.pending, client);
+        if let Some(derived) = &self.derived {
+            record.subject = derived.subject.clone();
+        }
+        record
+    }
+
+    fn earlier(&self) -> &[Subject] {
+        self.derived.as_ref().map_or(&[], |it| &it.earlier)
+    }
+
+    /// Returns the forms of a record that the ledger may have already.
+    fn under_each_subject(&self, record: &NewRecord) -> Vec<NewRecord> {
+        let under = |subject: &Subject| NewRecord {
+            subject: subject.clone(),
+            ..record.clone()
+        };
+        let subjects = std::iter::once(&record.subject).chain(self.earlier());
+        subjects.map(under).collect()
+    }
+
+    fn build_as_stored(&mut self, client: &Client) -> NewRecord {
         if self.stand_in.is_none() {
             match self.build_original(client) {
                 Ok(record) => return record,
@@ -343,8 +377,7 @@ impl<'a> Item<'a> {
             (Some(reason), Some(_)) => self.unchanged(reason.clone()),
             (Some(reason), None) => {
                 let remainder = self.pending.remainder(&self.left_out);
-                let letter = DeadLetter::new(&remainder, reason.clone(), self.since);
-                (self.batch.number, letter)
+                self.letter(&remainder, reason.clone())
             }
             // The gateway itself makes such a record of a line that it cannot convert.
             (None, _)
@@ -363,7 +396,20 @@ impl<'a> Item<'a> {
     }
 
     fn unchanged(&self, reason: String) -> (u64, DeadLetter) {
-        let letter = DeadLetter::new(self.pending, reason, self.since);
+        self.letter(self.pending, reason)
+    }
+
+    fn letter(&self, record: &PendingRecord, reason: String) -> (u64, DeadLetter) {
+        let mut letter = DeadLetter::new(record, reason, self.since);
+        // The operator and erasures know a derived ID only as the ledger has it.
+        if let Some(Derived {
+            subject: Subject::Decision(id),
+            ..
+        }) = &self.derived
+            && TaggedDigest::parse(letter.subject.trim_start_matches("decision:")).is_ok()
+        {
+            letter.subject.clone_from(id);
+        }
         (self.batch.number, letter)
     }
 }

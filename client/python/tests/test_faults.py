@@ -41,6 +41,13 @@ class Buffered(ClusterTest):
         with candor.BufferedClient(self.spool) as buffer:
             buffer.flush(TIMEOUT_S)
 
+    def numbers(self) -> list[list[int]]:
+        """Returns the numbers of this test's records, for each source."""
+        sources: dict[str, list[int]] = {}
+        for fields in map(fields_of, self.find(model=self.name)):
+            sources.setdefault(fields["source"], []).append(fields["source_seq"])
+        return [sorted(numbers) for numbers in sources.values()]
+
     def test_each_decision_is_recorded_once_despite_a_kill_and_an_outage(self) -> None:
         proxy = self.proxy()
         service = (Path(__file__).with_name("service.py"), self.spool, self.name)
@@ -67,7 +74,8 @@ class Buffered(ClusterTest):
         self.drain()
         recorded = [found.subject for found in self.find(model=self.name)]
         self.assertCountEqual(recorded, [f"decision:{line.split()[0]}" for line in returned])
-        self.assertEqual(list(self.spool.iterdir()), [])
+        self.assertEqual(self.numbers(), [list(range(1, 321))])
+        self.assertEqual([path.name[:7] for path in self.spool.iterdir()], ["source-"])
 
     def test_a_dead_parent_is_taken_over_while_its_forked_child_lives(self) -> None:
         proxy = self.proxy()
@@ -101,6 +109,8 @@ class Buffered(ClusterTest):
             buffer.flush(TIMEOUT_S)
         recorded = [found.subject for found in self.find(model=self.name)]
         self.assertCountEqual(recorded, [f"decision:{self.name}-{number}" for number in range(10)])
+        for numbers in self.numbers():
+            self.assertEqual(numbers, list(range(1, len(numbers) + 1)))
 
     def test_a_full_spool_refuses_records_and_keeps_those_it_accepted(self) -> None:
         proxy = self.proxy()

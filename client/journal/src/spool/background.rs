@@ -11,6 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use super::directory::{Directory, mark_as_sending, remove_segment};
+use super::numbering::Source;
 use super::queue::{Queue, Segment};
 use crate::file::{compact, preserve_damaged};
 use crate::sender::Sender;
@@ -22,6 +23,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// The state that callers and both threads share.
 pub(super) struct Shared {
     pub(super) directory: Directory,
+    /// Held for an entire append, and taken before `progress`.
+    pub(super) source: Mutex<Source>,
     /// Never held across a flush to the disk or a call to the cluster.
     pub(super) progress: Mutex<Progress>,
     /// Notified when a segment is closed or finished, and when the spool is closed.
@@ -111,6 +114,16 @@ impl Shared {
         result
     }
 
+    /// Flushes the count of the numbers that were used so far.
+    fn sync_source(&self) -> io::Result<()> {
+        let flush = locked(&self.source).start_flush()?;
+        if let Some((file, next)) = flush {
+            file.sync_data()?;
+            locked(&self.source).mark_flushed(next);
+        }
+        Ok(())
+    }
+
     pub(super) fn run_maintenance(&self) {
         let mut has_durable_name = false;
         loop {
@@ -119,7 +132,9 @@ impl Shared {
                 result = self.directory.sync_parents();
                 has_durable_name = result.is_ok();
             }
-            if let Err(error) = result.and(self.sync()).and(self.adopt()) {
+            // The count comes second, so that it shows the loss of what missed the flush.
+            let result = result.and(self.sync()).and(self.sync_source());
+            if let Err(error) = result.and(self.adopt()) {
                 let root = self.directory.root.display();
                 self.warn(format!(
                     "failed to flush or scan the spool `{root}`: {error}"
@@ -190,6 +205,8 @@ impl Shared {
             file.set_len(segment.len)?;
             segment.has_debris = false;
         }
+        // Otherwise a power failure could give the numbers of sent records to later ones.
+        self.sync_source()?;
         let is_in_sync = mark_as_sending(&mut segment.path)?;
         sender.clear_cache();
         let attempt = crate::segment::send(&segment.path, sender, is_in_sync, |_, letter| {

@@ -1,6 +1,7 @@
 //! The layout of a spool's directory, which several processes share.
 //!
 //! ```text
+//! source-<destination>-<name>   one for each series of numbers; see `numbering`
 //! spool-<destination>-<id>/     one for each running spool, which holds an `flock` on it
 //!     <id>-<number>.jsonl       a segment of which nothing was ever sent
 //!     <id>-<number>.sending     a segment whose records may already be in the ledger
@@ -18,10 +19,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use candor_storage::file::{self, create_private_directory, sync_directory, sync_parent};
 
+use super::numbering::{self, Source};
 use crate::file::FILE_MODE;
 use crate::locked;
 
 const PREFIX: &str = "spool-";
+const SOURCE_PREFIX: &str = "source-";
 const UNSENT: &str = "jsonl";
 const SENDING: &str = "sending";
 
@@ -86,6 +89,12 @@ impl Directory {
         Ok((path, file))
     }
 
+    /// Takes a series of numbers that no running spool uses.
+    pub(super) fn claim_source(&self) -> io::Result<Source> {
+        let stem = self.root.join(self.source_prefix());
+        Source::claim(&self.sources()?, &stem, &name_of(&self.path))
+    }
+
     /// Takes over the segments that have no owner, and passes each path and size to `adopted`.
     pub(super) fn adopt(&self, mut adopted: impl FnMut(PathBuf, u64)) -> io::Result<()> {
         for sibling in self.siblings()? {
@@ -95,7 +104,9 @@ impl Directory {
             let Some(lock) = try_lock(&sibling)? else {
                 continue;
             };
-            let moved = self.move_segments(&sibling, &mut adopted);
+            let moved = self
+                .settle_source(&sibling)
+                .and_then(|()| self.move_segments(&sibling, &mut adopted));
             // Closing would not release a lock that a child inherited in the meantime.
             lock.unlock()?;
             moved?;
@@ -145,6 +156,27 @@ impl Directory {
         if let Ok(mut lock) = self.lock.try_lock() {
             lock.take();
         }
+    }
+
+    /// Must precede the takeover of a subdirectory, after which its segments are sent and gone.
+    fn settle_source(&self, dead: &Path) -> io::Result<()> {
+        let (name, mut segments) = (name_of(dead), list(dead)?);
+        // The others were taken over, and belong to sources that were settled then.
+        let id = name.trim_start_matches(&self.prefix);
+        segments.retain(|path| has_prefix(path, id));
+        numbering::settle(&self.sources()?, &name, &segments)
+    }
+
+    /// Lists the files of this user's sources for the same destination.
+    fn sources(&self) -> io::Result<Vec<PathBuf>> {
+        let (prefix, mut paths) = (self.source_prefix(), list(&self.root)?);
+        let is_own = |metadata: fs::Metadata| metadata.is_file() && metadata.uid() == self.user;
+        paths.retain(|path| has_prefix(path, &prefix) && path.symlink_metadata().is_ok_and(is_own));
+        Ok(paths)
+    }
+
+    fn source_prefix(&self) -> String {
+        self.prefix.replacen(PREFIX, SOURCE_PREFIX, 1)
     }
 
     fn move_segments(&self, from: &Path, adopted: &mut impl FnMut(PathBuf, u64)) -> io::Result<()> {
@@ -217,6 +249,11 @@ fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
     paths.sort();
     Ok(paths)
+}
+
+fn name_of(path: &Path) -> String {
+    let name = path.file_name().unwrap_or_default();
+    name.to_string_lossy().into_owned()
 }
 
 fn has_prefix(path: &Path, prefix: &str) -> bool {

@@ -5,6 +5,7 @@
 
 mod background;
 mod directory;
+mod numbering;
 mod queue;
 
 use std::io;
@@ -22,7 +23,9 @@ use tokio::sync::Notify;
 
 use self::background::{Progress, Shared};
 use self::directory::Directory;
-use crate::file::Event;
+use self::numbering::Source;
+use self::queue::{Queue, Segment};
+use crate::file::{Event, FIRST_INGEST_NUMBER};
 use crate::locked;
 use crate::record::SpoolRecord;
 use crate::sender::Sender;
@@ -32,11 +35,14 @@ use crate::sender::Sender;
 /// An accepted record survives the death of the process: any spool on the same directory takes it
 /// over. A power failure loses the records since the last flush to the disk, which starts every
 /// half second.
+///
+/// Records are numbered in `source_seq`, for each `source`. One that is lost, or that the spool has
+/// no room for, leaves a gap.
 pub struct Spool {
     client: Client,
     max_bytes: u64,
-    /// Numbers only have to be distinct within a segment, and ascending for each caller.
-    next_number: AtomicU64,
+    /// Tells apart the lines of the records that get no number from the source.
+    next_unnumbered: AtomicU64,
     shared: Arc<Shared>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -116,41 +122,63 @@ impl Spool {
         candor_records::compile_schemas();
         let destination = sha3_256(format!("{}\n{}", client.origin(), client.tenant()).as_bytes());
         let directory = Directory::create(path, &hex::encode(destination.split_at(8).0));
-        let directory = directory.map_err(|error| SpoolError::Io {
+        let io_error = |error| SpoolError::Io {
             path: path.to_owned(),
             error,
-        })?;
+        };
+        let (directory, mut progress) = (directory.map_err(io_error)?, Progress::default());
+        let source = match directory.other_destination().map_err(io_error) {
+            Ok(None) => take_over(&directory, &mut progress.queue).map_err(io_error),
+            Ok(Some(path)) => Err(SpoolError::OtherDestination { path }),
+            Err(error) => Err(error),
+        };
+        let source = source.inspect_err(|_| directory.release())?;
         let spool = Self {
             client,
             max_bytes,
-            next_number: AtomicU64::new(1),
+            next_unnumbered: AtomicU64::new(FIRST_INGEST_NUMBER),
             shared: Arc::new(Shared {
                 directory,
-                progress: Mutex::default(),
+                source: Mutex::new(source),
+                progress: Mutex::new(progress),
                 changed: Condvar::new(),
                 stop: Notify::new(),
                 takeover: Mutex::default(),
             }),
             threads: Mutex::default(),
         };
-        let other = spool.shared.directory.other_destination();
-        if let Some(path) = other.map_err(|error| spool.io_error(error))? {
-            return Err(SpoolError::OtherDestination { path });
-        }
         spool
             .start(runtime)
             .map_err(|error| spool.io_error(error))?;
         Ok(spool)
     }
 
-    /// Validates the records and writes all of them, or none.
+    /// Validates the records and writes all of them, or none. Valid records use up their numbers
+    /// even if there is no room for them.
     pub fn append(&self, records: Vec<SpoolRecord>) -> Result<(), SpoolError> {
-        let (count, mut lines) = (records.len(), Vec::new());
-        for record in records {
+        for record in &records {
             record.validate(&self.client)?;
-            let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        }
+        let (count, mut lines, mut used) = (records.len(), Vec::new(), 0);
+        let mut source = locked(&self.shared.source);
+        for mut record in records {
+            let mut number = source.next() + used;
+            if record.deduplicate {
+                number = self.next_unnumbered.fetch_add(1, Ordering::Relaxed);
+            } else {
+                record.number(&source.name, number)?;
+                used += 1;
+            }
             Event::Spooled(number, record).encode(&mut lines);
         }
+        let written = self.write(&lines, count);
+        if used > 0 && !matches!(written, Err(SpoolError::Closed)) {
+            source.advance(used);
+        }
+        written
+    }
+
+    fn write(&self, lines: &[u8], count: usize) -> Result<(), SpoolError> {
         let needed = u64::try_from(lines.len()).unwrap_or(u64::MAX);
         let mut progress = locked(&self.shared.progress);
         if progress.is_closed {
@@ -172,7 +200,7 @@ impl Spool {
             });
         }
         let end = progress.queue.end();
-        let written = progress.queue.append(&self.shared.directory, &lines, count);
+        let written = progress.queue.append(&self.shared.directory, lines, count);
         if progress.queue.end() > end {
             self.shared.changed.notify_all();
         }
@@ -226,8 +254,9 @@ impl Spool {
         }
         let _takeover = locked(&self.shared.takeover);
         let synced = self.shared.sync();
+        let released = locked(&self.shared.source).release();
         self.shared.directory.release();
-        synced.map_err(|error| self.io_error(error))
+        synced.and(released).map_err(|error| self.io_error(error))
     }
 
     /// Lets other processes take over after this spool's process dies, even if a child outlives it.
@@ -235,6 +264,10 @@ impl Spool {
     /// Call it in the child after a fork. The child must not otherwise use or drop this spool.
     pub fn close_inherited_lock(&self) {
         self.shared.directory.close_inherited_lock();
+        // If the parent held the mutex, its source stays out of use for as long as this child lives.
+        if let Ok(mut source) = self.shared.source.try_lock() {
+            source.close_inherited_lock();
+        }
     }
 
     fn start(&self, runtime: Handle) -> io::Result<()> {
@@ -253,6 +286,19 @@ impl Spool {
         let path = self.shared.directory.root.clone();
         SpoolError::Io { path, error }
     }
+}
+
+/// Takes over what dead processes left, which frees their sources, and then takes a source.
+fn take_over(directory: &Directory, queue: &mut Queue) -> io::Result<Source> {
+    // The background thread meets the same error, and reports it.
+    let _ = directory.adopt(|path, len| {
+        queue.push(Segment {
+            path,
+            len,
+            has_debris: false,
+        });
+    });
+    directory.claim_source()
 }
 
 impl Drop for Spool {

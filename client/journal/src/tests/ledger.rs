@@ -140,6 +140,21 @@ impl Ledger {
             .collect()
     }
 
+    /// Returns the fields of a decision's records, oldest first.
+    pub(super) async fn fields(&self, decision: &str) -> Vec<serde_json::Value> {
+        let search = Search {
+            decision: Some(decision.to_owned()),
+            ..Search::default()
+        };
+        let found = self.barrier().await.find_records(&search).await.unwrap();
+        let bodies = found.entries.iter().rev().map(|item| &item.entry.body);
+        let fields = |body: &Body| match body {
+            Body::RecordAdd(add) => Some(candor_records::json::from_canonical(&add.record).into()),
+            _ => None,
+        };
+        bodies.filter_map(fields).collect()
+    }
+
     pub(super) async fn erase(&self, decision: &str, roles: &[&str]) {
         let roles: Vec<_> = roles.iter().map(ToString::to_string).collect();
         let (client, subject) = (self.client(), Subject::Decision(decision.to_owned()));

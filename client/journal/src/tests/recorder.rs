@@ -2,7 +2,8 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use candor_client::Client;
+use candor_client::{Client, TenantKey};
+use candor_ledger::digest::{TaggedDigest, sha3_256};
 use serde_json::json;
 use tokio::task::JoinHandle;
 
@@ -288,5 +289,31 @@ async fn calls_are_recorded_while_the_disk_is_full_and_large_contents_follow() {
         ["inference", "unfit answer request"]
     );
     assert_eq!(journal.dead_letter_count(), 0);
+    ledger.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_derived_decision_id_is_keyed_and_a_line_from_before_the_key_is_still_a_duplicate() {
+    let (mut ledger, disk) = (Ledger::new().await, Disk::new());
+    let [old, new] = ["old", "new"].map(|line| TaggedDigest::sha3(sha3_256(line.as_bytes())));
+    let line = |digest: TaggedDigest| PendingRecord {
+        subject: hex::encode(digest.bytes),
+        kind: "log".to_owned(),
+        record: json!({ "capture": "shipped", "source_id": digest.to_string() }).to_string(),
+        contents: Vec::new(),
+    };
+    let key = TenantKey::generate("acme", &mut |bytes| bytes.fill(7)).unwrap();
+    let [old_keyed, new_keyed] = [old, new].map(|digest| key.pseudonym("person", digest));
+    let keyed = ledger.builder().tenant_key(key).build().unwrap();
+    for (client, lines) in [(ledger.client(), vec![old]), (keyed, vec![old, new, new])] {
+        let (mut gateway, lines) = (Gateway::open(&disk), lines.into_iter().map(line));
+        gateway.journal.ingest(lines.collect()).await.unwrap();
+        gateway.record(client);
+        gateway.drain().await;
+        gateway.kill().await;
+    }
+    for (id, count) in [(old, 1), (old_keyed, 0), (new, 0), (new_keyed, 1)] {
+        assert_eq!(ledger.records(&hex::encode(id.bytes)).await.len(), count);
+    }
     ledger.stop().await;
 }

@@ -38,6 +38,8 @@ class BufferedClient:
     record survives an outage of the cluster and the death of this process. A power failure can lose
     the records of about the last half second.
 
+    Records are numbered in `source_seq`, for each `source`, so that a lost one leaves a gap.
+
     It is thread-safe, can be pickled, and keeps working after a fork.
     """
 
@@ -99,11 +101,10 @@ class BufferedClient:
 
         Raises:
             FieldError: A record is invalid.
-            SpoolFull: The records would exceed `max_bytes`.
+            SpoolFull: The records would exceed `max_bytes`. They leave a gap in the numbering.
             SpoolError: The write failed, or the client is closed.
         """
         self._check_open()
-        # After a crash, only a unique ID tells two equal records from one that was sent twice.
         converted = [to_record(record, deduplicate, unique=True) for record in records]
         _warn(self._buffer.append(converted, deduplicate))
 

@@ -1,0 +1,41 @@
+//! Decision IDs that are derived from a record itself, for want of an ID of its own.
+//!
+//! On disk such an ID is the hex digits of the record's `source_id`, a plain digest of a log line
+//! or the like. Anybody could test guesses against it, so the ledger gets it keyed.
+
+use candor_client::Client;
+use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::Subject;
+
+use crate::record::PendingRecord;
+
+/// The subjects that stand for one derived ID.
+pub(crate) struct Derived {
+    /// The subject to write.
+    pub(crate) subject: Subject,
+    /// Those under which earlier keys, or none, may have recorded it.
+    pub(crate) earlier: Vec<Subject>,
+}
+
+impl Derived {
+    /// Returns `None` unless `subject` is derived from `pending`, or from its stand-in.
+    pub(crate) fn of(subject: &Subject, pending: &PendingRecord, client: &Client) -> Option<Self> {
+        let Subject::Decision(id) = subject else {
+            return None;
+        };
+        let digest = TaggedDigest::parse(id).ok()?;
+        let source_id = serde_json::from_str::<serde_json::Value>(&pending.record).ok();
+        let source_id = source_id
+            .as_ref()
+            .and_then(|it| it.get("source_id")?.as_str());
+        if source_id != Some(&digest.to_string()) && digest != pending.digest() {
+            return None;
+        }
+        let digests = client.under_each_key(digest).into_iter();
+        let mut subjects = digests.map(|digest| Subject::Decision(hex::encode(digest.bytes)));
+        Some(Self {
+            subject: subjects.next()?,
+            earlier: subjects.collect(),
+        })
+    }
+}

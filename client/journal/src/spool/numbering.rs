@@ -1,0 +1,195 @@
+//! The numbers of a spool's records, in which a lost record leaves a gap.
+//!
+//! A *source* is one series of numbers, with a file `source-<destination>-<name>` in the spool's
+//! root. A running spool holds an `flock` on one source. It takes a free one if there is one, so a
+//! series continues after a restart, and no two processes draw from the same.
+//!
+//! A record is written before the file counts it. The file therefore names its owner, whose
+//! segments [`settle`] reads if it died in between. So no number is used twice, and none is skipped
+//! for a record that was never accepted. The file is flushed before any record is sent.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use candor_storage::file::try_lock;
+
+use crate::file::{Event, FILE_MODE, FIRST_INGEST_NUMBER, Lines, Outline, decode};
+
+/// A file never changes its length, so that a full disk cannot refuse a write to it.
+const FILE_LEN: usize = 200;
+
+/// The owner in the file of a source whose count is exact.
+const NOBODY: &str = "-";
+
+/// The source that a running spool numbers its records from.
+pub(super) struct Source {
+    /// The value of the field `source`.
+    pub(super) name: String,
+    state: State,
+    /// `None` once the source is released.
+    file: Option<Arc<File>>,
+    /// The numbers below this one are counted on the disk.
+    flushed: u64,
+}
+
+/// The contents of a source's file.
+struct State {
+    next: u64,
+    /// The name of the subdirectory of the spool that uses it, or [`NOBODY`].
+    owner: String,
+}
+
+impl Source {
+    /// Takes the first free source among `files`, or creates one whose path begins with `stem`.
+    pub(super) fn claim(files: &[PathBuf], stem: &Path, owner: &str) -> io::Result<Self> {
+        for path in files {
+            let Some(file) = try_lock(open(path)?)? else {
+                continue;
+            };
+            // The segments of an owner that still has its subdirectory may hold further numbers.
+            let is_free = |state: &State| {
+                state.owner == NOBODY || !path.with_file_name(&state.owner).exists()
+            };
+            match State::read(&file)?.filter(is_free) {
+                Some(state) => return Self::own(path, file, state.next, owner),
+                None => file.unlock()?,
+            }
+        }
+        let mut path = stem.as_os_str().to_owned();
+        // Forked processes draw the same random numbers, but their subdirectories differ.
+        let name = candor_ledger::digest::sha3_256(owner.as_bytes());
+        path.push(hex::encode(name.split_at(8).0));
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).mode(FILE_MODE);
+        let file = options.create_new(true).open(&path)?;
+        // Another spool holds the lock only to find that the file is empty.
+        file.lock()?;
+        Self::own(Path::new(&path), file, 1, owner)
+    }
+
+    /// Returns the number of the next record.
+    pub(super) fn next(&self) -> u64 {
+        self.state.next
+    }
+
+    /// Uses up numbers, whether or not their records were stored.
+    pub(super) fn advance(&mut self, count: u64) {
+        self.state.next += count;
+        // The flush that precedes sending writes it again, and reports the error.
+        let _ = self.file.as_ref().map(|file| self.state.write(file));
+    }
+
+    /// Returns the file and the next number, unless the count is on the disk. The caller flushes
+    /// the file without keeping others from drawing numbers, and then calls [`Self::mark_flushed`].
+    pub(super) fn start_flush(&self) -> io::Result<Option<(Arc<File>, u64)>> {
+        let Some(file) = self.file.as_ref().filter(|_| self.flushed < self.next()) else {
+            return Ok(None);
+        };
+        self.state.write(file)?;
+        Ok(Some((Arc::clone(file), self.next())))
+    }
+
+    pub(super) fn mark_flushed(&mut self, next: u64) {
+        self.flushed = self.flushed.max(next);
+    }
+
+    /// Frees the source for the next spool.
+    pub(super) fn release(&mut self) -> io::Result<()> {
+        let Some(file) = self.file.take() else {
+            return Ok(());
+        };
+        NOBODY.clone_into(&mut self.state.owner);
+        let written = self.state.write(&file).and_then(|()| file.sync_data());
+        // Closing would not release a lock that a child has inherited.
+        written.and(file.unlock())
+    }
+
+    /// Closes a forked child's copy of the lock, which leaves the parent's in place.
+    pub(super) fn close_inherited_lock(&mut self) {
+        self.file = None;
+    }
+
+    fn own(path: &Path, file: File, next: u64, owner: &str) -> io::Result<Self> {
+        let owner = owner.to_owned();
+        let state = State { next, owner };
+        state.write(&file)?;
+        // Segments may survive a power failure, and must then be known to have these numbers.
+        file.sync_data()?;
+        let name = path.to_string_lossy();
+        Ok(Self {
+            name: format!("sdk-{}", name.rsplit('-').next().unwrap_or_default()),
+            state,
+            file: Some(Arc::new(file)),
+            flushed: next,
+        })
+    }
+}
+
+/// Frees the source of a dead spool, after counting the numbers in its `segments`, oldest first.
+/// The caller holds the lock of the spool's subdirectory `owner`, which keeps others away.
+pub(super) fn settle(files: &[PathBuf], owner: &str, segments: &[PathBuf]) -> io::Result<()> {
+    for path in files {
+        let file = open(path)?;
+        if let Some(state) = State::read(&file)?.filter(|state| state.owner == owner) {
+            let next = state.next.max(last_number(segments)? + 1);
+            let owner = NOBODY.to_owned();
+            State { next, owner }.write(&file)?;
+            file.sync_data()?;
+        }
+    }
+    Ok(())
+}
+
+fn last_number(segments: &[PathBuf]) -> io::Result<u64> {
+    for path in segments.iter().rev() {
+        let (mut lines, mut last) = (Lines::open(path)?, 0);
+        while let Some(line) = lines.read()? {
+            if let Some((_, Event::Spooled(number @ ..FIRST_INGEST_NUMBER, _))) =
+                decode::<Outline>(line)
+            {
+                last = number.max(last);
+            }
+        }
+        if last > 0 {
+            return Ok(last);
+        }
+    }
+    Ok(0)
+}
+
+fn open(path: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).write(true).open(path)
+}
+
+impl State {
+    /// Returns `None` for a file that is new, damaged or a copy. Its series is not continued.
+    fn read(file: &File) -> io::Result<Option<Self>> {
+        let mut bytes = [0; FILE_LEN];
+        match file.read_exact_at(&mut bytes, 0) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+            read => read?,
+        }
+        let text = String::from_utf8_lossy(&bytes);
+        let mut words = text.split_whitespace().skip(1);
+        let state = words.next().zip(words.next()).and_then(|(next, owner)| {
+            let (next, owner) = (next.parse().ok()?, owner.to_owned());
+            Some(Self { next, owner })
+        });
+        let inode = file.metadata()?.ino();
+        Ok(state.filter(|state| state.to_text(inode) == text))
+    }
+
+    fn write(&self, file: &File) -> io::Result<()> {
+        file.write_all_at(self.to_text(file.metadata()?.ino()).as_bytes(), 0)
+    }
+
+    /// The checksum covers the inode, so that a restored or copied spool repeats no numbers.
+    fn to_text(&self, inode: u64) -> String {
+        let text = format!("{} {}", self.next, self.owner);
+        let checksum = crc32c::crc32c(format!("{inode} {text}").as_bytes());
+        format!("{:<1$}\n", format!("{checksum:08x} {text}"), FILE_LEN - 1)
+    }
+}
