@@ -161,9 +161,13 @@ fn reply(result: Result<Ingested, ApiError>) -> Response {
 /// Parses JSON objects given as a single object, an array or JSON Lines.
 fn objects(body: &[u8]) -> Result<Vec<Map<String, Value>>, String> {
     let text = candor_ledger::text::read(body).map_err(|error| error.to_string())?;
+    objects_in(&text)
+}
+
+fn objects_in(text: &str) -> Result<Vec<Map<String, Value>>, String> {
     let mut objects = Vec::new();
     // A float would round long ids.
-    let text = candor_records::json::quote_long_numbers(&text);
+    let text = candor_records::json::quote_long_numbers(text);
     for value in serde_json::Deserializer::from_str(&text).into_iter::<Value>() {
         let items = match value.map_err(|error| format!("invalid JSON: {error}"))? {
             Value::Array(items) => items,
@@ -189,7 +193,8 @@ fn digest(text: &str) -> String {
     TaggedDigest::sha3(sha3_256(text.as_bytes())).to_string()
 }
 
-/// Derives a decision ID from a digest, for a record that has no ID of its own.
+/// Derives a decision ID from a record's `source_id`, for a record that has no ID of its own. The
+/// journal recognises such an ID, and keys it on the way to the ledger.
 fn subject_of(digest: &str) -> String {
     digest.trim_start_matches("sha3-256:").to_owned()
 }

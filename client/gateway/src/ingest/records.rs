@@ -1,10 +1,16 @@
 //! Converts the JSON objects that log shippers such as Fluent Bit send.
 
+use std::borrow::Cow;
+
+use candor_records::json::quote_respelled_numbers;
 use candor_records::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy};
-use candor_records::{Mapper, Mapping, apply_aliases, is_subject_column, is_time_column};
+use candor_records::{
+    Columns, Mapper, Mapping, apply_aliases, is_subject_column, is_time_column, persons, schema_of,
+    typed,
+};
 use serde_json::{Map, Value, json};
 
-use super::{Ingested, content, digest, objects, subject_of, text_of};
+use super::{Ingested, content, digest, objects_in, subject_of};
 use crate::journal::PendingRecord;
 
 /// The field in which Fluent Bit puts the time at which it read a line.
@@ -14,14 +20,28 @@ const READ_TIME_FIELD: &str = "date";
 const RAW_LINE_FIELD: &str = "log";
 
 pub(crate) fn parse(body: &[u8]) -> Result<Ingested, String> {
-    let lines = objects(body)?;
+    let text = candor_ledger::text::read(body).map_err(|error| error.to_string())?;
+    let lines = objects_in(&text)?.into_iter();
+    // A float would turn the version `3.10` into `3.1`.
+    let mut as_typed = match quote_respelled_numbers(&text) {
+        Cow::Borrowed(_) => Vec::new().into_iter(),
+        Cow::Owned(quoted) => objects_in(&quoted)?.into_iter(),
+    };
     Ok(Ingested {
-        records: lines.into_iter().map(record).collect(),
+        records: lines.map(|line| record(line, as_typed.next())).collect(),
         rejected: Vec::new(),
     })
 }
 
-fn record(line: Map<String, Value>) -> PendingRecord {
+fn record(line: Map<String, Value>, as_typed: Option<Map<String, Value>>) -> PendingRecord {
+    let mut as_typed = as_typed.unwrap_or_default();
+    if let Some(raw) = line.get(RAW_LINE_FIELD).and_then(Value::as_str) {
+        as_typed.insert(
+            RAW_LINE_FIELD.to_owned(),
+            quote_respelled_numbers(raw).into(),
+        );
+    }
+    let as_typed: Columns = unwrap_raw_line(as_typed).into_iter().collect();
     let mut line = unwrap_raw_line(line);
     // Drop the read time if the line has its own, so that a line that is read twice is still a
     // duplicate.
@@ -41,21 +61,25 @@ fn record(line: Map<String, Value>) -> PendingRecord {
         line.insert("decision".to_owned(), subject.into());
     }
     let kind = if is_record { "decision" } else { "log" };
-    map(line, kind, &id).unwrap_or_else(|error| dead_letter(&text, &id, &error))
+    map(line, Some(&as_typed), kind, &id).unwrap_or_else(|error| dead_letter(&text, &id, &error))
 }
 
 /// Stores a line unchanged, because its sender cannot correct it. The record has the line's
 /// decision and person if they are readable, so that erasing either finds it.
 fn dead_letter(text: &str, id: &str, error: &str) -> PendingRecord {
     let line: Map<String, Value> = serde_json::from_str(text).unwrap_or_default();
-    let mut aliased = line.clone();
+    let schema = schema_of("decision");
+    let mut aliased = typed::parse("decision", &schema, text).unwrap_or_default();
     apply_aliases("decision", &mut aliased);
+    typed::normalise("decision", &schema, &mut aliased);
+    let person = aliased.remove(persons::FIELD);
+    let person = person.filter(|person| persons::of(person).is_some());
     let mut fields = json!({ "capture": "shipped", "problem": error, "source_id": id });
-    if let (Some(fields), Some(person)) = (fields.as_object_mut(), text_of(aliased.get("person"))) {
-        fields.insert("person".to_owned(), person.into());
+    if let (Some(fields), Some(person)) = (fields.as_object_mut(), person) {
+        fields.insert("person".to_owned(), person);
     }
     let ids = line.into_iter().filter(|(name, _)| is_subject_column(name));
-    let subject = map(ids.collect(), "log", id).map(|record| record.subject);
+    let subject = map(ids.collect(), None, "log", id).map(|record| record.subject);
     PendingRecord {
         record: fields.to_string(),
         subject: subject.unwrap_or_else(|_| subject_of(id)),
@@ -65,19 +89,27 @@ fn dead_letter(text: &str, id: &str, error: &str) -> PendingRecord {
 }
 
 /// Maps a line as an import would, so that fields outside the schema are erasable.
-fn map(line: Map<String, Value>, kind: &str, id: &str) -> Result<PendingRecord, String> {
+fn map(
+    line: Map<String, Value>,
+    as_typed: Option<&Columns>,
+    kind: &str,
+    id: &str,
+) -> Result<PendingRecord, String> {
     let mut mapping = Mapping::default();
     mapping.kind = Some(kind.to_owned());
     // The mapper expects numbers in the form that the ledger stores.
     let Value::Object(line) = candor_records::json::parse(&Value::Object(line).to_string())? else {
         return Err("not a JSON object".to_owned());
     };
-    let row = Mapper::map_one(&mapping, line.into_iter().collect())?;
+    let (mut mapper, columns) = (Mapper::new(&mapping)?, line.into_iter().collect());
+    mapper.observe(&columns);
+    let row = mapper.map_as_typed(columns, as_typed)?;
     let mut record = row
         .records
         .into_iter()
         .next()
         .ok_or("the line has no record")?;
+    record.normalise();
     PrivacyPolicy::default().apply(&record.kind, &mut record.fields);
     let (mut fields, erasable) = (record.fields.permanent, record.fields.erasable);
     fields.insert("capture".to_owned(), "shipped".into());
@@ -129,6 +161,16 @@ mod tests {
             ("decision:loan-17", "decision")
         );
         assert!(first[0].record.contains("2026-03-31T14:05:00.000000Z"));
+    }
+
+    #[test]
+    fn a_line_keeps_its_version_as_typed_and_all_its_persons() {
+        let line = r#"{"id": 1, "model": "m ", "version": 3.10, "user_id": 7, "persons": ["Ann"]}"#;
+        for line in [line.to_owned(), json!({ "log": line }).to_string()] {
+            let fields: Value = serde_json::from_str(&records(&line)[0].record).unwrap();
+            let found = ["model", "model_version", "person"].map(|name| fields[name].clone());
+            assert_eq!(found, [json!("m"), json!("3.10"), json!(["7", "Ann"])]);
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use candor_ledger::canonical::INT_MAX;
 use candor_ledger::digest::sha3_256;
-use candor_records::privacy::encode_name;
+use candor_records::names;
 use serde_json::Value;
 
 /// The maximum length of a `name` in the record schemas.
@@ -94,11 +94,11 @@ pub(super) fn to_text(value: &Value) -> String {
 
 /// Fits `text` to a `name` of the record schemas, or returns `None` if it is empty.
 ///
-/// Other characters than printable ASCII are percent-encoded. A name that is too long is cut and
-/// ends in a digest, so that different names stay different.
+/// It is spelled as [`names::name`] does. A name that is too long is cut and ends in a digest,
+/// so that different names stay different.
 pub(crate) fn record_name(text: &str) -> Option<String> {
     let head = text.get(..text.floor_char_boundary(2 * MAX_NAME_LEN))?;
-    let mut name = encode_name(head);
+    let mut name = names::name(head);
     if name.len() > MAX_NAME_LEN {
         let digest = hex::encode(sha3_256(text.as_bytes()));
         let suffix = format!("~{digest:.16}");

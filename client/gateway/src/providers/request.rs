@@ -4,11 +4,12 @@ use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 use candor_client::FieldsWithParameters;
 use candor_ledger::fingerprint::FieldError;
+use candor_records::names;
 use serde_json::Value;
 
 use super::api::Api;
 use super::endpoint::{Endpoint, Operation};
-use super::fields::{Fields as _, record_name};
+use super::fields::{Fields as _, record_name, to_text};
 use super::multipart;
 use super::provider::{RequestFacts, ResponseFormat};
 use super::repeatable::NOT_UNDERSTOOD;
@@ -72,7 +73,18 @@ impl ParsedRequest {
         let model = provider
             .model_in_path(&endpoint)
             .or_else(|| body.text("model"));
-        let user = body.text("user").or_else(|| body.text("safety_identifier"));
+        let metadata = body.at("metadata");
+        let users = [
+            body.at("user"),
+            body.at("safety_identifier"),
+            metadata.at("user_id"),
+        ];
+        let users = users
+            .into_iter()
+            .filter(|it| it.is_string() || it.is_number());
+        let user = users
+            .map(to_text)
+            .find(|it| !names::normalise(it).is_empty());
         let control = CacheControl::parse(headers);
         let is_repeatable = operation == Operation::Embeddings || facts.is_deterministic;
         let bypass_reason = match facts.bypass_reason {
@@ -89,9 +101,7 @@ impl ParsedRequest {
         Self {
             api,
             model: model.and_then(record_name),
-            user: user
-                .or_else(|| body.at("metadata").text("user_id"))
-                .map(str::to_owned),
+            user,
             references: facts.conversation.references,
             bypass_reason,
             max_age: control.max_age,

@@ -21,6 +21,7 @@ use crate::gateway::Gateway;
 use crate::price::TokenUsage;
 use crate::providers::{Api, CONTENT_FILTER, Ending, ParsedRequest, ParsedResponse};
 use crate::proxy::capture::CapturedBody;
+use crate::proxy::headers::persons_of;
 use crate::route::Route;
 use crate::semantic::Attempt;
 use crate::trace::{CallerKey, TraceContext};
@@ -59,8 +60,8 @@ pub(super) struct Call {
     pub(super) parsed: ParsedRequest,
     pub(super) actor: Option<String>,
     pub(super) caller: CallerKey,
-    /// The pseudonym of the person concerned.
-    pub(super) person: Option<String>,
+    /// The deferred pseudonyms of the persons concerned.
+    pub(super) persons: Vec<String>,
     pub(super) trace: TraceContext,
     pub(super) started: Instant,
     /// The record fields that are known before the provider responds.
@@ -168,6 +169,7 @@ impl Call {
         }
         let credentials = credentials(headers, &request.uri);
         let caller = caller_key(actor.as_deref(), &credentials);
+        let persons = persons_of(headers, parsed.user.as_deref()).into_iter();
         let mut call = Self {
             number: 0,
             trace: gateway
@@ -181,7 +183,9 @@ impl Call {
             initial_fields: Map::new(),
             cache_slot: None,
             attempt: None,
-            person: None,
+            persons: persons
+                .map(|it| gateway.client.deferred_pseudonym(&it))
+                .collect(),
             occurred: now(),
             semantic_role,
             added_usage_option: false,
@@ -197,11 +201,6 @@ impl Call {
             _permit: permit,
         };
         call.initial_fields = call.request_fields(gateway, &credentials);
-        call.person = call
-            .initial_fields
-            .get("person")
-            .and_then(Value::as_str)
-            .map(str::to_owned);
         call
     }
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use axum::http::HeaderMap;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::Metadata;
-use percent_encoding::percent_decode_str;
+use candor_records::persons;
+use candor_records::privacy::{USER_FIELD, encode_name};
 use serde_json::{Map, Value, json};
 
 use crate::gateway::Gateway;
@@ -13,10 +13,14 @@ use crate::json::non_null_fields;
 use crate::price::{PriceRule, TokenUsage};
 use crate::providers::record_name;
 use crate::proxy::call::{Call, Outcome};
+use crate::proxy::headers::header_text;
 
 /// The most tool names in one record, and the longest, so that it stays within the ledger's limit.
 const TOOLS_MAX: usize = 32;
 const TOOL_NAME_LEN_MAX: usize = 80;
+
+/// The maximum length of a `name` in the record schemas.
+const NAME_LEN_MAX: usize = 200;
 
 impl Call {
     /// Builds the fields that are known before the provider responds.
@@ -28,12 +32,11 @@ impl Call {
         let header = |name| header_text(&self.request.headers, name);
         let (route, api) = (&self.route.settings, self.parsed.api);
         // Computed here, so that the journal holds neither names nor keys.
-        let pseudonym = |name: &str| gateway.client.pseudonym(name);
-        let user = self.parsed.user.as_deref().map(pseudonym);
-        let person = header("x-candor-person").as_deref().map(pseudonym);
+        let user = self.parsed.user.as_deref();
+        let user = user.map(|name| gateway.client.deferred_pseudonym(name));
         let credential = (!credentials.is_empty()).then(|| {
             let digest = TaggedDigest::sha3(sha3_256(&credentials.join(&b'\n')));
-            pseudonym(&digest.to_string())
+            gateway.client.pseudonym(&digest.to_string())
         });
         let mut fields = non_null_fields(json!({
             "capture": "gateway",
@@ -42,11 +45,11 @@ impl Call {
             "gateway_caller": self.actor,
             "occurred": self.occurred.to_string(),
             "operation": match api.name() {
-                "other" => record_name(&self.path).unwrap_or_else(|| "/".to_owned()),
+                "other" => path_name(&self.path),
                 name => name.to_owned(),
             },
             "parent_span_id": self.trace.parent_span_id,
-            "person": person.as_ref().or(user.as_ref()),
+            "person": persons::to_value(self.persons.clone()),
             "provider": self.route.host().and_then(record_name),
             "purpose": header("x-candor-purpose"),
             "request_id": header("x-request-id").or_else(|| header("x-client-request-id")),
@@ -63,7 +66,7 @@ impl Call {
                 "model_checksum": route.model_checksum,
                 "model_version": route.model_version,
                 "semantic_role": self.semantic_role,
-                "user_pseudonym": user,
+                USER_FIELD: user,
             })
         } else {
             json!({ "method": record_name(self.request.method.as_str()) })
@@ -168,20 +171,11 @@ fn tokens_json(tokens: TokenUsage) -> Map<String, Value> {
     }))
 }
 
-/// Decodes a header that may hold any text. HTTP clients send UTF-8 or Latin-1, and those that can
-/// send only ASCII use the form `UTF-8''J%C3%B6rg` of RFC 8187.
-pub(super) fn header_text(headers: &HeaderMap, name: &str) -> Option<String> {
-    let bytes = headers.get(name)?.as_bytes();
-    let text = match std::str::from_utf8(bytes) {
-        Ok(text) => match text.split_once("''") {
-            Some((charset, encoded)) if charset.eq_ignore_ascii_case("utf-8") => {
-                percent_decode_str(encoded).decode_utf8_lossy().into_owned()
-            }
-            _ => text.to_owned(),
-        },
-        Err(_) => bytes.iter().copied().map(char::from).collect(),
-    };
-    Some(text).filter(|text| !text.is_empty())
+/// Cuts a path to the length of a name. It may hold personal data, so no digest stands for the rest.
+fn path_name(path: &str) -> String {
+    let mut name = encode_name(if path.is_empty() { "/" } else { path });
+    name.truncate(NAME_LEN_MAX);
+    name
 }
 
 fn millis(time: Duration) -> u64 {

@@ -155,7 +155,7 @@ impl Call {
         gateway.metrics.semantic_pending.inc();
         let origin = Origin {
             decision: self.trace.decision.clone(),
-            person: self.person.clone(),
+            persons: self.persons.clone(),
             trace_id: self.trace.trace_id.clone(),
             span_id: self.trace.span_id.clone(),
             occurred: self.occurred,

@@ -32,10 +32,10 @@ async fn try_look_up(
 ) -> Result<(CacheLookup, Option<Attempt>), Error> {
     let (settings, max_age) = (&call.route.settings, call.parsed.max_age);
     let fields = fields(call)?;
-    let person = call.person.as_deref();
     let prompt = match &call.route.matcher {
         Some(matcher) => {
-            matcher.prompt(&gateway.client, (&call.parsed, &call.body), &fields, person)?
+            let request = (&call.parsed, &*call.body);
+            matcher.prompt(&gateway.client, request, &fields, &call.persons)?
         }
         None => None,
     };

@@ -7,6 +7,7 @@ mod contents;
 mod fields;
 mod finish;
 pub(crate) mod handler;
+mod headers;
 mod lookup;
 mod respond;
 mod stream;

@@ -9,7 +9,7 @@ use crate::api_error::{ApiError, ErrorCode};
 use crate::credentials::{is_candor_token, parameter_credential, parameters};
 use crate::providers::CREDENTIAL_HEADERS;
 use crate::proxy::call::Call;
-use crate::proxy::fields::header_text;
+use crate::proxy::headers::header_text;
 
 /// Headers that are not forwarded: hop-by-hop headers, and those that the gateway handles itself.
 const UNFORWARDED_HEADERS: [&str; 12] = [

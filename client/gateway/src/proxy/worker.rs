@@ -16,6 +16,7 @@ use crate::providers::{Api, Ending, ParsedResponse};
 use crate::proxy::call::{Admission, Call, SemanticRole};
 use crate::proxy::capture::MAX_CAPTURE_BYTES;
 use crate::proxy::handler::serve;
+use crate::proxy::headers::set_persons;
 use crate::route::Route;
 use crate::semantic::{Chat, Lesson, Origin};
 
@@ -108,7 +109,7 @@ impl Caller<'_> {
             decision,
             trace_id,
             span_id,
-            person,
+            persons,
             ..
         } = self.origin;
         let headers = &mut request.headers;
@@ -121,10 +122,10 @@ impl Caller<'_> {
             ("cache-control", "no-store"),
             ("traceparent", &traceparent),
             ("x-candor-decision", decision),
-            ("x-candor-person", person.as_deref().unwrap_or_default()),
         ] {
             headers.insert(name, HeaderValue::try_from(value).ok()?);
         }
+        set_persons(headers, persons);
         let api = Api::detect(&request.method, &path, &request.headers);
         let admission = Admission {
             route,

@@ -172,7 +172,7 @@ impl<C: Chat> Lesson<'_, C> {
         );
         let origin = Origin {
             decision: matcher.decision(),
-            person: None,
+            persons: Vec::new(),
             ..self.origin.clone()
         };
         origin.record(

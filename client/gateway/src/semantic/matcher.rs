@@ -79,7 +79,7 @@ impl Matcher {
         client: &Client,
         (request, body): (&ParsedRequest, &[u8]),
         fields: &FieldsWithParameters,
-        person: Option<&str>,
+        persons: &[String],
     ) -> Result<Option<Prompt>, Error> {
         let settings = &self.settings;
         let is_conversation = !["embeddings", "completions"].contains(&request.api.name());
@@ -99,9 +99,11 @@ impl Matcher {
         let rest = request.cache_fields(&rest, &key.model_version, &key.hardware_class)?;
         scope.fields.prompt_hash = rest.fields.prompt_hash;
         if !settings.across_persons {
+            let mut persons: Vec<_> = persons.iter().map(|it| client.pseudonym(it)).collect();
+            persons.sort();
             scope.parameters = scope
                 .parameters
-                .with_digest_of("candor_person", person.unwrap_or_default().as_bytes());
+                .with_digest_of("candor_person", persons.join(" ").as_bytes());
         }
         let scope = client.fingerprint(&scope)?;
         Ok(Some(Prompt {

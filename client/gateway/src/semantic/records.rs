@@ -5,9 +5,10 @@ use base64::engine::general_purpose::STANDARD;
 use candor_client::{NewRecord, WaitingRecord};
 use candor_ledger::canonical::Object;
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::entry::{Entry, Subject, tenant};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::time::Micros;
+use candor_records::persons;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -29,8 +30,8 @@ pub(super) const BLOCK: &str = "semantic_block";
 #[derive(Clone, Debug)]
 pub(crate) struct Origin {
     pub(crate) decision: String,
-    /// The pseudonym of the person concerned.
-    pub(crate) person: Option<String>,
+    /// The deferred pseudonyms of the persons concerned.
+    pub(crate) persons: Vec<String>,
     pub(crate) trace_id: String,
     pub(crate) span_id: String,
     pub(crate) occurred: Micros,
@@ -58,7 +59,7 @@ impl Origin {
             "capture": "gateway",
             "occurred": self.occurred.to_string(),
             "parent_span_id": self.span_id,
-            "person": self.person,
+            "person": persons::to_value(self.persons.clone()),
             "source": self.source,
             "trace_id": self.trace_id,
             "workflow": route,
@@ -73,21 +74,19 @@ impl Origin {
 
     pub(super) fn owner(&self) -> Option<WaitingRecord> {
         let subject = candor_records::parse_subject(&self.decision).ok()?;
-        Some(owner(subject, self.person.as_deref(), self.occurred))
+        Some(owner(subject, self.persons.clone(), self.occurred))
     }
 }
 
-fn owner(subject: Subject, person: Option<&str>, occurred: Micros) -> WaitingRecord {
-    let mut record = NewRecord {
+fn owner(subject: Subject, persons: Vec<String>, occurred: Micros) -> WaitingRecord {
+    let fields = non_null_fields(json!({ "person": persons::to_value(persons) }));
+    let record = NewRecord {
         subject,
         kind: PROMPT.to_owned(),
         schema: String::new(),
-        record: Object::new(),
+        record: candor_records::json::to_canonical(&fields),
         contents: Vec::new(),
     };
-    if let Some(person) = person {
-        record.record.insert("person".to_owned(), person.into());
-    }
     WaitingRecord::new(&record, occurred)
 }
 
@@ -131,7 +130,7 @@ impl Row {
             answer: stored.answer,
             occurred,
             expires: time(fields, "expires")?,
-            owner: owner(entry.subject.clone(), text(fields, "person"), occurred),
+            owner: owner(entry.subject.clone(), tenant::persons(entry), occurred),
         })
     }
 }
