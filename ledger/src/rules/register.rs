@@ -12,7 +12,9 @@ use candor_verify::entry::{Body, RecordAdd, Subject, reserved};
 
 use super::allowed::RULES_V4;
 use super::operation::RequestError;
-pub use super::state::register::{change_in, changes, read};
+pub use super::state::register::{
+    change_in, changes, is_keyed, is_under_a_usable_key, read, requires_keys,
+};
 use super::state::{StateView, ViewError};
 
 /// Maximum number of keys in a register, including retired ones.
@@ -30,22 +32,6 @@ pub(super) struct Breach {
     field: &'static str,
     problem: String,
     remedy: &'static str,
-}
-
-/// Returns whether every person must be under a usable key: the tenant is strict and has a key.
-pub fn requires_keys(register: &Register) -> bool {
-    register.is_strict() && !register.keys().is_empty()
-}
-
-/// Returns whether a text is a pseudonym or digest under a tenant key.
-pub fn is_keyed(text: &str) -> bool {
-    TaggedDigest::parse_tagged(text).is_some_and(|it| it.algorithm == DigestAlgorithm::HmacSha3_256)
-}
-
-/// Returns whether a media type is that of a value encrypted with a usable key.
-pub fn is_under_a_usable_key(register: &Register, media_type: &str) -> bool {
-    let id = media_type.strip_prefix(tenant::ENCRYPTED_MEDIA_TYPE);
-    id.is_some_and(|id| register.is_usable(id))
 }
 
 /// Returns the breach of an entry with this subject and body, if it has one.
@@ -169,7 +155,7 @@ fn check_record(register: &Register, record: &Object) -> Result<(), Breach> {
 }
 
 /// Checks the person of a `cache.write`, which names its key in its media type.
-pub(super) fn check_cached_person(
+fn check_cached_person(
     register: &Register,
     person: TaggedDigest,
     media_type: &str,

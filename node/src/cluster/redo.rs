@@ -72,7 +72,7 @@ impl Redo {
             if rules_for(&operation) > rules() {
                 cluster.upgrade_rules(ACTOR).await?;
             }
-            match submit(cluster, &entry.tenant, operation.clone()).await {
+            match repeat(cluster, &entry.tenant, &operation).await {
                 Ok(true) => {}
                 Ok(false) => {
                     refused += 1;
@@ -111,6 +111,26 @@ impl Redo {
             .with("not_applicable", Some(Value::number(refused)));
         let recorded = submit(cluster, events::TENANT, event.into_operation());
         recorded.await.map(drop)
+    }
+}
+
+/// Like [`submit`], but never loses a legal hold to the tenant's register. The sources may lack the
+/// registration of the hold's key, and a rerun may find the key retired.
+async fn repeat<E: Env>(
+    cluster: &Cluster<E>,
+    tenant: &str,
+    operation: &Operation,
+) -> Result<bool, ApiError> {
+    let applies = submit(cluster, tenant, operation.clone()).await?;
+    match operation {
+        Operation::AddRecord(add) if !applies && add.kind == HOLD_KIND => {
+            let mut hold = add.clone();
+            for field in [tenant::KEY_FIELD, tenant::PERSONS_FIELD, "person"] {
+                hold.record.remove(field);
+            }
+            submit(cluster, tenant, Operation::AddRecord(hold)).await
+        }
+        _ => Ok(applies),
     }
 }
 

@@ -4,7 +4,8 @@
 //! without its entries, and a ledger without one has the same state as under earlier rules.
 
 use candor_verify::canonical::{Value, parse_canonical};
-use candor_verify::entry::tenant::{Change, Register};
+use candor_verify::digest::{DigestAlgorithm, TaggedDigest};
+use candor_verify::entry::tenant::{Change, ENCRYPTED_MEDIA_TYPE, Register};
 use candor_verify::ids::Seq;
 
 use super::keys::REGISTER_NAME;
@@ -67,4 +68,20 @@ pub fn read<V: StateView + ?Sized>(view: &V, tenant: &str) -> Result<Register, V
         register.apply(&change);
     }
     Ok(register)
+}
+
+/// Returns whether every person must be under a usable key: the tenant is strict and has a key.
+pub fn requires_keys(register: &Register) -> bool {
+    register.is_strict() && !register.keys().is_empty()
+}
+
+/// Returns whether a text is a pseudonym or digest under a tenant key.
+pub fn is_keyed(text: &str) -> bool {
+    TaggedDigest::parse_tagged(text).is_some_and(|it| it.algorithm == DigestAlgorithm::HmacSha3_256)
+}
+
+/// Returns whether a media type is that of a value encrypted with a usable key.
+pub fn is_under_a_usable_key(register: &Register, media_type: &str) -> bool {
+    let id = media_type.strip_prefix(ENCRYPTED_MEDIA_TYPE);
+    id.is_some_and(|id| register.is_usable(id))
 }

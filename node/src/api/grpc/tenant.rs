@@ -82,7 +82,7 @@ impl<E: Env> Api<E> {
 
 /// Returns whether a change creates the register with the ledger's defaults, or adds its first key.
 fn is_first_use(register: &Register, change: &Change, is_new_ledger: bool) -> bool {
-    let setting = (!register.exists()).then_some(is_new_ledger);
+    let setting = (register.changes() == 0).then_some(is_new_ledger);
     register.keys().is_empty()
         && change.retire.is_none()
         && [change.strict, change.fold_case] == [setting; 2]

@@ -48,7 +48,7 @@ impl<E: Env> Api<E> {
             return Ok(());
         }
         let register = self.ledger.state.read().register(&request.tenant)?;
-        let is_strict = if register.exists() {
+        let is_strict = if register.changes() > 0 {
             register.is_strict()
         } else {
             self.cluster.genesis_rules() >= RULES_V4

@@ -5,8 +5,7 @@
 use super::CompactState;
 use super::lookup::{continued, is_first, may_follow};
 use crate::fast::RecordLine;
-use crate::rules::allowed::RULES_V4;
-use crate::rules::register::{is_keyed, requires_keys};
+use crate::rules::state::register::{is_keyed, requires_keys};
 use crate::rules::state::{HOLD_KIND, Lifecycle, LogState, Response};
 use candor_verify::entry::{Op, reserved, tenant};
 
@@ -26,7 +25,7 @@ impl CompactState {
             && body.longest_content <= log.params.value_len_max
             && self.requests.is_new(&log.params, envelope)
             && record.kind() != HOLD_KIND
-            && (log.rules < RULES_V4 || self.register_allows_record(record));
+            && self.register_allows_record(record);
         let lifecycle = Lifecycle {
             n: envelope.n,
             last: envelope.seq,
@@ -49,11 +48,11 @@ impl CompactState {
         {
             return false;
         }
+        let Some(register) = self.registers.get(&record.envelope.caller.tenant) else {
+            return !record.record().contains(tenant::KEY_FIELD);
+        };
         let [key, others, person] =
             record.fields([tenant::KEY_FIELD, tenant::PERSONS_FIELD, "person"]);
-        let Some(register) = self.registers.get(&record.envelope.caller.tenant) else {
-            return key.is_none();
-        };
         let is_covered = |person| key.is_some() && unquoted(person).is_some_and(is_keyed);
         key.is_none_or(|key| unquoted(key).is_some_and(|id| register.is_usable(id)))
             && (!requires_keys(register) || (others.is_none() && person.is_none_or(is_covered)))

@@ -7,8 +7,9 @@ use super::lookup::{continued, is_first, may_follow};
 use super::packed::pack_first;
 use crate::codec::Writer;
 use crate::fast::{Envelope, ExactWrite, SubjectKey};
-use crate::rules::register::check_cached_person;
+use crate::rules::state::register::{is_under_a_usable_key, requires_keys};
 use crate::rules::state::{LogState, Response};
+use candor_verify::digest::DigestAlgorithm;
 use candor_verify::entry::{Op, Params, Subject};
 
 impl CompactState {
@@ -60,7 +61,9 @@ impl CompactState {
         let register = self.registers.get(&write.envelope.caller.tenant);
         let person = write.unique.metadata.person;
         register.zip(person).is_none_or(|(register, person)| {
-            check_cached_person(register, person, &write.settings.media_type).is_ok()
+            !requires_keys(register)
+                || (person.algorithm == DigestAlgorithm::HmacSha3_256
+                    && is_under_a_usable_key(register, &write.settings.media_type))
         })
     }
 
