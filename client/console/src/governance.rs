@@ -93,7 +93,7 @@ pub(crate) fn approvers(folder: &Path) -> anyhow::Result<Vec<String>> {
 /// Reads the events of all models.
 pub(crate) async fn approvals(tables: &Tables) -> anyhow::Result<Approvals> {
     let mut approvals = Approvals::default();
-    if tables.entries.start != 0 {
+    if tables.is_pruned() {
         approvals.set_partial();
     }
     let add = |entry: Entry| approvals.add(&entry);

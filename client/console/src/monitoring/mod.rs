@@ -61,7 +61,7 @@ impl Selection {
     async fn filter(&self, tables: &Tables) -> anyhow::Result<Filter<'_>> {
         let time = |name, text: &str| anyhow::Ok(Micros::parse(&time_bound(name, text.trim())?)?);
         let mut pruned_until = None;
-        if tables.entries.start != 0 {
+        if tables.is_pruned() {
             let sql = "SELECT CAST(MIN(time) AS BIGINT) AS first FROM ledger";
             let first = number(&tables.query(sql, Vec::new(), None).await?, "first")?;
             pruned_until = Some(first.map_or(Micros::MAX, |time| Micros(time.unsigned_abs())));

@@ -81,7 +81,7 @@ impl Law {
         let mut table = Table::default();
         table.title.clone_from(&self.name);
         table.remark = format!("{}. Mapping version {}.", self.source, self.version);
-        if tables.entries.start != 0 {
+        if tables.is_pruned() {
             table.remark += " The counts lack the entries that were pruned from the replica.";
         }
         table.columns = ["Section", "Requirement", "Evidence"]
@@ -107,7 +107,7 @@ impl Duty {
         let lacking = number("lacking")?;
         let answer = match (found > 0, stated > 0) {
             (false, false) => Some(self.none.as_deref().unwrap_or("Not evidenced.")),
-            _ if lacking > 0 || tables.entries.start != 0 => Some("Not evidenced for all."),
+            _ if lacking > 0 || tables.is_pruned() => Some("Not evidenced for all."),
             (false, true) => Some("As stated afterwards."),
             (true, true) => Some("In part as stated afterwards."),
             (true, false) => None,

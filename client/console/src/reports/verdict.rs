@@ -48,8 +48,9 @@ impl CaseVerdict {
     }
 }
 
-/// Summarizes the judgements of many cases. It is "yes" only if it is for every case.
-pub(crate) fn governed(tally: &Tally) -> Verdict {
+/// Summarizes the judgements of many cases. It is "yes" only if it is for every case, and none
+/// can have been pruned.
+pub(crate) fn governed(tally: &Tally, is_pruned: bool) -> Verdict {
     let counts = Rating::ALL.map(|answer| (answer, tally.count(None, answer)));
     let Some((answer, _)) = counts.into_iter().rfind(|(_, count)| *count > 0) else {
         let mut verdict = Verdict::new("Governed?", None, "Not evidenced.");
@@ -62,6 +63,12 @@ pub(crate) fn governed(tally: &Tally) -> Verdict {
     let mut parts = vec![format!("Cases with a decision or model call: {cases}.")];
     let present = counts.iter().rev().filter(|(_, count)| *count > 0);
     parts.extend(present.map(|(answer, count)| format!("{answer}: {count}.")));
+    if is_pruned {
+        parts.push("Cases that were pruned from the replica are not judged.".to_owned());
+    }
+    if is_pruned && answer == Rating::Yes {
+        verdict = Verdict::new("Governed?", None, "Only for the cases in the replica.");
+    }
     verdict.add_reason(parts.join(" "), None);
     verdict
 }

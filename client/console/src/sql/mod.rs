@@ -170,6 +170,11 @@ impl Engine {
 }
 
 impl Tables {
+    /// Returns whether the replica lacks the ledger's first entries.
+    pub(crate) fn is_pruned(&self) -> bool {
+        self.entries.start != 0
+    }
+
     /// Runs a read-only query, returning at most `max_rows` rows.
     pub(crate) async fn query(
         &self,

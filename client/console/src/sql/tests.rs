@@ -32,6 +32,7 @@ fn add_cases(ledger: &Ledger) {
     ledger.add_all(&credit, &decisions);
     let others = json!([
         {"id": "changed", "kind": "review", "action": "override", "prediction": "yes"},
+        {"id": "waits", "kind": "review", "action": "confirm", "occurred": "2021-01-31"},
         {"id": "fine", "kind": "outcome", "action": "repaid"},
         {"id": "fine", "kind": "hold", "action": "set"},
         {"id": "fine", "kind": "hold", "action": "lift"},
@@ -99,7 +100,7 @@ const RESULTS: [(&str, &str, &str); saved::ALL.len()] = [
     ("model-changes", "event,stated_by,actor", "retired,,risk deployment_approved,board,risk"),
     ("holds", "decision", "waits"),
     ("erased", "decision,approver,reason", "early,dpo,gdpr-17"),
-    ("counts until=2021-12-31", "kind,records,recorded_late", "decision,5,5 model,1,1"),
+    ("counts until=2021-12-31", "kind,records,recorded_late", "decision,5,5 model,1,1 review,1,1"),
     ("drill until=2019-12-31", "decision,occurred,late", "early,2019-12-31T23:59:59Z,true"),
     ("semantic-savings", "route,searches,semantic_hits,checking_calls,net_saved,calls_without_a_price", "desk,4,1,3,2.5,1"),
     ("semantic-checks", "route,checks,wrong,failed_percent", "desk,2,1,50.0"),

@@ -67,7 +67,11 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
     let mut questions = Answers::of(&tally);
     questions.retain(|row| !row.worst_first().is_empty());
     render(&Page {
-        verdicts: vec![unaltered, complete, governed(&tally)],
+        verdicts: vec![
+            unaltered,
+            complete,
+            governed(&tally, view.tables.is_pruned()),
+        ],
         is_new: questions.is_empty(),
         questions,
         tiles: vec![

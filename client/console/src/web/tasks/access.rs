@@ -217,7 +217,7 @@ impl Held {
         // The replica can lag behind the ledger, or be pruned.
         let is_answer = |it: Record<'_>| it.is("access") && it.text("reason_code") == Some(REASON);
         let mut records = found.entries.iter().filter_map(|it| Record::of(&it.entry));
-        held.is_partial = tables.entries.start != 0;
+        held.is_partial = tables.is_pruned();
         held.has_data |= !answers.is_empty() || found.next.is_some() || !records.all(is_answer);
         held.cached_answers = format!("{}{more}", answers.len());
         Ok(held)

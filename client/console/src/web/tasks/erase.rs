@@ -165,7 +165,7 @@ fn outcome(erasure: &Erasure, client: &Client) -> Outcome {
 
 /// Lists what no erasure removes.
 fn permanent(client: &Client) -> Vec<String> {
-    let pseudonym = if has_tenant_key(client) {
+    let pseudonym = if client.key_ring().is_some() {
         "The person's pseudonym is permanent. Only holders of the tenant key can link it to the \
          person, unless it was recorded before the tenant had a key."
     } else {
@@ -181,10 +181,6 @@ fn permanent(client: &Client) -> Vec<String> {
     ]
     .map(str::to_owned)
     .into()
-}
-
-pub(super) fn has_tenant_key(client: &Client) -> bool {
-    client.key_ring().is_some()
 }
 
 fn described(gaps: &[Gap]) -> Vec<String> {

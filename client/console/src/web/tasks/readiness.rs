@@ -1,17 +1,15 @@
 //! A checklist for an audit, made from the live state.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use askama::Template;
 use axum::extract::State;
 use candor_ledger::entry::Subject;
-use candor_ledger::entry::tenant::Register;
 use candor_ledger::time::Micros;
 use candor_records::mandate::{Answer, Finding, Mandate, Question, Rating};
 
 use super::cached::Dated;
-use super::erase::has_tenant_key;
 use super::status::{Item, Status};
 use super::{count, counted, grouped, retention, shown, time, with_age, witnesses};
 use crate::governance::{Judge, Summaries, Tally, approvers};
@@ -27,6 +25,9 @@ use crate::web::{Console, Shared, overview};
 const REVIEW_DAYS_MAX: u64 = 30;
 
 const BACKUP_DAYS_MAX: u64 = 2;
+
+/// The page must also appear while the cluster is unreachable.
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The number of cases beyond their mandate's bounds that are searched for missing reviews.
 const CASES_MAX: usize = 100;
@@ -161,8 +162,11 @@ pub(in crate::web) async fn record_items(console: Arc<Console>) -> anyhow::Resul
         )
         .next_step("An approver runs `candor mandate approve`.")
         .link("/dashboards/models", "Models"),
-        Item::new("Cases are within what was approved", findings(&tally))
-            .link("/findings", "Findings"),
+        Item::new(
+            "Cases are within what was approved",
+            findings(&tally, tables),
+        )
+        .link("/findings", "Findings"),
         Item::of(
             "No review is overdue",
             reviews(tables, &judge, &beyond, &tally).await,
@@ -189,18 +193,23 @@ fn of_verdict(verdict: &Verdict) -> Check {
     (status, parts.join(" "))
 }
 
-fn findings(tally: &Tally) -> Check {
+fn findings(tally: &Tally, tables: &Tables) -> Check {
     let [yes, stated, unevidenced, no] = Rating::ALL.map(|answer| tally.count(None, answer));
     let status = match (no, stated + unevidenced, yes) {
         (1.., _, _) => Status::Failed,
-        (0, 0, 1..) => Status::Ok,
+        (0, 0, 1..) if !tables.is_pruned() => Status::Ok,
         _ => Status::Unknown,
+    };
+    let pruned = if tables.is_pruned() {
+        " Pruned cases were not judged."
+    } else {
+        ""
     };
     let all = counted(yes + stated + unevidenced + no, "case");
     let [yes, stated, unevidenced, no] = [yes, stated, unevidenced, no].map(grouped);
     let text = format!(
         "Of {all} with a decision or model call, {no} had a violation, {unevidenced} lacked \
-         evidence, {stated} passed only as stated afterwards, and {yes} passed."
+         evidence, {stated} passed only as stated afterwards, and {yes} passed.{pruned}"
     );
     (status, text)
 }
@@ -226,10 +235,20 @@ fn pinned_policy(console: &Console) -> Item {
 }
 
 async fn tenant_key(console: &Console) -> anyhow::Result<Check> {
-    if !has_tenant_key(&console.replica.client) {
+    let client = &console.replica.client;
+    let Some(ring) = client.key_ring() else {
         let text = "The console has no tenant key. Without one, anyone who can read the ledger can \
             test likely names against pseudonyms.";
         return Ok((Status::Attention, text.to_owned()));
+    };
+    let register = tokio::time::timeout(REGISTER_TIMEOUT, client.register()).await??;
+    let register = register.unwrap_or_default();
+    if let Some(key) = register.keys().iter().find(|key| !ring.holds(key)) {
+        let text = format!(
+            "The console lacks the key {}, so it cannot search for persons.",
+            key.id
+        );
+        return Ok((Status::Failed, text));
     }
     let tables = console.view().await?.tables;
     let sql = "SELECT COUNT(*) AS records FROM entries WHERE person NOT LIKE 'hmac-%'";
@@ -238,12 +257,6 @@ async fn tenant_key(console: &Console) -> anyhow::Result<Check> {
         let text = format!("Records that name a person without the tenant key: {unkeyed}.");
         return Ok((Status::Attention, text));
     }
-    let mut entries = Vec::new();
-    let sql = "SELECT line FROM entries WHERE kind = 'candor.tenant' ORDER BY seq";
-    tables
-        .each_entry(sql, Vec::new(), |it| entries.push(it))
-        .await?;
-    let register = Register::of(&entries);
     let (status, text) = if register.is_strict() && !register.keys().is_empty() {
         (
             Status::Ok,
@@ -418,7 +431,7 @@ async fn review_doubts(tables: &Tables, tally: &Tally) -> anyhow::Result<Vec<Str
             "Only the newest {CASES_MAX} cases beyond their bounds were searched."
         ));
     }
-    if tables.entries.start != 0 {
+    if tables.is_pruned() {
         doubts.push("Pruned entries were not searched.".to_owned());
     }
     Ok(doubts)
