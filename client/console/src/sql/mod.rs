@@ -108,6 +108,8 @@ impl Engine {
             .with_default_features()
             .with_optimizer_rules(planner::rules());
         let context = SessionContext::new_with_state(state.build());
+        context.register_udf(field::function());
+        context.register_udf(persons::function());
         let schema = view_schema();
         let tail = snapshot.tail.iter().map(|batch| {
             let columns = batch.columns().iter().zip(schema.fields());
@@ -154,8 +156,6 @@ impl Engine {
         );
         context.register_table("copy", context.sql(&first).await?.into_view())?;
         context.register_table("entries", entries.into_view())?;
-        context.register_udf(field::function());
-        context.register_udf(persons::function());
         // The output of these functions is not subject to the memory limit.
         for function in ["lpad", "repeat", "rpad"] {
             context.deregister_udf(function);
