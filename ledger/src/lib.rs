@@ -30,6 +30,7 @@ pub mod tile;
 pub use candor_verify::{
     anchoring, canonical, checkpoint, decimal, digest, entry, escape, evidence, export,
     fingerprint, head, ids, note, policy, proof, receipt, succession, text, time, tree, verify,
+    witnessed_proof,
 };
 
 #[doc(hidden)]

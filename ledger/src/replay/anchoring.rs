@@ -15,10 +15,12 @@ use candor_verify::note::Note;
 use candor_verify::policy::{GENESIS_SIZE, Policy, VerifiedHead, WitnessCosignature};
 use candor_verify::time::Micros;
 use candor_verify::tree::NodeHash;
+use candor_verify::verify::algorithms::judge_retired;
 use candor_verify::verify::clock::{self, ClockCheck, Dated};
 use candor_verify::verify::known_trees::{
     drop_unwitnessed_caveat, not_cosigned, not_witnessed, read_head, rewritten,
 };
+use candor_verify::verify::notes::check_note;
 use candor_verify::verify::{Fault, Finding};
 
 use super::Replay;
@@ -46,7 +48,8 @@ pub(super) enum Authority {
     Pin,
     Auditor,
     Witnesses(Vec<WitnessCosignature>),
-    Timestamp(VerifiedTimestamp),
+    /// With the stamped note, if the policy retires an algorithm.
+    Timestamp(VerifiedTimestamp, Option<Vec<u8>>),
 }
 
 /// The outside evidence of an audit in progress.
@@ -155,7 +158,11 @@ impl Replay<'_> {
     pub fn push_timestamp(&mut self, place: &str, note: &[u8], timestamp: VerifiedTimestamp) {
         let text = Note::parse(note).map(|note| note.text).unwrap_or_default();
         match Head::parse_prefix(&text) {
-            Ok(tree) => self.know(tree, place, Authority::Timestamp(timestamp)),
+            Ok(tree) => {
+                let retired = self.policy.retired_algorithms().next();
+                let note = retired.map(|_| note.to_vec());
+                self.know(tree, place, Authority::Timestamp(timestamp, note));
+            }
             Err(error) => {
                 let (fault, code) = (Fault::NotUnderstood, "checkpoint-not-readable");
                 let finding = Finding::new(fault, code, place, error.to_string());
@@ -208,11 +215,16 @@ impl Replay<'_> {
                 self.findings.push(finding);
                 continue;
             }
+            if let Authority::Timestamp(timestamp, Some(note)) = &known.authority
+                && check_note(String::new(), note, self.policy(), &mut Vec::new()).accepted
+            {
+                self.outside.seen.add_signed_timestamp(size, timestamp.time);
+            }
             let seen = &mut self.outside.seen;
             match &known.authority {
                 Authority::Pin | Authority::Auditor => seen.add_known(size, &known.source),
                 Authority::Witnesses(cosignatures) => seen.add_head(size, cosignatures),
-                Authority::Timestamp(timestamp) => seen.add_timestamp(size, timestamp),
+                Authority::Timestamp(timestamp, _) => seen.add_timestamp(size, timestamp),
             }
             let time = self.log.as_ref().map(|log| log.time);
             self.outside.check_clock(self.policy, size, time);
@@ -260,7 +272,7 @@ impl Replay<'_> {
         let (needed, seen) = (self.outside.needed, &self.outside.seen);
         let mut report = seen.report(self.policy, needed);
         let sealed = self.sealed();
-        if self.stopped.is_none() && self.newest.is_some() {
+        if let (None, Some((_, newest))) = (self.stopped, &self.newest) {
             // Thieves can rotate keys too, so no tail may contain a rotation.
             let required = match report.witnessed.filter(|size| self.is_tail_allowed(*size)) {
                 Some(witnessed) => witnessed.max(self.trust.last_rotation),
@@ -268,6 +280,10 @@ impl Replay<'_> {
             };
             self.findings
                 .extend(not_witnessed(self.policy, seen, required));
+            match judge_retired(self.policy, seen, needed, newest) {
+                Ok(caveat) => self.caveats.extend(caveat),
+                Err(finding) => self.findings.push(*finding),
+            }
         }
         if let Some(witnessed) = report.witnessed.filter(|witnessed| *witnessed >= needed) {
             if let Some((_, newest)) = &mut self.newest {

@@ -236,6 +236,7 @@ impl Replay<'_> {
                     | "signature-repeated"
                     | "majority-not-met"
                     | "all-families-distrusted"
+                    | "algorithm-retired"
                     | "pin-contradicted"
                     | "keyset-retired"
                     | "not-witnessed"

@@ -22,6 +22,8 @@ mod published;
 mod python;
 mod reader;
 mod replay;
+mod retired_algorithms;
+mod rotation_vectors;
 mod rules;
 mod succession;
 mod vectors;

@@ -239,4 +239,5 @@ def main():
     write("note.json", json.dumps(make(), indent=1, ensure_ascii=False) + "\n")
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -36,7 +36,7 @@ mod trust;
 
 #[doc(hidden)]
 pub use audit::anchoring as outside;
-pub use audit::{anchoring, evidence, export, proof, receipt, verify};
+pub use audit::{anchoring, evidence, export, proof, receipt, verify, witnessed_proof};
 pub use format::{canonical, decimal, digest, escape, fingerprint, ids, text, time};
 pub use trust::{checkpoint, head, note, policy};
 

@@ -9,3 +9,4 @@ pub mod proof;
 pub mod receipt;
 pub(crate) mod succession;
 pub mod verify;
+pub mod witnessed_proof;

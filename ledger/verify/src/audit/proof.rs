@@ -8,7 +8,8 @@
 //! <checkpoint note, verbatim>
 //! ```
 //!
-//! The specification's optional `extra` line is rejected, because nothing signs it.
+//! The specification's optional `extra` line is rejected here, because nothing signs it. A file
+//! that stands alone has evidence on that line: see [`super::witnessed_proof`].
 //!
 //! Source: c2sp.org/tlog-proof at commit 5ba5ee83.
 
@@ -24,7 +25,7 @@ pub const PROOF_PATH_MAX: usize = 64;
 /// line and the note.
 pub const PROOF_LEN_MAX: usize = 23 + 27 + PROOF_PATH_MAX * 45 + 1 + NOTE_LEN_MAX;
 
-const FIRST_LINE: &str = "c2sp.org/tlog-proof@v1";
+pub(super) const FIRST_LINE: &str = "c2sp.org/tlog-proof@v1";
 
 /// An unverified index, inclusion path and checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]

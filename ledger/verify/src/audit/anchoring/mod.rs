@@ -15,6 +15,7 @@ use crate::format::time::Micros;
 use crate::trust::policy::TimestampAuthority;
 
 mod report;
+mod retirement;
 mod silence;
 
 pub use crate::audit::evidence::{

@@ -89,7 +89,9 @@ pub struct OutsideReport {
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
-    cosignatures: Vec<Attested>,
+    pub(super) cosignatures: Vec<Attested>,
+    /// The size and time of each time stamp over signatures that the policy accepts.
+    pub(super) signed_by: Vec<(TreeSize, Micros)>,
     timestamps: Vec<Attested>,
     known: Vec<Attested>,
     genesis_pinned: bool,
@@ -141,6 +143,11 @@ impl Observations {
     /// Returns the number of entries that enough witnesses cover. Their heads may differ in size,
     /// because all belong to this history.
     pub fn witnessed(&self, policy: &Policy) -> Option<TreeSize> {
+        self.counted(policy).covered(policy)
+    }
+
+    /// Like [`Observations::witnessed`], whatever the algorithms of the cosignatures.
+    pub(super) fn covered(&self, policy: &Policy) -> Option<TreeSize> {
         let sizes: BTreeSet<_> = self.cosignatures.iter().map(|one| one.size).collect();
         let is_met = |size: &TreeSize| policy.is_witnessed_by(&self.signers(*size, None));
         sizes.into_iter().rev().find(is_met)
@@ -148,17 +155,18 @@ impl Observations {
 
     /// Returns the witnesses that are missing for `size` entries to meet the policy.
     pub fn missing(&self, policy: &Policy, size: TreeSize) -> Vec<String> {
-        policy.missing_witnesses(&self.signers(size, None))
+        policy.missing_witnesses(&self.counted(policy).signers(size, None))
     }
 
     /// Makes the report for a verdict about the first `needed` entries.
     pub fn report(&self, policy: &Policy, needed: TreeSize) -> OutsideReport {
-        let (witnessed, best) = (self.witnessed(policy), self.best_of_each());
+        let counted = self.counted(policy);
+        let (witnessed, best) = (counted.covered(policy), counted.best_of_each());
         let stamped = self.timestamps.iter().map(|stamp| Attested {
             name: format!("time-stamp authority {}", stamp.name),
             ..stamp.clone()
         });
-        let cosigned = witnessed.and_then(|size| self.cosigned_at(policy, size.min(needed)));
+        let cosigned = witnessed.and_then(|size| counted.cosigned_at(policy, size.min(needed)));
         let bounds = stamped.chain(cosigned);
         let checkers = best.iter().filter(|one| policy.is_checker(&one.name));
         OutsideReport {
@@ -170,8 +178,8 @@ impl Observations {
             timestamps: self.timestamps.clone(),
             known: self.known.clone(),
             no_later_than: bounds.min_by_key(|one| (Reverse(one.size.min(needed)), one.time)),
-            confirmed: witnessed.and_then(|size| self.confirmed_at(policy, size.min(needed))),
-            seen: self.clone(),
+            confirmed: witnessed.and_then(|size| counted.confirmed_at(policy, size.min(needed))),
+            seen: counted.into_owned(),
             ..OutsideReport::default()
         }
     }

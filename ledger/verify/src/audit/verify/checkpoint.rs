@@ -71,15 +71,20 @@ impl<'p> CheckpointAudit<'p> {
         policy: &'p Policy,
         options: &AuditOptions,
     ) -> Self {
-        let history = History::of(note, proofs, policy, options);
+        let mut history = History::of(note, proofs, policy, options);
+        let members = Members::follow(policy, changes, history.as_ref());
+        if let Some(history) = &mut history {
+            history.accept_stamped(|note| members.check("", note, &mut Vec::new()).accepted);
+        }
         let mut origins = policy.keysets().iter().map(KeySet::origin);
         let is_pinned = origins.any(|origin| policy.genesis(origin).is_some());
         Self {
-            members: Members::follow(policy, changes, history.as_ref()),
+            members,
             history,
             since: options.since.clone(),
             uses_outside: is_pinned
                 || policy.witnessed().is_some()
+                || policy.retired_algorithms().next().is_some()
                 || !proofs.is_empty()
                 || !options.since.is_empty(),
         }

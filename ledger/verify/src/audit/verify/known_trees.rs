@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use super::algorithms::judge_retired;
 use super::notes::{CheckedNote, escape_message};
 use super::{Fault, Finding, Judgement, NoteReport, Outcome, Verdict, clock};
 use crate::audit::anchoring::{
@@ -12,6 +13,7 @@ use crate::audit::anchoring::{
     TimestampError,
 };
 use crate::format::ids::{Seq, TreeSize};
+use crate::format::time::Micros;
 use crate::tree::NodeHash;
 use crate::trust::checkpoint::{Checkpoint, NoteError};
 use crate::trust::head::Head;
@@ -25,6 +27,8 @@ pub(crate) struct History<'p> {
     /// The roots that are proved consistent with `head`.
     roots: BTreeMap<TreeSize, NodeHash>,
     observations: Observations,
+    /// Each stamped note with the size that it covers and its time, if algorithms are retired.
+    stamped: Vec<(String, TreeSize, Micros)>,
     findings: Vec<Finding>,
     caveats: Vec<String>,
 }
@@ -45,6 +49,7 @@ impl<'p> History<'p> {
             roots: BTreeMap::from([(head.size, head.root)]),
             head,
             observations: Observations::default(),
+            stamped: Vec::new(),
             findings: Vec::new(),
             caveats: Vec::new(),
         };
@@ -90,7 +95,22 @@ impl<'p> History<'p> {
 
     /// Whether another checkpoint belongs to this history, and enough witnesses cover it.
     pub(crate) fn witnesses(&self, other: &Checkpoint) -> bool {
-        self.contains(other) && self.observations.witnessed(self.policy) >= Some(other.size)
+        // A stamped note may be under the keys that this checkpoint introduces, so its signatures
+        // are checked later. The verdict uses only the stamps that pass then.
+        let mut seen = self.observations.clone();
+        for (_, size, time) in &self.stamped {
+            seen.add_signed_timestamp(*size, *time);
+        }
+        self.contains(other) && seen.witnessed(self.policy) >= Some(other.size)
+    }
+
+    /// Lets the time stamps of accepted notes show that signatures predate a retirement.
+    pub(crate) fn accept_stamped(&mut self, is_accepted: impl Fn(&[u8]) -> bool) {
+        for (note, size, time) in std::mem::take(&mut self.stamped) {
+            if is_accepted(note.as_bytes()) {
+                self.observations.add_signed_timestamp(size, time);
+            }
+        }
     }
 
     /// Compares the history with a checkpoint that the auditor saved.
@@ -124,6 +144,10 @@ impl<'p> History<'p> {
             self.compare_pins();
             let unmet = not_witnessed(self.policy, &self.observations, needed);
             self.findings.extend(unmet);
+            match judge_retired(self.policy, &self.observations, needed, &checkpoint.report) {
+                Ok(caveat) => self.caveats.extend(caveat),
+                Err(finding) => self.findings.push(*finding),
+            }
         }
         // An export has already compared the pins inside its range.
         let is_new = |new: &Finding| !findings.iter().any(|old| is_same_place(old, new));
@@ -221,6 +245,10 @@ impl<'p> History<'p> {
                     let seal = tree.size.last().zip(sealed);
                     let ahead = seal.and_then(|it| clock::ahead(it, &source, timestamp.time));
                     clock::add_new(&mut self.findings, ahead);
+                    if self.policy.retired_algorithms().next().is_some() {
+                        let note = linked.note.clone();
+                        self.stamped.push((note, covered, timestamp.time));
+                    }
                 }
             }
         }

@@ -18,6 +18,8 @@ use crate::format::canonical::QUOTED_CHARS_MAX;
 use crate::format::escape::escaped;
 use crate::trust::policy::Policy;
 
+#[doc(hidden)]
+pub mod algorithms;
 mod checkpoint;
 mod claims;
 #[doc(hidden)]

@@ -3,6 +3,7 @@
 use core::fmt;
 use std::collections::BTreeSet;
 
+use super::algorithms::date;
 use super::parse::{HEADER, HEADER_V2, NONE, PolicyError};
 use super::third_parties::Version2;
 use super::{Cosigner, Group, Policy, Role, Threshold};
@@ -21,8 +22,11 @@ const WARNING: &str = "this C2SP policy is weaker than the policy it was made fr
      signature, not ML-DSA-65 or SLH-DSA-SHA2-128f; it accepts any one of its log keys; it \
      treats the operator's own nodes as witnesses; it has no pins";
 
-const WARNING_V2: &str = "; it leaves out retired key sets, head keys, time-stamp authorities and the \
-     `witnessed` line";
+const WARNING_V2: &str = "; it leaves out retired key sets, head keys, time-stamp authorities, \
+     retired algorithms and the `witnessed` line";
+
+const WARNING_HEADS: &str = "this C2SP policy is for tlog-proofs, and trusts the head key and the witnesses \
+     alone; it has no log keys, nodes, pins or retired algorithms";
 
 impl Policy {
     /// Returns this policy with more lines, which may be those of version 2.
@@ -67,6 +71,8 @@ impl Policy {
                 format!("tsa {} {}", authority.name, base64(&authority.certificate))
             }),
         );
+        let retired = self.retired_algorithms();
+        lines.extend(retired.map(|(algorithm, from)| format!("retire {algorithm} {}", date(from))));
         lines.extend(self.pins.iter().map(|pin| {
             let root = base64(&pin.root.0);
             format!("pin {} {} {root}", pin.origin, pin.size)
@@ -108,6 +114,45 @@ impl Policy {
         C2spExport {
             text: lines.join("\n") + "\n",
             warning,
+        }
+    }
+
+    /// Renders the C2SP tlog-policy under which other verifiers accept witnessed heads: the head
+    /// keys as its logs, and the `witnessed` line as its quorum. Without that line, any one witness
+    /// is enough. Returns `None` if this policy has no head key or no witness.
+    pub fn export_c2sp_heads(&self) -> Option<C2spExport> {
+        let is_witness = |it: &&Cosigner| matches!(it.role, Role::Witness { .. });
+        let witnesses: Vec<_> = self.cosigners.iter().filter(is_witness).collect();
+        if self.head_keys().is_empty() || witnesses.is_empty() {
+            return None;
+        }
+        let warning = WARNING_HEADS.split("; ");
+        let mut lines: Vec<_> = warning.map(|part| format!("# {part}")).collect();
+        lines.extend(self.head_keys().iter().map(|key| format!("log {key}")));
+        lines.extend(witnesses.iter().map(|it| format!("witness {it}")));
+        if let Some(name) = self.witnessed() {
+            self.push_groups(name, &mut lines);
+            lines.push(format!("quorum {name}"));
+        } else {
+            let names: Vec<_> = witnesses.iter().map(|it| it.name.as_str()).collect();
+            // Longer than every name, so it is not taken.
+            let group = format!("any-of-{}", names.join("-"));
+            lines.push(format!("group {group} any {}", names.join(" ")));
+            lines.push(format!("quorum {group}"));
+        }
+        Some(C2spExport {
+            text: lines.join("\n") + "\n",
+            warning: WARNING_HEADS.to_owned(),
+        })
+    }
+
+    /// Appends the line of a group after those of the groups in it.
+    fn push_groups(&self, name: &str, lines: &mut Vec<String>) {
+        if let Some(group) = self.groups.iter().find(|group| group.name == name) {
+            for member in &group.members {
+                self.push_groups(member, lines);
+            }
+            lines.push(format!("group {group}"));
         }
     }
 

@@ -19,6 +19,7 @@
 //! checker <name> <vkey> [<url>]                  a witness that also replays the ledger
 //! witnessed <name>                               the witnesses that an audit requires
 //! tsa <name> <base64 certificate>                an RFC 3161 time-stamp authority
+//! retire <algorithm> <YYYY-MM-DD>                its signatures count only for older entries
 //! ```
 //!
 //! Items are separated by spaces or tabs; empty lines and lines that start with `#` are ignored.
@@ -37,6 +38,7 @@ use crate::trust::keyset::KeySet;
 use crate::trust::note::{Note, NoteSignature, VerifierKey, VkeyError};
 use crate::trust::signature::Algorithm;
 
+mod algorithms;
 mod export;
 mod former;
 mod members;

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use super::algorithms::{ALGORITHMS, date};
 use super::former::Former;
 use super::third_parties::{TimestampAuthority, Version2};
 use super::{Cosigner, Group, Pin, Policy, Role, Threshold};
 use crate::format::ids::{NodeId, TreeSize};
 use crate::format::text::{parse_base64, parse_base64_32, parse_decimal};
+use crate::format::time::Micros;
 use crate::tree::NodeHash;
 use crate::trust::checkpoint::{CosignerPublic, parse_cosigner_name};
 use crate::trust::keyset::{KeySet, KeySetError};
@@ -133,7 +135,7 @@ pub enum PolicyProblem {
     /// The line starts with an unknown keyword.
     #[error(
         "unknown keyword `{0}`: expected keyset, node, witness, group, quorum, pin or former; \
-         after `candor-policy v2` also head, checker, witnessed or tsa"
+         after `candor-policy v2` also head, checker, witnessed, tsa or retire"
     )]
     UnknownItem(String),
     /// A verifier key is invalid.
@@ -207,6 +209,7 @@ impl Reader {
             ["checker", rest @ ..] if self.is_v2 => self.checker(rest),
             ["witnessed", rest @ ..] if self.is_v2 => self.witnessed(rest),
             ["tsa", rest @ ..] if self.is_v2 => self.authority(rest),
+            ["retire", rest @ ..] if self.is_v2 => self.retire(rest),
             ["keyset", rest @ ..] => self.keyset(rest),
             ["node", rest @ ..] => self.node(rest),
             ["witness", rest @ ..] => self.witness(rest),
@@ -313,6 +316,22 @@ impl Reader {
         let authority = TimestampAuthority { name, certificate };
         self.v2.authorities.push(authority);
         Ok(())
+    }
+
+    fn retire(&mut self, items: &[&str]) -> Result<(), PolicyProblem> {
+        let form = || {
+            PolicyProblem::Form("retire ed25519|ml-dsa-44|ml-dsa-65|slh-dsa-sha2-128f <YYYY-MM-DD>")
+        };
+        let &[name, day] = items else {
+            return Err(form());
+        };
+        let algorithm = ALGORITHMS.into_iter().find(|it| it.name() == name);
+        let from = Micros::parse_typed(day).ok().filter(|it| date(*it) == day);
+        let (algorithm, from) = algorithm.zip(from).ok_or_else(form)?;
+        match self.v2.retired_algorithms.insert(algorithm, from) {
+            Some(_) => Err(PolicyProblem::Second("retire")),
+            None => Ok(()),
+        }
     }
 
     fn node(&mut self, items: &[&str]) -> Result<(), PolicyProblem> {

@@ -1,14 +1,16 @@
 //! The parties outside the operator that a policy trusts: witnesses, checkers and time-stamp
 //! authorities. Also the genesis pin, which tells one ledger from another with the same keys.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Pin, Policy, Role, WitnessCosignature};
 use crate::format::ids::TreeSize;
+use crate::format::time::Micros;
 use crate::tree::NodeHash;
 use crate::trust::checkpoint::{NoteError, check_line, refuse_repeated_lines};
 use crate::trust::head::Head;
 use crate::trust::note::{Note, VerifierKey};
+use crate::trust::signature::Algorithm;
 
 /// The size at which the root is the leaf hash of the genesis entry.
 pub const GENESIS_SIZE: TreeSize = TreeSize(1);
@@ -23,6 +25,8 @@ pub(super) struct Version2 {
     pub(super) authorities: Vec<TimestampAuthority>,
     /// The id and last size of each retired key set, in the order of the key sets.
     pub(super) retired: Vec<([u8; 32], TreeSize)>,
+    /// The start of the day from which each of these algorithms is retired.
+    pub(super) retired_algorithms: BTreeMap<Algorithm, Micros>,
 }
 
 /// A `witness` or `checker` line.
