@@ -20,6 +20,9 @@ use crate::transport::endpoint::{Endpoints, NodeChannel};
 use crate::transport::trust::follow;
 
 mod keys;
+mod policy;
+
+pub use policy::PolicyUpdate;
 
 /// The protobuf messages of `candor.cluster.v1`.
 pub use candor_proto::cluster_v1 as messages;
@@ -106,7 +109,8 @@ impl Operator {
 
     /// Derives the current trust policy from an already trusted one, through changes that the
     /// preceding members and keys signed. Returns `None` if no such chain exists. A policy that
-    /// requires witnesses does not follow a key rotation here, because no witness is asked.
+    /// requires witnesses does not follow a key rotation here, because no head is read:
+    /// [`Client::update_policy`] does that.
     ///
     /// # Errors
     /// See [`Operator::status`].

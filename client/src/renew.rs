@@ -1,28 +1,39 @@
-//! Proves the entries of old evidence under the latest checkpoint.
+//! Proves the entries of old files under the latest checkpoint.
+//!
+//! The old signatures are not relied on, because their keys may have been stolen. Instead the ledger
+//! must hold every entry, byte for byte.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use candor_ledger::anchoring::{HEADS_MAX, LINKS_MAX, OutsideProofs};
 use candor_ledger::digest::ChainHash;
-use candor_ledger::evidence::{Evidence, EvidenceBuilder, EvidenceEntry};
+use candor_ledger::evidence::{Evidence, EvidenceBuilder, EvidenceFile};
 use candor_ledger::fingerprint::FieldError;
+use candor_ledger::head::Head;
 use candor_ledger::ids::Seq;
+use candor_ledger::index::IndexEvidence;
 use candor_ledger::receipt::Receipt;
+use candor_ledger::tree::{NodeHash, verify_consistency};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
+use crate::anchor::AnchorOptions;
 use crate::client::Client;
 use crate::error::Error;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
 
-/// The number of receipts that are requested at a time.
+#[cfg(feature = "page")]
+mod report;
+
+/// The number of proofs that are requested at a time.
 const CONCURRENCY: usize = 16;
 
 impl Client {
     /// Returns evidence with the same entries, values and claims, proved under the latest
     /// checkpoint and so with the log keys in force. It adds no newer events.
     ///
-    /// The old signatures are not relied on, because their keys may have been stolen. Instead the
-    /// ledger must hold every entry, byte for byte.
+    /// The old signatures are not checked. Instead the ledger must hold every entry, byte for byte.
     ///
     /// # Errors
     /// [`Error::Unproven`] if the evidence is of another log, or the ledger lacks one of its
@@ -31,10 +42,8 @@ impl Client {
         same("its origin", self.origin(), &*old.origin).map_err(contradiction)?;
         let checkpoint = self.checkpoint(None).await?;
         let (note, size) = (checkpoint.note().encode(), checkpoint.size());
-        let confirmed = old.entries.iter();
-        let confirmed: Vec<_> = confirmed.map(|it| self.confirm(it, &checkpoint)).collect();
-        let confirmed = stream::iter(confirmed).buffered(CONCURRENCY);
-        let mut receipts: Vec<Receipt> = confirmed.try_collect().await?;
+        let shown = old.entries.iter().map(|it| (it.index, it.line.as_bytes()));
+        let mut receipts = self.confirm_all(shown.collect(), &checkpoint).await?;
         receipts.push(self.sealed_receipt(Seq(0), &checkpoint).await?);
         // A change of members or keys must stay under the checkpoint that its predecessors signed.
         // Evidence about the log itself needs all its entries under one checkpoint instead.
@@ -55,24 +64,177 @@ impl Client {
             .iter()
             .cloned()
             .fold(builder, EvidenceBuilder::claim);
-        Ok(builder.finish().map_err(|error| FieldError {
-            field: "evidence",
-            problem: format!("cannot be renewed: {error}"),
-        })?)
+        builder.finish().map_err(cannot_renew)
     }
 
-    /// Returns the receipt of an entry that the ledger holds exactly as the evidence shows it.
+    /// Like [`Client::renew_evidence`], with the old file's outside proofs and the newest ones.
+    /// Without `anchors`, the result has none and is of version 1.
+    ///
+    /// # Errors
+    /// See [`Client::renew_evidence`] and [`Client::anchor_evidence`].
+    pub async fn renew_evidence_file(
+        &self,
+        old: &EvidenceFile,
+        anchors: Option<&AnchorOptions>,
+    ) -> Result<EvidenceFile, Error> {
+        let evidence = self.renew_evidence(&old.evidence).await?;
+        let Some(anchors) = anchors else {
+            return Ok(evidence.into());
+        };
+        let newest = evidence.notes.first().map_or("", String::as_str);
+        let tree = Head::parse_prefix(newest).map_err(cannot_renew)?;
+        let mut file = self.anchor_evidence(evidence, anchors).await?;
+        self.carry_over(&old.outside, &tree, &mut file.outside)
+            .await?;
+        Ok(file)
+    }
+
+    /// Like [`Client::renew_evidence`], for a receipt.
+    ///
+    /// # Errors
+    /// See [`Client::renew_evidence`].
+    pub async fn renew_receipt(&self, old: &Receipt) -> Result<Receipt, Error> {
+        let origin = old.note().text.lines().next().unwrap_or_default();
+        same("its origin", self.origin(), origin).map_err(contradiction)?;
+        let checkpoint = self.checkpoint(None).await?;
+        self.confirm(old.proof.index, &old.entry, &checkpoint).await
+    }
+
+    /// Like [`Client::renew_evidence`], for index evidence. The result has the same names and
+    /// accounts for the same entries. Without `anchors`, it has no heads or time stamps.
+    ///
+    /// # Errors
+    /// See [`Client::renew_evidence`] and [`Client::anchor_evidence`].
+    pub async fn renew_index_evidence(
+        &self,
+        old: &IndexEvidence,
+        anchors: Option<&AnchorOptions>,
+    ) -> Result<IndexEvidence, Error> {
+        same("its origin", self.origin(), &*old.origin).map_err(contradiction)?;
+        let (checkpoint, mut file) = (self.checkpoint(None).await?, old.clone());
+        let shown = old.entries.iter().map(|it| (it.index, it.line.as_bytes()));
+        let receipts = self.confirm_all(shown.collect(), &checkpoint).await?;
+        for (entry, receipt) in file.entries.iter_mut().zip(receipts) {
+            entry.path = receipt.proof.path;
+        }
+        file.note = checkpoint.note().encode();
+        file.changes = self.membership_changes(&checkpoint).await?;
+        let ends = [old.entries.first(), old.entries.last()];
+        let [first, last] = ends.map(|entry| entry.map(|it| it.index).unwrap_or_default());
+        let (renewed, old) = ((&*checkpoint, &*file.changes), &old.outside);
+        file.outside = self
+            .renew_outside(renewed, first..=last, old, anchors)
+            .await?;
+        Ok(file)
+    }
+
+    /// Returns the consistency path from a tree that an old file shows to a checkpoint, which
+    /// renews all entries of that tree at once.
+    ///
+    /// # Errors
+    /// See [`Client::renew_evidence`].
+    pub async fn renew_path(&self, old: &Head, checkpoint: &Head) -> Result<Vec<NodeHash>, Error> {
+        same("its origin", &checkpoint.origin, &old.origin).map_err(contradiction)?;
+        let (known, shown) = (checkpoint.size, old.size);
+        let inconsistent = || contradiction(Unproven::Consistency { known, shown });
+        if shown > known {
+            return Err(inconsistent());
+        }
+        let path = self.consistency_path(shown, known).await?;
+        verify_consistency(shown, &old.root, known, &checkpoint.root, &path)
+            .map_err(|_| inconsistent())?;
+        Ok(path)
+    }
+
+    /// Adds an old file's outside proofs to those of its renewal, with paths to the new checkpoint.
+    /// Its heads show that the entries existed earlier than new heads can. If not all fit, the
+    /// oldest stay.
+    ///
+    /// # Errors
+    /// See [`Client::link_trees`].
+    pub async fn carry_over(
+        &self,
+        old: &OutsideProofs,
+        checkpoint: &Head,
+        new: &mut OutsideProofs,
+    ) -> Result<(), Error> {
+        let mut heads = old.heads.clone();
+        heads.retain(|old| new.heads.iter().all(|it| it.note != old.note));
+        let excess = (heads.len() + new.heads.len()).saturating_sub(HEADS_MAX);
+        for mut head in heads.into_iter().skip(excess) {
+            head.path = self.link_note(checkpoint, &head.note).await?;
+            new.heads.push(head);
+        }
+        let mut stamps = old.timestamps.clone();
+        stamps.retain(|old| new.timestamps.iter().all(|it| it.token != old.token));
+        stamps.truncate(HEADS_MAX.saturating_sub(new.timestamps.len()));
+        for mut stamp in stamps {
+            stamp.path = self.link_note(checkpoint, &stamp.note).await?;
+            new.timestamps.push(stamp);
+        }
+        let links = old.links.iter();
+        let links = links.filter(|old| new.links.iter().all(|it| it.size != old.size));
+        let trees = links.map(|it| Head::new(&checkpoint.origin, it.size, it.root));
+        let room = LINKS_MAX.saturating_sub(new.links.len());
+        let trees: Vec<_> = trees.take(room).collect();
+        new.links.extend(self.links(checkpoint, &trees).await?);
+        Ok(())
+    }
+
+    /// Returns the outside proofs for a renewed file that does not show the genesis entry, and whose
+    /// verdict may need a checker.
+    async fn renew_outside(
+        &self,
+        (checkpoint, changes): (&VerifiedCheckpoint, &[Receipt]),
+        shown: RangeInclusive<Seq>,
+        old: &OutsideProofs,
+        anchors: Option<&AnchorOptions>,
+    ) -> Result<OutsideProofs, Error> {
+        let tree = Head::of(checkpoint.checkpoint());
+        let genesis = self.genesis_tree().await?;
+        let mut proofs = OutsideProofs::default();
+        let Some(anchors) = anchors else {
+            proofs.links = self.links(&tree, &[genesis]).await?;
+            return Ok(proofs);
+        };
+        let anchors = anchors.clone().for_checker().since(genesis);
+        proofs = self
+            .anchors_across(&tree, shown, changes, &anchors)
+            .await?
+            .proofs;
+        self.carry_over(old, &tree, &mut proofs).await?;
+        Ok(proofs)
+    }
+
+    async fn link_note(&self, checkpoint: &Head, note: &str) -> Result<Vec<NodeHash>, Error> {
+        let tree = Head::parse_prefix(note).map_err(cannot_renew)?;
+        self.link_trees(checkpoint, &tree).await
+    }
+
+    async fn confirm_all(
+        &self,
+        shown: Vec<(Seq, &[u8])>,
+        checkpoint: &Arc<VerifiedCheckpoint>,
+    ) -> Result<Vec<Receipt>, Error> {
+        let confirm = |(index, line)| self.confirm(index, line, checkpoint);
+        let confirmed: Vec<_> = shown.into_iter().map(confirm).collect();
+        let confirmed = stream::iter(confirmed).buffered(CONCURRENCY);
+        confirmed.try_collect().await
+    }
+
+    /// Returns the receipt of an entry that the ledger holds exactly as the old file shows it.
     async fn confirm(
         &self,
-        shown: &EvidenceEntry,
+        index: Seq,
+        line: &[u8],
         checkpoint: &Arc<VerifiedCheckpoint>,
     ) -> Result<Receipt, Error> {
-        let (index, size) = (shown.index, checkpoint.size());
+        let size = checkpoint.size();
         if !size.covers(index) {
             return Err(contradiction(Unproven::Inclusion { index, size }));
         }
         let receipt = self.sealed_receipt(index, checkpoint).await?;
-        let [held, shown] = [&receipt.entry, shown.line.as_bytes()].map(ChainHash::of);
+        let [held, shown] = [&receipt.entry, line].map(ChainHash::of);
         if held != shown {
             let shown = format!("{shown} at position {index}");
             let problem = Unproven::differs("the hash of an entry", held, shown);
@@ -96,4 +258,9 @@ fn contradiction(problem: Unproven) -> Error {
         endpoint: "the evidence".to_owned(),
         problem,
     }
+}
+
+fn cannot_renew(problem: impl std::fmt::Display) -> Error {
+    let (field, problem) = ("evidence", format!("cannot be renewed: {problem}"));
+    FieldError { field, problem }.into()
 }

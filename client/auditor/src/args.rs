@@ -332,6 +332,11 @@ pub struct PolicyArgs {
     /// That format is weaker: it accepts any one of the three log signatures.
     #[arg(long, value_name = "POLICY")]
     pub(crate) export_c2sp: Option<PathBuf>,
+
+    /// Print the C2SP tlog-policy under which third-party verifiers check the files of
+    /// `candor receipt --tlog-proof`: the head key as the log, and the required witnesses.
+    #[arg(long, value_name = "POLICY")]
+    pub(crate) export_c2sp_heads: Option<PathBuf>,
 }
 
 fn parse_start(text: &str) -> Result<Bound, String> {

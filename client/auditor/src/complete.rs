@@ -110,7 +110,7 @@ pub(crate) fn replay(
         return Ok(());
     };
     // Witnesses are required for the file's checkpoint, not for whatever the ledger has after it.
-    let policy = policy.without_witnessed();
+    let policy = policy.without_witnessed().without_retired_algorithms();
     let is_pinned = policy
         .pins()
         .iter()

@@ -107,7 +107,7 @@ pub(crate) fn check(
 }
 
 /// Reads the witnessed heads, time stamps and links. The file is absent if there are none.
-fn outside_proofs(path: &Path) -> Result<OutsideProofs, ReadError> {
+pub(crate) fn outside_proofs(path: &Path) -> Result<OutsideProofs, ReadError> {
     if !path.exists() {
         return Ok(OutsideProofs::default());
     }

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use candor_ledger::escape::escaped;
-use candor_ledger::policy::{GENESIS_SIZE, Policy};
+use candor_ledger::policy::{C2spExport, GENESIS_SIZE, Policy};
 use serde_json::json;
 
 use crate::CommandResult;
 use crate::args::{Output, PolicyArgs};
-use crate::read;
+use crate::read::{self, ReadError};
 use crate::report::TextReport;
 use crate::trust;
 
@@ -16,11 +16,15 @@ pub(crate) fn run(args: &PolicyArgs, output: Output) -> CommandResult {
     if let Some(path) = &args.check {
         return check(path, output);
     }
-    let path = args.export_c2sp.as_ref();
-    export(
-        path.expect("invariant: clap requires one of the two options"),
-        output,
-    )
+    if let Some(path) = &args.export_c2sp_heads {
+        let problem =
+            "a tlog-proof needs a `head` line and a witness: `candor anchor policy` adds both";
+        let heads = trust::policy(path)?.export_c2sp_heads();
+        print_export(&heads.ok_or_else(|| ReadError::new(path, problem))?, output);
+    } else if let Some(path) = &args.export_c2sp {
+        print_export(&trust::policy(path)?.export_c2sp(), output);
+    }
+    Ok(0)
 }
 
 /// Prints what the policy trusts, for comparison with what the operator publishes.
@@ -103,6 +107,11 @@ fn describe_outside(policy: &Policy, page: &mut TextReport) {
     for authority in policy.timestamp_authorities() {
         page.line("time stamps", escaped(&authority.name));
     }
+    for (algorithm, from) in policy.retired_algorithms() {
+        let line =
+            format!("{algorithm} counts only for entries that provably existed before {from}");
+        page.line("retired", line);
+    }
     if !policy.pins().iter().any(|pin| pin.size == GENESIS_SIZE) {
         let warning = "no genesis pin: any ledger under these keys is accepted";
         page.line("warning", warning);
@@ -122,6 +131,9 @@ fn check_json(policy: &Policy) -> String {
         .into_iter()
         .map(|it| json!({ "name": it.name, "vkey": it.key.to_string(), "checker": it.is_checker }));
     let authorities = policy.timestamp_authorities().iter().map(|it| &it.name);
+    let retired = policy.retired_algorithms();
+    let retired =
+        retired.map(|(it, from)| json!({ "algorithm": it.name(), "from": from.to_string() }));
     let report = json!({
         "report": "candor.audit.policy.v1",
         "keysets": keysets.collect::<Vec<_>>(),
@@ -130,6 +142,7 @@ fn check_json(policy: &Policy) -> String {
         "witnesses": witnesses.collect::<Vec<_>>(),
         "witnessed": policy.witnessed(),
         "timestamp_authorities": authorities.collect::<Vec<_>>(),
+        "retired_algorithms": retired.collect::<Vec<_>>(),
         "required_nodes": policy.required_nodes(),
         "one_machine": policy.required_nodes() < 2,
     });
@@ -137,8 +150,7 @@ fn check_json(policy: &Policy) -> String {
 }
 
 /// Prints the weaker C2SP form. The warning goes to standard error, or into the JSON output.
-fn export(path: &Path, output: Output) -> CommandResult {
-    let export = trust::policy(path)?.export_c2sp();
+fn print_export(export: &C2spExport, output: Output) {
     match output {
         Output::Json => {
             let report = json!({ "c2sp": export.text, "warning": export.warning });
@@ -149,5 +161,4 @@ fn export(path: &Path, output: Output) -> CommandResult {
             read::print(&export.text);
         }
     }
-    Ok(0)
 }

@@ -17,9 +17,10 @@ use crate::common::session::block_on;
 
 /// Verify any file that Candor hands out, offline and with public keys alone.
 ///
-/// The kind of file is recognised by its content: a receipt, an evidence file, a timeline page, a
-/// complete answer, a report, a checkpoint, a witnessed head, a time-stamp token, a feed or a proof
-/// of misbehaviour. A directory may be an export, a backup, a ledger or a set of daily anchors.
+/// The kind of file is recognised by its content: a receipt, a tlog-proof, an evidence file, a
+/// timeline page, a complete answer, a report, a checkpoint, a witnessed head, a time-stamp token, a
+/// feed or a proof of misbehaviour. A directory may be an export, a backup, a ledger or a set of
+/// daily anchors.
 ///
 /// The verdict has at most eight lines; --verbose prints every check.
 ///

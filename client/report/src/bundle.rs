@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::evidence::EVIDENCE_LEN_MAX;
-use candor_ledger::ids::Seq;
+use candor_ledger::export::parse_hidden;
+use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{LEAF_LEN, Leaf, RunProof, Slice};
 use candor_ledger::text::{base64, parse_base64};
-use candor_ledger::tree::NodeHash;
+use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
 use candor_records::view::Revision;
 use serde::{Deserialize, Serialize};
 
@@ -245,6 +246,26 @@ impl Span {
             frontier: Packed::of_hashes(frontier),
             path: Packed::of_hashes(path),
         }
+    }
+
+    /// The position of the first line.
+    pub fn start(&self) -> Seq {
+        Seq(self.from)
+    }
+
+    /// Returns the tree that ends with the last line, or `None` if the frontier is malformed.
+    pub fn tree(&self) -> Option<Frontier> {
+        let tree = Frontier::from_nodes(TreeSize(self.from), self.frontier.hashes().ok()?);
+        let mut tree = tree.ok()?;
+        for line in self.lines.iter().map(String::as_bytes) {
+            tree.push(parse_hidden(line).unwrap_or_else(|| leaf_hash(line)));
+        }
+        Some(tree)
+    }
+
+    /// Replaces the consistency path from [`Span::tree`] to the bundle's checkpoint.
+    pub fn set_path(&mut self, path: &[NodeHash]) {
+        self.path = Packed::of_hashes(path);
     }
 }
 

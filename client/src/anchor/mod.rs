@@ -19,6 +19,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
+use candor_ledger::tree::leaf_hash;
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -27,6 +28,7 @@ use crate::error::Error;
 mod activity;
 mod consistency;
 mod records;
+mod tlog_proof;
 
 pub use records::{StoredHead, StoredTimestamp};
 
@@ -135,10 +137,35 @@ impl Client {
         entries: RangeInclusive<Seq>,
         options: &AnchorOptions,
     ) -> Result<Anchors, Error> {
-        let last = *entries.end();
+        self.anchors_across(checkpoint, entries, &[], options).await
+    }
+
+    /// Like [`Client::anchors`], for a file with these receipts of changes. A verifier follows a key
+    /// rotation only if a head covers it, even if it is later than the file's entries.
+    ///
+    /// # Errors
+    /// See [`Client::anchor_evidence`].
+    pub async fn anchors_across(
+        &self,
+        checkpoint: &Head,
+        entries: RangeInclusive<Seq>,
+        changes: &[Receipt],
+        options: &AnchorOptions,
+    ) -> Result<Anchors, Error> {
+        let trees = || {
+            changes
+                .iter()
+                .filter_map(|it| Head::parse_prefix(&it.note().text).ok())
+        };
+        let seals = trees().filter_map(|tree| tree.size.last());
+        let last = seals.fold(*entries.end(), Seq::max);
         let mut anchors = self.witnessed_heads(checkpoint, last, options).await?;
         anchors.proofs.timestamps = self.timestamps(checkpoint, &entries).await?;
-        anchors.proofs.links = self.links(checkpoint, &options.since).await?;
+        let mut others = options.since.clone();
+        if !anchors.proofs.is_empty() || !others.is_empty() {
+            others.extend(trees());
+        }
+        anchors.proofs.links = self.links(checkpoint, &others).await?;
         Ok(anchors)
     }
 
@@ -272,7 +299,17 @@ impl Client {
         self.links(checkpoint, &trees.collect::<Vec<_>>()).await
     }
 
-    async fn links(&self, checkpoint: &Head, others: &[Head]) -> Result<Vec<Link>, Error> {
+    /// Returns the tree of the genesis entry alone, which a link ties to a policy's pin.
+    pub(crate) async fn genesis_tree(&self) -> Result<Head, Error> {
+        let leaf = leaf_hash(&self.entry(Seq(0)).await?.line);
+        Ok(Head::new(self.origin(), TreeSize(1), leaf))
+    }
+
+    pub(crate) async fn links(
+        &self,
+        checkpoint: &Head,
+        others: &[Head],
+    ) -> Result<Vec<Link>, Error> {
         let (mut links, mut distinct) = (Vec::new(), BTreeSet::new());
         for other in others
             .iter()
@@ -300,7 +337,8 @@ fn witnessed_size(heads: &[StoredHead], policy: &Policy, needs_checker: bool) ->
     {
         seen.add_head(verified.head.size, &verified.cosignatures);
     }
-    let report = seen.report(policy, TreeSize(0));
+    // Whether a retired algorithm still counts depends on time stamps, which only an audit checks.
+    let report = seen.report(&policy.without_retired_algorithms(), TreeSize(0));
     let witnessed = report.witnessed.unwrap_or_default();
     if needs_checker && listed.iter().any(|witness| witness.is_checker) {
         let checked = report.checked().map(|checker| checker.size);

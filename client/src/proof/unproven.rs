@@ -55,6 +55,9 @@ pub enum Unproven {
              the current policy from someone you trust (`candor cluster policy`)"
     )]
     Quorum(String),
+    /// The cluster's keys, members or genesis entry do not follow from the trust policy.
+    #[error("{0}")]
+    Succession(String),
 }
 
 impl Unproven {

@@ -121,7 +121,12 @@ impl Request {
         let args = &self.args;
         let is_about_subject = matches!(
             kind,
-            Kind::CompleteAnswer | Kind::Evidence | Kind::Receipt | Kind::Report | Kind::Timeline
+            Kind::CompleteAnswer
+                | Kind::Evidence
+                | Kind::Receipt
+                | Kind::Report
+                | Kind::Timeline
+                | Kind::TlogProof
         );
         let is_about_tenant = is_about_subject || kind == Kind::Export;
         let since_max = match kind {

@@ -7,6 +7,7 @@ use candor_ledger::head::Head;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::text::parse_base64;
 use candor_ledger::verify::{Fault, Finding, Outcome};
+use candor_ledger::witnessed_proof::WitnessedProof;
 use serde_json::Value;
 
 use super::kind::Kind;
@@ -35,6 +36,16 @@ pub(super) fn of_receipt(text: &str) -> Result<EvidenceFile, Box<dyn std::error:
         .entry(&line, proof.index, &proof.path, (&note, head.size))
         .claim(Claim::Entry { seq: proof.index });
     Ok(evidence.finish()?.into())
+}
+
+/// Extracts the evidence in a tlog-proof, and sets `mismatch` if the rest of the file contradicts it.
+pub(super) fn of_tlog_proof(
+    text: &str,
+    mismatch: &mut Option<Finding>,
+) -> Result<EvidenceFile, Box<dyn std::error::Error>> {
+    let proof = WitnessedProof::parse(text)?;
+    *mismatch = proof.mismatch();
+    Ok(proof.evidence)
 }
 
 /// Extracts the evidence that a timeline page links to.

@@ -67,6 +67,7 @@ pub(super) enum Kind {
     Report,
     Timeline,
     Timestamp,
+    TlogProof,
 }
 
 /// The members that tell JSON files apart.
@@ -100,6 +101,7 @@ impl Kind {
             Self::Report => ("report", "a report"),
             Self::Timeline => ("timeline", "a timeline page"),
             Self::Timestamp => ("timestamp", "a time-stamp token"),
+            Self::TlogProof => ("tlog-proof", "a tlog-proof"),
         }
     }
 
@@ -163,7 +165,6 @@ impl Kind {
 
     /// Recognises a text. If it is a command's JSON output, also returns the member to verify.
     pub(super) fn of_text(text: &str) -> Result<(Self, Option<String>), String> {
-        let is_proof = |line: &str| line.starts_with("c2sp.org/tlog-proof@");
         let kind = if text.is_empty() {
             return Err("the file is empty".to_owned());
         } else if candor_report::is_html(text) {
@@ -174,6 +175,8 @@ impl Kind {
             } else {
                 Self::Report
             }
+        } else if is_proof(text) {
+            Self::TlogProof
         } else if text.lines().nth(1).is_some_and(is_proof) || feed::is_line(text.as_bytes()) {
             Self::Receipt
         } else if text.starts_with('{') {
@@ -205,6 +208,9 @@ impl Kind {
             (Some("candor.evidence"), ..) => return Ok((Self::Evidence, None)),
             (Some("candor.index-evidence"), ..) => return Ok((Self::CompleteAnswer, None)),
             (Some("candor.misbehaviour"), ..) => return Ok((Self::Misbehaviour, None)),
+            (_, Some(proof), _) if is_output && is_proof(&proof) => {
+                return Ok((Self::TlogProof, Some(proof)));
+            }
             (_, receipt @ Some(_), _) if is_output => return Ok((Self::Receipt, receipt)),
             (_, _, note @ Some(_)) if is_output => return Ok((Self::Checkpoint, note)),
             (Some("candor.export"), ..) => IN_EXPORT,
@@ -217,6 +223,10 @@ impl Kind {
         };
         Err(problem.to_owned())
     }
+}
+
+fn is_proof(text: &str) -> bool {
+    text.starts_with("c2sp.org/tlog-proof@")
 }
 
 impl fmt::Display for Kind {

@@ -36,9 +36,12 @@ mod embedded;
 mod feed;
 mod kind;
 mod notes;
+mod renewable;
 mod verdict;
 
 pub use args::FileArgs;
+#[doc(hidden)]
+pub use renewable::Renewable;
 
 /// Enough to see the second line of a file that starts with the longest entry or checkpoint.
 const START_LEN: u64 = 1 << 20;
@@ -172,7 +175,9 @@ impl Check {
             return Ok(status);
         }
         let mut verdict = match kind {
-            Kind::Receipt | Kind::Timeline => return self.embedded(kind, text, caveat),
+            Kind::Receipt | Kind::Timeline | Kind::TlogProof => {
+                return self.embedded(kind, text, caveat);
+            }
             Kind::Checkpoint => {
                 notes::checkpoint(text, self.unpinned()?, &saved_heads::options(&args.since)?)
             }
@@ -185,8 +190,10 @@ impl Check {
     }
 
     fn embedded(&self, kind: Kind, text: &str, caveat: Option<String>) -> CommandResult {
+        let mut mismatch = None;
         let file = match kind {
             Kind::Receipt => embedded::of_receipt(text),
+            Kind::TlogProof => embedded::of_tlog_proof(text, &mut mismatch),
             _ => embedded::of_page(text),
         };
         let file = file.map_err(|error| self.error(error))?;
@@ -196,7 +203,13 @@ impl Check {
         let mut checked = CheckedEvidence::new(&file, &self.request.args, policy, self.output)?;
         let report = &mut checked.report;
         report.caveats.extend(unpinned.and_then(|it| it.caveat));
-        if kind == Kind::Receipt {
+        if let Some(finding) = mismatch {
+            report.findings.push(finding);
+            report.outcome = Outcome::Tampered;
+        }
+        // A tlog-proof has a head, so only the advice on keys and members applies to it.
+        let is_witnessed = report.findings.iter().all(|it| it.code != "not-witnessed");
+        if kind == Kind::Receipt || (kind == Kind::TlogProof && is_witnessed) {
             report.caveats.extend(verdict::advice(&report.findings));
         }
         report.caveats.extend(caveat);

@@ -12,6 +12,7 @@ use candor_ledger::head::Head;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::policy::{GENESIS_SIZE, Policy};
 use candor_ledger::time::Micros;
+use candor_ledger::verify::algorithms::head_retired;
 use candor_ledger::verify::clock::{ClockCheck, check_dates};
 use candor_ledger::verify::known_trees::{read_head, rewritten};
 use candor_ledger::verify::{CheckpointVerdict, Fault, Finding, verify_checkpoint};
@@ -114,6 +115,7 @@ pub(super) fn head(note: &str, policy: &Policy) -> Verdict {
         let problem = "the witnesses that your policy requires have not all cosigned it";
         verdict.findings.push(unmet("signature-missing", problem));
     }
+    verdict.findings.extend(head_retired(policy, &verified));
     verdict.findings.extend(contradicted_pin(head, policy));
     let mut seen = Observations::default();
     seen.add_head(head.size, &verified.cosignatures);

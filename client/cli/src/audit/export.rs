@@ -5,23 +5,26 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
-use candor_client::{Client, RangeItem, VerifiedCheckpoint};
+use candor_client::{AnchorOptions, Client, RangeItem, VerifiedCheckpoint};
 use candor_ledger::anchoring::OutsideProofs;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::escape::escaped;
 use candor_ledger::export::check::{Bound, ExpectedExport, ExportCheck, ExportReport};
 use candor_ledger::export::{
     CHECKPOINT_FILE, DIGESTED_FILES, ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, MEMBERS_FILE,
-    OUTSIDE_FILE, POLICY_FILE, README_FILE, hidden_line,
+    OUTSIDE_FILE, POLICY_FILE, README_FILE, hidden_line, parse_hidden,
 };
 use candor_ledger::head::Head;
-use candor_ledger::ids::Seq;
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::policy::Policy;
+use candor_ledger::receipt::Receipt;
+use candor_ledger::tree::{Frontier, leaf_hash};
 use candor_storage::file;
 use clap::Args;
 use serde_json::json;
@@ -71,45 +74,17 @@ pub(crate) struct Arguments {
 /// Runs `candor export`.
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let mut draft = Draft::create(&args.out)?;
-    let (export, policy, changes) = session::block_on(async {
+    let (report, id) = session::block_on(async {
         let client = args.connection.client()?;
         // Fetch the checkpoint first: the log may prune it later.
         let checkpoint = client.checkpoint(None).await?;
-        let genesis = client.receipt_under(Seq(0), &checkpoint).await?;
-        let (from, to) = resolve_range(&client, &checkpoint, args).await?;
-        let (to, outside) = anchor_range(&client, &checkpoint, (from, to), args).await?;
-        if !outside.is_empty() {
-            draft.write_undigested(OUTSIDE_FILE, outside.render().as_bytes())?;
-        }
-        let export = fetch(&client, &checkpoint, (from, to), &draft).await?;
-        let genesis = genesis
-            .receipt()
-            .context("the genesis entry is not sealed")?;
-        draft.write(CHECKPOINT_FILE, checkpoint.note().encode().as_bytes())?;
-        draft.write(GENESIS_FILE, &genesis.encode())?;
-        let policy = client.current_policy();
-        draft.write(POLICY_FILE, policy.to_text().as_bytes())?;
-        draft.write(README_FILE, readme(&export, &checkpoint).as_bytes())?;
-        let changes = client.membership_changes(&checkpoint).await?;
-        Ok((export, policy, changes))
+        let signed = Signed::fetch(&client, checkpoint).await?;
+        let (from, to) = resolve_range(&client, &signed.checkpoint, args).await?;
+        let (to, outside) = anchor_range(&client, &signed, (from, to), args).await?;
+        let export = fetch(&client, &signed.checkpoint, (from, to), &draft).await?;
+        draft.complete(export, &signed, &outside, &client.current_policy())
     })?;
-    let export = Export {
-        files: std::mem::take(&mut draft.digests),
-        ..export
-    };
-    let description = export.render();
-    draft.write(EXPORT_FILE, description.as_bytes())?;
-    if !changes.is_empty() {
-        let texts = changes
-            .iter()
-            .map(|change| String::from_utf8(change.encode()));
-        let texts: Vec<String> = texts.collect::<Result<_, _>>()?;
-        draft.write(MEMBERS_FILE, &serde_json::to_vec(&texts)?)?;
-    }
-    // Missing witnesses were warned of; the recipient's policy decides whether they matter.
-    let report = verify(&draft.folder, export, &policy.without_witnessed())?;
     draft.finish()?;
-    let id = hex::encode(sha3_256(description.as_bytes()));
     // Evidence that the log misbehaved is kept, but the command still fails.
     let is_clean = report.findings.is_empty();
     output.print(report_json(&report, &args.out, &id), || {
@@ -120,6 +95,79 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     } else {
         ExitCode::FAILURE
     })
+}
+
+/// A checkpoint with the receipts that tie it to an auditor's policy.
+struct Signed {
+    checkpoint: Arc<VerifiedCheckpoint>,
+    genesis: Receipt,
+    changes: Vec<Receipt>,
+}
+
+impl Signed {
+    async fn fetch(client: &Client, checkpoint: Arc<VerifiedCheckpoint>) -> anyhow::Result<Self> {
+        let genesis = client.receipt_under(Seq(0), &checkpoint).await?.receipt();
+        Ok(Self {
+            genesis: genesis.context("the genesis entry is not sealed")?,
+            changes: client.membership_changes(&checkpoint).await?,
+            checkpoint,
+        })
+    }
+}
+
+/// The renewal of an export: the same lines, under the latest checkpoint. It reads no entry from the
+/// ledger, so it discloses exactly what the old export did.
+pub(super) struct Renewal {
+    draft: Draft,
+    /// The entries file, or the first error in writing it.
+    entries: io::Result<BufWriter<File>>,
+}
+
+impl Renewal {
+    pub(super) fn create(out: &Path) -> anyhow::Result<Self> {
+        let draft = Draft::create(out)?;
+        let entries = File::create_new(draft.folder.join(ENTRIES_FILE)).map(BufWriter::new);
+        Ok(Self { draft, entries })
+    }
+
+    /// Adds the next line of the old export.
+    pub(super) fn push(&mut self, line: &[u8]) {
+        if let Ok(file) = &mut self.entries
+            && let Err(error) = file.write_all(line).and_then(|()| file.write_all(b"\n"))
+        {
+            self.entries = Err(error);
+        }
+    }
+
+    /// Proves the lines under the latest checkpoint, and gives the directory its final name.
+    pub(super) async fn finish(
+        self,
+        client: &Client,
+        (old, old_outside): (&Export, &OutsideProofs),
+        options: Option<&AnchorOptions>,
+    ) -> anyhow::Result<()> {
+        let (mut draft, mut export) = (self.draft, old.clone());
+        let path = draft.folder.join(ENTRIES_FILE);
+        let written = self.entries.and_then(|file| file.into_inner()?.sync_all());
+        written.with_context(|| format!("cannot write `{}`", path.display()))?;
+        let mut range = Frontier::from_nodes(TreeSize(old.from.0), old.frontier.clone())?;
+        for line in BufReader::new(File::open(&path)?).split(b'\n') {
+            let line = line?;
+            range.push(parse_hidden(&line).unwrap_or_else(|| leaf_hash(&line)));
+        }
+        let range = Head::new(&old.origin, range.size(), range.root());
+        let signed = Signed::fetch(client, client.checkpoint(None).await?).await?;
+        let tree = Head::of(signed.checkpoint.checkpoint());
+        (export.size, export.path) = (tree.size, client.renew_path(&range, &tree).await?);
+        let mut outside = OutsideProofs::default();
+        if let Some(options) = options {
+            let anchors = client.anchors_across(&tree, old.from..=old.to, &signed.changes, options);
+            outside = anchors.await?.proofs;
+            client.carry_over(old_outside, &tree, &mut outside).await?;
+        }
+        draft.complete(export, &signed, &outside, &client.current_policy())?;
+        draft.finish()
+    }
 }
 
 /// An export under its temporary name. Dropping an unfinished draft deletes the directory.
@@ -161,6 +209,40 @@ impl Draft {
     fn write_undigested(&self, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
         let path = self.folder.join(name);
         file::replace(&path, bytes).with_context(|| format!("cannot write `{}`", path.display()))
+    }
+
+    /// Writes all files but the entries, and verifies the result. Returns the report and the digest
+    /// of `export.json`.
+    fn complete(
+        &mut self,
+        mut export: Export,
+        signed: &Signed,
+        outside: &OutsideProofs,
+        policy: &Policy,
+    ) -> anyhow::Result<(ExportReport, String)> {
+        let checkpoint = &signed.checkpoint;
+        self.write(CHECKPOINT_FILE, checkpoint.note().encode().as_bytes())?;
+        self.write(GENESIS_FILE, &signed.genesis.encode())?;
+        self.write(POLICY_FILE, policy.to_text().as_bytes())?;
+        self.write(README_FILE, readme(&export, checkpoint).as_bytes())?;
+        export.files = std::mem::take(&mut self.digests);
+        let description = export.render();
+        self.write_undigested(EXPORT_FILE, description.as_bytes())?;
+        if !outside.is_empty() {
+            self.write_undigested(OUTSIDE_FILE, outside.render().as_bytes())?;
+        }
+        if !signed.changes.is_empty() {
+            let texts = signed
+                .changes
+                .iter()
+                .map(|it| String::from_utf8(it.encode()));
+            let texts: Vec<String> = texts.collect::<Result<_, _>>()?;
+            self.write_undigested(MEMBERS_FILE, &serde_json::to_vec(&texts)?)?;
+        }
+        // Missing witnesses were warned of; the recipient's policy decides whether they matter.
+        let policy = policy.without_witnessed().without_retired_algorithms();
+        let report = verify(&self.folder, export, &policy)?;
+        Ok((report, hex::encode(sha3_256(description.as_bytes()))))
     }
 
     /// Syncs the directory to disk, then renames it to its final name.
@@ -238,13 +320,14 @@ async fn resolve_range(
 /// open range that needs witnesses therefore ends where they do.
 async fn anchor_range(
     client: &Client,
-    checkpoint: &Arc<VerifiedCheckpoint>,
+    signed: &Signed,
     (from, mut to): (Seq, Seq),
     args: &Arguments,
 ) -> anyhow::Result<(Seq, OutsideProofs)> {
     if args.anchors.no_anchors {
         return Ok((to, OutsideProofs::default()));
     }
+    let checkpoint = &signed.checkpoint;
     let (tree, options) = (Head::of(checkpoint.checkpoint()), args.anchors.options()?);
     let needs_witnesses = options.wait.is_some() || client.policy().witnessed().is_some();
     if needs_witnesses && args.to.is_none() {
@@ -264,18 +347,13 @@ async fn anchor_range(
             );
         }
     }
-    let mut anchors = client.anchors(&tree, from..=to, &options).await?;
+    let anchors = client.anchors_across(&tree, from..=to, &signed.changes, &options);
+    let anchors = anchors.await?;
     if needs_witnesses && !anchors.witnessed.covers(to) {
         eprintln!(
             "warning: entry {to} is not witnessed yet, so an audit will refuse this export: pass \
              `--wait-for-witness`"
         );
-    }
-    // A verifier follows a key rotation only if a head covers its checkpoint.
-    if !anchors.proofs.is_empty() {
-        let changes = client.membership_changes(checkpoint).await?;
-        let links = client.links_of(&tree, &changes).await?;
-        anchors.proofs.links.extend(links);
     }
     Ok((to, anchors.proofs))
 }
@@ -326,11 +404,7 @@ async fn fetch(
 }
 
 /// Verifies the directory as its recipient will.
-fn verify(
-    folder: &Path,
-    export: Export,
-    policy: &candor_ledger::policy::Policy,
-) -> anyhow::Result<ExportReport> {
+fn verify(folder: &Path, export: Export, policy: &Policy) -> anyhow::Result<ExportReport> {
     let mut check = ExportCheck::new(export, policy);
     for name in DIGESTED_FILES {
         check.push_file(name, &fs::read(folder.join(name))?);

@@ -37,7 +37,7 @@ pub(crate) fn check(trail: AuditTrail, policy: &Policy) -> anyhow::Result<Checke
         subject: Some(trail.subject.to_string()),
     };
     // The newest events cannot be witnessed yet, which is no fault of the lifecycle.
-    let policy = &policy.without_witnessed();
+    let policy = &policy.without_witnessed().without_retired_algorithms();
     let report = Some(verify_evidence(&trail.evidence(&[])?, policy, &expected));
     Ok(CheckedLifecycle { trail, report })
 }

@@ -14,7 +14,7 @@ use candor_ledger::entry::{Subject, Verdict};
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::Evidence;
 use candor_ledger::fingerprint::Fingerprint;
-use candor_ledger::ids::{RequestId, Seq, TreeSize};
+use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::signature::AttestKey;
 use clap::{Args, ValueEnum};
 use serde_json::json;
@@ -31,6 +31,7 @@ use crate::common::session::{self, Connection};
 
 pub(crate) mod export;
 mod lifecycle;
+pub(crate) mod receipt;
 mod renew;
 mod results;
 mod timeline;
@@ -69,8 +70,9 @@ pub(crate) struct AuditlogArgs {
 
 /// Write an evidence file that proves a subject's lifecycle offline.
 ///
-/// `candor evidence renew FILE` proves the entries of an existing file under the latest checkpoint,
-/// and so with the log keys in force.
+/// `candor evidence renew FILE` verifies an existing file, and proves the same entries under the
+/// latest checkpoint, and so with the log keys in force. It takes evidence, a complete answer, a
+/// report, an export, a receipt, a tlog-proof or a timeline page.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -82,7 +84,7 @@ pub(crate) struct EvidenceArgs {
     /// `model:<name>/<version>`, `decision:<id>` or `ledger`.
     subject: String,
     // Not a subcommand, because `renew` alone is a valid decision ID.
-    /// After the word `renew`: the evidence file to renew.
+    /// After the word `renew`: the file or export to renew.
     #[arg(value_name = "FILE", conflicts_with = "value")]
     file: Option<PathBuf>,
     /// Write the evidence to this file instead of standard output.
@@ -122,19 +124,6 @@ pub(crate) struct CheckpointArgs {
     connection: Connection,
 }
 
-/// Print an entry's receipt: the entry, its inclusion proof and the checkpoint.
-#[derive(Args)]
-pub(crate) struct ReceiptArgs {
-    /// Sequence number of the entry, or the ID of the request that created it.
-    #[arg(value_name = "SEQ|REQUEST_ID", value_parser = parse_entry_selector)]
-    entry: EntrySelector,
-    /// Write the receipt to this file instead of standard output.
-    #[arg(long, short = 'o', value_name = "FILE")]
-    out: Option<PathBuf>,
-    #[command(flatten)]
-    connection: Connection,
-}
-
 /// Record an auditor's finding, signed with the auditor's own key.
 ///
 /// Without --finding, verifies the lifecycle and attests to the result.
@@ -162,12 +151,6 @@ enum Finding {
     Proved,
     /// The lifecycle is invalid.
     Refuted,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum EntrySelector {
-    Request(RequestId),
-    Seq(Seq),
 }
 
 /// Runs `candor auditlog`.
@@ -209,6 +192,10 @@ impl EvidenceArgs {
 
 /// Runs `candor evidence`.
 pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<ExitCode> {
+    if let Some(old) = args.file_to_renew()? {
+        let flags = (&args.anchors, &args.connection);
+        return renew::run((old, args.out.as_deref()), flags, output);
+    }
     let mut settings = args.connection.settings()?;
     // A client without the tenant key receives values as stored, so plaintext cannot reach the
     // evidence file.
@@ -218,15 +205,8 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
              `tenant_key_file`: use `--value` alone to include the stored value";
         return Err(Usage(error.to_owned()).into());
     }
-    let old = args.file_to_renew()?;
-    let old = old
-        .map(|file| renew::read(file, args.out.as_deref()))
-        .transpose()?;
     let (evidence, value) = session::block_on(async {
         let client = args.connection.builder(settings)?.build()?;
-        if let Some(old) = &old {
-            return Ok((renew::renew(&client, old).await?, None));
-        }
         match client.subject(&args.subject).await? {
             Subject::Fingerprint(fingerprint) => {
                 fingerprint_evidence(&client, fingerprint, args.value).await
@@ -270,7 +250,6 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
         let (path, suffix) = (path.display(), if entries == 1 { "y" } else { "ies" });
         let wrote = format!("wrote {path}: {entries} entr{suffix} as of size {size}");
         match disclosed {
-            None if old.is_some() => format!("{wrote}; keep the old file too"),
             None => format!("{wrote}; the value is not included"),
             Some(disclosed) => format!("{wrote}\n{disclosed}"),
         }
@@ -418,26 +397,6 @@ pub(crate) fn checkpoint(args: &CheckpointArgs, output: Output) -> anyhow::Resul
     })
 }
 
-/// Runs `candor receipt`.
-pub(crate) fn receipt(args: &ReceiptArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let recorded = session::block_on(async {
-        let client = args.connection.client()?;
-        Ok(match args.entry {
-            EntrySelector::Request(id) => client.receipt_of(id).await?,
-            EntrySelector::Seq(seq) => client.receipt(seq).await?,
-        })
-    })?;
-    let receipt = recorded
-        .receipt()
-        .context("the entry is not sealed yet")?
-        .encode();
-    let text = String::from_utf8_lossy(&receipt);
-    let fields = json!({ "entry": recorded_json(&recorded), "receipt": text });
-    output.print_data(&receipt, args.out.as_deref(), fields, || {
-        recorded_text(&recorded)
-    })
-}
-
 /// Runs `candor attest`.
 pub(crate) fn attest(args: &AttestArgs, output: Output) -> anyhow::Result<ExitCode> {
     let key = AttestKey::parse_secret_text(&read_secret(&args.key)?)
@@ -538,13 +497,4 @@ fn require_entries(trail: &AuditTrail) -> anyhow::Result<()> {
         );
     }
     Ok(())
-}
-
-fn parse_entry_selector(text: &str) -> Result<EntrySelector, String> {
-    if let Ok(seq) = text.parse() {
-        return Ok(EntrySelector::Seq(Seq(seq)));
-    }
-    RequestId::parse(text)
-        .map(EntrySelector::Request)
-        .map_err(|_| "expected a sequence number or a request ID (a lower-case UUIDv7)".to_owned())
 }

@@ -2,37 +2,190 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::ExitCode;
 
-use anyhow::anyhow;
-use candor_client::{Client, Error};
-use candor_ledger::evidence::{Evidence, EvidenceFile};
+use anyhow::{Context as _, anyhow};
+use candor_audit::file::Renewable;
+use candor_client::{AnchorOptions, Client, Error};
+use candor_ledger::escape::escaped;
+use candor_ledger::head::Head;
+use candor_ledger::ids::TreeSize;
+use candor_ledger::verify::Finding;
+use candor_ledger::witnessed_proof::WitnessedProof;
+use serde_json::{Value, json};
 
+use super::export;
+use crate::common::anchors::AnchorArgs;
 use crate::common::error::Usage;
-use crate::common::session::read_text;
+use crate::common::output::{Output, write_data, write_file};
+use crate::common::session::{self, Connection};
 
-/// Reads the evidence to renew. The result must go to another file: the old one shows what the log
-/// signed at the time, which the new one does not.
-pub(super) fn read(path: &Path, out: Option<&Path>) -> anyhow::Result<Evidence> {
-    let text = read_text(path)?;
-    if out.is_some_and(|out| fs::canonicalize(out).ok() == fs::canonicalize(path).ok()) {
+/// A file that was verified, with its description.
+struct Opened {
+    file: Renewable,
+    kind: &'static str,
+    unmet: Vec<Finding>,
+}
+
+/// Renews a file or an export. The result must go elsewhere: the old one shows what the log signed
+/// at the time, which the new one does not.
+pub(super) fn run(
+    (path, out): (&Path, Option<&Path>),
+    (anchors, connection): (&AnchorArgs, &Connection),
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    let is_old = |out: &Path| {
+        let (out, old) = (fs::canonicalize(out), fs::canonicalize(path));
+        out.is_ok_and(|out| old.is_ok_and(|old| old == out))
+    };
+    if out.is_some_and(is_old) {
         let path = path.display();
         let error = format!("`--out` would overwrite `{path}`: keep it, and choose another file");
         return Err(Usage(error).into());
     }
-    let file = EvidenceFile::parse(text.as_bytes());
-    let path = path.display();
-    let file = file.map_err(|error| anyhow!("`{path}` is not an evidence file: {error}"))?;
-    Ok(file.evidence)
+    let options = anchors.options()?;
+    let options = (!anchors.no_anchors).then_some(&options);
+    let renewed = session::block_on(async {
+        let client = connection.client()?;
+        // The client follows rotations as it reads, and the old file may be under later keys.
+        client.checkpoint(None).await?;
+        renew(&client, (path, out), options).await
+    });
+    let Some((fields, summary)) = renewed.map_err(explain)? else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    output.print(fields, || summary)
 }
 
-pub(super) async fn renew(client: &Client, old: &Evidence) -> anyhow::Result<Evidence> {
-    match client.renew_evidence(old).await {
-        Err(Error::Unproven { endpoint, problem }) if endpoint == "the evidence" => {
-            Err(anyhow::Error::new(problem).context(
-                "this ledger does not contain the evidence: the file is of another ledger or was \
-                 altered, or the ledger was rewritten; check the file with `candor verify`",
-            ))
+/// Writes the renewal. Returns its summary as JSON and as text, unless it went to standard output.
+async fn renew(
+    client: &Client,
+    (path, out): (&Path, Option<&Path>),
+    options: Option<&AnchorOptions>,
+) -> anyhow::Result<Option<(Value, String)>> {
+    let cannot = || format!("cannot renew `{}`", path.display());
+    let mut copy = match out {
+        Some(out) if path.is_dir() => Some(export::Renewal::create(out)?),
+        _ => None,
+    };
+    let mut on_line = |line: &[u8]| copy.iter_mut().for_each(|copy| copy.push(line));
+    let old = open(client, path, &mut on_line).with_context(cannot)?;
+    let bytes = match &old.file {
+        Renewable::CompleteAnswer(file) => {
+            let file = client.renew_index_evidence(file, options).await?;
+            file.render().into_bytes()
         }
-        renewed => Ok(renewed?),
+        Renewable::Evidence(file) => {
+            let file = client.renew_evidence_file(file, options).await?;
+            file.render().into_bytes()
+        }
+        Renewable::Export(export, outside) => {
+            let (Some(copy), Some(out)) = (copy, out) else {
+                return Err(Usage("an export needs `--out DIR`".to_owned()).into());
+            };
+            copy.finish(client, (export, outside), options).await?;
+            return summary(client, old.kind, out).map(Some);
+        }
+        Renewable::Receipt(receipt) => {
+            if options.is_some_and(|it| it.wait.is_some() || !it.since.is_empty()) {
+                let error = "a receipt has no room for what `--wait-for-witness` and `--since` add: \
+                     use `candor receipt --tlog-proof`, or `candor evidence SUBJECT`";
+                return Err(Usage(error.to_owned()).into());
+            }
+            client.renew_receipt(receipt).await?.encode()
+        }
+        Renewable::Report(page) => client.renew_report(page, options).await?.into_bytes(),
+        Renewable::TlogProof(proof) => renew_tlog_proof(client, proof, options).await?,
+    };
+    let Some(out) = out else {
+        write_data(&bytes, false)?;
+        return Ok(None);
+    };
+    write_file(out, &bytes)?;
+    summary(client, old.kind, out).map(Some)
+}
+
+fn open(client: &Client, path: &Path, on_line: &mut dyn FnMut(&[u8])) -> anyhow::Result<Opened> {
+    let opened = Renewable::open(path, &client.current_policy(), on_line);
+    let (file, kind, unmet) = opened.map_err(|problem| anyhow!(problem))?;
+    Ok(Opened { file, kind, unmet })
+}
+
+async fn renew_tlog_proof(
+    client: &Client,
+    old: &WitnessedProof,
+    options: Option<&AnchorOptions>,
+) -> anyhow::Result<Vec<u8>> {
+    let usage = || Usage("a tlog-proof needs a head: omit `--no-anchors`".to_owned());
+    let options = options.ok_or_else(usage)?;
+    // This fails unless the ledger holds the old file's entry.
+    client.renew_evidence(&old.evidence.evidence).await?;
+    let proof = client.tlog_proof(old.proof.index, options).await?;
+    Ok(proof.encode().into_bytes())
+}
+
+/// Verifies the renewal as its recipient will, and describes it.
+fn summary(client: &Client, old_kind: &str, out: &Path) -> anyhow::Result<(Value, String)> {
+    let path = out.display();
+    let new = open(client, out, &mut |_| ()).with_context(|| format!("do not use `{path}`"))?;
+    for finding in &new.unmet {
+        let problem = escaped(&finding.problem);
+        match finding.code {
+            "not-witnessed" if !matches!(new.file, Renewable::Receipt(_)) => {
+                eprintln!("warning: {problem}: pass `--wait-for-witness`");
+            }
+            // This client's policy need not list the checkers that auditors trust.
+            "index-not-recomputed" | "not-witnessed" => (),
+            _ => eprintln!("warning: {problem}"),
+        }
+    }
+    let (subject, entries, size) = contents(&new.file);
+    let fields = json!({
+        "file": path.to_string(),
+        "subject": subject,
+        "entries": entries,
+        "size": size.map(|size| size.0),
+        "value": null,
+    });
+    let what = match entries {
+        _ if new.kind != old_kind => format!("the evidence inside {old_kind}"),
+        Some(1) => "1 entry".to_owned(),
+        Some(entries) => format!("{entries} entries"),
+        None => new.kind.to_owned(),
+    };
+    let size = size.map(|size| format!(" as of size {size}"));
+    let size = size.unwrap_or_default();
+    Ok((
+        fields,
+        format!("wrote {path}: {what}{size}; keep the old file too"),
+    ))
+}
+
+/// Returns a file's subject, number of entries and tree size, as far as its kind states them.
+fn contents(file: &Renewable) -> (Option<&str>, Option<usize>, Option<TreeSize>) {
+    let size_of = |note: &str| Head::parse_prefix(note).ok().map(|head| head.size);
+    match file {
+        Renewable::CompleteAnswer(file) => (None, Some(file.entries.len()), size_of(&file.note)),
+        Renewable::Evidence(file) => {
+            let evidence = &file.evidence;
+            let entries = evidence.entries.len();
+            (Some(&evidence.subject), Some(entries), Some(evidence.size))
+        }
+        Renewable::Export(export, _) => (None, None, Some(export.size)),
+        Renewable::Receipt(it) => (None, Some(1), size_of(&it.note().text)),
+        Renewable::TlogProof(it) => (None, Some(1), size_of(&it.proof.note.text)),
+        Renewable::Report(_) => (None, None, None),
+    }
+}
+
+fn explain(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref() {
+        Some(Error::Unproven { endpoint, problem }) if endpoint == "the evidence" => {
+            anyhow::Error::new(problem.clone()).context(
+                "this ledger does not contain the evidence: the file is of another ledger or was \
+                 forged, or the ledger was rewritten; check the file with `candor verify`",
+            )
+        }
+        _ => error,
     }
 }

@@ -91,7 +91,7 @@ enum Command {
     Model(model::Command),
     #[cfg(feature = "server")]
     Node(node::Arguments),
-    Receipt(audit::ReceiptArgs),
+    Receipt(audit::receipt::Arguments),
     #[command(subcommand)]
     Record(record::Command),
     Reinstate(cache::ReinstateArgs),
@@ -209,7 +209,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Model(command) => model::run(&command, output),
         #[cfg(feature = "server")]
         Command::Node(args) => node::run(&args, output),
-        Command::Receipt(args) => audit::receipt(&args, output),
+        Command::Receipt(args) => audit::receipt::run(&args, output),
         Command::Record(command) => record::run(&command, output),
         Command::Reinstate(args) => cache::reinstate(&args, output),
         Command::Replay(args) => replay::run(&args, output),

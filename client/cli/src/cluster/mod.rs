@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use candor_client::operator::messages::{GetIdentityResponse, GetStatusResponse, Node};
 use candor_client::{Environment, Operator, TlsFiles};
-use candor_ledger::policy::Policy;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tokio::time::Instant;
@@ -19,6 +18,7 @@ use crate::common::session::{self, Connection, TlsFlags};
 mod add;
 mod clock;
 mod init;
+mod policy;
 mod revoke_token;
 mod status;
 mod third_parties;
@@ -106,9 +106,10 @@ Example:
         /// Write the policy to this file instead of standard output.
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
-        /// Verify that the current policy follows from this trusted policy, through signed
-        /// membership changes and key rotations. Without this flag, compare the output with an
-        /// independent source.
+        /// Bring this trusted policy up to date, through signed membership changes and key
+        /// rotations, and pin the genesis entry. Its other lines stay. If it requires witnesses,
+        /// they must cover each change within --timeout, and the token also needs `audit-all`.
+        /// Without this flag, compare the output with an independent source.
         #[arg(long, value_name = "FILE")]
         trust: Option<PathBuf>,
         /// Omit the `former` lines, which let the policy verify evidence from before the membership
@@ -170,8 +171,8 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
                 current_only,
                 outside,
             } => {
-                let policy = policy(&cluster, trust.as_deref(), current_only).await?;
-                write_policy(&outside.apply(policy)?, out.as_deref())
+                let policy = policy(&cluster, trust.as_deref(), current_only, &outside).await?;
+                write_policy(&policy, out.as_deref())
             }
             Command::Remove { id } => {
                 let leader = cluster.leader().await?;
@@ -256,30 +257,14 @@ async fn policy(
     cluster: &Cluster,
     trust: Option<&Path>,
     current_only: bool,
+    outside: &third_parties::OutsideArgs,
 ) -> anyhow::Result<String> {
-    let leader = cluster.leader().await?;
     let Some(path) = trust else {
-        return Ok(leader.policy().await?);
+        return outside.apply(cluster.leader().await?.policy().await?);
     };
-    let trusted = Policy::parse(&session::read_text(path)?)
-        .with_context(|| format!("cannot use `{}`", path.display()))?;
-    let verified = if current_only {
-        leader.policy_from(&trusted).await?
-    } else {
-        leader.policy_with_former(&trusted).await?
-    };
-    let verified = verified.with_context(|| {
-        format!(
-            "the current policy does not follow from `{}` through signed membership \
-                 changes: compare it with a copy from a source you trust",
-            path.display()
-        )
-    })?;
-    eprintln!(
-        "verified: the current policy follows from `{}`",
-        path.display()
-    );
-    Ok(verified.to_text())
+    let trusted = session::read_text(path)?;
+    let updated = policy::update(cluster, (path, &trusted), current_only).await?;
+    Ok(policy::with_comments(&outside.apply(updated)?, &trusted))
 }
 
 impl ClusterFlags {
@@ -352,26 +337,31 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Connects to one node.
     pub(crate) fn to(&self, address: &str) -> anyhow::Result<Operator> {
+        Ok(Operator::with_environment(
+            self.environment()?,
+            &self.uri(address),
+            Some(&self.token),
+            self.timeout.min(CALL_TIMEOUT),
+        )?)
+    }
+
+    fn uri(&self, address: &str) -> String {
         let has_scheme = address.contains("://");
         // Either all nodes of a cluster use TLS or none does.
         let is_secured =
             self.tls.is_some() || self.nodes.iter().any(|node| node.starts_with("https://"));
-        let uri = match (has_scheme, is_secured) {
+        match (has_scheme, is_secured) {
             (true, _) => address.to_owned(),
             (false, true) => format!("https://{address}"),
             (false, false) => format!("http://{address}"),
-        };
-        let environment = Environment::real();
-        let environment = match &self.tls {
-            Some(files) => environment.with_tls(files.clone())?,
-            None => environment,
-        };
-        Ok(Operator::with_environment(
-            environment,
-            &uri,
-            Some(&self.token),
-            self.timeout.min(CALL_TIMEOUT),
-        )?)
+        }
+    }
+
+    fn environment(&self) -> anyhow::Result<Environment> {
+        Ok(match &self.tls {
+            Some(files) => Environment::real().with_tls(files.clone())?,
+            None => Environment::real(),
+        })
     }
 
     /// Returns the status from the first reachable node.
@@ -388,12 +378,20 @@ impl Cluster {
 
     /// Connects to the leader, waiting for an election if necessary.
     pub(crate) async fn leader(&self) -> anyhow::Result<Operator> {
+        Ok(self.find_leader().await?.1)
+    }
+
+    /// Like [`Cluster::leader`], and also returns the leader's address.
+    async fn find_leader(&self) -> anyhow::Result<(String, Operator)> {
         let deadline = Instant::now() + self.timeout;
         loop {
             let mut last_error = "no node knows of a leader".to_owned();
             for address in &self.nodes {
                 match self.leader_according_to(address).await {
-                    Ok(Some(leader)) => return Ok(leader),
+                    Ok(Some(address)) => {
+                        let leader = self.to(&address)?;
+                        return Ok((address, leader));
+                    }
                     Ok(None) => {}
                     Err(error) => last_error = error.to_string(),
                 }
@@ -408,26 +406,22 @@ impl Cluster {
         }
     }
 
-    /// Connects to the node that `address` reports as the leader, if that node confirms it.
-    async fn leader_according_to(&self, address: &str) -> anyhow::Result<Option<Operator>> {
+    /// Returns the address of the node that `address` reports as the leader, if that node confirms it.
+    async fn leader_according_to(&self, address: &str) -> anyhow::Result<Option<String>> {
         let quick = Self {
             timeout: self.timeout.min(PROBE_TIMEOUT),
             ..self.clone()
         };
         let status = quick.to(address)?.status().await?;
         if status.leader_id == Some(status.node_id) {
-            return Ok(Some(self.to(address)?));
+            return Ok(Some(address.to_owned()));
         }
         if status.leader_address.is_empty() {
             return Ok(None);
         }
         let leader_status = quick.to(&status.leader_address)?.status().await?;
         let agrees = leader_status.leader_id == Some(leader_status.node_id);
-        Ok(if agrees {
-            Some(self.to(&status.leader_address)?)
-        } else {
-            None
-        })
+        Ok(agrees.then_some(status.leader_address))
     }
 }
 

@@ -64,7 +64,7 @@ impl AnchorArgs {
             return Ok(evidence.into());
         }
         let file = client.anchor_evidence(evidence, &self.options()?).await?;
-        let policy = client.policy();
+        let policy = &client.policy().without_retired_algorithms();
         if policy.witnessed().is_some() {
             let (expected, options) = (ExpectedEvidence::default(), AuditOptions::default());
             let (_, outside) = verify_evidence_file(&file, policy, &expected, &options);

@@ -17,6 +17,7 @@ use candor_local::load::{Load, Pacer, RoundContext, Workload};
 use candor_local::{Cluster, Setup, WAIT_TIMEOUT, directories};
 use candor_node::cluster::keys::authorization::authorize;
 use candor_node::principal::Right;
+use candor_test_support::witnessed::with_witnesses;
 use tokio::sync::RwLock;
 use tokio::task::{JoinHandle, block_in_place};
 use tokio::time::{Instant, sleep};
@@ -57,6 +58,8 @@ async fn two_rotations_under_load_survive_killed_leaders_and_the_first_policy_ve
         "record add loan-1 --field model=m --field prediction=no",
     );
     run(&cluster, "evidence decision:loan-1 --out old.json");
+    run(&cluster, "receipt 0 --out old.receipt");
+    run(&cluster, "export --out old-export");
     let clients = [cluster.client("service-a").unwrap()];
     let (pacer, gate) = (Pacer::new(Duration::from_millis(40)), Arc::default());
     let mut load = Load::start(&clients, 4, Records { pacer, gate });
@@ -257,10 +260,39 @@ fn the_first_policy_verifies_everything(cluster: &Cluster) {
     )
     .unwrap();
     let refused = fail(cluster, "evidence renew forged.json");
+    assert!(refused.contains("fails verification"), "{refused}");
+    receipts_and_exports_are_renewed(cluster);
+    a_policy_keeps_its_lines_and_gains_a_pin(cluster);
+}
+
+fn receipts_and_exports_are_renewed(cluster: &Cluster) {
+    for old in ["old.receipt", "old-export"] {
+        fail(cluster, &format!("verify {old} --trust newest"));
+        run(cluster, &format!("evidence renew {old} --out re-{old}"));
+        run(cluster, &format!("verify re-{old} --trust newest"));
+    }
+    let entries = |dir| fs::read(cluster.root().join(dir).join("entries.jsonl")).unwrap();
+    assert_eq!(entries("old-export"), entries("re-old-export"));
+    let refused = fail(cluster, "evidence renew old-export/checkpoint");
+    assert!(refused.contains("candor checkpoint --since"), "{refused}");
+}
+
+fn a_policy_keeps_its_lines_and_gains_a_pin(cluster: &Cluster) {
+    let first = fs::read_to_string(cluster.root().join("policy")).unwrap();
+    let (unpinned, pin) = first.split_once("\npin ").unwrap();
+    let own = format!("{unpinned}\n# checked by phone\n");
+    fs::write(cluster.root().join("own"), &own).unwrap();
+    let updated = run(cluster, "cluster policy --trust own");
     assert!(
-        refused.contains("does not contain the evidence"),
-        "{refused}"
+        updated.contains(pin) && updated.contains("# checked by phone"),
+        "{updated}"
     );
+
+    // No witness has seen this ledger.
+    let witnessed = with_witnesses(&Policy::parse(&first).unwrap());
+    fs::write(cluster.root().join("own"), witnessed.to_text()).unwrap();
+    let refused = fail(cluster, "cluster policy --trust own --timeout 5s");
+    assert!(refused.contains("do not cover the update"), "{refused}");
 }
 
 /// A thief has a retired set and every node's cosigner key.

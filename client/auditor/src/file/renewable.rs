@@ -1,0 +1,199 @@
+//! Reads and verifies the files that `candor evidence renew` takes.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use candor_ledger::anchoring::{AuditOptions, OutsideProofs};
+use candor_ledger::evidence::{EVIDENCE_LEN_MAX, EvidenceFile};
+use candor_ledger::export::{EXPORT_FILE, EXPORT_LEN_MAX, Export, OUTSIDE_FILE};
+use candor_ledger::index::{ExpectedIndex, IndexEvidence, verify_index_evidence};
+use candor_ledger::policy::Policy;
+use candor_ledger::receipt::Receipt;
+use candor_ledger::verify::{
+    ExpectedEvidence, Fault, Finding, Outcome, Report, verify_evidence_file,
+};
+use candor_ledger::witnessed_proof::WitnessedProof;
+use candor_report::{Bundle, Expected};
+
+use super::kind::Kind;
+use super::{START_LEN, embedded};
+use crate::args::{ExportArgs, Trust, VerdictArgs};
+use crate::{export, read, saved_heads};
+
+type Error = Box<dyn std::error::Error>;
+
+/// A file that proves entries, which the ledger can prove again.
+#[derive(Debug)]
+pub enum Renewable {
+    /// Index evidence.
+    CompleteAnswer(Box<IndexEvidence>),
+    /// An evidence file of any version, or the one inside a timeline page.
+    Evidence(EvidenceFile),
+    /// An export's `export.json` and `outside.json`.
+    Export(Export, OutsideProofs),
+    /// A receipt.
+    Receipt(Receipt),
+    /// The page of a report.
+    Report(String),
+    /// An entry under a witnessed head.
+    TlogProof(Box<WitnessedProof>),
+}
+
+impl Renewable {
+    /// Recognises a file or directory, and verifies it. Returns it with its description, and with
+    /// the requirements of the policy that it does not meet: renewal may be the cure for those.
+    /// `on_line` receives each line of an export's entries.
+    ///
+    /// # Errors
+    /// Says why the file is unreadable, fails verification, or is of a kind that has no renewal.
+    pub fn open(
+        path: &Path,
+        policy: &Policy,
+        on_line: &mut dyn FnMut(&[u8]),
+    ) -> Result<(Self, &'static str, Vec<Finding>), String> {
+        let mut open = || -> Result<_, Error> {
+            let (kind, file) = Self::read(path)?;
+            let findings = file.verify(path, policy, on_line)?;
+            match findings.iter().max_by_key(|finding| finding.fault) {
+                Some(worst) if worst.fault >= Fault::NotUnderstood => {
+                    Err(format!("it fails verification: {worst}").into())
+                }
+                _ => Ok((file, kind.names().1, findings)),
+            }
+        };
+        open().map_err(|error| error.to_string())
+    }
+
+    fn read(path: &Path) -> Result<(Kind, Self), Error> {
+        if path.is_dir() {
+            return match Kind::of_directory(path)? {
+                Kind::Export => Ok((Kind::Export, Self::of_export(path)?)),
+                kind => Err(alternative(kind)),
+            };
+        }
+        let (mut input, mut start) = (File::open(path)?, Vec::new());
+        input.by_ref().take(START_LEN).read_to_end(&mut start)?;
+        if let Some(kind) = Kind::of_start(&start)? {
+            return Err(alternative(kind));
+        }
+        let text = read::text(path, EVIDENCE_LEN_MAX)?;
+        let (kind, member) = Kind::of_text(text.trim_start())?;
+        let text = member.as_deref().unwrap_or(text.trim_start());
+        let file = match kind {
+            Kind::CompleteAnswer => {
+                Self::CompleteAnswer(Box::new(IndexEvidence::parse(text.as_bytes())?))
+            }
+            Kind::Evidence => Self::Evidence(EvidenceFile::parse(text.as_bytes())?),
+            Kind::Receipt => Self::Receipt(Receipt::parse(text.as_bytes())?),
+            Kind::Report => Self::Report(text.to_owned()),
+            Kind::Timeline => Self::Evidence(embedded::of_page(text)?),
+            Kind::TlogProof => Self::TlogProof(Box::new(WitnessedProof::parse(text)?)),
+            _ => return Err(alternative(kind)),
+        };
+        Ok((kind, file))
+    }
+
+    fn of_export(dir: &Path) -> Result<Self, Error> {
+        let description = read::text(&dir.join(EXPORT_FILE), EXPORT_LEN_MAX)?;
+        let outside = export::outside_proofs(&dir.join(OUTSIDE_FILE))?;
+        Ok(Self::Export(
+            Export::parse(description.as_bytes())?,
+            outside,
+        ))
+    }
+
+    fn verify(
+        &self,
+        path: &Path,
+        policy: &Policy,
+        on_line: &mut dyn FnMut(&[u8]),
+    ) -> Result<Vec<Finding>, Error> {
+        let options = saved_heads::options(&[])?;
+        Ok(match self {
+            Self::CompleteAnswer(file) => {
+                let mut expected = ExpectedIndex::default();
+                expected.allow_partial = true;
+                findings(verify_index_evidence(file, policy, &expected, &options).report)?
+            }
+            Self::Evidence(file) => evidence(file, policy, &options)?,
+            Self::Export(..) => {
+                export::check(&export_args(path, policy), on_line)?
+                    .report
+                    .findings
+            }
+            Self::Receipt(receipt) => {
+                let file = embedded::of_receipt(&String::from_utf8(receipt.encode())?)?;
+                let mut findings = evidence(&file, policy, &options)?;
+                // No receipt shows the genesis entry, and `candor verify` asks none to.
+                findings.retain(|finding| finding.code != "genesis-not-shown");
+                findings
+            }
+            Self::Report(page) => {
+                let (bundle, expected) = (Bundle::parse(page)?, Expected::default());
+                findings(candor_report::verify(page, &bundle, policy, &expected, &options)?.report)?
+            }
+            Self::TlogProof(proof) => {
+                let mut findings = evidence(&proof.evidence, policy, &options)?;
+                findings.extend(proof.mismatch());
+                findings
+            }
+        })
+    }
+}
+
+fn evidence(
+    file: &EvidenceFile,
+    policy: &Policy,
+    options: &AuditOptions,
+) -> Result<Vec<Finding>, Error> {
+    findings(verify_evidence_file(file, policy, &ExpectedEvidence::default(), options).0)
+}
+
+fn findings(report: Report) -> Result<Vec<Finding>, Error> {
+    // A claim can be refuted without a finding.
+    if report.outcome == Outcome::Tampered && Outcome::of(&report.findings) != report.outcome {
+        return Err("it fails verification: one of its claims is refuted".into());
+    }
+    Ok(report.findings)
+}
+
+fn export_args(dir: &Path, policy: &Policy) -> ExportArgs {
+    ExportArgs {
+        dir: dir.to_owned(),
+        trust: Trust {
+            policy: "the client's policy".into(),
+            families: Vec::new(),
+            configured: Some(policy.to_text()),
+        },
+        since: Vec::new(),
+        from: None,
+        to: None,
+        tenant: None,
+        origin: None,
+        require: None,
+        verdict: VerdictArgs::default(),
+    }
+}
+
+/// Says why a kind has no renewal, and what to do instead.
+fn alternative(kind: Kind) -> Error {
+    let advice = match kind {
+        Kind::Anchors | Kind::Head | Kind::Timestamp => {
+            "whose value is what others saw at the time: keep it, and let `candor audit ledger` \
+             compare it with today's ledger"
+        }
+        Kind::Backup => "which is a copy of the ledger: take a new one with `candor backup create`",
+        Kind::Checkpoint => {
+            "which shows no entry: `candor checkpoint --since OLD --out NEW` proves that the \
+             latest one extends it"
+        }
+        Kind::Feed => {
+            "which later checkpoints cover as it continues: run `candor feed` again, or export \
+             the range with `candor export`"
+        }
+        Kind::Ledger => "which each new checkpoint covers: copy it from a node again",
+        _ => "whose point is what the old keys signed: keep it, and have it time-stamped",
+    };
+    format!("it is {kind}, {advice}").into()
+}
