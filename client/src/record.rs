@@ -192,12 +192,25 @@ impl Client {
     }
 
     /// Returns a record's fields as the ledger will store them: without erasable fields, with
-    /// pseudonyms, and with keyed hashes of its contents if the client has a tenant key. The name of
-    /// that key is left out.
+    /// pseudonyms, and with keyed hashes of its contents and the key's id if the client has a tenant
+    /// key. It goes by the register as last fetched; [`Client::is_recorded_in`] does not depend on that.
     pub fn ledger_fields(&self, record: &NewRecord) -> Object {
-        let fold_case = self.inner.register.known().register.folds_case();
-        let fields = spell(&record.kind, record.under(&self.privacy).record, fold_case);
-        conceal(record, fields, self.inner.tenant_key.as_deref(), Keyed::All)
+        let record = record.under(&self.privacy);
+        self.stored_fields(&record, &self.inner.register.known(), &needs_of(&record))
+    }
+
+    /// Spells and conceals the permanent fields of a record, and names their key.
+    fn stored_fields(&self, record: &NewRecord, state: &TenantState, needs: &Needs) -> Object {
+        let (key, fold_case) = (
+            self.inner.writing_key(state, needs),
+            state.register.folds_case(),
+        );
+        let fields = spell(&record.kind, record.record.clone(), fold_case);
+        let mut fields = conceal(record, fields, key, Keyed::All);
+        if let Some(key) = key.filter(|_| needs.is_protected && state.can_register()) {
+            fields.insert(KEY_FIELD.to_owned(), key.id().into());
+        }
+        fields
     }
 
     /// Encrypts the contents, applies pseudonyms, names the key, and validates the record.
@@ -220,12 +233,7 @@ impl Client {
             self.encrypt(&mut record.contents, key)?;
         }
         record.subject = spell_subject(&record.subject);
-        let fields = std::mem::take(&mut record.record);
-        let fields = spell(&record.kind, fields, state.register.folds_case());
-        record.record = conceal(&record, fields, key, Keyed::All);
-        if let Some(key) = key.filter(|_| needs.is_protected && state.can_register()) {
-            record.record.insert(KEY_FIELD.to_owned(), key.id().into());
-        }
+        record.record = self.stored_fields(&record, state, &needs);
         let text = Value::Object(record.record.clone()).to_text();
         #[cfg(feature = "schemas")]
         schema::check(&record, &text)?;

@@ -193,11 +193,16 @@ impl Client {
         let spelled = spell_subject(subject);
         if matches!(spelled, Subject::Decision(_)) {
             let trail = self.trail_or_empty(&spelled).await?;
-            let keyed = decision_targets(&spelled, self).into_iter().next();
-            let keyed = keyed.filter(|_| trail.entries.is_empty());
-            let target = keyed.unwrap_or_else(|| decision_target(&spelled));
+            let mut targets = vec![decision_target(&spelled)];
+            if trail.entries.is_empty() && self.key_ring().is_some() {
+                // One for each key, because a program may still hold only an older one.
+                let unkeyed = std::mem::replace(&mut targets, decision_targets(&spelled, self));
+                targets.retain(|target| !unkeyed.contains(target));
+            }
             if trail.hold().is_none() {
-                Request::record(&[Request::new(target, roles, reason, approver)], self).await?;
+                let request = |target| Request::new(target, roles, reason, approver);
+                let requests: Vec<_> = targets.into_iter().map(request).collect();
+                Request::record(&requests, self).await?;
             }
         }
         eraser.subject(&spelled, roles).await?;

@@ -39,8 +39,8 @@ pub(super) fn decision_target(subject: &Subject) -> String {
     format!("{DECISION_PREFIX}{}", digest_of(subject))
 }
 
-/// Returns all names that a decision may have in a request. The first is for one that the ledger
-/// does not have: it is keyed, because what the user typed may be a person and no decision.
+/// Returns all names that a decision may have in a request. One that the ledger does not have gets
+/// only the keyed ones, because what the user typed may be a person and no decision.
 pub(super) fn decision_targets(subject: &Subject, client: &Client) -> Vec<String> {
     let digests = client.under_each_key(digest_of(subject)).into_iter();
     digests

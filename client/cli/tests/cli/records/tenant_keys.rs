@@ -8,7 +8,7 @@ use candor_client::{
     ChangeOptions, Client, ErasureGuard, NewRecord, Recorded, Search, WaitingRecord,
 };
 use candor_ledger::canonical::Value;
-use candor_ledger::entry::{Subject, tenant};
+use candor_ledger::entry::{Body, Subject, tenant};
 use candor_ledger::time::Micros;
 
 use super::{assert_contains, cluster, run, run_failing};
@@ -83,6 +83,10 @@ async fn after_two_rotations_one_erasure_reaches_the_contents_under_all_three_ke
         assert_eq!(tenant::key_id(&record.entry), Some(&*key_id(writer)));
         assert!(is_readable(&third, record).await);
     }
+    let Body::RecordAdd(stored) = &other.entry.body else {
+        panic!("{other:?}");
+    };
+    assert_eq!(third.ledger_fields(&record("4", &["Bob"])), stored.record);
     let is_first = |person| third.is_recorded_in(&record("1", &[person]), &records[0].entry);
     assert!(is_first("ann") && !is_first("bob"));
     assert_eq!(third.key_ring().unwrap().ids().len(), 3);
