@@ -2,6 +2,7 @@
 
 use candor_ledger::anchoring::{AuditOptions, OutsideProofs, OutsideReport};
 use candor_ledger::entry::Entry;
+use candor_ledger::entry::tenant::is_register;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{Coverage, is_indexed};
@@ -115,7 +116,7 @@ pub fn verify(
     let trusted = signed.checkpoint.is_some();
     let intact = intact(&findings, trusted);
     let own = shown.into_iter().flat_map(|shown| shown.values());
-    let own = own.filter(|entry| entry.tenant == bundle.tenant);
+    let own = own.filter(|entry| entry.tenant == bundle.tenant && !is_register(entry));
     let (outside, dates) = (&mut signed.outside, own.map(|it| (it.seq, it.time)));
     check_dates((outside, policy), &signed.note, dates, &mut findings);
     let coverage = selection.as_ref().and_then(|it| coverage::of(it, expected));

@@ -144,7 +144,7 @@ async fn a_decision_is_shown_by_its_id_and_proved_to_outsiders() {
 
     // Genuine evidence inside a page does not vouch for the page's text.
     fs::write(root.join("edited.html"), page.replace("overrode", "upheld")).unwrap();
-    let edited = command(root, "verify edited.html");
+    let edited = command(root, "verify edited.html --verbose");
     let text = output_text(&edited);
     assert_eq!(edited.status.code(), Some(3), "{text}");
     assert_contains(&text, &["text-not-verified", "record.add decision:loan-17"]);

@@ -15,6 +15,7 @@ use crate::audit::verify::{
     mismatches, quoted, verify_checkpoint,
 };
 use crate::entry::Entry;
+use crate::entry::tenant::is_register;
 use crate::format::escape::escaped;
 use crate::format::ids::{Seq, TreeSize};
 use crate::format::time::Micros;
@@ -187,11 +188,11 @@ pub fn verify_index_evidence(
     }
 }
 
-/// Returns the dates of the tenant's own entries in the file.
+/// Returns the dates of the tenant's entries in the file, except for its register.
 fn dates(file: &IndexEvidence) -> impl Iterator<Item = Dated> {
     let entries = file.entries.iter();
     let entries = entries.filter_map(|it| Entry::parse(it.line.as_bytes()).ok());
-    let own = entries.filter(|entry| entry.tenant == file.tenant);
+    let own = entries.filter(|entry| entry.tenant == file.tenant && !is_register(entry));
     own.map(|entry| (entry.seq, entry.time))
 }
 
