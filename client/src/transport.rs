@@ -1,6 +1,7 @@
 //! Sends requests to the nodes, with retries and failover, and tracks the checkpoints that
 //! responses are verified against.
 
+mod admission;
 pub(crate) mod batch;
 pub(crate) mod call;
 pub(crate) mod change;

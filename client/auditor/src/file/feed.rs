@@ -15,13 +15,9 @@ use candor_ledger::verify::known_trees::not_witnessed;
 use candor_ledger::verify::{Fault, Finding};
 use serde::Deserialize;
 
+use super::kind::{CHECKPOINT, GAP, HIDDEN};
 use super::notes::{self, Unpinned};
 use super::verdict::Verdict;
-
-const ENTRY: &str = "{\"actor\":";
-const CHECKPOINT: &str = "{\"checkpoint\":";
-const GAP: &str = "{\"frontier\":";
-const HIDDEN: &str = "{\"leaf\":";
 
 /// The longest line is a checkpoint, whose escapes at most double it.
 const LINE_LEN_MAX: usize = 2 * NOTE_LEN_MAX + 1_024;
@@ -82,12 +78,6 @@ struct Check<'a> {
     /// The first line that no checkpoint has covered yet.
     unproved: Option<String>,
     verdict: Verdict,
-}
-
-/// Returns whether the bytes start like a line of a feed.
-pub(super) fn is_line(bytes: &[u8]) -> bool {
-    let starts = [ENTRY, CHECKPOINT, GAP, HIDDEN];
-    starts.iter().any(|it| bytes.starts_with(it.as_bytes()))
 }
 
 /// Verifies a feed of any length in constant memory.

@@ -1,14 +1,20 @@
 //! Recognises a file by its content. This only selects a verifier: nothing here is trusted.
 
-use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::{fmt, fs, io};
 
 use candor_ledger::export::{ENTRIES_FILE, EXPORT_FILE};
 use candor_ledger::head::Head;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::{feed, notes};
+use crate::anchors::CHECKPOINT_EXTENSION;
+
+// The starts of a feed's lines.
+const ENTRY: &str = "{\"actor\":";
+pub(super) const CHECKPOINT: &str = "{\"checkpoint\":";
+pub(super) const GAP: &str = "{\"frontier\":";
+pub(super) const HIDDEN: &str = "{\"leaf\":";
 
 /// The encoded object identifier of a `TSTInfo`, which every RFC 3161 token has near its start.
 const TST_INFO: &[u8] = b"\x06\x0b\x2a\x86\x48\x86\xf7\x0d\x01\x09\x10\x01\x04";
@@ -129,7 +135,7 @@ impl Kind {
             Ok(Self::Backup)
         } else if has_any(["entries", "ledger/entries"]) {
             Ok(Self::Ledger)
-        } else if notes::daily_anchors(dir).is_ok_and(|files| !files.is_empty()) {
+        } else if daily_anchors(dir).is_ok_and(|files| !files.is_empty()) {
             Ok(Self::Anchors)
         } else {
             Err(
@@ -159,7 +165,7 @@ impl Kind {
         // A receipt starts with an entry too, but continues with its proof.
         let lines = start.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
         let second = lines.filter(|line| !line.is_empty()).nth(1);
-        let is_feed = feed::is_line(start) && second.is_none_or(|line| line.starts_with(b"{"));
+        let is_feed = is_feed_line(start) && second.is_none_or(|line| line.starts_with(b"{"));
         Ok(is_feed.then_some(Self::Feed))
     }
 
@@ -177,7 +183,7 @@ impl Kind {
             }
         } else if is_proof(text) {
             Self::TlogProof
-        } else if text.lines().nth(1).is_some_and(is_proof) || feed::is_line(text.as_bytes()) {
+        } else if text.lines().nth(1).is_some_and(is_proof) || is_feed_line(text.as_bytes()) {
             Self::Receipt
         } else if text.starts_with('{') {
             return Self::of_json(text);
@@ -233,4 +239,19 @@ impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.names().1)
     }
+}
+
+/// Lists the checkpoints in a directory of daily anchors, oldest first.
+pub(super) fn daily_anchors(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let files = fs::read_dir(dir)?.map(|file| Ok(file?.path()));
+    let mut files: Vec<_> = files.collect::<io::Result<_>>()?;
+    files.retain(|it| it.extension().is_some_and(|it| it == CHECKPOINT_EXTENSION));
+    files.sort();
+    Ok(files)
+}
+
+/// Returns whether the bytes start like a line of a feed.
+fn is_feed_line(bytes: &[u8]) -> bool {
+    let starts = [ENTRY, CHECKPOINT, GAP, HIDDEN];
+    starts.iter().any(|it| bytes.starts_with(it.as_bytes()))
 }

@@ -1,7 +1,5 @@
 //! Signed notes that stand alone: checkpoints, heads, their time stamps, and daily anchors.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use candor_ledger::anchoring::{
@@ -18,6 +16,7 @@ use candor_ledger::verify::known_trees::{read_head, rewritten};
 use candor_ledger::verify::{CheckpointVerdict, Fault, Finding, verify_checkpoint};
 use candor_report::summary::Age;
 
+use super::kind::daily_anchors;
 use super::verdict::Verdict;
 use crate::anchors::{Anchors, CHECKPOINT_EXTENSION};
 use crate::args::Trust;
@@ -231,15 +230,6 @@ fn stamped(anchors: &Anchors, seals: &[(TreeSize, Micros)], policy: &Policy) -> 
     let mut outside = seen.report(policy, needed.unwrap_or_default());
     clock.finish(&mut outside);
     outside
-}
-
-/// Lists the checkpoints in a directory of daily anchors, oldest first.
-pub(super) fn daily_anchors(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let files = fs::read_dir(dir)?.map(|file| Ok(file?.path()));
-    let mut files: Vec<_> = files.collect::<io::Result<_>>()?;
-    files.retain(|it| it.extension().is_some_and(|it| it == CHECKPOINT_EXTENSION));
-    files.sort();
-    Ok(files)
 }
 
 fn text_of(path: &Path) -> Result<(String, String), ReadError> {
