@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use candor_ledger::entry::Subject;
+use candor_ledger::entry::{Subject, tenant};
 use candor_ledger::time::Micros;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
@@ -105,6 +105,7 @@ fn entry_attributes(entry: &serde_json::Value) -> Vec<KeyValue> {
     let at = |pointer| entry.pointer(pointer)?.as_str().filter(|it| !it.is_empty());
     let subject = at("/subject").and_then(|subject| Subject::parse(subject).ok());
     let (decision, model) = match &subject {
+        Some(subject) if tenant::is_subject(subject) => (None, None),
         Some(Subject::Decision(id)) => (Some(id.as_str()), None),
         Some(Subject::Model(model)) => (None, Some(model.name.as_str())),
         _ => (None, None),
