@@ -257,7 +257,9 @@ class Verdicts(unittest.TestCase):
             self.assertNotIn(withheld, report + file.read_text())
         run(CANDOR, "audit", "verify", str(file), "--trust", str(self.cluster / "policy"))
         report = text(self.get("/report?person=ada&contents=1&law=eu-ai-act"))
-        self.assertIn("with the model's result, and an explanation or a reference to one: 1.", report)
+        self.assertIn(
+            "with the model's result, and an explanation or a reference to one: 1.", report
+        )
 
     def test_rates_and_drift_match_the_counts(self) -> None:
         # Group, prediction, truth and the number of such decisions.

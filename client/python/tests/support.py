@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
 import socket
+import subprocess
 import tempfile
 import threading
 import unittest
@@ -19,8 +21,15 @@ TIMEOUT_S = 600
 """Generous, because the machine may be running other builds and tests."""
 
 
+def _leader_port() -> int:
+    command = [os.environ.get("CANDOR", "candor"), "cluster", "status", "--output", "json"]
+    status = json.loads(subprocess.check_output(command))
+    (leader,) = (it for it in status["members"] if it["node_id"] == status["leader_id"])
+    return int(leader["client_address"].rpartition(":")[2])
+
+
 class Proxy:
-    """Forwards connections to the test cluster. `config` is a `client.toml` that uses it."""
+    """Forwards connections to the cluster's leader. `config` is a `client.toml` that uses it."""
 
     def __init__(self, directory: Path) -> None:
         self.is_down = False
@@ -31,7 +40,9 @@ class Proxy:
         self._sockets: list[socket.socket] = []
         self._listeners: list[socket.socket] = []
         original = Path(os.environ["CANDOR_CONFIG"]).absolute()
-        text = re.sub(r"127\.0\.0\.1:(\d+)", self._listen, original.read_text())
+        # A follower would name the leader's address, by which a client bypasses the proxy.
+        address = self._listen(_leader_port())
+        text = re.sub(r"(?m)^endpoints = .*", f'endpoints = ["{address}"]', original.read_text())
         text = re.sub(r"((?:token|policy|key)_file = \")(?!/)", rf"\1{original.parent}/", text)
         self.config = directory / "client.toml"
         self.config.write_text(text)
@@ -50,11 +61,11 @@ class Proxy:
             with contextlib.suppress(OSError), sockets.pop() as each:
                 each.shutdown(socket.SHUT_RDWR)
 
-    def _listen(self, address: re.Match[str]) -> str:
+    def _listen(self, port: int) -> str:
         listener = socket.create_server(("127.0.0.1", 0))
         self._listeners.append(listener)
-        threading.Thread(target=self._accept, args=(listener, int(address[1])), daemon=True).start()
-        return f"127.0.0.1:{listener.getsockname()[1]}"
+        threading.Thread(target=self._accept, args=(listener, port), daemon=True).start()
+        return f"http://127.0.0.1:{listener.getsockname()[1]}"
 
     def _accept(self, listener: socket.socket, port: int) -> None:
         with contextlib.suppress(OSError):

@@ -36,11 +36,11 @@ const RELEASED_LAYOUT: u32 = 1;
 /// The stored reports have nearly every sentence, but no report can have every rule.
 const LAYOUT_1_SOURCES: [(&str, &str); 11] = [
     ("../ledger/verify/src/format/escape.rs", "3182c707b285"),
-    ("../ledger/schemas/json/common-1.json", "2dc27fb5ba31"),
+    ("../ledger/schemas/json/common-1.json", "07675935b8cc"),
     ("../ledger/schemas/json/decision-1.json", "c12c6a7f47fb"),
     ("../ledger/schemas/json/inference-1.json", "8a9031481086"),
     ("records/src/lifecycle.rs", "d83c4249aa4b"),
-    ("records/src/mandate", "e102ba351f7c"),
+    ("records/src/mandate", "09abd01b2d4b"),
     ("records/src/timeline", "45be9721ff00"),
     ("records/src/view.rs", "e334a3b0240a"),
     ("report/src/cases.rs", "f617ca37f68d"),

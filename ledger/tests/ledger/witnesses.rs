@@ -133,6 +133,8 @@ fn under_a_pinned_genesis_every_entry_must_be_tied_to_it() {
 
 #[test]
 fn the_earliest_valid_time_stamp_that_covers_the_entries_bounds_their_time() {
+    // A stamp from before an entry's time would show that the ledger's clock was ahead.
+    const AFTER_ALL_ENTRIES: u64 = 4_000_000_000_000_000;
     let mut sample = Sample::new("stamps");
     let write = sample.write("loan-17", b"declined");
     let sizes = [TreeSize(2), sample.seal(), sample.seal()];
@@ -143,7 +145,7 @@ fn the_earliest_valid_time_stamp_that_covers_the_entries_bounds_their_time() {
         [] => Err(TimestampError::Untrusted("foreign".to_owned())),
         [time] => Ok(VerifiedTimestamp::new(
             &authorities[0].name,
-            Micros((*time).into()),
+            Micros(AFTER_ALL_ENTRIES + u64::from(*time)),
         )),
         _ => Err(TimestampError::Invalid("damaged".to_owned())),
     });
@@ -160,7 +162,7 @@ fn the_earliest_valid_time_stamp_that_covers_the_entries_bounds_their_time() {
         let expected = ExpectedEvidence::default();
         let (report, outside) = verify_evidence_file(&file, policy, &expected, &options);
         let bound = outside.no_later_than.and_then(|bound| bound.time);
-        (report.outcome, bound.map(|time| time.0))
+        (report.outcome, bound.map(|time| time.0 - AFTER_ALL_ENTRIES))
     };
     assert_eq!(
         verify([&[1], &[2], &[3]], &policy),

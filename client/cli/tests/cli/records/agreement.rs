@@ -266,7 +266,7 @@ impl Tenant<'_> {
         let token = fs::read_to_string(self.root().join("service-a.token")).unwrap();
         let bearer = format!("Bearer {}", token.trim()).parse().unwrap();
         request.metadata_mut().insert("authorization", bearer);
-        request.set_timeout(WAIT_TIMEOUT);
+        request.set_timeout(Duration::from_secs(30));
         let address = format!("http://{}", self.cluster.client_address(1));
         let channel = tonic::transport::Endpoint::new(address)
             .unwrap()
