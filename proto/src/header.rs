@@ -8,6 +8,11 @@ pub const LEADER: &str = "candor-leader";
 /// each as 8 big-endian bytes. A hit on one of them is returned without its entry.
 pub const KNOWN_WRITES: &str = "candor-known-writes-bin";
 
+/// Request header: a ledger time, in the format of entries, at which the call's deadline ends at the
+/// latest. Unlike `grpc-timeout`, it also holds if the caller is suspended just before it sends the
+/// request.
+pub const NOT_AFTER: &str = "candor-not-after";
+
 /// Encodes the value of [`KNOWN_WRITES`].
 pub fn known_writes(seqs: impl Iterator<Item = u64>) -> Vec<u8> {
     seqs.flat_map(u64::to_be_bytes).collect()

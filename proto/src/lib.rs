@@ -97,6 +97,7 @@ mod tests {
                 "candor.cluster.v1.KeyService",
                 "candor.raft.v1.PeerService",
                 "candor.record.v1.RecordService",
+                "candor.record.v1.SearchService",
                 "candor.record.v1.TenantService",
             ]
         );

@@ -6,7 +6,7 @@ use super::principal::Right::{
 };
 
 /// Each call with the rights that permit it. Any one of them is sufficient.
-pub const CALLS: [(&str, &[Right]); 49] = [
+pub const CALLS: [(&str, &[Right]); 50] = [
     ("/candor.cache.v1.CacheService/get", &[Read]),
     ("/candor.cache.v1.CacheService/batch_get", &[Read]),
     ("/candor.cache.v1.CacheService/get_as_of", &[Audit]),
@@ -17,15 +17,13 @@ pub const CALLS: [(&str, &[Right]); 49] = [
     ("/candor.cache.v1.CacheService/reinstate", &[Write]),
     ("/candor.cache.v1.CacheService/supersede_model", &[Write]),
     (BATCH_ADD, &[Append, Write, Anchor]),
-    (
-        "/candor.record.v1.RecordService/find",
-        &[Read, Audit, Anchor],
-    ),
+    ("/candor.record.v1.RecordService/find", SEARCH),
     (
         "/candor.record.v1.RecordService/read_content",
         &[Read, Audit, AuditAll, Anchor],
     ),
     ("/candor.record.v1.RecordService/erase", &[Write]),
+    ("/candor.record.v1.SearchService/batch_find", SEARCH),
     ("/candor.record.v1.TenantService/get_register", &Right::ALL),
     ("/candor.audit.v1.AuditService/attest", &[Audit]),
     (
@@ -107,6 +105,8 @@ pub const CALLS: [(&str, &[Right]); 49] = [
     ("GET /livez", &[]),
     ("GET /readyz", &[]),
 ];
+
+const SEARCH: &[Right] = &[Read, Audit, Anchor];
 
 /// The call that adds records.
 pub(crate) const BATCH_ADD: &str = "/candor.record.v1.RecordService/batch_add";

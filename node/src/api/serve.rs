@@ -10,6 +10,7 @@ use candor_proto::cluster_v1::key_service_server::KeyServiceServer;
 use candor_proto::coalesce::CoalescingStream;
 use candor_proto::raft_v1::peer_service_server::PeerServiceServer;
 use candor_proto::record_v1::record_service_server::RecordServiceServer;
+use candor_proto::record_v1::search_service_server::SearchServiceServer;
 use candor_proto::record_v1::tenant_service_server::TenantServiceServer;
 use candor_proto::tls::{Door, News};
 use futures::StreamExt as _;
@@ -69,6 +70,9 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
         )
         .add_service(
             AuditServiceServer::new(Service(Arc::clone(api))).max_encoding_message_size(limit),
+        )
+        .add_service(
+            SearchServiceServer::new(Service(Arc::clone(api))).max_encoding_message_size(limit),
         )
         .add_service(TenantServiceServer::new(Service(Arc::clone(api))))
         .add_service(ClusterServiceServer::new(Service(Arc::clone(api))))
@@ -203,6 +207,7 @@ async fn report_health<E: Env>(api: Arc<Api<E>>, reporter: tonic_health::server:
                 "candor.cluster.v1.ClusterService",
                 "candor.cluster.v1.KeyService",
                 "candor.record.v1.RecordService",
+                "candor.record.v1.SearchService",
                 "candor.record.v1.TenantService",
             ] {
                 reporter.set_service_status(service, status).await;

@@ -957,7 +957,8 @@ pub mod cluster_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Switches to the latest rules version that all members support. Appends `ledger.rules` unless
-        /// that version is already in force. Irreversible.
+        /// that version is already in force. Irreversible. If the ledger has the deduplication window of
+        /// version 0.1.0, it first appends `ledger.params` with that of a new ledger.
         pub async fn upgrade_rules(
             &mut self,
             request: impl tonic::IntoRequest<super::UpgradeRulesRequest>,
@@ -1142,7 +1143,8 @@ pub mod cluster_service_server {
             request: tonic::Request<super::SettleRequest>,
         ) -> std::result::Result<tonic::Response<super::SettleResponse>, tonic::Status>;
         /// Switches to the latest rules version that all members support. Appends `ledger.rules` unless
-        /// that version is already in force. Irreversible.
+        /// that version is already in force. Irreversible. If the ledger has the deduplication window of
+        /// version 0.1.0, it first appends `ledger.params` with that of a new ledger.
         async fn upgrade_rules(
             &self,
             request: tonic::Request<super::UpgradeRulesRequest>,

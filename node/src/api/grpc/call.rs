@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use candor_ledger::time::Micros;
 use candor_proto::header;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
@@ -76,6 +77,28 @@ impl Call {
             forwarded: metadata.get(FORWARDED).is_some(),
             known_writes: known_writes(metadata),
         })
+    }
+
+    /// Ends the call by the time in [`header::NOT_AFTER`], if it has that header.
+    pub(super) fn limit_deadline(
+        mut self,
+        metadata: &MetadataMap,
+        now: Instant,
+        wall: impl FnOnce() -> Micros,
+    ) -> Result<Self, ApiError> {
+        let Some(value) = metadata.get(header::NOT_AFTER) else {
+            return Ok(self);
+        };
+        let end = value.to_str().ok().and_then(|it| Micros::parse(it).ok());
+        let expected = "expected a time such as 2026-05-14T10:00:00.000000Z";
+        let end = end.ok_or_else(|| ApiError::field(header::NOT_AFTER, expected))?;
+        let remaining = Duration::from_micros(end.0.saturating_sub(wall().0));
+        if remaining.is_zero() {
+            let message = format!("the call was only valid until {end}");
+            return Err(ApiError::new(ErrorCode::DeadlinePassed, message));
+        }
+        self.deadline = now + remaining.min(self.deadline.saturating_duration_since(now));
+        Ok(self)
     }
 }
 
@@ -163,6 +186,26 @@ mod tests {
             let error = admit(timeout, Right::Read).unwrap_err();
             assert_eq!(error.code, code, "{timeout:?}");
         }
+    }
+
+    #[test]
+    fn an_absolute_deadline_only_shortens_a_call() {
+        let call = admit(Some("5S"), Right::Read).unwrap();
+        let now = call.deadline.checked_sub(Duration::from_secs(4)).unwrap();
+        let seconds = |end: String| {
+            let mut metadata = MetadataMap::new();
+            metadata.insert(header::NOT_AFTER, end.parse().unwrap());
+            let wall = || Micros::from_millis(10_000);
+            let limited = call.clone().limit_deadline(&metadata, now, wall);
+            limited
+                .map(|call| (call.deadline - now).as_secs())
+                .map_err(|error| error.code)
+        };
+        let at = |ms| Micros::from_millis(ms).to_string();
+        assert_eq!(seconds(at(12_000)), Ok(2));
+        assert_eq!(seconds(at(99_000)), Ok(4));
+        assert_eq!(seconds(at(10_000)), Err(ErrorCode::DeadlinePassed));
+        assert_eq!(seconds("soon".to_owned()), Err(ErrorCode::InvalidField));
     }
 
     #[test]

@@ -26,6 +26,7 @@ mod policy;
 mod proofs;
 mod records;
 mod reserved;
+mod search;
 mod submission;
 mod tenant;
 mod validation;
@@ -233,6 +234,9 @@ impl<E: Env> Api<E> {
                 result = self.forwarded_audit(method, &call, message.clone()).await;
             }
             if result.is_none() {
+                result = Box::pin(self.forwarded_search(method, &call, message.clone())).await;
+            }
+            if result.is_none() {
                 result = Box::pin(self.forwarded_tenant(method, &call, message.clone())).await;
             }
             if result.is_none() {
@@ -333,7 +337,12 @@ impl<E: Env> Service<E> {
             )
             .and_then(|principal| {
                 let rights = rights_for(method);
-                Call::admit(request.metadata(), principal, rights, now, max_timeout)
+                let metadata = request.metadata();
+                Call::admit(metadata, principal, rights, now, max_timeout)?.limit_deadline(
+                    metadata,
+                    now,
+                    || api.cluster.env.wall(),
+                )
             })
             .map_err(|error| api.count(error))?;
         let span = call.span(method);

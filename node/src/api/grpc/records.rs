@@ -8,41 +8,25 @@ use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{self, Body, Entry};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::{
-    AddRecord, EraseValue, HoldAction, Index, Key, Operation, Prefix, ReadContent, erasure_request,
-    model_name, names,
+    AddRecord, EraseValue, HoldAction, Operation, ReadContent, erasure_request,
 };
-use candor_ledger::time::Micros;
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::error_metadata;
 use candor_proto::record_v1::record_service_server::RecordService;
 use candor_proto::record_v1::{
     AddResult, BatchAddRequest, BatchAddResponse, Content, EraseRequest, EraseResponse,
-    FindRequest, FindResponse, ReadContentRequest, ReadContentResponse, RecordItem,
+    FindRequest, FindResponse, FindResult, ReadContentRequest, ReadContentResponse, RecordItem,
 };
 
 use super::cache::{ProofOptions, batch_size, is_proved, item_error, require_local_leader};
 use super::call::Call;
 use super::convert::At;
-use super::pages::{page_size, page_token};
+use super::search::{Budget, Search};
 use super::{Api, convert};
 use crate::api::access::BATCH_ADD;
 use crate::api::principal::Right;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
-
-const PAGE_MAX: u32 = 1_000;
-const PAGE_DEFAULT: u32 = 100;
-/// Maximum age at which the client's known checkpoint is reused. A new one costs the client three
-/// signature checks.
-const RECENT_US: u64 = 1_000_000;
-/// Maximum size of the entries in a page.
-const PAGE_BYTES_MAX: usize = 2 << 20;
-/// Maximum number of entries scanned for one page when the search has several filters.
-const SCAN_MAX: usize = 10_000;
-/// Number of entries read from the index while the state is locked.
-const INDEX_BATCH: usize = 256;
-/// Size of the first index read. Most names have few entries.
-const INDEX_BATCH_FIRST: usize = 16;
 
 impl<E: Env> Api<E> {
     pub(super) async fn batch_add(
@@ -59,13 +43,21 @@ impl<E: Env> Api<E> {
         );
         let items = request.items.into_iter().enumerate();
         let (log, len_max) = (self.log(), self.value_len_max());
-        let queued = items.map(|(number, item)| {
+        let queue = |number, item: RecordItem| {
             let at = At::Items(number);
             let request_id = item.request_id.clone();
             let prepared = record(item, len_max.clone()?, at)?;
             self.authorize_kind(call, &prepared.0)?;
             self.authorize_record(call, &prepared.0)?;
             self.queue(call, &log, &request_id, prepared, at)
+        };
+        // The caller sends a postponed record again, so later ones must not overtake it.
+        let mut postponed: Option<ApiError> = None;
+        let queued = items.map(|(number, item)| match &postponed {
+            Some(error) => Err(error.clone()),
+            None => queue(number, item).inspect_err(|error| {
+                postponed = error.code.is_retriable().then(|| error.clone());
+            }),
         });
         let decided = self.wait_for_outcomes(call, queued.collect()).await;
         let anchor = self.sealed_anchor(call, &options, &decided).await?;
@@ -121,87 +113,27 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: FindRequest,
     ) -> Result<FindResponse, ApiError> {
-        let filters = parse_filters(&request)?;
-        let page = page_size(request.page_size, PAGE_DEFAULT, PAGE_MAX)?;
+        let search = Search::parse(&request)?;
         let known = TreeSize(request.known_size);
-        let (anchor, mut after) = match request.page_token.as_str() {
-            "" => {
-                self.cluster.require_up_to_date().await?;
-                // The results are only complete up to the checkpoint, so it must be recent.
-                let now = self.cluster.env.wall();
-                let recent = Micros(now.0.saturating_sub(RECENT_US));
-                (self.anchor(known, &[], Some(recent))?, None)
-            }
+        let (anchor, after) = match request.page_token.as_str() {
+            "" => (self.search_anchor(known).await?, None),
             token => {
                 let (anchor, seq) = self.resume(token).await?;
                 (anchor, Some(seq))
             }
         };
-        let (mut entries, mut bytes, mut scanned) = (Vec::new(), 0, 0);
-        let mut more = true;
-        'page: while more {
-            let seqs = self.indexed(&call.principal.tenant, &filters, after)?;
-            more = seqs.len() == INDEX_BATCH;
-            for seq in seqs {
-                let is_late = scanned > 0 && self.is_too_late_for(call, seq);
-                if entries.len() >= page
-                    || bytes >= PAGE_BYTES_MAX
-                    || scanned >= SCAN_MAX
-                    || is_late
-                {
-                    more = true;
-                    break 'page;
-                }
-                (after, scanned) = (Some(seq), scanned + 1);
-                let line = self.read_entry(call, seq).await?;
-                if matches_filters(&line, &filters)? {
-                    bytes += line.len();
-                    entries.push(self.proof(seq, Some(line), anchor.as_ref())?);
-                }
-            }
-        }
-        let next_page_token = page_token(anchor.as_ref(), after.filter(|_| more));
+        let mut budget = Budget::default();
+        let page = self.search_page(call, &search, after, anchor.as_ref(), &mut budget);
+        let FindResult {
+            entries,
+            next_page_token,
+        } = page.await?;
         let checkpoint = anchor.map(|anchor| self.checkpoint_proof(&anchor, known));
         Ok(FindResponse {
             entries,
             checkpoint: checkpoint.transpose()?,
             next_page_token,
         })
-    }
-
-    /// Returns a batch of the entries that match the first filter, newest first.
-    fn indexed(
-        &self,
-        tenant: &str,
-        filters: &[(Index, String)],
-        after: Option<Seq>,
-    ) -> Result<Vec<Seq>, ApiError> {
-        let Some((by, name)) = filters.first() else {
-            return Ok(Vec::new());
-        };
-        let prefix = Prefix::indexed(tenant, *by, name);
-        let view = self.ledger.state.read();
-        let mut last = after.map(|seq| Key::Indexed {
-            tenant: tenant.to_owned(),
-            by: *by,
-            name: name.clone(),
-            seq,
-        });
-        let (mut seqs, mut batch) = (Vec::new(), INDEX_BATCH_FIRST);
-        while seqs.len() < INDEX_BATCH {
-            let limit = batch.min(INDEX_BATCH - seqs.len());
-            let keys = view.keys(&prefix, last.as_ref(), limit)?;
-            let is_last = keys.len() < limit;
-            seqs.extend(keys.iter().filter_map(|key| match key {
-                Key::Indexed { seq, .. } => Some(*seq),
-                _ => None,
-            }));
-            (last, batch) = (keys.into_iter().next_back(), INDEX_BATCH);
-            if is_last {
-                break;
-            }
-        }
-        Ok(seqs)
     }
 
     /// Returns a record's content. As for a cached value, the read has its own entry and the record
@@ -372,55 +304,6 @@ fn record(
     };
     let values = (!values.is_empty()).then(|| values.freeze());
     Ok((Operation::AddRecord(Box::new(add)), values))
-}
-
-/// Returns the request's filters, with the one that is probably most selective first.
-fn parse_filters(request: &FindRequest) -> Result<Vec<(Index, String)>, ApiError> {
-    let model = match (request.model.as_str(), request.model_version.as_str()) {
-        ("", "") => String::new(),
-        ("", _) => {
-            return Err(ApiError::field(
-                "model",
-                "required when `model_version` is set",
-            ));
-        }
-        (name, "") => model_name(name),
-        (name, version) => format!("{}/{}", model_name(name), model_name(version)),
-    };
-    let names = [
-        (Index::Decision, request.decision.clone()),
-        (Index::Trace, request.trace_id.clone()),
-        (Index::Person, request.person.clone()),
-        (Index::Model, model),
-        (Index::Actor, request.actor.clone()),
-        (Index::Kind, request.kind.clone()),
-    ];
-    let filters = names.into_iter().filter(|(_, name)| !name.is_empty());
-    let mut filters: Vec<_> = filters.collect();
-    // Model lifecycle records are few, while one model may have made millions of decisions.
-    if request.kind == "model" {
-        filters.sort_by_key(|(by, _)| *by != Index::Kind);
-    }
-    if filters.is_empty() {
-        let message = "expected a decision, trace, person, model, actor or kind";
-        return Err(ApiError::field("decision", message));
-    }
-    match filters.iter().find(|(_, name)| name.contains('\0')) {
-        None => Ok(filters),
-        Some((by, _)) => Err(ApiError::field(by.as_str(), "contains a NUL byte")),
-    }
-}
-
-/// Checks whether an entry matches all filters.
-fn matches_filters(line: &[u8], filters: &[(Index, String)]) -> Result<bool, ApiError> {
-    // The index lookup has already applied a single filter.
-    if filters.len() == 1 {
-        return Ok(true);
-    }
-    let entry = Entry::parse(line)
-        .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
-    let names = names(&entry);
-    Ok(filters.iter().all(|name| names.contains(name)))
 }
 
 methods! {

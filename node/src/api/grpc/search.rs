@@ -1,0 +1,263 @@
+//! Searches in the index of names: the pages of `Find`, and `candor.record.v1.SearchService`.
+
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::fingerprint::name_problem;
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::rules::{Index, Key, Prefix, model_name, names};
+use candor_ledger::time::Micros;
+use candor_proto::error_metadata;
+use candor_proto::record_v1::search_service_server::SearchService;
+use candor_proto::record_v1::{BatchFindRequest, BatchFindResponse, FindRequest, FindResult};
+
+use super::Api;
+use super::call::Call;
+use super::pages::{page_size, page_token};
+use super::proofs::Anchor;
+use crate::env::Env;
+use crate::error::{ApiError, ErrorCode};
+
+const PAGE_MAX: u32 = 1_000;
+const PAGE_DEFAULT: u32 = 100;
+/// Maximum age at which the client's known checkpoint is reused. A new one costs the client three
+/// signature checks.
+const RECENT_US: u64 = 1_000_000;
+/// Maximum number of searches in a batch.
+const SEARCHES_MAX: usize = 1_024;
+/// Maximum size of the entries in a response.
+const PAGE_BYTES_MAX: usize = 2 << 20;
+/// Maximum number of entries scanned for one response. With several filters, not all match.
+const SCAN_MAX: usize = 10_000;
+/// Number of entries read from the index while the state is locked.
+const INDEX_BATCH: usize = 256;
+/// Size of the first index read. Most names have few entries.
+const INDEX_BATCH_FIRST: usize = 16;
+
+/// A valid search.
+pub(super) struct Search {
+    filters: Vec<(Index, String)>,
+    page_size: usize,
+}
+
+/// The work that one response has cost so far.
+#[derive(Default)]
+pub(super) struct Budget {
+    bytes: usize,
+    scanned: usize,
+    /// Whether the deadline is too close for another download from the archive.
+    is_late: bool,
+}
+
+impl Search {
+    pub(super) fn parse(request: &FindRequest) -> Result<Self, ApiError> {
+        Ok(Self {
+            filters: parse_filters(request)?,
+            page_size: page_size(request.page_size, PAGE_DEFAULT, PAGE_MAX)?,
+        })
+    }
+
+    /// Returns the subject that every match has, if there is one. Only records have a kind, and a
+    /// record names no decision but its subject.
+    fn subject(&self) -> Option<Subject> {
+        let name = |index| self.filters.iter().find(|(by, _)| *by == index);
+        let (_, id) = name(Index::Kind).and(name(Index::Decision))?;
+        name_problem(id)
+            .is_none()
+            .then(|| Subject::Decision(id.clone()))
+    }
+}
+
+impl Budget {
+    fn is_spent(&self) -> bool {
+        self.bytes >= PAGE_BYTES_MAX || self.scanned >= SCAN_MAX || self.is_late
+    }
+}
+
+impl<E: Env> Api<E> {
+    async fn batch_find(
+        &self,
+        call: &Call,
+        request: BatchFindRequest,
+    ) -> Result<BatchFindResponse, ApiError> {
+        let searches = parse_batch(&request.searches)?;
+        let known = TreeSize(request.known_size);
+        let anchor = self.search_anchor(known).await?;
+        let (mut results, mut budget) = (Vec::new(), Budget::default());
+        for search in &searches {
+            let page = self.search_page(call, search, None, anchor.as_ref(), &mut budget);
+            let page = page.await?;
+            if budget.is_late && page.entries.is_empty() && !results.is_empty() {
+                // It may have ended before its first entry, and then has no token.
+                break;
+            }
+            results.push(page);
+            if budget.is_spent() {
+                break;
+            }
+        }
+        let checkpoint = anchor.map(|anchor| self.checkpoint_proof(&anchor, known));
+        Ok(BatchFindResponse {
+            results,
+            checkpoint: checkpoint.transpose()?,
+        })
+    }
+
+    /// Chooses the checkpoint for the first page of a search.
+    pub(super) async fn search_anchor(&self, known: TreeSize) -> Result<Option<Anchor>, ApiError> {
+        self.cluster.require_up_to_date().await?;
+        // The results are only complete up to the checkpoint, so it must be recent.
+        let now = self.cluster.env.wall();
+        let recent = Micros(now.0.saturating_sub(RECENT_US));
+        self.anchor(known, &[], Some(recent))
+    }
+
+    /// Returns the page of a search that follows the entry `after`.
+    pub(super) async fn search_page(
+        &self,
+        call: &Call,
+        search: &Search,
+        mut after: Option<Seq>,
+        anchor: Option<&Anchor>,
+        budget: &mut Budget,
+    ) -> Result<FindResult, ApiError> {
+        let (tenant, filters) = (&call.principal.tenant, &search.filters);
+        // Searches for duplicates mostly name new cases. The state's Bloom filter rules those out
+        // without a scan of the index.
+        if let Some(subject) = search.subject()
+            && !self.ledger.state.read().has_subject(tenant, &subject)?
+        {
+            return Ok(FindResult::default());
+        }
+        let (mut entries, mut more) = (Vec::new(), true);
+        'page: while more {
+            let seqs = self.indexed(tenant, filters, after)?;
+            more = seqs.len() == INDEX_BATCH;
+            for seq in seqs {
+                budget.is_late = budget.scanned > 0 && self.is_too_late_for(call, seq);
+                if entries.len() >= search.page_size || budget.is_spent() {
+                    more = true;
+                    break 'page;
+                }
+                after = Some(seq);
+                budget.scanned += 1;
+                let line = self.read_entry(call, seq).await?;
+                if matches_filters(&line, filters)? {
+                    budget.bytes += line.len();
+                    entries.push(self.proof(seq, Some(line), anchor)?);
+                }
+            }
+        }
+        Ok(FindResult {
+            entries,
+            next_page_token: page_token(anchor, after.filter(|_| more)),
+        })
+    }
+
+    /// Returns a batch of the entries that match the first filter, newest first.
+    fn indexed(
+        &self,
+        tenant: &str,
+        filters: &[(Index, String)],
+        after: Option<Seq>,
+    ) -> Result<Vec<Seq>, ApiError> {
+        let Some((by, name)) = filters.first() else {
+            return Ok(Vec::new());
+        };
+        let prefix = Prefix::indexed(tenant, *by, name);
+        let view = self.ledger.state.read();
+        let mut last = after.map(|seq| Key::Indexed {
+            tenant: tenant.to_owned(),
+            by: *by,
+            name: name.clone(),
+            seq,
+        });
+        let (mut seqs, mut batch) = (Vec::new(), INDEX_BATCH_FIRST);
+        while seqs.len() < INDEX_BATCH {
+            let limit = batch.min(INDEX_BATCH - seqs.len());
+            let keys = view.keys(&prefix, last.as_ref(), limit)?;
+            let is_last = keys.len() < limit;
+            seqs.extend(keys.iter().filter_map(|key| match key {
+                Key::Indexed { seq, .. } => Some(*seq),
+                _ => None,
+            }));
+            (last, batch) = (keys.into_iter().next_back(), INDEX_BATCH);
+            if is_last {
+                break;
+            }
+        }
+        Ok(seqs)
+    }
+}
+
+fn parse_batch(requests: &[FindRequest]) -> Result<Vec<Search>, ApiError> {
+    let expected = || format!("expected 1 to {SEARCHES_MAX}, found {}", requests.len());
+    if requests.is_empty() {
+        return Err(ApiError::field("searches", expected()));
+    }
+    if requests.len() > SEARCHES_MAX {
+        let error = ApiError::at(ErrorCode::TooLarge, "searches", expected());
+        return Err(error.with(error_metadata::LIMIT, SEARCHES_MAX));
+    }
+    let parse = |(number, request): (usize, &FindRequest)| {
+        let search = match request.page_token.as_str() {
+            "" => Search::parse(request),
+            _ => Err(ApiError::field("page_token", "only `Find` takes a token")),
+        };
+        search
+            .map_err(|error| ApiError::at(error.code, format!("searches[{number}]"), error.message))
+    };
+    requests.iter().enumerate().map(parse).collect()
+}
+
+/// Returns the request's filters, with the one that is probably most selective first.
+fn parse_filters(request: &FindRequest) -> Result<Vec<(Index, String)>, ApiError> {
+    let model = match (request.model.as_str(), request.model_version.as_str()) {
+        ("", "") => String::new(),
+        ("", _) => {
+            return Err(ApiError::field(
+                "model",
+                "required when `model_version` is set",
+            ));
+        }
+        (name, "") => model_name(name),
+        (name, version) => format!("{}/{}", model_name(name), model_name(version)),
+    };
+    let names = [
+        (Index::Decision, request.decision.clone()),
+        (Index::Trace, request.trace_id.clone()),
+        (Index::Person, request.person.clone()),
+        (Index::Model, model),
+        (Index::Actor, request.actor.clone()),
+        (Index::Kind, request.kind.clone()),
+    ];
+    let filters = names.into_iter().filter(|(_, name)| !name.is_empty());
+    let mut filters: Vec<_> = filters.collect();
+    // Model lifecycle records are few, while one model may have made millions of decisions.
+    if request.kind == "model" {
+        filters.sort_by_key(|(by, _)| *by != Index::Kind);
+    }
+    if filters.is_empty() {
+        let message = "expected a decision, trace, person, model, actor or kind";
+        return Err(ApiError::field("decision", message));
+    }
+    match filters.iter().find(|(_, name)| name.contains('\0')) {
+        None => Ok(filters),
+        Some((by, _)) => Err(ApiError::field(by.as_str(), "contains a NUL byte")),
+    }
+}
+
+/// Checks whether an entry matches all filters.
+fn matches_filters(line: &[u8], filters: &[(Index, String)]) -> Result<bool, ApiError> {
+    // The index lookup has already applied a single filter.
+    if filters.len() == 1 {
+        return Ok(true);
+    }
+    let entry = Entry::parse(line)
+        .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
+    let names = names(&entry);
+    Ok(filters.iter().all(|name| names.contains(name)))
+}
+
+methods! {
+    impl SearchService in "candor.record.v1", forwarded by forwarded_search;
+    batch_find(BatchFindRequest) -> BatchFindResponse;
+}
