@@ -321,7 +321,7 @@ impl Default for LimitsSection {
             command_bytes: 9 << 20,
             commands_in_flight: 2,
             deadline_max_ms: 60_000,
-            subjects_per_hour: 3_600_000,
+            subjects_per_hour: 100_000_000,
             disk_reserve_bytes: 512 << 20,
             slow_write_ms: 500,
             stalled_write_ms: 5_000,

@@ -103,7 +103,7 @@ fn genesis(
         keys: LogKeys::of(keys),
         members,
         rules,
-        params: Params::DEFAULT,
+        params: Params::RECOMMENDED,
         former,
     };
     Ok(Value::Object(genesis.to_object()).to_bytes())

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use candor_ledger::canonical::Value;
-use candor_ledger::entry::{Genesis, Member, MemberChange, RulesChange};
+use candor_ledger::entry::{Genesis, Member, MemberChange, Params, ParamsChange, RulesChange};
 use candor_ledger::ids::{NodeId, Seq};
 use candor_ledger::rules::{
     self, Admin, Change, Item, LogState, Outcome, RULES_NEWEST, RULES_V1, Stamp, ViewError,
@@ -376,10 +376,24 @@ impl<E: Env> Cluster<E> {
             };
             return Err(ApiError::new(ErrorCode::MembershipRefused, message));
         }
+        self.widen_dedup_window(actor).await?;
         let change = Change::Rules(RulesChange {
             rules: RULES_NEWEST,
         });
         Ok((RULES_NEWEST, self.change_log(actor, change).await?))
+    }
+
+    /// Gives a ledger that still has the deduplication window of 0.1.0 that of a new ledger.
+    async fn widen_dedup_window(&self, actor: &str) -> Result<(), ApiError> {
+        let params = rules::log(&*self.ledger.state.read())?.map(|log| log.params);
+        if let Some(mut params) = params
+            && params.dedup_window == Params::DEFAULT.dedup_window
+        {
+            params.dedup_window = Params::RECOMMENDED.dedup_window;
+            let change = Change::Params(ParamsChange { params });
+            self.change_log(actor, change).await?;
+        }
+        Ok(())
     }
 
     /// Transfers leadership to `to`, or if that is 0, to the most up-to-date eligible voter. Waits

@@ -358,7 +358,7 @@ impl RulesChange {
 }
 
 impl Params {
-    /// The default parameters.
+    /// The parameters of ledgers that versions up to 0.1.0 created. See [`Params::RECOMMENDED`].
     pub const DEFAULT: Self = Self {
         // Four minutes of a tenant that makes 1,000 state-changing requests a second, at about
         // 150 bytes of state each: 40 MB.
@@ -374,6 +374,14 @@ impl Params {
         // Ten years of 365.25 days.
         ttl_ms_max: 315_576_000_000,
         value_len_max: 8 << 20,
+    };
+
+    /// The parameters of a new ledger.
+    pub const RECOMMENDED: Self = Self {
+        // Over three minutes of a tenant that makes 10,000 state-changing requests a second. It
+        // takes 300 MB of a node's disk, and about as much of an auditor's memory.
+        dedup_window: 2_000_000,
+        ..Self::DEFAULT
     };
 
     /// Checks that every parameter is within its range. The error names the first that is not.

@@ -1,5 +1,7 @@
 //! Submits a client's operations to the proposer and waits for their outcomes.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::{RequestId, Seq};
@@ -61,7 +63,7 @@ impl<E: Env> Api<E> {
         operation: Operation,
     ) -> Result<Submitted, ApiError> {
         let queued = self.queue(call, &self.log(), request_id, (operation, None), At::Call)?;
-        self.decided(call, queued).await
+        self.decided(call, queued, &mut BTreeSet::new()).await
     }
 
     /// Waits for the outcomes of several queued operations.
@@ -71,10 +73,11 @@ impl<E: Env> Api<E> {
         queued: Vec<Result<Queued, ApiError>>,
     ) -> Vec<Result<Submitted, ApiError>> {
         let mut decided = Vec::with_capacity(queued.len());
+        let mut created = BTreeSet::new();
         // Operations are decided in the order in which they were queued.
         for queued in queued {
             decided.push(match queued {
-                Ok(queued) => self.decided(call, queued).await,
+                Ok(queued) => self.decided(call, queued, &mut created).await,
                 Err(error) => Err(error),
             });
         }
@@ -145,7 +148,14 @@ impl<E: Env> Api<E> {
         })
     }
 
-    async fn decided(&self, call: &Call, queued: Queued) -> Result<Submitted, ApiError> {
+    /// Waits for an outcome. `created` holds the subjects that this call has created, because each
+    /// of their operations was queued as new.
+    async fn decided(
+        &self,
+        call: &Call,
+        queued: Queued,
+        created: &mut BTreeSet<Subject>,
+    ) -> Result<Submitted, ApiError> {
         let applied = tokio::time::timeout_at(call.deadline, queued.pending.decided())
             .await
             .map_err(|_| {
@@ -155,7 +165,8 @@ impl<E: Env> Api<E> {
             // Only the precondition of a change to the register denies access.
             .inspect_err(|error| self.record_denial(BATCH_ADD, Some(&call.principal), error))
             .map_err(|error| self.with_leader(error))?;
-        if queued.is_new && applied.line.is_some() {
+        let subject = queued.subject.to_string();
+        if queued.is_new && applied.line.is_some() && created.insert(queued.subject) {
             let now = self.cluster.env.monotonic();
             self.new_subjects.count(&call.principal, now);
         }
@@ -172,7 +183,7 @@ impl<E: Env> Api<E> {
         reject_unrecorded(&applied.outcome, ledger_time, queued.at)?;
         let line = applied.line.map(|(_, line)| line);
         let mut submitted = Submitted {
-            subject: queued.subject.to_string(),
+            subject,
             outcome: applied.outcome,
             seq,
             line,

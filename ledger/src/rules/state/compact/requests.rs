@@ -1,13 +1,14 @@
 //! The deduplication window of recent requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 
 use crate::codec::{Malformed, Reader};
 use crate::fast::Envelope;
 use crate::rules::state::{DedupFloor, Key, Prefix, Record, RequestRecord, Response};
 use candor_verify::entry::Params;
-use candor_verify::ids::RequestId;
+use candor_verify::ids::{RequestId, Seq};
 use candor_verify::time::Micros;
 
 /// The remembered requests of each tenant.
@@ -18,7 +19,21 @@ pub(super) struct Requests(BTreeMap<String, Remembered>);
 struct Remembered {
     floor: Option<DedupFloor>,
     /// By request id and actor.
-    known: BTreeMap<(RequestId, String), Box<RequestRecord>>,
+    known: BTreeMap<(RequestId, Actor), Box<Packed>>,
+    actors: BTreeSet<Actor>,
+}
+
+/// A name that is shared, behind a pointer of one word: a window has millions of requests.
+type Actor = Arc<String>;
+
+/// A [`RequestRecord`] in less than half of its size.
+#[derive(Clone, Debug)]
+struct Packed {
+    digest: [u8; 32],
+    seq: Seq,
+    time: Micros,
+    /// `None` for [`Response::Recorded`], the response to nearly all requests of a busy tenant.
+    answer: Option<Box<Response>>,
 }
 
 impl Requests {
@@ -32,7 +47,7 @@ impl Requests {
                 actor,
             } => {
                 let record = self.0.get(tenant)?.find(*request_id, actor)?;
-                Some(Record::Request(Box::new(record.clone())))
+                Some(record.unpack())
             }
             _ => None,
         }
@@ -65,11 +80,9 @@ impl Requests {
             time: envelope.time,
             answer,
         };
-        let Remembered { floor, known } = self.of(envelope.caller.tenant.clone());
-        known.insert(
-            (envelope.request_id, envelope.caller.actor.clone()),
-            Box::new(record),
-        );
+        let remembered = self.of(envelope.caller.tenant.clone());
+        remembered.insert(envelope.request_id, &envelope.caller.actor, record);
+        let Remembered { floor, known, .. } = remembered;
         let floor = floor.get_or_insert_default();
         floor.count = floor.count.saturating_add(1);
         for _ in (params.dedup_window..floor.count).take(DedupFloor::EVICT_MAX) {
@@ -93,11 +106,11 @@ impl Requests {
                 },
                 record,
             ) => {
-                let known = &mut self.of(tenant).known;
+                let remembered = self.of(tenant);
                 match record {
-                    Some(Record::Request(record)) => known.insert((request_id, actor), record),
-                    _ => known.remove(&(request_id, actor)),
-                };
+                    Some(Record::Request(record)) => remembered.insert(request_id, &actor, *record),
+                    _ => drop(remembered.known.remove(&(request_id, Arc::new(actor)))),
+                }
             }
             _ => {}
         }
@@ -119,7 +132,7 @@ impl Requests {
             Some(Key::Request {
                 request_id, actor, ..
             }) => {
-                let after = Bound::Excluded((*request_id, actor.clone()));
+                let after = Bound::Excluded((*request_id, Arc::new(actor.clone())));
                 known.range((after, Bound::Unbounded)).next()
             }
             _ => known.first_key_value(),
@@ -128,9 +141,9 @@ impl Requests {
             let key = Key::Request {
                 tenant,
                 request_id: *request_id,
-                actor: actor.clone(),
+                actor: String::clone(actor),
             };
-            (key, Record::Request(record.clone()))
+            (key, record.unpack())
         }))
     }
 
@@ -140,12 +153,48 @@ impl Requests {
 }
 
 impl Remembered {
-    fn find(&self, request_id: RequestId, actor: &str) -> Option<&RequestRecord> {
+    fn insert(&mut self, request_id: RequestId, actor: &String, record: RequestRecord) {
+        let actor = self.actors.get(actor).cloned().unwrap_or_else(|| {
+            let actor = Arc::new(actor.clone());
+            self.actors.insert(Arc::clone(&actor));
+            actor
+        });
+        self.known
+            .insert((request_id, actor), Box::new(record.into()));
+    }
+
+    fn find(&self, request_id: RequestId, actor: &String) -> Option<&Packed> {
         // Most ids are new and greater than all others.
         let (newest, _) = self.known.last_key_value()?;
         if newest.0 < request_id {
             return None;
         }
-        Some(self.known.get(&(request_id, actor.to_owned()))?)
+        let actor = Arc::clone(self.actors.get(actor)?);
+        Some(self.known.get(&(request_id, actor))?)
+    }
+}
+
+impl From<RequestRecord> for Packed {
+    fn from(record: RequestRecord) -> Self {
+        Self {
+            digest: record.digest,
+            seq: record.seq,
+            time: record.time,
+            answer: (record.answer != Response::Recorded).then(|| Box::new(record.answer)),
+        }
+    }
+}
+
+impl Packed {
+    fn unpack(&self) -> Record {
+        Record::Request(Box::new(RequestRecord {
+            digest: self.digest,
+            seq: self.seq,
+            time: self.time,
+            answer: self
+                .answer
+                .as_deref()
+                .map_or(Response::Recorded, Clone::clone),
+        }))
     }
 }
