@@ -36,7 +36,8 @@ use crate::data::queries;
 use crate::data::shared_state::SharedState;
 use crate::data::state::StateError;
 use crate::data::store::{
-    HashedValue, Ledger, LedgerReader, Marker, StoreError, ThinningAges, ledger_damage,
+    HashedValue, Ledger, LedgerReader, Marker, RetainedCheckpoints, StoreError, ThinningAges,
+    ledger_damage,
 };
 use crate::env::{Disk, Env};
 
@@ -218,11 +219,15 @@ impl<E: Env> LedgerMachine<E> {
             membership: self.membership.clone()?,
             size,
             sealed: self.sealed,
-            kept: self.ledger.retained_checkpoints(),
+            kept: BTreeMap::new(),
             note: String::new(),
         };
         let members = log.members.iter().map(|member| member.node).collect();
-        Some(PendingSnapshot { manifest, members })
+        Some(PendingSnapshot {
+            manifest,
+            retained: self.ledger.retained(),
+            members,
+        })
     }
 
     async fn batch(&mut self, batch: Batch) -> Result<BatchApplied, ApplyError> {
@@ -382,7 +387,12 @@ impl<E: Env> LedgerMachine<E> {
         let pending_snapshot = self
             .pending_snapshot
             .take_if(|pending_snapshot| pending_snapshot.manifest.size == size);
-        if let Some(PendingSnapshot { manifest, members }) = pending_snapshot {
+        if let Some(PendingSnapshot {
+            manifest,
+            retained,
+            members,
+        }) = pending_snapshot
+        {
             let vouched = verified.vouched.iter();
             let vouched = vouched.filter(|node| members.contains(node)).count();
             // A snapshot's receiver knows only the members up to this size, not a later membership
@@ -390,7 +400,8 @@ impl<E: Env> LedgerMachine<E> {
             // checkpoint.
             if vouched >= majority(members.len()) {
                 let note = text.to_owned();
-                self.snapshots.sealed(Manifest { note, ..manifest });
+                self.snapshots
+                    .sealed_with(Manifest { note, ..manifest }, Some(retained));
             }
         }
         Ok(())
@@ -422,8 +433,8 @@ impl<E: Env> LedgerMachine<E> {
         })
     }
 
-    /// Queues a marker draft for the current log position. A draft copies the list of retained
-    /// checkpoints, so not every command makes one.
+    /// Queues a marker draft for the current log position. A draft also closes a batch of state
+    /// changes, so not every command makes one.
     fn queue_marker(&self) {
         let draft = self
             .ledger
@@ -525,6 +536,8 @@ impl<E: Env> Machine for LedgerMachine<E> {
 /// A snapshot taken when a seal group closed, still without its note.
 struct PendingSnapshot {
     manifest: Manifest,
+    /// The checkpoints that the manifest is to list.
+    retained: RetainedCheckpoints,
     /// The members at that point.
     members: Vec<NodeId>,
 }

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::commit::consensus::{Receiving, Snapshot, Snapshots};
 use crate::commit::manifest::{FILE, Manifest};
 use crate::data::position::LogPos;
+use crate::data::store::RetainedCheckpoints;
 use crate::env::Disk;
 
 /// How long this node waits to report `Installing` to the leader before it restarts to install. The
@@ -41,7 +42,7 @@ struct Inner {
 struct OwnSnapshots {
     newest: Option<Arc<Manifest>>,
     /// The oldest and the newest snapshot that are sealed but still ahead of the older marker.
-    waiting: VecDeque<Manifest>,
+    waiting: VecDeque<(Manifest, Option<RetainedCheckpoints>)>,
     transfers: BTreeMap<u64, Transfer>,
 }
 
@@ -120,24 +121,32 @@ impl SnapshotRegistry {
 
     /// Adds a snapshot whose checkpoint has just been accepted. Called by apply.
     pub fn sealed(&self, manifest: Manifest) {
+        self.sealed_with(manifest, None);
+    }
+
+    /// Like [`SnapshotRegistry::sealed`]. Most snapshots are replaced before they can be offered,
+    /// so `retained` is copied into the manifest only then.
+    pub(crate) fn sealed_with(&self, manifest: Manifest, retained: Option<RetainedCheckpoints>) {
         let mut own = self.own();
         // Keep the oldest, which the markers reach first. Of the others, only the newest is useful.
         own.waiting.truncate(1);
-        own.waiting.push_back(manifest);
+        own.waiting.push_back((manifest, retained));
     }
 
     /// Records that both markers are at or above `older`, and that the newest covers `size`
     /// entries. Called by the marker thread.
     pub fn durable(&self, older: Option<LogPos>, size: TreeSize) {
         let mut own = self.own();
-        while let Some(first) = own.waiting.pop_front() {
-            if Some(first.at) > older {
-                own.waiting.push_front(first);
-                break;
-            }
-            own.newest = Some(Arc::new(first));
-        }
+        let count = own.waiting.partition_point(|(it, _)| Some(it.at) <= older);
+        let reached = own.waiting.drain(..count).next_back();
+        // Apply must not wait for the copy.
         drop(own);
+        if let Some((mut manifest, retained)) = reached {
+            if let Some(retained) = retained {
+                manifest.kept = retained.checksums();
+            }
+            self.own().newest = Some(Arc::new(manifest));
+        }
         self.0.durable_size.send_replace(size);
     }
 

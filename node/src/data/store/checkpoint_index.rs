@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::time::Micros;
+use rpds::RedBlackTreeMapSync;
 
 /// The metadata of a retained checkpoint, available without reading its note.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,12 +27,35 @@ pub struct CheckpointIndex {
     pub keyset: [u8; 32],
 }
 
-impl CheckpointIndex {
+/// Checkpoints by size, in a map whose clones share their nodes.
+pub(super) type CheckpointMap = RedBlackTreeMapSync<u64, CheckpointMeta>;
+
+/// A [`CheckpointIndex`] that is cloned in constant time. Apply takes a clone at every seal and
+/// every checkpoint, and only the few that reach a marker or a snapshot are ever copied out.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RetainedCheckpoints {
+    pub(super) by_size: CheckpointMap,
+    keyset: [u8; 32],
+}
+
+impl RetainedCheckpoints {
+    pub(super) fn new(index: &CheckpointIndex) -> Self {
+        let by_size = index.by_size.iter().map(|(size, meta)| (*size, *meta));
+        Self {
+            by_size: by_size.collect(),
+            keyset: index.keyset,
+        }
+    }
+
     /// Adds the newest checkpoint. `for_good` means that it is the first to cover a membership
     /// change.
     pub(super) fn push(&mut self, checkpoint: &Checkpoint, crc: u32, for_good: bool) {
-        if let Some(mut newest) = self.by_size.last_entry() {
-            newest.get_mut().for_good |= self.keyset != checkpoint.keyset;
+        if self.keyset != checkpoint.keyset
+            && let Some((&size, &newest)) = self.by_size.last()
+        {
+            let for_good = true;
+            self.by_size
+                .insert_mut(size, CheckpointMeta { for_good, ..newest });
         }
         self.keyset = checkpoint.keyset;
         let meta = CheckpointMeta {
@@ -39,6 +63,21 @@ impl CheckpointIndex {
             sealed: checkpoint.sealed,
             for_good,
         };
-        self.by_size.insert(checkpoint.size.0, meta);
+        self.by_size.insert_mut(checkpoint.size.0, meta);
+    }
+
+    /// Copies the list for a marker.
+    pub(super) fn to_index(&self) -> CheckpointIndex {
+        let by_size = self.by_size.iter().map(|(size, meta)| (*size, *meta));
+        CheckpointIndex {
+            by_size: by_size.collect(),
+            keyset: self.keyset,
+        }
+    }
+
+    /// Copies the CRC-32C of each note, by size.
+    pub(crate) fn checksums(&self) -> BTreeMap<u64, u32> {
+        let all = self.by_size.iter();
+        all.map(|(size, meta)| (*size, meta.crc)).collect()
     }
 }

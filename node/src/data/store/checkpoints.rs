@@ -13,6 +13,7 @@ use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::time::Micros;
 
+use super::checkpoint_index::RetainedCheckpoints;
 use super::dirty::Dirty;
 use super::locks::{read_locked, write_locked};
 use super::thinning::{Thinner, ThinningAges};
@@ -25,7 +26,7 @@ pub(super) struct Checkpoints(RwLock<Index>);
 
 #[derive(Default)]
 struct Index {
-    retained: CheckpointIndex,
+    retained: RetainedCheckpoints,
     /// Dropped checkpoints whose files the durable marker still references.
     dropped: BTreeSet<u64>,
     /// The newest note and its size, cached on first read because most responses need it.
@@ -33,9 +34,9 @@ struct Index {
 }
 
 impl Checkpoints {
-    pub(super) fn new(retained: CheckpointIndex) -> Self {
+    pub(super) fn new(retained: &CheckpointIndex) -> Self {
         Self(RwLock::new(Index {
-            retained,
+            retained: RetainedCheckpoints::new(retained),
             ..Index::default()
         }))
     }
@@ -55,7 +56,7 @@ impl Checkpoints {
         if self.crc(size) == Some(crc) {
             return Ok(());
         }
-        if let Some((newest, meta)) = read_locked(&self.0).retained.by_size.last_key_value()
+        if let Some((newest, meta)) = read_locked(&self.0).retained.by_size.last()
             && (*newest >= size.0 || meta.sealed > checkpoint.sealed)
         {
             let sealed = meta.sealed;
@@ -114,15 +115,15 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Returns the index to store in a marker.
-    pub(super) fn retained(&self) -> CheckpointIndex {
+    /// Returns the checkpoints that are retained now, in constant time.
+    pub(super) fn retained(&self) -> RetainedCheckpoints {
         read_locked(&self.0).retained.clone()
     }
 
     /// Returns the size of the newest retained checkpoint.
     pub(super) fn newest(&self) -> Option<TreeSize> {
         let index = read_locked(&self.0);
-        let newest = index.retained.by_size.last_key_value();
+        let newest = index.retained.by_size.last();
         newest.map(|(size, _)| TreeSize(*size))
     }
 
@@ -194,7 +195,7 @@ impl Checkpoints {
 
 impl Index {
     fn remove(&mut self, size: u64) -> bool {
-        let was_retained = self.retained.by_size.remove(&size).is_some();
+        let was_retained = self.retained.by_size.remove_mut(&size);
         if was_retained {
             self.dropped.insert(size);
         }

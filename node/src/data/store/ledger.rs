@@ -15,7 +15,10 @@ use super::lengths::u64_of;
 use super::locks::{read_locked, write_locked};
 use super::thinning::Thinner;
 use super::tree::TreeWriter;
-use super::{HashedValue, LedgerReader, Marker, MarkerDraft, Repairer, StoreError, ThinningAges};
+use super::{
+    CheckpointIndex, HashedValue, LedgerReader, Marker, MarkerDraft, Repairer, RetainedCheckpoints,
+    StoreError, ThinningAges,
+};
 use crate::data::position::LogPos;
 use crate::env::Disk;
 
@@ -124,7 +127,7 @@ impl<D: Disk> Ledger<D> {
     /// Drafts a marker for the current contents, which must be the result of applying the log
     /// exactly up to `last_applied`. [`MarkerWriter::write`] makes it durable.
     ///
-    /// Cost: copies the lists of retained checkpoints and packs.
+    /// Cost: copies the list of packs.
     pub fn draft_marker(
         &self,
         last_applied: Option<LogPos>,
@@ -140,12 +143,13 @@ impl<D: Disk> Ledger<D> {
             last_applied,
             membership,
             sealed,
-            checkpoints: self.files.checkpoints.retained(),
+            checkpoints: CheckpointIndex::default(),
             packs: self.files.values.lengths(),
             tails: Vec::new(),
         };
         MarkerDraft {
             marker,
+            checkpoints: self.retained(),
             lines_end: self.entries.end(),
         }
     }
@@ -157,8 +161,12 @@ impl<D: Disk> Ledger<D> {
 
     /// Returns the retained checkpoints, with the CRC-32C of each note.
     pub fn retained_checkpoints(&self) -> BTreeMap<u64, u32> {
-        let meta = self.files.checkpoints.retained().by_size.into_iter();
-        meta.map(|(size, meta)| (size, meta.crc)).collect()
+        self.retained().checksums()
+    }
+
+    /// Returns the checkpoints that are retained now, in constant time.
+    pub(crate) fn retained(&self) -> RetainedCheckpoints {
+        self.files.checkpoints.retained()
     }
 
     /// Returns a handle that repairs damaged data and adds missing values, concurrently with this

@@ -21,9 +21,10 @@
 //!        | varint count | count x (varint length | file | varint offset
 //!                                  | varint length | bytes)                      tails (tails.rs)
 //! ```
-//! Integers are little-endian, and varints are minimal LEB128. By default a ledger retains every
-//! checkpoint of the last hour (ten a second), the last of each minute for a week, and the last of
-//! each hour for a year: 36,000 + 10,020 + 8,592 checkpoints of 8 to 11 bytes each = 470 KB.
+//! Integers are little-endian, and varints are minimal LEB128. A checkpoint takes 8 to 11 bytes.
+//! Thinning bounds their number, however many entries there are: those of the last hour (14,400 at
+//! four a second, and at most 225,000), 10,020 for the rest of the week, and 8,760 a year. After a
+//! year of constant writes that is 0.3 MB, and at most 2 MB.
 
 use std::collections::BTreeMap;
 

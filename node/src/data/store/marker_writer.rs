@@ -5,14 +5,16 @@ use std::sync::Arc;
 use super::files::LedgerFiles;
 use super::locks::locked;
 use super::marker::{self, Marker};
-use super::{StoreError, tails};
+use super::{RetainedCheckpoints, StoreError, tails};
 use crate::data::position::LogPos;
 use crate::env::Disk;
 
 /// A marker that is not durable yet: the ledger's state between two Raft log entries.
 #[derive(Clone, Debug)]
 pub struct MarkerDraft {
+    /// The marker, still without its checkpoints and tails.
     pub(crate) marker: Marker,
+    pub(super) checkpoints: RetainedCheckpoints,
     /// The end offset of the last line in the last entry file. The offsets file holds it too, but
     /// may be damaged.
     pub(super) lines_end: u64,
@@ -76,6 +78,7 @@ impl<D: Disk> MarkerWriter<D> {
             });
         }
         next.generation = self.newest.generation + 1;
+        next.checkpoints = draft.checkpoints.to_index();
         let LedgerFiles {
             disk,
             dirty,

@@ -60,6 +60,7 @@ mod values;
 #[doc(hidden)]
 pub use self::archive::index::reencode_archive_index;
 pub(crate) use self::archive_mover::Mover;
+pub(crate) use self::checkpoint_index::RetainedCheckpoints;
 pub use self::checkpoint_index::{CheckpointIndex, CheckpointMeta};
 pub use self::entries::{ENTRIES_PER_FILE, ENTRY_BYTES_MAX};
 pub use self::error::{ArchiveError, StoreError};

@@ -185,14 +185,14 @@ impl<D: Disk> LedgerReader<D> {
     /// Returns the sizes of all retained checkpoints, ascending.
     pub fn checkpoints(&self) -> Vec<TreeSize> {
         let retained = self.0.checkpoints.retained().by_size;
-        retained.into_keys().map(TreeSize).collect()
+        retained.keys().copied().map(TreeSize).collect()
     }
 
     /// Returns the sizes of the checkpoints that are exempt from thinning, ascending.
     pub fn permanent_checkpoints(&self) -> Vec<TreeSize> {
-        let meta = self.0.checkpoints.retained().by_size.into_iter();
-        let for_good = meta.filter(|(_, meta)| meta.for_good);
-        for_good.map(|(size, _)| TreeSize(size)).collect()
+        let retained = self.0.checkpoints.retained().by_size;
+        let for_good = retained.iter().filter(|(_, meta)| meta.for_good);
+        for_good.map(|(size, _)| TreeSize(*size)).collect()
     }
 
     /// Returns the membership changes that the seal ending at `size` was the first to cover,

@@ -168,7 +168,7 @@ fn files<D: Disk>(
         entries: EntryFiles::new(disk.clone(), layout.entries_per_file),
         archived: Archived::list(disk, layout.entries_per_file, marker.size.0)?,
         tree: TreeFiles::new(disk.clone(), layout.entries_per_file),
-        checkpoints: Checkpoints::new(marker.checkpoints.clone()),
+        checkpoints: Checkpoints::new(&marker.checkpoints),
         values,
         read_packs: OpenFiles::new(READ_PACKS_MAX),
         packs: Mutex::new(PackWriter::new(disk.clone(), layout.pack_bytes_max)),

@@ -10,16 +10,16 @@
 //! ages. A [`Thinner`] only remembers where to resume, so a new one over the same list, after a
 //! restart or an install, drops the same checkpoints.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use candor_ledger::time::Micros;
 
 use super::CheckpointMeta;
+use super::checkpoint_index::CheckpointMap;
 
-/// The maximum number of checkpoints dropped per new checkpoint. The default interval makes ten a
-/// second, of which 9.8 are dropped an hour later. After a pause so long that all 36,000 are
-/// overdue, thinning catches up within 36 checkpoints.
+/// The maximum number of checkpoints dropped per new checkpoint. After a pause so long that an
+/// hour's 36,000 (ten a second) are overdue, thinning catches up within 36 checkpoints.
 pub(super) const DROPPED_MAX: usize = 1_000;
 
 const MINUTE_US: u64 = 60_000_000;
@@ -49,11 +49,11 @@ impl Thinner {
     /// ones.
     pub(super) fn superfluous(
         &mut self,
-        retained: &BTreeMap<u64, CheckpointMeta>,
+        retained: &CheckpointMap,
         ages: ThinningAges,
     ) -> BTreeSet<u64> {
         let mut dropped = BTreeSet::new();
-        let Some(now) = retained.last_key_value().map(|(_, newest)| newest.sealed) else {
+        let Some(now) = retained.last().map(|(_, newest)| newest.sealed) else {
             return dropped;
         };
         let hourly = Pass {
@@ -75,7 +75,7 @@ impl Thinner {
 
 /// One thinning pass, which retains the last checkpoint of each time slot.
 struct Pass<'a> {
-    retained: &'a BTreeMap<u64, CheckpointMeta>,
+    retained: &'a CheckpointMap,
     now: Micros,
     after_ms: u64,
     slot_us: u64,

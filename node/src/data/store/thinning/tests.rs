@@ -12,13 +12,13 @@ const AGES: ThinningAges = ThinningAges {
 #[derive(Default)]
 struct Log {
     taken: Vec<(u64, Micros, bool)>,
-    retained: BTreeMap<u64, CheckpointMeta>,
+    retained: CheckpointMap,
 }
 
 impl Log {
     fn take(&mut self, sealed: Micros, new_keys: bool) {
-        if new_keys && let Some(mut newest) = self.retained.last_entry() {
-            newest.get_mut().for_good = true;
+        if new_keys && let Some((&newest, _)) = self.retained.last() {
+            self.retained.get_mut(&newest).unwrap().for_good = true;
             self.taken.last_mut().unwrap().2 = true;
         }
         let size = u64::try_from(self.taken.len()).unwrap() + 1;
@@ -28,13 +28,13 @@ impl Log {
             sealed,
             for_good: false,
         };
-        self.retained.insert(size, meta);
+        self.retained.insert_mut(size, meta);
     }
 
     fn thin(&mut self, thinner: &mut Thinner, ages: ThinningAges) -> usize {
         let dropped = thinner.superfluous(&self.retained, ages);
         for size in &dropped {
-            self.retained.remove(size);
+            self.retained.remove_mut(size);
         }
         dropped.len()
     }
@@ -87,7 +87,7 @@ proptest! {
             let dropped = thinner.superfluous(&log.retained, ages);
             prop_assert_eq!(&after_restart, &dropped);
             for size in &dropped {
-                log.retained.remove(size);
+                log.retained.remove_mut(size);
             }
             let retained: Vec<u64> = log.retained.keys().copied().collect();
             prop_assert_eq!(retained, log.expected(ages));
