@@ -108,9 +108,10 @@ pub struct SealingSection {
     /// hour: 10 GB at an interval of 10 ms, 2.5 GB at 40 ms, 0.4 GB at 250 ms. Ten seals per second
     /// use a tenth of a core.
     pub interval_ms: u64,
-    /// Minimum time between two seals while a write is waiting for one. After a seal, the next
+    /// Minimum time between two seals while a call is waiting for one. After a seal, the next
     /// group stays open for half of this time, for callers' follow-up requests. Defaults to 40, or
-    /// to `interval_ms` if that is neither 250 nor 100.
+    /// to `interval_ms` if that is neither 250 nor 100. Unless it is above 40, the minimum is 16 ms
+    /// while all callers are waiting.
     #[serde(rename = "interval_when_waiting_ms", alias = "awaited_ms")]
     pub awaited_ms: Option<u64>,
     /// A group is closed as soon as it has this many operations. With 1, every operation gets its
@@ -287,7 +288,8 @@ pub enum LogFormat {
 const INTERVAL_MS: u64 = 250;
 /// The default that older configuration files spell out.
 const OLD_INTERVAL_MS: u64 = 100;
-const WAITING_INTERVAL_MS: u64 = 40;
+/// The default of `sealing.interval_when_waiting_ms`.
+pub(crate) const WAITING_INTERVAL_MS: u64 = 40;
 
 impl SealingSection {
     /// Returns `sealing.interval_when_waiting_ms`, or its default.

@@ -10,7 +10,7 @@ use candor_proto::error_metadata;
 use super::members::Cluster;
 use crate::commit::applied::Replica;
 use crate::commit::precondition::Precondition;
-use crate::commit::proposer::Pending;
+use crate::commit::proposer::{Pending, WaitsFor};
 use crate::data::holds::{HoldError, Protection};
 use crate::env::{Disk, Env};
 use crate::error::{ApiError, ErrorCode, SubmitError};
@@ -61,13 +61,17 @@ impl<E: Env> Cluster<E> {
         &self,
         request: Request,
         value: Option<bytes::Bytes>,
+        waits_for: WaitsFor,
     ) -> Result<Pending, SubmitError> {
         let Operation::Erase(erase) = &request.operation else {
-            return self.proposer.queue(Item::Client(request), value);
+            return self
+                .proposer
+                .enqueue(Item::Client(request), value, None, waits_for);
         };
         let (ledger, tenant, digest) = (self.ledger.clone(), request.tenant.clone(), erase.digest);
         let allowed = Precondition::new(move || allow_erasure(&ledger, &tenant, &digest));
-        self.proposer.queue_if(Item::Client(request), allowed)
+        self.proposer
+            .enqueue(Item::Client(request), None, Some(allowed), waits_for)
     }
 }
 

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::events::{self, Event};
 use super::members::Cluster;
 use crate::commit::outcome;
+use crate::commit::proposer::WaitsFor;
 use crate::env::{Disk, Env, MODE_PUBLIC};
 use crate::error::{ApiError, ErrorCode};
 
@@ -150,7 +151,10 @@ async fn submit<E: Env>(
         request_id: events::request_id(&cluster.env),
         operation,
     };
-    let applied = cluster.queue_request(request, None)?.decided().await?;
+    let applied = cluster
+        .queue_request(request, None, WaitsFor::Seal)?
+        .decided()
+        .await?;
     if let Outcome::Malformed(_) = applied.outcome {
         return Ok(false);
     }

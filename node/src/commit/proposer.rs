@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use candor_ledger::entry::Genesis;
-use candor_ledger::ids::TreeSize;
+use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::{Item, Operation, RULES_V1, Stamp};
 use candor_ledger::time::Micros;
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -38,12 +38,23 @@ const OPERATION_BYTES: u64 = 1_024;
 pub struct Proposer {
     queue: mpsc::Sender<QueuedOperation>,
     bytes: Arc<Semaphore>,
+    /// The newest entry whose checkpoint a call has waited for.
+    wanted: watch::Sender<Option<Seq>>,
+}
+
+/// What the caller of an operation waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WaitsFor {
+    Commit,
+    /// A checkpoint, which the leader then makes sooner.
+    Seal,
 }
 
 #[derive(Debug)]
 struct QueuedOperation {
     item: BatchItem,
     precondition: Option<Precondition>,
+    waits_for: WaitsFor,
     reply: Reply,
     _bytes: OwnedSemaphorePermit,
 }
@@ -66,7 +77,17 @@ impl Proposer {
     /// # Errors
     /// [`SubmitError`] if the queue is full or closed.
     pub fn queue(&self, item: Item, value: Option<Bytes>) -> Result<Pending, SubmitError> {
-        self.enqueue(item, value, None)
+        let waits_for = WaitsFor::default_for(&item);
+        self.enqueue(item, value, None, waits_for)
+    }
+
+    /// Notes that a call waits for the checkpoint of a committed entry, although its writer may not.
+    pub(crate) fn want_sealed(&self, seq: Seq) {
+        self.wanted.send_if_modified(|wanted| {
+            let is_newer = *wanted < Some(seq);
+            *wanted = (*wanted).max(Some(seq));
+            is_newer
+        });
     }
 
     /// Asks for a checkpoint, even if no entry is waiting for one. Does not wait for it.
@@ -80,14 +101,17 @@ impl Proposer {
         item: Item,
         precondition: (Precondition, Refusal),
     ) -> Result<Pending, SubmitError> {
-        self.enqueue(item, None, Some(precondition))
+        let waits_for = WaitsFor::default_for(&item);
+        self.enqueue(item, None, Some(precondition), waits_for)
     }
 
-    fn enqueue(
+    /// Queues an operation whose caller has said what it waits for.
+    pub(crate) fn enqueue(
         &self,
         item: Item,
         value: Option<Bytes>,
         precondition: Option<(Precondition, Refusal)>,
+        waits_for: WaitsFor,
     ) -> Result<Pending, SubmitError> {
         let (precondition, refusal) = precondition.unzip();
         let size = value.as_ref().map_or(0, Bytes::len);
@@ -100,6 +124,7 @@ impl Proposer {
         let waiting = QueuedOperation {
             item: BatchItem { item, value },
             precondition,
+            waits_for,
             reply,
             _bytes: bytes,
         };
@@ -191,6 +216,7 @@ pub fn proposer<E: Env, P: Propose>(
     let (queue, waiting) = mpsc::channel(limits.queue_operations);
     let permits = usize::try_from(limits.queue_bytes).unwrap_or(Semaphore::MAX_PERMITS);
     let bytes = Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
+    let (wanted, wanted_rx) = watch::channel(None);
     let now = env.monotonic();
     let task = Task {
         checked_wall: env.wall(),
@@ -199,6 +225,7 @@ pub fn proposer<E: Env, P: Propose>(
         inputs,
         limits,
         waiting,
+        wanted: wanted_rx,
         carried_over: VecDeque::new(),
         is_exclusive: false,
         term: None,
@@ -206,7 +233,14 @@ pub fn proposer<E: Env, P: Propose>(
         group: SealGroup::new(sealing, now),
         ticked_at: now,
     };
-    (Proposer { queue, bytes }, task.run())
+    (
+        Proposer {
+            queue,
+            bytes,
+            wanted,
+        },
+        task.run(),
+    )
 }
 
 type Reply = oneshot::Sender<Result<ItemApplied, SubmitError>>;
@@ -218,6 +252,7 @@ struct Task<E, P> {
     inputs: Inputs,
     limits: LimitsSection,
     waiting: mpsc::Receiver<QueuedOperation>,
+    wanted: watch::Receiver<Option<Seq>>,
     /// Operations that were dequeued but could not join the last command. They start the next one.
     carried_over: VecDeque<QueuedOperation>,
     /// Whether the last batch had preconditions, so that no other may be in flight beside it.
@@ -276,6 +311,7 @@ impl<E: Env, P: Propose> Task<E, P> {
                 Ok(()) = self.inputs.damages.changed() => {}
                 Ok(()) = self.inputs.readiness.storage.changed() => {}
                 Ok(()) = self.inputs.genesis.changed() => {}
+                Ok(()) = self.wanted.changed(), if self.group.awaits_nothing() => {}
                 changed = self.inputs.readiness.stopping.changed() => {
                     if changed.is_err() || *self.inputs.readiness.stopping.borrow() { break; }
                 }
@@ -321,9 +357,11 @@ impl<E: Env, P: Propose> Task<E, P> {
     }
 
     fn follow_seals(&mut self) {
-        let sealed = self.inputs.applying.borrow_and_update().sealed;
+        let applying = *self.inputs.applying.borrow_and_update();
+        let wanted = *self.wanted.borrow_and_update();
+        self.group.set_wanted(wanted > applying.last_seal);
         if let Some(Closing::AwaitsCheckpoint(size)) = self.closing
-            && sealed >= size
+            && applying.sealed >= size
         {
             self.closing = None;
             self.group.sealed(self.env.monotonic());
@@ -473,7 +511,7 @@ impl<E: Env, P: Propose> Task<E, P> {
             } else if waiting.precondition.is_none_or(Precondition::passes) {
                 is_settled &= !is_last;
                 bytes += waiting.item.cost();
-                self.group.add(awaits_seal(&waiting.item.item));
+                self.group.add(waiting.waits_for == WaitsFor::Seal);
                 // Only `request_seal` queues a tick.
                 if matches!(waiting.item.item, Item::Tick) {
                     self.group.request();
@@ -594,15 +632,19 @@ impl<E: Env, P: Propose> Task<E, P> {
     }
 }
 
-/// Returns whether an item is a change, which by default is acknowledged only once it is sealed.
-fn awaits_seal(item: &Item) -> bool {
-    match item {
-        Item::Client(request) => !matches!(
-            request.operation,
-            Operation::Get(_) | Operation::ReadAsOf(_) | Operation::ReadContent(_)
-        ),
-        Item::Admin(_) => true,
-        Item::Genesis(_) | Item::Tick => false,
+impl WaitsFor {
+    /// Returns the default for an item: only a change is acknowledged once it is sealed.
+    fn default_for(item: &Item) -> Self {
+        match item {
+            Item::Client(request) => match request.operation {
+                Operation::Get(_) | Operation::ReadAsOf(_) | Operation::ReadContent(_) => {
+                    Self::Commit
+                }
+                _ => Self::Seal,
+            },
+            Item::Admin(_) => Self::Seal,
+            Item::Genesis(_) | Item::Tick => Self::Commit,
+        }
     }
 }
 

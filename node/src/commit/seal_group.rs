@@ -5,7 +5,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::commit::applied::ApplyStatus;
-use crate::config::SealingSection;
+use crate::config::{SealingSection, WAITING_INTERVAL_MS};
+
+/// The minimum time between two seals while all callers wait. It is about the time that signing
+/// takes, and bounds an hour's checkpoints on a machine that signs faster.
+const ALL_WAITING_INTERVAL_MS: u64 = 16;
 
 /// The operations that the next seal will cover, tracked on the leader.
 pub(super) struct SealGroup {
@@ -20,6 +24,8 @@ pub(super) struct SealGroup {
     callers: u64,
     /// Whether the group is to be sealed even if it has no entry.
     is_requested: bool,
+    /// Whether a call, such as a hit, waits for the checkpoint of an entry in the group.
+    is_wanted: bool,
     closed_at: Instant,
     sealed_at: Instant,
 }
@@ -33,6 +39,7 @@ impl SealGroup {
             awaited_before: 0,
             callers: 0,
             is_requested: false,
+            is_wanted: false,
             closed_at: now,
             sealed_at: now,
         }
@@ -43,7 +50,7 @@ impl SealGroup {
         *self = Self::new(self.settings.clone(), now);
     }
 
-    /// Counts one operation. `awaited` is whether its caller may wait for the checkpoint.
+    /// Counts one operation. `awaited` is whether its caller waits for the checkpoint.
     pub(super) fn add(&mut self, awaited: bool) {
         self.operations += 1;
         self.awaited += u64::from(awaited);
@@ -52,6 +59,16 @@ impl SealGroup {
     /// Makes the group due without delay, even if it is empty.
     pub(super) fn request(&mut self) {
         self.is_requested = true;
+    }
+
+    /// Records whether a call waits for the checkpoint of an entry in the group.
+    pub(super) fn set_wanted(&mut self, is_wanted: bool) {
+        self.is_wanted = is_wanted;
+    }
+
+    /// Returns whether no call is known to wait for the group's checkpoint.
+    pub(super) fn awaits_nothing(&self) -> bool {
+        self.awaited == 0 && !self.is_wanted
     }
 
     /// Returns how many more operations fit in the group.
@@ -91,11 +108,23 @@ impl SealGroup {
         (self.operations, self.awaited) = (0, 0);
     }
 
-    /// Returns the minimum time between two seals, which is shorter if a caller is waiting. Gets do
-    /// not wait for a seal.
+    /// Returns the minimum time between two seals, which is shorter if a caller is waiting.
     fn interval(&self) -> Duration {
-        let awaited_ms = (self.awaited > 0).then(|| self.settings.awaited_ms());
-        Duration::from_millis(awaited_ms.unwrap_or(self.settings.interval_ms))
+        let awaited_ms = self.settings.awaited_ms();
+        Duration::from_millis(if self.awaits_nothing() {
+            self.settings.interval_ms
+        } else if self.all_callers_wait() && awaited_ms <= WAITING_INTERVAL_MS {
+            // An operator who raises the interval wants fewer checkpoints, so that one always holds.
+            awaited_ms.min(ALL_WAITING_INTERVAL_MS)
+        } else {
+            awaited_ms
+        })
+    }
+
+    /// Returns whether every known caller is back and waits for this group. A delay would then add
+    /// nothing to the group, and signing takes the processor from no other caller.
+    fn all_callers_wait(&self) -> bool {
+        self.awaited == self.operations && self.awaited >= self.callers.max(1)
     }
 
     /// Returns the time by which callers that send requests in sequence should have sent their next

@@ -16,6 +16,7 @@ mod lag;
 mod members;
 mod nodes;
 mod register;
+mod sealing;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -130,6 +130,14 @@ impl TestNode {
         self.start();
     }
 
+    /// Restarts the node so that it seals once a minute, unless a call is waiting.
+    pub(crate) async fn seal_on_demand(&mut self) {
+        self.stop().await;
+        self.config.sealing.interval_ms = 3_600_000;
+        self.config.sealing.awaited_ms = Some(40);
+        self.start();
+    }
+
     /// Restarts the node with an election timeout of more than a minute.
     pub(crate) async fn lengthen_election_timeout(&mut self) {
         self.stop().await;

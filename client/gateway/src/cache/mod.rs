@@ -10,7 +10,7 @@ use axum::http::HeaderValue;
 use bytes::Bytes;
 use candor_client::{
     Attested, ChangeOptions, Client, Error, Fields, FieldsWithParameters, FingerprintFields,
-    GetOptions, Lookup, Provenance, SemanticFields, SetOptions,
+    GetOptions, Lookup, Provenance, SemanticFields, SetOptions, WaitFor,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Metadata, Model, SemanticMatch};
@@ -245,8 +245,9 @@ impl Cache {
         let options = SetOptions {
             media_type: Some(response.media_type.clone()),
             told: response.metadata.clone(),
+            // Nobody needs the proof before the first hit, which makes the leader seal.
+            wait_for: Some(WaitFor::Committed),
             timeout: Some(STORE_TIMEOUT),
-            ..SetOptions::default()
         };
         let set = || {
             self.client

@@ -60,13 +60,15 @@ impl<E: Env> Api<E> {
             fingerprint,
             moment: point.position,
         });
-        let submitted = self.submit(call, &request.request_id, operation).await?;
         let options = ProofOptions::new(
             request.wait_for,
             request.known_size,
             0,
             Acknowledgement::Sealed,
         );
+        let submitted = self
+            .submit(call, &request.request_id, operation, options.stage)
+            .await?;
         let decided = [Ok(submitted.clone())];
         let covers = options.waits_for(&decided).max().unwrap_or(point.last);
         self.wait_for_seal(Some(covers), None, call.deadline).await;

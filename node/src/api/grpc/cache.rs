@@ -26,6 +26,7 @@ use super::convert;
 use super::convert::At;
 use super::proofs::Anchor;
 use super::submission::Submitted;
+use crate::commit::proposer::WaitsFor;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -275,7 +276,14 @@ impl<E: Env> Api<E> {
         let queued = items.iter().enumerate().map(|(number, item)| {
             let at = at(number);
             let operation = convert::get(item, at)?;
-            self.queue(call, &log, &item.request_id, (operation, None), at)
+            self.queue(
+                call,
+                &log,
+                &item.request_id,
+                (operation, None),
+                options.stage,
+                at,
+            )
         });
         let decided = self.wait_for_outcomes(call, queued.collect()).await;
         let hits: Vec<Seq> = decided
@@ -383,7 +391,14 @@ impl<E: Env> Api<E> {
             let at = at(number);
             let request_id = item.request_id.clone();
             let (operation, value) = convert::set(item, len_max.clone()?, at)?;
-            self.queue(call, &log, &request_id, (operation, Some(value)), at)
+            self.queue(
+                call,
+                &log,
+                &request_id,
+                (operation, Some(value)),
+                options.stage,
+                at,
+            )
         });
         let decided = self.wait_for_outcomes(call, queued.collect()).await;
         let anchor = self.sealed_anchor(call, options, &decided).await?;
@@ -412,7 +427,9 @@ impl<E: Env> Api<E> {
         operation: Operation,
         options: &ProofOptions,
     ) -> Result<(Recorded, Answer, Option<CheckpointProof>), ApiError> {
-        let submitted = self.submit(call, request_id, operation).await?;
+        let submitted = self
+            .submit(call, request_id, operation, options.stage)
+            .await?;
         let anchor = self
             .sealed_anchor(call, options, &[Ok(submitted.clone())])
             .await?;
@@ -451,7 +468,7 @@ impl<E: Env> Api<E> {
 
 /// The caller's options for acknowledgement and proofs.
 pub(super) struct ProofOptions {
-    sealed: bool,
+    pub(super) stage: WaitsFor,
     pub(super) known: TreeSize,
     max_age: Duration,
 }
@@ -472,7 +489,10 @@ impl ProofOptions {
             ms => Duration::from_millis(ms),
         };
         Self {
-            sealed: wait_for == Acknowledgement::Sealed,
+            stage: match wait_for {
+                Acknowledgement::Sealed => WaitsFor::Seal,
+                _ => WaitsFor::Commit,
+            },
             known: TreeSize(known),
             max_age,
         }
@@ -490,7 +510,7 @@ impl ProofOptions {
         decided
             .iter()
             .flatten()
-            .filter(|_| self.sealed)
+            .filter(|_| self.stage == WaitsFor::Seal)
             .filter_map(|one| one.seq)
     }
 }

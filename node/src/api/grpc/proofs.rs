@@ -35,6 +35,10 @@ impl<E: Env> Api<E> {
         deadline: Instant,
     ) -> bool {
         let mut applying = self.ledger.applying.clone();
+        let sealed = applying.borrow().sealed;
+        if let Some(seq) = seq.filter(|seq| !sealed.covers(*seq)) {
+            self.cluster.proposer.want_sealed(seq);
+        }
         let enough = applying.wait_for(|now| {
             seq.is_none_or(|seq| now.sealed.covers(seq))
                 && not_before.is_none_or(|time| now.sealed_time >= time)

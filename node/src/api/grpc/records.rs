@@ -49,7 +49,7 @@ impl<E: Env> Api<E> {
             let prepared = record(item, len_max.clone()?, at)?;
             self.authorize_kind(call, &prepared.0)?;
             self.authorize_record(call, &prepared.0)?;
-            self.queue(call, &log, &request_id, prepared, at)
+            self.queue(call, &log, &request_id, prepared, options.stage, at)
         };
         // The caller sends a postponed record again, so later ones must not overtake it.
         let mut postponed: Option<ApiError> = None;
@@ -191,7 +191,9 @@ impl<E: Env> Api<E> {
             0,
             Acknowledgement::Committed,
         );
-        let submitted = self.submit(call, &request.request_id, operation).await?;
+        let submitted = self
+            .submit(call, &request.request_id, operation, options.stage)
+            .await?;
         let waits_for = [Ok(submitted.clone())];
         let waits_for = options.waits_for(&waits_for).max();
         if waits_for.is_some() {

@@ -16,7 +16,7 @@ use super::{Api, convert};
 use crate::api::access::BATCH_ADD;
 use crate::api::principal::Principal;
 use crate::commit::outcome;
-use crate::commit::proposer::Pending;
+use crate::commit::proposer::{Pending, WaitsFor};
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -61,8 +61,10 @@ impl<E: Env> Api<E> {
         call: &Call,
         request_id: &str,
         operation: Operation,
+        waits_for: WaitsFor,
     ) -> Result<Submitted, ApiError> {
-        let queued = self.queue(call, &self.log(), request_id, (operation, None), At::Call)?;
+        let (log, operation) = (self.log(), (operation, None));
+        let queued = self.queue(call, &log, request_id, operation, waits_for, At::Call)?;
         self.decided(call, queued, &mut BTreeSet::new()).await
     }
 
@@ -92,6 +94,7 @@ impl<E: Env> Api<E> {
         log: &Result<LogState, ApiError>,
         request_id: &str,
         (operation, value): (Operation, Option<Bytes>),
+        waits_for: WaitsFor,
         at: At,
     ) -> Result<Queued, ApiError> {
         let request_id = RequestId::parse(request_id)
@@ -132,11 +135,13 @@ impl<E: Env> Api<E> {
         // Each item of a batch is an operation with its own request ID.
         let span = tracing::debug_span!("operation", op, %request_id);
         let pending = match self.first_use_only(call, &request) {
-            Some(condition) => self
-                .cluster
-                .proposer
-                .queue_if(Item::Client(request), condition),
-            None => self.cluster.queue_request(request, value),
+            Some(condition) => self.cluster.proposer.enqueue(
+                Item::Client(request),
+                None,
+                Some(condition),
+                waits_for,
+            ),
+            None => self.cluster.queue_request(request, value, waits_for),
         };
         Ok(Queued {
             at,

@@ -23,8 +23,8 @@ fn returning_callers_share_a_seal_and_wait_only_briefly_for_the_others() {
     let due = |group: &SealGroup| group.due_at(&applying) - now;
     assert_eq!(
         due(&sealed(now, CALLERS)),
-        ms(40),
-        "all callers have returned"
+        ms(30),
+        "all callers have returned, so the group is due with the previous checkpoint"
     );
     assert_eq!(due(&sealed(now, 1)), ms(50), "20 ms after the checkpoint");
 
@@ -36,7 +36,26 @@ fn returning_callers_share_a_seal_and_wait_only_briefly_for_the_others() {
     group.sealed(now + ms(30));
     assert_eq!(due(&group), ms(50));
     group.add(true);
-    assert_eq!(due(&group), ms(40));
+    assert_eq!(due(&group), ms(30));
+}
+
+#[test]
+fn a_group_is_sealed_early_only_if_nobody_else_works_and_the_operator_allows_it() {
+    let (now, applying) = (Instant::now(), ApplyStatus::default());
+    let due = |group: &SealGroup| group.due_at(&applying) - now;
+    let mut lone = SealGroup::new(SealingSection::default(), now);
+    lone.add(true);
+    assert_eq!(due(&lone), ms(16));
+    lone.add(false);
+    assert_eq!(due(&lone), ms(40), "another caller needs the processor");
+
+    let seldom = SealingSection {
+        awaited_ms: Some(150),
+        ..SealingSection::default()
+    };
+    let mut lone = SealGroup::new(seldom, now);
+    lone.add(true);
+    assert_eq!(due(&lone), ms(150));
 }
 
 #[test]
@@ -49,6 +68,8 @@ fn lookups_use_the_long_interval_and_the_ledger_caps_the_silence() {
     assert_eq!(group.due_at(&applying) - now, ms(5_000));
     group.add(false);
     assert_eq!(group.due_at(&applying) - now, ms(250));
+    group.set_wanted(true);
+    assert_eq!(group.due_at(&applying) - now, ms(40), "a hit waits");
     while group.remaining() > 0 {
         group.add(false);
     }
