@@ -285,7 +285,8 @@ async fn recover<E: Env>(
     let claim = state.claim();
     tracing::info!(%node, sealed = %marker.sealed, state = %claim, ?origin, "ledger opened");
 
-    let (wal, mut recovered) = Wal::open(env, "raft", wal::Limits::default())?;
+    let applied = marker.last_applied.map(|at| at.index);
+    let (wal, mut recovered) = Wal::open_after(env, "raft", wal::Limits::default(), applied)?;
     if let Some(torn) = &recovered.torn {
         tracing::info!(?torn, "truncated the unacknowledged tail of the Raft log");
     }

@@ -1,6 +1,7 @@
 //! A node as a cluster member: identity, keys, membership, peer connections, snapshots and repair.
 
 pub(crate) mod archiver;
+mod bookmark;
 pub mod events;
 pub mod genesis;
 mod holds;

@@ -26,7 +26,7 @@ enum EntrySource {
 }
 
 impl<E: Env> Verifier<E> {
-    /// Verifies the ledger from the first entry to the size of the pass.
+    /// Verifies the ledger up to the size of the pass.
     ///
     /// The walk trusts the local files while they are consistent with each other, and checks the
     /// resulting root at the end. If that root is wrong, or no peer's entries continue the walk,
@@ -61,8 +61,15 @@ impl<E: Env> Verifier<E> {
 
     /// Returns whether the walk arrived at the signed root.
     async fn walk(&self, pass: &mut Pass, source: EntrySource) -> Result<bool, StoreError> {
-        let mut walk = Walk::default();
+        let mut walk = match source {
+            // The nodes that it resumes with are not trusted either: they must lead to the root.
+            EntrySource::Local => self.repairer.cursor_near(pass.resumes_at),
+            EntrySource::Peers => Walk::default(),
+        };
+        let env = &self.cluster.env;
         while walk.size() < pass.size {
+            pass.bookmark
+                .advance(env.disk(), walk.size(), env.monotonic());
             let until = self.repairer.file_end(walk.size()).min(pass.size);
             // The archiver verifies the objects, far less often.
             let is_archived = walk.size() < self.cluster.ledger.reader.archived_size();

@@ -11,7 +11,8 @@
 //! from peers.
 //!
 //! Passes are rate-limited and separated by a pause, so that verification does not saturate the
-//! disk. Once damage is known, the rate limit and the long pause no longer apply.
+//! disk. Once damage is known, the rate limit and the long pause no longer apply. A pass over a
+//! large ledger takes hours, so it resumes after a restart.
 //!
 //! Until it is repaired, damage is listed in the damage register, and
 //! [`crate::cluster::monitors::integrity`] keeps this node from leading, sealing and cosigning. A
@@ -28,14 +29,19 @@ use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::note::Note;
 use candor_ledger::tree::NodeHash;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::cluster::bookmark::Bookmark;
 use crate::cluster::members::Cluster;
 use crate::cluster::peers::{FETCH_TIMEOUT, Source};
 use crate::config::{ValuesSection, VerifierSection};
 use crate::data::store::{Damage, DamageKind, Repairer, StoreError};
 use crate::data::wal::EXIT_DISK;
 use crate::env::Env;
+
+/// The file with the position of a pass that has not ended.
+const BOOKMARK: &str = "verifier-position";
 
 /// Delay after a pass that left damage. It doubles with each further one.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -57,8 +63,13 @@ struct Pass {
     /// The size and root of the checkpoint to verify against.
     size: TreeSize,
     root: NodeHash,
-    /// The rate limit in bytes per second, or `None` for no limit.
-    rate_limit: Option<u64>,
+    bookmark: Bookmark,
+    /// The number of entries that the pass had verified before it was interrupted.
+    resumes_at: TreeSize,
+    /// The rate limit in bytes per second.
+    rate_limit: u64,
+    /// The registered damage, which lifts the rate limit; `None` if it is not to be repaired.
+    to_repair: Option<watch::Receiver<Vec<Damage>>>,
     started: Instant,
     /// Bytes read.
     read: u64,
@@ -118,6 +129,7 @@ impl<E: Env> Verifier<E> {
         self.verify_notes(&mut pass).await?;
         self.verify_values(&mut pass).await?;
         self.verify_local_files(&mut pass).await;
+        pass.bookmark.clear(self.cluster.env.disk())?;
         self.cluster.metrics.verifier_passes.inc();
         self.cluster.metrics.verifier_size.set(pass.size.0);
         let (size, read, repaired) = (pass.size, pass.read, pass.repaired);
@@ -144,7 +156,7 @@ impl<E: Env> Verifier<E> {
 
     /// Starts a pass against the latest checkpoint. Returns `None` if there is none yet.
     async fn begin(&self, known: &[Damage]) -> Result<Option<Pass>, StoreError> {
-        let Some(size) = self.cluster.ledger.reader.checkpoints().pop() else {
+        let Some(size) = self.cluster.ledger.reader.newest_checkpoint() else {
             return Ok(None);
         };
         if let Err(StoreError::Damaged { .. }) = self.cluster.ledger.reader.checkpoint(size) {
@@ -157,11 +169,18 @@ impl<E: Env> Verifier<E> {
         };
         let parsed = Note::parse(text.as_bytes()).ok();
         let checkpoint = parsed.and_then(|note| Checkpoint::parse(&note.text).ok());
+        let env = &self.cluster.env;
+        let bookmark = Bookmark::new(BOOKMARK, 0, env.monotonic());
+        // Known damage may be anywhere, and is cleared only by a pass that has seen it.
+        let resumes_at = bookmark.load(env.disk(), size).filter(|_| known.is_empty());
+        let damages = self.cluster.ledger.reader.damages();
         Ok(checkpoint.map(|checkpoint| Pass {
             size,
             root: checkpoint.root,
-            rate_limit: Some(self.config.bytes_per_second)
-                .filter(|_| known.is_empty() || !self.config.heal),
+            bookmark,
+            resumes_at: resumes_at.unwrap_or_default(),
+            rate_limit: self.config.bytes_per_second,
+            to_repair: self.config.heal.then_some(damages),
             started: Instant::now(),
             read: 0,
             repaired: 0,
@@ -224,11 +243,14 @@ impl Pass {
         self.read = self
             .read
             .saturating_add(u64::try_from(bytes).unwrap_or(u64::MAX));
-        let due = match self.rate_limit {
-            None => Duration::ZERO,
-            Some(rate_limit) => {
-                Duration::from_millis(self.read.saturating_mul(1_000) / rate_limit.max(1))
-            }
+        let is_urgent = self
+            .to_repair
+            .as_ref()
+            .is_some_and(|it| !it.borrow().is_empty());
+        let due = if is_urgent {
+            Duration::ZERO
+        } else {
+            Duration::from_millis(self.read.saturating_mul(1_000) / self.rate_limit.max(1))
         };
         let ahead = due.saturating_sub(self.started.elapsed());
         if ahead > Duration::from_millis(20) {

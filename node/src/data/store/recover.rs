@@ -30,6 +30,10 @@ use super::values::{PackLengths, PackWriter, READ_PACKS_MAX, Values};
 use super::{Layout, Ledger, Marker, MarkerWriter, StoreError, names};
 use crate::env::{Disk, DiskFile, OpenMode};
 
+/// The number of newest entry files whose last line a start reads. The older ones are only listed,
+/// and the verifier reads them.
+const READ_FILES_MAX: u64 = 16;
+
 /// The result of [`Ledger::open`].
 pub struct OpenedLedger<D: Disk> {
     /// The ledger at exactly the marker's size.
@@ -53,7 +57,7 @@ impl<D: Disk> Ledger<D> {
     /// Opens the ledger in a node's directory, and truncates it to its newest readable marker.
     ///
     /// A directory without a marker or entries becomes an empty ledger with a durable marker.
-    /// Opening verifies all file lengths, the first and last entries, and the tree's frontier; the
+    /// Opening verifies the files' lengths, the first and last entries, and the tree's frontier; the
     /// rest is verified when it is read. Entries and nodes that do not match the marker are
     /// reported as damage.
     ///
@@ -213,6 +217,9 @@ impl<D: Disk> StartupCheck<'_, D> {
             let full = count == per_file;
             check_len(&lengths, &names::offsets(first), first, count * 8, full)?;
             check_len(&lengths, &names::lines(first), last, 1, false)?;
+            if (size - first) / per_file >= READ_FILES_MAX {
+                continue;
+            }
             let Some(span) = self.tolerate_damage(self.files.entries.span(last))? else {
                 continue;
             };

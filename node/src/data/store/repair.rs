@@ -176,6 +176,17 @@ impl<D: Disk> Repairer<D> {
         )
     }
 
+    /// Returns a cursor at the start of the file that contains entry `size`, or at entry 0 if the
+    /// stored tree is unreadable there.
+    pub(crate) fn cursor_near(&self, size: TreeSize) -> ScanCursor {
+        let first = TreeSize(self.0.entries.first_of(size.0));
+        let frontier = LedgerReader::new(Arc::clone(&self.0)).frontier(first);
+        ScanCursor {
+            frontier: frontier.unwrap_or_default(),
+            line: 0,
+        }
+    }
+
     /// Computes the expected file contents if `entries`, all of one file, follow the cursor `from`.
     pub fn chunk<'a>(&self, from: &ScanCursor, entries: &'a [Vec<u8>]) -> Chunk<'a> {
         let per_file = self.0.tree.per_file();

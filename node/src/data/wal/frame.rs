@@ -202,6 +202,15 @@ pub fn records(body: &Bytes, count: u32) -> Option<Vec<(usize, Record)>> {
     (at == body.len()).then_some(records)
 }
 
+/// Returns the length of a record's payload and, for an entry, its index. Neither is verified,
+/// because the record's checksum also covers the payload.
+pub(super) fn peek(head: &[u8; RECORD_HEADER_LEN]) -> Option<(usize, Option<u64>)> {
+    let mut from = Reader::new("record", head);
+    let (kind, number) = (from.u8().ok()?, from.u64().ok()?);
+    let payload_len = usize::try_from(from.u32().ok()?).ok()?;
+    Some((payload_len, (kind == ENTRY).then_some(number)))
+}
+
 /// Decodes the record at the start of `bytes`, and returns it with its length.
 pub(super) fn record(bytes: &Bytes) -> Option<(Record, usize)> {
     let mut from = Reader::new("record", bytes);

@@ -63,6 +63,13 @@ impl EntryIndex {
         self.tail.push_back(payload);
     }
 
+    /// Adds the next entry during recovery, which leaves all payloads on disk.
+    pub(super) fn push_recovered(&mut self, index: u64, location: Location) {
+        self.push(index, Bytes::new());
+        self.written(index, location);
+        self.drop_tail_front();
+    }
+
     /// Records where an entry was written. Entries are written in order.
     pub(super) fn written(&mut self, index: u64, location: Location) {
         debug_assert_eq!(index, self.written_end(), "written in order");

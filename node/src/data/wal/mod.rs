@@ -28,6 +28,7 @@ mod index;
 mod latency;
 mod recover;
 mod shared;
+mod skim;
 #[cfg(test)]
 mod tests;
 mod verify;
@@ -211,8 +212,19 @@ impl<D: Disk> Wal<D> {
         dir: &str,
         limits: Limits,
     ) -> Result<(Self, Recovered), WalError> {
+        Self::open_after(env, dir, limits, None)
+    }
+
+    /// Like [`Wal::open`], for a node whose ledger is durable up to entry `applied`. Damage to the
+    /// payloads up to there may be found only when they are read or scrubbed.
+    pub(crate) fn open_after<E: Env<Disk = D>>(
+        env: &E,
+        dir: &str,
+        limits: Limits,
+        applied: Option<u64>,
+    ) -> Result<(Self, Recovered), WalError> {
         let (dir, limits): (Arc<str>, _) = (dir.into(), limits.clamped());
-        let recovery = recover(env.disk(), &dir, &limits)?;
+        let recovery = recover(env.disk(), &dir, &limits, applied)?;
         let recovered = Recovered {
             vote: recovery.vote.as_ref().map(|vote| vote.payload.clone()),
             committed: recovery.committed.clone(),

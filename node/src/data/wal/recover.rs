@@ -15,6 +15,7 @@ use crate::env::{Disk, DiskFile, MODE_PUBLIC, OpenMode};
 
 use super::frame::{self, HEADER_LEN, Header, HeaderError, LogId, Previous, Record, SECTOR_LEN};
 use super::index::{EntryIndex, Location};
+use super::skim::{self, PlacedRecord};
 use super::vote::{Vote, VoteFile};
 use super::{Limits, WalError};
 
@@ -69,12 +70,15 @@ pub(super) fn segment_path(dir: &str, segment: u64) -> String {
 /// that replace them. They are never rewritten in place, because a power loss must not tear
 /// acknowledged bytes. This needs free space for one segment.
 ///
+/// Entries up to `applied` are not needed to start; see [`skim`].
+///
 /// # Errors
 /// [`WalError::Corrupt`], which leaves every file unmodified.
 pub(super) fn recover<D: Disk>(
     disk: &D,
     dir: &Arc<str>,
     limits: &Limits,
+    applied: Option<u64>,
 ) -> Result<Recovery<D>, WalError> {
     create_dir(disk, dir)?;
     let mut vote_file = VoteFile::new(disk.clone(), Arc::clone(dir));
@@ -84,6 +88,7 @@ pub(super) fn recover<D: Disk>(
     let mut scan = Scan {
         dir,
         limits,
+        applied,
         durable_by_vote: vote.as_ref().map_or(0, |vote| vote.sequence),
         end: LogEnd {
             log_id: vote.as_ref().map(|vote| vote.log_id),
@@ -170,10 +175,13 @@ fn last_floor<F: DiskFile>(segments: &BTreeMap<u64, Arc<F>>) -> Result<u64, WalE
         let len = file.len()?;
         let (mut offset, mut floor) = (0, None);
         while let Ok(group) = read_group(&**file, offset, len)? {
-            let floors = group.records.iter().filter_map(|(_, record)| match record {
-                Record::Floor(segment) => Some(*segment),
-                _ => None,
-            });
+            let floors = group
+                .records
+                .iter()
+                .filter_map(|placed| match placed.record {
+                    Record::Floor(segment) => Some(segment),
+                    _ => None,
+                });
             floor = floor.max(floors.max());
             offset += group.header.group_len();
         }
@@ -214,6 +222,7 @@ fn rewrite<D: Disk>(disk: &D, path: &str, file: &D::File, len: u64) -> io::Resul
 struct Scan<'a> {
     dir: &'a str,
     limits: &'a Limits,
+    applied: Option<u64>,
     /// The newest group that was durable according to the vote file.
     durable_by_vote: u64,
     end: LogEnd,
@@ -221,10 +230,10 @@ struct Scan<'a> {
     committed: Option<Bytes>,
 }
 
-/// A complete, verified group.
+/// A complete group.
 pub(super) struct Group {
     pub(super) header: Header,
-    records: Vec<(usize, Record)>,
+    records: Vec<PlacedRecord>,
 }
 
 /// The reason why there is no valid group at an offset.
@@ -271,10 +280,13 @@ impl Scan<'_> {
         is_last: bool,
     ) -> Result<Option<u64>, WalError> {
         let len = file.len()?;
+        // Only checksums tell a torn group from a complete one, and a short segment costs little.
+        let skims = !is_last && len >= self.limits.segment_bytes / 2;
+        let skip_upto = self.applied.filter(|_| skims);
         let mut offset = 0;
         // An empty file is a segment whose first group was never written.
         while offset < len || len == 0 {
-            let group = match read_group(file, offset, len)? {
+            let group = match skim_group(file, offset, len, skip_upto)? {
                 Ok(group) => group,
                 Err(GroupError::Version(version)) => {
                     let file = segment_path(self.dir, segment);
@@ -356,18 +368,16 @@ impl Scan<'_> {
     fn replay(&mut self, segment: u64, offset: u64, group: &Group) -> Result<(), WalError> {
         let Group { header, records } = group;
         self.end.closed = true;
-        for (at, record) in records {
-            match record {
+        for placed in records {
+            match &placed.record {
                 Record::Committed(hint) => self.committed = Some(hint.clone()),
-                Record::Entry { index, payload } => {
+                Record::Entry { index, .. } => {
                     self.end.closed = false;
                     if !self.entries.accepts(*index) {
                         return Err(self.corrupt(segment, offset, "an entry leaves a gap"));
                     }
-                    let location = location(segment, offset, *at, payload);
-                    self.entries.push(*index, payload.clone());
-                    self.entries.written(*index, location);
-                    self.entries.evict(self.limits.cache_bytes);
+                    let location = location(segment, offset, placed);
+                    self.entries.push_recovered(*index, location);
                 }
                 Record::Floor(floor) => {
                     self.end.floor = self.end.floor.max(*floor);
@@ -425,6 +435,16 @@ pub(super) fn read_group<F: DiskFile>(
     offset: u64,
     len: u64,
 ) -> io::Result<Result<Group, GroupError>> {
+    skim_group(file, offset, len, None)
+}
+
+/// Like [`read_group`], but may skip the payloads of entries up to `skip_upto`.
+fn skim_group<F: DiskFile>(
+    file: &F,
+    offset: u64,
+    len: u64,
+    skip_upto: Option<u64>,
+) -> io::Result<Result<Group, GroupError>> {
     let header = match read_header(file, offset)? {
         Ok(header) => header,
         Err(HeaderError::Bad) => return Ok(Err(GroupError::Bad("the header is damaged"))),
@@ -432,6 +452,11 @@ pub(super) fn read_group<F: DiskFile>(
     };
     if header.group_len() > len - offset {
         return Ok(Err(GroupError::Bad("the group is truncated")));
+    }
+    if let Some(applied) = skip_upto
+        && let Some(records) = skim::records(file, offset, &header, applied)?
+    {
+        return Ok(Ok(Group { header, records }));
     }
     let body_len = usize::try_from(header.body_len).map_err(io::Error::other)?;
     let mut body = vec![0; body_len];
@@ -442,6 +467,7 @@ pub(super) fn read_group<F: DiskFile>(
     }
     let records = frame::records(&Bytes::from(body), header.records);
     Ok(records
+        .map(|records| records.into_iter().map(PlacedRecord::new).collect())
         .map(|records| Group { header, records })
         .ok_or(GroupError::Foreign(
             "the records are invalid for this format version",
@@ -465,13 +491,13 @@ fn read_header<F: DiskFile>(file: &F, offset: u64) -> io::Result<Result<Header, 
     })
 }
 
-/// Returns the location of the record at `at` in the body of the group at `offset`.
-fn location(segment: u64, offset: u64, at: usize, payload: &Bytes) -> Location {
+/// Returns the location of a record of the group at `offset`.
+fn location(segment: u64, offset: u64, placed: &PlacedRecord) -> Location {
     let start = u32::try_from(offset)
         .ok()
-        .zip(u32::try_from(HEADER_LEN + at).ok());
+        .zip(u32::try_from(HEADER_LEN + placed.at).ok());
     let offset = start.and_then(|(offset, at)| offset.checked_add(at));
-    let len = u32::try_from(payload.len()).ok();
+    let len = u32::try_from(placed.payload_len).ok();
     let expected = "invariant: a segment is below 4 GiB";
     Location {
         segment,

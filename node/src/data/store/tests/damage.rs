@@ -268,3 +268,36 @@ fn a_marker_is_postponed_while_a_tail_is_damaged_and_copies_it_once_repaired() {
     disk.kill();
     assert_eq!(open(&disk).restored, [""; 0]);
 }
+
+#[test]
+fn a_scan_that_resumes_in_any_file_arrives_at_the_root() {
+    let opened = open(&at_rest());
+    let repairer = opened.ledger.repairer();
+    for size in 0..=41 {
+        let mut cursor = repairer.cursor_near(TreeSize(size));
+        assert_eq!(cursor.size().0, size - size % SMALL.entries_per_file);
+        while cursor.size().0 < 41 {
+            let page = entries(cursor.size().0..repairer.file_end(cursor.size()).0.min(41));
+            let chunk = repairer.chunk(&cursor, &page);
+            assert!(repairer.matches(&chunk).unwrap());
+            cursor = chunk.to;
+        }
+        assert_eq!(cursor.root(), opened.marker.root);
+    }
+}
+
+#[test]
+fn a_start_does_not_read_old_entry_files_and_a_reader_finds_a_short_one() {
+    let (disk, per_file) = (SimDisk::new(), SMALL.entries_per_file);
+    let mut a = open(&disk);
+    a.ledger.append(&entries(0..20 * per_file + 1)).unwrap();
+    a.markers.write(draft(&a.ledger, 1)).unwrap();
+    let old = names::lines(2 * per_file);
+    let file = disk.open(&old, OpenMode::ReadWrite).unwrap();
+    file.set_len(file.len().unwrap() - 1).unwrap();
+
+    let reader = open(&disk).ledger.reader();
+    assert!(reader.damages().borrow().is_empty());
+    reader.entry(Seq(3 * per_file - 1)).unwrap_err();
+    assert_eq!(ledger_damage(&reader.damages().borrow()).unwrap().file, old);
+}

@@ -4,6 +4,7 @@ mod damage;
 mod enumeration;
 mod faults;
 mod model;
+mod skimming;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
