@@ -2,6 +2,7 @@
 
 mod cluster;
 mod raw_client;
+mod records;
 mod systems;
 mod watched;
 
@@ -24,9 +25,18 @@ pub struct Arguments {
     /// The etcd program. If it is not found, only Candor is measured.
     #[arg(long, default_value = "etcd")]
     etcd: PathBuf,
-    /// Measure only etcd and the rows whose name contains this text, such as `64 at once`.
+    /// Measure only etcd and the rows whose name contains this text, such as `records`.
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
+    /// Add this many records to the ledger first. The nodes then postpone the verification of their
+    /// files, because each measurement waits for idle servers.
+    #[arg(
+        long,
+        value_name = "RECORDS",
+        default_value_t = 0,
+        conflicts_with = "watched"
+    )]
+    fill: u64,
     /// Instead of etcd, compare with a second cluster that has `candor anchor` with the index, and
     /// `candor-audit watch`, running beside it.
     #[arg(long)]
@@ -42,7 +52,11 @@ pub struct Arguments {
 
 pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let program = std::env::current_exe()?;
-    let plain = Setup::new(&program).default_timers().bootstrap().await?;
+    let mut plain = Setup::new(&program).default_timers();
+    if arguments.fill > 0 {
+        plain = plain.sections("\n[verifier]\npause_s = 86400\n");
+    }
+    let plain = plain.bootstrap().await?;
     let max = arguments.measure.clients.iter().copied().max();
     let value = vec![b'x'; arguments.value_bytes];
     if arguments.watched {
@@ -61,6 +75,8 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         println!("the watcher replayed {size} entries, recomputed their index and cosigned them");
         return Ok(());
     }
+    let records = records::Records::new(&plain)?;
+    records.fill(arguments.fill).await?;
     let secured = Setup::new(&program)
         .default_timers()
         .tls()
@@ -69,6 +85,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let etcd = cluster::Etcd::start(&arguments.etcd).await?;
     let mut systems =
         systems::all(&plain, &secured, etcd.as_ref(), max.unwrap_or(1), &value).await?;
+    systems.extend(records.systems(&plain)?);
     systems.retain(|system| system.is_baseline || system.name.contains(&arguments.only));
     arguments.measure.run(&systems).await
 }
