@@ -2,26 +2,35 @@
 //!
 //! Values are stored by hash, so many results and records may share one. It is deleted only when
 //! none of them needs it, and no legal hold protects it.
+//!
+//! A pass begins at the oldest write whose output is still retained, so its cost depends on how
+//! long outputs live and not on the age of the ledger.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use candor_ledger::entry::{Body, Entry};
-use candor_ledger::ids::Seq;
-use candor_ledger::rules::{Key, Prefix, StateView as _};
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::rules::{Key, StateView as _};
 use candor_ledger::time::Micros;
 
+use crate::cluster::bookmark::Bookmark;
 use crate::cluster::members::Cluster;
+use crate::commit::applied::ApplyStatus;
 use crate::config::ValuesSection;
 use crate::data::store::Repairer;
 use crate::env::Env;
-use crate::error::ApiError;
+use crate::error::{ApiError, SubmitError};
 
-/// Maximum time between two passes. They are rare because each reads the whole ledger.
+/// The file with the entry at which the next pass begins.
+const BOOKMARK: &str = "retention-position";
+/// Number of outputs that are marked at once, at about 100 bytes each.
+const MARKED_MAX: usize = 250_000;
+/// Maximum time between two passes.
 const PASS_INTERVAL_MAX: Duration = Duration::from_hours(1);
 /// Bytes of entries to read before yielding to other tasks.
 const PAGE_BYTES: u64 = 1 << 20;
-/// Number of entries, or state records, to read at once.
+/// Number of entries to read at once.
 const PAGE_LEN: u64 = 1_024;
 
 /// Returns the time before which expired outputs are deleted, or `None` if all are kept.
@@ -40,102 +49,181 @@ pub struct Retention<E: Env> {
     pub config: ValuesSection,
 }
 
+/// What a pass has done so far.
+struct Pass {
+    cutoff: Option<Micros>,
+    /// The first entry that the next pass must read, because its output has not expired or is held.
+    unfinished: Option<TreeSize>,
+    removed: u64,
+}
+
+/// An output that a write names.
+struct Output {
+    name: (String, [u8; 32]),
+    expires: Micros,
+}
+
 impl<E: Env> Retention<E> {
     /// Runs forever, unless retention is disabled. Cancel-safe.
     pub async fn run(self) {
-        let after = Duration::from_secs(self.config.remove_expired_after_s);
-        if after.is_zero() {
+        let after_s = self.config.remove_expired_after_s;
+        if after_s == 0 {
             return;
         }
+        let (env, reader) = (&self.cluster.env, &self.cluster.ledger.reader);
+        let mut bookmark = Bookmark::new(BOOKMARK, after_s, env.monotonic());
+        let mut from = bookmark.load(env.disk(), reader.size()).unwrap_or_default();
         loop {
-            match self.pass().await {
-                Ok(0) => {}
-                Ok(removed) => tracing::info!(removed, "deleted expired outputs"),
+            match self.pass(from).await {
+                Ok(next) => from = next,
                 Err(error) => tracing::error!(problem = %error, "cannot delete expired outputs"),
             }
-            tokio::time::sleep(after.min(PASS_INTERVAL_MAX)).await;
+            let size = reader.size();
+            tokio::time::sleep(Duration::from_secs(after_s).min(PASS_INTERVAL_MAX)).await;
+            // Only a later marker makes the deletions durable.
+            if self.cluster.log.shelf.durable_size() > size {
+                bookmark.advance(env.disk(), from, env.monotonic());
+            }
         }
     }
 
-    async fn pass(&self) -> Result<u64, ApiError> {
-        self.repairer.mark_values();
-        // Wait for the command in progress, which may have stored its values but not yet its
-        // entries.
-        let mut applying = self.cluster.ledger.applying.clone();
-        let index = applying.borrow().index;
-        let Ok(now) = applying
-            .wait_for(|now| now.index > index)
-            .await
-            .map(|now| *now)
-        else {
-            return Ok(0);
+    /// Deletes the expired outputs of the entries after `from`. Returns where the next pass begins.
+    async fn pass(&self, mut from: TreeSize) -> Result<TreeSize, ApiError> {
+        let now = self.after_next_command().await?;
+        let mut pass = Pass {
+            cutoff: cutoff(&self.config, now.time),
+            unfinished: None,
+            removed: 0,
         };
-        let cutoff = cutoff(&self.config, now.time);
-        self.keep_recent_writes(now.size.0, cutoff).await?;
-        let mut after = None;
-        while let Some(last) = self.keep_contents(after)? {
-            after = Some(last);
-            tokio::task::yield_now().await;
+        while from < now.size {
+            let (marked, until) = self.mark(&mut pass, from, now.size).await?;
+            if marked > 0 {
+                self.unmark_retained(&pass, until).await?;
+                self.sweep(&mut pass, from).await?;
+            }
+            from = until;
         }
-        let mut removed = 0;
+        if pass.removed > 0 {
+            tracing::info!(removed = pass.removed, "deleted expired outputs");
+        }
+        Ok(pass.unfinished.unwrap_or(from))
+    }
+
+    /// Marks the expired outputs that are still stored, until there are [`MARKED_MAX`]. Returns
+    /// their number, and where it stopped.
+    async fn mark(
+        &self,
+        pass: &mut Pass,
+        mut from: TreeSize,
+        size: TreeSize,
+    ) -> Result<(usize, TreeSize), ApiError> {
+        let mut marked = 0;
+        while from < size && marked < MARKED_MAX {
+            let (outputs, end) = self.outputs(from, size).await?;
+            for Output { name, expires } in outputs {
+                if Some(expires) >= pass.cutoff || self.is_held(&name).await? {
+                    pass.revisit(from);
+                } else if !self.is_content(&name)? && self.repairer.mark_value(&name.0, &name.1) {
+                    marked += 1;
+                }
+            }
+            from = end;
+        }
+        Ok((marked, from))
+    }
+
+    /// Unmarks the outputs that a write still needs. This reads the ledger, because the state
+    /// forgets a version when the next one is written. Marking has seen the entries before `seen`.
+    async fn unmark_retained(&self, pass: &Pass, seen: TreeSize) -> Result<(), ApiError> {
+        // The command in progress may have stored its values but not yet its entries.
+        let size = self.after_next_command().await?.size;
+        let mut from = pass.unfinished.unwrap_or(seen);
+        while from < size {
+            let (outputs, end) = self.outputs(from, size).await?;
+            for Output { name, expires } in outputs {
+                if Some(expires) >= pass.cutoff {
+                    self.repairer.unmark_value(&name.0, &name.1);
+                }
+            }
+            from = end;
+        }
+        Ok(())
+    }
+
+    /// Deletes the marked outputs, which entries after `from` name.
+    async fn sweep(&self, pass: &mut Pass, from: TreeSize) -> Result<(), ApiError> {
         while let Some(name) = self.repairer.first_marked_value() {
-            // Check at the last moment, because a hold may be set during the pass.
-            if self.cluster.legal_hold(&name.0, &name.1).await?.is_some() {
+            // Check at the last moment, because a hold or a record may be added during the pass.
+            if self.is_held(&name).await? {
+                pass.revisit(from);
+                self.repairer.unmark_value(&name.0, &name.1);
+            } else if self.is_content(&name)? {
                 self.repairer.unmark_value(&name.0, &name.1);
             } else if self.repairer.remove_value_if_marked(&name)? {
-                removed += 1;
+                pass.removed += 1;
                 self.cluster.metrics.values_removed.inc();
-            }
-            tokio::task::yield_now().await;
-        }
-        Ok(removed)
-    }
-
-    /// Unmarks the outputs that are still retained. This scans the ledger, because the state
-    /// forgets a version when the next one is written.
-    async fn keep_recent_writes(&self, size: u64, cutoff: Option<Micros>) -> Result<(), ApiError> {
-        let is_write = memchr::memmem::Finder::new(br#""op":"cache.write""#);
-        let mut next = 0;
-        let reader = &self.cluster.ledger.reader;
-        while next < size {
-            if reader.archived_size().covers(Seq(next)) {
-                let (outputs, end) = reader.archived_outputs(Seq(next))?;
-                for output in outputs.iter().filter(|it| Some(it.expires) >= cutoff) {
-                    self.repairer.unmark_value(&output.tenant, &output.hash);
-                }
-                next = end.0;
-                tokio::task::yield_now().await;
-                continue;
-            }
-            let page = Seq(next)..Seq(size.min(next + PAGE_LEN));
-            for line in reader.fetch_entries(page, PAGE_BYTES).await? {
-                next += 1;
-                if is_write.find(&line).is_some()
-                    && let Ok(entry) = Entry::parse(&line)
-                    && let Body::Write(write) = &entry.body
-                    && Some(entry.time.plus_millis(write.ttl_ms)) >= cutoff
-                {
-                    self.repairer
-                        .unmark_value(&entry.tenant, &write.output_hash);
-                }
             }
             tokio::task::yield_now().await;
         }
         Ok(())
     }
 
-    /// Unmarks one page of record contents. Returns the page's last key, or `None` at the end.
-    fn keep_contents(&self, mut after: Option<Key>) -> Result<Option<Key>, ApiError> {
-        let state = self.cluster.ledger.state.read();
-        for _ in 0..PAGE_LEN {
-            let Some((key, _)) = state.next(&Prefix::contents(), after.as_ref())? else {
-                return Ok(None);
-            };
-            if let Key::Content { tenant, digest } = &key {
-                self.repairer.unmark_value(tenant, digest);
-            }
-            after = Some(key);
+    /// Returns the outputs of the next page of entries, or of the archived file that contains
+    /// `from`, and where they end.
+    async fn outputs(
+        &self,
+        from: TreeSize,
+        size: TreeSize,
+    ) -> Result<(Vec<Output>, TreeSize), ApiError> {
+        tokio::task::yield_now().await;
+        let (reader, first) = (&self.cluster.ledger.reader, Seq(from.0));
+        if reader.archived_size().covers(first) {
+            let (outputs, end) = reader.archived_outputs(first)?;
+            let outputs = outputs.into_iter().map(|output| Output {
+                name: (output.tenant, output.hash),
+                expires: output.expires,
+            });
+            return Ok((outputs.collect(), TreeSize(end.0)));
         }
-        Ok(after)
+        let is_write = memchr::memmem::Finder::new(br#""op":"cache.write""#);
+        let page = first..Seq(size.0.min(from.0 + PAGE_LEN));
+        let (mut outputs, mut end) = (Vec::new(), from);
+        for line in reader.fetch_entries(page, PAGE_BYTES).await? {
+            end.0 += 1;
+            if is_write.find(&line).is_some()
+                && let Ok(entry) = Entry::parse(&line)
+                && let Body::Write(write) = &entry.body
+            {
+                outputs.push(Output {
+                    expires: entry.time.plus_millis(write.ttl_ms),
+                    name: (entry.tenant, write.output_hash),
+                });
+            }
+        }
+        Ok((outputs, end))
+    }
+
+    async fn after_next_command(&self) -> Result<ApplyStatus, ApiError> {
+        let mut applying = self.cluster.ledger.applying.clone();
+        let index = applying.borrow().index;
+        let now = applying.wait_for(|now| now.index > index).await;
+        Ok(*now.map_err(|_| SubmitError::Stopping)?)
+    }
+
+    async fn is_held(&self, (tenant, hash): &(String, [u8; 32])) -> Result<bool, ApiError> {
+        Ok(self.cluster.legal_hold(tenant, hash).await?.is_some())
+    }
+
+    /// Returns whether a record has these bytes as a content, which stays until it is erased.
+    fn is_content(&self, (tenant, digest): &(String, [u8; 32])) -> Result<bool, ApiError> {
+        let (tenant, digest) = (tenant.clone(), *digest);
+        let state = self.cluster.ledger.state.read();
+        Ok(state.get(&Key::Content { tenant, digest })?.is_some())
+    }
+}
+
+impl Pass {
+    fn revisit(&mut self, from: TreeSize) {
+        self.unfinished = Some(self.unfinished.map_or(from, |first| first.min(from)));
     }
 }

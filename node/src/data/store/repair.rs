@@ -106,6 +106,11 @@ impl<D: Disk> Repairer<D> {
         self.0.values.mark_all();
     }
 
+    /// Marks one value; `false` if it is not stored.
+    pub(crate) fn mark_value(&self, tenant: &str, hash: &[u8; 32]) -> bool {
+        self.0.values.mark(tenant, hash)
+    }
+
     /// Clears the mark of a value that is needed.
     pub fn unmark_value(&self, tenant: &str, hash: &[u8; 32]) {
         self.0.values.unmark(tenant, hash);

@@ -243,6 +243,11 @@ impl Values {
         *write_locked(&self.marked) = names.collect();
     }
 
+    /// Marks one value; `false` if it is not stored.
+    pub(super) fn mark(&self, tenant: &str, hash: &[u8; 32]) -> bool {
+        self.has(tenant, hash) && write_locked(&self.marked).insert((tenant.to_owned(), *hash))
+    }
+
     /// Clears the mark of a value that is needed.
     pub(super) fn unmark(&self, tenant: &str, hash: &[u8; 32]) {
         let mut marked = write_locked(&self.marked);
