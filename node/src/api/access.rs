@@ -106,7 +106,8 @@ pub const CALLS: [(&str, &[Right]); 50] = [
     ("GET /readyz", &[]),
 ];
 
-const SEARCH: &[Right] = &[Read, Audit, Anchor];
+/// `audit-all` shows every entry anyway, and without a search its holder would have to read them all.
+const SEARCH: &[Right] = &[Read, Audit, AuditAll, Anchor];
 
 /// The call that adds records.
 pub(crate) const BATCH_ADD: &str = "/candor.record.v1.RecordService/batch_add";

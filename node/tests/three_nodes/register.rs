@@ -1,6 +1,6 @@
 //! The tenant's register and the checks on admission, as a plain gRPC client meets them.
 
-use candor_ledger::entry::{Entry, Params, tenant};
+use candor_ledger::entry::{Body, Entry, Params, tenant};
 use candor_ledger::rules::{RULES_V3, RULES_V4};
 use candor_proto::cache_v1::Told;
 use candor_proto::cluster_v1::UpgradeRulesRequest;
@@ -13,8 +13,8 @@ use tonic::{Request, Status};
 
 use crate::faults::ClockOffset;
 use crate::nodes::{
-    TestNode, append_only, authorized, leader_of, new_request_id, put, retried, set_request,
-    start_cluster_with_rules,
+    TestNode, append_only, authorized, files, leader_of, ledger_entries, new_request_id, put,
+    retried, set_request, start_cluster_with_rules,
 };
 
 const NAME: &str = "anna@example.com";
@@ -63,6 +63,7 @@ async fn an_upgraded_ledger_takes_what_released_clients_write_until_its_tenant_i
     }
     let found = register(&nodes[0]).await;
     assert_eq!([found.genesis_rules, found.rules], [RULES_V3, RULES_V4]);
+    assert_eq!(changed_params(&nodes[0]), [Params::RECOMMENDED]);
     assert_refused(&nodes[0], released()).await;
     assert_refused(&nodes[1], always_refused()).await;
     assert_eq!(
@@ -246,6 +247,15 @@ fn change(record: &str) -> RecordItem {
         subject: tenant::subject().to_string(),
         ..item(tenant::KIND, tenant::SCHEMA, record)
     }
+}
+
+fn changed_params(node: &TestNode) -> Vec<Params> {
+    let entries = ledger_entries(&files(&node.folder.join("ledger")));
+    let params = |line: &Vec<u8>| match Entry::parse(line).ok()?.body {
+        Body::Params(change) => Some(change.params),
+        _ => None,
+    };
+    entries.iter().filter_map(params).collect()
 }
 
 async fn register(node: &TestNode) -> GetRegisterResponse {

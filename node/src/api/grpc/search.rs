@@ -261,3 +261,33 @@ methods! {
     impl SearchService in "candor.record.v1", forwarded by forwarded_search;
     batch_find(BatchFindRequest) -> BatchFindResponse;
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_is_refused_if_it_is_empty_too_large_or_has_an_invalid_search() {
+        let valid = FindRequest {
+            decision: "1".to_owned(),
+            ..FindRequest::default()
+        };
+        let resumed = FindRequest {
+            page_token: "1.0".to_owned(),
+            ..valid.clone()
+        };
+        let refusal = |requests: &[FindRequest]| {
+            let error = parse_batch(requests).err()?;
+            Some(format!("{} {}", error.code.as_str(), error.field?))
+        };
+        assert_eq!(refusal(&vec![valid.clone(); 1_024]), None);
+        for (requests, expected) in [
+            (vec![], "INVALID_FIELD searches"),
+            (vec![valid.clone(); 1_025], "TOO_LARGE searches"),
+            (vec![valid, resumed], "INVALID_FIELD searches[1]"),
+            (vec![FindRequest::default()], "INVALID_FIELD searches[0]"),
+        ] {
+            assert_eq!(refusal(&requests).as_deref(), Some(expected));
+        }
+    }
+}

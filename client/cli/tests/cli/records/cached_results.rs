@@ -56,13 +56,15 @@ fn results(root: &Path, actor: &str) -> (Vec<String>, bool, bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn results_are_listed_for_a_token_that_cannot_download_the_ledger() {
+async fn results_are_listed_without_reading_the_ledger() {
     let cluster = cluster(Setup::plain(env!("CARGO_BIN_EXE_candor"))).await;
     let root = cluster.root();
     run(root, "record add loan-17 --field model=risk");
     let all = vec![set(root, "b", "loan-17"), set(root, "a", "loan-17")];
     set(root, "c", "loan-18");
-    assert_eq!(results(root, "reader"), (all, false, false));
+    for actor in ["reader", "outsider"] {
+        assert_eq!(results(root, actor), (all.clone(), false, false));
+    }
     let text = run(root, "auditlog decision:loan-17");
     assert!(text.contains("no others is not proved"), "{text}");
 }
