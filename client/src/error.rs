@@ -199,6 +199,12 @@ impl Error {
         }
     }
 
+    /// Returns whether the node is too old for the call, or the leader that it forwarded it to.
+    pub(crate) fn is_unimplemented(&self) -> bool {
+        matches!(self, Self::Rejected { code, field, .. }
+            if code == "UNIMPLEMENTED" || field.as_deref() == Some("method"))
+    }
+
     /// The party that has to act on this error.
     pub fn fault(&self) -> Fault {
         match self {

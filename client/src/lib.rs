@@ -111,6 +111,7 @@ pub use proof::checkpoint::{AsOf, VerifiedCheckpoint};
 pub use proof::misbehaviour::{ContradictingEntry, Misbehaviour};
 pub use proof::unproven::Unproven;
 pub use range::{RangeBoundary, RangeItem, RangeReader};
+pub use record::PreparedRecords;
 pub use record::deduplicate::Deduplicator;
 pub use record::erase::{ErasedValue, Erasure, ErasurePreview, Remaining, RemainingReason};
 pub use record::person::Gap;

@@ -10,7 +10,8 @@ use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::entry::{Body, Content, Entry, Op, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::{RequestId, Seq};
-use candor_proto::record_v1 as wire;
+use candor_ledger::time::Micros;
+use candor_proto::{header, record_v1 as wire};
 use candor_records::digests::Keyed;
 use candor_records::privacy::PrivacyPolicy;
 use zeroize::Zeroizing;
@@ -71,6 +72,28 @@ struct PreparedRecord {
     needs: Needs,
 }
 
+/// Records that are ready for [`Client::add_prepared`].
+pub struct PreparedRecords {
+    records: Vec<NewRecord>,
+    prepared: Vec<Result<PreparedRecord, FieldError>>,
+    /// The register that they were prepared for. If it changes, they are prepared again.
+    state: Arc<TenantState>,
+    not_after: Option<Micros>,
+}
+
+impl PreparedRecords {
+    /// Makes the nodes refuse the records from this ledger time on, with `DEADLINE_PASSED`. A writer
+    /// that holds a lease passes its end. Nodes of 0.1.0 ignore it.
+    pub fn set_not_after(&mut self, time: Micros) {
+        self.not_after = Some(time);
+    }
+
+    /// Returns the records as they were passed to [`Client::prepare_records`].
+    pub fn into_records(self) -> Vec<NewRecord> {
+        self.records
+    }
+}
+
 impl Client {
     /// Adds one record and waits until it is sealed.
     ///
@@ -98,18 +121,45 @@ impl Client {
         records: Vec<NewRecord>,
         options: ChangeOptions,
     ) -> Vec<Result<Recorded, Error>> {
-        if let Err(error) = self.inner.ensure_writer() {
-            return vec![Err(error.into()); records.len()];
+        let prepared = self.prepare_records(records);
+        self.add_prepared(&prepared, options).await
+    }
+
+    /// Does the part of [`Client::add_records`] that needs no cluster: it applies the privacy policy,
+    /// encrypts and validates. A bulk writer can so prepare one batch while another is in flight.
+    pub fn prepare_records(&self, records: Vec<NewRecord>) -> PreparedRecords {
+        // Preparing comes first, so that an invalid record causes no call and creates no register.
+        let state = self.inner.register.known();
+        PreparedRecords {
+            prepared: self.prepare_all(&records, &state),
+            records,
+            state,
+            not_after: None,
         }
-        let (state, mut outcomes) = self.add_admitted(records.iter().collect(), options).await;
+    }
+
+    /// Like [`Client::add_records`], for records that this client has prepared. Each call adds them
+    /// anew.
+    pub async fn add_prepared(
+        &self,
+        batch: &PreparedRecords,
+        options: ChangeOptions,
+    ) -> Vec<Result<Recorded, Error>> {
+        if let Err(error) = self.inner.ensure_writer() {
+            return vec![Err(error.into()); batch.records.len()];
+        }
+        let (state, mut outcomes) = self.add_admitted(batch, options).await;
         let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         if self.changed_since(&state, errors).await.is_some() {
             let (rejected, records): (Vec<_>, Vec<_>) = outcomes
                 .iter_mut()
-                .zip(&records)
+                .zip(&batch.records)
                 .filter(|(outcome, _)| matches!(outcome, Err(Error::Rejected { .. })))
+                .map(|(outcome, record)| (outcome, record.clone()))
                 .unzip();
-            let (_, repeated) = self.add_admitted(records, options).await;
+            let mut again = self.prepare_records(records);
+            again.not_after = batch.not_after;
+            let (_, repeated) = self.add_admitted(&again, options).await;
             for (outcome, repeated) in rejected.into_iter().zip(repeated) {
                 *outcome = repeated;
             }
@@ -117,45 +167,47 @@ impl Client {
         outcomes
     }
 
+    fn prepare_all(
+        &self,
+        records: &[NewRecord],
+        state: &TenantState,
+    ) -> Vec<Result<PreparedRecord, FieldError>> {
+        let prepared = records.iter().map(|record| self.prepare(record, state));
+        prepared.collect()
+    }
+
     /// Adds the records that the tenant's register allows, and returns the state that decided.
     async fn add_admitted(
         &self,
-        records: Vec<&NewRecord>,
+        batch: &PreparedRecords,
         options: ChangeOptions,
     ) -> (Arc<TenantState>, Vec<Result<Recorded, Error>>) {
-        let prepare = |state: &TenantState| {
-            let prepared = records.iter().map(|record| self.prepare(record, state));
-            prepared.collect::<Vec<_>>()
-        };
-        // Preparing comes first, so that an invalid record causes no call and creates no register.
-        let mut state = self.inner.register.known();
-        let mut prepared = prepare(&state);
-        let needs = prepared.iter().flatten().map(|it| it.needs.clone());
+        let needs = batch.prepared.iter().flatten().map(|it| it.needs.clone());
         let needs: Vec<_> = needs.collect();
         let deadline = self.inner.deadline(options.timeout);
         let admitted = self.admit(&needs, deadline).await;
-        if let Ok(newer) = &admitted
-            && !Arc::ptr_eq(newer, &state)
-        {
-            state = Arc::clone(newer);
-            prepared = prepare(&state);
-        }
-        let checked = prepared.into_iter().map(|record| {
-            let record = record?;
+        let state = Arc::clone(admitted.as_ref().unwrap_or(&batch.state));
+        let is_outdated = !Arc::ptr_eq(&state, &batch.state);
+        let again = is_outdated.then(|| self.prepare_all(&batch.records, &state));
+        let prepared = again.as_ref().unwrap_or(&batch.prepared);
+        let checked = prepared.iter().map(|record| {
+            let record = record.as_ref().map_err(FieldError::clone)?;
             match &admitted {
                 Err(error) if record.needs.is_protected => return Err(error.clone()),
                 _ => self.inner.check_writing(&state, &record.needs)?,
             }
             Ok(record)
         });
-        let outcomes = self.add_prepared(checked.collect(), options).await;
+        let outcomes = self.add_checked(checked.collect(), options, batch.not_after);
+        let outcomes = outcomes.await;
         (state, outcomes)
     }
 
-    async fn add_prepared(
+    async fn add_checked(
         &self,
-        records: Vec<Result<PreparedRecord, Error>>,
+        records: Vec<Result<&PreparedRecord, Error>>,
         options: ChangeOptions,
+        not_after: Option<Micros>,
     ) -> Vec<Result<Recorded, Error>> {
         let (mut errors, mut valid) = (Vec::new(), Vec::new());
         for record in records {
@@ -165,13 +217,13 @@ impl Client {
         for record in valid {
             let len = record.len;
             if !chunk.is_empty() && (chunk.len() == ITEMS_MAX || bytes + len > BYTES_MAX) {
-                outcomes.extend(self.add_chunk(&chunk, options).await);
+                outcomes.extend(self.add_chunk(&chunk, options, not_after).await);
                 (chunk, bytes) = (Vec::new(), 0);
             }
             bytes += len;
             chunk.push(record);
         }
-        outcomes.extend(self.add_chunk(&chunk, options).await);
+        outcomes.extend(self.add_chunk(&chunk, options, not_after).await);
         let mut outcomes = outcomes.into_iter();
         errors
             .into_iter()
@@ -296,7 +348,7 @@ impl Client {
             record,
             text,
         };
-        let mut outcomes = self.add_chunk(&[prepared], options).await;
+        let mut outcomes = self.add_chunk(&[&prepared], options, None).await;
         outcomes
             .pop()
             .expect("invariant: each record has an outcome")
@@ -304,8 +356,9 @@ impl Client {
 
     async fn add_chunk(
         &self,
-        records: &[PreparedRecord],
+        records: &[&PreparedRecord],
         options: ChangeOptions,
+        not_after: Option<Micros>,
     ) -> Vec<Result<Recorded, Error>> {
         let inner = &*self.inner;
         let send = |channel: NodeChannel, round: Round| {
@@ -316,7 +369,15 @@ impl Client {
                 wait_for: acknowledgement(options.wait_for),
                 known_size: channel.known_size(),
             };
-            async move { channel.records().batch_add(channel.request(message)).await }
+            let mut request = channel.request(message);
+            if let Some(time) = not_after {
+                let time = time
+                    .to_string()
+                    .parse()
+                    .expect("invariant: a time is ASCII");
+                request.metadata_mut().insert(header::NOT_AFTER, time);
+            }
+            async move { channel.records().batch_add(request).await }
         };
         let verify = |channel: NodeChannel, round: Round, response: wire::BatchAddResponse| async move {
             let checkpoint = inner
@@ -584,8 +645,10 @@ impl PreparedRecord {
         let sent = &self.record;
         same("the kind", &sent.kind, &actual.kind)?;
         same("the schema", &sent.schema, &actual.schema)?;
-        let text = Value::Object(actual.record.clone()).to_text();
-        same("the record", &self.text, &text)?;
+        if actual.record != sent.record {
+            let text = Value::Object(actual.record.clone()).to_text();
+            same("the record", &self.text, &text)?;
+        }
         same("the contents", sent.contents.len(), actual.content.len())?;
         for content in &sent.contents {
             let stored = content_of(entry, &content.role)?;

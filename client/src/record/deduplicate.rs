@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use candor_ledger::canonical::{Object, Value};
-use candor_ledger::digest::sha3_256;
+use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::tenant::{self, KEY_FIELD};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::fingerprint::Fingerprint;
@@ -13,6 +13,7 @@ use futures::future::try_join_all;
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::conceal::{conceal, spell, spell_subject};
+use crate::record::search::NextPage;
 use crate::request::key_ring::{KeyError, KeyRing};
 use crate::request::options::{GetOptions, WaitFor};
 use crate::request::record::{NewRecord, Search};
@@ -20,7 +21,7 @@ use crate::request::record::{NewRecord, Search};
 /// Maximum cached digests. Beyond this, the cache is cleared and the ledger is queried again.
 const KNOWN_MAX: usize = 100_000;
 
-/// Maximum concurrent searches.
+/// Maximum searches at a time. Nodes of 0.1.0 get a call for each.
 const SEARCHES_MAX: usize = 256;
 
 /// A filter that separates new records from duplicates.
@@ -109,8 +110,10 @@ impl Deduplicator {
             .flat_map(|key| [Keyed::All, Keyed::Contents, Keyed::None].map(|keyed| (key, keyed)));
         let keyings: Vec<_> = keyings.chain([(None, Keyed::None)]).collect();
         let duplicates = records.iter().enumerate().map(|(at, record)| {
-            let (fields, schema) = (record.under(&self.client.privacy).record, &record.schema);
-            let kind = &record.kind;
+            let (kind, schema) = (&record.kind, &record.schema);
+            // The other fields then make no difference, so they need no policy and no pseudonyms.
+            let fields = only_source(record).filter(|_| by_source(record));
+            let fields = fields.unwrap_or_else(|| record.under(&self.client.privacy).record);
             let identity = |fields: Object| match source_digest(&fields) {
                 Some(source) if by_source(record) => source,
                 _ => digest(schema, fields),
@@ -163,22 +166,30 @@ impl Deduplicator {
             .iter()
             .map(|record| (record.subject.clone(), record.kind.clone()));
         let unknown: Vec<_> = keys
+            .filter(|(subject, _)| matches!(subject, Subject::Decision(_) | Subject::Model(_)))
             .filter(|key| !self.known.contains_key(key))
             .collect::<BTreeSet<_>>()
             .into_iter()
             .collect();
         for keys in unknown.chunks(SEARCHES_MAX) {
-            let searches = keys
-                .iter()
-                .map(|(subject, kind)| self.client.known_digests(subject, kind));
-            for (key, (digests, named)) in keys.iter().zip(try_join_all(searches).await?) {
+            let searches: Vec<_> = keys.iter().map(search_for).collect();
+            let pages = self.client.start_searches(&searches).await?;
+            let (mut found, mut reads) = (Vec::new(), Vec::new());
+            for (key, page) in keys.iter().zip(pages) {
+                if page.has_more() {
+                    found.push(key);
+                    reads.push(self.client.known_digests(&key.0, page));
+                }
+            }
+            for (key, (digests, named)) in found.into_iter().zip(try_join_all(reads).await?) {
                 let ring = self.client.key_ring();
                 let is_foreign = |id: &String| ring.is_none_or(|ring| ring.key(id).is_none());
                 self.foreign_keys
                     .extend(named.into_iter().filter(is_foreign));
-                self.len += digests.len() + 1;
+                self.len += digests.len();
                 self.known.insert(key.clone(), digests);
             }
+            self.len += keys.len();
         }
         Ok(())
     }
@@ -221,27 +232,16 @@ impl Client {
         self.look_up(sentinel, None, options).await.map(drop)
     }
 
-    /// Returns the digests of a subject's records of one kind, and the keys that they name.
+    /// Returns the digests of a subject's records that a search finds, and the keys that they name.
     async fn known_digests(
         &self,
         subject: &Subject,
-        kind: &str,
+        first: NextPage,
     ) -> Result<(HashSet<[u8; 32]>, BTreeSet<String>), Error> {
-        let mut search = Search {
-            kind: Some(kind.to_owned()),
-            ..Search::default()
-        };
-        match subject {
-            Subject::Decision(id) => search.decision = Some(id.clone()),
-            Subject::Model(model) => {
-                search.model = Some(model.name.clone());
-                search.model_version = Some(model.version.clone());
-            }
-            _ => return Ok(Default::default()),
-        }
-        let (mut page, mut known_digests) = (self.find_records(&search).await?, HashSet::new());
+        let (mut next, mut known_digests) = (Some(first), HashSet::new());
         let (subjects, mut keys) = ([subject.clone(), spell_subject(subject)], BTreeSet::new());
-        loop {
+        while let Some(request) = next {
+            let page = self.find_more(&request).await?;
             for fetched in page.entries {
                 let key = tenant::key_id(&fetched.entry).map(str::to_owned);
                 match fetched.entry.body {
@@ -254,12 +254,34 @@ impl Client {
                     _ => {}
                 }
             }
-            match &page.next {
-                Some(next) => page = self.find_more(next).await?,
-                None => return Ok((known_digests, keys)),
-            }
+            next = page.next;
         }
+        Ok((known_digests, keys))
     }
+}
+
+/// Returns the search for the records of one kind about a decision or model.
+fn search_for((subject, kind): &(Subject, String)) -> Search {
+    let mut search = Search {
+        kind: Some(kind.clone()),
+        ..Search::default()
+    };
+    match subject {
+        Subject::Decision(id) => search.decision = Some(id.clone()),
+        Subject::Model(model) => {
+            search.model = Some(model.name.clone());
+            search.model_version = Some(model.version.clone());
+        }
+        _ => {}
+    }
+    search
+}
+
+/// Returns only the record's `source_id`, if it is a digest in the form that no policy changes.
+fn only_source(record: &NewRecord) -> Option<Object> {
+    let id = record.record.get("source_id")?.as_str()?;
+    let is_canonical = TaggedDigest::parse(id).is_ok_and(|digest| digest.to_string() == id);
+    is_canonical.then(|| Object::from([("source_id", id.into())]))
 }
 
 fn source_digest(record: &Object) -> Option<[u8; 32]> {

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::{self, Index};
+use candor_proto::audit_v1::Proof;
 use candor_proto::record_v1 as wire;
 use candor_records::names;
 use futures::future::try_join_all;
 
 use crate::client::Client;
-use crate::error::Error;
+use crate::error::{Error, VerificationError};
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::{Unproven, same};
 use crate::record::person::Gap;
@@ -26,6 +27,15 @@ const PAGE_SIZE: u32 = 500;
 
 /// Maximum concurrent requests of one search.
 const REQUESTS_MAX: usize = 16;
+
+/// Maximum searches in one `BatchFind`.
+const BATCH_MAX: usize = 1_024;
+
+/// The entries and the next token of several searches, and their checkpoint.
+type FirstPages = (
+    Vec<(Vec<Recorded>, String)>,
+    Option<Arc<VerifiedCheckpoint>>,
+);
 
 /// A page of search results, newest first.
 #[derive(Clone, Debug)]
@@ -61,6 +71,19 @@ struct Cursor {
     fetched: Vec<Recorded>,
 }
 
+impl Cursor {
+    fn move_on(
+        &mut self,
+        entries: Vec<Recorded>,
+        token: String,
+        checkpoint: Option<Arc<VerifiedCheckpoint>>,
+    ) {
+        self.fetched = entries;
+        self.token = Some(token).filter(|token| !token.is_empty());
+        self.checkpoint = checkpoint;
+    }
+}
+
 impl NextPage {
     /// Returns the cursor for the first page of searches whose names are as the ledger stores them.
     pub(super) fn of(searches: impl IntoIterator<Item = Search>) -> Self {
@@ -85,6 +108,12 @@ impl NextPage {
     pub(super) fn having(self, names: Vec<String>) -> Self {
         let filter = Some(names);
         Self { filter, ..self }
+    }
+
+    /// Returns whether a further page can have an entry.
+    pub(super) fn has_more(&self) -> bool {
+        let has_more = |it: &Cursor| it.token.is_some() || !it.fetched.is_empty();
+        self.cursors.iter().any(has_more)
     }
 
     /// Takes the entries that are newer than all that are still to be fetched.
@@ -133,11 +162,10 @@ impl Client {
             entries.retain(|item| rules::names(&item.entry).iter().any(is_wanted));
         }
         let checkpoints = next.cursors.iter().filter_map(|it| it.checkpoint.clone());
-        let has_more = |it: &Cursor| it.token.is_some() || !it.fetched.is_empty();
         Ok(SearchPage {
             entries,
             checkpoint: checkpoints.min_by_key(|checkpoint| checkpoint.size()),
-            next: next.cursors.iter().any(has_more).then_some(next),
+            next: next.has_more().then_some(next),
         })
     }
 
@@ -189,18 +217,10 @@ impl Client {
         };
         let send = |channel: NodeChannel, _| {
             let channel = channel.announcing(known);
-            let name = |name: &Option<String>| name.clone().unwrap_or_default();
             let request = channel.request(wire::FindRequest {
-                decision: name(&search.decision),
-                trace_id: name(&search.trace_id),
-                person: name(&search.person),
-                model: name(&search.model),
-                model_version: name(&search.model_version),
-                actor: name(&search.actor),
-                kind: name(&search.kind),
-                page_size: size,
                 page_token: token.clone(),
                 known_size: channel.known_size(),
+                ..to_wire(search, size)
             });
             async move { channel.records().find(request).await }
         };
@@ -209,25 +229,103 @@ impl Client {
             let checkpoint = inner
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
                 .await?;
-            let mut entries: Vec<Recorded> = Vec::new();
-            for proof in &response.entries {
-                let item = recorded(Some(proof), checkpoint.as_ref())?;
-                same("the entry's tenant", &inner.tenant, &item.entry.tenant)?;
-                if !search.matches(&item.entry) {
-                    let (want, got) = ("an entry that matches the search", item.seq());
-                    return Err(Unproven::differs("an entry", want, got).into());
-                }
-                if entries.last().is_some_and(|last| last.seq() <= item.seq()) {
-                    let (want, got) = ("an older entry", item.seq());
-                    return Err(Unproven::differs("the next entry", want, got).into());
-                }
-                entries.push(item);
-            }
-            let token = Some(response.next_page_token).filter(|token| !token.is_empty());
-            Ok((entries, token, checkpoint))
+            let entries = self.verify_page(search, &response.entries, checkpoint.as_ref())?;
+            Ok((entries, response.next_page_token, checkpoint))
         };
-        (cursor.fetched, cursor.token, cursor.checkpoint) = inner.read(None, send, verify).await?;
+        let (entries, token, checkpoint) = inner.read(None, send, verify).await?;
+        cursor.move_on(entries, token, checkpoint);
         Ok(())
+    }
+
+    /// Starts many searches with few calls. If the nodes cannot do that, [`Client::find_more`]
+    /// fetches the first pages one by one.
+    pub(super) async fn start_searches(&self, searches: &[Search]) -> Result<Vec<NextPage>, Error> {
+        let mut pages = Vec::with_capacity(searches.len());
+        for search in searches {
+            pages.push(NextPage::of(self.searches(search).await?));
+        }
+        let mut cursors: Vec<_> = pages.iter_mut().flat_map(|it| &mut it.cursors).collect();
+        while !cursors.is_empty() {
+            let batch = cursors.iter().take(BATCH_MAX).map(|it| &it.search);
+            let batch: Vec<_> = batch.collect();
+            let (results, checkpoint) = match self.batch_find(&batch).await {
+                // A token may have a limit on the size of a request.
+                Err(error) if error.is_unimplemented() || error.code() == "TOO_LARGE" => break,
+                found => found?,
+            };
+            for (cursor, (entries, token)) in cursors.drain(..results.len()).zip(results) {
+                cursor.move_on(entries, token, checkpoint.clone());
+            }
+        }
+        Ok(pages)
+    }
+
+    /// Returns the entries and the next token for at least the first of these searches.
+    async fn batch_find(&self, searches: &[&Search]) -> Result<FirstPages, Error> {
+        let inner = &*self.inner;
+        let send = |channel: NodeChannel, _| {
+            let request = channel.request(wire::BatchFindRequest {
+                searches: searches.iter().map(|it| to_wire(it, PAGE_SIZE)).collect(),
+                known_size: channel.known_size(),
+            });
+            async move { channel.search().batch_find(request).await }
+        };
+        let verify = |channel: NodeChannel, _, response: wire::BatchFindResponse| async move {
+            let checkpoint = inner
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
+                .await?;
+            let count = response.results.len();
+            if !(1..=searches.len()).contains(&count) {
+                let expected = format!("1 to {}", searches.len());
+                return Err(Unproven::differs("the number of results", expected, count).into());
+            }
+            let mut results = Vec::with_capacity(count);
+            for (search, result) in searches.iter().zip(response.results) {
+                let entries = self.verify_page(search, &result.entries, checkpoint.as_ref())?;
+                results.push((entries, result.next_page_token));
+            }
+            Ok((results, checkpoint))
+        };
+        inner.read(None, send, verify).await
+    }
+
+    /// Checks that the entries are the tenant's, match the search, and are in order.
+    fn verify_page(
+        &self,
+        search: &Search,
+        proofs: &[Proof],
+        checkpoint: Option<&Arc<VerifiedCheckpoint>>,
+    ) -> Result<Vec<Recorded>, VerificationError> {
+        let mut entries: Vec<Recorded> = Vec::new();
+        for proof in proofs {
+            let item = recorded(Some(proof), checkpoint)?;
+            same("the entry's tenant", &self.inner.tenant, &item.entry.tenant)?;
+            if !search.matches(&item.entry) {
+                let (want, got) = ("an entry that matches the search", item.seq());
+                return Err(Unproven::differs("an entry", want, got).into());
+            }
+            if entries.last().is_some_and(|last| last.seq() <= item.seq()) {
+                let (want, got) = ("an older entry", item.seq());
+                return Err(Unproven::differs("the next entry", want, got).into());
+            }
+            entries.push(item);
+        }
+        Ok(entries)
+    }
+}
+
+fn to_wire(search: &Search, page_size: u32) -> wire::FindRequest {
+    let name = |name: &Option<String>| name.clone().unwrap_or_default();
+    wire::FindRequest {
+        decision: name(&search.decision),
+        trace_id: name(&search.trace_id),
+        person: name(&search.person),
+        model: name(&search.model),
+        model_version: name(&search.model_version),
+        actor: name(&search.actor),
+        kind: name(&search.kind),
+        page_size,
+        ..wire::FindRequest::default()
     }
 }
 

@@ -50,9 +50,7 @@ impl Inner {
         };
         // The box keeps the futures of all writes small.
         match Box::pin(self.read(deadline, send, verify)).await {
-            Err(error) if error.code() == "UNIMPLEMENTED" => {
-                Ok(self.register.merge(Vec::new(), 0, 0))
-            }
+            Err(error) if error.is_unimplemented() => Ok(self.register.merge(Vec::new(), 0, 0)),
             state => state,
         }
     }
