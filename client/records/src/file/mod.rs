@@ -21,7 +21,8 @@ mod xlsx;
 
 pub use columns::read_columns;
 
-/// The largest file, after decompression.
+/// The largest compressed file or workbook, after decompression, and the largest temporary copy.
+/// Plain text is streamed where it is, and has no limit.
 pub const FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// The largest row. A record's contents can have 8 MiB.
@@ -102,13 +103,15 @@ impl Container {
 }
 
 impl RowReader {
-    /// Checks the size of a file, and for gzip and xlsx its decompressed size.
+    /// Checks the format of a file, and for gzip and xlsx its size before and after decompression.
     ///
     /// # Errors
     /// If the file is too large, damaged, or has an unsupported format.
     pub fn open(mut file: File) -> io::Result<Self> {
         let container = Container::of(&file)?;
-        check_size(file.metadata()?.len())?;
+        if !matches!(container, Container::Text) {
+            check_size(file.metadata()?.len())?;
+        }
         match container {
             Container::Gzip => {
                 let mut text = MultiGzDecoder::new(&mut file).take(FILE_BYTES_MAX + 1);

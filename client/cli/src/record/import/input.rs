@@ -101,9 +101,11 @@ fn open(path: &Path) -> anyhow::Result<(RowReader, bool)> {
 }
 
 /// The copy has no name, so it disappears with this process however that ends.
-fn copy_of(source: impl io::Read) -> io::Result<File> {
+fn copy_of(source: impl io::Read) -> anyhow::Result<File> {
     let mut copy = tempfile::tempfile()?;
-    io::copy(&mut source.take(FILE_BYTES_MAX + 1), &mut copy)?;
+    if io::copy(&mut source.take(FILE_BYTES_MAX + 1), &mut copy)? > FILE_BYTES_MAX {
+        bail!("it has more than 1 GiB of data: split it, or pass it as a CSV or JSON file");
+    }
     Ok(copy)
 }
 
@@ -126,10 +128,10 @@ fn parquet_to_json(file: File) -> anyhow::Result<File> {
             .stdout
             .take()
             .context("no output from `candor-console`")?,
-    )?;
-    // A copy that is too large has closed the pipe. The reader reports its size.
-    if !child.wait()?.success() && copy.metadata()?.len() <= FILE_BYTES_MAX {
+    );
+    // A copy that is too large has closed the pipe, and has the better error.
+    if !child.wait()?.success() && copy.is_ok() {
         bail!("it is not a valid Parquet file");
     }
-    Ok(copy)
+    copy
 }

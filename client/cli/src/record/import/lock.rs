@@ -3,89 +3,169 @@
 //! An import looks for existing records before it adds new ones, so two at once would both add
 //! them. The lease is a cached result with a short TTL: while it is active, the cluster answers a
 //! write of another output with a conflict. If its holder dies, it expires.
+//!
+//! A task of its own renews the lease, so that slow batches do not delay that. It also takes a lost
+//! lease again.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
-use anyhow::bail;
 use candor_client::{
-    Client, Error, FieldsWithParameters, HARDWARE_UNDISCLOSED, SetOptions, WaitFor,
+    Attested, Client, Error, FieldsWithParameters, HARDWARE_UNDISCLOSED, SetOptions, WaitFor,
 };
+use candor_ledger::time::Micros;
 use candor_runtime::Backoff;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 const TTL: Duration = Duration::from_secs(20);
 const RENEW_EVERY: Duration = Duration::from_secs(4);
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) struct ImportLock<'c> {
-    client: &'c Client,
-    holder: String,
-    /// A renewal keeps the version. A new one shows that the lease had expired in between.
-    version: u64,
+/// Writes end this long before the lease, because the clocks of the nodes differ.
+const SKEW_MS: u64 = 2_000;
+
+/// The least time that a write gets.
+const WRITE_TIME_MIN: Duration = Duration::from_secs(5);
+
+/// The lease as one renewal left it.
+#[derive(Clone, Copy)]
+pub(super) struct Lease {
+    /// A renewal keeps the version. A new one shows that another import could run in between.
+    pub(super) version: u64,
+    /// The end of the time for writes, as a ledger time and by this machine's clock.
+    pub(super) not_after: Micros,
+    usable_until: Instant,
+    /// The time by which `not_after` has certainly passed.
+    pub(super) over_by: Instant,
 }
 
-impl<'c> ImportLock<'c> {
-    /// Waits until no other import runs.
-    pub(super) async fn acquire(client: &'c Client) -> anyhow::Result<Self> {
-        let holder = format!("{:032x}", rand::random::<u128>());
-        let mut lock = Self {
-            client,
-            holder,
-            version: 0,
+/// `None` while another import has the lease.
+type Status = Result<Option<Lease>, Error>;
+
+pub(super) struct ImportLock {
+    holder: Holder,
+    status: watch::Receiver<Status>,
+    renewal: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
+}
+
+#[derive(Clone)]
+struct Holder {
+    client: Client,
+    name: String,
+}
+
+impl Lease {
+    pub(super) fn remaining(&self) -> Duration {
+        self.usable_until.saturating_duration_since(Instant::now())
+    }
+
+    fn is_usable(&self) -> bool {
+        self.remaining() >= WRITE_TIME_MIN
+    }
+}
+
+impl ImportLock {
+    /// Starts to acquire the lease.
+    pub(super) fn start(client: &Client) -> Self {
+        let holder = Holder {
+            client: client.clone(),
+            name: format!("{:032x}", rand::random::<u128>()),
         };
-        // Every attempt is a ledger entry.
-        let mut backoff = Backoff::new(RETRY_EVERY, TTL / 2);
-        loop {
-            match lock.write(TTL).await {
-                Ok(version) => {
-                    lock.version = version;
-                    return Ok(lock);
-                }
-                Err(error) if error.code() == "CONFLICT" => {}
-                Err(error) => return Err(error.into()),
-            }
-            let pause = backoff.next_delay();
-            if pause == RETRY_EVERY {
-                eprintln!("waiting for another import of this tenant to finish");
-            }
-            tokio::time::sleep(pause).await;
+        let (publish, status) = watch::channel(Ok(None));
+        let (stop, stopped) = oneshot::channel();
+        let task = tokio::spawn(holder.clone().keep(publish, stopped));
+        Self {
+            holder,
+            status,
+            renewal: Some((stop, task)),
         }
     }
 
-    /// Renews the lease until it is lost.
-    pub(super) async fn keep(&self) -> anyhow::Result<Infallible> {
+    /// Waits until this import has the lease, with time left for a write.
+    ///
+    /// # Errors
+    /// The reason why the last attempt to get it failed. The attempts go on.
+    pub(super) async fn lease(&self) -> Result<Lease, Error> {
+        let mut status = self.status.clone();
         loop {
-            tokio::time::sleep(RENEW_EVERY).await;
-            if self.write(TTL).await? != self.version {
-                bail!(
-                    "the import paused for so long that another could have started: run it again to resume"
-                );
+            if let Some(lease) = status.borrow_and_update().clone()?.filter(Lease::is_usable) {
+                return Ok(lease);
             }
+            let renewed = status.changed().await;
+            renewed.expect("invariant: the renewals go on until the release");
         }
     }
 
     /// Ends the lease. It also waits for a seal, which covers every record added before.
-    pub(super) async fn release(self) -> Result<(), Error> {
-        self.set(Duration::from_millis(1), WaitFor::Sealed)
+    pub(super) async fn release(&mut self) -> Result<(), Error> {
+        // A renewal that is in flight could arrive after the release, and would block other imports.
+        if let Some((stop, task)) = self.renewal.take() {
+            drop(stop);
+            let _ = task.await;
+        }
+        match self
+            .holder
+            .set(Duration::from_millis(1), WaitFor::Sealed)
             .await
-            .map(drop)
+        {
+            // Another import has taken over. The conflict is an entry too, and is sealed.
+            Ok(_) | Err(Error::Conflict { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl Holder {
+    async fn keep(self, status: watch::Sender<Status>, mut stopped: oneshot::Receiver<()>) {
+        // Every attempt is a ledger entry.
+        let mut backoff = Backoff::new(RETRY_EVERY, TTL / 2);
+        let mut is_waiting = false;
+        loop {
+            let sent = Instant::now();
+            let renewed = self.renew(sent).await;
+            let next = if let Ok(Some(_)) = renewed {
+                backoff.reset();
+                sent + RENEW_EVERY
+            } else {
+                Instant::now() + backoff.next_delay()
+            };
+            let was_waiting = std::mem::replace(&mut is_waiting, matches!(renewed, Ok(None)));
+            if is_waiting && !was_waiting {
+                eprintln!("waiting for another import of this tenant to finish");
+            }
+            let is_held = matches!(&*status.borrow(), Ok(Some(lease)) if lease.is_usable());
+            if renewed.is_ok() || !is_held {
+                drop(status.send_replace(renewed));
+            }
+            if tokio::time::timeout_at(next, &mut stopped).await.is_ok() {
+                return;
+            }
+        }
     }
 
-    async fn write(&self, ttl: Duration) -> Result<u64, Error> {
-        self.set(ttl, WaitFor::Committed).await
+    async fn renew(&self, sent: Instant) -> Status {
+        let attested = match self.set(TTL, WaitFor::Committed).await {
+            Err(Error::Conflict { .. }) => return Ok(None),
+            attested => attested?,
+        };
+        Ok(Some(Lease {
+            version: attested.version,
+            not_after: Micros(attested.expires.0.saturating_sub(SKEW_MS * 1_000)),
+            usable_until: sent + TTL.saturating_sub(Duration::from_millis(SKEW_MS)),
+            over_by: Instant::now() + TTL,
+        }))
     }
 
-    async fn set(&self, ttl: Duration, wait_for: WaitFor) -> Result<u64, Error> {
+    async fn set(&self, ttl: Duration, wait_for: WaitFor) -> Result<Attested, Error> {
         let request = r#"{"model": "candor-import-lock", "prompt": ""}"#;
         let fields = FieldsWithParameters::of_request(request, "1", HARDWARE_UNDISCLOSED)?;
         let options = SetOptions {
             wait_for: Some(wait_for),
             ..SetOptions::default()
         };
-        Ok(self
-            .client
-            .set(&fields, self.holder.as_str(), ttl, options)
-            .await?
-            .version)
+        self.client
+            .set(&fields, self.name.as_str(), ttl, options)
+            .await
     }
 }

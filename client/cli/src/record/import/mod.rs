@@ -9,10 +9,12 @@ use crate::common::error::Usage;
 use crate::common::output::{Output, write_file};
 use crate::common::session::{self, Connection};
 
+mod batch;
 mod flags;
 mod input;
 mod lock;
 mod preview;
+mod retry;
 mod summary;
 mod upload;
 
@@ -60,7 +62,9 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         if args.dry_run {
             return preview::run(&inputs, &mapping, &args.connection, output);
         }
-        let client = args.connection.client()?;
+        // The budget protects a cluster from many callers. An import is one, and waits its turn.
+        let builder = args.connection.builder(args.connection.settings()?)?;
+        let client = builder.retries_max(u32::MAX).build()?;
         let client = client.with_permanent_fields(&mapping.permanent);
         Box::pin(upload::run(&client, inputs)).await?.print(output)
     })

@@ -62,6 +62,11 @@ impl Summary {
         }
     }
 
+    /// Leaves the time so far out of the rate.
+    pub(super) fn restart_clock(&mut self) {
+        self.started = Instant::now();
+    }
+
     pub(super) fn reject(&mut self, position: Position, error: String) {
         self.rejected += 1;
         if error.contains("`model`: is missing") {

@@ -19,6 +19,7 @@ use candor_node::principal::Right;
 mod agreement;
 mod cached_results;
 mod completeness;
+mod interruptions;
 mod journal;
 mod personal_data;
 mod tenant_keys;

@@ -1,0 +1,129 @@
+//! An import outlasts throttling, a lost leader and a lost lock, and adds each row once.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use candor_client::{ChangeOptions, Client, NewRecord, Search};
+use candor_ledger::entry::Subject;
+use candor_ledger::time::Micros;
+use candor_local::{Setup, WAIT_TIMEOUT};
+
+use super::{assert_contains, cluster, run};
+use crate::common::{KillOnDrop, candor, log, shell};
+
+const LOG: &str = "import.log";
+
+/// Starts to import `rows.csv`.
+fn start_import(root: &Path) -> KillOnDrop {
+    let (mut import, log) = (candor(root), log(root, LOG));
+    import.args(["record", "import", "rows.csv", "--config", "client.toml"]);
+    import.args(["--map", "outcome.truth=repaid"]);
+    import.stderr(log.try_clone().unwrap()).stdout(log);
+    KillOnDrop(import.spawn().unwrap())
+}
+
+/// Writes a decision and an outcome for each case, and returns their subjects in order.
+fn write_rows(root: &Path, cases: usize) -> Vec<String> {
+    let rows: Vec<_> = (0..cases).map(|id| format!("c{id},m,yes\n")).collect();
+    let text = format!("id,model,repaid\n{}", rows.concat());
+    fs::write(root.join("rows.csv"), text).unwrap();
+    (0..cases).map(|id| format!("decision:c{id}")).collect()
+}
+
+fn log_text(root: &Path) -> String {
+    fs::read_to_string(root.join(LOG)).unwrap()
+}
+
+/// Waits until the import has succeeded, and returns its output.
+fn finish(root: &Path, mut import: KillOnDrop) -> String {
+    assert!(import.0.wait().unwrap().success(), "{}", log_text(root));
+    log_text(root)
+}
+
+/// Returns the subjects of the records of one kind, oldest first.
+async fn subjects(client: &Client, kind: &str) -> Vec<String> {
+    let search = Search {
+        kind: Some(kind.to_owned()),
+        ..Search::default()
+    };
+    let (mut page, mut all) = (client.find_records(&search).await.unwrap(), Vec::new());
+    loop {
+        all.extend(page.entries.iter().map(|it| it.entry.subject.to_string()));
+        let Some(next) = page.next else {
+            all.reverse();
+            return all;
+        };
+        page = client.find_more(&next).await.unwrap();
+    }
+}
+
+async fn wait_until(root: &Path, condition: impl AsyncFn() -> bool) {
+    let deadline = Instant::now() + 4 * WAIT_TIMEOUT;
+    while !condition().await {
+        assert!(Instant::now() < deadline, "{}", log_text(root));
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_throttled_import_waits_and_goes_on_in_order_after_the_leader_is_killed() {
+    let setup = Setup::new(env!("CARGO_BIN_EXE_candor"));
+    let setup = setup.sections("[limits]\nsubjects_per_hour = 200\n");
+    let mut cluster = setup.bootstrap().await.unwrap();
+    let root = &cluster.root().to_owned();
+    let client = cluster.client("service-a").unwrap();
+    let cases = write_rows(root, 400);
+    let import = start_import(root);
+    wait_until(root, async || log_text(root).contains("is throttled")).await;
+    // A batch has 128 cases of two records. Each case counts once, so two batches are admitted.
+    assert_eq!(subjects(&client, "decision").await, cases[..256]);
+
+    // The next leader counts from zero.
+    cluster.kill(cluster.leader().await.unwrap()).unwrap();
+    assert_contains(&finish(root, import), &["800 added, 0 already present"]);
+    for kind in ["decision", "outcome"] {
+        assert_eq!(subjects(&client, kind).await, cases);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_that_is_suspended_beyond_its_lease_repeats_nothing_that_another_added() {
+    let cluster = cluster().await;
+    let (root, client) = (cluster.root(), cluster.client("service-a").unwrap());
+    let cases = write_rows(root, 640);
+    let import = start_import(root);
+    let signal = |name| {
+        let sent = shell(root, &format!("kill -{name} {}", import.0.id()));
+        assert!(sent.status.success());
+    };
+    wait_until(root, async || client.auditlog("decision:c0").await.is_ok()).await;
+    signal("STOP");
+    let other = run(root, "record import rows.csv --map outcome.truth=repaid");
+    assert_contains(&other, &["waiting for another import"]);
+    assert!(!other.starts_with("0 added"), "{other}");
+    signal("CONT");
+    finish(root, import);
+    for kind in ["decision", "outcome"] {
+        assert_eq!(subjects(&client, kind).await, cases);
+    }
+
+    // The nodes refuse a request that left only after the lease had ended.
+    let late = Subject::Decision("late".to_owned());
+    let late = NewRecord::new(late, "decision", "candor.decision/1", r#"{"model":"m"}"#);
+    let mut late = client.prepare_records(vec![late.unwrap()]);
+    late.set_not_after(Micros(1));
+    let outcomes = client.add_prepared(&late, ChangeOptions::default()).await;
+    assert_eq!(outcomes[0].as_ref().unwrap_err().code(), "DEADLINE_PASSED");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn duplicates_are_found_beyond_the_first_page_of_a_case() {
+    let cluster = cluster().await;
+    let rows: Vec<_> = (0..520).map(|at| format!("c1,m,p{at}\n")).collect();
+    let text = format!("id,model,prediction\n{}", rows.concat());
+    fs::write(cluster.root().join("rows.csv"), text).unwrap();
+    for counts in ["520 added, 0 already", "0 added, 520 already"] {
+        assert_contains(&run(cluster.root(), "record import rows.csv"), &[counts]);
+    }
+}
