@@ -25,6 +25,7 @@ import urllib.error
 import urllib.parse
 import urllib.request
 import uuid
+from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
@@ -78,11 +79,19 @@ class Console:
         lines = self.process.stderr or []
         links = (re.search(r"(http://[^/]*)(/sign-in\?code=\w+)", line) for line in lines)
         link = next(filter(None, links), None) or sys.exit("the console exited")
-        threading.Thread(target=sys.stderr.writelines, args=[lines], daemon=True).start()
+        self.ready = threading.Event()
+        threading.Thread(target=self.relay, args=[lines], daemon=True).start()
         self.url = link[1]
         self.errors: dict[str, str] = {}
         self.browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
         self.get(Page(link[2]))
+
+    def relay(self, lines: Iterable[str]) -> None:
+        """Passes the console's messages on, and notes when it has derived what pages need."""
+        for line in lines:
+            sys.stderr.write(line)
+            if line.startswith("console     ready"):
+                self.ready.set()
 
     def get(self, page: Page) -> str:
         """Returns a page. If it fails or reports an error, notes that in `errors`."""
@@ -111,13 +120,6 @@ class Console:
         """Returns the highest resident memory so far."""
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(status.partition("VmHWM:")[2].split()[0]) // 1_024
-
-    def await_idle(self) -> None:
-        """Waits until the work after a start is done: judging, indexing and the full check."""
-        before = -1_000.0
-        while (now := self.cpu_ms()) - before > 20:
-            before = now
-            time.sleep(2)
 
 
 def links(text: str) -> list[str]:
@@ -178,8 +180,8 @@ def main(programs: Path, folder: str) -> bool:
     started = time.monotonic()
     console = Console(command)
     print(f"first page {time.monotonic() - started:.1f} s after the start", flush=True)
-    console.await_idle()
-    print(f"idle after {time.monotonic() - started:.0f} s and {console.cpu_ms() / 1_000:.0f} CPU s")
+    console.ready.wait()
+    print(f"ready after {time.monotonic() - started:.1f} s, {console.cpu_ms() / 1_000:.1f} CPU s")
     print(f"peak memory until then {console.peak_mib()} MiB", flush=True)
 
     first = first_requests(console)

@@ -15,4 +15,5 @@ FROM (
   GROUP BY source
 ) AS s -- the smaller side first: the join holds it in memory
 JOIN entries AS n ON n.source = s.source AND n.source_seq > s.before AND n.source_seq <= s.newest
+WHERE n.source_seq IS NOT NULL -- skips the files without numbers
 GROUP BY n.source ORDER BY n.source

@@ -4,6 +4,7 @@
 //! ```text
 //! ledger                  the origin and tenant of the replicated ledger
 //! v2/segments/…           the same files as in the local directory
+//! v2/by-time/…/N.csv      the name of each segment, in its partition: a bucket has no links
 //! v2/summaries/DAY.json   a daily summary: signed checkpoint, record counts and segment digests
 //! ```
 //!
@@ -27,10 +28,15 @@ use object_store::prefix::PrefixStore;
 use object_store::{Error, ObjectStore as _, ObjectStoreExt as _, PutMode};
 use serde_json::json;
 use tokio::sync::Mutex;
+use tokio::task::block_in_place;
 
 pub(crate) mod recent;
 
-use crate::replica::{CheckResult, Replica, Snapshot, now};
+use crate::replica::derived::{self, Key};
+use crate::replica::partitions::{self, partition};
+use crate::replica::segment::Segment;
+use crate::replica::store::Altered;
+use crate::replica::{Replica, Snapshot, now};
 use crate::reports::table::Table;
 use crate::sql::saved;
 use crate::sql::{Engine, Limits};
@@ -74,6 +80,7 @@ impl Bucket {
         &self,
         folder: &Path,
         client: &Client,
+        key: &Key,
         entries: u64,
     ) -> anyhow::Result<()> {
         if folder.join("segments").exists() {
@@ -99,16 +106,22 @@ impl Bucket {
                 eprintln!("downloaded {} of {} files", index + 1, files.len());
             }
         }
-        let replica = Replica::open(client.clone(), &staging, entries)?;
-        replica.refresh().await?;
-        if let CheckResult::Invalid(error) = replica.check().await? {
+        let refreshed = Replica::open(client.clone(), key, &staging, entries)?
+            .refresh()
+            .await;
+        if let Some(error) = refreshed.as_ref().err().filter(|it| it.is::<Altered>()) {
             eprintln!("{error}");
             bail!(
                 "the replica in the bucket does not match the ledger and was not used: \
                      choose another prefix with `--bucket`"
             );
         }
-        drop(replica);
+        refreshed?;
+        for name in [derived::DIRECTORY, partitions::DIRECTORY] {
+            // These may be left from deleted segments, and the next refresh rebuilds what is missing.
+            let _ = fs::remove_dir_all(folder.join(name));
+            let _ = fs::rename(staging.join(name), folder.join(name));
+        }
         fs::rename(staging.join("segments"), folder.join("segments"))?;
         file::sync_directory(folder)?;
         Ok(fs::remove_dir_all(&staging)?)
@@ -122,7 +135,7 @@ impl Bucket {
             None => self.load_state(replica).await?,
         };
         let day: String = now().to_string().chars().take(10).collect();
-        let up_to = Some((replica.end(), day.clone()));
+        let up_to = Some((Seq(replica.snapshot()?.tail.seqs.start), day.clone()));
         let result = if uploaded.up_to == up_to {
             Ok(())
         } else {
@@ -150,20 +163,9 @@ impl Bucket {
     ) -> anyhow::Result<()> {
         let snapshot = replica.snapshot()?;
         let mut digests = BTreeMap::new();
-        for file in &snapshot.segments {
-            let path = Path::new(file);
-            let name = path.file_stem().unwrap_or_default().to_string_lossy();
-            for extension in ["sha256", "parquet"] {
-                let name = format!("{VERSION}/segments/{name}.{extension}");
-                if !uploaded.contains(&name) {
-                    self.put(uploaded, &name, fs::read(path.with_extension(extension))?)
-                        .await?;
-                }
-            }
-            digests.insert(
-                name.into_owned(),
-                fs::read_to_string(path.with_extension("sha256"))?,
-            );
+        for segment in snapshot.segments.iter() {
+            let digest = self.upload_segment(uploaded, segment).await?;
+            digests.insert(format!("{:012}", segment.seqs.start), digest);
         }
         let name = format!("{VERSION}/summaries/{day}.json");
         if uploaded.contains(&name) {
@@ -179,6 +181,36 @@ impl Bucket {
         });
         self.put(uploaded, &name, serde_json::to_vec_pretty(&summary)?)
             .await
+    }
+
+    /// Uploads the objects of a segment that the bucket lacks, and returns its digest.
+    async fn upload_segment(
+        &self,
+        uploaded: &mut BTreeSet<String>,
+        segment: &Segment,
+    ) -> anyhow::Result<String> {
+        let file = segment.path().zip(segment.digest());
+        let (path, digest) = file.context("the tail is not a file")?;
+        let (stem, partition) = (
+            format!("{:012}", segment.seqs.start),
+            partition(segment.outline.recorded),
+        );
+        let name = format!("{VERSION}/segments/{stem}.sha256");
+        if !uploaded.contains(&name) {
+            self.put(uploaded, &name, hex::encode(digest).into())
+                .await?;
+        }
+        let name = format!("{VERSION}/segments/{stem}.parquet");
+        if !uploaded.contains(&name) {
+            block_in_place(|| segment.check())?;
+            self.put(uploaded, &name, fs::read(path)?).await?;
+        }
+        let name = format!("{VERSION}/{}/{partition}/{stem}.csv", partitions::DIRECTORY);
+        if !uploaded.contains(&name) {
+            let row = format!("file,first_entry\n{stem}.parquet,{}\n", segment.seqs.start);
+            self.put(uploaded, &name, row.into()).await?;
+        }
+        Ok(hex::encode(digest))
     }
 
     async fn put(

@@ -6,6 +6,7 @@
 //! - [`retention`] finds and erases record contents that have expired.
 //! - [`governance`] judges cases against their approvals, and [`monitoring`] measures fairness and
 //!   drift.
+//! - [`totals`] and [`numbering`] sum each segment for the overview and the dashboards.
 //! - [`reports`] and [`web`] present query results as HTML.
 #![forbid(unsafe_code)]
 
@@ -25,6 +26,7 @@ mod bucket;
 mod governance;
 mod listener;
 mod monitoring;
+mod numbering;
 mod parquet_rows;
 mod replica;
 mod reports;
@@ -32,13 +34,15 @@ mod retention;
 mod sql;
 #[cfg(test)]
 mod testing;
+mod totals;
 mod web;
 
 use args::{AnalysisCommand, Arguments, Command, QueryArgs, RetentionCommand};
 use bucket::Bucket;
 use bucket::recent::Uploader;
 use governance::{Judge, with_three_answers};
-use monitoring::{SharedIndex, drift, fairness};
+use monitoring::{drift, fairness};
+use replica::derived::Key;
 use replica::{CheckResult, Replica};
 use reports::Sources;
 use retention::Rules;
@@ -81,7 +85,12 @@ fn run_on_large_stacks(
         .thread_stack_size(STACK_BYTES)
         .build()?;
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-    let thread = thread.spawn(move || runtime.block_on(work))?;
+    let thread = thread.spawn(move || {
+        let result = runtime.block_on(work);
+        // Long reads in the background cannot be cancelled, and all writes are atomic.
+        runtime.shutdown_timeout(Duration::from_secs(5));
+        result
+    })?;
     thread
         .join()
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -114,12 +123,14 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
     }
     let config = find_config(arguments.config.as_deref())?;
     let client = Client::from_config(&config)?;
-    let folder = &arguments.folder;
+    let (folder, key) = (&arguments.folder, Key::of_config(&config)?);
     let bucket = arguments.bucket.as_deref().map(Bucket::open).transpose()?;
     if let Some(bucket) = &bucket {
-        bucket.restore(folder, &client, arguments.entries).await?;
+        bucket
+            .restore(folder, &client, &key, arguments.entries)
+            .await?;
     }
-    let replica = Replica::open(client, folder, arguments.entries)?;
+    let replica = Replica::open(client, &key, folder, arguments.entries)?;
     let mut bucket = bucket.map(Uploader::new);
     match arguments.command {
         Command::Follow { once: true } => follow_once(&replica, bucket.as_mut()).await,
@@ -297,14 +308,13 @@ async fn run_analysis(
     let tables = engine
         .tables(&snapshot, Some(client.tenant()), None)
         .await?;
-    let index = SharedIndex::default();
     let (mut rows, answers, format) = match command {
         AnalysisCommand::Findings {
             filter,
             all,
             format,
         } => {
-            let judge = Judge::load(&tables, &snapshot, folder).await?;
+            let judge = Judge::load(&snapshot, folder)?;
             let accept = |finding: &Finding| all || finding.answer != Answer::Yes;
             filter.resolve(client).await?;
             let backdated = filter.backdated(&tables, &judge).await?;
@@ -315,11 +325,11 @@ async fn run_analysis(
             (rows.await?, "answer", format)
         }
         AnalysisCommand::Fairness { analysis, format } => {
-            let rows = analysis.run(&tables, &index, client).await?;
+            let rows = analysis.run(&tables, client).await?;
             (fairness::to_table(&rows)?, "four_fifths", format)
         }
         AnalysisCommand::Drift { selection, format } => {
-            let rows = drift::measure(&tables, &index, &selection).await?;
+            let rows = drift::measure(&snapshot, &selection)?;
             (rows, "drifted", format)
         }
     };

@@ -23,6 +23,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::replica::Replica;
+use crate::replica::derived::Key;
 use crate::sql::{Engine, Tables, output};
 
 pub(crate) const SEGMENT_ENTRIES: u64 = 64;
@@ -165,10 +166,60 @@ impl Ledger {
     }
 
     pub(crate) async fn replica_in(&self, folder: &Path) -> Replica {
-        let replica = Replica::open(self.client.clone(), folder, SEGMENT_ENTRIES).unwrap();
-        replica.refresh().await.unwrap();
-        replica
+        self.replica_with(folder, "secret").await.unwrap()
     }
+
+    pub(crate) async fn replica_with(
+        &self,
+        folder: &Path,
+        secret: &str,
+    ) -> anyhow::Result<Replica> {
+        let key = Key::new(secret.as_bytes());
+        let replica = Replica::open(self.client.clone(), &key, folder, SEGMENT_ENTRIES)?;
+        replica.refresh().await?;
+        Ok(replica)
+    }
+
+    /// Appends records that change no answer, until a segment is full.
+    pub(crate) fn fill_segment(&self) {
+        loop {
+            self.add(serde_json::json!({"id": "filler", "kind": "outcome"}));
+            if self.end().0.is_multiple_of(SEGMENT_ENTRIES) {
+                break;
+            }
+        }
+    }
+
+    /// Flips a bit in the segment that starts at this entry, or flips it back.
+    pub(crate) fn damage_segment(&self, first: u64) {
+        flip(
+            &self.folder().join(format!("segments/{first:012}.parquet")),
+            900,
+        );
+    }
+
+    /// Returns the derived files whose name ends like this, in order.
+    pub(crate) fn derived(&self, end: &str) -> Vec<PathBuf> {
+        let list = |folder: PathBuf| {
+            std::fs::read_dir(folder)
+                .unwrap()
+                .map(|it| it.unwrap().path())
+        };
+        let files = list(self.folder().join("derived")).flat_map(list);
+        let mut files: Vec<_> = files
+            .filter(|it| it.to_str().unwrap().ends_with(end))
+            .collect();
+        files.sort();
+        files
+    }
+}
+
+/// Flips a bit of the byte at this position, or of the last.
+pub(crate) fn flip(file: &Path, position: usize) {
+    let mut bytes = std::fs::read(file).unwrap();
+    let position = position.min(bytes.len() - 1);
+    bytes[position] ^= 1;
+    std::fs::write(file, bytes).unwrap();
 }
 
 /// Like [`MockCluster::apply`], under the rules that have records.

@@ -416,6 +416,8 @@ class Pages(BrowserTest):
             victim = next((self.folder / "seen/segments").glob("0*.parquet"))
             before = victim.read_bytes()
             victim.write_bytes(before[:900] + bytes([before[900] ^ 1]) + before[901:])
+            # The overview reads no old file, but reports what another page has found.
+            page.goto(url + "/entries")
             page.goto(url)
             output = page.locator("main").inner_text()
             self.assertIn(f"{victim.name}` is corrupt", output)
@@ -544,6 +546,13 @@ class Pages(BrowserTest):
         run(CONSOLE, "--folder", str(second), *follow)
         for file in (first / "segments").glob("0*"):
             self.assertEqual(file.read_bytes(), (second / "segments" / file.name).read_bytes())
+        linked = {
+            f"console/v2/{file.relative_to(second).with_suffix('.csv')}"
+            for file in second.glob("by-time/*/*/0*.parquet")
+        }
+        listed = {one.key for one in bucket.objects.filter(Prefix="console/v2/by-time/")}
+        self.assertEqual(linked, listed)
+        self.assertEqual(len(listed), len(list(second.glob("segments/0*.parquet"))))
         # The contents of the bucket are not trusted.
         for kind in ("parquet", "sha256"):
             other = (first / "segments" / f"000000000064.{kind}").read_bytes()

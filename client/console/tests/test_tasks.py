@@ -416,7 +416,7 @@ class Tasks(BrowserTest):
             return text(page)
 
     def test_readiness_passes_nothing_without_evidence(self) -> None:
-        page = self.open("/readiness", "Last full check")
+        page = self.open("/readiness", "Last check")
         for title, expected in {
             "The replica matches the ledger": "Passed",
             "The trust policy pins this ledger": "Passed",

@@ -36,20 +36,18 @@ impl Uploader {
         let Some(state) = state.as_mut() else {
             return Ok(());
         };
-        let (start, rows) = replica.tail()?;
-        let (prefix, end) = (
-            format!("{VERSION}/recent/"),
-            start.0 + u64::try_from(rows.num_rows())?,
-        );
+        let tail = replica.snapshot()?.tail;
+        let (start, rows) = (tail.seqs.start, tail.all_rows()?);
+        let (prefix, end) = (format!("{VERSION}/recent/"), tail.seqs.end);
         let ends = state.names.iter().filter_map(|name| {
             let range = name.strip_prefix(&prefix)?.strip_suffix(".parquet")?;
             range.split_once('-')?.1.parse::<u64>().ok()
         });
-        let first = ends.filter(|other| *other <= end).fold(start.0, u64::max);
+        let first = ends.filter(|other| *other <= end).fold(start, u64::max);
         if first == end {
             return Ok(());
         }
-        let rows = rows.slice((first - start.0).try_into()?, (end - first).try_into()?);
+        let rows = rows.slice((first - start).try_into()?, (end - first).try_into()?);
         let name = format!("{prefix}{first:012}-{end:012}.parquet");
         self.bucket
             .put(&mut state.names, &name, encode(&rows)?)

@@ -7,9 +7,10 @@ use candor_ledger::time::Micros;
 use candor_records::mandate::{Question, Rating};
 use serde_json::{Value, json};
 
-use super::{Judge, Summaries};
+use super::{Judge, Summaries, Tally};
 use crate::replica::Replica;
-use crate::testing::{Ledger, rows, tables, with_ledger};
+use crate::replica::outline::Span;
+use crate::testing::{Ledger, flip, rows, tables, with_ledger};
 
 fn approve(ledger: &Ledger, subject: &str) {
     let mandate = json!({
@@ -31,19 +32,20 @@ fn decide(ledger: &Ledger, decisions: &Value) {
 /// Updates the summaries, and returns the cases with each rating, from best to worst.
 async fn verdicts(ledger: &Ledger, replica: &Replica, summaries: &mut Summaries) -> [String; 4] {
     let (tables, snapshot) = (tables(replica).await, replica.snapshot().unwrap());
-    let judge = Judge::load(&tables, &snapshot, ledger.folder())
-        .await
-        .unwrap();
-    summaries.update(&judge, &tables, &snapshot).await.unwrap();
+    let judge = Judge::load(&snapshot, ledger.folder()).unwrap();
+    let all = summaries.update(&judge, &snapshot).await.unwrap();
     let mut verdicts = [const { String::new() }; 4];
     for (answer, verdict) in Rating::ALL.into_iter().zip(&mut verdicts) {
-        let sql = format!("{} ORDER BY seq", summaries.newest(None, answer, 9));
+        let sql = format!(
+            "{} ORDER BY seq",
+            all.newest(None, None, answer, 9).unwrap()
+        );
         let ids = rows(
             &tables.query(&sql, Vec::new(), None).await.unwrap(),
             "decision",
         );
         assert_eq!(
-            summaries.tally.count(None, answer),
+            all.tally(None).unwrap().count(None, answer),
             u64::try_from(ids.len()).unwrap()
         );
         *verdict = ids.join(" ");
@@ -51,11 +53,31 @@ async fn verdicts(ledger: &Ledger, replica: &Replica, summaries: &mut Summaries)
     verdicts
 }
 
+/// Returns the tally of a process that has just started.
+async fn tally(ledger: &Ledger, replica: &Replica, period: Option<Span>) -> anyhow::Result<Tally> {
+    let (snapshot, mut summaries) = (replica.snapshot()?, Summaries::default());
+    let judge = Judge::load(&snapshot, ledger.folder())?;
+    summaries.update(&judge, &snapshot).await?.tally(period)
+}
+
 #[test]
 fn verdicts_follow_later_records_approvers_and_the_passing_of_time() {
-    with_ledger(async |ledger| {
+    follow_verdicts(false);
+}
+
+#[test]
+fn stored_verdicts_follow_later_segments_across_restarts() {
+    follow_verdicts(true);
+}
+
+fn follow_verdicts(is_stored: bool) {
+    with_ledger(async move |ledger| {
         let mut summaries = Summaries::default();
         let mut expect = async |step: &str, expected: [&str; 4]| {
+            if is_stored {
+                ledger.fill_segment();
+                summaries = Summaries::default();
+            }
             let found = verdicts(&ledger, &ledger.replica().await, &mut summaries).await;
             assert_eq!(found, expected, "{step}");
         };
@@ -81,6 +103,8 @@ fn verdicts_follow_later_records_approvers_and_the_passing_of_time() {
         expect("approvers", ["today", "2021 2023", "unsure", "new"]).await;
 
         ledger.advance(Duration::from_hours(2));
+        expect("a deadline", ["today", "2021 2023", "", "unsure new"]).await;
+
         approve(&ledger, "model:m/2");
         expect(
             "a missed review, a backdated approval",
@@ -110,9 +134,10 @@ fn verdicts_follow_later_records_approvers_and_the_passing_of_time() {
         )
         .await;
 
-        let year =
-            Micros::parse_typed("2023-01-01").unwrap()..=Micros::parse_typed("2024-01-01").unwrap();
-        let tally = summaries.tally_within(&year);
+        let [first, last] =
+            ["2023-01-01", "2024-01-01"].map(|it| Micros::parse_typed(it).unwrap().0);
+        let (year, replica) = (Some(Span { first, last }), ledger.replica().await);
+        let tally = tally(&ledger, &replica, year).await.unwrap();
         assert_eq!(
             Rating::ALL.map(|it| tally.count(Some(Question::Approved), it)),
             [0, 0, 0, 1]
@@ -142,5 +167,71 @@ fn an_approval_that_was_pruned_is_not_evidenced() {
             verdicts(&ledger, &replica, &mut summaries).await,
             ["", "", "approved other", ""]
         );
+    });
+}
+
+#[test]
+fn a_start_judges_only_what_is_new_and_a_changed_file_is_rebuilt_not_believed() {
+    with_ledger(async |ledger| {
+        ledger.write("approvers", "risk");
+        approve(&ledger, "model:m/1");
+        decide(&ledger, &json!([{"id": "good"}]));
+        ledger.fill_segment();
+        decide(&ledger, &json!([{"id": "bad", "model": "x"}]));
+        ledger.fill_segment();
+        let started = async || {
+            let replica = ledger.replica().await;
+            verdicts(&ledger, &replica, &mut Summaries::default()).await
+        };
+        assert_eq!(started().await, ["good", "", "", "bad"]);
+
+        for name in [".tally", ".verdicts"] {
+            let files = ledger.derived(name);
+            std::fs::copy(files.first().unwrap(), files.get(1).unwrap()).unwrap();
+            assert_eq!(started().await, ["good", "", "", "bad"], "moved {name}");
+            for position in [0, 45, usize::MAX] {
+                for file in &files {
+                    flip(file, position);
+                }
+                assert_eq!(started().await, ["good", "", "", "bad"], "changed {name}");
+            }
+        }
+
+        // Reading one of the old segments would fail.
+        decide(&ledger, &json!([{"id": "new"}]));
+        ledger.damage_segment(0);
+        ledger.damage_segment(64);
+        let replica = ledger.replica().await;
+        let found = tally(&ledger, &replica, None).await.unwrap();
+        assert_eq!(Rating::ALL.map(|it| found.count(None, it)), [2, 0, 0, 1]);
+        ledger.write("approvers", "board");
+        assert!(tally(&ledger, &replica, None).await.is_err());
+    });
+}
+
+#[test]
+fn an_erasure_reaches_the_findings_of_a_stored_case() {
+    with_ledger(async |ledger| {
+        ledger.add(json!({
+            "id": "model:m/1", "kind": "model", "event": "deployment_approved",
+            "mandate": {"requires": {"contents": ["key"]}},
+        }));
+        decide(&ledger, &json!([{"id": "a", "content": "why"}]));
+        ledger.fill_segment();
+        let reasons = async || {
+            let (replica, mut summaries) = (ledger.replica().await, Summaries::default());
+            let tables = tables(&replica).await;
+            let judge = Judge::load(&tables.snapshot, ledger.folder()).unwrap();
+            let all = summaries.update(&judge, &tables.snapshot).await.unwrap();
+            let question = Question::Reconstructable;
+            let tally = all.tally(None).unwrap();
+            assert_eq!(tally.count(Some(question), Rating::Yes), 1);
+            let cases = all.newest(None, Some(question), Rating::Yes, 9).unwrap();
+            let found = judge.findings(&tables, (&cases, Vec::new()), |it| it.question == question);
+            rows(&[found.await.unwrap()], "reason").concat()
+        };
+        assert_eq!(reasons().await, "everything required is recorded");
+        ledger.erase("a", "why");
+        assert!(reasons().await.contains("contents have since been erased"));
     });
 }

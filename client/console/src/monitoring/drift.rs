@@ -2,13 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::Context as _;
 use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
 use candor_records::mandate::{Histogram, Rating};
 use datafusion::arrow::array::RecordBatch;
+use tokio::task::block_in_place;
 
-use super::index::{self, Index, Months, SharedIndex};
+use super::names::Names;
+use super::stored::{self, Use};
 use super::{Filter, PRUNED, Selection, counts, numbers, texts};
-use crate::sql::Tables;
+use crate::governance::Models;
+use crate::replica::Snapshot;
 
 /// With fewer records, the index often reaches its threshold by chance.
 const RECORDS_MIN: u32 = 500;
@@ -40,6 +45,15 @@ struct Sample {
     is_as_stated: bool,
 }
 
+/// The records of a stored series, in all segments.
+#[derive(Default)]
+struct Observed {
+    /// By month, and by whether they are calls.
+    samples: BTreeMap<(u32, bool), Sample>,
+    /// Whether decisions, calls or both have the field, at any time.
+    kinds: BTreeSet<bool>,
+}
+
 struct Row {
     series: Series,
     records: u32,
@@ -49,13 +63,9 @@ struct Row {
     reason: Option<&'static str>,
 }
 
-pub(crate) async fn measure(
-    tables: &Tables,
-    index: &SharedIndex,
-    selection: &Selection,
-) -> anyhow::Result<RecordBatch> {
-    let filter = selection.filter(tables).await?;
-    let rows = rows(&*index.updated(tables).await?, &filter);
+pub(crate) fn measure(snapshot: &Snapshot, selection: &Selection) -> anyhow::Result<RecordBatch> {
+    let (filter, models) = (selection.filter(snapshot)?, Models::load(snapshot)?);
+    let rows = block_in_place(|| rows(snapshot, &models, &filter))?;
     Ok(RecordBatch::try_from_iter([
         ("model", texts(&rows, |row| Some(&row.series.model))),
         (
@@ -76,93 +86,125 @@ pub(crate) async fn measure(
     ])?)
 }
 
-fn rows(index: &Index, filter: &Filter<'_>) -> Vec<Row> {
-    let mut months = Months::default();
-    let mut rows = without_reference(index, filter, &mut months);
-    for ((approval, _), observed) in &index.series {
-        for (month, sample) in samples(observed, filter, &mut months) {
-            let month = months.names.get(month).clone();
-            let records = sample.bins.values().sum();
-            let (drifted, reason) = if filter.is_pruned(Some(&month)) {
-                (Rating::NotEvidenced, Some(PRUNED))
-            } else {
-                sample.drifted(&observed.reference)
+fn rows(snapshot: &Snapshot, models: &Models, filter: &Filter<'_>) -> anyhow::Result<Vec<Row>> {
+    let (mut names, mut all) = (Names::default(), BTreeMap::<_, Observed>::new());
+    for part in snapshot.parts() {
+        for (series, uses) in stored::uses(part, models, snapshot.first)? {
+            let observed = all.entry(series.clone()).or_default();
+            for (one, count) in uses {
+                observed.kinds.extend(one.has_value.then_some(one.is_call));
+                if filter.accepts(&series.model, Micros(one.occurred)) {
+                    let key = (names.month(Micros(one.occurred)), one.is_call);
+                    observed.samples.entry(key).or_default().add(one, count);
+                }
+            }
+        }
+    }
+    let mut rows = Vec::new();
+    for (series, observed) in all {
+        let reference = series.reference.map(|key| reference(models, key));
+        let reference = reference.transpose()?;
+        for (month, sample) in observed.by_month() {
+            let series = Series {
+                model: series.model.clone(),
+                version: series.version.clone(),
+                month: names.get(month).to_owned(),
+                ..Series::default()
             };
-            rows.push(Row {
-                series: Series {
-                    model: observed.model.clone(),
-                    version: observed.version.clone(),
-                    category: observed.category.clone(),
-                    field: Some(observed.reference.field().to_owned()),
-                    month,
-                    approval: *approval,
-                },
-                records,
-                missing: sample.missing,
-                psi: (records >= RECORDS_MIN).then(|| observed.reference.psi(&sample.bins)),
-                drifted,
-                reason,
+            rows.push(match &reference {
+                Some(reference) => Row::compared(series, &sample, reference, filter),
+                None => Row::without_reference(series, &sample),
             });
         }
     }
     rows.sort_by(|one, other| one.series.cmp(&other.series));
-    rows
+    Ok(rows)
 }
 
-fn without_reference(index: &Index, filter: &Filter<'_>, months: &mut Months) -> Vec<Row> {
-    let mut counts: BTreeMap<(usize, usize), u32> = BTreeMap::new();
-    for one in index.decisions.iter().filter(|one| !one.has_reference) {
-        if filter.accepts(one.seq, &index.models.get(one.model).0, one.occurred) {
-            let month = months.number(one.occurred);
-            *counts.entry((one.model, month)).or_default() += 1;
-        }
-    }
-    let rows = counts.into_iter().map(|((model, month), records)| {
-        let (model, version) = index.models.get(model).clone();
-        Row {
+/// The reference for one field, with the entry of its approval and the category of its mandate.
+type Reference = (Seq, Option<String>, Histogram);
+
+fn reference(models: &Models, (approval, field): (u64, usize)) -> anyhow::Result<Reference> {
+    let find = || {
+        let mandate = models.event(Seq(approval))?.mandate()?;
+        let histogram = mandate.reference?.bins.get(field)?.clone();
+        Some((Seq(approval), mandate.category, histogram))
+    };
+    find().with_context(|| format!("entry {approval} has no reference"))
+}
+
+impl Row {
+    fn compared(
+        series: Series,
+        sample: &Sample,
+        reference: &Reference,
+        filter: &Filter<'_>,
+    ) -> Self {
+        let (approval, category, reference) = reference;
+        let records = sample.bins.values().sum();
+        let (drifted, reason) = if filter.is_pruned(Some(&series.month)) {
+            (Rating::NotEvidenced, Some(PRUNED))
+        } else {
+            sample.drifted(reference)
+        };
+        Self {
             series: Series {
-                model,
-                version,
-                month: months.names.get(month).clone(),
-                ..Series::default()
+                category: category.clone(),
+                field: Some(reference.field().to_owned()),
+                approval: *approval,
+                ..series
             },
             records,
+            missing: sample.missing,
+            psi: (records >= RECORDS_MIN).then(|| reference.psi(&sample.bins)),
+            drifted,
+            reason,
+        }
+    }
+
+    fn without_reference(series: Series, sample: &Sample) -> Self {
+        Self {
+            series,
+            records: sample.missing,
             missing: 0,
             psi: None,
             drifted: Rating::NotEvidenced,
             reason: Some("no mandate with a reference applies to these decisions"),
         }
-    });
-    rows.collect()
+    }
 }
 
-/// Returns the sample of each month.
-fn samples(
-    series: &index::Series,
-    filter: &Filter<'_>,
-    months: &mut Months,
-) -> BTreeMap<usize, Sample> {
-    // A field of decisions is not missing from their calls, nor the other way round.
-    let with_value = series.uses.iter().filter(|one| one.has_value);
-    let mut kinds = BTreeSet::new();
-    kinds.extend(with_value.map(|one| one.is_call));
-    let mut samples: BTreeMap<usize, Sample> = BTreeMap::new();
-    for one in &series.uses {
-        let is_expected = kinds.is_empty() || kinds.contains(&one.is_call);
-        if is_expected && filter.accepts(one.seq, &series.model, one.occurred) {
-            let sample = samples.entry(months.number(one.occurred)).or_default();
-            sample.is_as_stated |= one.is_as_stated;
-            if one.has_value {
-                *sample.bins.entry(one.bin).or_default() += 1;
-            } else {
-                sample.missing += 1;
+impl Observed {
+    fn by_month(self) -> BTreeMap<u32, Sample> {
+        let mut months: BTreeMap<u32, Sample> = BTreeMap::new();
+        for ((month, is_call), sample) in self.samples {
+            // A field of decisions is not missing from their calls, nor the other way round.
+            if self.kinds.is_empty() || self.kinds.contains(&is_call) {
+                months.entry(month).or_default().merge(sample);
             }
         }
+        months
     }
-    samples
 }
 
 impl Sample {
+    fn add(&mut self, one: Use, count: u32) {
+        self.is_as_stated |= one.is_as_stated;
+        if one.has_value {
+            *self.bins.entry(one.bin).or_default() += count;
+        } else {
+            self.missing += count;
+        }
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.is_as_stated |= other.is_as_stated;
+        self.missing += other.missing;
+        for (bin, count) in other.bins {
+            *self.bins.entry(bin).or_default() += count;
+        }
+    }
+
     /// Answers whether the month has drifted, with a reason unless that is settled.
     fn drifted(&self, reference: &Histogram) -> (Rating, Option<&'static str>) {
         let (grade, reason) = if self.bins.values().sum::<u32>() < RECORDS_MIN {

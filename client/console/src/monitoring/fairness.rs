@@ -1,19 +1,20 @@
 //! Selection rates, error rates and the four-fifths ratio.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{bail, ensure};
 use candor_client::Client;
 use candor_ledger::escape::escaped;
-use candor_ledger::ids::Seq;
 use clap::Args;
 use datafusion::arrow::array::RecordBatch;
 
-use super::index::{Index, Months, Numbered, SharedIndex};
+use super::census::{Census, Grouping};
+use super::groups::READS_MAX;
+use super::names::Names;
 use super::parity::{ByGroup, GROUP_MIN, Parity, Results};
-use super::{Filter, PRUNED, Selection, counts, groups, numbers, texts};
+use super::{PRUNED, Selection, counts, groups, numbers, texts};
 use crate::sql::Tables;
 
 /// The true results that count as positive by default, besides the positive predictions.
@@ -45,16 +46,10 @@ pub(crate) struct Analysis {
     pub(crate) progress: Arc<groups::Progress>,
 }
 
-/// A case's latest decision by one model version.
-struct Decision {
-    seq: Seq,
-    id: Arc<str>,
-    /// The number of its model version and month.
-    slice: usize,
-    /// `None` if it has no prediction.
-    is_selected: Option<bool>,
-    truth: Option<bool>,
-    group: Option<usize>,
+/// The numbers of the predictions and of the true results that count as positive.
+struct Positives {
+    predictions: BTreeSet<u32>,
+    truths: BTreeSet<u32>,
 }
 
 /// A model version, in one month or in all.
@@ -93,21 +88,17 @@ pub(crate) struct Row {
 type Groups<'g> = BTreeMap<Option<&'g str>, Counts>;
 
 impl Analysis {
-    pub(crate) async fn run(
-        &self,
-        tables: &Tables,
-        index: &SharedIndex,
-        client: &Client,
-    ) -> anyhow::Result<Vec<Row>> {
-        let (filter, file) = (self.selection.filter(tables).await?, self.file()?);
-        let index = index.updated(tables).await?;
-        let (mut decisions, slices) = self.decisions(&filter, &index)?;
-        let unrecorded = unrecorded(file.as_ref(), &index);
-        drop(index);
-        let names = self
-            .assign_groups(&mut decisions, file.as_ref(), tables, client)
-            .await?;
-        let sums = sums(&decisions, &slices, &names);
+    pub(crate) async fn run(&self, tables: &Tables, client: &Client) -> anyhow::Result<Vec<Row>> {
+        let (filter, file) = (self.selection.filter(&tables.snapshot)?, self.file()?);
+        let grouping = match (&file, &self.attribute) {
+            (Some(groups), _) => Grouping::File(groups),
+            (None, Some(attribute)) => Grouping::Field(attribute),
+            (None, None) => Grouping::None,
+        };
+        let mut census = Census::take(tables, &filter, grouping).await?;
+        let positives = self.positives(&census)?;
+        self.read_groups(&mut census, client).await?;
+        let (sums, unrecorded) = (sums(&census, &positives), unrecorded(&census));
         let mut rows = Vec::new();
         for (slice, groups) in &sums {
             let mut parity = Parity::of(&results(groups), &unplaced(slice, &sums, &unrecorded));
@@ -127,27 +118,10 @@ impl Analysis {
             .transpose()
     }
 
-    /// Returns the decisions, newest first, and their slices.
-    fn decisions(
-        &self,
-        filter: &Filter<'_>,
-        index: &Index,
-    ) -> anyhow::Result<(Vec<Decision>, Numbered<Slice>)> {
-        let mut truths = vec![None; index.cases.len()];
-        for truth in index.truths.iter().filter(|one| one.seq.0 < filter.end) {
-            if let Some(latest) = truths.get_mut(truth.case) {
-                *latest = Some(truth.label);
-            }
-        }
-        let truth_of = |case: usize| truths.get(case).copied().flatten();
-        let mut seen = HashSet::with_capacity(index.decisions.len());
-        let latest = index.decisions.iter().rev().filter(|one| {
-            filter.accepts(one.seq, &index.models.get(one.model).0, one.occurred)
-                && seen.insert((one.case, one.model))
-        });
-        let latest: Vec<_> = latest.collect();
+    fn positives(&self, census: &Census<'_>) -> anyhow::Result<Positives> {
+        let predictions = || census.cells.keys().filter_map(|cell| cell.prediction);
         ensure!(
-            latest.iter().any(|one| one.prediction.is_some()),
+            predictions().next().is_some(),
             "no decisions with a prediction match the model and the period"
         );
         let positive = words(&self.positive);
@@ -155,105 +129,39 @@ impl Analysis {
         if positive_truth.is_empty() {
             positive_truth.extend(positive.iter().cloned().chain(TRUE_WORDS.map(String::from)));
         }
-        let predictions = latest.iter().filter_map(|one| one.prediction);
-        let positive = matching("prediction", &positive, predictions, index)?;
-        let known = latest.iter().filter_map(|one| truth_of(one.case));
-        let positive_truth = matching("true result", &positive_truth, known, index)?;
-
-        let (mut months, mut slices, mut numbers) =
-            (Months::default(), Numbered::default(), BTreeMap::new());
-        let decisions = latest.into_iter().map(|one| {
-            let month = months.number(one.occurred);
-            let slice = *numbers.entry((one.model, month)).or_insert_with(|| {
-                let (model, version) = index.models.get(one.model).clone();
-                let month = Some(months.names.get(month).clone());
-                slices.number(Slice {
-                    model,
-                    version,
-                    month,
-                })
-            });
-            Decision {
-                seq: one.seq,
-                id: Arc::clone(index.cases.get(one.case)),
-                slice,
-                is_selected: one.prediction.map(|label| positive.contains(&label)),
-                truth: truth_of(one.case).map(|truth| positive_truth.contains(&truth)),
-                group: None,
-            }
-        });
-        Ok((decisions.collect(), slices))
+        let truths = census.cells.keys().filter_map(|cell| cell.truth);
+        Ok(Positives {
+            predictions: matching("prediction", &positive, predictions(), &census.names)?,
+            truths: matching("true result", &positive_truth, truths, &census.names)?,
+        })
     }
 
-    /// Sets the group of each decision that has one, and returns the groups' names.
-    async fn assign_groups(
-        &self,
-        all: &mut [Decision],
-        file: Option<&HashMap<String, String>>,
-        tables: &Tables,
-        client: &Client,
-    ) -> anyhow::Result<Numbered<String>> {
-        let mut names = Numbered::default();
+    /// Sets the groups that are only in the decisions' contents.
+    async fn read_groups(&self, census: &mut Census<'_>, client: &Client) -> anyhow::Result<()> {
         let Some(attribute) = &self.attribute else {
-            return Ok(names);
+            return Ok(());
         };
-        let mut number = |name: &str| {
-            let name = Some(name.trim()).filter(|name| !name.is_empty());
-            name.map(|name| names.number(name.to_owned()))
-        };
-        if let Some(groups) = file {
-            for decision in &mut *all {
-                decision.group = groups.get(&*decision.id).and_then(|name| number(name));
-            }
-        } else {
-            let (mut groups, readable) = permanent_groups(tables, all, attribute).await?;
-            let unread = all
-                .iter()
-                .map(|one| one.seq)
-                .filter(|seq| readable.contains(seq));
-            let read = groups::from_contents(client, unread.collect(), attribute, &self.progress);
-            groups.extend(read.await?);
-            for decision in &mut *all {
-                decision.group = groups.remove(&decision.seq).and_then(|name| number(&name));
+        ensure!(
+            census.unread <= READS_MAX,
+            "this would read the contents of {} decisions, more than the limit of {READS_MAX}: \
+             select a model or a shorter period, or take the groups from a file",
+            census.unread
+        );
+        let unread = std::mem::take(&mut census.to_read);
+        let seqs = unread.iter().map(|(seq, _)| *seq).collect();
+        let groups = groups::from_contents(client, seqs, attribute, &self.progress).await?;
+        for (seq, cell) in unread {
+            if let Some(group) = groups.get(&seq) {
+                census.regroup(cell, group);
             }
         }
         ensure!(
-            all.iter().any(|decision| decision.group.is_some()),
+            census.cells.keys().any(|cell| cell.group.is_some()),
             "no decision has a value of `{}`: check its name, and that it was not erased",
             escaped(attribute)
         );
-        Ok(names)
-    }
-}
-
-/// Returns the attribute of the decisions that have it as a permanent field, and the others that
-/// have contents that are not erased.
-async fn permanent_groups(
-    tables: &Tables,
-    newest_first: &[Decision],
-    attribute: &str,
-) -> anyhow::Result<(HashMap<Seq, String>, HashSet<Seq>)> {
-    let [first, last] =
-        [newest_first.last(), newest_first.first()].map(|one| one.map_or(0, |one| one.seq.0));
-    let sql = format!(
-        "SELECT d.seq, field(d.line, $attribute), d.content IS NOT NULL AND e.content IS NULL
-         FROM (SELECT DISTINCT content FROM entries WHERE op = 'value.erase') AS e
-         RIGHT JOIN decisions AS d ON e.content = d.content
-         WHERE d.seq BETWEEN {first} AND {last}"
-    );
-    let (mut groups, mut readable) = (HashMap::new(), HashSet::new());
-    let add = |[seq, group, has_contents]: [Option<&str>; 3]| {
-        let seq = Seq(seq.unwrap_or_default().parse()?);
-        if let Some(group) = group {
-            groups.insert(seq, group.to_owned());
-        } else if has_contents == Some("true") {
-            readable.insert(seq);
-        }
         Ok(())
-    };
-    let params = vec![("attribute".to_owned(), attribute.to_owned())];
-    tables.each_row(&sql, params, add).await?;
-    Ok((groups, readable))
+    }
 }
 
 fn words(values: &[String]) -> BTreeSet<String> {
@@ -266,13 +174,13 @@ fn words(values: &[String]) -> BTreeSet<String> {
 fn matching(
     what: &str,
     positive: &BTreeSet<String>,
-    labels: impl Iterator<Item = usize>,
-    index: &Index,
-) -> anyhow::Result<BTreeSet<usize>> {
+    labels: impl Iterator<Item = u32>,
+    names: &Names,
+) -> anyhow::Result<BTreeSet<u32>> {
     let mut distinct = BTreeSet::new();
     distinct.extend(labels);
-    let text = |label: &usize| &**index.labels.get(*label);
-    let is_positive = |label: &usize| positive.contains(&text(label).to_lowercase());
+    let text = |label: &u32| names.get(*label);
+    let is_positive = |label: &u32| positive.contains(&text(label).to_lowercase());
     let found: BTreeSet<_> = distinct.iter().copied().filter(is_positive).collect();
     if found.is_empty() && !distinct.is_empty() {
         let values: BTreeSet<_> = distinct.iter().map(text).collect();
@@ -284,35 +192,36 @@ fn matching(
 }
 
 /// Counts the decisions that a file of groups has and the ledger lacks.
-fn unrecorded<'f>(file: Option<&'f HashMap<String, String>>, index: &Index) -> ByGroup<'f> {
+fn unrecorded<'f>(census: &Census<'f>) -> ByGroup<'f> {
     let mut groups = ByGroup::new();
-    for (id, group) in file.into_iter().flatten() {
-        if !index.cases.contains(&id.as_str().into()) {
-            groups.entry(Some(group.trim())).or_default().unknown += 1;
-        }
+    for group in census.unrecorded.values() {
+        groups.entry(Some(group.trim())).or_default().unknown += 1;
     }
     groups
 }
 
 /// Counts the decisions by month, and in all months.
-fn sums<'n>(
-    decisions: &[Decision],
-    slices: &Numbered<Slice>,
-    names: &'n Numbered<String>,
-) -> BTreeMap<Slice, Groups<'n>> {
-    let mut cells: BTreeMap<(usize, Option<usize>), Counts> = BTreeMap::new();
-    for one in decisions {
-        let cell = cells.entry((one.slice, one.group)).or_default();
-        cell.add(one.is_selected, one.truth);
-    }
-    let mut sums: BTreeMap<Slice, Groups<'n>> = BTreeMap::new();
-    for ((slice, group), counts) in cells {
-        let (slice, group) = (slices.get(slice), group.map(|it| names.get(it).as_str()));
+fn sums<'n>(census: &'n Census<'_>, positives: &Positives) -> BTreeMap<Slice, Groups<'n>> {
+    let (names, mut sums) = (&census.names, BTreeMap::<Slice, Groups<'n>>::new());
+    for (cell, decisions) in census.cells.iter().filter(|(_, count)| **count > 0) {
+        let is_selected = cell
+            .prediction
+            .map(|it| positives.predictions.contains(&it));
+        let truth = cell.truth.map(|it| positives.truths.contains(&it));
+        let (counts, group) = (
+            Counts::of(*decisions, is_selected, truth),
+            cell.group.map(|it| names.get(it)),
+        );
         let all_months = Slice {
+            model: names.get(cell.model).to_owned(),
+            version: names.get(cell.version).to_owned(),
             month: None,
-            ..slice.clone()
         };
-        for slice in [all_months, slice.clone()] {
+        let slice = Slice {
+            month: Some(names.get(cell.month).to_owned()),
+            ..all_months.clone()
+        };
+        for slice in [all_months, slice] {
             let groups = sums.entry(slice).or_default();
             groups.entry(group).or_default().merge(counts);
         }
@@ -376,17 +285,20 @@ fn rows_of(slice: &Slice, groups: &Groups<'_>, parity: Parity) -> Vec<Row> {
 }
 
 impl Counts {
-    fn add(&mut self, is_selected: Option<bool>, truth: Option<bool>) {
-        let Some(is_selected) = is_selected else {
-            self.unpredicted += 1;
-            return;
-        };
-        self.decisions += 1;
-        self.selected += u32::from(is_selected);
-        self.positives += u32::from(truth == Some(true));
-        self.negatives += u32::from(truth == Some(false));
-        self.false_positives += u32::from(is_selected && truth == Some(false));
-        self.false_negatives += u32::from(!is_selected && truth == Some(true));
+    /// Counts decisions that have the same result.
+    fn of(decisions: u32, is_selected: Option<bool>, truth: Option<bool>) -> Self {
+        let all_if = |condition: bool| decisions * u32::from(condition);
+        let truth = truth.filter(|_| is_selected.is_some());
+        Self {
+            decisions: all_if(is_selected.is_some()),
+            unpredicted: all_if(is_selected.is_none()),
+            selected: all_if(is_selected == Some(true)),
+            positives: all_if(truth == Some(true)),
+            negatives: all_if(truth == Some(false)),
+            false_positives: all_if(is_selected == Some(true) && truth == Some(false)),
+            false_negatives: all_if(is_selected == Some(false) && truth == Some(true)),
+            is_withheld: false,
+        }
     }
 
     fn merge(&mut self, other: Self) {

@@ -16,7 +16,7 @@ use candor_records::view::{value_at, value_text};
 use futures::future::join_all;
 
 /// Each read adds two permanent entries to the ledger.
-const READS_MAX: usize = 20_000;
+pub(super) const READS_MAX: usize = 20_000;
 
 /// After this many reads without a match, the attribute's name is probably mistyped.
 const PROBES: usize = 100;
@@ -78,12 +78,6 @@ pub(super) async fn from_contents(
     attribute: &str,
     progress: &Progress,
 ) -> anyhow::Result<BTreeMap<Seq, String>> {
-    ensure!(
-        records.len() <= READS_MAX,
-        "this would read the contents of {} decisions, more than the limit of {READS_MAX}: select \
-         a model or a shorter period, or take the groups from a file",
-        records.len()
-    );
     let (mut groups, mut names, mut count) = (BTreeMap::new(), BTreeSet::new(), 0);
     progress.needed.store(records.len(), Ordering::Relaxed);
     let mut reader = Reader {

@@ -1,25 +1,27 @@
 //! Accuracy, fairness and drift, by model version, group and month.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use clap::Args;
 use datafusion::arrow::array::{ArrayRef, Float64Array, StringArray, UInt32Array};
 
+use crate::governance::Models;
+use crate::replica::Snapshot;
+use crate::replica::outline::Span;
+use crate::replica::segment::Segment;
 use crate::sql::saved::time_bound;
-use crate::sql::{Tables, number};
 
+mod census;
 pub(crate) mod drift;
 pub(crate) mod fairness;
 mod groups;
-mod index;
+mod names;
 mod parity;
+mod stored;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use index::SharedIndex;
 pub(crate) use parity::GROUP_MIN;
 
 const PRUNED: &str = "records of this period may have been pruned from the replica";
@@ -51,40 +53,53 @@ pub(crate) struct Selection {
 /// A [`Selection`] within one snapshot.
 struct Filter<'s> {
     model: &'s str,
-    period: RangeInclusive<Micros>,
-    end: u64,
+    period: Span,
     /// The latest time at which a pruned record can have occurred.
     pruned_until: Option<Micros>,
 }
 
+/// Stores what analyses need from a segment, unless it is stored already.
+pub(crate) fn prepare(
+    segment: &Segment,
+    models: &Models,
+    snapshot: &Snapshot,
+) -> anyhow::Result<()> {
+    stored::truths(segment)?;
+    stored::uses(segment, models, snapshot.first).map(drop)
+}
+
 impl Selection {
-    async fn filter(&self, tables: &Tables) -> anyhow::Result<Filter<'_>> {
-        let time = |name, text: &str| anyhow::Ok(Micros::parse(&time_bound(name, text.trim())?)?);
-        let mut pruned_until = None;
-        if tables.is_pruned() {
-            let sql = "SELECT CAST(MIN(time) AS BIGINT) AS first FROM ledger";
-            let first = number(&tables.query(sql, Vec::new(), None).await?, "first")?;
-            pruned_until = Some(first.map_or(Micros::MAX, |time| Micros(time.unsigned_abs())));
-        }
+    fn filter(&self, snapshot: &Snapshot) -> anyhow::Result<Filter<'_>> {
+        let time = |name, text: &str| anyhow::Ok(Micros::parse(&time_bound(name, text.trim())?)?.0);
+        let oldest = snapshot.parts().find_map(|part| part.outline.recorded);
+        let oldest = oldest.map_or(Micros::MAX, |span| Micros(span.first));
         Ok(Filter {
             model: self.model.trim(),
-            period: time("since", &self.since)?..=time("until", &self.until)?,
-            end: tables.entries.end,
-            pruned_until,
+            period: Span {
+                first: time("since", &self.since)?,
+                last: time("until", &self.until)?,
+            },
+            pruned_until: (snapshot.first.0 != 0).then_some(oldest),
         })
     }
 }
 
 impl Filter<'_> {
-    fn accepts(&self, seq: Seq, model: &str, occurred: Micros) -> bool {
+    fn accepts(&self, model: &str, occurred: Micros) -> bool {
         let is_model = self.model.is_empty() || self.model == model;
-        is_model && seq.0 < self.end && self.period.contains(&occurred)
+        is_model && self.period.contains(Span::at(occurred.0))
+    }
+
+    fn may_accept(&self, segment: &Segment) -> bool {
+        let outline = &segment.outline;
+        let is_model = self.model.is_empty() || outline.may_have("model", |it| it == self.model);
+        is_model && outline.activity.is_some_and(|it| it.overlaps(self.period))
     }
 
     /// Returns whether pruned records could belong to one month of the period, or to any.
     fn is_pruned(&self, month: Option<&str>) -> bool {
         self.pruned_until.is_some_and(|until| {
-            *self.period.start() <= until && month.is_none_or(|it| *it <= *until.to_string())
+            self.period.first <= until.0 && month.is_none_or(|it| *it <= *until.to_string())
         })
     }
 }

@@ -7,7 +7,7 @@ use candor_ledger::ids::Seq;
 use serde_json::{Value, json};
 
 use super::fairness::{Analysis, to_table};
-use super::{Selection, SharedIndex, drift};
+use super::{Selection, drift};
 use crate::governance::with_three_answers;
 use crate::testing::{assert_contains, error_of, rows, tables, with_ledger};
 
@@ -58,12 +58,9 @@ fn rates_match_the_counts_and_too_few_decisions_evidence_nothing() {
             ledger.add(json!({"id": id, "model": model, "prediction": prediction, "band": band}));
             ledger.add(json!({"id": id, "kind": "outcome", "truth": truth}));
         }
-        let (tables, index) = (
-            tables(&ledger.replica().await).await,
-            SharedIndex::default(),
-        );
+        let tables = tables(&ledger.replica().await).await;
         let run = async |analysis: Analysis, columns: &str| {
-            let mut found = analysis.run(&tables, &index, &ledger.client).await?;
+            let mut found = analysis.run(&tables, &ledger.client).await?;
             found.retain(|row| row.slice.month.is_none());
             anyhow::Ok(rows(&[to_table(&found)?], columns))
         };
@@ -159,8 +156,8 @@ fn hidden_missing_or_foreign_decisions_that_could_change_a_yes_leave_it_not_evid
         }
         let replica = ledger.replica().await;
         let run = async |analysis: Analysis| {
-            let (tables, index) = (tables(&replica).await, SharedIndex::default());
-            let mut found = analysis.run(&tables, &index, &ledger.client).await.unwrap();
+            let tables = tables(&replica).await;
+            let mut found = analysis.run(&tables, &ledger.client).await.unwrap();
             found.retain(|row| row.group.is_none() && row.slice.version == "1");
             rows(&[to_table(&found).unwrap()], "four_fifths,selection_rate")
         };
@@ -207,12 +204,9 @@ fn drift_needs_500_records_an_earlier_reference_and_too_few_missing_values_to_ma
                 ledger.add_all(&common, &records.into());
             }
         };
-        let index = SharedIndex::default();
         let measure = async || {
-            let tables = tables(&ledger.replica().await).await;
-            [drift::measure(&tables, &index, &Selection::default())
-                .await
-                .unwrap()]
+            let snapshot = ledger.replica().await.snapshot().unwrap();
+            [drift::measure(&snapshot, &Selection::default()).unwrap()]
         };
         add("2025-04-01", [350, 150, 0]);
         add("2025-06-30T23:59:59Z", [350, 150, 2]);

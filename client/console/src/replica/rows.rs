@@ -2,18 +2,18 @@
 
 use std::sync::{Arc, LazyLock};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use candor_client::RangeItem;
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_ledger::tree::NodeHash;
+use candor_ledger::tree::{NodeHash, leaf_hash};
 use datafusion::arrow::array::{
     ArrayRef, AsArray as _, BooleanArray, Float64Array, RecordBatch, StringArray,
     TimestampMicrosecondArray, UInt64Array,
 };
-use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit, UInt64Type};
+use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 
 /// A column's type, and the dotted path of its field in a record.
 #[derive(Clone, Copy)]
@@ -334,14 +334,41 @@ impl Row {
     }
 }
 
-/// Returns the tenant's first entry in a batch.
-pub(crate) fn first_of(batch: &RecordBatch, tenant: &str) -> Option<Seq> {
-    let tenants = batch.column_by_name("tenant")?.as_string_opt::<i32>()?;
-    let seqs = batch
-        .column_by_name("seq")?
-        .as_primitive_opt::<UInt64Type>()?;
-    let index = tenants.iter().position(|name| name == Some(tenant))?;
-    Some(Seq(seqs.value(index)))
+/// An entry as a segment has it, not parsed.
+#[derive(Clone, Copy)]
+pub(super) enum Stored<'b> {
+    Line(&'b str),
+    Hidden(NodeHash),
+}
+
+impl Stored<'_> {
+    pub(super) fn parse(&self) -> anyhow::Result<Row> {
+        match *self {
+            Self::Line(line) => Row::disclosed(line.to_owned()),
+            Self::Hidden(hash) => Ok(Row::Hidden(hash)),
+        }
+    }
+
+    pub(super) fn leaf(&self) -> NodeHash {
+        match *self {
+            Self::Line(line) => leaf_hash(line.as_bytes()),
+            Self::Hidden(hash) => hash,
+        }
+    }
+}
+
+pub(super) fn stored_in(batch: &RecordBatch) -> anyhow::Result<Vec<Stored<'_>>> {
+    let column = |name: &str| batch.column_by_name(name)?.as_string_opt::<i32>();
+    let (lines, hidden) = column("line")
+        .zip(column("hidden"))
+        .context("the `line` or `hidden` column is missing")?;
+    let rows = lines.iter().zip(hidden.iter());
+    let rows = rows.map(|(line, hidden)| match (line, hidden) {
+        (Some(line), _) => Ok(Stored::Line(line)),
+        (None, Some(hidden)) => Ok(Stored::Hidden(NodeHash(hex::decode_to_array(hidden)?))),
+        (None, None) => bail!("a row has neither an entry nor a hash"),
+    });
+    rows.collect()
 }
 
 /// Builds a batch from consecutive rows that start at entry `first`.

@@ -1,7 +1,9 @@
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "test")]
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::time::Duration;
 
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::ids::Seq;
@@ -9,9 +11,10 @@ use candor_test_support::mock::lock;
 use datafusion::arrow::array::RecordBatch;
 use serde_json::json;
 
+use super::derived::Key;
 use super::rows::{Row, table};
 use super::store::{Store, encode};
-use super::{CheckResult, Replica};
+use super::{CheckResult, Rechecker, Replica};
 use crate::sql::Engine;
 use crate::testing::{Ledger, assert_contains, error_of, rows, tables, with_ledger};
 
@@ -41,6 +44,34 @@ async fn checked(replica: &Replica) -> String {
         CheckResult::Valid(summary) => format!("valid: {summary}"),
         CheckResult::Invalid(error) => format!("invalid: {error}"),
     }
+}
+
+async fn count(replica: &Replica, condition: &str) -> anyhow::Result<String> {
+    let (engine, snapshot) = (Engine::new(crate::REPORT_LIMITS)?, replica.snapshot()?);
+    let tables = engine.tables(&snapshot, Some("acme"), None).await?;
+    let sql = format!("SELECT COUNT(*) AS n FROM entries WHERE {condition}");
+    Ok(rows(&tables.query(&sql, Vec::new(), None).await?, "n").concat())
+}
+
+/// Lists the partitions' files, after checking that each is a segment and no copy.
+fn partitioned(ledger: &Ledger) -> Vec<String> {
+    let folder = ledger.folder().join("by-time");
+    let list = |folder| fs::read_dir(folder).unwrap().map(|it| it.unwrap().path());
+    let files = list(folder.clone()).flat_map(list).flat_map(list);
+    let names = files.map(|file| {
+        let segment = ledger
+            .folder()
+            .join("segments")
+            .join(file.file_name().unwrap());
+        assert_eq!(
+            file.metadata().unwrap().ino(),
+            segment.metadata().unwrap().ino()
+        );
+        file.strip_prefix(&folder).unwrap().display().to_string()
+    });
+    let mut names: Vec<_> = names.collect();
+    names.sort();
+    names
 }
 
 #[test]
@@ -98,14 +129,10 @@ fn an_interrupted_replica_resumes_to_the_same_bytes_and_has_each_entry_once() {
         );
         assert!(matches!(replica.audit().await, Ok(CheckResult::Valid(_))));
 
-        assert_eq!(
-            Store::open(folder, &replica.ledger(), 500).unwrap().entries,
-            64
-        );
-        assert_contains(
-            &error_of(Store::open(folder, "other", 64)),
-            "holds a replica of",
-        );
+        let key = Key::new(b"secret");
+        let open = |tenant| Store::open(folder, (ledger.client.origin(), tenant), &key, 500);
+        assert_eq!(open(ledger.client.tenant()).unwrap().entries, 64);
+        assert_contains(&error_of(open("other")), "holds a replica of");
     });
 }
 
@@ -115,9 +142,11 @@ fn a_changed_segment_is_detected_even_with_a_fitting_digest() {
         fill(&ledger);
         let replica = ledger.replica().await;
         let segment = ledger.folder().join(SECOND_SEGMENT);
-        let mut flipped = fs::read(&segment).unwrap();
-        flipped[900] ^= 1;
-        fs::write(&segment, flipped).unwrap();
+        ledger.damage_segment(64);
+        assert_contains(
+            &error_of(count(&replica, "TRUE").await),
+            "64.parquet` is corrupt",
+        );
         assert_contains(&error_of(replica.snapshot()), "64.parquet` is corrupt");
         assert_contains(&checked(&replica).await, "64.parquet` is corrupt");
 
@@ -141,7 +170,7 @@ fn a_changed_segment_is_detected_even_with_a_fitting_digest() {
         for (rows, expected) in [
             (other_column, "its columns do not match its entries"),
             (genuine.slice(1, 63), "its columns do not match its entries"),
-            (genuine.slice(0, 63), "do not match the ledger"),
+            (genuine.slice(0, 63), "does not have 64 entries"),
             (batch(128..192, "declined"), "do not match the ledger"),
             (rewritten, "do not match the ledger"),
             (genuine, "valid: the 192 stored entries match"),
@@ -151,6 +180,11 @@ fn a_changed_segment_is_detected_even_with_a_fitting_digest() {
             fs::write(segment.with_extension("sha256"), digest).unwrap();
             fs::write(&segment, bytes).unwrap();
             assert_contains(&checked(&replica).await, expected);
+            // Neither this process nor a new one answers from the file.
+            let is_genuine = expected.starts_with("valid");
+            assert_eq!(count(&replica, "TRUE").await.is_ok(), is_genuine);
+            let started = ledger.replica_with(ledger.folder(), "secret").await;
+            assert_eq!(started.is_ok(), is_genuine);
         }
     });
 }
@@ -178,6 +212,103 @@ fn a_pruned_replica_stays_verifiable_and_says_what_it_lacks() {
             &replica.snapshot().unwrap().as_of(),
             "excluding the first 128",
         );
-        assert_eq!(tables(&replica).await.entries, 128..ledger.end().0);
+        assert_eq!(count(&replica, "seq < 128").await.unwrap(), "0");
+        assert_eq!(ledger.derived(".verified").len(), 1);
+        assert_eq!(partitioned(&ledger).len(), 2);
+    });
+}
+
+#[test]
+fn a_replica_without_derived_files_is_verified_once_and_partitioned() {
+    with_ledger(async |ledger| {
+        ledger.fill_segment();
+        ledger.add(json!({"id": "a"}));
+        ledger.advance(Duration::from_hours(48));
+        ledger.fill_segment();
+        ledger.replica().await;
+        let expected = [
+            "first_day=1970-01-01/last_day=2149-01-01/tail.parquet",
+            "first_day=2025-05-14/last_day=2025-05-14/000000000000.parquet",
+            "first_day=2025-05-14/last_day=2025-05-16/000000000064.parquet",
+        ];
+        assert_eq!(partitioned(&ledger), expected);
+        for names in [&["by-time"][..], &["by-time", "derived"]] {
+            for name in names {
+                fs::remove_dir_all(ledger.folder().join(name)).unwrap();
+            }
+            ledger.replica().await;
+            assert_eq!(partitioned(&ledger), expected);
+        }
+
+        // A start reads no old segment, unless its key is not the one that vouches for it.
+        ledger.damage_segment(64);
+        let replica = ledger.replica().await;
+        let other = ledger.replica_with(ledger.folder(), "other").await;
+        assert_contains(&error_of(other), "64.parquet` is corrupt");
+
+        // Each step reads one file, and a new process goes on with the next.
+        let step = async || Rechecker::new(&replica).step(&replica).await.unwrap();
+        assert!(matches!(step().await, CheckResult::Valid(_)));
+        assert!(matches!(step().await, CheckResult::Invalid(it) if it.contains("64.parquet")));
+        fs::remove_file(ledger.folder().join(SECOND_SEGMENT)).unwrap();
+        replica.refresh().await.unwrap();
+        assert!(matches!(step().await, CheckResult::Valid(_)));
+        assert_eq!(partitioned(&ledger), expected);
+    });
+}
+
+#[test]
+fn the_audit_goes_through_the_segments_in_overlapping_windows() {
+    with_ledger(async |ledger| {
+        fill(&ledger);
+        let replica = ledger.replica().await;
+        let mut rechecker = Rechecker::new(&replica);
+        assert!(!rechecker.audit_window(&replica, 128).await.unwrap());
+        assert!(rechecker.audit_window(&replica, 128).await.unwrap());
+    });
+}
+
+#[test]
+fn a_query_opens_only_the_segments_that_can_match() {
+    with_ledger(async |ledger| {
+        let records = json!([
+            {"id": "a", "person": "p1", "candor_persons": ["p2"], "trace_id": "t", "model": "m"},
+            {"id": "b", "kind": "review", "override": true, "occurred": "2020-01-01"},
+        ]);
+        ledger.add_all(&json!({}), &records);
+        ledger.fill_segment();
+        ledger.advance(Duration::from_hours(48));
+        ledger.fill_segment();
+        let conditions = [
+            "decision = 'a'",
+            "decision IN ('a', 'w', 'x', 'y', 'z')",
+            "subject = 'decision:b'",
+            "trace_id = 't' OR decision = 'x'",
+            "concerns(line, 'p0,p2')",
+            "kind = 'review'",
+            "model <> 'x'",
+            "overridden",
+            "seq IN (3, 1000, 1001, 1002)",
+            "seq > 3 AND seq <= 4",
+            "time < '2025-05-15' AND prediction IS NULL AND upper(decision) = 'A'",
+            "LEAST(occurred, time) BETWEEN CAST('2020-01-01' AS TIMESTAMPTZ) AND CAST('2020-01-01' AS TIMESTAMPTZ)",
+        ];
+        let replica = ledger.replica().await;
+        for is_damaged in [false, true] {
+            if is_damaged {
+                ledger.damage_segment(64);
+            }
+            for condition in conditions {
+                assert_eq!(
+                    count(&replica, condition).await.unwrap(),
+                    "1",
+                    "{condition}"
+                );
+            }
+        }
+        assert_contains(
+            &error_of(count(&replica, "decision = 'filler'").await),
+            "is corrupt",
+        );
     });
 }

@@ -230,7 +230,7 @@ impl ReportArgs {
         let laws = laws.collect::<anyhow::Result<Vec<_>>>()?;
         let (tenant, condition) = (Some(client.tenant()), Some(self.filter.scope()?));
         let tables = sources.engine.tables(snapshot, tenant, condition).await?;
-        let judge = Judge::load(&tables, snapshot, sources.folder).await?;
+        let judge = Judge::load(snapshot, sources.folder)?;
         let (scope, ids) = (self.filter.report_scope(), case_ids(&tables).await?);
         ensure!(
             !ids.is_empty(),

@@ -24,7 +24,7 @@ async fn evidence(ledger: &Ledger, case: &str, laws: &[&str]) -> BTreeMap<String
     let (engine, scope) = (Engine::new(crate::REPORT_LIMITS), filter.scope());
     let (engine, scope) = (engine.unwrap(), Some(scope.unwrap()));
     let tables = engine.tables(&snapshot, Some(TENANT), scope).await.unwrap();
-    let judge = Judge::load(&tables, &snapshot, ledger.folder()).await;
+    let judge = Judge::load(&snapshot, ledger.folder());
     let mut annexes = Annexes {
         tables: &tables,
         judge: &judge.unwrap(),
@@ -148,9 +148,7 @@ fn a_period_counts_the_cases_that_a_stated_time_moves_out_of_it() {
         ledger.add_all(&json!({"model": "m"}), &records);
         let replica = ledger.replica().await;
         let (tables, snapshot) = (tables(&replica).await, replica.snapshot().unwrap());
-        let judge = Judge::load(&tables, &snapshot, ledger.folder())
-            .await
-            .unwrap();
+        let judge = Judge::load(&snapshot, ledger.folder()).unwrap();
         let filter = CaseFilter {
             since: Some("2025-05-15".to_owned()),
             ..CaseFilter::default()

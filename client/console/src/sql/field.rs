@@ -31,7 +31,7 @@ fn evaluate(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(Arc::new(values)))
 }
 
-fn field(line: &str, path: &str) -> Option<String> {
+pub(crate) fn field(line: &str, path: &str) -> Option<String> {
     // Searching is much faster than parsing. A name that is not plain may be escaped in the line.
     let name = path.split('.').next()?;
     let is_plain = name

@@ -1,6 +1,5 @@
 //! The SQL engine, which queries the replica's segments and its in-memory tail.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,27 +15,26 @@ use datafusion::datasource::MemTable;
 use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::logical_expr::LogicalPlan;
-use datafusion::prelude::{
-    DataFrame, ParquetReadOptions, SQLOptions, SessionConfig, SessionContext, col, lit,
-};
+use datafusion::prelude::{DataFrame, SQLOptions, SessionConfig, SessionContext, col, lit};
 use futures::TryStreamExt as _;
 use tokio::sync::Semaphore;
 
-mod field;
+pub(crate) mod field;
 pub(crate) mod guard;
-mod lines;
 pub(crate) mod output;
 pub(crate) mod persons;
 mod planner;
 #[cfg(test)]
 mod reference;
 pub(crate) mod saved;
+mod segments;
 #[cfg(test)]
 mod tests;
 pub(crate) mod window;
 
 use crate::replica::Snapshot;
 use crate::replica::rows::schema;
+use segments::Segments;
 
 /// The views of `entries`: name, record kind and description.
 const VIEWS: [(&str, &str, &str); 8] = [
@@ -77,8 +75,7 @@ pub(crate) struct Scope {
 
 /// The tables of one snapshot, ready for queries.
 pub(crate) struct Tables {
-    /// The sequence numbers of the snapshot's entries.
-    pub(crate) entries: Range<u64>,
+    pub(crate) snapshot: Snapshot,
     context: SessionContext,
     limits: Limits,
     permits: Arc<Semaphore>,
@@ -110,22 +107,7 @@ impl Engine {
         let context = SessionContext::new_with_state(state.build());
         context.register_udf(field::function());
         context.register_udf(persons::function());
-        let schema = view_schema();
-        let tail = snapshot.tail.iter().map(|batch| {
-            let columns = batch.columns().iter().zip(schema.fields());
-            let columns = columns.map(|(column, field)| cast(column, field.data_type()));
-            RecordBatch::try_new(Arc::clone(&schema), columns.collect::<Result<_, _>>()?)
-        });
-        let tail = tail.collect::<Result<_, _>>()?;
-        let tail = MemTable::try_new(Arc::clone(&schema), vec![tail])?;
-        let mut entries = context.read_table(Arc::new(tail))?;
-        if !snapshot.segments.is_empty() {
-            let options = ParquetReadOptions::default().schema(&schema);
-            let segments = context
-                .read_parquet(snapshot.segments.clone(), options)
-                .await?;
-            entries = segments.union(entries)?;
-        }
+        let mut entries = all_entries(&context, snapshot)?;
         if let Some(tenant) = tenant {
             entries = entries.filter(col("tenant").eq(lit(tenant)))?;
         }
@@ -161,7 +143,7 @@ impl Engine {
             context.deregister_udf(function);
         }
         Ok(Tables {
-            entries: snapshot.first.0..snapshot.checkpoint.size().0,
+            snapshot: snapshot.clone(),
             context,
             limits: self.limits,
             permits: Arc::clone(&self.permits),
@@ -172,7 +154,7 @@ impl Engine {
 impl Tables {
     /// Returns whether the replica lacks the ledger's first entries.
     pub(crate) fn is_pruned(&self) -> bool {
-        self.entries.start != 0
+        self.snapshot.first.0 != 0
     }
 
     /// Runs a read-only query, returning at most `max_rows` rows.
@@ -229,19 +211,10 @@ impl Tables {
         &self,
         sql: &str,
         params: Vec<(String, String)>,
-        visit: impl FnMut([Option<&str>; N]) -> anyhow::Result<()> + Send,
-    ) -> anyhow::Result<()> {
-        self.each_row_of(self.statement(sql, params, None), visit)
-            .await
-    }
-
-    async fn each_row_of<const N: usize>(
-        &self,
-        statement: impl Future<Output = datafusion::common::Result<DataFrame>> + Send + 'static,
         mut visit: impl FnMut([Option<&str>; N]) -> anyhow::Result<()> + Send,
     ) -> anyhow::Result<()> {
         let _permit = self.permits.acquire().await?;
-        let mut result = planner::start(statement).await?;
+        let mut result = planner::start(self.statement(sql, params, None)).await?;
         while let Some(batch) = result.try_next().await? {
             let columns = batch.columns().iter();
             let columns = columns.map(|column| cast(column, &DataType::Utf8View));
@@ -303,6 +276,22 @@ impl Tables {
             Ok(plan)
         }
     }
+}
+
+/// Returns the entries of the files and of the tail.
+fn all_entries(context: &SessionContext, snapshot: &Snapshot) -> anyhow::Result<DataFrame> {
+    let (schema, tail) = (view_schema(), snapshot.tail.all_rows()?);
+    let columns = tail.columns().iter().zip(schema.fields());
+    let columns = columns.map(|(column, field)| cast(column, field.data_type()));
+    let tail = RecordBatch::try_new(Arc::clone(&schema), columns.collect::<Result<_, _>>()?)?;
+    let tail = MemTable::try_new(Arc::clone(&schema), vec![vec![tail]])?;
+    let tail = context.read_table(Arc::new(tail))?;
+    if snapshot.segments.is_empty() {
+        return Ok(tail);
+    }
+    let all = Arc::clone(&snapshot.segments);
+    let files = context.read_table(Arc::new(Segments { all, schema }))?;
+    Ok(files.union(tail)?)
 }
 
 fn param_values(params: Vec<(String, String)>) -> ParamValues {

@@ -30,8 +30,8 @@ pub(super) struct Buckets {
     pub(super) periods: Vec<Period>,
     /// The length of a period in words, such as "per day".
     pub(super) note: String,
-    /// The SQL expression for the position of a row's period.
-    pub(super) position: String,
+    /// The start of each period, in microseconds.
+    starts: Vec<u64>,
 }
 
 impl Buckets {
@@ -45,6 +45,12 @@ impl Buckets {
             (count <= PERIODS_MAX).then(|| Self::fixed(start, width, count, name))
         });
         fixed.unwrap_or_else(|| Self::months(month_of(first), month_of(last)))
+    }
+
+    /// Returns the position of a time's period.
+    pub(super) fn position(&self, time: u64) -> usize {
+        let started = self.starts.partition_point(|start| *start <= time);
+        started.saturating_sub(1)
     }
 
     fn fixed(start: u64, width: u64, count: u64, name: &str) -> Self {
@@ -65,7 +71,7 @@ impl Buckets {
         Self {
             periods: (0..count).map(period).collect(),
             note: format!("per {name}"),
-            position: format!("(CAST(LEAST(occurred, time) AS BIGINT) - {start}) / {width}"),
+            starts: (0..count).map(|at| start + at * width).collect(),
         }
     }
 
@@ -84,15 +90,14 @@ impl Buckets {
                 label: format!("{} {}", month_name(month), month / 12),
             }
         };
-        let part = |name| format!("CAST(date_part('{name}', LEAST(occurred, time)) AS BIGINT)");
+        let periods: Vec<_> = (0..=(last - start) / width).map(period).collect();
+        // A century can start before 1970.
+        let start_of = |period: &Period| Micros::parse_typed(&format!("{}-01", period.name));
+        let starts = periods.iter().map(|it| start_of(it).map_or(0, |it| it.0));
         Self {
-            periods: (0..=(last - start) / width).map(period).collect(),
+            starts: starts.collect(),
+            periods,
             note: format!("per {name}"),
-            position: format!(
-                "({} * 12 + {} - 1 - {start}) / {width}",
-                part("year"),
-                part("month")
-            ),
         }
     }
 }

@@ -8,9 +8,7 @@ use futures::future::try_join_all;
 use super::Shared;
 use super::chart::Chart;
 use super::error::{PageError, PageResult, render};
-use super::figures::{
-    CALLS, DECISIONS, Figures, LATENCY, MODELS, Measure, OVERALL_LATENCY, REVIEWS,
-};
+use super::figures::Figures;
 use super::frame::Frame;
 use super::panels::Tile;
 use super::session::User;
@@ -19,7 +17,6 @@ use crate::reports::table::Table;
 struct Dashboard {
     name: &'static str,
     title: &'static str,
-    measures: &'static [Measure],
     tiles: &'static [fn(&Figures) -> Tile],
     charts: &'static [fn(&Figures) -> Chart],
     queries: &'static [&'static str],
@@ -31,7 +28,6 @@ static DASHBOARDS: [Dashboard; 5] = [
     Dashboard {
         name: "reviews",
         title: "Reviews",
-        measures: &[DECISIONS, REVIEWS],
         tiles: &[
             Figures::decisions_tile,
             Figures::reviews_tile,
@@ -44,7 +40,6 @@ static DASHBOARDS: [Dashboard; 5] = [
     Dashboard {
         name: "calls",
         title: "Calls",
-        measures: &[CALLS, LATENCY, OVERALL_LATENCY],
         tiles: &[
             Figures::calls_tile,
             Figures::errors_tile,
@@ -63,7 +58,6 @@ static DASHBOARDS: [Dashboard; 5] = [
     Dashboard {
         name: "cache",
         title: "Cache",
-        measures: &[CALLS],
         tiles: &[
             Figures::calls_tile,
             Figures::hit_rate_tile,
@@ -77,7 +71,6 @@ static DASHBOARDS: [Dashboard; 5] = [
     Dashboard {
         name: "semantic",
         title: "Semantic cache",
-        measures: &[CALLS],
         tiles: &[],
         charts: &[Figures::hits_chart],
         queries: &["semantic-savings", "semantic-checks", "semantic-blocks"],
@@ -86,7 +79,6 @@ static DASHBOARDS: [Dashboard; 5] = [
     Dashboard {
         name: "models",
         title: "Models",
-        measures: &[MODELS],
         tiles: &[],
         charts: &[Figures::models_chart],
         queries: &["without-approval", "model-changes", "approval-rates"],
@@ -119,10 +111,8 @@ pub(super) async fn page(State(console): Shared, _: User, Path(name): Path<Strin
         .iter()
         .map(|name| view.table(name))
         .collect();
-    let (figures, tables) = tokio::try_join!(
-        Figures::load(&view, &frame.range, dashboard.measures),
-        try_join_all(tables),
-    )?;
+    let (figures, tables) =
+        tokio::try_join!(Figures::load(&view, &frame.range), try_join_all(tables),)?;
     render(&Page {
         title: dashboard.title,
         tiles: dashboard.tiles.iter().map(|tile| tile(&figures)).collect(),

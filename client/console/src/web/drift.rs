@@ -41,7 +41,7 @@ type Indexes = BTreeMap<String, BTreeMap<String, f64>>;
 pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
     let (view, frame) = (console.view().await?, Frame::current());
     let selection = frame.range.selection(frame.param("model"));
-    let rows = drift::measure(&view.tables, &console.index, &selection).await?;
+    let rows = drift::measure(&view.snapshot, &selection)?;
     let columns = indexes(&rows).zip(answers(&rows));
     let (indexes, [drifted, as_stated, open, stable]) =
         columns.context("the drift table lacks a column")?;

@@ -164,10 +164,7 @@ pub(super) async fn start(
     );
     if is_new {
         let task = tokio::spawn(async move {
-            let rows = run
-                .analysis
-                .run(&view.tables, &console.index, &user.client)
-                .await;
+            let rows = run.analysis.run(&view.tables, &user.client).await;
             run.result
                 .get_or_init(|| rows.map_err(|error| format!("{error:#}")));
         });

@@ -1,144 +1,124 @@
-//! The figures over time behind the tiles and charts. A page runs one query for each measure.
+//! The figures over time behind the tiles and charts, from the segments' stored totals.
 
 use std::collections::BTreeMap;
 
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
-use datafusion::arrow::array::{AsArray as _, RecordBatch};
-use datafusion::arrow::compute::cast;
-use datafusion::arrow::datatypes::{DataType, Float64Type, UInt64Type};
-use futures::future::try_join_all;
+use tokio::task::block_in_place;
 
 use super::buckets::Buckets;
 use super::range::Range;
 use super::view::View;
-use crate::replica::now;
-use crate::sql::number;
+use crate::replica::outline::Span;
+use crate::replica::{Snapshot, now};
+use crate::totals::{self, Latencies, Total};
 
-/// A query for some figures. It selects the `bucket`, optionally the name of a `series`, and then
-/// the figures. `{bucket}` and `{within}` stand for a row's period and the condition on its time.
-pub(super) type Measure = &'static str;
-
-pub(super) const CALLS: Measure = "SELECT {bucket} AS bucket, COUNT(*) AS calls,
-    COUNT(status) AS with_status, COUNT(CASE WHEN status <> 'ok' THEN 1 END) AS failed,
-    COUNT(CASE WHEN served_from = 'exact' THEN 1 END) AS exact,
-    COUNT(CASE WHEN served_from = 'semantic' THEN 1 END) AS semantic,
-    COUNT(CASE WHEN cost IS NULL AND cost_saved IS NULL THEN 1 END) AS unpriced,
-    SUM(cost) AS cost, SUM(cost_saved) AS saved
-  FROM calls WHERE {within} GROUP BY 1";
-
-pub(super) const DECISIONS: Measure =
-    "SELECT {bucket} AS bucket, COUNT(*) AS decisions FROM decisions WHERE {within} GROUP BY 1";
-
-pub(super) const LATENCY: Measure = "SELECT {bucket} AS bucket,
-    percentile_cont(0.5) WITHIN GROUP (ORDER BY latency_ms) AS p50,
-    percentile_cont(0.95) WITHIN GROUP (ORDER BY latency_ms) AS p95
-  FROM calls WHERE latency_ms IS NOT NULL AND {within} GROUP BY 1";
-
-/// The percentiles of the whole range, which those of its periods do not determine.
-pub(super) const OVERALL_LATENCY: Measure = "SELECT 0 AS bucket,
-    percentile_cont(0.5) WITHIN GROUP (ORDER BY latency_ms) AS overall_p50,
-    percentile_cont(0.95) WITHIN GROUP (ORDER BY latency_ms) AS overall_p95
-  FROM calls WHERE latency_ms IS NOT NULL AND {within}";
-
-/// Counts the same overrides as the saved query of that name.
-pub(super) const REVIEWS: Measure = "SELECT {bucket} AS bucket, COUNT(*) AS reviews,
-    COUNT(CASE WHEN action IN ('override', 'reverse', 'stop', 'not_use') THEN 1 END) AS overrides
-  FROM (
-    SELECT occurred, time, action FROM reviews
-    UNION ALL
-    SELECT d.occurred, d.time, 'override' FROM decisions AS d
-    LEFT JOIN (SELECT DISTINCT decision FROM reviews WHERE action = 'override') AS r ON r.decision = d.decision
-    WHERE d.overridden AND r.decision IS NULL
-  ) AS reviewed WHERE {within} GROUP BY 1";
-
-pub(super) const MODELS: Measure =
-    "SELECT bucket, concat_ws(' ', model, model_version) AS series, uses
-  FROM (
-    SELECT {bucket} AS bucket, model, model_version, COUNT(*) AS uses
-    FROM entries WHERE kind IN ('decision', 'inference') AND {within} GROUP BY 1, 2, 3
-  ) AS counted";
-
-const EXTENT: &str = "SELECT CAST(MIN(LEAST(occurred, time)) AS BIGINT) AS first,
-    CAST(MAX(LEAST(occurred, time)) AS BIGINT) AS last
-  FROM entries WHERE kind IN ('decision', 'inference', 'review')";
+/// Selects the overrides that only a decision states. A review in any segment can replace one.
+const STATED_OVERRIDES: &str = "SELECT CAST(LEAST(d.occurred, d.time) AS BIGINT) FROM decisions AS d
+  LEFT JOIN (SELECT DISTINCT decision FROM reviews WHERE action = 'override') AS r ON r.decision = d.decision
+  WHERE d.overridden AND r.decision IS NULL";
 
 /// One value for each period, if it is known.
 pub(super) type Values = Vec<Option<f64>>;
 
 pub(super) struct Figures {
     pub(super) buckets: Buckets,
-    columns: BTreeMap<String, Values>,
-    /// The figures of the measure that names its series.
+    columns: BTreeMap<&'static str, Values>,
+    /// The number of decisions and calls, by model version.
     pub(super) named: BTreeMap<String, Values>,
 }
 
 impl Figures {
-    pub(super) async fn load(
-        view: &View,
-        range: &Range,
-        measures: &[Measure],
-    ) -> anyhow::Result<Self> {
-        let (first, last) = extent(view, range).await?;
-        let buckets = Buckets::covering(first, last);
-        let within = format!(
-            "CAST(LEAST(occurred, time) AS BIGINT) BETWEEN {} AND {}",
-            first.0, last.0
-        );
-        let statements = measures.iter().map(|measure| {
-            measure
-                .replace("{bucket}", &buckets.position)
-                .replace("{within}", &within)
-        });
-        let statements: Vec<_> = statements.collect();
-        let queries: Vec<_> = statements
-            .iter()
-            .map(|sql| view.tables.query(sql, Vec::new(), None))
-            .collect();
-        let results = try_join_all(queries).await?;
+    pub(super) async fn load(view: &View, range: &Range) -> anyhow::Result<Self> {
+        let span = extent(&view.snapshot, range);
         let mut figures = Self {
-            buckets,
+            buckets: Buckets::covering(Micros(span.first), Micros(span.last)),
             columns: BTreeMap::new(),
             named: BTreeMap::new(),
         };
-        for batch in results.iter().flatten() {
-            figures.add(batch)?;
+        block_in_place(|| figures.add_totals(&view.snapshot, span))?;
+        let mut outlines = view.snapshot.parts().map(|part| &part.outline);
+        if outlines.any(|outline| outline.may_have("overridden", |flag| flag == "true")) {
+            let add = |[time]: [Option<&str>; 1]| {
+                let time = time.unwrap_or_default().parse()?;
+                if span.contains(Span::at(time)) {
+                    let period = figures.buckets.position(time);
+                    figures.add("reviews", period, 1.0);
+                    figures.add("overrides", period, 1.0);
+                }
+                Ok(())
+            };
+            let tables = &view.tables;
+            tables.each_row(STATED_OVERRIDES, Vec::new(), add).await?;
         }
         Ok(figures)
     }
 
-    fn add(&mut self, batch: &RecordBatch) -> anyhow::Result<()> {
-        let positions = cast(batch.column(0), &DataType::UInt64)?;
-        let names = batch.column_by_name("series");
-        let names = names
-            .map(|names| cast(names, &DataType::Utf8))
-            .transpose()?;
-        let columns = batch.schema_ref().fields().iter().zip(batch.columns());
-        for (field, column) in columns.skip(1 + usize::from(names.is_some())) {
-            let column = cast(column, &DataType::Float64)?;
-            let rows = positions.as_primitive::<UInt64Type>().iter();
-            for (row, cell) in rows.zip(column.as_primitive::<Float64Type>()).enumerate() {
-                let (Some(position), Some(value)) = cell else {
-                    continue;
-                };
-                let series = match &names {
-                    Some(names) => self
-                        .named
-                        .entry(escaped(names.as_string::<i32>().value(row)).to_string()),
-                    None => self.columns.entry(field.name().clone()),
-                };
-                let values = series.or_insert_with(|| vec![None; self.buckets.periods.len()]);
-                if let Some(sum) = values.get_mut(usize::try_from(position)?) {
-                    *sum = Some(sum.unwrap_or(0.0) + value).filter(|sum| sum.is_finite());
-                }
+    fn add_totals(&mut self, snapshot: &Snapshot, span: Span) -> anyhow::Result<()> {
+        let (mut overall, mut latencies) = (Latencies::default(), BTreeMap::<_, Latencies>::new());
+        let mut uses = BTreeMap::new();
+        for part in snapshot.parts() {
+            for total in totals::within(part, span, |time| self.buckets.position(time))? {
+                let time = total.occurred.map_or(0, |own| own.first);
+                let period = self.buckets.position(time);
+                self.add_total(period, &total);
+                overall.add(&total);
+                latencies.entry(period).or_default().add(&total);
+                let count = f64::from(total.decisions + total.calls);
+                *uses.entry((total.model, period)).or_insert(0.0) += count;
             }
         }
+        for ((model, period), count) in uses.into_iter().filter(|(_, count)| *count > 0.0) {
+            let values = self.named.entry(escaped(&model).to_string()).or_default();
+            add_to(values, &self.buckets, period, count);
+        }
+        for (period, latencies) in latencies {
+            self.add_percentiles(["p50", "p95"], period, &latencies);
+        }
+        self.add_percentiles(["overall_p50", "overall_p95"], 0, &overall);
         Ok(())
     }
 
+    fn add_total(&mut self, period: usize, total: &Total) {
+        let counts = [
+            ("decisions", total.decisions),
+            ("reviews", total.reviews),
+            ("overrides", total.overrides),
+            ("calls", total.calls),
+            ("with_status", total.with_status),
+            ("failed", total.failed),
+            ("exact", total.exact),
+            ("semantic", total.semantic),
+            ("unpriced", total.unpriced),
+        ];
+        let counts = counts.map(|(name, count)| (name, (count > 0).then(|| f64::from(count))));
+        let amounts = [("cost", total.cost), ("saved", total.saved)];
+        for (name, value) in counts.into_iter().chain(amounts) {
+            if let Some(value) = value {
+                self.add(name, period, value);
+            }
+        }
+    }
+
+    fn add_percentiles(&mut self, names: [&'static str; 2], period: usize, latencies: &Latencies) {
+        for (name, value) in names
+            .into_iter()
+            .zip(latencies.percentiles().into_iter().flatten())
+        {
+            self.add(name, period, value);
+        }
+    }
+
+    fn add(&mut self, name: &'static str, period: usize, value: f64) {
+        let values = self.columns.entry(name).or_default();
+        add_to(values, &self.buckets, period, value);
+    }
+
     pub(super) fn values(&self, name: &str) -> Values {
-        let values = self.columns.get(name).cloned();
-        values.unwrap_or_else(|| vec![None; self.buckets.periods.len()])
+        let values = self.columns.get(name).into_iter().flatten();
+        let mut values: Values = values.map(|it| it.filter(|sum| sum.is_finite())).collect();
+        values.resize(self.buckets.periods.len(), None);
+        values
     }
 
     /// Returns a count by period. A period without records has none, which is not a gap.
@@ -159,16 +139,21 @@ impl Figures {
     }
 }
 
-/// Returns the bounds of the range. An open one ends with the records.
-async fn extent(view: &View, range: &Range) -> anyhow::Result<(Micros, Micros)> {
-    let present = now().max(view.snapshot.checkpoint.sealed());
-    if let Some(since) = range.since {
-        return Ok((since, range.until.unwrap_or(present)));
+fn add_to(values: &mut Values, buckets: &Buckets, period: usize, value: f64) {
+    values.resize(buckets.periods.len(), None);
+    if let Some(sum) = values.get_mut(period) {
+        *sum = Some(sum.unwrap_or(0.0) + value);
     }
-    let extent = view.tables.query(EXTENT, Vec::new(), None).await?;
-    let time = |name| {
-        let micros = number(&extent, name)?;
-        anyhow::Ok(micros.map_or(present, |micros| Micros(micros.unsigned_abs())))
-    };
-    Ok((time("first")?, range.until.unwrap_or(time("last")?)))
+}
+
+/// Returns the bounds of the range. An open one ends with the records.
+fn extent(snapshot: &Snapshot, range: &Range) -> Span {
+    let present = Span::at(now().max(snapshot.checkpoint.sealed()).0);
+    let spans = snapshot.parts().filter_map(|part| part.outline.activity);
+    let open = spans.reduce(Span::union).filter(|_| range.since.is_none());
+    let open = open.unwrap_or(present);
+    Span {
+        first: range.since.map_or(open.first, |since| since.0),
+        last: range.until.map_or(open.last, |until| until.0),
+    }
 }

@@ -2,9 +2,9 @@
 
 use askama::Template;
 use axum::extract::{Query, State};
-use candor_ledger::time::Micros;
 use candor_records::mandate::{Finding, Question, Rating};
 use serde::Deserialize;
+use tokio::task::block_in_place;
 
 use super::error::{PageResult, render};
 use super::frame::{Frame, url};
@@ -13,7 +13,8 @@ use super::session::User;
 use super::unit::grouped;
 use super::view::View;
 use super::{Console, Shared};
-use crate::governance::{Judge, Summaries, Tally};
+use crate::governance::{Judge, Tally, Verdicts};
+use crate::replica::outline::Span;
 use crate::reports::table::Table;
 use crate::sql::window::Source;
 
@@ -103,22 +104,18 @@ pub(super) async fn page(
         .find(|one| one.name() == params.answer);
     let answer = answer.unwrap_or(Rating::No);
     let range = Frame::current().range.clone();
-    let period = range.since.unwrap_or(Micros(0))..=range.until.unwrap_or(Micros::MAX);
-    let select = |all: &Summaries| {
-        if range.key.is_empty() {
-            return (
-                all.tally.clone(),
-                0,
-                all.newest(question, answer, CASES_MAX),
-            );
-        }
-        let tally = all.tally_within(&period);
-        let hidden = all.tally.count(None, Rating::No) - tally.count(None, Rating::No);
-        (
+    let period = (!range.key.is_empty()).then(|| Span {
+        first: range.since.map_or(0, |since| since.0),
+        last: range.until.map_or(u64::MAX, |until| until.0),
+    });
+    let select = |all: &Verdicts<'_>| {
+        let tally = all.tally(period)?;
+        let hidden = all.tally(None)?.count(None, Rating::No) - tally.count(None, Rating::No);
+        Ok((
             tally,
             hidden,
-            all.newest_within(&period, question, answer, CASES_MAX),
-        )
+            all.newest(period, question, answer, CASES_MAX)?,
+        ))
     };
     let (view, judge, (tally, hidden, cases)) = console.judged(select).await?;
     let accept = |finding: &Finding| {
@@ -167,15 +164,14 @@ impl Console {
     /// Returns a view, and what `select` takes from the judgements of exactly that view.
     pub(super) async fn judged<T>(
         &self,
-        select: impl FnOnce(&Summaries) -> T,
+        select: impl FnOnce(&Verdicts<'_>) -> anyhow::Result<T>,
     ) -> anyhow::Result<(View, Judge, T)> {
         // Taking the view under the lock keeps it from being older than the summaries.
         let mut summaries = self.summaries.lock().await;
         let view = self.view().await?;
-        let judge = Judge::load(&view.tables, &view.snapshot, &self.folder).await?;
-        summaries
-            .update(&judge, &view.tables, &view.snapshot)
-            .await?;
-        Ok((view, judge, select(&summaries)))
+        let judge = Judge::load(&view.snapshot, &self.folder)?;
+        let verdicts = summaries.update(&judge, &view.snapshot).await?;
+        let selected = block_in_place(|| select(&verdicts))?;
+        Ok((view, judge, selected))
     }
 }

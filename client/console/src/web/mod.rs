@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
@@ -33,6 +33,7 @@ mod oidc;
 mod origin;
 mod overview;
 mod panels;
+mod prepare;
 mod queries;
 pub(crate) mod range;
 mod report;
@@ -49,8 +50,7 @@ mod view;
 use crate::bucket::recent::Uploader;
 use crate::governance::Summaries;
 use crate::listener::Listener;
-use crate::monitoring::SharedIndex;
-use crate::replica::{CheckResult, Replica, now};
+use crate::replica::{CheckResult, Rechecker, Replica, now};
 use crate::sql::{Engine, Limits};
 use error::PageError;
 pub(crate) use oidc::Provider;
@@ -75,20 +75,13 @@ const LIMITS: Limits = Limits {
     time: Duration::from_secs(30),
 };
 
-/// The interval at which the replica is verified against the ledger.
-const CHECK_INTERVAL: Duration = Duration::from_mins(10);
-
-/// The interval at which the entries are audited against the ledger's rules, which takes longer.
-const AUDIT_INTERVAL: Duration = Duration::from_hours(24);
-
-/// The interval at which new records are judged and indexed, unless a page has needed them before.
-const PREPARE_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval at which one more segment is read again.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state that all handlers share.
 struct Console {
     replica: Replica,
     engine: Engine,
-    index: SharedIndex,
     /// The directory with the replica and the retention rules.
     folder: PathBuf,
     config: PathBuf,
@@ -235,7 +228,6 @@ impl Console {
             tasks: tasks::Tasks::new(options.outside, &options.replica.client)?,
             replica: options.replica,
             engine: Engine::new(LIMITS)?,
-            index: SharedIndex::default(),
             folder: options.folder,
             config: options.config,
             sessions: Sessions::new(link),
@@ -265,26 +257,6 @@ impl Console {
         }
     }
 
-    /// Judges and indexes new records, so that a page finds little left to do. It is the page that
-    /// reports an error.
-    async fn prepare(&self) {
-        let mut prepared = None;
-        loop {
-            let size = self
-                .replica
-                .snapshot()
-                .ok()
-                .map(|snapshot| snapshot.checkpoint.size());
-            if size != prepared
-                && let Ok((view, ..)) = self.judged(|_| ()).await
-                && self.index.updated(&view.tables).await.is_ok()
-            {
-                prepared = size;
-            }
-            tokio::time::sleep(PREPARE_INTERVAL).await;
-        }
-    }
-
     /// Uploads in a task of its own, so that a slow bucket does not delay replication.
     async fn upload(&self, mut bucket: Uploader) {
         let mut poller = Poller::default();
@@ -298,24 +270,14 @@ impl Console {
     }
 
     async fn check(&self) {
-        let mut audited: Option<Instant> = None;
+        let mut rechecker = Rechecker::new(&self.replica);
         loop {
-            let mut checked = self.replica.check().await;
-            let is_due = audited.is_none_or(|at| at.elapsed() > AUDIT_INTERVAL);
-            if is_due && matches!(checked, Ok(CheckResult::Valid(_))) {
-                match self.replica.audit().await {
-                    Ok(CheckResult::Valid(_)) => audited = Some(Instant::now()),
-                    Ok(invalid) => checked = Ok(invalid),
-                    Err(_) => {}
-                }
-            }
-            // An unreachable cluster is already reported through `refresh_error`.
-            if let Ok(checked) = checked
+            if let Ok(checked) = rechecker.step(&self.replica).await
                 && let Ok(mut health) = self.health.lock()
             {
                 health.checked = Some((now(), checked));
             }
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            tokio::time::sleep(RECHECK_INTERVAL).await;
         }
     }
 }

@@ -3,32 +3,20 @@
 use askama::Template;
 use axum::extract::State;
 use candor_ledger::escape::escaped;
+use tokio::task::block_in_place;
 
 use super::chart::Chart;
 use super::error::{PageResult, render};
-use super::figures::{CALLS, DECISIONS, Figures, LATENCY, OVERALL_LATENCY, REVIEWS};
+use super::figures::Figures;
 use super::findings::Answers;
 use super::frame::Frame;
 use super::panels::Tile;
 use super::session::User;
 use super::view::View;
 use super::{Console, Shared};
+use crate::numbering::Numbering;
 use crate::replica::{CheckResult, format_time};
-use crate::reports::table::Table;
 use crate::reports::verdict::{Verdict, governed};
-use crate::sql::number;
-
-/// The columns of the `completeness` query that are summed over all sources.
-const COMPLETENESS_COLUMNS: [&str; 5] = [
-    "recorded",
-    "numbered",
-    "missing",
-    "without_outcome",
-    "other_actors",
-];
-
-/// Counts the decisions and calls that have no sequence number, so that no gap could show a loss.
-const UNCOUNTED_SQL: &str = "SELECT COUNT(*) AS records FROM entries WHERE kind IN ('decision', 'inference') AND source_seq IS NULL";
 
 #[derive(Default, Template)]
 #[template(path = "overview.html")]
@@ -55,21 +43,15 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
             ..Page::default()
         });
     }
-    let (view, _, tally) = console.judged(|all| all.tally.clone()).await?;
-    let (frame, measures) = (
-        Frame::current(),
-        [CALLS, DECISIONS, LATENCY, OVERALL_LATENCY, REVIEWS],
-    );
-    let (figures, complete) = tokio::try_join!(
-        Figures::load(&view, &frame.range, &measures),
-        completeness(&view),
-    )?;
+    let (view, _, tally) = console.judged(|all| all.tally(None)).await?;
+    let frame = Frame::current();
+    let figures = Figures::load(&view, &frame.range).await?;
     let mut questions = Answers::of(&tally);
     questions.retain(|row| !row.worst_first().is_empty());
     render(&Page {
         verdicts: vec![
             unaltered,
-            complete,
+            completeness(&view)?,
             governed(&tally, view.tables.is_pruned()),
         ],
         is_new: questions.is_empty(),
@@ -104,7 +86,7 @@ pub(super) fn unaltered(console: &Console) -> Verdict {
                 "Every entry was verified against a signed checkpoint when it was replicated";
             verdict.add_reason(
                 format!(
-                    "{verified}. Last full check at {}: {summary}.",
+                    "{verified}. Last check at {}: {summary}.",
                     format_time(time)
                 ),
                 None,
@@ -114,7 +96,7 @@ pub(super) fn unaltered(console: &Console) -> Verdict {
         Some((time, CheckResult::Invalid(error))) => {
             let mut verdict = Verdict::new("Unaltered?", Some(false), "No.");
             verdict.add_reason(
-                format!("Last full check at {}: {error}.", format_time(time)),
+                format!("Last check at {}: {error}.", format_time(time)),
                 None,
             );
             verdict
@@ -146,14 +128,15 @@ pub(super) fn unaltered(console: &Console) -> Verdict {
     verdict
 }
 
-pub(super) async fn completeness(view: &View) -> anyhow::Result<Verdict> {
-    let uncounted = view.tables.query(UNCOUNTED_SQL, Vec::new(), None).await?;
-    let sums = view.sums("completeness", &COMPLETENESS_COLUMNS).await?;
-    Ok(complete(&sums, number(&uncounted, "records")?.unwrap_or(0)))
+pub(super) fn completeness(view: &View) -> anyhow::Result<Verdict> {
+    let parts = view.snapshot.parts();
+    let uncounted = parts.map(|part| part.outline.unnumbered).sum();
+    let sums = block_in_place(|| Numbering::of(&view.snapshot))?;
+    Ok(complete(&sums, uncounted))
 }
 
 /// Is "yes" only if every decision and call has a sequence number, and none is missing.
-fn complete(sums: &Table, uncounted: i64) -> Verdict {
+fn complete(sums: &Numbering, uncounted: u64) -> Verdict {
     let mut verdict = numbered_complete(sums);
     if uncounted > 0 {
         if verdict.passed == Some(true) {
@@ -170,15 +153,14 @@ fn complete(sums: &Table, uncounted: i64) -> Verdict {
 }
 
 /// Checks that the sequence numbers of gateways and buffered SDKs have no gaps.
-fn numbered_complete(sums: &Table) -> Verdict {
-    let number = |index: usize| {
-        let cell = sums.rows.first().and_then(|row| row.get(index));
-        cell.and_then(|cell| cell.text.parse::<f64>().ok())
-            .unwrap_or(0.0)
-    };
-    let (recorded, numbered, missing, without_outcome) =
-        (number(0), number(1), number(2), number(3));
-    if numbered <= 0.0 {
+fn numbered_complete(sums: &Numbering) -> Verdict {
+    let Numbering {
+        numbered,
+        recorded,
+        without_outcome,
+        other_actors,
+    } = *sums;
+    if numbered == 0 {
         let mut verdict = Verdict::new("Complete?", None, "Not evidenced.");
         verdict.add_reason(
             "No gateway or buffered SDK has numbered a record more than ten minutes ago."
@@ -187,21 +169,22 @@ fn numbered_complete(sums: &Table) -> Verdict {
         );
         return verdict;
     }
-    let (passed, answer) = match (missing > 0.0 || without_outcome > 0.0, number(4) > 0.0) {
+    let (passed, answer) = match (recorded < numbered || without_outcome > 0, other_actors > 0) {
         (true, _) => (Some(false), "No."),
         (false, true) => (None, "Not evidenced."),
         (false, false) => (Some(true), "Yes, for numbered records."),
     };
     let mut verdict = Verdict::new("Complete?", passed, answer);
-    if number(4) > 0.0 {
+    if other_actors > 0 {
         let text = "Several actors used the numbers of one source, so one may have filled a gap.";
         verdict.add_reason(text.to_owned(), None);
     }
     // Round down, so that a missing record never shows as 100 %.
-    let share = (10_000.0 * recorded / numbered).floor() / 100.0;
+    let share = 10_000 * recorded / numbered;
+    let share = format!("{}.{:02}", share / 100, share % 100);
     let text = format!(
         "{recorded} of the {numbered} records that gateways and buffered SDKs numbered are in the \
-         ledger ({share:.2} %); {without_outcome} of them have no known outcome. Calls that bypass \
+         ledger ({share} %); {without_outcome} of them have no known outcome. Calls that bypass \
          both are not counted, and the loss of a source's newest records leaves no gap."
     );
     verdict.add_reason(text, Some("/queries/completeness".to_owned()));

@@ -250,20 +250,6 @@ pub(super) fn file(bytes: Vec<u8>, content_type: &'static str, name: &str) -> Re
 }
 
 impl View {
-    /// Sums columns of a saved query that has no parameters.
-    pub(super) async fn sums(&self, name: &str, columns: &[&str]) -> anyhow::Result<Table> {
-        let sums: Vec<_> = columns
-            .iter()
-            .map(|column| format!("SUM({column})"))
-            .collect();
-        let (sums, saved_query) = (sums.join(", "), saved::find(name)?);
-        let sql = format!("SELECT {sums} FROM (\n{}\n) AS t", saved_query.sql);
-        Table::of(
-            saved_query.title(),
-            &self.tables.query(&sql, Vec::new(), None).await?,
-        )
-    }
-
     /// Lists a saved query that needs no parameters, in the page's time range if both have one.
     pub(super) async fn table(&self, name: &str) -> anyhow::Result<Table> {
         let (query, frame) = (saved::find(name)?, Frame::current());

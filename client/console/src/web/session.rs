@@ -248,7 +248,7 @@ impl FromRequestParts<Arc<Console>> for User {
             allowed,
             ..
         } = sessions.session(&secret).ok_or(PageError::SignIn)?;
-        if allowed.elapsed() > RECHECK_INTERVAL || !console.replica.has_entries_of(&client) {
+        if allowed.elapsed() > RECHECK_INTERVAL || !console.replica.has_own_entries() {
             let is_allowed = match console.replica.is_readable_by(&client).await {
                 Ok(is_allowed) => is_allowed,
                 // If the cluster is unreachable, the last decision stands. The overview page

@@ -24,7 +24,7 @@ struct Page {
 pub(super) async fn page(State(console): Shared, user: User) -> PageResult {
     let snapshot = console.replica.snapshot()?;
     let mut replica_bytes = 0;
-    for path in &snapshot.segments {
+    for path in snapshot.segments.iter().filter_map(|one| one.path()) {
         // Retention may have removed the file since.
         replica_bytes += tokio::fs::metadata(path).await.map_or(0, |file| file.len());
     }

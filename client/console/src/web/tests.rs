@@ -434,3 +434,38 @@ fn former_routes_and_the_order_of_csv_columns_stay() {
         csv.expect(200, ",m,1,'=deployed,service,");
     });
 }
+
+#[test]
+fn figures_come_from_stored_totals_and_are_exact_where_a_range_cuts_one() {
+    with_ledger(async |ledger| {
+        let calls = json!([
+            {"occurred": "2025-03-31T10:00:10Z", "latency_ms": 100, "cost": 1},
+            {"occurred": "2025-03-31T10:00:50Z", "latency_ms": 300, "cost": 2, "status": "error"},
+            {"occurred": "2021-04-01", "latency_ms": 800, "served_from": "exact"},
+        ]);
+        ledger.add_all(&json!({"id": "a", "kind": "inference"}), &calls);
+        ledger.fill_segment();
+        let browser = Browser::new(&ledger).await.signed_in().await;
+        for (range, latency, note) in [
+            (
+                "2025-03-31T10:00:30Z..2025-04-01",
+                "300 ms",
+                "0 from the cache",
+            ),
+            ("2025-01-01..2025-04-01", "290 ms", "p50 200 ms"),
+            ("", "750 ms", "1 from the cache"),
+        ] {
+            let page = browser.get(&format!("/?range={range}")).await;
+            page.expect(200, latency);
+            page.expect(200, note);
+        }
+        ledger.damage_segment(0);
+        let browser = Browser::new(&ledger).await.signed_in().await;
+        browser.get("/").await.expect(200, "750 ms");
+        browser.get("/cases").await.expect(200, "is corrupt");
+        browser
+            .get("/")
+            .await
+            .expect(200, "Statistics are unavailable");
+    });
+}

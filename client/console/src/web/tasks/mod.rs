@@ -3,7 +3,6 @@
 use std::borrow::Borrow;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::routing::{get, post};
@@ -35,9 +34,6 @@ use cached::Cached;
 /// The decision ID and the kind under which changes of settings and retention runs are recorded.
 const CASE: &str = "console-tasks";
 const KIND: &str = "console_task";
-
-/// The interval at which slow figures are computed ahead of the pages that show them.
-const WARM_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The options of `serve` that name evidence from outside the operator.
 #[derive(clap::Args)]
@@ -111,16 +107,9 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/readiness", get(readiness::page))
 }
 
-/// Starts the background work: the retention schedule, and the figures that take long.
+/// Starts to follow the retention schedule.
 pub(super) fn start(console: &Arc<Console>) {
     tokio::spawn(runs::follow_schedule(Arc::clone(console)));
-    let console = Arc::clone(console);
-    tokio::spawn(async move {
-        loop {
-            drop(Box::pin(readiness::groups(&console)).await);
-            tokio::time::sleep(WARM_INTERVAL).await;
-        }
-    });
 }
 
 /// Records a task under the client's actor. All fields are permanent.

@@ -8,11 +8,12 @@ use axum::extract::State;
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
 use candor_records::mandate::{Answer, Finding, Mandate, Question, Rating};
+use tokio::task::block_in_place;
 
 use super::cached::Dated;
 use super::status::{Item, Status};
 use super::{count, counted, grouped, retention, shown, time, with_age, witnesses};
-use crate::governance::{Judge, Summaries, Tally, approvers};
+use crate::governance::{Judge, Tally, Verdicts, approvers};
 use crate::replica::{format_time, now};
 use crate::reports::verdict::Verdict;
 use crate::retention::{DAY_MICROS, Rules, schedule};
@@ -46,13 +47,14 @@ const MANDATES_SQL: &str = "
     ) AS a ON a.model = u.model AND a.model_version = u.model_version AND a.place = 1
     ORDER BY 1, 2";
 
-/// Counts the decisions, and those whose required review only their own actor vouches for.
+/// Counts the decisions whose required review only their own actor vouches for.
 const SELF_REVIEWED_SQL: &str = "
-    SELECT COUNT(*) AS decisions, COUNT(CASE WHEN is_claimed AND NOT is_reviewed THEN 1 END) AS own
+    SELECT COUNT(CASE WHEN is_claimed AND NOT is_reviewed THEN 1 END) AS own
     FROM (
-      SELECT BOOL_OR(d.review_required AND (d.reviewed OR r.seq IS NOT NULL)) AS is_claimed,
+      SELECT BOOL_OR(d.reviewed OR r.seq IS NOT NULL) AS is_claimed,
         BOOL_OR(COALESCE(r.actor <> d.actor, FALSE)) AS is_reviewed
-      FROM reviews AS r RIGHT JOIN decisions AS d ON r.decision = d.decision AND r.seq > d.seq GROUP BY d.seq
+      FROM reviews AS r RIGHT JOIN decisions AS d ON r.decision = d.decision AND r.seq > d.seq
+      WHERE d.review_required GROUP BY d.seq
     ) AS checked";
 
 #[derive(Template)]
@@ -83,7 +85,7 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
 }
 
 /// Returns the checklist, and the time of its oldest result if some are not current.
-pub(super) async fn groups(console: &Arc<Console>) -> (Groups, Option<Micros>) {
+async fn groups(console: &Arc<Console>) -> (Groups, Option<Micros>) {
     let rules = Rules::read(&console.folder);
     let forecast = async {
         let rules = rules
@@ -140,13 +142,13 @@ pub(super) async fn groups(console: &Arc<Console>) -> (Groups, Option<Micros>) {
 
 /// Returns the items that need queries over all records.
 pub(in crate::web) async fn record_items(console: Arc<Console>) -> anyhow::Result<Vec<Item>> {
-    let select = |all: &Summaries| {
-        let beyond = all.newest(Some(Question::WithinBounds), Rating::No, CASES_MAX);
-        (all.tally.clone(), beyond)
+    let select = |all: &Verdicts<'_>| {
+        let beyond = all.newest(None, Some(Question::WithinBounds), Rating::No, CASES_MAX)?;
+        Ok((all.tally(None)?, beyond))
     };
     let (view, judge, (tally, beyond)) = console.judged(select).await?;
     let tables = &view.tables;
-    let complete = overview::completeness(&view).await;
+    let complete = overview::completeness(&view);
     Ok(vec![
         Item::of("No records are missing", complete.map(|it| of_verdict(&it)))
             .next_step(
@@ -405,10 +407,10 @@ async fn reviews(
 /// Returns the reasons why a review could be overdue although none was found to be.
 async fn review_doubts(tables: &Tables, tally: &Tally) -> anyhow::Result<Vec<String>> {
     let result = tables.query(SELF_REVIEWED_SQL, Vec::new(), None).await?;
-    let (decisions, own) = (number(&result, "decisions")?, number(&result, "own")?);
+    let own = number(&result, "own")?;
     let cases = |answer| tally.count(Some(Question::WithinBounds), answer);
     let mut doubts = Vec::new();
-    if decisions == Some(0) {
+    if first_decision(tables)?.is_none() {
         doubts.push("No decision is recorded.".to_owned());
     }
     if let Some(own @ 1..) = own {
@@ -437,17 +439,27 @@ async fn review_doubts(tables: &Tables, tally: &Tally) -> anyhow::Result<Vec<Str
     Ok(doubts)
 }
 
+/// Returns the case of the decision that was recorded first, and the time of that.
+fn first_decision(tables: &Tables) -> anyhow::Result<Option<(String, Micros)>> {
+    let parts = tables.snapshot.parts();
+    for part in parts.filter(|part| part.outline.may_have_kind(&["decision"])) {
+        let rows = block_in_place(|| part.read(&["decision", "kind", "time"]))?;
+        let (ids, kinds, times) = (
+            rows.texts("decision"),
+            rows.texts("kind"),
+            rows.times("time"),
+        );
+        let mut decisions = (0..rows.len()).filter(|row| kinds.get(*row) == Some("decision"));
+        if let Some((id, time)) = decisions.find_map(|row| ids.get(row).zip(times(row))) {
+            return Ok(Some((id.to_owned(), time)));
+        }
+    }
+    Ok(None)
+}
+
 /// Retrieves and verifies the case of the decision that was recorded first.
 async fn drill(console: &Console, tables: &Tables) -> anyhow::Result<Check> {
-    let sql =
-        "SELECT decision, time FROM decisions WHERE decision IS NOT NULL ORDER BY seq LIMIT 1";
-    let mut oldest = None;
-    let set = |[id, recorded]: [Option<&str>; 2]| {
-        oldest = Some((id.unwrap_or_default().to_owned(), time(recorded)?));
-        Ok(())
-    };
-    tables.each_row(sql, Vec::new(), set).await?;
-    let Some((id, recorded)) = oldest else {
+    let Some((id, recorded)) = first_decision(tables)? else {
         return Ok((Status::Unknown, "No decision is recorded.".to_owned()));
     };
     let (subject, started) = (Subject::Decision(id.clone()), Instant::now());

@@ -1,0 +1,84 @@
+//! The events of all models.
+
+use candor_ledger::digest::sha256_parts;
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
+use candor_records::json::from_canonical;
+use candor_records::mandate::{Approvals, Mandate};
+use candor_records::view::Record;
+use tokio::task::block_in_place;
+
+use crate::replica::Snapshot;
+use crate::replica::segment::Segment;
+
+pub(crate) struct Models {
+    pub(crate) approvals: Approvals,
+    /// In the ledger's order.
+    pub(super) events: Vec<Event>,
+}
+
+pub(crate) struct Event {
+    pub(crate) entry: Entry,
+    pub(super) hash: [u8; 32],
+    pub(super) model: String,
+    pub(super) version: String,
+    pub(super) occurred: Micros,
+}
+
+impl Models {
+    pub(crate) fn load(snapshot: &Snapshot) -> anyhow::Result<Self> {
+        let (mut approvals, mut events) = (Approvals::default(), Vec::new());
+        if snapshot.first != Seq(0) {
+            approvals.set_partial();
+        }
+        for part in snapshot.parts() {
+            if part.outline.may_have_kind(&["model"]) {
+                for line in block_in_place(|| lines(part))? {
+                    events.extend(Event::of(Entry::parse(line.as_bytes())?, &line));
+                }
+            }
+        }
+        for event in &events {
+            approvals.add(&event.entry);
+        }
+        Ok(Self { approvals, events })
+    }
+
+    pub(crate) fn event(&self, seq: Seq) -> Option<&Event> {
+        let at = self.events.binary_search_by_key(&seq, |it| it.entry.seq);
+        self.events.get(at.ok()?)
+    }
+}
+
+fn lines(part: &Segment) -> anyhow::Result<Vec<String>> {
+    part.derive("models", &(), || {
+        let mut lines = Vec::new();
+        part.each_line(&["model"], |line| {
+            lines.push(line.to_owned());
+            Ok(())
+        })?;
+        Ok(lines)
+    })
+}
+
+impl Event {
+    fn of(entry: Entry, line: &str) -> Option<Self> {
+        let record = Record::of(&entry).filter(|record| record.text("event").is_some())?;
+        let Subject::Model(model) = &entry.subject else {
+            return None;
+        };
+        Some(Self {
+            hash: sha256_parts(&[line.as_bytes()]),
+            model: model.name.clone(),
+            version: model.version.clone(),
+            occurred: record.occurred(),
+            entry,
+        })
+    }
+
+    pub(crate) fn mandate(&self) -> Option<Mandate> {
+        let terms = Record::of(&self.entry)?.field("mandate")?.as_object()?;
+        Mandate::parse(&from_canonical(terms).into()).ok()
+    }
+}

@@ -1,0 +1,398 @@
+//! Keeps the answers about all cases on disk, by segment.
+//!
+//! A segment's rows say what its entries have changed: they add the answers about each case that
+//! it has an entry of, and retract those that the case's earlier entries gave. So a later entry
+//! never rewrites an earlier segment's file, and only a digest of each file stays in memory.
+//!
+//! Time changes no row either: a case with a deadline has a row for before it, and one for after.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::ops::Range;
+
+use candor_ledger::entry::Entry;
+use candor_ledger::time::Micros;
+use candor_records::mandate::{Question, Rating};
+use candor_records::view::{Record, Revision};
+use serde::{Deserialize, Serialize};
+use tokio::task::{block_in_place, yield_now};
+
+use super::{Answers, Judge, Summary, Tally, entries_of, next_round};
+use crate::replica::Snapshot;
+use crate::replica::derived::name_of;
+use crate::replica::outline::Span;
+use crate::replica::segment::Segment;
+use crate::replica::snapshot::each_judged;
+
+/// The state of each segment's answers, by its first entry.
+#[derive(Default)]
+pub(crate) struct Summaries {
+    basis: Basis,
+    heads: BTreeMap<u64, Head>,
+    /// The ID and the rows of the head that was extended last. That is usually the tail's.
+    latest: Option<(u64, Vec<Row>)>,
+}
+
+/// The answers about all cases of one snapshot.
+pub(crate) struct Verdicts<'v> {
+    summaries: &'v Summaries,
+    judge: &'v Judge,
+    snapshot: &'v Snapshot,
+}
+
+/// What every answer depends on.
+#[derive(Default, PartialEq, Serialize)]
+struct Basis {
+    rules: String,
+    first: u64,
+    approvers: Vec<String>,
+}
+
+/// The digest of a segment's rows.
+#[derive(Clone, Default, Deserialize, Serialize)]
+struct Head {
+    /// Binds the file of the rows to this head.
+    id: u64,
+    /// The first entry that is not covered, and the leaf hash of the one before.
+    end: u64,
+    leaf: [u8; 32],
+    /// The number of model events that the rows take into account, and the hash of the last.
+    events: (usize, Option<[u8; 32]>),
+    /// By model and version, the latest second in which an event can occur and change a row.
+    uses: BTreeMap<(String, Option<String>), u64>,
+    /// The change in the number of cases, once all deadlines have passed. It has all rows' answers.
+    changes: BTreeMap<Answers, i64>,
+    last_deadline: Option<u64>,
+    occurred: Option<Span>,
+    has_undated: bool,
+}
+
+/// The answers about a case with the entries up to one of them.
+#[derive(Clone, Copy, Deserialize, Serialize)]
+struct Row {
+    is_retracted: bool,
+    last_entry: u64,
+    /// The newest judged record.
+    record: u64,
+    answers: Answers,
+    /// The row applies to checkpoints from this time on, up to its deadline.
+    since: u64,
+    deadline: Option<u64>,
+    /// When the case's decisions and calls occurred. Without any, it is in every period.
+    occurred: Option<Span>,
+}
+
+const ALL_TIME: Span = Span {
+    first: 0,
+    last: u64::MAX,
+};
+
+impl Summaries {
+    /// Catches up with a snapshot, reading and judging only what no stored file covers.
+    pub(crate) async fn update<'v>(
+        &'v mut self,
+        judge: &'v Judge,
+        snapshot: &'v Snapshot,
+    ) -> anyhow::Result<Verdicts<'v>> {
+        let basis = Basis {
+            rules: format!("{} {:?}", env!("CARGO_PKG_VERSION"), Revision::default()),
+            first: snapshot.first.0,
+            approvers: judge.approvers.clone(),
+        };
+        if self.basis != basis {
+            *self = Self {
+                basis,
+                ..Self::default()
+            };
+        }
+        for part in snapshot.parts() {
+            let head = self.heads.get(&part.seqs.start);
+            if !head.is_some_and(|it| it.end == part.seqs.end && it.events == judge.events_seen()) {
+                block_in_place(|| self.update_part(judge, snapshot, part))?;
+                // The process may be stopping.
+                yield_now().await;
+            }
+        }
+        Ok(Verdicts {
+            summaries: self,
+            judge,
+            snapshot,
+        })
+    }
+
+    fn update_part(
+        &mut self,
+        judge: &Judge,
+        snapshot: &Snapshot,
+        part: &Segment,
+    ) -> anyhow::Result<()> {
+        let (first, end) = (part.seqs.start, part.seqs.end);
+        let name = name_of(first, "tally");
+        let head = self.heads.remove(&first);
+        let head = head.or_else(|| snapshot.derived.read(&name, &self.basis));
+        let mut head = match head {
+            Some(head) if head.fits(part)? && !head.is_outdated(judge) => head,
+            _ => Head::at(first),
+        };
+        head.events = judge.events_seen();
+        if head.end < end {
+            let mut rows = self.stored_rows(snapshot, first, &head).unwrap_or_else(|| {
+                head = Head {
+                    events: head.events,
+                    ..Head::at(first)
+                };
+                Vec::new()
+            });
+            rows.extend(head.extend(judge, snapshot, part, end)?);
+            (head.id, head.leaf) = (rand::random(), part.leaf_at(end - 1)?.0);
+            self.store_rows(snapshot, first, &head, &rows);
+            snapshot.derived.write(&name, &self.basis, &head);
+            self.latest = Some((head.id, rows));
+        }
+        self.heads.insert(first, head);
+        Ok(())
+    }
+
+    fn stored_rows(&self, snapshot: &Snapshot, first: u64, head: &Head) -> Option<Vec<Row>> {
+        match &self.latest {
+            Some((id, rows)) if *id == head.id => Some(rows.clone()),
+            _ => {
+                let name = name_of(first, "verdicts");
+                snapshot.derived.read(&name, &(&self.basis, head.id))
+            }
+        }
+    }
+
+    fn store_rows(&self, snapshot: &Snapshot, first: u64, head: &Head, rows: &[Row]) {
+        let name = name_of(first, "verdicts");
+        let basis = (&self.basis, head.id);
+        snapshot.derived.write(&name, &basis, &rows);
+    }
+}
+
+impl Head {
+    fn at(first: u64) -> Self {
+        Self {
+            end: first,
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether this covers the first entries of a segment, and not those of another ledger.
+    fn fits(&self, part: &Segment) -> anyhow::Result<bool> {
+        let last = self.end.checked_sub(1).filter(|it| part.seqs.contains(it));
+        let leaf = last.map(|last| part.leaf_at(last)).transpose()?;
+        Ok(leaf.is_some_and(|leaf| leaf.0 == self.leaf))
+    }
+
+    /// Returns whether a newer model event can change a row.
+    fn is_outdated(&self, judge: &Judge) -> bool {
+        let Some((seen, newer)) = judge.models.events.split_at_checked(self.events.0) else {
+            return true;
+        };
+        let latest = |model: &str, version: Option<&str>| {
+            let key = (model.to_owned(), version.map(str::to_owned));
+            self.uses.get(&key)
+        };
+        seen.last().map(|event| event.hash) != self.events.1
+            || newer.iter().any(|event| {
+                let is_first = || seen.iter().all(|other| other.model != event.model);
+                let second = event.occurred.as_seconds();
+                // A model's first event matters to its uses that name no version.
+                (latest(&event.model, None).is_some() && is_first())
+                    || latest(&event.model, Some(&event.version)).is_some_and(|it| second <= *it)
+            })
+    }
+
+    /// Judges the cases of the segment's next entries, and returns the new rows.
+    fn extend(
+        &mut self,
+        judge: &Judge,
+        snapshot: &Snapshot,
+        part: &Segment,
+        end: u64,
+    ) -> anyhow::Result<Vec<Row>> {
+        let (new, mut rows) = (self.end..end, Vec::new());
+        let cases = Vec::from_iter(snapshot.cases(cases_in(part, &new)?, end)?);
+        let mut remaining = cases.as_slice();
+        while !remaining.is_empty() {
+            let (round, seqs) = next_round(&mut remaining);
+            let lines = snapshot.lines_at(seqs)?;
+            for (_, seqs) in round {
+                let entries = entries_of(seqs, &lines)?;
+                let entries = Vec::from_iter(&entries);
+                let earlier = entries.partition_point(|entry| entry.seq.0 < new.start);
+                self.add(judge, entries.split_at(earlier).0, true, &mut rows);
+                self.add(judge, &entries, false, &mut rows);
+            }
+        }
+        self.end = end;
+        Ok(rows)
+    }
+
+    /// Adds the rows of a case: one for the time before each deadline, and one for ever after.
+    fn add(&mut self, judge: &Judge, case: &[&Entry], is_retracted: bool, rows: &mut Vec<Row>) {
+        let Some(last_entry) = case.last().map(|entry| entry.seq.0) else {
+            return;
+        };
+        let records = case.iter().filter_map(|entry| Record::of(entry));
+        let uses = records.filter(|record| record.is("decision") || record.is("inference"));
+        let (mut occurred, mut is_approved) = (None, true);
+        for used in uses.clone() {
+            Span::include(&mut occurred, used.occurred().0);
+        }
+        let mut next = Some(0);
+        while let Some(since) = next
+            && let Some(judgement) = judge.case(case, Micros(since))
+        {
+            let summary = Summary::of(&judgement);
+            let row = Row {
+                is_retracted,
+                last_entry,
+                record: summary.record.0,
+                answers: summary.answers,
+                since,
+                deadline: summary.deadline.map(|time| time.0),
+                occurred,
+            };
+            is_approved &= row.answers.has(Some(Question::Approved), Rating::Yes);
+            next = row.deadline.map(|deadline| deadline.max(since) + 1);
+            self.count(row);
+            rows.push(row);
+        }
+        for used in uses {
+            let Some(model) = used.text("model") else {
+                continue;
+            };
+            let version = used.text("model_version").map(str::to_owned);
+            let latest = self.uses.entry((model.to_owned(), version)).or_default();
+            // An approved use depends only on the events that occurred before it.
+            let second = is_approved.then(|| used.occurred().as_seconds());
+            *latest = second.unwrap_or(u64::MAX).max(*latest);
+        }
+    }
+
+    fn count(&mut self, row: Row) {
+        let change = self.changes.entry(row.answers).or_default();
+        *change += row.deadline.map_or(row.change(), |_| 0);
+        self.last_deadline = self.last_deadline.max(row.deadline);
+        let spans = self.occurred.into_iter().chain(row.occurred);
+        self.occurred = spans.reduce(Span::union);
+        self.has_undated |= row.occurred.is_none();
+    }
+
+    fn may_overlap(&self, period: Span) -> bool {
+        self.has_undated || self.occurred.is_some_and(|own| own.overlaps(period))
+    }
+}
+
+impl Row {
+    fn change(self) -> i64 {
+        if self.is_retracted { -1 } else { 1 }
+    }
+}
+
+/// Returns the IDs of the cases that have one of these entries.
+fn cases_in(part: &Segment, seqs: &Range<u64>) -> anyhow::Result<Vec<String>> {
+    let mut ids = HashSet::new();
+    each_judged(part, |id, seq| {
+        if seqs.contains(&seq) {
+            ids.insert(id.to_owned());
+        }
+    })?;
+    Ok(ids.into_iter().collect())
+}
+
+impl Verdicts<'_> {
+    /// Counts the cases whose decisions and calls overlap a period, or all.
+    pub(crate) fn tally(&self, period: Option<Span>) -> anyhow::Result<Tally> {
+        let (period, mut changes) = (period.unwrap_or(ALL_TIME), BTreeMap::new());
+        let mut add =
+            |answers: Answers, change: i64| *changes.entry(answers).or_insert(0) += change;
+        for (part, head) in self.newest_first(period) {
+            let is_final = head.last_deadline < Some(self.judge.as_of.0);
+            if is_final && head.occurred.is_none_or(|own| period.contains(own)) {
+                head.changes.iter().for_each(|(key, n)| add(*key, *n));
+            } else {
+                for row in self.rows(part, head, period)? {
+                    add(row.answers, row.change());
+                }
+            }
+        }
+        let mut tally = Tally::default();
+        for (answers, cases) in changes {
+            let cases = u64::try_from(cases).map_err(|_| {
+                anyhow::anyhow!("the stored verdicts disagree: delete the directory `derived`")
+            })?;
+            tally.add_cases(answers, cases);
+        }
+        Ok(tally)
+    }
+
+    /// Returns a query for the IDs of the newest cases with this answer.
+    pub(crate) fn newest(
+        &self,
+        period: Option<Span>,
+        question: Option<Question>,
+        answer: Rating,
+        max: usize,
+    ) -> anyhow::Result<String> {
+        let period = period.unwrap_or(ALL_TIME);
+        let (mut records, mut retracted) = (BTreeSet::new(), HashSet::new());
+        for (part, head) in self.newest_first(period) {
+            if records.len() == max && records.first() >= Some(&part.seqs.end) {
+                break;
+            }
+            if !head.changes.keys().any(|it| it.has(question, answer)) {
+                continue;
+            }
+            let mut rows = self.rows(part, head, period)?;
+            rows.retain(|row| row.answers.has(question, answer));
+            let retractions = rows.iter().filter(|row| row.is_retracted);
+            retracted.extend(retractions.map(|row| row.last_entry));
+            for row in rows.iter().filter(|row| !row.is_retracted) {
+                if !retracted.remove(&row.last_entry) {
+                    records.insert(row.record);
+                }
+                if records.len() > max {
+                    records.pop_first();
+                }
+            }
+        }
+        if records.is_empty() {
+            return Ok("SELECT decision FROM entries WHERE FALSE".to_owned());
+        }
+        let seqs = records
+            .iter()
+            .map(u64::to_string)
+            .collect::<Vec<_>>()
+            .join(", ");
+        Ok(format!(
+            "SELECT decision FROM entries WHERE seq IN ({seqs})"
+        ))
+    }
+
+    fn newest_first(&self, period: Span) -> impl Iterator<Item = (&Segment, &Head)> {
+        let parts = self.snapshot.parts().rev().map(|part| {
+            let head = self.summaries.heads.get(&part.seqs.start);
+            (&**part, head.expect("invariant: `update` made each head"))
+        });
+        parts.filter(move |(_, head)| head.may_overlap(period))
+    }
+
+    /// Returns the rows that apply now and overlap a period. A damaged file is rebuilt.
+    fn rows(&self, part: &Segment, head: &Head, period: Span) -> anyhow::Result<Vec<Row>> {
+        let (first, as_of) = (part.seqs.start, self.judge.as_of.0);
+        let rebuild = || {
+            let rows = Head::at(first).extend(self.judge, self.snapshot, part, head.end)?;
+            self.summaries.store_rows(self.snapshot, first, head, &rows);
+            anyhow::Ok(rows)
+        };
+        let stored = self.summaries.stored_rows(self.snapshot, first, head);
+        let mut rows = stored.map_or_else(rebuild, Ok)?;
+        rows.retain(|row| {
+            let is_current = row.since <= as_of && row.deadline.is_none_or(|it| as_of <= it);
+            is_current && row.occurred.is_none_or(|own| own.overlaps(period))
+        });
+        Ok(rows)
+    }
+}

@@ -1,0 +1,186 @@
+//! Counts each case's latest decision by a model version, one segment at a time.
+
+use std::collections::{HashMap, HashSet};
+
+use candor_ledger::digest::sha256_parts;
+use candor_ledger::ids::Seq;
+use tokio::task::{block_in_place, yield_now};
+
+use super::groups::READS_MAX;
+use super::names::Names;
+use super::{Filter, stored};
+use crate::replica::segment::Segment;
+use crate::sql::Tables;
+use crate::sql::field::field;
+
+const COLUMNS: [&str; 8] = [
+    "content",
+    "decision",
+    "kind",
+    "model",
+    "model_version",
+    "occurred",
+    "prediction",
+    "time",
+];
+
+/// Stands for some texts, in less memory.
+type Hash = [u8; 12];
+
+/// Where the groups come from.
+#[derive(Clone, Copy)]
+pub(super) enum Grouping<'g> {
+    None,
+    /// The groups by decision ID.
+    File(&'g HashMap<String, String>),
+    Field(&'g str),
+}
+
+/// Decisions that agree in everything that an analysis asks, as numbers of [`Census::names`].
+#[derive(Clone, Copy, Eq, Hash, PartialEq)]
+pub(super) struct Cell {
+    pub(super) model: u32,
+    pub(super) version: u32,
+    pub(super) month: u32,
+    pub(super) group: Option<u32>,
+    pub(super) prediction: Option<u32>,
+    pub(super) truth: Option<u32>,
+}
+
+#[derive(Default)]
+pub(super) struct Census<'g> {
+    pub(super) names: Names,
+    pub(super) cells: HashMap<Cell, u32>,
+    /// The number of decisions whose group can only be in their contents. They count as without one.
+    pub(super) unread: usize,
+    /// The newest of those, if they are few enough to be read.
+    pub(super) to_read: Vec<(Seq, Cell)>,
+    /// The cases of the file of groups that have no decision and no true result, with their group.
+    pub(super) unrecorded: HashMap<&'g str, &'g str>,
+    truths: HashMap<Hash, u32>,
+    /// The cases and model versions that have been counted.
+    seen: HashSet<Hash>,
+    erased: HashSet<Hash>,
+}
+
+impl<'g> Census<'g> {
+    pub(super) async fn take(
+        tables: &Tables,
+        filter: &Filter<'_>,
+        grouping: Grouping<'g>,
+    ) -> anyhow::Result<Self> {
+        let mut census = Self::default();
+        match grouping {
+            Grouping::None => {}
+            Grouping::File(groups) => {
+                let groups = groups.iter().map(|(id, it)| (id.as_str(), it.as_str()));
+                census.unrecorded = groups.collect();
+            }
+            Grouping::Field(_) => {
+                let add = |[content]: [Option<&str>; 1]| {
+                    census.erased.extend(content.map(|it| hash(&[it])));
+                    Ok(())
+                };
+                let sql = "SELECT content FROM entries WHERE op = 'value.erase'";
+                tables.each_row(sql, Vec::new(), add).await?;
+            }
+        }
+        for part in tables.snapshot.parts() {
+            for (id, truth) in block_in_place(|| stored::truths(part))? {
+                census.unrecorded.remove(id.as_str());
+                let truth = census.names.number(&truth);
+                census.truths.insert(hash(&[&id]), truth);
+            }
+        }
+        for part in tables.snapshot.parts().rev() {
+            let is_needed = filter.may_accept(part) || !census.unrecorded.is_empty();
+            if is_needed && part.outline.may_have_kind(&["decision"]) {
+                block_in_place(|| census.add(part, filter, grouping))?;
+                yield_now().await;
+            }
+        }
+        (census.truths, census.seen, census.erased) = Default::default();
+        Ok(census)
+    }
+
+    fn add(
+        &mut self,
+        part: &Segment,
+        filter: &Filter<'_>,
+        grouping: Grouping<'_>,
+    ) -> anyhow::Result<()> {
+        let line = matches!(grouping, Grouping::Field(_)).then_some("line");
+        let rows = part.read(&[&COLUMNS, line.as_slice()].concat())?;
+        let [contents, ids, kinds, models, versions, predictions] = [
+            "content",
+            "decision",
+            "kind",
+            "model",
+            "model_version",
+            "prediction",
+        ]
+        .map(|it| rows.texts(it));
+        let (occurred, lines) = (rows.occurred(), line.map(|name| rows.texts(name)));
+        for (row, seq) in rows.seqs().iter().enumerate().rev() {
+            let (Some("decision"), Some(id), Some(occurred)) =
+                (kinds.get(row), ids.get(row), occurred(row))
+            else {
+                continue;
+            };
+            self.unrecorded.remove(id);
+            let [model, version] = [models, versions].map(|it| it.get(row).unwrap_or_default());
+            if !filter.accepts(model, occurred) || !self.seen.insert(hash(&[id, model, version])) {
+                continue;
+            }
+            let prediction = predictions.get(row).filter(|it| !it.trim().is_empty());
+            let mut cell = Cell {
+                model: self.names.number(model),
+                version: self.names.number(version),
+                month: self.names.month(occurred),
+                group: None,
+                prediction: prediction.map(|text| self.names.number(text)),
+                truth: self.truths.get(&hash(&[id])).copied(),
+            };
+            match grouping {
+                Grouping::None => {}
+                Grouping::File(groups) => cell.group = groups.get(id).and_then(|it| self.group(it)),
+                Grouping::Field(name) => {
+                    match lines.and_then(|lines| field(lines.get(row)?, name)) {
+                        Some(group) => cell.group = self.group(&group),
+                        None => self.add_unread(Seq(*seq), cell, contents.get(row)),
+                    }
+                }
+            }
+            *self.cells.entry(cell).or_default() += 1;
+        }
+        Ok(())
+    }
+
+    fn add_unread(&mut self, seq: Seq, cell: Cell, content: Option<&str>) {
+        if content.is_some_and(|content| !self.erased.contains(&hash(&[content]))) {
+            self.unread += 1;
+            if self.unread <= READS_MAX {
+                self.to_read.push((seq, cell));
+            }
+        }
+    }
+
+    fn group(&mut self, name: &str) -> Option<u32> {
+        let name = Some(name.trim()).filter(|name| !name.is_empty());
+        name.map(|name| self.names.number(name))
+    }
+
+    /// Moves one decision of a cell to the group that its contents name.
+    pub(super) fn regroup(&mut self, cell: Cell, group: &str) {
+        let group = self.group(group);
+        *self.cells.entry(Cell { group, ..cell }).or_default() += 1;
+        self.cells.entry(cell).and_modify(|count| *count -= 1);
+    }
+}
+
+fn hash(texts: &[&str]) -> Hash {
+    // No text in UTF-8 has this byte.
+    let parts = texts.iter().flat_map(|text| [text.as_bytes(), &[0xff]]);
+    let digest = sha256_parts(&parts.collect::<Vec<_>>());
+    *digest.first_chunk().expect("invariant: a digest is longer")
+}

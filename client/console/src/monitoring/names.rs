@@ -1,0 +1,47 @@
+//! Numbers for texts that many records share.
+
+use std::collections::{BTreeMap, HashMap};
+
+use candor_ledger::time::Micros;
+
+const DAY_MICROS: u64 = 86_400 * 1_000_000;
+
+/// Distinct texts, each with a number.
+#[derive(Default)]
+pub(super) struct Names {
+    texts: Vec<String>,
+    numbers: HashMap<String, u32>,
+    /// The number of each day's month, so that no date is formatted for each record.
+    months: BTreeMap<u64, u32>,
+}
+
+impl Names {
+    pub(super) fn number(&mut self, text: &str) -> u32 {
+        if let Some(number) = self.numbers.get(text) {
+            return *number;
+        }
+        let number = u32::try_from(self.texts.len());
+        let number = number.expect("invariant: so many texts do not fit in memory");
+        self.texts.push(text.to_owned());
+        self.numbers.insert(text.to_owned(), number);
+        number
+    }
+
+    /// Numbers the name of a time's month, such as `2026-05`.
+    pub(super) fn month(&mut self, time: Micros) -> u32 {
+        let day = time.0 / DAY_MICROS;
+        if let Some(number) = self.months.get(&day) {
+            return *number;
+        }
+        let number = self.number(&time.to_string().chars().take(7).collect::<String>());
+        self.months.insert(day, number);
+        number
+    }
+
+    pub(super) fn get(&self, number: u32) -> &str {
+        let text = usize::try_from(number)
+            .ok()
+            .and_then(|it| self.texts.get(it));
+        text.expect("invariant: `number` returned it")
+    }
+}

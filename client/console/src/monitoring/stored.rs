@@ -1,0 +1,113 @@
+//! What fairness and drift need from a segment's lines, which take long to parse.
+//!
+//! It has only permanent fields, and never a protected attribute.
+
+use std::collections::BTreeMap;
+
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::ids::Seq;
+use candor_records::view::{Record, value_text};
+use serde::{Deserialize, Serialize};
+
+use crate::governance::Models;
+use crate::replica::rows::as_text;
+use crate::replica::segment::Segment;
+
+/// The numbers of equal uses, by series.
+pub(super) type Uses = Vec<(Series, Vec<(Use, u32)>)>;
+
+#[derive(Clone, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub(super) struct Series {
+    pub(super) model: String,
+    pub(super) version: String,
+    /// The entry of the approval, and the position of the field among the bins of its reference.
+    /// `None` for the decisions without a reference.
+    pub(super) reference: Option<(u64, usize)>,
+}
+
+/// A decision or a call in a series.
+#[derive(Clone, Copy, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub(super) struct Use {
+    pub(super) occurred: u64,
+    pub(super) is_call: bool,
+    /// Whether it occurred before the reference was recorded.
+    pub(super) is_as_stated: bool,
+    pub(super) has_value: bool,
+    pub(super) bin: Option<usize>,
+}
+
+/// Returns the case and the true result of each outcome that has one, in the ledger's order.
+pub(super) fn truths(segment: &Segment) -> anyhow::Result<Vec<(String, String)>> {
+    if !segment.outline.may_have_kind(&["outcome"]) {
+        return Ok(Vec::new());
+    }
+    segment.derive("truths", &(), || {
+        let mut truths = Vec::new();
+        segment.each_line(&["outcome"], |line| {
+            let entry = Entry::parse(line.as_bytes())?;
+            let truth = Record::of(&entry).and_then(|record| record.field("truth"));
+            if let (Subject::Decision(id), Some(truth)) = (&entry.subject, truth) {
+                truths.push((id.clone(), value_text(truth).into_owned()));
+            }
+            Ok(())
+        })?;
+        Ok(truths)
+    })
+}
+
+/// Returns a segment's decisions and calls. `first` is the replica's first entry.
+pub(super) fn uses(segment: &Segment, models: &Models, first: Seq) -> anyhow::Result<Uses> {
+    // A record's mandate is an earlier entry, so only pruning changes it.
+    segment.derive("uses", &(env!("CARGO_PKG_VERSION"), first.0), || {
+        let mut uses: BTreeMap<Series, BTreeMap<Use, u32>> = BTreeMap::new();
+        let kinds: &[_] = if models.approvals.has_mandate() {
+            &["decision", "inference"]
+        } else {
+            &["decision"]
+        };
+        segment.each_line(kinds, |line| {
+            let entry = Entry::parse(line.as_bytes())?;
+            for (series, one) in Record::of(&entry).map_or(Vec::new(), |it| uses_of(it, models)) {
+                *uses.entry(series).or_default().entry(one).or_default() += 1;
+            }
+            Ok(())
+        })?;
+        let lists = uses.into_iter().map(|(key, it)| (key, Vec::from_iter(it)));
+        Ok(lists.collect())
+    })
+}
+
+fn uses_of(record: Record<'_>, models: &Models) -> Vec<(Series, Use)> {
+    let text = |name| record.field(name).and_then(as_text).unwrap_or_default();
+    let series = |reference| Series {
+        model: text("model"),
+        version: text("model_version"),
+        reference,
+    };
+    let plain = Use {
+        occurred: record.occurred().0,
+        is_call: record.is("inference"),
+        ..Use::default()
+    };
+    let mut uses = Vec::new();
+    if let Some((approval, mandate)) = models.approvals.mandate_of(record) {
+        let recorded = models.event(approval).map(|event| event.entry.time);
+        let second = record.occurred().as_seconds();
+        let references = mandate.reference.iter().flat_map(|one| &one.bins);
+        for (at, reference) in references.enumerate() {
+            let value = record.field(reference.field());
+            let one = Use {
+                is_as_stated: recorded.is_none_or(|time| time.as_seconds() > second),
+                has_value: value.is_some(),
+                bin: value.and_then(|value| reference.bin_of(&value_text(value))),
+                ..plain
+            };
+            uses.push((series(Some((approval.0, at))), one));
+        }
+    }
+    let is_case = matches!(record.entry.subject, Subject::Decision(_));
+    if uses.is_empty() && is_case && !plain.is_call {
+        uses.push((series(None), plain));
+    }
+    uses
+}

@@ -1,0 +1,145 @@
+//! Authenticated files with what the console has derived from the segments.
+//!
+//! ```text
+//! derived/<key ID>/<first entry, 12 digits>.<name>    an HMAC, then a value in postcard format
+//! ```
+//!
+//! The HMAC also covers the ledger, the file's name and the value's *basis*: whatever it was
+//! computed from. A file that does not fit counts as missing, so its value is computed again.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use candor_client::{Config, Connection};
+use candor_storage::file;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use sha2::Sha256;
+
+pub(crate) const DIRECTORY: &str = "derived";
+
+/// Change this whenever a stored type, or the way in which it is computed, changes.
+const FORMAT: &str = "candor-console derived 1";
+
+const TAG_BYTES: usize = 32;
+
+/// The files of another key are deleted if none was written for this long.
+const UNUSED_AFTER: Duration = Duration::from_hours(30 * 24);
+
+/// The key of the derived files. It is never stored: whoever can write to the directory could
+/// replace it.
+#[derive(Clone)]
+pub(crate) struct Key(Hmac<Sha256>);
+
+/// The derived files of one key.
+pub(crate) struct Derived {
+    folder: PathBuf,
+    key: Key,
+    /// The tenant whose records the values describe.
+    pub(super) tenant: String,
+    origin: String,
+    has_warned: AtomicBool,
+}
+
+impl Key {
+    pub(crate) fn new(secret: &[u8]) -> Self {
+        Self(Hmac::new_from_slice(secret).expect("invariant: HMAC takes keys of any length"))
+    }
+
+    /// Combines the secrets of a `client.toml`: its token, private key and tenant key. Without any,
+    /// the key is random, and so no file outlasts the process.
+    pub(crate) fn of_config(path: &Path) -> anyhow::Result<Self> {
+        let (config, connection) = (Config::read(path)?, Connection::read(path)?);
+        let private_key = connection.tls.and_then(|tls| tls.own).map(|own| own.key);
+        let mut secrets = Vec::from_iter(config.token.map(String::into_bytes));
+        for path in private_key.iter().chain(&connection.tenant_key_file) {
+            secrets.push(fs::read(path).with_context(|| format!("`{}`", path.display()))?);
+        }
+        if secrets.iter().all(Vec::is_empty) {
+            return Ok(Self::new(&rand::random::<[u8; 32]>()));
+        }
+        Ok(Self::new(&encode(&secrets)))
+    }
+
+    fn id(&self) -> String {
+        let tag = self.0.clone().chain_update(encode(&"key ID")).finalize();
+        hex::encode(tag.into_bytes()).chars().take(16).collect()
+    }
+}
+
+impl Derived {
+    pub(super) fn open(replica: &Path, key: &Key, origin: &str, tenant: &str) -> Self {
+        let derived = Self {
+            folder: replica.join(DIRECTORY).join(key.id()),
+            key: key.clone(),
+            tenant: tenant.to_owned(),
+            origin: origin.to_owned(),
+            has_warned: AtomicBool::new(false),
+        };
+        for folder in derived.folders().filter(|it| *it != derived.folder) {
+            let modified = fs::metadata(&folder).and_then(|meta| meta.modified());
+            if modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > UNUSED_AFTER)) {
+                // The next start tries again.
+                let _ = fs::remove_dir_all(folder);
+            }
+        }
+        derived
+    }
+
+    /// Returns the value that was written with this name and basis.
+    pub(crate) fn read<T: DeserializeOwned>(
+        &self,
+        name: &str,
+        basis: &impl Serialize,
+    ) -> Option<T> {
+        let bytes = fs::read(self.folder.join(name)).ok()?;
+        let (tag, value) = bytes.split_at_checked(TAG_BYTES)?;
+        self.mac(name, basis, value).verify_slice(tag).ok()?;
+        postcard::from_bytes(value).ok()
+    }
+
+    /// Stores a value. A failure only costs time later, so a read-only directory still works.
+    pub(crate) fn write(&self, name: &str, basis: &impl Serialize, value: &impl Serialize) {
+        let (path, value) = (self.folder.join(name), encode(value));
+        let tag = self.mac(name, basis, &value).finalize().into_bytes();
+        let written = fs::create_dir_all(&self.folder)
+            .and_then(|()| file::replace(&path, [tag.as_slice(), &value].concat()));
+        if let Err(error) = written
+            && !self.has_warned.swap(true, Ordering::Relaxed)
+        {
+            eprintln!("warning: cannot write `{}`: {error}", path.display());
+        }
+    }
+
+    /// Deletes the files of the segments before `until`, whatever their key.
+    pub(super) fn remove_before(&self, until: u64) -> anyhow::Result<()> {
+        for folder in self.folders() {
+            super::files::remove_numbered(&folder, |first| first < until)?;
+        }
+        Ok(())
+    }
+
+    fn folders(&self) -> impl Iterator<Item = PathBuf> + use<> {
+        super::files::directories(file::parent(&self.folder))
+    }
+
+    fn mac(&self, name: &str, basis: &impl Serialize, value: &[u8]) -> Hmac<Sha256> {
+        // The encoding of each part states its length.
+        let context = (FORMAT, &self.origin, &self.tenant, name, encode(basis));
+        let mac = self.key.0.clone();
+        mac.chain_update(encode(&context)).chain_update(value)
+    }
+}
+
+/// Returns the name of a segment's file.
+pub(crate) fn name_of(first: u64, extension: &str) -> String {
+    format!("{first:012}.{extension}")
+}
+
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_extend(value, Vec::new()).expect("invariant: every stored list has a known length")
+}

@@ -1,0 +1,69 @@
+//! Tells which segments may have a case, a person, a subject or a trace.
+//!
+//! A filter is a sorted list of short hashes. A Bloom filter would be smaller, but judging a segment
+//! looks up thousands of cases at once, and one of them would match nearly every such filter.
+
+use std::cmp::Ordering;
+
+use candor_ledger::digest::sha256_parts;
+use serde::{Deserialize, Serialize};
+
+const HASH_BYTES: usize = 6;
+
+/// What a filter holds.
+#[derive(Clone, Copy)]
+pub(crate) enum Keyed {
+    Decision,
+    /// Every person that a record names, not only the first.
+    Person,
+    Subject,
+    Trace,
+}
+
+#[derive(Deserialize, Serialize)]
+pub(crate) struct Filter(Vec<u64>);
+
+impl Keyed {
+    pub(crate) const ALL: [Self; 4] = [Self::Decision, Self::Person, Self::Subject, Self::Trace];
+
+    pub(crate) fn column(self) -> &'static str {
+        match self {
+            Self::Decision => "decision",
+            Self::Person => "person",
+            Self::Subject => "subject",
+            Self::Trace => "trace_id",
+        }
+    }
+}
+
+impl Filter {
+    pub(crate) fn of<'v>(values: impl IntoIterator<Item = &'v str>) -> Self {
+        let hash = |value: &str| {
+            let digest = sha256_parts(&[value.as_bytes()]);
+            let bytes = digest.iter().take(HASH_BYTES);
+            bytes.fold(0, |hash, byte| hash << 8 | u64::from(*byte))
+        };
+        let mut hashes: Vec<_> = values.into_iter().map(hash).collect();
+        hashes.sort_unstable();
+        hashes.dedup();
+        Self(hashes)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns whether the two may have a value in common.
+    pub(super) fn intersects(&self, other: &Self) -> bool {
+        let (mut left, mut right) = (0, 0);
+        while let Some((one, another)) = self.0.get(left).zip(other.0.get(right)) {
+            let order = one.cmp(another);
+            if order == Ordering::Equal {
+                return true;
+            }
+            left += usize::from(order == Ordering::Less);
+            right += usize::from(order == Ordering::Greater);
+        }
+        false
+    }
+}

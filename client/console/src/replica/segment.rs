@@ -1,0 +1,348 @@
+//! Reads one verified segment, and keeps what is derived from it.
+
+use std::fs::{self, File};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
+
+use anyhow::{Context as _, ensure};
+use candor_ledger::digest::sha256_parts;
+use candor_ledger::entry::{Entry, tenant};
+use candor_ledger::ids::TreeSize;
+use candor_ledger::tree::{Frontier, NodeHash};
+use datafusion::arrow::array::{RecordBatch, StringArray};
+use datafusion::arrow::compute::kernels::cmp::eq;
+use datafusion::arrow::compute::{concat_batches, filter_record_batch};
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::{ParquetRecordBatchReaderBuilder, RowSelection};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::columns::Columns;
+use super::derived::{Derived, name_of};
+use super::filter::{Filter, Keyed};
+use super::outline::Outline;
+use super::rows::stored_in;
+
+/// The number of hashes that a process keeps in memory, at 8 bytes each. Further filters are read
+/// for each lookup.
+const CACHED_HASHES_MAX: usize = 32 << 20;
+
+static CACHED_HASHES: AtomicUsize = AtomicUsize::new(0);
+
+/// Consecutive entries: a file, or the tail.
+pub(crate) struct Segment {
+    pub(crate) seqs: Range<u64>,
+    pub(crate) outline: Outline,
+    rows: Rows,
+    derived: Arc<Derived>,
+}
+
+enum Rows {
+    File(Box<SegmentFile>),
+    Tail(RecordBatch),
+}
+
+struct SegmentFile {
+    path: PathBuf,
+    digest: [u8; 32],
+    /// The ledger's tree at the end of the segment.
+    tree: Frontier,
+    last_leaf: NodeHash,
+    is_corrupt: AtomicBool,
+    filters: [OnceLock<Filter>; Keyed::ALL.len()],
+}
+
+/// The result of reading a whole file, and comparing its columns with its entries.
+#[derive(Deserialize, Serialize)]
+pub(super) struct Verified {
+    pub(super) digest: [u8; 32],
+    /// The frontier of the tree at the end of the segment.
+    pub(super) tree: Vec<[u8; 32]>,
+    pub(super) last_leaf: [u8; 32],
+    pub(super) outline: Outline,
+}
+
+/// File metadata that changes on every write. It uses `ctime`, which programs cannot set.
+#[derive(Deserialize, PartialEq, Serialize)]
+struct Stamp {
+    inode: u64,
+    bytes: u64,
+    changed: (i64, i64),
+}
+
+impl Segment {
+    pub(super) fn file(
+        path: PathBuf,
+        seqs: Range<u64>,
+        verified: Verified,
+        derived: &Arc<Derived>,
+    ) -> anyhow::Result<Self> {
+        let nodes = verified.tree.into_iter().map(NodeHash).collect();
+        let file = SegmentFile {
+            path,
+            digest: verified.digest,
+            tree: Frontier::from_nodes(TreeSize(seqs.end), nodes)?,
+            last_leaf: NodeHash(verified.last_leaf),
+            is_corrupt: AtomicBool::new(false),
+            filters: Default::default(),
+        };
+        Ok(Self {
+            seqs,
+            outline: verified.outline,
+            rows: Rows::File(Box::new(file)),
+            derived: Arc::clone(derived),
+        })
+    }
+
+    pub(super) fn tail(first: u64, rows: RecordBatch, derived: &Arc<Derived>) -> Self {
+        let len = u64::try_from(rows.num_rows()).unwrap_or(u64::MAX);
+        Self {
+            seqs: first..first + len,
+            outline: Outline::of(&rows, &derived.tenant),
+            rows: Rows::Tail(rows),
+            derived: Arc::clone(derived),
+        }
+    }
+
+    fn as_file(&self) -> Option<&SegmentFile> {
+        match &self.rows {
+            Rows::File(file) => Some(file),
+            Rows::Tail(_) => None,
+        }
+    }
+
+    pub(crate) fn path(&self) -> Option<&Path> {
+        Some(&self.as_file()?.path)
+    }
+
+    pub(crate) fn digest(&self) -> Option<[u8; 32]> {
+        Some(self.as_file()?.digest)
+    }
+
+    pub(super) fn tree(&self) -> Option<&Frontier> {
+        Some(&self.as_file()?.tree)
+    }
+
+    /// Returns whether the last check of the file has failed.
+    pub(super) fn is_corrupt(&self) -> bool {
+        let file = self.as_file();
+        file.is_some_and(|file| file.is_corrupt.load(Ordering::Relaxed))
+    }
+
+    /// Verifies that the file is the one that was verified. It is read only if its metadata has
+    /// changed.
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        self.check_file(!self.is_corrupt())
+    }
+
+    /// Like [`Self::check`], and reads the file in any case, to detect disk faults.
+    pub(super) fn recheck(&self) -> anyhow::Result<()> {
+        self.check_file(false)
+    }
+
+    fn check_file(&self, trusts_stamp: bool) -> anyhow::Result<()> {
+        let Some(file) = self.as_file() else {
+            return Ok(());
+        };
+        let name = name_of(self.seqs.start, "stamp");
+        let check = || {
+            // Take the stamp before reading, so that a concurrent write invalidates it.
+            let stamp = Stamp::of(&file.path)?;
+            let is_known = stamp.is_some() && self.derived.read(&name, &file.digest) == stamp;
+            if !(trusts_stamp && is_known) {
+                let digest = sha256_parts(&[&fs::read(&file.path)?]);
+                ensure!(digest == file.digest, "it has changed");
+            }
+            if let Some(stamp) = stamp.filter(|_| !is_known) {
+                self.derived.write(&name, &file.digest, &stamp);
+            }
+            Ok(())
+        };
+        let checked = check().with_context(|| corrupt(&file.path));
+        file.is_corrupt.store(checked.is_err(), Ordering::Relaxed);
+        checked
+    }
+
+    /// Returns the stored value with this name and basis, or computes and stores it. For the tail,
+    /// it is always computed.
+    pub(crate) fn derive<T: Serialize + DeserializeOwned>(
+        &self,
+        name: &str,
+        basis: &impl Serialize,
+        compute: impl FnOnce() -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let Some(file) = self.as_file() else {
+            return compute();
+        };
+        let (name, basis) = (name_of(self.seqs.start, name), (file.digest, basis));
+        if let Some(value) = self.derived.read(&name, &basis) {
+            return Ok(value);
+        }
+        let value = compute()?;
+        self.derived.write(&name, &basis, &value);
+        Ok(value)
+    }
+
+    /// Returns `seq` and these columns, of the entries of the replica's tenant.
+    pub(crate) fn read(&self, columns: &[&str]) -> anyhow::Result<Columns> {
+        let rows = self.read_rows(&[columns, &["seq", "tenant"]].concat(), None)?;
+        let own = StringArray::new_scalar(&self.derived.tenant);
+        let is_own = eq(rows.column("tenant"), &own)?;
+        Ok(Columns(filter_record_batch(&rows.0, &is_own)?))
+    }
+
+    /// Returns all columns of all entries.
+    pub(crate) fn all_rows(&self) -> anyhow::Result<RecordBatch> {
+        let names: Vec<_> = super::rows::columns().map(|(name, ..)| name).collect();
+        Ok(self.read_rows(&names, None)?.0)
+    }
+
+    /// Calls `visit` with the line of each of the tenant's records of these kinds, in order.
+    pub(crate) fn each_line(
+        &self,
+        kinds: &[&str],
+        mut visit: impl FnMut(&str) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        if !self.outline.may_have_kind(kinds) {
+            return Ok(());
+        }
+        let rows = self.read(&["kind"])?;
+        let all = rows.texts("kind");
+        let is_asked = |(row, _): &(usize, _)| all.get(*row).is_some_and(|it| kinds.contains(&it));
+        let asked = rows.seqs().iter().copied().enumerate().filter(is_asked);
+        let seqs: Vec<_> = asked.map(|(_, seq)| seq).collect();
+        let lines = self.lines_at(&seqs)?;
+        lines.texts("line").values().try_for_each(&mut visit)
+    }
+
+    /// Returns `seq` and `line` of these entries, which are in order.
+    pub(crate) fn lines_at(&self, seqs: &[u64]) -> anyhow::Result<Columns> {
+        self.read_rows(&["seq", "line"], Some(seqs))
+    }
+
+    /// Returns the leaf hash of an entry. Through the hash chain, it identifies all earlier ones.
+    pub(crate) fn leaf_at(&self, seq: u64) -> anyhow::Result<NodeHash> {
+        if let Some(file) = self.as_file().filter(|_| seq + 1 == self.seqs.end) {
+            return Ok(file.last_leaf);
+        }
+        let rows = self.read_rows(&["line", "hidden"], Some(&[seq]))?;
+        let row = stored_in(&rows.0)?.pop();
+        Ok(row.context("the segment lacks an entry")?.leaf())
+    }
+
+    fn read_rows(&self, columns: &[&str], seqs: Option<&[u64]>) -> anyhow::Result<Columns> {
+        let position = |seq: u64| usize::try_from(seq - self.seqs.start).unwrap_or(usize::MAX);
+        let len = position(self.seqs.end);
+        let selection = seqs.map(|seqs| {
+            let ranges = seqs.iter().map(|seq| position(*seq)..position(*seq) + 1);
+            RowSelection::from_consecutive_ranges(ranges, len)
+        });
+        match &self.rows {
+            Rows::Tail(rows) => Ok(Columns(select(rows, columns, selection)?)),
+            Rows::File(file) => {
+                self.check()?;
+                let mut reader = open_parquet(&file.path)?.with_batch_size(len);
+                let mask = ProjectionMask::columns(reader.parquet_schema(), columns.to_vec());
+                if let Some(selection) = selection {
+                    reader = reader.with_row_selection(selection);
+                }
+                let mut reader = reader.with_projection(mask).build()?;
+                let empty = || {
+                    select(
+                        &RecordBatch::new_empty(super::rows::schema()),
+                        columns,
+                        None,
+                    )
+                };
+                Ok(Columns(reader.next().transpose()?.map_or_else(empty, Ok)?))
+            }
+        }
+    }
+
+    /// Returns whether an entry may have one of these values.
+    pub(crate) fn may_have(&self, keyed: Keyed, values: &Filter) -> anyhow::Result<bool> {
+        let Some(file) = self.as_file() else {
+            return Ok(true);
+        };
+        let mut caches = Keyed::ALL.iter().zip(&file.filters);
+        let cache = caches.find(|(one, _)| one.column() == keyed.column());
+        let (_, cache) = cache.expect("invariant: each filter has a cache");
+        if let Some(filter) = cache.get() {
+            return Ok(filter.intersects(values));
+        }
+        let filter = self.filter(keyed)?;
+        let (intersects, len) = (filter.intersects(values), filter.len());
+        if CACHED_HASHES.load(Ordering::Relaxed) < CACHED_HASHES_MAX && cache.set(filter).is_ok() {
+            CACHED_HASHES.fetch_add(len, Ordering::Relaxed);
+        }
+        Ok(intersects)
+    }
+
+    /// Returns a filter of all tenants' entries.
+    pub(crate) fn filter(&self, keyed: Keyed) -> anyhow::Result<Filter> {
+        let column = keyed.column();
+        self.derive(&format!("{column}-filter"), &(), || {
+            let mut others = Vec::new();
+            if let Keyed::Person = keyed {
+                let rows = self.read_rows(&["line"], None)?;
+                let lines = rows.texts("line").values();
+                for line in lines.filter(|line| line.contains(tenant::PERSONS_FIELD)) {
+                    others.extend(tenant::persons(&Entry::parse(line.as_bytes())?));
+                }
+            }
+            let rows = self.read_rows(&[column], None)?;
+            let others = others.iter().map(String::as_str);
+            Ok(Filter::of(rows.texts(column).values().chain(others)))
+        })
+    }
+}
+
+impl Stamp {
+    /// Returns `None` within a second of a change, because another change could have the same
+    /// timestamp.
+    fn of(file: &Path) -> io::Result<Option<Self>> {
+        let meta = fs::metadata(file)?;
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+        let now = now.map_or(0, |now| i64::try_from(now.as_secs()).unwrap_or(0));
+        let stamp = Self {
+            inode: meta.ino(),
+            bytes: meta.len(),
+            changed: (meta.ctime(), meta.ctime_nsec()),
+        };
+        Ok((meta.ctime() + 1 < now).then_some(stamp))
+    }
+}
+
+fn select(
+    rows: &RecordBatch,
+    columns: &[&str],
+    selection: Option<RowSelection>,
+) -> anyhow::Result<RecordBatch> {
+    let positions = columns.iter().map(|name| rows.schema_ref().index_of(name));
+    let rows = rows.project(&positions.collect::<Result<Vec<_>, _>>()?)?;
+    let Some(selection) = selection else {
+        return Ok(rows);
+    };
+    let (mut slices, mut offset) = (Vec::new(), 0);
+    for run in selection.iter() {
+        if !run.skip {
+            slices.push(rows.slice(offset, run.row_count));
+        }
+        offset += run.row_count;
+    }
+    Ok(concat_batches(&rows.schema(), &slices)?)
+}
+
+pub(super) fn open_parquet(path: &Path) -> anyhow::Result<ParquetRecordBatchReaderBuilder<File>> {
+    Ok(ParquetRecordBatchReaderBuilder::try_new(File::open(path)?)?)
+}
+
+pub(super) fn corrupt(path: &Path) -> String {
+    let path = path.display();
+    format!("`{path}` is corrupt: delete it and all later segments to fetch them again")
+}

@@ -1,0 +1,87 @@
+//! A consistent view of the replica, and lookups that skip the segments without a match.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use candor_client::VerifiedCheckpoint;
+use candor_ledger::entry::tenant;
+use candor_ledger::ids::Seq;
+
+use super::derived::Derived;
+use super::filter::{Filter, Keyed};
+use super::segment::Segment;
+
+/// The replica at one checkpoint.
+#[derive(Clone)]
+pub(crate) struct Snapshot {
+    /// The first entry. It is not 0 if older entries were pruned.
+    pub(crate) first: Seq,
+    /// The files, which all have the same number of entries.
+    pub(crate) segments: Arc<[Arc<Segment>]>,
+    pub(crate) tail: Arc<Segment>,
+    pub(crate) checkpoint: Arc<VerifiedCheckpoint>,
+    pub(crate) derived: Arc<Derived>,
+}
+
+/// By case, the entries that its judgement depends on, in order.
+pub(crate) type Cases = HashMap<String, Vec<u64>>;
+
+impl Snapshot {
+    /// Describes the checkpoint that query results are based on.
+    pub(crate) fn as_of(&self) -> String {
+        super::as_of(&self.checkpoint, self.first)
+    }
+
+    /// Returns the files, and then the tail.
+    pub(crate) fn parts(&self) -> impl DoubleEndedIterator<Item = &Arc<Segment>> {
+        self.segments.iter().chain([&self.tail])
+    }
+
+    /// Finds the entries of these cases, up to but not including `end`.
+    pub(crate) fn cases(&self, ids: Vec<String>, end: u64) -> anyhow::Result<Cases> {
+        let filter = Filter::of(ids.iter().map(String::as_str));
+        let mut cases: Cases = ids.into_iter().map(|id| (id, Vec::new())).collect();
+        for part in self.parts().take_while(|part| part.seqs.start < end) {
+            if !cases.is_empty() && part.may_have(Keyed::Decision, &filter)? {
+                each_judged(part, |id, seq| {
+                    if let Some(seqs) = cases.get_mut(id).filter(|_| seq < end) {
+                        seqs.push(seq);
+                    }
+                })?;
+            }
+        }
+        Ok(cases)
+    }
+
+    /// Returns the lines of these entries, by sequence number.
+    pub(crate) fn lines_at(&self, mut seqs: Vec<u64>) -> anyhow::Result<HashMap<u64, String>> {
+        seqs.sort_unstable();
+        let (mut lines, mut rest) = (HashMap::with_capacity(seqs.len()), seqs.as_slice());
+        for part in self.parts() {
+            let own;
+            (own, rest) = rest.split_at(rest.partition_point(|seq| *seq < part.seqs.end));
+            if !own.is_empty() {
+                let rows = part.lines_at(own)?;
+                let texts = rows.texts("line");
+                let line = |(row, seq): (usize, &u64)| Some((*seq, texts.get(row)?.to_owned()));
+                lines.extend(rows.seqs().iter().enumerate().filter_map(line));
+            }
+        }
+        Ok(lines)
+    }
+}
+
+/// Calls `visit` with the case and the sequence number of each entry that a judgement depends on.
+/// The tenant's register is no case.
+pub(crate) fn each_judged(part: &Segment, mut visit: impl FnMut(&str, u64)) -> anyhow::Result<()> {
+    let rows = part.read(&["decision", "kind", "op"])?;
+    let [ids, kinds, operations] = ["decision", "kind", "op"].map(|name| rows.texts(name));
+    for (row, seq) in rows.seqs().iter().enumerate() {
+        let is_judged = kinds.get(row).is_some_and(|kind| kind != tenant::KIND)
+            || operations.get(row) == Some("value.erase");
+        if let Some(id) = ids.get(row).filter(|_| is_judged) {
+            visit(id, *seq);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,237 @@
+//! The table of the segments. A scan opens and checks only the files that its filters can match.
+
+use std::fmt;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::{DataFusionError, Result, ScalarValue, project_schema};
+use datafusion::datasource::file_format::parquet::ParquetFormat;
+use datafusion::datasource::listing::{
+    ListingOptions, ListingTable, ListingTableConfig, ListingTableUrl,
+};
+use datafusion::logical_expr::{
+    BinaryExpr, Expr, Operator, TableProviderFilterPushDown, TableType,
+};
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::empty::EmptyExec;
+
+use crate::replica::filter::{Filter, Keyed};
+use crate::replica::outline::Span;
+use crate::replica::segment::Segment;
+
+pub(super) struct Segments {
+    pub(super) all: Arc<[Arc<Segment>]>,
+    pub(super) schema: SchemaRef,
+}
+
+/// A condition that a segment must meet if any of its rows passes a filter.
+enum Test<'e> {
+    All(Vec<Self>),
+    Any(Vec<Self>),
+    NotNull(&'e str),
+    OneOf(&'e str, Vec<&'e str>),
+    OtherThan(&'e str, &'e str),
+    Key(Keyed, Filter),
+    Within(Ordered, Span),
+}
+
+/// A value whose bounds each segment knows.
+#[derive(Clone, Copy)]
+enum Ordered {
+    Seq,
+    Recorded,
+    Occurred,
+}
+
+impl fmt::Debug for Segments {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} segments", self.all.len())
+    }
+}
+
+impl Segments {
+    /// Returns the files that may have a match, after checking each.
+    fn files(&self, filters: &[Expr]) -> anyhow::Result<Vec<ListingTableUrl>> {
+        let (test, mut files) = (
+            Test::All(filters.iter().map(Test::of).collect()),
+            Vec::new(),
+        );
+        for segment in self.all.iter() {
+            if let Some(path) = segment.path()
+                && test.passes(segment)?
+            {
+                segment.check()?;
+                files.push(ListingTableUrl::parse(path.display().to_string())?);
+            }
+        }
+        Ok(files)
+    }
+}
+
+#[async_trait]
+impl TableProvider for Segments {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    fn supports_filters_pushdown(
+        &self,
+        filters: &[&Expr],
+    ) -> Result<Vec<TableProviderFilterPushDown>> {
+        Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
+    }
+
+    async fn scan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let files = tokio::task::block_in_place(|| self.files(filters));
+        let files = files.map_err(|error| DataFusionError::Execution(format!("{error:#}")))?;
+        if files.is_empty() {
+            let schema = project_schema(&self.schema, projection.map(<[_]>::to_vec).as_ref())?;
+            return Ok(Arc::new(EmptyExec::new(schema)));
+        }
+        let format = ParquetFormat::new().with_options(state.default_table_options().parquet);
+        let config = ListingTableConfig::new_with_multi_paths(files)
+            .with_listing_options(ListingOptions::new(Arc::new(format)))
+            .with_schema(self.schema());
+        let statistics = state.runtime_env().cache_manager.get_file_statistic_cache();
+        let table = ListingTable::try_new(config)?.with_cache(statistics);
+        table.scan(state, projection, filters, limit).await
+    }
+}
+
+impl<'e> Test<'e> {
+    /// Returns the test of a filter. Every segment passes that of an unknown one.
+    fn of(filter: &'e Expr) -> Self {
+        Self::known(filter).unwrap_or(Self::All(Vec::new()))
+    }
+
+    fn known(filter: &'e Expr) -> Option<Self> {
+        match filter {
+            Expr::Column(flag) => Some(Self::OneOf(&flag.name, vec!["true"])),
+            Expr::IsNotNull(inner) => Some(Self::NotNull(column(inner)?)),
+            Expr::InList(list) if !list.negated => {
+                let values = list.list.iter().map(Expr::as_literal);
+                Self::one_of(&list.expr, &values.collect::<Option<Vec<_>>>()?)
+            }
+            Expr::ScalarFunction(call) if call.name() == "concerns" => {
+                let [line, persons] = call.args.as_slice() else {
+                    return None;
+                };
+                let persons = persons.as_literal()?.try_as_str()??.split(',');
+                (column(line)? == "line").then(|| Self::Key(Keyed::Person, Filter::of(persons)))
+            }
+            Expr::BinaryExpr(BinaryExpr { left, op, right }) => match op {
+                Operator::And => Some(Self::All(vec![Self::of(left), Self::of(right)])),
+                Operator::Or => Some(Self::Any(vec![Self::of(left), Self::of(right)])),
+                _ => Self::comparison(left, *op, right.as_literal()?),
+            },
+            _ => None,
+        }
+    }
+
+    fn comparison(left: &'e Expr, op: Operator, value: &'e ScalarValue) -> Option<Self> {
+        let bounded = |span: fn(u64) -> (u64, u64)| match ordered(left, value) {
+            Some((ordered, value)) => {
+                let (first, last) = span(value);
+                Some(Self::Within(ordered, Span { first, last }))
+            }
+            None => Some(Self::NotNull(column(left)?)),
+        };
+        match op {
+            Operator::Eq => Self::one_of(left, &[value]),
+            Operator::NotEq => Some(Self::OtherThan(column(left)?, value.try_as_str()??)),
+            Operator::Lt | Operator::LtEq => bounded(|value| (0, value)),
+            Operator::Gt | Operator::GtEq => bounded(|value| (value, u64::MAX)),
+            _ => None,
+        }
+    }
+
+    fn one_of(left: &'e Expr, values: &[&'e ScalarValue]) -> Option<Self> {
+        let texts = values.iter().map(|value| value.try_as_str().flatten());
+        let Some(texts) = texts.collect::<Option<Vec<_>>>() else {
+            let at = |value: &&ScalarValue| {
+                let (ordered, value) = ordered(left, value)?;
+                Some(Self::Within(ordered, Span::at(value)))
+            };
+            return Some(Self::Any(values.iter().map(at).collect::<Option<_>>()?));
+        };
+        let name = column(left)?;
+        let keyed = Keyed::ALL.into_iter().find(|one| one.column() == name);
+        Some(match keyed {
+            Some(keyed) => Self::Key(keyed, Filter::of(texts)),
+            None => Self::OneOf(name, texts),
+        })
+    }
+
+    fn passes(&self, segment: &Segment) -> anyhow::Result<bool> {
+        let outline = &segment.outline;
+        Ok(match self {
+            Self::All(tests) | Self::Any(tests) => {
+                let decisive = matches!(self, Self::Any(_));
+                for test in tests {
+                    if test.passes(segment)? == decisive {
+                        return Ok(decisive);
+                    }
+                }
+                !decisive
+            }
+            Self::NotNull(name) => outline.may_have(name, |_| true),
+            Self::OneOf(name, values) => outline.may_have(name, |it| values.contains(&it)),
+            Self::OtherThan(name, value) => outline.may_have(name, |it| it != *value),
+            Self::Key(keyed, values) => segment.may_have(*keyed, values)?,
+            Self::Within(ordered, span) => {
+                let (first, last) = (segment.seqs.start, segment.seqs.end - 1);
+                let own = match ordered {
+                    Ordered::Seq => Some(Span { first, last }),
+                    Ordered::Recorded => outline.recorded,
+                    Ordered::Occurred => outline.occurred,
+                };
+                own.is_some_and(|own| own.overlaps(*span))
+            }
+        })
+    }
+}
+
+fn column(expression: &Expr) -> Option<&str> {
+    Some(&expression.try_as_col()?.name)
+}
+
+/// Recognises `seq`, `time` and `LEAST(occurred, time)`, and converts a value to their unit.
+/// Rounding down is safe, because no comparison is taken as strict.
+fn ordered(expression: &Expr, value: &ScalarValue) -> Option<(Ordered, u64)> {
+    let micros = match value {
+        ScalarValue::UInt64(seq) if column(expression)? == "seq" => {
+            return Some((Ordered::Seq, (*seq)?));
+        }
+        ScalarValue::TimestampMicrosecond(micros, _) => (*micros)?,
+        ScalarValue::TimestampNanosecond(nanos, _) => (*nanos)? / 1_000,
+        _ => return None,
+    };
+    let ordered = match without_cast(expression) {
+        Expr::ScalarFunction(call) if call.name() == "least" => {
+            let names: Vec<_> = call.args.iter().map(column).collect();
+            (names == [Some("occurred"), Some("time")]).then_some(Ordered::Occurred)?
+        }
+        other => (column(other)? == "time").then_some(Ordered::Recorded)?,
+    };
+    Some((ordered, micros.try_into().ok()?))
+}
+
+/// Removes one cast. Between timestamps of the two units above, it keeps the instant.
+fn without_cast(expression: &Expr) -> &Expr {
+    match expression {
+        Expr::Cast(cast) => &cast.expr,
+        other => other,
+    }
+}

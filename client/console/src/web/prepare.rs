@@ -1,0 +1,55 @@
+//! Derives what pages need from new entries, so that a page finds little left to do.
+
+use std::time::Duration;
+
+use tokio::task::{block_in_place, yield_now};
+
+use super::Console;
+use crate::replica::filter::Keyed;
+use crate::{monitoring, numbering, totals};
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The derived file with the first entry of the first segment that is not prepared.
+const PROGRESS_FILE: &str = "prepared";
+
+impl Console {
+    /// Prepares new entries forever, and says when it has first caught up. It is the page that
+    /// reports an error.
+    pub(super) async fn prepare(&self) {
+        let (mut prepared, mut next) = (None, 0);
+        loop {
+            let snapshot = self.replica.snapshot().ok();
+            let size = snapshot.map(|snapshot| snapshot.checkpoint.size());
+            if let Some(size) = size.filter(|size| prepared != Some(*size))
+                && self.prepare_from(&mut next).await.is_ok()
+                && prepared.replace(size).is_none()
+            {
+                eprintln!("console     ready, with {size} entries");
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn prepare_from(&self, next: &mut u64) -> anyhow::Result<()> {
+        let (view, judge, ()) = self.judged(|_| Ok(())).await?;
+        let snapshot = &view.snapshot;
+        let basis = (env!("CARGO_PKG_VERSION"), snapshot.first.0);
+        let stored = snapshot.derived.read(PROGRESS_FILE, &basis);
+        let start = stored.unwrap_or(0).max(*next);
+        for segment in snapshot.segments.iter().filter(|it| it.seqs.start >= start) {
+            block_in_place(|| {
+                totals::stored(segment)?;
+                numbering::prepare(segment)?;
+                for keyed in Keyed::ALL {
+                    segment.filter(keyed)?;
+                }
+                monitoring::prepare(segment, &judge.models, snapshot)
+            })?;
+            *next = segment.seqs.end;
+            snapshot.derived.write(PROGRESS_FILE, &basis, next);
+            yield_now().await;
+        }
+        Ok(())
+    }
+}
