@@ -9,6 +9,7 @@ use super::state::{
     DedupFloor, Edits, Key, LogState, Prefix, Record, RequestRecord, StateView, ViewError,
     wrong_kind,
 };
+use candor_verify::entry::Params;
 use candor_verify::ids::RequestId;
 use candor_verify::time::Micros;
 
@@ -37,7 +38,7 @@ impl RequestKey<'_> {
     pub(super) fn dedup_status<V: StateView>(
         &self,
         view: &V,
-        log: &LogState,
+        params: &Params,
         time: Micros,
     ) -> Result<DedupStatus, ViewError> {
         match view.get(&self.key())? {
@@ -46,7 +47,7 @@ impl RequestKey<'_> {
             Some(other) => return Err(wrong_kind("a request", &other)),
         }
         let sent = Micros::from_millis(self.request_id.unix_millis());
-        if sent > time.plus_millis(log.params.max_skew_ms) {
+        if sent > time.plus_millis(params.max_skew_ms) {
             return Ok(DedupStatus::Ahead);
         }
         let floor = get_floor(view, self.tenant)?.floor;

@@ -4,7 +4,7 @@ use core::fmt;
 
 use std::collections::BTreeMap;
 
-use candor_verify::canonical::{Object, Value};
+use candor_verify::canonical::{Object, TEXT_LEN_USUAL, Value};
 use candor_verify::digest::sha3_256;
 use candor_verify::entry::{
     self, ATTEST_SIGNATURE_LEN, Attestation, Body, Content, Genesis, KeysChange, LOG_ACTOR,
@@ -535,17 +535,17 @@ pub(super) fn request_digest(
     subject: &Subject,
     body: &Body,
 ) -> [u8; 32] {
-    let mut args = body.to_object();
-    args.remove("request");
-    args.remove("version");
     let object = Object::from([
         ("actor", actor.into()),
-        ("args", args.into()),
+        ("args", Value::Null),
         ("op", body.op().as_str().into()),
         ("subject", subject.to_string().into()),
         ("tenant", tenant.into()),
     ]);
-    sha3_256(&Value::Object(object).to_bytes())
+    let args = |out: &mut String| body.write_without(&["request", "version"], out);
+    let mut text = String::with_capacity(TEXT_LEN_USUAL);
+    object.write_with("args", args, &mut text);
+    sha3_256(text.as_bytes())
 }
 
 /// Checks that a similarity is present if and only if the pattern is `semantic`.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::state::{
     Changes, Edits, Holds, Key, LegalHold, ModelSuperseded, Prefix, Record, StateView, ViewError,
-    model_superseded_by_key, register,
+    is_erased_by_key, model_superseded_by_key, register,
 };
 use candor_verify::entry::Model;
 use candor_verify::entry::tenant::{Change, Register};
@@ -20,6 +20,11 @@ pub(super) struct Overlay<'a, V> {
     /// For each scanned prefix, a key up to and including which all underlying keys are overridden
     /// here. Without it, a tick that removes 1,000 deadlines would scan past them 1,000 times.
     passed: RefCell<BTreeMap<Vec<u8>, Key>>,
+    /// For each scanned prefix, a key up to and including which all changes are deletions. Without
+    /// it, each request in a full retry window would scan past the evictions of all earlier ones.
+    deleted: RefCell<BTreeMap<Vec<u8>, Vec<u8>>>,
+    /// Whether any change is an erasure.
+    has_erasure: bool,
     /// The last tenant and model that were looked up, and the model's supersession. Most lookups in
     /// a command are for one model.
     model: RefCell<Option<(String, Model, Option<ModelSuperseded>)>>,
@@ -34,6 +39,8 @@ impl<'a, V: StateView> Overlay<'a, V> {
             changes: Changes::default(),
             read: RefCell::default(),
             passed: RefCell::default(),
+            deleted: RefCell::default(),
+            has_erasure: false,
             model: RefCell::default(),
             register_changes: BTreeMap::new(),
         }
@@ -41,9 +48,8 @@ impl<'a, V: StateView> Overlay<'a, V> {
 
     /// Applies the changes of one entry.
     pub(super) fn apply(&mut self, changes: Changes) {
-        self.model.take();
-        for (key, _) in changes.iter() {
-            self.follow_register(key);
+        for ((key, record), (bytes, _)) in changes.iter().zip(changes.by_bytes()) {
+            self.follow(bytes, key, record);
         }
         self.changes.merge(changes);
     }
@@ -51,15 +57,22 @@ impl<'a, V: StateView> Overlay<'a, V> {
     pub(super) fn edit(&mut self, mut edits: Edits) {
         self.changes.add_hold_fact(edits.hold_fact.take());
         for (key, record) in edits {
-            if matches!(key, Key::ModelSuperseded { .. }) {
-                self.model.take();
-            }
-            self.follow_register(&key);
-            self.changes.put(key, record);
+            let bytes = key.to_bytes();
+            self.follow(&bytes, &key, record.as_ref());
+            self.changes.put_at(bytes, key, record);
         }
     }
 
-    fn follow_register(&mut self, key: &Key) {
+    /// Updates everything that is derived from the changes.
+    fn follow(&mut self, bytes: &[u8], key: &Key, record: Option<&Record>) {
+        if matches!(key, Key::ModelSuperseded { .. }) {
+            self.model.take();
+        }
+        self.has_erasure |= matches!(key, Key::Erased { .. });
+        if record.is_some() {
+            let deleted = self.deleted.get_mut();
+            deleted.retain(|within, last| !bytes.starts_with(within) || bytes > &last[..]);
+        }
         if let Some((tenant, change)) = register::change_in(key) {
             let changes = self.register_changes.entry(tenant.to_owned());
             changes.or_default().push(change);
@@ -68,6 +81,26 @@ impl<'a, V: StateView> Overlay<'a, V> {
 
     pub(super) fn into_changes(self) -> Changes {
         self.changes
+    }
+
+    /// Returns the first key that is inserted here.
+    fn next_here(&self, within: &Prefix, after: Option<&Key>) -> Option<(Key, Record)> {
+        let (within, after) = (within.as_bytes(), after.map(Key::to_bytes));
+        let mut deleted = self.deleted.borrow_mut();
+        let known = deleted.get(within).map(Vec::as_slice);
+        let changes = self.changes.range(within, known.max(after.as_deref()));
+        let (mut last_deleted, mut inserted) = (None, None);
+        for (bytes, key, record) in changes {
+            if let Some(record) = record {
+                inserted = Some((key.clone(), record.clone()));
+                break;
+            }
+            last_deleted = Some(bytes);
+        }
+        if let Some(last) = last_deleted.filter(|_| after.is_none()) {
+            deleted.insert(within.to_owned(), last.to_owned());
+        }
+        inserted
     }
 
     /// Returns the first underlying key that is not overridden here.
@@ -119,14 +152,21 @@ impl<V: StateView> StateView for Overlay<'_, V> {
         after: Option<&Key>,
     ) -> Result<Option<(Key, Record)>, ViewError> {
         let below = self.next_below(within, after)?;
-        let after = after.map(Key::to_bytes);
-        let here = self.changes.next_inserted(within, after.as_deref());
-        let here = here.map(|(key, record)| (key.clone(), record.clone()));
+        let here = self.next_here(within, after);
         Ok(match (below, here) {
             (Some(below), Some(here)) if here.0.to_bytes() < below.0.to_bytes() => Some(here),
             (None, here) => here,
             (below, _) => below,
         })
+    }
+
+    /// Bypasses the cache of reads, because a view finds an absent erasure faster than that.
+    fn is_erased(&self, tenant: &str, digest: &[u8; 32]) -> Result<bool, ViewError> {
+        if self.has_erasure {
+            is_erased_by_key(self, tenant, digest)
+        } else {
+            self.below.is_erased(tenant, digest)
+        }
     }
 
     fn register(&self, tenant: &str) -> Result<Arc<Register>, ViewError> {

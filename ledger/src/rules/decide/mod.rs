@@ -14,8 +14,8 @@ use super::outcome::{ChangeError, Hit, Miss, Outcome, PastRead, RecordedResponse
 use super::register::breach_of;
 use super::state::{Lifecycle, LogState, ResultRecord, StateView, StoredResult, get_result};
 use candor_verify::entry::{
-    self, Body, Genesis, LOG_ACTOR, ReadHit, ReadMiss, RecordAdd, RecordRead, Refusal, Refused,
-    SemanticMatch, Subject, SubjectState, SupersedeBy, Write, WriteConflict,
+    self, Body, Genesis, LOG_ACTOR, Params, ReadHit, ReadMiss, RecordAdd, RecordRead, Refusal,
+    Refused, SemanticMatch, Subject, SubjectState, SupersedeBy, Write, WriteConflict,
 };
 use candor_verify::fingerprint::{Pattern, name_problem};
 use candor_verify::ids::{Seq, TreeSize};
@@ -81,7 +81,7 @@ fn decide_item<V: StateView>(
     stamp: &Stamp,
     item: &Item,
 ) -> Result<Outcome, DecideError> {
-    let Some(log) = transaction.log().cloned() else {
+    let Some(log) = transaction.log() else {
         return match item {
             Item::Genesis(genesis) => decide_genesis(transaction, stamp, genesis),
             Item::Admin(_) | Item::Client(_) | Item::Tick => Ok(Outcome::NotInitialised),
@@ -92,8 +92,17 @@ fn decide_item<V: StateView>(
         return Ok(Outcome::RulesMismatch { in_force });
     }
     match item {
-        Item::Admin(admin) => decide_admin(transaction, &log, admin),
-        Item::Client(request) => decide_request(transaction, &log, request),
+        Item::Admin(admin) => match judge_admin(log, admin) {
+            Some(outcome) => Ok(outcome),
+            None => append_admin(transaction, admin),
+        },
+        Item::Client(request) => {
+            if let Err(error) = check_request(log, request) {
+                return Ok(Outcome::Malformed(error));
+            }
+            let log = LogFacts::of(log);
+            decide_request(transaction, log, request)
+        }
         Item::Genesis(_) => Ok(Outcome::AlreadyInitialised),
         Item::Tick => {
             let entries_max = log.params.entries_per_operation_max;
@@ -124,21 +133,24 @@ fn decide_genesis<V: StateView>(
     })
 }
 
-fn decide_admin<V: StateView>(
-    transaction: &mut Transaction<'_, V>,
-    log: &LogState,
-    admin: &Admin,
-) -> Result<Outcome, DecideError> {
+/// Returns the outcome of a change that needs no entry.
+fn judge_admin(log: &LogState, admin: &Admin) -> Option<Outcome> {
     let reserved =
         || (admin.actor == LOG_ACTOR).then(|| "is reserved for the log itself".to_owned());
     if let Some(problem) = name_problem(&admin.actor).or_else(reserved) {
-        return Ok(Outcome::ChangeRefused(ChangeError::Actor(problem)));
+        return Some(Outcome::ChangeRefused(ChangeError::Actor(problem)));
     }
     match judge_change(log, &admin.change) {
-        Err(error) => return Ok(Outcome::ChangeRefused(error)),
-        Ok(false) => return Ok(Outcome::Done { seq: None }),
-        Ok(true) => {}
+        Err(error) => Some(Outcome::ChangeRefused(error)),
+        Ok(false) => Some(Outcome::Done { seq: None }),
+        Ok(true) => None,
     }
+}
+
+fn append_admin<V: StateView>(
+    transaction: &mut Transaction<'_, V>,
+    admin: &Admin,
+) -> Result<Outcome, DecideError> {
     let body = match admin.change.clone() {
         Change::Keys(change) => Body::Keys(Box::new(change)),
         Change::Member(change) => Body::Member(change),
@@ -156,22 +168,25 @@ fn decide_admin<V: StateView>(
     })
 }
 
+/// Checks a request's form, and that the rules in force know its operation.
+fn check_request(log: &LogState, request: &Request) -> Result<(), RequestError> {
+    request.validate(&log.origin, &log.params)?;
+    let rules = request.operation.rules();
+    if rules <= log.rules {
+        return Ok(());
+    }
+    let problem = format!(
+        "requires rules version `{rules}`, but version `{}` is in force",
+        log.rules
+    );
+    Err(RequestError::new("operation", problem))
+}
+
 fn decide_request<V: StateView>(
     transaction: &mut Transaction<'_, V>,
-    log: &LogState,
+    log: LogFacts,
     request: &Request,
 ) -> Result<Outcome, DecideError> {
-    if let Err(error) = request.validate(&log.origin, &log.params) {
-        return Ok(Outcome::Malformed(error));
-    }
-    let rules = request.operation.rules();
-    if rules > log.rules {
-        let problem = format!(
-            "requires rules version `{rules}`, but version `{}` is in force",
-            log.rules
-        );
-        return Ok(Outcome::Malformed(RequestError::new("operation", problem)));
-    }
     let mut evaluation = Evaluation::open(transaction, log, request)?;
     match &request.operation {
         Operation::Get(get) => return evaluation.get(get),
@@ -189,7 +204,7 @@ fn decide_request<V: StateView>(
         request_id: request.request_id,
     };
     let dedup_status =
-        request_key.dedup_status(evaluation.transaction.view(), log, evaluation.time)?;
+        request_key.dedup_status(evaluation.transaction.view(), &log.params, evaluation.time)?;
     if let Some(outcome) = dedup_status.outcome(digest, evaluation.time) {
         return Ok(outcome);
     }
@@ -207,11 +222,31 @@ fn decide_request<V: StateView>(
     evaluation.change(draft, digest)
 }
 
+/// The parts of the log's record that a request is decided against, as they were before it.
+#[derive(Clone, Copy)]
+struct LogFacts {
+    size: TreeSize,
+    rules: u32,
+    params: Params,
+}
+
+impl LogFacts {
+    fn of(log: &LogState) -> Self {
+        Self {
+            size: log.size,
+            rules: log.rules,
+            params: log.params,
+        }
+    }
+}
+
 /// A request together with the state that it is decided against.
 struct Evaluation<'t, 'a, V> {
     transaction: &'t mut Transaction<'a, V>,
     request: &'t Request,
-    log: &'t LogState,
+    log: LogFacts,
+    /// The request's digest, once it is known to change the state.
+    digest: Option<[u8; 32]>,
     subject: Subject,
     /// The time of the entry to append.
     time: Micros,
@@ -224,7 +259,7 @@ struct Evaluation<'t, 'a, V> {
 impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
     fn open(
         transaction: &'t mut Transaction<'a, V>,
-        log: &'t LogState,
+        log: LogFacts,
         request: &'t Request,
     ) -> Result<Self, DecideError> {
         let (subject, time) = (request.subject(), transaction.time());
@@ -240,6 +275,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
             transaction,
             request,
             log,
+            digest: None,
             subject,
             time,
             record,
@@ -304,6 +340,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
 
     /// Decides a state-changing request, and appends an entry for its effect or refusal.
     fn change(&mut self, draft: Body, request: [u8; 32]) -> Result<Outcome, DecideError> {
+        self.digest = Some(request);
         let asked = draft.op();
         let body = match self.judge(draft, request)? {
             Ok(body) => body,
@@ -494,6 +531,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
             request_id: Some(self.request.request_id),
             before: matches!(self.subject, Subject::Fingerprint(_))
                 .then_some(self.record.lifecycle),
+            digest: self.digest,
         };
         self.transaction.append(author, body)
     }

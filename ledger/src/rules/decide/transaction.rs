@@ -36,6 +36,8 @@ pub(super) struct Author<'a> {
     pub(super) request_id: Option<RequestId>,
     /// The subject's lifecycle, if the caller has already read it; `n` is 0 if it has no entries.
     pub(super) before: Option<Lifecycle>,
+    /// The request's digest, if the caller has already computed it.
+    pub(super) digest: Option<[u8; 32]>,
 }
 
 /// An entry that was appended.
@@ -54,6 +56,7 @@ impl<'a> Author<'a> {
             actor: LOG_ACTOR,
             request_id: None,
             before: None,
+            digest: None,
         }
     }
 
@@ -112,10 +115,13 @@ impl<'a, V: StateView> Transaction<'a, V> {
         author: Author<'_>,
         body: Body,
     ) -> Result<Appended, DecideError> {
-        let before = self.before(&author)?;
+        let (before, request) = (self.before(&author)?, author.digest);
         let (entry, encoded) = self.compose(author, before, body);
         check_form(&entry, &encoded)?;
-        let digests = Digests::of_chain(ChainHash::of(&encoded));
+        let digests = Digests {
+            request,
+            ..Digests::of_chain(ChainHash::of(&encoded))
+        };
         let Effects { edits, answer } = advance(&self.view, &mut self.log, &entry, &digests)?;
         self.view.edit(edits);
         let (seq, time) = (entry.seq, entry.time);
@@ -139,6 +145,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
             actor: &request.actor,
             request_id: Some(request.request_id),
             before: None,
+            digest: None,
         };
         let before = Some(before).filter(|before| before.n > 0);
         let (entry, encoded) = self.compose(author, before, body);

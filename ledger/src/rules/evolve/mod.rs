@@ -304,7 +304,7 @@ impl<V: StateView> Step<'_, V> {
             actor: &self.entry.actor,
             request_id,
         };
-        match request_key.dedup_status(self.view, self.log, self.entry.time)? {
+        match request_key.dedup_status(self.view, &self.log.params, self.entry.time)? {
             DedupStatus::New => {}
             DedupStatus::Known(earlier) => {
                 let found = format!("`{request_id}`, used at seq {}", earlier.seq);

@@ -14,10 +14,13 @@ use candor_verify::ids::{NodeId, RequestId, Seq, TreeSize};
 /// The version of the record encoding, stored in its first byte.
 pub const RECORD_VERSION: u8 = 1;
 
+/// The initial buffer capacity, enough for a lifecycle or a request.
+const RECORD_LEN_USUAL: usize = 96;
+
 impl Record {
     /// Encodes the record.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let mut writer = Writer::default();
+        let mut writer = Writer::with_capacity(RECORD_LEN_USUAL);
         let w = writer.u8(RECORD_VERSION);
         match self {
             Self::Log(log) => log.write(w.u8(0x01)),

@@ -29,7 +29,9 @@ pub use holds::{HOLD_KIND, HoldAction, HoldFact, Holds, LegalHold};
 use keys::Kind;
 pub use keys::{Key, Prefix};
 pub use read::{get_lifecycle, get_log, get_result, resolve_prefix};
-pub(super) use read::{get_model_superseded, model_superseded_by_key, wrong_kind};
+pub(super) use read::{
+    get_model_superseded, is_erased_by_key, model_superseded_by_key, wrong_kind,
+};
 pub use records::{
     Cascade, DedupFloor, KeysetName, Lifecycle, LogState, ModelSuperseded, REVOKED_MAX, Record,
     RequestRecord, Response, ResultKind, ResultRecord, ResultStatus, StoredResult,
@@ -73,7 +75,7 @@ pub trait StateView {
     /// # Errors
     /// The same as [`StateView::get`].
     fn is_erased(&self, tenant: &str, digest: &[u8; 32]) -> Result<bool, ViewError> {
-        read::is_erased_by_key(self, tenant, digest)
+        is_erased_by_key(self, tenant, digest)
     }
 
     /// Returns a model's supersession, if any. Can be overridden like [`StateView::result`].
@@ -198,7 +200,12 @@ impl Changes {
 
     /// Adds a later change.
     pub(super) fn put(&mut self, key: Key, record: Option<Record>) {
-        self.0.insert(key.to_bytes(), (key, record));
+        self.put_at(key.to_bytes(), key, record);
+    }
+
+    /// Like [`Changes::put`], for a key that is already encoded.
+    pub(super) fn put_at(&mut self, bytes: Vec<u8>, key: Key, record: Option<Record>) {
+        self.0.insert(bytes, (key, record));
     }
 
     /// Like [`Changes::get`], for an encoded key.
@@ -206,18 +213,16 @@ impl Changes {
         self.0.get(key).map(|(_, record)| record)
     }
 
-    /// Returns the first inserted key that starts with `within` and is greater than `after`.
-    pub(super) fn next_inserted(
-        &self,
-        within: &Prefix,
+    /// Returns the changes whose keys start with `within` and are greater than `after`.
+    pub(super) fn range<'a>(
+        &'a self,
+        within: &'a [u8],
         after: Option<&[u8]>,
-    ) -> Option<(&Key, &Record)> {
-        let within = within.as_bytes();
-        let range = self
-            .0
-            .range::<[u8], _>((start(within, after), Bound::Unbounded));
-        let mut range = range.take_while(|(key, _)| key.starts_with(within));
-        range.find_map(|(_, (key, record))| Some((key, record.as_ref()?)))
+    ) -> impl Iterator<Item = (&'a [u8], &'a Key, Option<&'a Record>)> + use<'a> {
+        let range = (start(within, after), Bound::Unbounded);
+        let range = self.0.range::<[u8], _>(range);
+        let range = range.take_while(move |(bytes, _)| bytes.starts_with(within));
+        range.map(|(bytes, (key, record))| (bytes.as_slice(), key, record.as_ref()))
     }
 }
 

@@ -135,7 +135,7 @@ pub fn resolve_prefix<V: StateView>(
     Ok(found)
 }
 
-pub(super) fn is_erased_by_key<V: StateView + ?Sized>(
+pub(in crate::rules) fn is_erased_by_key<V: StateView + ?Sized>(
     view: &V,
     tenant: &str,
     digest: &[u8; 32],

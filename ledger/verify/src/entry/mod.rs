@@ -198,7 +198,7 @@ impl Entry {
         let subject_prev = self.subject_prev.map(|seq| fields::int(seq.0));
         let object = Object::from([
             ("actor", self.actor.as_str().into()),
-            ("body", self.body.to_object().into()),
+            ("body", Value::Null),
             ("n", fields::int(self.n)),
             ("nonce", self.nonce.to_text().into()),
             ("op", self.op().as_str().into()),
@@ -211,7 +211,9 @@ impl Entry {
             ("time", self.time.to_string().into()),
             ("v", ENTRY_VERSION.into()),
         ]);
-        Value::Object(object).to_bytes()
+        let mut text = String::with_capacity(canonical::TEXT_LEN_USUAL);
+        object.write_with("body", |out| self.body.write_without(&[], out), &mut text);
+        text.into_bytes()
     }
 
     /// Parses one entry, without its line feed.
@@ -328,6 +330,22 @@ impl Body {
             Self::Verify(body) => body.to_object(),
             Self::Write(body) => body.to_object(),
             Self::WriteConflict(body) => body.to_object(),
+        }
+    }
+
+    /// Appends the canonical form of [`Body::to_object`] without some of its keys.
+    #[doc(hidden)]
+    pub fn write_without(&self, keys: &[&str], out: &mut String) {
+        let (mut object, record) = match self {
+            Self::RecordAdd(body) => (body.to_object_with(Value::Null), Some(&body.record)),
+            other => (other.to_object(), None),
+        };
+        for key in keys {
+            object.remove(key);
+        }
+        match record {
+            Some(record) => object.write_with("record", |out| record.write(out), out),
+            None => object.write(out),
         }
     }
 

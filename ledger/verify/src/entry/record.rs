@@ -71,6 +71,10 @@ pub struct Erase {
 
 impl RecordAdd {
     pub(super) fn to_object(&self) -> Object {
+        self.to_object_with(self.record.clone().into())
+    }
+
+    pub(super) fn to_object_with(&self, record: Value) -> Object {
         let content = self.content.iter();
         let content: Object = content
             .map(|(role, content)| (role.clone(), content.to_object().into()))
@@ -78,7 +82,7 @@ impl RecordAdd {
         let content = (!content.is_empty()).then_some(Value::Object(content));
         Object::from([
             ("kind", self.kind.as_str().into()),
-            ("record", self.record.clone().into()),
+            ("record", record),
             ("request", sha3(&self.request)),
             ("schema", self.schema.as_str().into()),
         ])

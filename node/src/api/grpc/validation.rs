@@ -120,7 +120,7 @@ impl Checks<'_> {
         } else {
             candor_schemas::check_as_first_released
         };
-        let text = Value::Object(add.record.clone()).to_text();
+        let text = add.record.to_text();
         let Verdict::Differs(violations) = check(&add.kind, &add.schema, &text) else {
             return Ok(());
         };

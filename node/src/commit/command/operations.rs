@@ -233,7 +233,7 @@ fn read_request_id(input: &mut Reader<'_>) -> Result<RequestId, Malformed> {
 fn write_record(out: &mut Writer, add: &AddRecord) {
     out.text(&add.subject.to_string());
     out.text(&add.kind).text(&add.schema);
-    out.text(&Value::Object(add.record.clone()).to_text());
+    out.text(&add.record.to_text());
     out.count(add.content.len());
     for (role, content) in &add.content {
         out.text(role).raw(&content.digest);

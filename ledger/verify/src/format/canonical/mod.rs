@@ -28,6 +28,10 @@ pub const INT_MAX: i64 = (1 << 53) - 1;
 /// Maximum number of characters of a key or number that a [`JsonError`] quotes.
 pub const QUOTED_CHARS_MAX: usize = 80;
 
+/// The initial capacity for the text of a record, a request or an entry.
+#[doc(hidden)]
+pub const TEXT_LEN_USUAL: usize = 1_280;
+
 /// A JSON value without fractions.
 ///
 /// [`parse`] produces only values within [`INT_MAX`] and [`DEPTH_MAX`]. A hand-built value beyond
@@ -69,7 +73,9 @@ pub fn parse(bytes: &[u8]) -> Result<Value, JsonError> {
 /// The same as [`parse`], and [`JsonError::NotCanonical`] for a valid value in another encoding.
 pub fn parse_canonical(bytes: &[u8]) -> Result<Value, JsonError> {
     let value = parse(bytes)?;
-    let canonical = value.to_bytes();
+    let mut canonical = String::with_capacity(bytes.len());
+    value.write(&mut canonical);
+    let canonical = canonical.as_bytes();
     if canonical == bytes {
         return Ok(value);
     }
@@ -173,13 +179,7 @@ impl Value {
             Self::Int(number) => out.push_str(&number.to_string()),
             Self::Str(text) => write_string(text, out),
             Self::Array(items) => write_list(items, ('[', ']'), out, Value::write),
-            Self::Object(Object(members)) => {
-                write_list(members, ('{', '}'), out, |(key, value), out| {
-                    write_string(key, out);
-                    out.push(':');
-                    value.write(out);
-                });
-            }
+            Self::Object(object) => object.write(out),
         }
     }
 }
@@ -255,6 +255,39 @@ impl Object {
         self.0.is_empty()
     }
 
+    /// The canonical form (RFC 8785), as text.
+    pub fn to_text(&self) -> String {
+        let mut text = String::with_capacity(TEXT_LEN_USUAL);
+        self.write(&mut text);
+        text
+    }
+
+    /// Appends the canonical form.
+    pub(crate) fn write(&self, out: &mut String) {
+        self.write_members(out, |_, value, out| value.write(out));
+    }
+
+    /// Appends the canonical form, with the value that `write` appends in place of that of `key`. A
+    /// large value is thus not copied into the object first.
+    #[doc(hidden)]
+    pub fn write_with(&self, key: &str, write: impl Fn(&mut String), out: &mut String) {
+        self.write_members(out, |name, value, out| {
+            if name == key {
+                write(out);
+            } else {
+                value.write(out);
+            }
+        });
+    }
+
+    fn write_members(&self, out: &mut String, write: impl Fn(&str, &Value, &mut String)) {
+        write_list(&self.0, ('{', '}'), out, |(key, value), out| {
+            write_string(key, out);
+            out.push(':');
+            write(key, value, out);
+        });
+    }
+
     /// Returns the length in bytes of the canonical form.
     pub(crate) fn text_len(&self) -> usize {
         let members = self.0.iter();
@@ -301,9 +334,10 @@ fn write_list<T>(
 /// everything else unchanged.
 fn write_string(text: &str, out: &mut String) {
     out.push('"');
+    let is_plain = !has_escape(text);
     let mut rest = text;
     // Every character that needs an escape is a single byte that no other character contains.
-    while let Some(at) = rest.bytes().position(needs_escape) {
+    while !is_plain && let Some(at) = rest.bytes().position(needs_escape) {
         let (plain, from) = rest.split_at(at);
         out.push_str(plain);
         let mut chars = from.chars();
@@ -323,10 +357,19 @@ fn list_len(items: usize, bytes: usize) -> usize {
 
 /// Returns the length of [`write_string`]'s output.
 fn string_len(text: &str) -> usize {
+    if !has_escape(text) {
+        return text.len() + 2;
+    }
     let escaped = text.bytes().filter(|byte| needs_escape(*byte)).count();
     let is_long = |byte: &u8| *byte < b' ' && !matches!(byte, 0x8 | b'\t' | b'\n' | 0xc | b'\r');
     let long = text.bytes().filter(is_long).count();
     text.len() + escaped + 4 * long + 2
+}
+
+/// Has no early exit, so that the compiler tests many bytes at once.
+fn has_escape(text: &str) -> bool {
+    let bytes = text.bytes();
+    bytes.fold(false, |found, byte| found | needs_escape(byte))
 }
 
 fn needs_escape(byte: u8) -> bool {
@@ -354,7 +397,8 @@ fn write_escape(char: char, out: &mut String) {
 impl FromIterator<(String, Value)> for Object {
     /// The last of duplicate keys wins, as with [`Object::insert`].
     fn from_iter<I: IntoIterator<Item = (String, Value)>>(members: I) -> Self {
-        let mut object = Self::new();
+        let members = members.into_iter();
+        let mut object = Self(Vec::with_capacity(members.size_hint().0));
         for (key, value) in members {
             object.insert(key, value);
         }
