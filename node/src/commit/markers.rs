@@ -140,10 +140,8 @@ impl<E: Env> MarkerTask<E> {
         self.publish_snapshots();
         (self.note_peers)();
         let durable = self.writer.newest().size;
-        for batch in &batches {
-            if let Err(error) = self.state.flush(batch, durable) {
-                tracing::error!(problem = %error, "the state store has failed; the state will be rebuilt from the ledger");
-            }
+        if let Err(error) = self.state.flush_or_hold(batches, durable) {
+            tracing::error!(problem = %error, "the state store has failed; the state will be rebuilt from the ledger");
         }
     }
 

@@ -1,12 +1,14 @@
 //! A cache with a bound on the total weight of its values.
+#![allow(clippy::disallowed_types, reason = "nothing iterates over the map")]
 
 use std::borrow::Borrow;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
+use std::hash::Hash;
 
 /// Eviction is second-chance: the oldest entry is evicted unless it was read since it was inserted
 /// or last spared. A read only sets a flag. A value that exceeds the capacity is held alone.
 pub(super) struct Cache<K, V> {
-    entries: BTreeMap<K, Entry<V>>,
+    entries: HashMap<K, Entry<V>>,
     /// Every key once, oldest first.
     queue: VecDeque<K>,
     weight: usize,
@@ -19,17 +21,17 @@ struct Entry<V> {
     referenced: bool,
 }
 
-impl<K: Clone + Ord, V: Clone> Cache<K, V> {
+impl<K: Clone + Eq + Hash, V: Clone> Cache<K, V> {
     pub(super) fn new(capacity: usize) -> Self {
         Self {
-            entries: BTreeMap::new(),
+            entries: HashMap::new(),
             queue: VecDeque::new(),
             weight: 0,
             capacity,
         }
     }
 
-    pub(super) fn get<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    pub(super) fn get<Q: Eq + Hash + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
     {

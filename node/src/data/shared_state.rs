@@ -21,6 +21,8 @@ struct Shared {
     state: RwLock<LiveState>,
     /// Locked before `state`, if both are needed.
     holds: Mutex<HoldIndex>,
+    /// Batches that the durable ledger covers, and that wait to be written together with later ones.
+    held: Mutex<Vec<FlushBatch>>,
     /// Recreates the store after a failure.
     engine: Box<dyn Engine>,
     /// The ledger size of the newest durable marker reported so far.
@@ -40,6 +42,7 @@ impl SharedState {
             durable: AtomicU64::new(state.claim().size.0),
             state: RwLock::new(state),
             holds: Mutex::default(),
+            held: Mutex::default(),
             ended: AtomicBool::new(false),
             flushed: Notify::new(),
         }))
@@ -120,8 +123,13 @@ impl SharedState {
         }
     }
 
-    /// Records that nothing more will be flushed, and wakes all waiters.
+    /// Writes the held batches, records that nothing more will be flushed, and wakes all waiters.
     pub(crate) fn end_flushing(&self) {
+        let durable = TreeSize(self.0.durable.load(Ordering::Acquire));
+        let written = self.write_batches(&self.take_held(), durable);
+        if let Err(error) = written.and_then(|()| self.read().prepare_to_close()) {
+            tracing::warn!(problem = %error, "the state was not stored; the next start replays the ledger");
+        }
         self.0.ended.store(true, Ordering::Release);
         self.0.flushed.notify_waiters();
     }
@@ -129,26 +137,60 @@ impl SharedState {
     /// Flushes a batch to the store. Flush batches in order, each once the ledger is durable up to
     /// it.
     ///
-    /// The write holds no lock. The flushed keys are then released from the write buffer in small
-    /// chunks.
-    ///
     /// # Errors
     /// [`StateStoreError`], after which this state is unreadable and must be rebuilt.
     pub fn flush(&self, batch: &FlushBatch, durable: TreeSize) -> Result<(), StateStoreError> {
+        self.write_batches(&self.take_held(), durable)?;
+        self.write_batches(std::slice::from_ref(batch), durable)
+    }
+
+    /// Like [`SharedState::flush`] for the batches of one marker, but at a high write rate it holds
+    /// them back for a larger write.
+    pub(crate) fn flush_or_hold(
+        &self,
+        batches: Vec<FlushBatch>,
+        durable: TreeSize,
+    ) -> Result<(), StateStoreError> {
         self.0.durable.fetch_max(durable.0, Ordering::AcqRel);
-        if !self.read().owns(batch) {
+        let mut held = self.take_held();
+        let new = held.len();
+        held.extend(batches);
+        if self.read().can_hold_more() && FlushBatch::should_wait(&held, new) {
+            *self.held() = held;
             return Ok(());
         }
-        let written = batch.write(durable);
-        if written.is_err() && !self.read().owns(batch) {
+        self.write_batches(&held, durable)
+    }
+
+    /// Writes batches without holding a lock, and then releases their keys from the write buffer.
+    fn write_batches(
+        &self,
+        batches: &[FlushBatch],
+        durable: TreeSize,
+    ) -> Result<(), StateStoreError> {
+        self.0.durable.fetch_max(durable.0, Ordering::AcqRel);
+        // The state may be replaced at any time, which makes its batches irrelevant.
+        let replaced = batches.iter().take_while(|batch| !self.read().owns(batch));
+        let batches = batches.get(replaced.count()..).unwrap_or_default();
+        let Some(last) = batches.last() else {
+            return Ok(());
+        };
+        let written = FlushBatch::write_all(batches, durable);
+        if !self.read().owns(last) {
             return Ok(());
         }
-        let mut part = 0;
-        while written.is_ok() && self.write().release(batch, part) {
-            part += 1;
-        }
+        let released = written.is_ok().then(|| self.write().release(last));
         self.0.flushed.notify_waiters();
+        drop(released);
         written
+    }
+
+    fn take_held(&self) -> Vec<FlushBatch> {
+        std::mem::take(&mut self.held())
+    }
+
+    fn held(&self) -> MutexGuard<'_, Vec<FlushBatch>> {
+        self.0.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn holds(&self) -> MutexGuard<'_, HoldIndex> {

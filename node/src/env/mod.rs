@@ -282,6 +282,11 @@ pub(crate) fn give_way() {
     std::thread::yield_now();
 }
 
+/// Blocks a lane briefly, while it waits for a library's thread that cannot notify it.
+pub(crate) fn pause_thread() {
+    std::thread::sleep(std::time::Duration::from_millis(10));
+}
+
 /// Runs CPU-bound work on one thread per core, including the caller's, and returns when all have
 /// finished. Uses fewer threads if the system cannot create more.
 pub(crate) fn on_each_core(work: impl Fn() + Sync) {

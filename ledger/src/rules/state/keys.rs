@@ -23,8 +23,8 @@ const INDEXED: u8 = 0x40;
 /// The start of the names in [`Index::Trace`] that store the changes of a tenant's register.
 pub(super) const REGISTER_NAME: &str = "register ";
 
-/// The initial buffer capacity, enough for a key with short names.
-const KEY_LEN_USUAL: usize = 96;
+/// The initial buffer capacity, enough for a key with a pseudonym.
+const KEY_LEN_USUAL: usize = 128;
 
 /// The key of a state record.
 ///
@@ -233,6 +233,27 @@ impl Key {
     /// requested has one, and none is ever deleted.
     pub fn is_subject(bytes: &[u8]) -> bool {
         matches!(bytes.first(), Some(&(RESULT | SUBJECT)))
+    }
+
+    /// Returns whether the bytes are a key of a kind that most new entries look up in vain.
+    pub fn is_often_absent(bytes: &[u8]) -> bool {
+        Self::is_subject(bytes) || matches!(bytes.first(), Some(&(CONTENT | ERASED | REQUEST)))
+    }
+
+    /// Returns whether the bytes are a [`Key::Erased`].
+    pub fn is_erasure(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&ERASED)
+    }
+
+    /// Returns the start of an encoded key or [`Prefix`] that no range goes beyond: the kind, and
+    /// for [`Key::Indexed`] also the tenant and the index.
+    pub fn family(bytes: &[u8]) -> &[u8] {
+        let tenant_end = || bytes.iter().position(|byte| *byte == 0);
+        let len = match bytes.first() {
+            Some(&INDEXED) => tenant_end().map_or(bytes.len(), |end| end + 2),
+            _ => 1,
+        };
+        bytes.get(..len).unwrap_or(bytes)
     }
 
     /// Returns the entry that an encoded [`Key::Indexed`] refers to. Only that entry writes the

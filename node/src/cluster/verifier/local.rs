@@ -3,14 +3,48 @@
 //! None of them can be fetched. A damaged log is dropped once a snapshot covers it, the vote and
 //! the marker are rewritten from memory, and the state is rebuilt from the ledger.
 
+use std::time::Duration;
+
+use candor_ledger::rules::ViewError;
 use tokio::sync::oneshot;
 
 use super::{Pass, Verifier};
 use crate::commit::markers::MarkerRequest;
+use crate::data::state::StoreScan;
 use crate::data::wal::{WalError, Walk};
 use crate::env::Env;
 
+/// The delay before a state store that startup did not read is verified. A node that has just
+/// started is busy catching up.
+const STATE_CHECK_DELAY: Duration = Duration::from_mins(1);
+/// That check takes one part in this many of the verifier's rate.
+const STATE_CHECK_SHARE: u32 = 4;
+/// The delay before a scan of the state store continues after it met a flush.
+const FLUSH_DELAY: Duration = Duration::from_millis(20);
+
 impl<E: Env> Verifier<E> {
+    /// Compares the state store with its digest once, if startup did not. It runs beside the
+    /// passes, which reach the state only after the whole ledger, and only if repair is enabled.
+    pub(super) async fn verify_loaded_state(&self) {
+        if self.cluster.ledger.state.read().is_verified() {
+            return;
+        }
+        let pause = Duration::from_secs(self.config.pause_s);
+        tokio::time::sleep(STATE_CHECK_DELAY.min(pause)).await;
+        let rate = self.config.bytes_per_second.max(1);
+        let mut scan = self.cluster.ledger.state.read().scan_store();
+        while let Some(bytes) = self.scan_state(&mut scan).await.transpose() {
+            let Ok(bytes) = bytes else {
+                self.cluster.metrics.verifier_repairs.inc();
+                return;
+            };
+            let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
+            let due = Duration::from_micros(bytes.saturating_mul(1_000_000) / rate);
+            tokio::time::sleep(due * STATE_CHECK_SHARE).await;
+        }
+        tracing::info!("the state store matches its digest");
+    }
+
     pub(super) async fn verify_local_files(&self, pass: &mut Pass) {
         self.verify_log(pass).await;
         self.verify_vote(pass).await;
@@ -84,20 +118,29 @@ impl<E: Env> Verifier<E> {
         self.cluster.log.markers.send(request).await.is_ok() && written.await.is_ok()
     }
 
-    /// Reads every record in the state store. The first damaged one makes the next command rebuild
-    /// the state from the ledger.
+    /// Reads every record in the state store.
     async fn verify_state(&self, pass: &mut Pass) {
-        let mut walk = self.cluster.ledger.state.read().stored();
+        let mut scan = self.cluster.ledger.state.read().scan_store();
         loop {
-            match walk.step() {
+            match self.scan_state(&mut scan).await {
                 Ok(Some(bytes)) => pass.read(bytes).await,
                 Ok(None) => return,
-                Err(error) => {
-                    tracing::error!(problem = %error, "the state store is damaged; rebuilding it from the ledger");
-                    return self.repaired(pass);
-                }
+                Err(_) => return self.repaired(pass),
             }
         }
+    }
+
+    /// Takes one step of a scan. After an error, the next command rebuilds the state.
+    async fn scan_state(&self, scan: &mut StoreScan) -> Result<Option<usize>, ViewError> {
+        let step = scan.step();
+        match &step {
+            Ok(Some(0)) => tokio::time::sleep(FLUSH_DELAY).await,
+            Ok(_) => {}
+            Err(error) => {
+                tracing::error!(problem = %error, "the state store is damaged; rebuilding it from the ledger");
+            }
+        }
+        step
     }
 
     fn report_damaged_file(&self, pass: &mut Pass, file: &str) {

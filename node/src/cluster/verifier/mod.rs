@@ -84,6 +84,10 @@ struct Pass {
 impl<E: Env> Verifier<E> {
     /// Runs passes forever. Cancel-safe.
     pub async fn run(self) {
+        tokio::join!(self.verify_loaded_state(), self.run_passes());
+    }
+
+    async fn run_passes(&self) {
         let mut damages = self.cluster.ledger.reader.damages();
         let pause = Duration::from_secs(self.config.pause_s);
         let mut retry_delay = RETRY_DELAY;

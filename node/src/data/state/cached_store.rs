@@ -1,13 +1,15 @@
 //! The state store behind its cache and Bloom filter.
 
-use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::ops::{Bound, RangeBounds};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use candor_ledger::rules::{Key, ViewError};
+use candor_ledger::rules::{Key, Prefix, StateDigest, ViewError};
 
 use super::filter::{BitPositions, BloomFilter};
+use super::packing::{pack, unpack};
 use super::store::{
-    Change, OVERHEAD_BYTES, Pair, SharedBytes, StateStore, StateStoreError, add_checksum,
+    CHECK_RECORDS, Delta, OVERHEAD_BYTES, Pair, SharedBytes, StateStore, StateStoreError, start,
     verify_checksum,
 };
 use super::{Claim, MemoryLimits};
@@ -24,28 +26,74 @@ pub(super) struct CachedStore {
     /// Records as the store holds them, and their absence. A key in the write buffer is never read
     /// from here.
     cache: Mutex<RecordCache>,
-    /// Every subject in the store or in the write buffer.
-    subjects: BloomFilter,
-    /// The claim of the store's contents; `None` before the first flush.
-    flushed_claim: Mutex<Option<Claim>>,
+    /// The keys of [`Key::is_often_absent`] that were written or scanned since the start.
+    filter: BloomFilter,
+    /// Whether all records were compared with the digest, which also completes the filter.
+    is_verified: AtomicBool,
+    /// Whether the filter has all erased digests, even if it lacks other keys.
+    has_all_erased: AtomicBool,
+    flushed: Mutex<Flushed>,
     failed: Mutex<Option<StateStoreError>>,
 }
 
+/// The store's position, and the scans that each flush must correct.
+#[derive(Default)]
+struct Flushed {
+    /// The claim of the store's contents; `None` before the first flush.
+    claim: Option<Claim>,
+    /// Set while the store may be ahead of `claim`. Scans then pause.
+    is_writing: bool,
+    scans: Vec<Weak<Mutex<ScanProgress>>>,
+}
+
+/// The part of the store that a scan has read.
+#[derive(Default)]
+pub(super) struct ScanProgress {
+    last: Option<SharedBytes>,
+    /// The digest of the records up to `last`, as of the latest flush.
+    digest: StateDigest,
+}
+
 impl CachedStore {
+    /// Wraps an empty store.
     pub(super) fn new(store: Arc<dyn StateStore>, limits: &MemoryLimits) -> Self {
         Self {
             store,
             cache: Mutex::new(Cache::new(limits.cache_bytes)),
-            subjects: BloomFilter::new(limits.filter_bytes),
-            flushed_claim: Mutex::new(None),
+            filter: BloomFilter::new(limits.filter_bytes),
+            is_verified: AtomicBool::new(true),
+            has_all_erased: AtomicBool::new(false),
+            flushed: Mutex::default(),
             failed: Mutex::new(None),
         }
     }
 
+    /// Continues from a store that has contents, which are not verified yet.
+    pub(super) fn start_from(&self, claim: Claim) -> Result<(), ViewError> {
+        lock(&self.flushed).claim = Some(claim);
+        self.is_verified.store(false, Ordering::Release);
+        // Every content is looked up among these, and many ledgers have few.
+        let within = Prefix::erased();
+        let within = within.as_bytes();
+        let mut erased = self.range(within, start(within, None), CHECK_RECORDS)?;
+        erased.retain(|(key, _)| key.starts_with(within));
+        for (key, _) in &erased {
+            self.add_key(key);
+        }
+        let has_all = erased.len() < CHECK_RECORDS;
+        self.has_all_erased.store(has_all, Ordering::Release);
+        Ok(())
+    }
+
     /// Reads a record, from memory if possible.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<SharedBytes>, ViewError> {
-        if Key::is_subject(key) && !self.subjects.may_contain(key) {
+        if self.filter_covers(key) && !self.filter.may_contain(key) {
             return Ok(None);
+        }
+        if Key::indexed_entry(key).is_some() {
+            // It may be packed under another key.
+            let first = self.range(&[], Bound::Included(key), 1)?.pop();
+            return Ok(first.and_then(|(found, record)| (*found == *key).then_some(record)));
         }
         if let Some(record) = lock(&self.cache).get(key) {
             return Ok(record);
@@ -59,75 +107,123 @@ impl CachedStore {
         Ok(record)
     }
 
-    /// Reads up to `limit` records, starting at `from`.
-    pub(super) fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<Vec<Pair>, ViewError> {
+    /// Reads up to `limit` records, starting at `from`. It may stop at the end of a prefix.
+    pub(super) fn range(
+        &self,
+        within: &[u8],
+        from: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Pair>, ViewError> {
         self.guarded(|store| {
-            let pairs = store.range(from, limit)?.into_iter();
-            pairs
-                .map(|(key, stored)| {
-                    let record = Arc::from(verify_checksum(&key, &stored)?);
-                    Ok((Arc::from(key), record))
-                })
-                .collect()
+            let (mut pairs, mut unpacked) = (Vec::new(), Ok(()));
+            let wanted = (from, Bound::Unbounded);
+            store.visit_range(within, from, limit, &mut |key, stored| {
+                unpacked = unpack(key, stored, |key, record| {
+                    if pairs.len() < limit && RangeBounds::<[u8]>::contains(&wanted, key) {
+                        pairs.push((Arc::from(key), Arc::from(record)));
+                    }
+                });
+                unpacked.is_ok() && pairs.len() < limit
+            })?;
+            unpacked.map(|()| pairs)
         })
     }
 
-    /// Adds a key to the Bloom filter if it is a subject.
-    pub(super) fn add_subject(&self, key: &[u8]) {
-        if Key::is_subject(key) {
-            self.subjects.add(key);
+    /// Adds a key to the Bloom filter if it belongs there.
+    pub(super) fn add_key(&self, key: &[u8]) {
+        if Key::is_often_absent(key) {
+            self.filter.add(key);
         }
     }
 
-    /// Returns a key's Bloom filter positions if it is a subject.
+    /// Returns a key's Bloom filter positions if it belongs there.
     pub(super) fn positions(&self, key: &[u8]) -> Option<BitPositions> {
-        Key::is_subject(key).then(|| self.subjects.positions(key))
+        Key::is_often_absent(key).then(|| self.filter.positions(key))
     }
 
-    /// Adds subjects to the Bloom filter by their positions.
-    pub(super) fn add_subjects(&self, keys: &[BitPositions]) {
-        self.subjects.add_all(keys);
+    /// Adds keys to the Bloom filter by their positions.
+    pub(super) fn add_keys(&self, keys: &[BitPositions]) {
+        self.filter.add_all(keys);
     }
 
-    /// Writes a flush batch, which must directly follow the previous one.
-    pub(super) fn flush(
-        &self,
-        from: Option<Claim>,
-        changes: &[Change],
-        to: &Claim,
-    ) -> Result<(), StateStoreError> {
-        let result = self.guarded(|store| {
-            if *lock(&self.flushed_claim) != from {
-                return Err(StateStoreError(
-                    "the previous flush batch is missing".to_owned(),
-                ));
-            }
-            let checksummed: Vec<Change> = changes
-                .iter()
-                .map(|(key, record)| {
-                    let stored = record.as_ref().map(|record| add_checksum(key, record));
-                    (Arc::clone(key), stored.map(Arc::from))
-                })
-                .collect();
-            store.keep(&checksummed, to)
-        });
-        result.map_err(|error| StateStoreError(error.0))?;
-        *lock(&self.flushed_claim) = Some(*to);
+    pub(super) fn flushed_claim(&self) -> Option<Claim> {
+        lock(&self.flushed).claim
+    }
+
+    /// Writes changes, which are sorted by key and lead from the flushed claim to `to`.
+    pub(super) fn flush(&self, changes: &[Delta], to: &Claim) -> Result<(), StateStoreError> {
+        let stored = pack(changes);
+        let scans: Vec<_> = {
+            let mut flushed = lock(&self.flushed);
+            flushed.is_writing = true;
+            flushed.scans.iter().filter_map(Weak::upgrade).collect()
+        };
+        let written = self.guarded(|store| store.keep(&stored, to));
+        for progress in scans {
+            lock(&progress).correct(changes);
+        }
+        let mut flushed = lock(&self.flushed);
+        (flushed.claim, flushed.is_writing) = (Some(*to), false);
+        drop(flushed);
+        written.map_err(|error| StateStoreError(error.0))?;
+        self.update_cache(changes);
         Ok(())
     }
 
-    /// Updates the cache with changes that the store now holds.
-    pub(super) fn update_cache(&self, changes: &[Change]) {
-        let mut cache = lock(&self.cache);
-        // Indexes are read by range, which bypasses the cache.
-        let changes = changes.iter();
-        for (key, record) in changes.filter(|(key, _)| Key::indexed_entry(key).is_none()) {
-            cache_record(&mut cache, key, record.clone());
-        }
+    pub(super) fn prepare_to_close(&self) -> Result<(), StateStoreError> {
+        let prepared = self.guarded(StateStore::prepare_to_close);
+        prepared.map_err(|error| StateStoreError(error.0))
     }
 
-    pub(super) fn start_from(&self, claim: Claim) {
-        *lock(&self.flushed_claim) = Some(claim);
+    /// Registers a scan, which flushes correct until it is dropped.
+    pub(super) fn start_scan(&self) -> Arc<Mutex<ScanProgress>> {
+        let progress = Arc::default();
+        let scans = &mut lock(&self.flushed).scans;
+        scans.retain(|scan| scan.strong_count() > 0);
+        scans.push(Arc::downgrade(&progress));
+        progress
+    }
+
+    /// Takes one step of a scan; see [`super::StoreScan::step`].
+    pub(super) fn scan(&self, progress: &Mutex<ScanProgress>) -> Result<Option<usize>, ViewError> {
+        // The lock keeps a flush from starting during the step.
+        let flushed = lock(&self.flushed);
+        if flushed.is_writing {
+            return Ok(Some(0));
+        }
+        let mut progress = lock(progress);
+        let from = progress.last.as_deref();
+        let from = from.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut bytes = 0;
+        for (key, record) in self.range(&[], from, CHECK_RECORDS)? {
+            bytes += key.len() + record.len();
+            self.add_key(&key);
+            progress.digest.add(&key, &record);
+            progress.last = Some(key);
+        }
+        if bytes > 0 {
+            return Ok(Some(bytes));
+        }
+        if let Some(claim) = flushed.claim {
+            let compared = self.compare(claim, progress.digest);
+            compared.map_err(|error| ViewError(error.0))?;
+        }
+        Ok(None)
+    }
+
+    /// Compares the digest of all records, whose keys are in the filter by now, with their claim.
+    pub(super) fn compare(&self, claim: Claim, digest: StateDigest) -> Result<(), StateStoreError> {
+        if claim.digest != digest {
+            let actual = Claim { digest, ..claim };
+            let problem = format!("the store claims {claim} but contains {actual}");
+            return Err(self.fail(StateStoreError(problem)));
+        }
+        self.is_verified.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    pub(super) fn is_verified(&self) -> bool {
+        self.is_verified.load(Ordering::Acquire)
     }
 
     pub(super) fn cache_bytes(&self) -> usize {
@@ -141,7 +237,32 @@ impl CachedStore {
     /// Marks the store as permanently failed.
     pub(super) fn fail(&self, error: StateStoreError) -> StateStoreError {
         lock(&self.failed).get_or_insert_with(|| error.clone());
+        // A damaged store may have kept keys out of the filter.
+        self.is_verified.store(false, Ordering::Release);
+        self.has_all_erased.store(false, Ordering::Release);
         error
+    }
+
+    /// Returns whether the key is in the filter if it is in the store.
+    fn filter_covers(&self, key: &[u8]) -> bool {
+        if self.is_verified() {
+            return Key::is_often_absent(key);
+        }
+        Key::is_erasure(key) && self.has_all_erased.load(Ordering::Acquire)
+    }
+
+    /// Updates the cache with changes that the store now holds. Only subjects are added: the other
+    /// keys are read by range, or seldom read again.
+    fn update_cache(&self, changes: &[Delta]) {
+        for Delta { key, after, .. } in changes {
+            if Key::indexed_entry(key).is_some() {
+                continue;
+            }
+            let mut cache = lock(&self.cache);
+            if Key::is_subject(key) || cache.get(key).is_some() {
+                cache_record(&mut cache, key, after.clone());
+            }
+        }
     }
 
     fn guarded<T>(
@@ -153,6 +274,15 @@ impl CachedStore {
             None => operation(self.store.as_ref()),
         };
         result.map_err(|error| ViewError(self.fail(error).0))
+    }
+}
+
+impl ScanProgress {
+    /// Applies the sorted changes to the keys that are already read.
+    fn correct(&mut self, changes: &[Delta]) {
+        let last = self.last.as_ref();
+        let read = changes.iter().take_while(|delta| Some(&delta.key) <= last);
+        self.digest.change_all(read.map(Delta::parts));
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads the whole store at startup, on all cores.
+//! Reads a whole store at startup, on all cores, if it is small or not atomic.
 //!
 //! The digest is a sum, so any reader may take any key range. The key distribution is unknown in
 //! advance, so an idle reader is given half of another reader's remaining range.
@@ -9,15 +9,15 @@ use candor_ledger::rules::{StateDigest, StateHasher};
 
 use super::cached_store::CachedStore;
 use super::filter::BitPositions;
-use super::store::{CHECK_RECORDS, verify_checksum};
+use super::packing::unpack;
+use super::store::CHECK_RECORDS;
 use super::{StateStore, StateStoreError};
 use crate::env::on_each_core;
 
 /// The number of records or entries between two progress messages.
 pub(super) const PROGRESS: u64 = 1_000_000;
 
-/// Returns the digest of all records in a store, and adds each subject to the Bloom filter of
-/// `cached`.
+/// Returns the digest of all records in a store, and fills the Bloom filter of `cached`.
 pub(super) fn read_all(
     store: &dyn StateStore,
     cached: &CachedStore,
@@ -68,8 +68,8 @@ struct Reader<'a> {
     hasher: StateHasher,
     /// Records read since this reader last checked for idle readers.
     records: usize,
-    /// The subjects among those records.
-    subjects: Vec<BitPositions>,
+    /// The positions of those records' keys in the Bloom filter.
+    positions: Vec<BitPositions>,
 }
 
 impl Readers {
@@ -103,7 +103,7 @@ impl Readers {
                     last: Vec::new(),
                     hasher: StateHasher::default(),
                     records: 0,
-                    subjects: Vec::with_capacity(CHECK_RECORDS),
+                    positions: Vec::with_capacity(CHECK_RECORDS),
                 });
             }
             if shared.reading == 0 {
@@ -128,7 +128,7 @@ impl Reader<'_> {
             visited = self.visit(key, stored, cached);
             matches!(visited, Ok(true))
         });
-        cached.add_subjects(&self.subjects);
+        cached.add_keys(&self.positions);
         let mut shared = self.readers.shared();
         match read.and(visited) {
             Ok(_) => shared.digest.add_all(self.hasher.digest()),
@@ -154,14 +154,14 @@ impl Reader<'_> {
         if key <= &self.last[..] {
             return Err(StateStoreError("keys are out of order".to_owned()));
         }
-        self.hasher.add(key, verify_checksum(key, stored)?);
-        self.subjects.extend(cached.positions(key));
+        unpack(key, stored, |key, record| self.hasher.add(key, record))?;
+        self.positions.extend(cached.positions(key));
         self.last.clear();
         self.last.extend_from_slice(key);
         self.records += 1;
         if self.records == CHECK_RECORDS {
-            cached.add_subjects(&self.subjects);
-            self.subjects.clear();
+            cached.add_keys(&self.positions);
+            self.positions.clear();
             self.share();
         }
         Ok(true)

@@ -1,4 +1,4 @@
-//! A Bloom filter of the subjects in the store.
+//! A Bloom filter of the keys that are usually absent when they are looked up.
 
 use std::hash::{DefaultHasher, Hasher as _};
 use std::hint::black_box;
@@ -19,7 +19,7 @@ const PREFETCH_LINES: usize = 64;
 
 /// A fixed-size Bloom filter: as it fills, its false positive rate grows, but not its memory.
 ///
-/// It holds only keys that are never deleted, so it needs no removal.
+/// A deleted key stays in it, and only costs a read.
 pub(super) struct BloomFilter {
     words: Box<[AtomicU64]>,
 }

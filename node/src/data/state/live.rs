@@ -8,24 +8,22 @@ use candor_ledger::entry::Subject;
 use candor_ledger::entry::tenant::Register;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::{
-    Changes, Key, Prefix, Record, StateDigest, StateView, ViewError, register,
+    self, Changes, Key, Prefix, Record, StateDigest, StateView, ViewError, register,
 };
 
 use super::cached_store::CachedStore;
 use super::check::read_all;
-use super::store::{Lookup, start};
+use super::store::{Delta, Lookup, start};
 use super::windows::{WindowLookup, Windows};
 use super::write_buffer::WriteBuffer;
 use super::{
-    Change, Claim, MemoryLimits, Pair, SharedBytes, StateStore, StateStoreError, StoreScan,
+    Claim, FlushBatch, MemoryLimits, Pair, SharedBytes, StateStore, StateStoreError, StoreScan,
 };
 
 /// The number of records per store read when extending a window.
 const WINDOW_READ_RECORDS: usize = 256;
 /// The minimum number of records per store read, since some may be deleted in the write buffer.
 const READ_RECORDS_MIN: usize = 4;
-/// The number of flushed keys released from the write buffer per lock acquisition.
-const RELEASE_KEYS: usize = 512;
 
 /// All state records at one ledger size. Only apply changes them.
 pub struct LiveState {
@@ -40,15 +38,6 @@ pub struct LiveState {
     pub(super) size: TreeSize,
     head: ChainHash,
     digest: StateDigest,
-}
-
-/// The state changes between two marker drafts, which are flushed to the store together.
-pub struct FlushBatch {
-    store: Arc<CachedStore>,
-    number: u64,
-    from: Option<Claim>,
-    to: Claim,
-    changes: Vec<Change>,
 }
 
 impl LiveState {
@@ -67,21 +56,28 @@ impl LiveState {
         }
     }
 
-    /// Loads the state from a store, verifying that its records match the claim's digest.
+    /// Loads the state from a store. If the store is large and atomic, a later [`StoreScan`]
+    /// compares its records with the claim's digest; otherwise this does.
     pub(super) fn load(
         store: &Arc<dyn StateStore>,
         claim: Claim,
         limits: MemoryLimits,
     ) -> Result<Self, StateStoreError> {
         let mut state = Self::empty(Arc::clone(store), limits);
-        let digest = read_all(store.as_ref(), &state.store)?;
-        if claim.digest != digest {
-            let actual = Claim { digest, ..claim };
+        let unreadable = |error: ViewError| StateStoreError(error.0);
+        state.store.start_from(claim).map_err(unreadable)?;
+        if !store.is_atomic() || claim.size.0 <= limits.checked_entries_max {
+            let digest = read_all(store.as_ref(), &state.store)?;
+            state.store.compare(claim, digest)?;
+        }
+        let log = rules::log(&state).map_err(unreadable)?;
+        let position = log.map_or((state.size, state.head), |log| (log.size, log.head));
+        if position != (claim.size, claim.head) {
+            let size = position.0;
             return Err(StateStoreError(format!(
-                "the store claims {claim} but contains {actual}"
+                "the store claims {claim} but its records end at size `{size}`"
             )));
         }
-        state.store.start_from(claim);
         state.last_batch = Some(claim);
         (state.size, state.head, state.digest) = (claim.size, claim.head, claim.digest);
         Ok(state)
@@ -92,26 +88,31 @@ impl LiveState {
     /// # Errors
     /// [`ViewError`] if a key's previous record cannot be read.
     pub fn apply(&mut self, changes: &Changes) -> Result<(), ViewError> {
-        let mut encoded: Vec<(Change, Option<SharedBytes>)> = Vec::with_capacity(changes.len());
+        let mut deltas = Vec::with_capacity(changes.len());
+        // Most keys have this record, and share its bytes.
+        let present = SharedBytes::from(Record::Present.to_bytes());
         for (key, record) in changes.by_bytes() {
             // An index key of a new entry cannot exist yet, and looking it up would dominate the
             // cost.
             let is_new = Key::indexed_entry(key).is_some_and(|seq| seq.0 >= self.size.0);
-            let before = if is_new { None } else { self.find(key)? };
-            let record = record.map(|record| Arc::from(record.to_bytes()));
-            if before == record {
-                continue;
+            let before = match record {
+                _ if is_new => None,
+                Some(_) => self.find(key)?,
+                None => self.find_deleted(key)?,
+            };
+            let after = record.map(|record| match record {
+                Record::Present => Arc::clone(&present),
+                other => Arc::from(other.to_bytes()),
+            });
+            if before != after {
+                let key = Arc::from(key);
+                deltas.push(Delta { key, before, after });
             }
-            encoded.push(((Arc::from(key), record), before));
         }
         if let Some(Some(Record::Log(log))) = changes.get(&Key::Log) {
             (self.size, self.head) = (log.size, log.head);
         }
-        let each = encoded.iter();
-        self.digest.change_all(each.map(|((key, after), before)| {
-            let records = [before.as_deref(), after.as_deref()];
-            (&**key, records)
-        }));
+        self.digest.change_all(deltas.iter().map(Delta::parts));
         let registers = self.registers.get_mut();
         let registers = registers.unwrap_or_else(PoisonError::into_inner);
         for (tenant, _) in changes
@@ -122,10 +123,10 @@ impl LiveState {
         }
         let windows = self.windows.get_mut();
         let windows = windows.unwrap_or_else(PoisonError::into_inner);
-        for ((key, record), _) in encoded {
-            windows.change(&key, record.as_ref());
-            self.store.add_subject(&key);
-            self.buffer.put(key, record);
+        for delta in deltas {
+            windows.change(&delta.key, delta.after.as_ref());
+            self.store.add_key(&delta.key);
+            self.buffer.put(delta);
         }
         Ok(())
     }
@@ -156,7 +157,17 @@ impl LiveState {
 
     /// Returns whether a batch should be flushed soon, so that apply never has to wait.
     pub fn needs_flush(&self) -> bool {
-        self.buffer.pending_bytes() > self.limits.unkept_bytes / 4
+        self.buffer.pending_bytes() > self.limits.unkept_bytes / 2 || self.is_full()
+    }
+
+    /// Returns whether more changes fit into the write buffer while the present ones are flushed.
+    pub(crate) fn can_hold_more(&self) -> bool {
+        self.buffer.bytes() < self.limits.unkept_bytes / 2
+    }
+
+    /// Returns whether the store's records were compared with its digest since it was opened.
+    pub(crate) fn is_verified(&self) -> bool {
+        self.store.is_verified()
     }
 
     /// Returns whether anything was ever recorded about a subject.
@@ -220,7 +231,7 @@ impl LiveState {
             number,
             from: self.last_batch.replace(to),
             to,
-            changes: changes.into_iter().collect(),
+            changes,
         }
     }
 
@@ -229,18 +240,15 @@ impl LiveState {
         Arc::ptr_eq(&self.store, &batch.store)
     }
 
-    /// Releases one chunk of a flushed batch from the write buffer; `false` once no chunk is left.
-    pub(crate) fn release(&mut self, batch: &FlushBatch, part: usize) -> bool {
-        if !self.owns(batch) {
-            return false;
-        }
-        let mut parts = batch.changes.chunks(RELEASE_KEYS).skip(part);
-        if let Some(changes) = parts.next() {
-            self.buffer.release(batch.number, changes);
-            return true;
-        }
-        self.buffer.finish_flush();
-        false
+    /// Releases all batches up to this flushed one from the write buffer. Drop the result without
+    /// holding a lock, because freeing it takes long.
+    pub(crate) fn release(&mut self, batch: &FlushBatch) -> Option<impl Sized + use<>> {
+        self.owns(batch).then(|| self.buffer.release(batch.number))
+    }
+
+    /// See [`StateStore::prepare_to_close`].
+    pub(crate) fn prepare_to_close(&self) -> Result<(), StateStoreError> {
+        self.store.prepare_to_close()
     }
 
     fn find(&self, key: &[u8]) -> Result<Option<SharedBytes>, ViewError> {
@@ -248,6 +256,15 @@ impl LiveState {
             Lookup::Nothing => Ok(None),
             Lookup::Record(record) => Ok(Some(record)),
             Lookup::Unknown => self.store.get(key),
+        }
+    }
+
+    /// Like `find` for a key that is being deleted, which usually was just read from a window.
+    fn find_deleted(&self, key: &[u8]) -> Result<Option<SharedBytes>, ViewError> {
+        let windows = self.windows.lock().unwrap_or_else(PoisonError::into_inner);
+        match windows.get(key) {
+            Lookup::Record(record) => Ok(Some(record)),
+            Lookup::Nothing | Lookup::Unknown => self.find(key),
         }
     }
 
@@ -283,11 +300,13 @@ impl LiveState {
         limit: usize,
     ) -> Result<(Vec<Pair>, bool), ViewError> {
         let mut pairs = Vec::new();
-        let mut buffer = self.buffer.range(start(within, after)).peekable();
+        let mut buffer = self.buffer.range(within, after).peekable();
         let mut from: Option<SharedBytes> = after.map(Arc::from);
         loop {
             let step = limit.max(READ_RECORDS_MIN);
-            let stored = self.store.range(start(within, from.as_deref()), step)?;
+            let stored = self
+                .store
+                .range(within, start(within, from.as_deref()), step)?;
             let short_read = stored.len() < step;
             let in_range = |key: &[u8]| key.starts_with(within);
             let beyond = stored.last().is_none_or(|(key, _)| !in_range(key));
@@ -296,9 +315,9 @@ impl LiveState {
                 // Buffered keys before this one come first, and a buffered change to this key
                 // overrides it.
                 let mut changed = false;
-                while let Some((new, record)) = buffer.next_if(|(new, _)| **new <= key) {
-                    changed |= *new == key;
-                    if push(&mut pairs, limit, new, record) {
+                while let Some((new, record)) = buffer.next_if(|(new, _)| *new <= key) {
+                    changed |= new == key;
+                    if push(&mut pairs, limit, &new, record.as_ref()) {
                         return Ok((pairs, false));
                     }
                 }
@@ -308,8 +327,8 @@ impl LiveState {
                 from = Some(key);
             }
             if ends {
-                while let Some((new, record)) = buffer.next_if(|(new, _)| in_range(new)) {
-                    if push(&mut pairs, limit, new, record) {
+                for (new, record) in buffer {
+                    if push(&mut pairs, limit, &new, record.as_ref()) {
                         return Ok((pairs, false));
                     }
                 }
@@ -364,23 +383,5 @@ impl StateView for LiveState {
         let register = Arc::new(register::read(self, tenant)?);
         registers().insert(tenant.to_owned(), Arc::clone(&register));
         Ok(register)
-    }
-}
-
-impl FlushBatch {
-    /// Writes the batch to its store.
-    ///
-    /// # Errors
-    /// [`StateStoreError`] if the store fails, or the batch does not follow the previous one or is
-    /// ahead of the durable ledger. The state is then unreadable and must be rebuilt.
-    pub(crate) fn write(&self, durable: TreeSize) -> Result<(), StateStoreError> {
-        if self.to.size > durable {
-            let size = self.to.size;
-            let ahead = format!("size `{size}` is ahead of the durable marker at `{durable}`");
-            return Err(self.store.fail(StateStoreError(ahead)));
-        }
-        self.store.flush(self.from, &self.changes, &self.to)?;
-        self.store.update_cache(&self.changes);
-        Ok(())
     }
 }

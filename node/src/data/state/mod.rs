@@ -6,26 +6,27 @@
 //!
 //! ```text
 //! write buffer   changes since the last batch, and batches being flushed   bounded: apply waits
-//! caches         recent records; Bloom filter of subjects; queue fronts    bounded: evicted
+//! caches         recent records; Bloom filter of keys; queue fronts        bounded: evicted
 //! store          the state as of the last flushed batch                    on disk
 //! ```
 //!
 //! A flush batch is taken when a marker is drafted. Once that marker is durable, the batch is
-//! written in the background, together with a [`Claim`] of the store's resulting contents. Its keys
-//! leave the write buffer only after the store holds all of them, so a reader never sees half a
-//! batch.
+//! written in the background, together with a [`Claim`] of the store's resulting contents. At a high
+//! write rate, the batches of several markers are held back and written as one. Their keys leave
+//! the write buffer only after the store holds all of them, so a reader never sees half a batch.
 //!
 //! ```text
 //! apply:           decide -> append -> LiveState::apply ... Ledger::draft_marker + take_batch
 //! marker thread:   MarkerWriter::write(draft) -> SharedState::flush(batch, durable marker)
 //! ```
 //!
-//! The store is never trusted. Startup reads all of it, recomputes the digest, and compares the
-//! size and chain head with the ledger. After any mismatch, panic or read error, the store is
-//! deleted and the state is rebuilt from the first entry. A running node that hits a store error
-//! stops reading the store and rebuilds too.
+//! Startup compares the claim's size and chain head with the ledger. All records are compared with
+//! the claim's digest: at startup if the store is small or not atomic, and otherwise by a
+//! [`StoreScan`] in the background. After any mismatch, panic or read error, the node stops reading
+//! the store, deletes it, and rebuilds the state from the first entry.
 
 mod adapter;
+mod batch;
 mod cached_store;
 mod check;
 mod claim;
@@ -36,6 +37,7 @@ mod limits;
 mod live;
 mod memory;
 mod open;
+mod packing;
 mod sled;
 mod store;
 mod verify;
@@ -45,10 +47,11 @@ mod write_buffer;
 use crate::config::{StateEngine, StateSection};
 use crate::env::Disk;
 
+pub use self::batch::FlushBatch;
 pub use self::claim::Claim;
 pub use self::fjall::FjallEngine;
 pub use self::limits::MemoryLimits;
-pub use self::live::{FlushBatch, LiveState};
+pub use self::live::LiveState;
 pub use self::memory::MemoryEngine;
 pub use self::open::{Rebuild, StateError, StateOrigin, open};
 pub use self::sled::SledEngine;

@@ -6,7 +6,7 @@ use candor_ledger::rules::{EvolveError, ViewError, evolve_all};
 
 use super::check::PROGRESS;
 use super::store::unreadable;
-use super::{Engine, LiveState, MemoryLimits, StateStoreError};
+use super::{Engine, FlushBatch, LiveState, MemoryLimits, StateStoreError};
 use crate::data::store::{LedgerReader, Marker, StoreError};
 use crate::env::Disk;
 
@@ -57,7 +57,8 @@ pub enum StateOrigin {
 
 /// Returns the state of a newly opened ledger, at the size of its marker.
 ///
-/// Cost: reads the whole store, or else replays every entry. Memory stays within the limits.
+/// Cost: replays the entries that the store lacks, which are all if it is rejected. Only a small
+/// store, or one that is not atomic, is read completely. Memory stays within the limits.
 ///
 /// # Errors
 /// [`StateError`] if the ledger cannot be replayed, regardless of the store's contents, or if a new
@@ -188,16 +189,13 @@ impl<D: Disk> Rebuild<D> {
     /// Flushes the changes replayed since the last flush.
     fn flush(&mut self) -> Result<(), StateStoreError> {
         let batch = self.state.take_batch();
-        batch.write(self.durable)?;
-        let mut part = 0;
-        while self.state.release(&batch, part) {
-            part += 1;
-        }
+        FlushBatch::write_all(std::slice::from_ref(&batch), self.durable)?;
+        self.state.release(&batch);
         Ok(())
     }
 }
 
-/// Reads the whole store, and accepts it only if it matches the ledger.
+/// Accepts the store only if its claim matches the ledger.
 fn check<D: Disk>(
     engine: &dyn Engine,
     limits: MemoryLimits,

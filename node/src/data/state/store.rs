@@ -1,6 +1,5 @@
 //! The interface to the storage engine that persists the state.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -12,8 +11,20 @@ pub type SharedBytes = Arc<[u8]>;
 /// A key and its new record, or `None` for a deletion.
 pub type Change = (SharedBytes, Option<SharedBytes>);
 
-/// The latest change of each key.
-pub(super) type Changed = BTreeMap<SharedBytes, Option<SharedBytes>>;
+/// A change together with the record that it replaces.
+#[derive(Clone)]
+pub(super) struct Delta {
+    pub(super) key: SharedBytes,
+    pub(super) before: Option<SharedBytes>,
+    pub(super) after: Option<SharedBytes>,
+}
+
+impl Delta {
+    /// Returns the change as `StateDigest::change_all` takes it.
+    pub(super) fn parts(&self) -> (&[u8], [Option<&[u8]>; 2]) {
+        (&self.key, [self.before.as_deref(), self.after.as_deref()])
+    }
+}
 
 /// A key and its record.
 pub type Pair = (SharedBytes, SharedBytes);
@@ -37,8 +48,8 @@ impl From<&Option<SharedBytes>> for Lookup {
     }
 }
 
-/// The memory overhead of an ordered map entry: two allocations, their reference counts, and the
-/// map's nodes.
+/// The memory overhead of a cache entry: two allocations, their reference counts, and its places in
+/// the map and the queue.
 pub(super) const OVERHEAD_BYTES: usize = 128;
 
 /// The number of records read at a time when verifying the store.
@@ -60,8 +71,8 @@ pub trait Engine: Send + Sync + 'static {
     fn wipe(&self) -> Result<(), StateStoreError>;
 }
 
-/// An ordered key-value store. It is not trusted: every start verifies all of its contents, and
-/// every read verifies the record's checksum.
+/// An ordered key-value store. It is not trusted: every read verifies the record's checksum, and
+/// all contents are compared with the claim's digest, at startup or in the background.
 pub trait StateStore: Send + Sync + 'static {
     /// Returns the last claim written; `None` in a new store.
     ///
@@ -80,6 +91,26 @@ pub trait StateStore: Send + Sync + 'static {
     /// # Errors
     /// [`StateStoreError`] if the read fails.
     fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<RawPairs, StateStoreError>;
+
+    /// Visits the pairs of [`StateStore::range`] while `visit` returns `true`. It may stop after
+    /// the last key with `prefix`.
+    ///
+    /// # Errors
+    /// [`StateStoreError`] if a read fails.
+    fn visit_range(
+        &self,
+        _prefix: &[u8],
+        from: Bound<&[u8]>,
+        limit: usize,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StateStoreError> {
+        for (key, record) in self.range(from, limit)? {
+            if !visit(&key, &record) {
+                break;
+            }
+        }
+        Ok(())
+    }
 
     /// Visits the records from a key on, in ascending order, while `visit` returns `true`.
     ///
@@ -111,6 +142,20 @@ pub trait StateStore: Send + Sync + 'static {
     /// # Errors
     /// [`StateStoreError`] if the write fails. The store's contents are then unknown.
     fn keep(&self, changes: &[Change], claim: &Claim) -> Result<(), StateStoreError>;
+
+    /// Returns whether a restart always finds the store as it was before or after a write. Only
+    /// then may startup leave the comparison with the digest to the background.
+    fn is_atomic(&self) -> bool {
+        false
+    }
+
+    /// Makes the next opening cheap. Called after the last write before the node stops.
+    ///
+    /// # Errors
+    /// [`StateStoreError`] if a write fails.
+    fn prepare_to_close(&self) -> Result<(), StateStoreError> {
+        Ok(())
+    }
 }
 
 /// A failure of the state store. The ledger is unaffected, and the state is rebuilt from it.
@@ -122,8 +167,9 @@ pub struct StateStoreError(pub String);
 ///
 /// A store may return corrupted bytes, and a decision based on them would diverge from the other
 /// nodes.
-pub(super) fn add_checksum(key: &[u8], record: &[u8]) -> Vec<u8> {
-    [record, &checksum(key, record).to_le_bytes()].concat()
+pub(super) fn add_checksum<B: FromIterator<u8>>(key: &[u8], record: &[u8]) -> B {
+    let sum = checksum(key, record).to_le_bytes();
+    record.iter().copied().chain(sum).collect()
 }
 
 /// Verifies the checksum of stored bytes, and returns the record.

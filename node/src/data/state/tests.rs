@@ -17,6 +17,7 @@ use candor_ledger::time::Micros;
 
 mod check;
 mod crash;
+mod large;
 mod layers;
 
 use super::limits::WindowLimits;
@@ -43,9 +44,13 @@ struct Node<D: Disk> {
 
 impl<D: Disk> Node<D> {
     fn open(disk: &D, engine: Box<dyn Engine>, commands: u64) -> Self {
+        Self::open_with(disk, engine, commands, tiny())
+    }
+
+    fn open_with(disk: &D, engine: Box<dyn Engine>, commands: u64, limits: MemoryLimits) -> Self {
         let opened = Ledger::open(disk.clone()).unwrap();
         let reader = opened.ledger.reader();
-        let (state, origin) = open(engine.as_ref(), tiny(), &reader, &opened.marker).unwrap();
+        let (state, origin) = open(engine.as_ref(), limits, &reader, &opened.marker).unwrap();
         assert_eq!(state.claim().size, opened.marker.size);
         assert_eq!(state.claim().head, opened.marker.head);
         Self {
@@ -104,6 +109,7 @@ pub(super) fn tiny() -> MemoryLimits {
             windows_max: 2,
             keys_max: 3,
         },
+        checked_entries_max: u64::MAX,
     }
 }
 
@@ -459,6 +465,9 @@ struct MockContents {
     records: BTreeMap<Vec<u8>, Vec<u8>>,
     claim: Option<Claim>,
     fails: bool,
+    /// The number of records that were read by range.
+    scanned: usize,
+    writes: usize,
 }
 
 impl Engine for MockStore {
@@ -492,10 +501,12 @@ impl StateStore for MockStore {
     }
 
     fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<RawPairs, StateStoreError> {
-        let contents = self.access()?;
+        let mut contents = self.access()?;
         let range = contents.records.range::<[u8], _>((from, Bound::Unbounded));
         let pairs = range.map(|(key, record)| (key.clone(), record.clone()));
-        Ok(pairs.take(limit).collect())
+        let pairs: RawPairs = pairs.take(limit).collect();
+        contents.scanned += pairs.len();
+        Ok(pairs)
     }
 
     fn keep(&self, changes: &[Change], claim: &Claim) -> Result<(), StateStoreError> {
@@ -507,7 +518,12 @@ impl StateStore for MockStore {
             }
         }
         contents.claim = Some(*claim);
+        contents.writes += 1;
         Ok(())
+    }
+
+    fn is_atomic(&self) -> bool {
+        true
     }
 }
 
@@ -616,10 +632,8 @@ async fn batches_are_flushed_in_order_after_the_marker_and_a_failure_forces_a_re
     let mut node = Node::open(&disk, Box::new(mock.clone()), 15);
     node.settle().unwrap();
     let digest = node.digest();
-    let unseen = |actor: &str| Key::Request {
-        tenant: "acme".to_owned(),
-        request_id: layers::request_id(7),
-        actor: actor.to_owned(),
+    let unseen = |tenant: &str| Key::DedupFloor {
+        tenant: tenant.to_owned(),
     };
     assert_eq!(node.shared.read().get(&unseen("one")), Ok(None));
     mock.0.lock().unwrap().fails = true;

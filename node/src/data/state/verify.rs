@@ -1,43 +1,34 @@
-//! Scrubs the state store in the background, a few records at a time.
+//! Verifies the state store in the background, a few records at a time.
 
-use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use candor_ledger::rules::ViewError;
 
-use super::cached_store::CachedStore;
-use super::store::{CHECK_RECORDS, SharedBytes};
+use super::cached_store::{CachedStore, ScanProgress};
 
 /// A scan of the store's records that runs concurrently with flushes.
 ///
-/// It verifies each record's checksum. Only the digest check at startup detects missing records,
-/// because a scan never sees a consistent snapshot of a changing store.
+/// It verifies each record's checksum, and at the end the digest of all records, which detects
+/// missing and outdated ones. It needs no snapshot, which would keep the engine from freeing space:
+/// each flush corrects the digest of the part that is already read.
 pub struct StoreScan {
     store: Arc<CachedStore>,
-    after: Option<SharedBytes>,
+    progress: Arc<Mutex<ScanProgress>>,
 }
 
 impl StoreScan {
     pub(super) fn new(store: Arc<CachedStore>) -> Self {
-        Self { store, after: None }
+        let progress = store.start_scan();
+        Self { store, progress }
     }
 
-    /// Reads the next records and returns their length in bytes; `None` after the last.
+    /// Reads the next records and returns their length in bytes; `None` after the last. While a
+    /// flush is being written, it reads nothing and returns 0.
     ///
     /// # Errors
-    /// [`ViewError`] if a record is unreadable or damaged. The state has then failed.
+    /// [`ViewError`] if a record is unreadable or damaged, or the digest differs. The state has
+    /// then failed.
     pub fn step(&mut self) -> Result<Option<usize>, ViewError> {
-        let after = self.after.as_deref();
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let pairs = self.store.range(from, CHECK_RECORDS)?;
-        let bytes = pairs
-            .iter()
-            .map(|(key, record)| key.len() + record.len())
-            .sum();
-        let last = pairs.into_iter().next_back();
-        Ok(last.map(|(key, _)| {
-            self.after = Some(key);
-            bytes
-        }))
+        self.store.scan(&self.progress)
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::limits::WindowLimits;
-use super::store::{Pair, SharedBytes, start};
+use super::store::{Lookup, Pair, SharedBytes, start};
 
 /// The windows, by the prefix of their range.
 pub(super) struct Windows {
@@ -85,6 +85,14 @@ impl Windows {
             }
             Until::Nowhere | Until::Key(_) => WindowLookup::Unknown,
         }
+    }
+
+    /// Looks up a key among those that the windows hold.
+    pub(super) fn get(&self, key: &[u8]) -> Lookup {
+        let windows = self.by_prefix.iter();
+        let mut windows = windows.filter(|(within, _)| key.starts_with(within));
+        let record = windows.find_map(|(_, window)| window.keys.get(key));
+        record.cloned().map_or(Lookup::Unknown, Lookup::Record)
     }
 
     /// Adds the keys that follow the position from [`WindowLookup::Continue`]. `exhausted`

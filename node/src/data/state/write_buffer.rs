@@ -1,43 +1,82 @@
 //! The write buffer: state changes that are not in the store yet.
+#![allow(
+    clippy::disallowed_types,
+    reason = "keys are sorted before anything reads them in order"
+)]
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use super::store::{Change, Changed, Lookup, OVERHEAD_BYTES, SharedBytes};
+use candor_ledger::rules::Key;
 
-/// The changes since the last flush batch, and those of earlier batches that are still being
-/// flushed.
+use super::store::{Change, Delta, Lookup, SharedBytes, start};
+
+/// The memory that a change takes beside its bytes: two allocations, and its places in the hash
+/// map, a batch and a [`KeyOrder`].
+const CHANGE_OVERHEAD_BYTES: usize = 176;
+
+/// The changes since the last flush batch, and those of earlier batches that are not stored yet.
 ///
 /// Every key whose stored record may differ from the live one is here, and stays until the store is
 /// known to hold it. So a reader that checks the buffer first never sees a partial flush.
 #[derive(Default)]
 pub(super) struct WriteBuffer {
-    /// The newest change of each key, and the batch that it belongs to.
-    newest: BTreeMap<SharedBytes, Newest>,
-    /// The changes since the last batch.
-    pending: Changed,
+    newest: HashMap<SharedBytes, Newest>,
+    /// The keys of `newest`, by [`Key::family`].
+    orders: Mutex<BTreeMap<Vec<u8>, KeyOrder>>,
+    /// The changes since the last batch, one for each key.
+    pending: Vec<Delta>,
     pending_bytes: usize,
-    /// The size in bytes of each batch being flushed, oldest first.
-    flushing: VecDeque<usize>,
+    /// The size in bytes of each batch that is not stored yet, by its number.
+    flushing: BTreeMap<u64, usize>,
     /// The number of the batch that `pending` will become.
     next_batch: u64,
 }
 
+/// The newest change of a key.
+#[derive(Clone)]
 struct Newest {
     batch: u64,
+    /// The change's position in that batch.
+    position: usize,
     record: Option<SharedBytes>,
 }
 
+/// Keys that are sorted only when a range of them is read. Most leave the buffer before that.
+#[derive(Default)]
+struct KeyOrder {
+    sorted: BTreeSet<SharedBytes>,
+    unsorted: Vec<SharedBytes>,
+}
+
 impl WriteBuffer {
-    pub(super) fn put(&mut self, key: SharedBytes, record: Option<SharedBytes>) {
-        self.pending_bytes += cost(&key, record.as_deref());
-        let before = self.pending.insert(Arc::clone(&key), record.clone());
-        if let Some(before) = before {
-            self.pending_bytes -= cost(&key, before.as_deref());
+    pub(super) fn put(&mut self, delta: Delta) {
+        self.pending_bytes += cost(&delta);
+        let newest = Newest {
+            batch: self.next_batch,
+            position: self.pending.len(),
+            record: delta.after.clone(),
+        };
+        match self.newest.entry(Arc::clone(&delta.key)) {
+            Entry::Vacant(place) => {
+                place.insert(newest);
+                self.add_to_order(&delta.key);
+            }
+            Entry::Occupied(mut place) => {
+                let earlier = place.get_mut();
+                if earlier.batch == self.next_batch
+                    && let Some(pending) = self.pending.get_mut(earlier.position)
+                {
+                    self.pending_bytes -= cost(pending);
+                    (earlier.record, pending.after) = (newest.record, delta.after);
+                    return;
+                }
+                *earlier = newest;
+            }
         }
-        let batch = self.next_batch;
-        self.newest.insert(key, Newest { batch, record });
+        self.pending.push(delta);
     }
 
     /// Looks up a key; `Unknown` if it has no buffered change.
@@ -46,18 +85,19 @@ impl WriteBuffer {
         newest.map_or(Lookup::Unknown, |newest| Lookup::from(&newest.record))
     }
 
-    /// Iterates over the buffered changes starting at `from`, in ascending order.
+    /// Iterates over the buffered changes with a prefix after `after`, in ascending order.
     pub(super) fn range<'a>(
         &'a self,
-        from: Bound<&'a [u8]>,
-    ) -> impl Iterator<Item = (&'a SharedBytes, Option<&'a SharedBytes>)> {
-        let range = self.newest.range::<[u8], _>((from, Bound::Unbounded));
-        range.map(|(key, newest)| (key, newest.record.as_ref()))
+        within: &'a [u8],
+        after: Option<&[u8]>,
+    ) -> impl Iterator<Item = Change> + use<'a> {
+        let first = self.next(within, after);
+        std::iter::successors(first, move |(key, _)| self.next(within, Some(key)))
     }
 
     /// Returns the buffer's memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.pending_bytes + self.flushing.iter().sum::<usize>()
+        self.pending_bytes + self.flushing.values().sum::<usize>()
     }
 
     /// Returns the size of the next batch in bytes.
@@ -66,34 +106,66 @@ impl WriteBuffer {
     }
 
     /// Takes the changes since the last batch. Their keys stay readable until they are released.
-    pub(super) fn take_batch(&mut self) -> (u64, Changed) {
+    pub(super) fn take_batch(&mut self) -> (u64, Vec<Delta>) {
         let number = self.next_batch;
         self.next_batch += 1;
         let bytes = std::mem::take(&mut self.pending_bytes);
-        self.flushing.push_back(bytes);
+        self.flushing.insert(number, bytes);
         (number, std::mem::take(&mut self.pending))
     }
 
-    /// Removes the keys of a flushed batch, except those that have changed again since.
-    pub(super) fn release(&mut self, batch: u64, changes: &[Change]) {
-        for (key, _) in changes {
-            if self
-                .newest
-                .get(key)
-                .is_some_and(|newest| newest.batch <= batch)
-            {
-                self.newest.remove(key);
+    /// Removes the keys of all batches up to this one, except those that have changed again since.
+    ///
+    /// Returns the former buffer. Freeing it takes long, so drop it without holding a lock.
+    pub(super) fn release(&mut self, batch: u64) -> Self {
+        let mut rest = Self {
+            newest: HashMap::with_capacity(self.newest.len()),
+            orders: Mutex::default(),
+            pending: std::mem::take(&mut self.pending),
+            pending_bytes: self.pending_bytes,
+            flushing: self.flushing.split_off(&(batch + 1)),
+            next_batch: self.next_batch,
+        };
+        for (key, newest) in &self.newest {
+            if newest.batch > batch {
+                rest.newest.insert(Arc::clone(key), newest.clone());
+                rest.add_to_order(key);
             }
         }
+        std::mem::replace(self, rest)
     }
 
-    /// Records that the oldest batch has been flushed.
-    pub(super) fn finish_flush(&mut self) {
-        self.flushing.pop_front();
+    fn add_to_order(&mut self, key: &SharedBytes) {
+        let orders = self.orders.get_mut();
+        let orders = orders.unwrap_or_else(PoisonError::into_inner);
+        let family = Key::family(key);
+        let order = match orders.get_mut(family) {
+            Some(order) => order,
+            None => orders.entry(family.to_owned()).or_default(),
+        };
+        order.unsorted.push(Arc::clone(key));
+    }
+
+    fn next(&self, within: &[u8], after: Option<&[u8]>) -> Option<Change> {
+        let mut orders = self.orders.lock().unwrap_or_else(PoisonError::into_inner);
+        let sorted = orders.get_mut(Key::family(within))?.sorted();
+        let mut keys = sorted.range::<[u8], _>((start(within, after), Bound::Unbounded));
+        let key = keys.next().filter(|key| key.starts_with(within))?;
+        Some((Arc::clone(key), self.newest.get(key)?.record.clone()))
     }
 }
 
-/// Returns a change's memory use. Each key is in two maps, which share its bytes.
-fn cost(key: &[u8], record: Option<&[u8]>) -> usize {
-    key.len() + record.map_or(0, <[u8]>::len) + 2 * OVERHEAD_BYTES
+impl KeyOrder {
+    fn sorted(&mut self) -> &BTreeSet<SharedBytes> {
+        if self.unsorted.len() > self.sorted.len() {
+            self.sorted.append(&mut self.unsorted.drain(..).collect());
+        }
+        self.sorted.extend(self.unsorted.drain(..));
+        &self.sorted
+    }
+}
+
+/// Returns a change's memory use.
+fn cost(delta: &Delta) -> usize {
+    delta.key.len() + delta.after.as_deref().map_or(0, <[u8]>::len) + CHANGE_OVERHEAD_BYTES
 }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use candor_ledger::entry::Model;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
-use candor_ledger::rules::{Lifecycle, MemoryState};
+use candor_ledger::rules::{Index, Lifecycle, MemoryState};
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -44,6 +44,10 @@ struct Scenario {
     /// The batches that are not flushed yet, each with the model at that point.
     batches: VecDeque<(FlushBatch, MemoryState)>,
     flushed: MemoryState,
+    /// A scan that the flushes overtake.
+    scan: Option<StoreScan>,
+    /// The number of index keys so far. Each is written once.
+    indexed: u64,
 }
 
 impl Scenario {
@@ -58,11 +62,19 @@ impl Scenario {
             all: MemoryState::new(),
             batches: VecDeque::new(),
             flushed: MemoryState::new(),
+            scan: None,
+            indexed: 0,
         }
     }
 
     fn engine(disk: &RealDisk, kind: Option<StateEngine>) -> Box<dyn Engine> {
         match kind {
+            // Mix writes through the journal with ingested tables.
+            Some(StateEngine::Fjall) => {
+                let mut engine = FjallEngine::new(disk, 4 << 20).unwrap();
+                engine.ingested_changes_min = 16;
+                Box::new(engine)
+            }
             Some(kind) => engine(disk, kind),
             None => Box::new(MemoryEngine),
         }
@@ -70,7 +82,9 @@ impl Scenario {
 
     fn step(&mut self) {
         match self.rng.random_range(0..20) {
-            0..10 => self.change(),
+            0..7 => self.change(),
+            7..9 => self.index(),
+            9 => self.scan(),
             10..13 => {
                 let batch = self.shared.take_batch();
                 self.batches.push_back((batch, self.all.clone()));
@@ -102,14 +116,41 @@ impl Scenario {
         self.apply(&changes);
     }
 
+    fn index(&mut self) {
+        self.indexed += 1;
+        let (tenant, by, name) = self.index_name();
+        let (tenant, name, seq) = (tenant.to_owned(), name.to_owned(), Seq(self.indexed));
+        let key = Key::Indexed {
+            tenant,
+            by,
+            name,
+            seq,
+        };
+        self.apply(&Changes::from_iter([(key, Some(Record::Present))]));
+    }
+
+    fn index_name(&mut self) -> (&'static str, Index, &'static str) {
+        let [tenant, name] = [(); 2].map(|()| ["a", "ab"][self.rng.random_range(0..2)]);
+        let by = [Index::Actor, Index::Kind][self.rng.random_range(0..2)];
+        (tenant, by, name)
+    }
+
+    fn scan(&mut self) {
+        let scan = self.scan.take();
+        let mut scan = scan.unwrap_or_else(|| self.shared.read().scan_store());
+        self.scan = scan.step().unwrap().map(|_| scan);
+    }
+
     fn apply(&mut self, changes: &Changes) {
         self.shared.apply(changes).unwrap();
         self.all.apply(changes);
     }
 
     fn flush(&mut self) {
-        if let Some((batch, all)) = self.batches.pop_front() {
-            self.shared.flush(&batch, TreeSize(0)).unwrap();
+        let count = self.rng.random_range(1..4).min(self.batches.len());
+        let (batches, mut models): (Vec<_>, Vec<_>) = self.batches.drain(..count).unzip();
+        if let Some(all) = models.pop() {
+            self.shared.flush_or_hold(batches, TreeSize(0)).unwrap();
             self.flushed = all;
         }
     }
@@ -119,6 +160,7 @@ impl Scenario {
         for _ in 0..4 {
             let first = self.shared.read().next(&within, None).unwrap();
             assert_eq!(first, self.all.next(&within, None).unwrap());
+            let first = first.filter(|(key, _)| !matches!(key, Key::Indexed { .. }));
             match first {
                 Some((key, _)) if !Key::is_subject(&key.to_bytes()) => {
                     self.apply(&Changes::from_iter([(key, None)]));
@@ -132,10 +174,11 @@ impl Scenario {
     fn start(&mut self) {
         let Some(kind) = self.kind else { return };
         self.batches.clear();
+        self.scan = None;
         let gone = LiveState::empty(MemoryEngine.open().unwrap(), tiny());
         self.shared = SharedState::new(gone, Box::new(MemoryEngine));
         wait_for_lock(&self.disk);
-        let engine = engine(&self.disk, kind);
+        let engine = Self::engine(&self.disk, Some(kind));
         let store = engine.open().unwrap();
         let state = match store.claim().unwrap() {
             Some(claim) => LiveState::load(&store, claim, tiny()).unwrap(),
@@ -191,7 +234,11 @@ impl Scenario {
 
     fn prefix(&mut self) -> Prefix {
         let tenant = ["a", "b"][self.rng.random_range(0..2)];
-        match self.rng.random_range(0..6) {
+        match self.rng.random_range(0..8) {
+            6 | 7 => {
+                let (tenant, by, name) = self.index_name();
+                Prefix::indexed(tenant, by, name)
+            }
             0 => Prefix::cascades(),
             1 => Prefix::deadlines(),
             2 => Prefix::by_model(tenant, &model(0)),
@@ -209,7 +256,7 @@ fn model(number: u8) -> Model {
     }
 }
 
-pub(super) fn request_id(number: u8) -> RequestId {
+fn request_id(number: u8) -> RequestId {
     let mut id = [number; 16];
     (id[6], id[8]) = (0x70, 0x80);
     RequestId::from_bytes(id).unwrap()

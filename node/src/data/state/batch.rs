@@ -1,0 +1,79 @@
+//! Flush batches, and the rule for when they are written.
+
+use std::sync::Arc;
+
+use candor_ledger::ids::TreeSize;
+
+use super::cached_store::CachedStore;
+use super::store::Delta;
+use super::{Claim, StateStoreError};
+
+/// A marker with at least this many changes is a sign of a high write rate.
+const BUSY_CHANGES: usize = 1_024;
+/// The most entries by which held batches delay the store. A start after a crash replays them.
+const HELD_ENTRIES_MAX: u64 = 65_536;
+
+/// The state changes between two marker drafts.
+pub struct FlushBatch {
+    pub(super) store: Arc<CachedStore>,
+    pub(super) number: u64,
+    pub(super) from: Option<Claim>,
+    pub(super) to: Claim,
+    pub(super) changes: Vec<Delta>,
+}
+
+impl FlushBatch {
+    /// Returns whether to hold batches back for more, given that those from position `new` on
+    /// arrived with the latest marker. An engine sorts and merges few large writes with far less
+    /// work than many small ones.
+    pub(crate) fn should_wait(batches: &[Self], new: usize) -> bool {
+        let latest = batches.iter().skip(new);
+        let changes: usize = latest.map(|batch| batch.changes.len()).sum();
+        let stored = batches.first().and_then(|first| first.from);
+        let stored = stored.map_or(0, |claim| claim.size.0);
+        let size = batches.last().map_or(0, |last| last.to.size.0);
+        changes >= BUSY_CHANGES && size.saturating_sub(stored) < HELD_ENTRIES_MAX
+    }
+
+    /// Writes consecutive batches of one state to its store, as one write.
+    ///
+    /// # Errors
+    /// [`StateStoreError`] if the store fails, or a batch does not follow the previous one or is
+    /// ahead of the durable ledger. The state is then unreadable and must be rebuilt.
+    pub(crate) fn write_all(batches: &[Self], durable: TreeSize) -> Result<(), StateStoreError> {
+        let (Some(first), Some(last)) = (batches.first(), batches.last()) else {
+            return Ok(());
+        };
+        let store = &first.store;
+        if last.to.size > durable {
+            let size = last.to.size;
+            let ahead = format!("size `{size}` is ahead of the durable marker at `{durable}`");
+            return Err(store.fail(StateStoreError(ahead)));
+        }
+        let mut previous = store.flushed_claim();
+        for batch in batches {
+            if batch.from != previous.replace(batch.to) {
+                let missing = "the previous flush batch is missing".to_owned();
+                return Err(store.fail(StateStoreError(missing)));
+            }
+        }
+        store.flush(&combined(batches), &last.to)
+    }
+}
+
+/// Returns the net change of each key, sorted by key.
+fn combined(batches: &[FlushBatch]) -> Vec<Delta> {
+    let changes = batches.iter().flat_map(|batch| &batch.changes);
+    let mut changes: Vec<Delta> = changes.cloned().collect();
+    // The sort is stable, so the changes of one key stay in their order.
+    changes.sort_by(|one, other| one.key.cmp(&other.key));
+    changes.dedup_by(|later, earlier| {
+        let is_same = later.key == earlier.key;
+        if is_same {
+            earlier.after = later.after.take();
+        }
+        is_same
+    });
+    changes.retain(|delta| delta.before != delta.after);
+    changes
+}
