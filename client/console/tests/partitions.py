@@ -27,6 +27,9 @@ def in_duckdb(sql):
 
 
 def in_clickhouse(sql):
+    # Without a structure, ClickHouse opens any one file to learn the columns.
+    columns = "kind Nullable(String), time Nullable(DateTime64(6)), first_day Date, last_day Date"
+    sql = sql.replace(".parquet')", f".parquet', Parquet, '{columns}')")
     result = chdb.query(f"{sql} SETTINGS session_timezone = 'UTC'", "JSONCompact")
     return [(kind, int(records)) for kind, records in json.loads(result.data())["data"]]
 

@@ -413,7 +413,8 @@ class Pages(BrowserTest):
                 "A node returned a response that failed verification",
                 page.locator("main").inner_text(),
             )
-            victim = next((self.folder / "seen/segments").glob("0*.parquet"))
+            # Pages skip a segment that has only entries of other tenants.
+            victim = self.folder / "seen/segments/000000000000.parquet"
             before = victim.read_bytes()
             victim.write_bytes(before[:900] + bytes([before[900] ^ 1]) + before[901:])
             # The overview reads no old file, but reports what another page has found.
