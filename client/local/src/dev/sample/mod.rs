@@ -110,7 +110,10 @@ fn has_other_data(cluster: &Cluster, is_resumed: bool) -> anyhow::Result<bool> {
             return false;
         }
         match &entry.body {
-            Body::RecordAdd(_) => entry.subject != demo::loan(),
+            // The tenant's register is written by the first client.
+            Body::RecordAdd(record) => {
+                record.kind != candor_ledger::entry::tenant::KIND && entry.subject != demo::loan()
+            }
             Body::Write(write) => {
                 let mut models = demo_requests.iter().map(|request| &request.model_name);
                 let fields = write.fields.fields();
