@@ -93,11 +93,22 @@ impl Default for AccessSection {
 }
 
 /// `[values]`
-#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct ValuesSection {
     /// Seconds after its expiry at which an output is deleted from disk. 0 keeps outputs forever.
     pub remove_expired_after_s: u64,
+    /// The number of values that are indexed in memory before they are written to an index file.
+    pub index_pending_max: u64,
+}
+
+impl Default for ValuesSection {
+    fn default() -> Self {
+        Self {
+            remove_expired_after_s: 0,
+            index_pending_max: 65_536,
+        }
+    }
 }
 
 /// `[sealing]`
@@ -652,7 +663,7 @@ mod tests {
             .collect();
         assert_eq!(
             keys.len(),
-            39,
+            40,
             "a key is missing from the example: {keys:?}"
         );
     }

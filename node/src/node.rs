@@ -278,6 +278,7 @@ async fn recover<E: Env>(
         tracing::error!(%problem, "a derived file was damaged and has been rebuilt");
     }
     let (ledger, marker) = (opened.ledger, opened.marker);
+    ledger.limit_pending_values(config.values.index_pending_max);
     archiver::attach(env, &config.archive, &ledger.reader()).map_err(NodeError::Archive)?;
     let genesis = StoredGenesis::load(env, recorded(&ledger.reader()).as_ref())?;
     let (engine, limits) = state::engine_in(env.disk(), &config.state);

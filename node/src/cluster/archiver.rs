@@ -1,7 +1,8 @@
-//! The background task that moves old entry files to the archive, and verifies the objects there.
+//! The background task that moves old entry files and packs to the archive, and verifies the objects
+//! there.
 //!
 //! Each node decides for itself, and nothing waits for this task. Nodes that have the same location
-//! share its objects.
+//! share the objects of entries.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,11 +13,12 @@ use candor_ledger::time::Micros;
 use tokio::time::Instant;
 
 use crate::cluster::members::Cluster;
+use crate::cluster::value_archiver::ValueArchiver;
 use crate::config::ArchiveSection;
-use crate::data::store::{LedgerReader, Mover, StoreError, ledger_damage};
+use crate::data::store::{ArchivedPack, LedgerReader, Mover, StoreError, ledger_damage};
 use crate::env::Env;
 
-/// Bounds of the pause between two rounds, which is a tenth of `archive.after_s`.
+/// Bounds of the pause between two rounds, which is a tenth of the age at which files move.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The longest time between two attempts that each download or upload a complete object.
@@ -30,6 +32,7 @@ pub(crate) fn attach<E: Env>(
 ) -> std::io::Result<()> {
     if let Some(location) = &config.location {
         reader.attach_archive(env.archive(location)?, config.cache_bytes);
+        reader.set_moves_values(config.values_after_s.is_some());
     }
     Ok(())
 }
@@ -37,6 +40,7 @@ pub(crate) fn attach<E: Env>(
 pub(crate) struct Archiver<E: Env> {
     cluster: Arc<Cluster<E>>,
     mover: Mover<E::Disk>,
+    values: ValueArchiver<E>,
     config: ArchiveSection,
     /// Whether a damaged index is rebuilt.
     repairs: bool,
@@ -44,6 +48,7 @@ pub(crate) struct Archiver<E: Env> {
     scheduled_until: u64,
     /// The files whose regular verification is due, by their first entry.
     due: BTreeSet<u64>,
+    due_packs: BTreeSet<ArchivedPack>,
     moves: Backoff,
     rechecks: Backoff,
 }
@@ -57,7 +62,9 @@ impl<E: Env> Archiver<E> {
         Self {
             mover: Mover::new(cluster.ledger.reader.clone()),
             scheduled_until: cluster.env.wall().0 / 1_000_000,
+            values: ValueArchiver::new(Arc::clone(&cluster)),
             due: BTreeSet::new(),
+            due_packs: BTreeSet::new(),
             moves: Backoff::default(),
             rechecks: Backoff::default(),
             cluster,
@@ -73,7 +80,9 @@ impl<E: Env> Archiver<E> {
             drop(self.cluster.ledger.reader.archived_outputs(Seq(first)));
             tokio::task::yield_now().await;
         }
-        let pause = Duration::from_secs(self.config.after_s / 10).clamp(PAUSE_MIN, PAUSE_MAX);
+        let values_after_s = self.config.values_after_s.unwrap_or(u64::MAX);
+        let after_s = self.config.after_s.min(values_after_s);
+        let pause = Duration::from_secs(after_s / 10).clamp(PAUSE_MIN, PAUSE_MAX);
         let mut was_failing = false;
         loop {
             let round = self.round().await;
@@ -91,8 +100,12 @@ impl<E: Env> Archiver<E> {
         self.schedule_verifications();
         self.mover.probe().await?;
         self.recheck_damaged().await;
+        self.values.mover.recheck_missing().await;
         if self.moves.is_over() {
-            let moved = self.move_due_files().await;
+            let mut moved = self.move_due_files().await;
+            if let Some(after_s) = self.config.values_after_s {
+                moved = moved.and(self.values.move_due_packs(after_s).await);
+            }
             if let Err(error) = &moved {
                 self.cluster.metrics.archive_failures.inc();
                 tracing::error!(problem = %error, "cannot archive a file; it stays on this node");
@@ -104,6 +117,13 @@ impl<E: Env> Archiver<E> {
                 break;
             }
             self.due.remove(&first);
+        }
+        while let Some(pack) = self.due_packs.first() {
+            let is_intact = self.count_verification(self.values.mover.verify(pack).await);
+            if !is_intact && self.reader().archive_status().unavailable.is_some() {
+                break;
+            }
+            self.due_packs.pop_first();
         }
         Ok(())
     }
@@ -145,14 +165,17 @@ impl<E: Env> Archiver<E> {
     }
 
     async fn verify(&self, first: u64) -> bool {
-        let verified = self.mover.verify(first).await;
-        match &verified {
-            Ok(()) => {
-                self.cluster.metrics.archive_verified.inc();
-            }
-            Err(error) => tracing::error!(problem = %error, "cannot verify an archived file"),
-        }
-        verified.is_ok()
+        self.count_verification(self.mover.verify(first).await)
+    }
+
+    /// Reports the result of a verification, and returns whether it succeeded.
+    fn count_verification(&self, verified: Result<(), StoreError>) -> bool {
+        let Err(error) = verified else {
+            self.cluster.metrics.archive_verified.inc();
+            return true;
+        };
+        tracing::error!(problem = %error, "cannot verify an archived file");
+        false
     }
 
     /// Finds the files whose turn has come. Each has a fixed second in the interval, so the
@@ -164,11 +187,16 @@ impl<E: Env> Archiver<E> {
         if interval == 0 {
             return;
         }
-        self.due.extend(self.mover.files().filter(|first| {
-            let key = [first.to_le_bytes(), node.to_le_bytes()].concat();
+        let is_due = |name: &[u8]| {
+            let key = [name, &node.to_le_bytes()].concat();
             let offset = u64::from(crc32c::crc32c(&key)) % interval;
             (before + offset) / interval < (now + offset) / interval
-        }));
+        };
+        let files = self.mover.files();
+        self.due
+            .extend(files.filter(|it| is_due(&it.to_le_bytes())));
+        let packs = self.values.mover.archived_packs().into_iter();
+        self.due_packs.extend(packs.filter(|it| is_due(&it.id.0)));
     }
 }
 

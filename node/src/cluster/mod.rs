@@ -16,6 +16,7 @@ mod redundant_copy;
 pub mod restore;
 pub(crate) mod rotation;
 pub mod snapshot;
+mod value_archiver;
 pub mod verifier;
 
 pub use members::{Cluster, NewMember};

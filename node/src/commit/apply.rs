@@ -327,26 +327,29 @@ impl<E: Env> LedgerMachine<E> {
         if decision.values.is_empty() {
             return Ok(());
         }
-        let supplied: BTreeMap<[u8; 32], HashedValue<'_>> = items
-            .iter()
-            .zip(values)
-            .flat_map(|(item, value)| split_values(item, value.as_deref().unwrap_or_default()))
-            .map(HashedValue::of)
-            .map(|value| (value.hash(), value))
-            .collect();
+        let mut supplied = BTreeMap::new();
+        for (item, value) in items.iter().zip(values) {
+            // Clients encrypt each record's contents with a new key, so these hardly ever repeat.
+            let is_record = record_of(item).is_some();
+            for value in split_values(item, value.as_deref().unwrap_or_default()) {
+                let value = HashedValue::of(value).unique_if(is_record);
+                supplied.insert(value.hash(), value);
+            }
+        }
+        let mut by_tenant: BTreeMap<&str, Vec<HashedValue<'_>>> = BTreeMap::new();
+        let reader = self.ledger.reader();
         for needed in &decision.values {
             if let Some(value) = supplied.get(&needed.output_hash) {
-                self.ledger.put_value(&needed.tenant, *value)?;
-            } else if !self
-                .ledger
-                .reader()
-                .has_value(&needed.tenant, &needed.output_hash)
-            {
+                by_tenant.entry(&needed.tenant).or_default().push(*value);
+            } else if !reader.has_value(&needed.tenant, &needed.output_hash) {
                 tracing::error!(
                     tenant = needed.tenant,
                     "a value is missing on this node; lookups will withhold it"
                 );
             }
+        }
+        for (tenant, values) in by_tenant {
+            self.ledger.put_values(tenant, &values)?;
         }
         Ok(())
     }
@@ -542,14 +545,20 @@ struct PendingSnapshot {
     members: Vec<NodeId>,
 }
 
+fn record_of(item: &Item) -> Option<&rules::AddRecord> {
+    match item {
+        Item::Client(Request {
+            operation: Operation::AddRecord(add),
+            ..
+        }) => Some(add),
+        _ => None,
+    }
+}
+
 /// Splits an item's payload into the values to store. A record's contents are concatenated in role
 /// order.
 fn split_values<'v>(item: &Item, value: &'v [u8]) -> Vec<&'v [u8]> {
-    let Item::Client(Request {
-        operation: Operation::AddRecord(add),
-        ..
-    }) = item
-    else {
+    let Some(add) = record_of(item) else {
         return vec![value];
     };
     let mut rest = value;

@@ -14,6 +14,8 @@ pub struct ArchiveSection {
     pub location: Option<String>,
     /// The age of its last entry at which a complete entry file is archived.
     pub after_s: u64,
+    /// The age at which contents and outputs are archived, encrypted. Without it, they never are.
+    pub values_after_s: Option<u64>,
     /// The memory for entries that were fetched from the archive.
     pub cache_bytes: usize,
     /// The time in which each object is downloaded and verified once. 0 disables that.
@@ -25,6 +27,7 @@ impl Default for ArchiveSection {
         Self {
             location: None,
             after_s: 90 * 86_400,
+            values_after_s: None,
             cache_bytes: 64 << 20,
             verify_interval_s: 30 * 86_400,
         }
@@ -52,6 +55,10 @@ impl ArchiveSection {
                 let want = "expected a directory or `s3://bucket/prefix`";
                 return refuse("archive.location", format!("`{location}`"), want);
             }
+        }
+        if let (Some(after_s), None) = (self.values_after_s, &self.location) {
+            let want = "expected `archive.location` as well";
+            return refuse("archive.values_after_s", after_s.to_string(), want);
         }
         // One step of loading the legal holds reads up to 32 blocks.
         if !(16 << 20..=1 << 40).contains(&self.cache_bytes) {

@@ -6,10 +6,11 @@ use toml::{Table, Value};
 use super::EXAMPLE;
 
 /// The optional keys, which the example shows only in comments.
-const OPTIONAL: [(&str, &str); 9] = [
+const OPTIONAL: [(&str, &str); 10] = [
     ("advertise", "client"),
     ("advertise", "peer"),
     ("archive", "location"),
+    ("archive", "values_after_s"),
     ("keys", "log"),
     ("keys", "passphrase_file"),
     ("tls", "ca"),
@@ -48,8 +49,11 @@ pub(super) fn find(variable: impl Fn(&str) -> Option<String>) -> Vec<Override> {
         keys.into_iter()
             .map(move |(key, default)| (section.clone(), key, default))
     });
-    let text = || Value::String(String::new());
-    let optional = OPTIONAL.map(|(section, key)| (section.to_owned(), key.to_owned(), text()));
+    let like = |key: &str| match key.strip_suffix("_s") {
+        Some(_) => Value::Integer(0),
+        None => Value::String(String::new()),
+    };
+    let optional = OPTIONAL.map(|(section, key)| (section.to_owned(), key.to_owned(), like(key)));
     listed
         .chain(optional)
         .filter_map(|(section, key, default)| {

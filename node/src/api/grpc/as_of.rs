@@ -247,7 +247,7 @@ impl<E: Env> Api<E> {
     async fn stored_value(&self, call: &Call, output_hash: &[u8; 32]) -> Option<Bytes> {
         let tenant = &call.principal.tenant;
         let matches_hash = |value: &Bytes| sha3_256(value) == *output_hash;
-        if let Ok(Some(value)) = self.ledger.reader.value(tenant, output_hash) {
+        if let Ok(Some(value)) = self.ledger.reader.fetch_value(tenant, output_hash).await {
             return Some(Bytes::from(value)).filter(matches_hash);
         }
         let status = self.cluster.consensus.status();

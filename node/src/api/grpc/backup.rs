@@ -57,10 +57,10 @@ impl<E: Env> Api<E> {
             })
         };
         let hashes: Result<Vec<_>, _> = request.values.iter().enumerate().map(hash).collect();
-        let tenants = request.values.iter().map(|name| name.tenant.as_str());
-        let names = tenants.zip(hashes?);
-        let stored = self.ledger.reader.values(names, VALUES_BYTES_MAX);
-        let values = stored.into_iter().map(|value| FoundValue {
+        let tenants = request.values.iter().map(|name| name.tenant.clone());
+        let names = tenants.zip(hashes?).collect();
+        let stored = self.ledger.reader.fetch_values(names, VALUES_BYTES_MAX);
+        let values = stored.await?.into_iter().map(|value| FoundValue {
             value: value.map(Bytes::from),
         });
         Ok(GetValuesResponse {

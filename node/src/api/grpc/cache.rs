@@ -27,6 +27,7 @@ use super::convert::At;
 use super::proofs::Anchor;
 use super::submission::Submitted;
 use crate::commit::proposer::WaitsFor;
+use crate::data::store::none_if_damaged;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -304,21 +305,21 @@ impl<E: Env> Api<E> {
         let anchor = self.anchor(options.known, covers.as_slice(), not_before)?;
         // A miss needs no proof, but gets one if its entry was sealed before the response is built.
         let mut proved = covers.is_some();
-        let results: Vec<_> = decided
-            .into_iter()
-            .map(|submitted| {
+        let mut results = Vec::with_capacity(decided.len());
+        for submitted in decided {
+            let result = async {
                 let mut submitted = submitted?;
                 let write_line = submitted.write_line.take();
                 let (recorded, outcome) = self.recorded(submitted, anchor.as_ref())?;
                 proved |= is_proved(&recorded);
-                let outcome =
-                    self.get_outcome(call, outcome, write_line, anchor.as_ref(), covered)?;
+                let outcome = self.get_outcome(call, outcome, write_line, anchor.as_ref(), covered);
                 Ok(GetResult {
                     recorded: Some(recorded),
-                    outcome: Some(outcome),
+                    outcome: Some(outcome.await?),
                 })
-            })
-            .collect();
+            };
+            results.push(result.await);
+        }
         require_local_leader(&results)?;
         Ok((results, self.proof_if(proved, anchor, options)?))
     }
@@ -327,7 +328,7 @@ impl<E: Env> Api<E> {
     /// a cached value leaves a node (INV-6, INV-9). The value is withheld unless its read has an
     /// entry, its write is covered by a checkpoint as recent as the caller requested, and its bytes
     /// match the hash in the entry.
-    fn get_outcome(
+    async fn get_outcome(
         &self,
         call: &Call,
         outcome: Outcome,
@@ -361,8 +362,8 @@ impl<E: Env> Api<E> {
         }
         // The reader verifies the value against its hash.
         let reader = &self.ledger.reader;
-        let value = reader.served_value(&call.principal.tenant, &output_hash);
-        let Some(value) = value.unwrap_or_default() else {
+        let value = reader.fetch_served_value(&call.principal.tenant, &output_hash);
+        let Some(value) = none_if_damaged(value.await)? else {
             self.cluster.metrics.withheld_damaged.inc();
             tracing::error!(%write_seq, "withheld a value that is missing or damaged on this node");
             return withheld(WithheldReason::ValueNotHere);

@@ -25,6 +25,7 @@ use super::search::{Budget, Search};
 use super::{Api, convert};
 use crate::api::access::BATCH_ADD;
 use crate::api::principal::Right;
+use crate::data::store::none_if_damaged;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -148,7 +149,7 @@ impl<E: Env> Api<E> {
         let line = self.readable(call, seq).await?;
         let entry = Entry::parse(&line)
             .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
-        if let Some(response) = self.reserved_content(call, &request, &entry, &line)? {
+        if let Some(response) = self.reserved_content(call, &request, &entry, &line).await? {
             return Ok(response);
         }
         let record = match entry.body {
@@ -202,8 +203,11 @@ impl<E: Env> Api<E> {
         let covers = waits_for.unwrap_or(seq);
         let anchor = self.anchor(options.known, &[covers], None)?;
         let (recorded, _) = self.recorded(submitted, anchor.as_ref())?;
-        let value = self.ledger.reader.value(&call.principal.tenant, &digest);
-        let value = value.unwrap_or_default().ok_or_else(|| {
+        let value = self
+            .ledger
+            .reader
+            .fetch_value(&call.principal.tenant, &digest);
+        let value = none_if_damaged(value.await)?.ok_or_else(|| {
             self.cluster.metrics.withheld_damaged.inc();
             let message = "the content is missing or damaged on this node";
             ApiError::new(ErrorCode::StorageDamaged, message)

@@ -11,6 +11,7 @@ use super::Api;
 use super::call::{Call, require_right};
 use crate::api::access::BATCH_ADD;
 use crate::api::principal::{Principal, Right};
+use crate::data::store::none_if_damaged;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -63,7 +64,7 @@ impl<E: Env> Api<E> {
     /// Returns a reserved record's content, or `None` if the entry is any other and the caller may
     /// read contents of its tenant. A reserved content holds no tenant's data, so reading it
     /// appends no entry.
-    pub(super) fn reserved_content(
+    pub(super) async fn reserved_content(
         &self,
         call: &Call,
         request: &ReadContentRequest,
@@ -78,8 +79,11 @@ impl<E: Env> Api<E> {
         }
         let content = record.content.get(&request.role);
         let content = content.ok_or_else(|| ApiError::field("role", "no content has this role"))?;
-        let value = self.ledger.reader.value(reserved::TENANT, &content.digest);
-        let value = value.unwrap_or_default().ok_or_else(|| {
+        let value = self
+            .ledger
+            .reader
+            .fetch_value(reserved::TENANT, &content.digest);
+        let value = none_if_damaged(value.await)?.ok_or_else(|| {
             self.cluster.metrics.withheld_damaged.inc();
             let message = "the content is missing or damaged on this node";
             ApiError::new(ErrorCode::StorageDamaged, message)

@@ -171,16 +171,17 @@ pub(super) fn sizes<D: Disk>(reader: &LedgerReader<D>, after: u64) -> ListCheckp
 }
 
 /// Serves values.
-pub(super) fn values<D: Disk>(
+pub(super) async fn values<D: Disk>(
     reader: &LedgerReader<D>,
     request: &FetchValuesRequest,
 ) -> Result<FetchValuesResponse, Status> {
     let name = |name: &ValueName| <[u8; 32]>::try_from(&name.hash[..]);
     let hashes: Result<Vec<_>, _> = request.names.iter().take(VALUES_MAX).map(name).collect();
     let hashes = hashes.map_err(|_| Status::invalid_argument("expected a hash of 32 bytes"))?;
-    let tenants = request.names.iter().map(|name| name.tenant.as_str());
-    let item = reader.values(tenants.zip(hashes), VALUE_BYTES).into_iter();
-    let values = item.map(|value| FetchedValue {
+    let tenants = request.names.iter().map(|name| name.tenant.clone());
+    let stored = reader.fetch_values(tenants.zip(hashes).collect(), VALUE_BYTES);
+    let stored = stored.await.map_err(to_status)?;
+    let values = stored.into_iter().map(|value| FetchedValue {
         value: value.map(Bytes::from),
     });
     Ok(FetchValuesResponse {

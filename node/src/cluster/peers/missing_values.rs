@@ -14,6 +14,7 @@ impl<E: Env> Peers<E> {
         mut missing: Vec<ValueKey>,
         repairer: &Repairer<E::Disk>,
     ) -> Result<Vec<ValueKey>, StoreError> {
+        let epoch = repairer.erased_epoch();
         for node in nodes.iter().copied() {
             let mut still_missing = Vec::new();
             while !missing.is_empty() {
@@ -28,6 +29,8 @@ impl<E: Env> Peers<E> {
                 for (name, value) in missing.drain(..count).zip(values) {
                     let value = value.as_deref().map(HashedValue::of);
                     match value {
+                        // It may be among the erasures that the store has forgotten meanwhile.
+                        Some(_) if repairer.erased_epoch() != epoch => still_missing.push(name),
                         Some(value) if value.hash() == name.1 => {
                             repairer.put_value(&name.0, value)?;
                         }

@@ -223,6 +223,6 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         request: Request<FetchValuesRequest>,
     ) -> Result<Response<FetchValuesResponse>, Status> {
         let request = self.member_request(request, |it| &it.session)?;
-        Ok(Response::new(files::values(&self.reader, &request)?))
+        Ok(Response::new(files::values(&self.reader, &request).await?))
     }
 }

@@ -19,6 +19,8 @@ pub(super) const WANTED: &str = "values-wanted";
 
 /// Number of results to scan while the state is locked.
 const PAGE: usize = 256;
+/// The number of full packs that may wait for the archive, so that a node needs no room for all.
+const PACKS_AHEAD_MAX: usize = 2;
 /// Delay before retrying the values that no peer had.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
@@ -41,7 +43,10 @@ impl<E: Env> ValueFetcher<E> {
         }
         let mut fetched = 0_u64;
         loop {
-            match self.round(&mut fetched).await {
+            self.repairer.set_catching_up(true);
+            let round = self.round(&mut fetched).await;
+            self.repairer.set_catching_up(false);
+            match round {
                 // The fetched values become durable only with a later marker, so keep the file for
                 // the next start to check again.
                 Ok(0) if fetched > 0 => {
@@ -95,6 +100,9 @@ impl<E: Env> ValueFetcher<E> {
                 };
                 after = Some(last);
                 tokio::task::yield_now().await;
+                while self.repairer.fetched_packs_to_move() > PACKS_AHEAD_MAX {
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
             }
         }
         Ok(missing)

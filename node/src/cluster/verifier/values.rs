@@ -11,6 +11,8 @@ use crate::env::Env;
 
 /// Number of results to scan while the state is locked.
 const PAGE: usize = 256;
+/// What the lookup of an archived value counts towards the rate limit.
+const LOOKUP_BYTES: usize = 4_096;
 
 impl<E: Env> Verifier<E> {
     pub(super) async fn verify_values(&self, pass: &mut Pass) -> Result<(), StoreError> {
@@ -35,6 +37,8 @@ impl<E: Env> Verifier<E> {
             for name in names {
                 match self.cluster.ledger.reader.value(&name.0, &name.1) {
                     Ok(Some(value)) => pass.read(value.len()).await,
+                    // Its key is intact. The archiver verifies the object.
+                    Err(StoreError::Archive(_)) => pass.read(LOOKUP_BYTES).await,
                     Ok(None) | Err(StoreError::ValueDamaged { .. }) => missing.push(name),
                     Err(error) => return Err(error),
                 }

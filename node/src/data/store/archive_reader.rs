@@ -1,6 +1,7 @@
 //! The archive reader, through which every archived entry passes.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use candor_ledger::digest::sha3_256;
@@ -8,7 +9,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 
 use super::archive::{ArchiveStatus, DOWNLOADS_MAX, Output, Remote, object};
 use super::files::LedgerFiles;
-use super::lengths::bytes_of;
+use super::lengths::{bytes_of, usize_of};
 use super::locks::locked;
 use super::{ArchiveError, LedgerReader, StoreError, names};
 use crate::data::cache::Cache;
@@ -33,6 +34,11 @@ impl<D: Disk> LedgerReader<D> {
         });
     }
 
+    /// States whether this node moves its packs of values to the archive.
+    pub(crate) fn set_moves_values(&self, moves: bool) {
+        self.0.archived.moves_values.store(moves, Ordering::Relaxed);
+    }
+
     /// Returns the number of archived entries, which are the ledger's first.
     pub(crate) fn archived_size(&self) -> TreeSize {
         TreeSize(self.0.archived.size())
@@ -47,17 +53,16 @@ impl<D: Disk> LedgerReader<D> {
         Some(self.0.archived.remote.get()?.objects.location())
     }
 
-    /// Returns the bytes of the local entry files, of the tree and of the packs.
+    /// Returns the bytes of the local entry files, of the tree and of the values.
     pub(crate) fn local_bytes(&self) -> [u64; 3] {
         // A listing fails if a file is archived meanwhile.
         let list = || self.0.disk.list(names::ENTRIES);
         let files = list().or_else(|_| list()).unwrap_or_default();
         let tree = super::tree::files(self.size().0, self.0.tree.per_file());
-        let packs = self.0.values.lengths();
         [
             files.iter().map(|file| file.len).sum(),
             tree.map(|file| file.bytes()).sum(),
-            packs.values().flat_map(|packs| packs.values()).sum(),
+            self.0.values.packs.local_bytes(),
         ]
     }
 
@@ -197,8 +202,4 @@ impl<D: Disk> LedgerFiles<D> {
         }
         Ok(())
     }
-}
-
-fn usize_of(number: u64) -> usize {
-    usize::try_from(number).unwrap_or(usize::MAX)
 }

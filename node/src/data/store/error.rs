@@ -148,17 +148,24 @@ pub enum ArchiveError {
         problem: String,
     },
     /// An object is missing or does not hold the ledger's entries.
-    #[error("the archived object `{object}` (entries {first} to {last}) {problem}")]
+    #[error("the archived object `{object}` ({}) {problem}", contents(*first, *last))]
     Damaged {
         /// The object, with its location.
         object: String,
         /// Its first entry.
         first: u64,
-        /// Its last entry.
+        /// Its last entry; 0 if it holds values.
         last: u64,
         /// What is wrong, as a predicate.
         problem: String,
     },
+}
+
+fn contents(first: u64, last: u64) -> String {
+    match last {
+        0 => "contents and outputs".to_owned(),
+        _ => format!("entries {first} to {last}"),
+    }
 }
 
 impl StoreError {

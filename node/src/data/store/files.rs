@@ -11,11 +11,10 @@ use super::checkpoints::Checkpoints;
 use super::dirty::Dirty;
 use super::entries::{ENTRIES_PER_FILE, EntryFiles};
 use super::locks::locked;
-use super::open_files::OpenFiles;
 use super::registry::DamageRegistry;
 use super::tree::{RecentNodes, TreeFiles};
 use super::values::{HashedValue, PACK_BYTES_MAX, PackWriter, Values};
-use crate::env::{Disk, MODE_PUBLIC, OpenMode};
+use crate::env::{Disk, MODE_PUBLIC};
 
 /// The parameters that divide the data into files. All nodes of one origin must agree on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,9 +43,7 @@ pub(super) struct LedgerFiles<D: Disk> {
     pub(super) archived: Archived,
     pub(super) tree: TreeFiles<D>,
     pub(super) checkpoints: Checkpoints,
-    pub(super) values: Values,
-    /// The pack files open for reading, by path.
-    pub(super) read_packs: OpenFiles<String, D::File>,
+    pub(super) values: Values<D>,
     /// Appends to the packs. Used by apply and by the tasks that fetch missing values.
     pub(super) packs: Mutex<PackWriter<D>>,
     pub(super) dirty: Dirty<D>,
@@ -66,26 +63,13 @@ pub(super) struct Published {
 pub(crate) const ERASED: &str = "erased";
 
 impl<D: Disk> LedgerFiles<D> {
-    /// Reads a value and verifies its hash; `None` if it is not stored.
-    pub(super) fn value(
+    /// Stores values under their hashes, and returns how many were not stored yet.
+    pub(super) fn put_values(
         &self,
         tenant: &str,
-        hash: &[u8; 32],
-    ) -> Result<Option<Vec<u8>>, StoreError> {
-        let open = |path: &str| {
-            let open = || self.disk.open(path, OpenMode::Read);
-            self.read_packs.file(path.to_owned(), open)
-        };
-        self.values.read(open, tenant, hash)
-    }
-
-    /// Stores a value under its hash; `false` if it was already stored.
-    pub(super) fn put_value(
-        &self,
-        tenant: &str,
-        value: HashedValue<'_>,
-    ) -> Result<bool, StoreError> {
-        locked(&self.packs).put(&self.values, &self.dirty, tenant, value)
+        values: &[HashedValue<'_>],
+    ) -> Result<usize, StoreError> {
+        locked(&self.packs).put(&self.values, &self.dirty, tenant, values)
     }
 
     /// Erases a value; `false` if it was not stored. The Raft log may contain the bytes too, so
@@ -95,6 +79,8 @@ impl<D: Disk> LedgerFiles<D> {
         if self.disk.stat(ERASED)?.is_none() {
             self.disk.write_durable(ERASED, b"", MODE_PUBLIC)?;
         }
-        locked(&self.packs).erase(&self.values, &self.dirty, tenant, hash)
+        let mut packs = locked(&self.packs);
+        self.values.set_erased(tenant, hash);
+        packs.remove(&self.values, &self.dirty, tenant, hash)
     }
 }

@@ -111,10 +111,24 @@ impl<D: Disk> Ledger<D> {
     /// # Errors
     /// [`StoreError::BadValue`] if the tenant name is empty.
     pub fn put_value(&mut self, tenant: &str, value: HashedValue<'_>) -> Result<bool, StoreError> {
-        self.write(|ledger| ledger.files.put_value(tenant, value))
+        Ok(self.put_values(tenant, &[value])? > 0)
     }
 
-    /// Overwrites a value with zeros; `false` if it was not stored.
+    /// Like [`Ledger::put_value`] for several values, with one write. Returns how many were new.
+    pub(crate) fn put_values(
+        &mut self,
+        tenant: &str,
+        values: &[HashedValue<'_>],
+    ) -> Result<usize, StoreError> {
+        self.write(|ledger| ledger.files.put_values(tenant, values))
+    }
+
+    /// Sets how many values are indexed in memory before they are written to an index file.
+    pub(crate) fn limit_pending_values(&self, count: u64) {
+        self.files.values.set_pending_max(count);
+    }
+
+    /// Overwrites a value with zeros, or its key if it is archived; `false` if it was not stored.
     ///
     /// Cost: one write of the value's length.
     ///
@@ -144,7 +158,7 @@ impl<D: Disk> Ledger<D> {
             membership,
             sealed,
             checkpoints: CheckpointIndex::default(),
-            packs: self.files.values.lengths(),
+            packs: self.files.values.packs.lengths(),
             tails: Vec::new(),
         };
         MarkerDraft {

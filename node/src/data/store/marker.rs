@@ -7,7 +7,7 @@
 //! checkpoints. The readable slot with the highest generation is used.
 //!
 //! ```text
-//! slot   "CANDORMK" | u32 format = 3 or 4 | u32 length of the body | body | SHA3-256 of all before
+//! slot   "CANDORMK" | u32 format = 3 to 5 | u32 length of the body | body | SHA3-256 of all before
 //! body   u64 generation | u64 size | 32 bytes chain head | 32 bytes root
 //!        | u8 0, or 1 and u64 term | u64 leader | u64 index                 last applied log id
 //!        | u8 0, or 1 and u32 length | bytes                               Raft membership, opaque
@@ -51,6 +51,9 @@ const FORMAT: u32 = 3;
 
 /// The same format, in a directory that has archived files. Earlier releases refuse it.
 const FORMAT_ARCHIVED: u32 = 4;
+
+/// The same format, in a directory that has archived values.
+const FORMAT_ARCHIVED_VALUES: u32 = 5;
 
 /// The durable state of a ledger. Nothing beyond it is guaranteed to survive a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -165,7 +168,9 @@ impl Marker {
     /// Decodes a slot. The inner error describes why it is damaged.
     fn decode(file: &str, slot: &[u8]) -> Result<Result<Self, &'static str>, StoreError> {
         let body = match framed::decode(slot, MAGIC, FORMAT) {
-            Err(FrameError::Format(_)) => framed::decode(slot, MAGIC, FORMAT_ARCHIVED),
+            Err(FrameError::Format(found @ (FORMAT_ARCHIVED | FORMAT_ARCHIVED_VALUES))) => {
+                framed::decode(slot, MAGIC, found)
+            }
             body => body,
         };
         match body.and_then(|body| Ok(Self::decode_body(body)?)) {
@@ -257,22 +262,42 @@ pub(super) fn read<D: Disk>(disk: &D) -> Result<Option<Slots>, StoreError> {
 /// Writes a marker durably to its slot.
 pub(super) fn write<D: Disk>(disk: &D, marker: &Marker) -> Result<(), StoreError> {
     let file = slot_name(marker.generation % 2);
-    let format = disk
-        .stat(names::ARCHIVED)?
-        .map_or(FORMAT, |_| FORMAT_ARCHIVED);
-    Ok(disk.write_durable(&file, &marker.encode_as(format), MODE_PUBLIC)?)
+    Ok(disk.write_durable(&file, &marker.encode_as(format_of(disk)?), MODE_PUBLIC)?)
 }
 
-/// Rewrites the slots that still have the format of a directory without archived files.
+/// Returns the format that only the releases accept that can use this directory.
+fn format_of<D: Disk>(disk: &D) -> Result<u32, StoreError> {
+    Ok(match disk.stat(names::VALUE_KEYS)? {
+        Some(_) => FORMAT_ARCHIVED_VALUES,
+        None if disk.stat(names::ARCHIVED)?.is_some() => FORMAT_ARCHIVED,
+        None => FORMAT,
+    })
+}
+
+/// Rewrites the slots that have an earlier format than the directory now needs.
 pub(super) fn upgrade<D: Disk>(disk: &D) -> Result<(), StoreError> {
+    let format = format_of(disk)?;
     for file in [0, 1].map(slot_name) {
         let bytes = disk.read(&file)?.unwrap_or_default();
-        if let Ok(mut body) = framed::decode(&bytes, MAGIC, FORMAT) {
-            let upgraded = framed::encode(MAGIC, FORMAT_ARCHIVED, body.rest());
+        let earlier = (FORMAT..format).find_map(|it| framed::decode(&bytes, MAGIC, it).ok());
+        if let Some(mut body) = earlier {
+            let upgraded = framed::encode(MAGIC, format, body.rest());
             disk.write_durable(&file, &upgraded, MODE_PUBLIC)?;
         }
     }
     Ok(())
+}
+
+/// Returns the number of a tenant's newest pack that a start finds with either slot.
+pub(super) fn newest_pack_in_both<D: Disk>(
+    disk: &D,
+    tenant: &str,
+) -> Result<Option<u32>, StoreError> {
+    let newest = |slot| match slot {
+        Slot::Good(marker) => marker.packs.get(tenant)?.keys().last().copied(),
+        _ => None,
+    };
+    Ok(newest(read_slot(disk, 0)?).min(newest(read_slot(disk, 1)?)))
 }
 
 /// Returns the sealed size that a start reaches with either slot.

@@ -56,7 +56,7 @@ impl<D: Disk> MarkerWriter<D> {
     }
 
     /// Syncs everything that the draft covers, writes the marker, and then deletes the checkpoints
-    /// that it no longer references.
+    /// that it no longer references, and extends the index of values.
     ///
     /// Returns after fsync of values, entries, offsets, tree, checkpoints and their directories,
     /// and of the slot. A crash at any point leaves the earlier marker or this one.
@@ -86,7 +86,7 @@ impl<D: Disk> MarkerWriter<D> {
             repairing,
             ..
         } = &*self.files;
-        let _no_repair = locked(repairing);
+        let no_repair = locked(repairing);
         next.tails = tails::of(&self.files, next.size.0, draft.lines_end)?;
         self.stopped = true;
         dirty.take().sync(disk)?;
@@ -97,6 +97,11 @@ impl<D: Disk> MarkerWriter<D> {
         self.older_applied = self.newest.last_applied;
         self.newest = next;
         self.lines_end = draft.lines_end;
+        drop(no_repair);
+        // The index is derived, so a failure loses nothing. The next marker tries again.
+        if let Err(error) = self.files.values.maintain_index(&self.newest.packs) {
+            tracing::error!(problem = %error, "cannot write the index of values");
+        }
         Ok(&self.newest)
     }
 

@@ -7,7 +7,9 @@
 //! ledger/archived/000000000000-….index   in place of an archived file  (archive/)
 //! ledger/tree/00-000000000000            complete nodes of one level   (tree.rs)
 //! ledger/checkpoints/0000000000000042    signed notes                  (checkpoints.rs)
-//! values/<tenant>/00000000.pack          values of one tenant          (values.rs)
+//! values/<tenant>/00000000.pack          values of one tenant          (values/frame.rs)
+//! values/<tenant>/….index                where each value is           (values/run.rs)
+//! values-keys/<tenant>/00000000-…        in place of an archived pack  (values/key_table.rs)
 //! marker.0, marker.1                     the durable state             (marker.rs)
 //! repair                                 the repair in progress        (redo.rs)
 //! ```
@@ -54,7 +56,10 @@ mod tails;
 mod thinning;
 mod tiles;
 mod tree;
+mod truncate;
 mod value_cache;
+mod value_mover;
+mod value_reader;
 mod values;
 
 #[doc(hidden)]
@@ -76,6 +81,9 @@ pub use self::recover::OpenedLedger;
 pub use self::registry::{Damage, DamageKind, ledger_damage};
 pub use self::repair::{Chunk, Mismatch, Repairer, ScanCursor};
 pub use self::thinning::ThinningAges;
+pub(crate) use self::value_mover::ValueMover;
+pub(crate) use self::value_reader::none_if_damaged;
+pub(crate) use self::values::{ArchivedPack, LocalPack};
 pub use self::values::{HashedValue, PACK_BYTES_MAX};
 
 // Former names, kept for compatibility.

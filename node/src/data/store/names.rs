@@ -9,6 +9,7 @@ pub(super) const INDEX_EXTENSION: &str = ".index";
 pub(super) const TREE: &str = "ledger/tree";
 pub(super) const CHECKPOINTS: &str = "ledger/checkpoints";
 pub(super) const VALUES: &str = "values";
+pub(super) const VALUE_KEYS: &str = "values-keys";
 
 /// The longest escaped tenant name that is used as a directory name. File systems allow 255 bytes.
 const ESCAPED_BYTES_MAX: usize = 200;
@@ -57,6 +58,11 @@ pub(super) fn pack(tenant: &str, number: u32) -> String {
 /// Returns the directory of a tenant's pack files.
 pub(super) fn tenant_dir(tenant: &str) -> String {
     format!("{VALUES}/{}", tenant_name(tenant))
+}
+
+/// Returns the directory of a tenant's key tables.
+pub(super) fn keys_dir(tenant: &str) -> String {
+    format!("{VALUE_KEYS}/{}", tenant_name(tenant))
 }
 
 /// Returns a tenant's directory name, which is unique even on a case-insensitive file system.

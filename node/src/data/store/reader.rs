@@ -242,49 +242,6 @@ impl<D: Disk> LedgerReader<D> {
         Ok(changes)
     }
 
-    /// Reads a value by its SHA3-256; `None` if it is not stored.
-    ///
-    /// # Errors
-    /// [`StoreError::ValueDamaged`] if it no longer matches its hash. The value is then missing
-    /// until it is stored again.
-    pub fn value(&self, tenant: &str, hash: &[u8; 32]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.report_damage(self.0.value(tenant, hash))
-    }
-
-    /// Reads a value to serve to an authorized caller. Recently served values come from memory.
-    ///
-    /// # Errors
-    /// As [`LedgerReader::value`].
-    pub fn served_value(&self, tenant: &str, hash: &[u8; 32]) -> Result<Option<Bytes>, StoreError> {
-        self.0
-            .values
-            .serve(tenant, hash, || self.value(tenant, hash))
-    }
-
-    /// Reads as many of the named values as fit in `bytes_max`, and at least one. A missing or
-    /// damaged value is `None`, and the caller must fetch it elsewhere.
-    pub fn values<'a>(
-        &self,
-        names: impl Iterator<Item = (&'a str, [u8; 32])>,
-        bytes_max: usize,
-    ) -> Vec<Option<Vec<u8>>> {
-        let (mut values, mut bytes) = (Vec::new(), 0_usize);
-        for (tenant, hash) in names {
-            let value = self.value(tenant, &hash).unwrap_or_default();
-            bytes = bytes.saturating_add(value.as_ref().map_or(0, Vec::len));
-            if !values.is_empty() && bytes > bytes_max {
-                break;
-            }
-            values.push(value);
-        }
-        values
-    }
-
-    /// Returns whether a value is stored, without reading it.
-    pub fn has_value(&self, tenant: &str, hash: &[u8; 32]) -> bool {
-        self.0.values.has(tenant, hash)
-    }
-
     /// Watches the damage that any reader has found since startup.
     pub fn damages(&self) -> watch::Receiver<Vec<Damage>> {
         self.0.registry.watch()

@@ -6,7 +6,7 @@
 //! Missing or short files are rejected. Corrupted bytes are not, because peers have copies: they
 //! are reported as damage, as if a reader had found them, and the verifier repairs them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, RwLock};
 
 use candor_ledger::digest::ChainHash;
@@ -19,16 +19,16 @@ use super::dirty::Dirty;
 use super::entries::{EntryFiles, EntryWriter};
 use super::files::{LedgerFiles, Published};
 use super::marker::{self, Slots};
-use super::open_files::OpenFiles;
 use super::reader::path_error;
 use super::redo;
 use super::registry::{Damage, DamageRegistry};
 use super::tails;
 use super::thinning::Thinner;
 use super::tree::{self, RecentNodes, TreeFiles, TreeWriter};
-use super::values::{PackLengths, PackWriter, READ_PACKS_MAX, Values};
+use super::truncate::truncate_dir;
+use super::values::{PackWriter, Values};
 use super::{Layout, Ledger, Marker, MarkerWriter, StoreError, names};
-use crate::env::{Disk, DiskFile, OpenMode};
+use crate::env::Disk;
 
 /// The number of newest entry files whose last line a start reads. The older ones are only listed,
 /// and the verifier reads them.
@@ -85,7 +85,7 @@ impl<D: Disk> Ledger<D> {
         // since.
         let mut restored: Vec<String> = redo::replay(&disk)?.into_iter().collect();
         restored.extend(tails::restore(&disk, &marker.tails)?);
-        let (files, values_damaged) = files(&disk, layout, &marker)?;
+        let files = files(&disk, layout, &marker)?;
         let checked = StartupCheck {
             files: &files,
             marker: &marker,
@@ -100,6 +100,10 @@ impl<D: Disk> Ledger<D> {
         }
         files.archived.recover(&disk)?;
         truncate_to_marker(&disk, layout, &marker, files.archived.size(), end)?;
+        let values_damaged = files.values.recover(&disk, &marker.packs)?;
+        for damage in &values_damaged {
+            files.registry.report(damage);
+        }
         let files = Arc::new(files);
         let ledger = Ledger {
             entries: EntryWriter::new(disk.clone(), layout.entries_per_file, marker.size.0, end),
@@ -155,33 +159,26 @@ fn initialize<D: Disk>(disk: &D) -> Result<Slots, StoreError> {
     })
 }
 
-fn files<D: Disk>(
-    disk: &D,
-    layout: Layout,
-    marker: &Marker,
-) -> Result<(LedgerFiles<D>, Vec<StoreError>), StoreError> {
-    let (values, values_damaged) = Values::scan(disk, &marker.packs)?;
+fn files<D: Disk>(disk: &D, layout: Layout, marker: &Marker) -> Result<LedgerFiles<D>, StoreError> {
     let published = Published {
         size: marker.size.0,
         head: marker.head,
         root: marker.root,
         recent: RecentNodes::default(),
     };
-    let files = LedgerFiles {
+    Ok(LedgerFiles {
         published: RwLock::new(published),
         entries: EntryFiles::new(disk.clone(), layout.entries_per_file),
         archived: Archived::list(disk, layout.entries_per_file, marker.size.0)?,
         tree: TreeFiles::new(disk.clone(), layout.entries_per_file),
         checkpoints: Checkpoints::new(&marker.checkpoints),
-        values,
-        read_packs: OpenFiles::new(READ_PACKS_MAX),
+        values: Values::new(disk, layout.entries_per_file),
         packs: Mutex::new(PackWriter::new(disk.clone(), layout.pack_bytes_max)),
         dirty: Dirty::default(),
-        registry: DamageRegistry::new(&values_damaged),
+        registry: DamageRegistry::new(),
         repairing: Mutex::default(),
         disk: disk.clone(),
-    };
-    Ok((files, values_damaged))
+    })
 }
 
 /// The cheap startup checks: every file that the marker references exists, is long enough, and ends
@@ -358,7 +355,7 @@ fn check_len(
     Err(StoreError::damaged(file, seq, expected, found))
 }
 
-/// Removes every file under `ledger/` and `values/` that the marker does not reference or that is
+/// Removes every file under `ledger/` that the marker does not reference or that is
 /// among the first `archived` entries, and truncates the others to the marker's lengths.
 fn truncate_to_marker<D: Disk>(
     disk: &D,
@@ -388,52 +385,5 @@ fn truncate_to_marker<D: Disk>(
     truncate_dir(disk, names::TREE, &nodes.collect())?;
     let checkpoints = marker.checkpoints.by_size.keys();
     let retained = checkpoints.map(|size| (names::checkpoint(*size), None));
-    truncate_dir(disk, names::CHECKPOINTS, &retained.collect())?;
-    truncate_values(disk, &marker.packs)
-}
-
-fn truncate_values<D: Disk>(disk: &D, tenants: &PackLengths) -> Result<(), StoreError> {
-    let dirs: BTreeSet<String> = tenants.keys().map(|name| names::tenant_dir(name)).collect();
-    for entry in disk.list(names::VALUES)? {
-        let path = format!("{}/{}", names::VALUES, entry.name);
-        if !dirs.contains(&path) {
-            remove(disk, &path, entry.is_dir)?;
-        }
-    }
-    for (tenant, packs) in tenants {
-        let dir = names::tenant_dir(tenant);
-        if disk.stat(&dir)?.is_none() {
-            continue;
-        }
-        let packs = packs.iter();
-        let packs = packs.map(|(number, len)| (names::pack(tenant, *number), Some(*len)));
-        truncate_dir(disk, &dir, &packs.collect())?;
-    }
-    Ok(())
-}
-
-/// Removes the files that are not in `keep`, and truncates the others to the given lengths.
-fn truncate_dir<D: Disk>(
-    disk: &D,
-    dir: &str,
-    keep: &BTreeMap<String, Option<u64>>,
-) -> Result<(), StoreError> {
-    for entry in disk.list(dir)? {
-        let path = format!("{dir}/{}", entry.name);
-        match keep.get(&path) {
-            None => remove(disk, &path, entry.is_dir)?,
-            Some(Some(len)) if entry.len > *len => {
-                disk.open(&path, OpenMode::ReadWrite)?.set_len(*len)?;
-            }
-            Some(_) => {}
-        }
-    }
-    Ok(())
-}
-
-fn remove<D: Disk>(disk: &D, path: &str, is_dir: bool) -> Result<(), StoreError> {
-    if is_dir {
-        return Ok(disk.remove_dir_all(path)?);
-    }
-    Ok(disk.remove_file(path)?)
+    Ok(truncate_dir(disk, names::CHECKPOINTS, &retained.collect())?)
 }

@@ -87,13 +87,8 @@ impl Damage {
 pub(super) struct DamageRegistry(watch::Sender<Vec<Damage>>);
 
 impl DamageRegistry {
-    /// Creates a registry with the damage found during recovery.
-    pub(super) fn new(errors: &[StoreError]) -> Self {
-        let registry = Self(watch::Sender::new(Vec::new()));
-        for error in errors {
-            registry.report(error);
-        }
-        registry
+    pub(super) fn new() -> Self {
+        Self(watch::Sender::new(Vec::new()))
     }
 
     pub(super) fn report(&self, error: &StoreError) {
@@ -137,7 +132,7 @@ pub fn ledger_damage(damages: &[Damage]) -> Option<&Damage> {
 
 /// Returns whether the device failed or the bytes are missing, as opposed to a lack of file handles
 /// or memory.
-fn is_unreadable(error: &io::Error) -> bool {
+pub(super) fn is_unreadable(error: &io::Error) -> bool {
     let kinds = [io::ErrorKind::UnexpectedEof, io::ErrorKind::InvalidData];
     error.raw_os_error() == Some(EIO) || kinds.contains(&error.kind())
 }

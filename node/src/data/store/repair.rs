@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::tree::{Frontier, NodeHash};
@@ -101,7 +102,7 @@ impl<D: Disk> Repairer<D> {
         Self(shared)
     }
 
-    /// Marks every value for [`Repairer::remove_marked_value`]. Storing a value clears its mark.
+    /// Marks every local value for [`Repairer::remove_marked_value`]. Storing a value clears its mark.
     pub fn mark_values(&self) {
         self.0.values.mark_all();
     }
@@ -139,7 +140,12 @@ impl<D: Disk> Repairer<D> {
         &self,
         name: &(String, [u8; 32]),
     ) -> Result<bool, StoreError> {
-        locked(&self.0.packs).remove_marked(&self.0.values, &self.0.dirty, name)
+        let (values, mut packs) = (&self.0.values, locked(&self.0.packs));
+        let is_marked = values.unmark(&name.0, &name.1);
+        if is_marked {
+            packs.remove(values, &self.0.dirty, &name.0, &name.1)?;
+        }
+        Ok(is_marked)
     }
 
     /// Erases a value that a ledger entry has erased; `false` if it is not stored.
@@ -289,7 +295,29 @@ impl<D: Disk> Repairer<D> {
     /// [`StoreError::BadValue`] if the tenant name is empty; or an I/O error, after which the next
     /// value overwrites the partial write.
     pub fn put_value(&self, tenant: &str, value: HashedValue<'_>) -> Result<bool, StoreError> {
-        self.0.put_value(tenant, value)
+        Ok(self.0.put_values(tenant, &[value])? > 0)
+    }
+
+    /// Returns a number that changes whenever [`Repairer::put_value`] stops refusing the values of
+    /// earlier erasures. A value that was requested before such a change must not be stored.
+    pub(crate) fn erased_epoch(&self) -> u64 {
+        self.0.values.erased_epoch()
+    }
+
+    /// States whether the node is fetching the values of a snapshot. The packs that it fills meanwhile
+    /// move to the archive at once.
+    pub(crate) fn set_catching_up(&self, is_catching_up: bool) {
+        let flag = &self.0.values.packs.is_catching_up;
+        flag.store(is_catching_up, Ordering::Relaxed);
+    }
+
+    /// Returns the number of such packs that are waiting to be moved.
+    pub(crate) fn fetched_packs_to_move(&self) -> usize {
+        if !self.0.archived.moves_values.load(Ordering::Relaxed) {
+            return 0;
+        }
+        let packs = self.0.values.packs.local();
+        packs.iter().filter(|pack| pack.is_fetched).count()
     }
 
     /// Reports the inconsistencies after the cursor as damage, for when they cannot be repaired.

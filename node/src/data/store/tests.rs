@@ -5,6 +5,8 @@ mod archiving;
 mod crash;
 mod damage;
 mod repairing;
+mod value_archiving;
+mod value_index;
 
 use std::collections::BTreeMap;
 

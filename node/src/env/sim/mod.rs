@@ -6,6 +6,7 @@ mod disk;
 pub(crate) mod every_crash;
 mod history;
 mod image;
+mod memory_objects;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ pub use crash::{Crash, Pending};
 pub use disk::{SimDisk, SimFile, SimLock};
 pub use history::History;
 pub use image::Tear;
+pub use memory_objects::MemoryObjects;
 
 /// The sector size of a simulated disk.
 pub const SECTOR_BYTES: usize = 512;

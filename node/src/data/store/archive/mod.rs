@@ -8,8 +8,8 @@
 //! `<root>` is the start of the tree's root at the end of the file. So all nodes of a cluster share
 //! one object, and a different history never collides with it.
 //!
-//! Only entries move. Values never do, because they must stay erasable. The tree stays too, so no
-//! proof depends on the archive, and every fetched entry is checked against its local leaf.
+//! The tree stays on the node, so no proof depends on the archive, and every fetched entry is checked
+//! against its local leaf. Values move separately, and stay erasable (`value_mover.rs`).
 //!
 //! No ordinary read waits for the archive. If it needs a block that is not in memory, it fails with
 //! [`ArchiveError::NotLoaded`]; a caller that can wait uses `LedgerReader::fetching`.
@@ -19,7 +19,7 @@ pub(super) mod index;
 pub(super) mod object;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use candor_ledger::time::Micros;
@@ -67,6 +67,7 @@ pub(super) struct Archived {
     pub(super) files: RwLock<Vec<ArchivedFile>>,
     pub(super) indexes: Mutex<Cache<u64, Arc<Index>>>,
     pub(super) remote: OnceLock<Remote>,
+    pub(super) moves_values: AtomicBool,
     pub(super) health: Mutex<Health>,
 }
 
@@ -120,6 +121,7 @@ impl Archived {
             files: RwLock::new(files),
             indexes: Mutex::new(Cache::new(INDEXES_MAX)),
             remote: OnceLock::new(),
+            moves_values: AtomicBool::new(false),
             health: Mutex::default(),
         })
     }
@@ -205,8 +207,17 @@ impl Archived {
         stem: &str,
         range: std::ops::Range<u64>,
     ) -> Result<Option<bytes::Bytes>, ArchiveError> {
+        self.download_object(&names::object(stem), range).await
+    }
+
+    /// Like [`Archived::download`], with the object's complete name.
+    pub(super) async fn download_object(
+        &self,
+        name: &str,
+        range: std::ops::Range<u64>,
+    ) -> Result<Option<bytes::Bytes>, ArchiveError> {
         let remote = self.remote()?;
-        let read = remote.objects.read(&names::object(stem), range).await;
+        let read = remote.objects.read(name, range).await;
         let bytes = self.observe(remote, read)?;
         locked(&self.health).fetched_bytes += bytes.as_deref().map_or(0, bytes_of);
         Ok(bytes)
@@ -226,11 +237,16 @@ impl Archived {
             last: first + self.per_file - 1,
             problem: problem.into(),
         };
+        self.raise(first, &error);
+        error
+    }
+
+    /// Raises the alarm for a damaged object.
+    pub(super) fn raise(&self, key: u64, error: &ArchiveError) {
         let damaged = &mut locked(&self.health).damaged;
-        if damaged.insert(first, error.to_string()).is_none() {
+        if damaged.insert(key, error.to_string()).is_none() {
             tracing::error!(problem = %error, "the archive is damaged");
         }
-        error
     }
 
     pub(super) fn status(&self) -> ArchiveStatus {

@@ -88,7 +88,7 @@ fn invalid_fields_are_rejected() {
         );
     }
     // Other format versions describe other layouts.
-    for other in [1, 2, 5] {
+    for other in [1, 2, 6] {
         let refused = Marker::decode("marker.0", &frame(body, other)).unwrap_err();
         assert!(
             matches!(refused, StoreError::FormatUnknown { found, .. } if found == other),

@@ -1,74 +1,24 @@
 //! Tests the archive tier against an archive in memory.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use bytes::Bytes;
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
-
 use super::*;
+use crate::env::MODE_PUBLIC;
+pub(super) use crate::env::sim::MemoryObjects as Bucket;
 use crate::env::sim::every_crash::{Pace, every_crash};
-use crate::env::{MODE_PUBLIC, Objects};
 
 const SIZE: u64 = 27;
 /// The entries in complete files.
 const ARCHIVABLE: u64 = 24;
 
-#[derive(Default)]
-struct Bucket {
-    objects: Mutex<BTreeMap<String, Vec<u8>>>,
-    /// Reports success for uploads, but stores only half of each.
-    loses_data: bool,
-    is_down: Mutex<bool>,
-}
-
 impl Bucket {
-    fn respond<T: Send + 'static>(&self, value: T) -> BoxFuture<'static, io::Result<T>> {
-        let is_down = *self.is_down.lock().unwrap();
-        // This kind means damage when a local read returns it.
-        let error = || io::ErrorKind::UnexpectedEof.into();
-        std::future::ready((!is_down).then_some(value).ok_or_else(error)).boxed()
-    }
-
     /// Edits the object of the second file, and returns its name.
     fn edit(&self, edit: impl FnOnce(&mut Vec<u8>)) -> String {
         let mut objects = self.objects.lock().unwrap();
         let (name, bytes) = objects.iter_mut().nth(1).unwrap();
         edit(bytes);
         name.clone()
-    }
-}
-
-impl Objects for Bucket {
-    fn location(&self) -> &'static str {
-        "bucket"
-    }
-
-    fn read(&self, name: &str, range: Range<u64>) -> BoxFuture<'static, io::Result<Option<Bytes>>> {
-        self.respond(self.objects.lock().unwrap().get(name).map(|bytes| {
-            let within = |offset| usize::try_from(offset).unwrap().min(bytes.len());
-            Bytes::copy_from_slice(&bytes[within(range.start)..within(range.end)])
-        }))
-    }
-
-    fn create(&self, name: &str, mut bytes: Bytes) -> BoxFuture<'static, io::Result<()>> {
-        if self.loses_data {
-            bytes.truncate(bytes.len() / 2);
-        }
-        let mut objects = self.objects.lock().unwrap();
-        objects.entry(name.to_owned()).or_insert(bytes.into());
-        self.respond(())
-    }
-
-    fn sync(&self, _: &str) -> BoxFuture<'static, io::Result<()>> {
-        self.respond(())
-    }
-
-    fn is_locked(&self) -> BoxFuture<'static, io::Result<bool>> {
-        self.respond(false)
     }
 }
 

@@ -1,0 +1,322 @@
+//! The list of packs, and reads of their frames. A pack is either a local file or archived.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, RwLock};
+
+use candor_ledger::digest::sha3_256;
+use zeroize::Zeroizing;
+
+use super::super::lengths::usize_of;
+use super::super::locks::{read_locked, write_locked};
+use super::super::open_files::OpenFiles;
+use super::super::{StoreError, names};
+use super::frame::{self, ALIGN, HEADER_BYTES, Position, Slot, Visit};
+use super::key_table::{self, ObjectId, Row, Search};
+use crate::env::{Disk, DiskFile, OpenMode};
+
+/// The number of packs and key tables held open for readers.
+const OPEN_FILES_MAX: usize = 64;
+
+/// The length of each pack of each tenant, as stored in the marker.
+pub(in crate::data::store) type PackLengths = BTreeMap<String, BTreeMap<u32, u64>>;
+
+/// Returns the position after a tenant's last frame.
+pub(super) fn end_of(lengths: &BTreeMap<u32, u64>) -> Position {
+    let last = lengths.last_key_value();
+    last.map_or((0, 0), |(number, len)| (*number, *len))
+}
+
+pub(in crate::data::store) struct Packs<D: Disk> {
+    disk: D,
+    files: OpenFiles<String, D::File>,
+    pub(super) tenants: RwLock<BTreeMap<String, Tenant>>,
+    /// Set while the node fetches the values of a snapshot, most of which are old.
+    pub(in crate::data::store) is_catching_up: AtomicBool,
+}
+
+#[derive(Default)]
+pub(super) struct Tenant {
+    pub(super) lengths: BTreeMap<u32, u64>,
+    /// Whether the newest pack has a damaged header or tail, so that no frame may be appended to it.
+    pub(super) is_torn: bool,
+    pub(super) archived: BTreeMap<u32, ObjectId>,
+    /// The packs that were filled while the node was catching up.
+    fetched: BTreeSet<u32>,
+    /// The packs that stay on the node, because they are damaged.
+    pinned: BTreeSet<u32>,
+}
+
+/// A pack that can still move to the archive.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LocalPack {
+    pub(crate) tenant: String,
+    pub(crate) number: u32,
+    /// Whether new values are appended to it.
+    pub(crate) is_open: bool,
+    /// Whether it was filled while the node was catching up.
+    pub(crate) is_fetched: bool,
+}
+
+/// A pack that has moved to the archive.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ArchivedPack {
+    pub(in crate::data::store) tenant: String,
+    pub(in crate::data::store) number: u32,
+    pub(crate) id: ObjectId,
+}
+
+/// How much of a local frame to read.
+#[derive(Clone, Copy)]
+pub(in crate::data::store) enum Part {
+    Header,
+    Whole,
+}
+
+/// What a slot holds for a hash.
+pub(in crate::data::store) enum Frame {
+    /// Nothing: the value was erased, or another value has the same key.
+    Other,
+    /// The verified value, which is empty if only the header was read.
+    Local(Vec<u8>),
+    Archived(ArchivedPack, Row),
+    /// Bytes that may have been the value, in this file.
+    Damaged(String),
+}
+
+impl<D: Disk> Packs<D> {
+    pub(super) fn new(disk: D) -> Self {
+        Self {
+            disk,
+            files: OpenFiles::new(OPEN_FILES_MAX),
+            tenants: RwLock::default(),
+            is_catching_up: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns the pack lengths to store in a marker.
+    pub(in crate::data::store) fn lengths(&self) -> PackLengths {
+        let tenants = read_locked(&self.tenants);
+        let lengths = |(name, tenant): (&String, &Tenant)| (name.clone(), tenant.lengths.clone());
+        tenants.iter().map(lengths).collect()
+    }
+
+    /// Returns the packs that are not empty and can move to the archive.
+    pub(in crate::data::store) fn local(&self) -> Vec<LocalPack> {
+        let mut packs = Vec::new();
+        for (name, tenant) in &*read_locked(&self.tenants) {
+            let stays =
+                |number| tenant.archived.contains_key(number) || tenant.pinned.contains(number);
+            let movable = tenant.lengths.iter().filter(|it| *it.1 > 0 && !stays(it.0));
+            packs.extend(movable.map(|(number, _)| LocalPack {
+                tenant: name.clone(),
+                number: *number,
+                is_open: *number == end_of(&tenant.lengths).0,
+                is_fetched: tenant.fetched.contains(number),
+            }));
+        }
+        packs
+    }
+
+    /// Returns the archived packs that have an object.
+    pub(in crate::data::store) fn archived(&self) -> Vec<ArchivedPack> {
+        let mut packs = Vec::new();
+        for (name, tenant) in &*read_locked(&self.tenants) {
+            let stored = tenant.archived.iter().filter(|it| *it.1 != ObjectId::NONE);
+            packs.extend(stored.map(|(number, id)| ArchivedPack {
+                tenant: name.clone(),
+                number: *number,
+                id: *id,
+            }));
+        }
+        packs
+    }
+
+    /// Returns the bytes of the local packs and their index, and of the key tables.
+    pub(in crate::data::store) fn local_bytes(&self) -> u64 {
+        let tenants: Vec<String> = read_locked(&self.tenants).keys().cloned().collect();
+        let dirs = tenants.iter();
+        let dirs = dirs.flat_map(|name| [names::tenant_dir(name), names::keys_dir(name)]);
+        // A listing fails if a file is deleted meanwhile.
+        let list = |dir: String| self.disk.list(&dir).or_else(|_| self.disk.list(&dir));
+        dirs.flat_map(list).flatten().map(|file| file.len).sum()
+    }
+
+    pub(super) fn object(&self, tenant: &str, pack: u32) -> Option<ObjectId> {
+        let tenants = read_locked(&self.tenants);
+        tenants.get(tenant)?.archived.get(&pack).copied()
+    }
+
+    pub(super) fn change<T>(&self, tenant: &str, change: impl FnOnce(&mut Tenant) -> T) -> T {
+        let mut tenants = write_locked(&self.tenants);
+        change(tenants.entry(tenant.to_owned()).or_default())
+    }
+
+    /// Keeps a damaged pack on the node until the next start.
+    pub(in crate::data::store) fn pin(&self, tenant: &str, pack: u32) {
+        self.change(tenant, |tenant| tenant.pinned.insert(pack));
+    }
+
+    /// Returns the position of a tenant's next frame.
+    pub(super) fn next_position(&self, tenant: &str, pack_bytes_max: u64) -> Position {
+        let tenants = read_locked(&self.tenants);
+        let Some(tenant) = tenants.get(tenant) else {
+            return (0, 0);
+        };
+        let (number, len) = end_of(&tenant.lengths);
+        if tenant.is_torn || len >= pack_bytes_max || tenant.archived.contains_key(&number) {
+            return (number + 1, 0);
+        }
+        (number, len.next_multiple_of(ALIGN))
+    }
+
+    /// Records that a tenant's frames now end at a position.
+    pub(super) fn grown(&self, tenant: &str, (pack, len): Position) {
+        self.change(tenant, |tenant| {
+            let is_new = tenant.lengths.insert(pack, len).is_none();
+            if is_new && self.is_catching_up.load(Ordering::Relaxed) {
+                tenant.fetched.extend(pack.checked_sub(1));
+            }
+            tenant.is_torn = false;
+        });
+    }
+
+    /// Switches readers from a pack's file to its key table.
+    pub(super) fn switch_to_archive(&self, tenant: &str, pack: u32, id: ObjectId) {
+        self.change(tenant, |tenant| {
+            tenant.archived.insert(pack, id);
+            tenant.fetched.remove(&pack);
+        });
+        self.files.close(&names::pack(tenant, pack));
+    }
+
+    /// Opens a pack or key table; `None` if it does not exist.
+    fn open(&self, path: &str) -> io::Result<Option<Arc<D::File>>> {
+        let open = || self.disk.open(path, OpenMode::Read);
+        match self.files.file(path.to_owned(), open) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            file => file.map(Some),
+        }
+    }
+
+    /// Reads what a slot holds for a hash.
+    pub(in crate::data::store) fn read(
+        &self,
+        tenant: &str,
+        hash: &[u8; 32],
+        slot: Slot,
+        part: Part,
+    ) -> io::Result<Frame> {
+        let Some(id) = self.object(tenant, slot.pack) else {
+            return match self.read_local(tenant, hash, slot, part)? {
+                // The pack was archived and deleted during the read.
+                Frame::Damaged(_) if self.object(tenant, slot.pack).is_some() => {
+                    self.read(tenant, hash, slot, part)
+                }
+                frame => Ok(frame),
+            };
+        };
+        let (number, path) = (slot.pack, id.table(tenant, slot.pack));
+        let Some(table) = self.open(&path)? else {
+            return Ok(Frame::Damaged(path));
+        };
+        Ok(match key_table::search(&*table, slot.offset)? {
+            Search::Found(_, row) if row.is_of(hash) => {
+                let tenant = tenant.to_owned();
+                Frame::Archived(ArchivedPack { tenant, number, id }, row)
+            }
+            Search::Absent { damaged } if !damaged.is_empty() => Frame::Damaged(path),
+            _ => Frame::Other,
+        })
+    }
+
+    fn read_local(
+        &self,
+        tenant: &str,
+        hash: &[u8; 32],
+        slot: Slot,
+        part: Part,
+    ) -> io::Result<Frame> {
+        let path = names::pack(tenant, slot.pack);
+        let Some(file) = self.open(&path)? else {
+            return Ok(Frame::Damaged(path));
+        };
+        let len = match part {
+            Part::Header => 0,
+            Part::Whole => usize_of(slot.len.into()),
+        };
+        let mut bytes = vec![0; HEADER_BYTES + len];
+        let is_complete = file.read_at(&mut bytes, slot.offset.into())? == bytes.len();
+        let header = frame::parse_header(&bytes);
+        bytes.drain(..HEADER_BYTES);
+        let is_intact = || matches!(part, Part::Header) || sha3_256(&bytes) == *hash;
+        Ok(match header {
+            Some((found, _)) if found != *hash => Frame::Other,
+            Some(_) if is_complete && is_intact() => Frame::Local(bytes),
+            _ => Frame::Damaged(path),
+        })
+    }
+
+    /// Reads the intact rows of a key table, except the erased ones.
+    pub(in crate::data::store) fn rows(&self, table: &str) -> io::Result<Vec<Row>> {
+        let bytes = Zeroizing::new(self.disk.read(table)?.unwrap_or_default());
+        let rows = bytes.as_chunks().0.iter().filter_map(Row::decode);
+        Ok(rows.filter(|row| !row.is_erased()).collect())
+    }
+
+    /// Visits the frames in a span, in order and except the erased ones. An archived frame has no
+    /// complete hash, and is visited with zeros.
+    ///
+    /// A pack is read up to its first damaged header, and the damage is returned.
+    pub(super) fn scan(
+        &self,
+        tenant: &str,
+        span: &Range<Position>,
+        visit: &mut Visit<'_>,
+    ) -> Result<Vec<StoreError>, StoreError> {
+        let lengths = self.change(tenant, |tenant| tenant.lengths.clone());
+        let mut damages = Vec::new();
+        for (&pack, &len) in lengths.range(span.start.0..=span.end.0) {
+            let range = span.start.max((pack, 0)).1..span.end.min((pack, len)).1;
+            if range.is_empty() {
+                continue;
+            }
+            // Opened first, so that archiving cannot delete it after the check below.
+            let path = names::pack(tenant, pack);
+            let file = self.open(&path)?;
+            if let Some(id) = self.object(tenant, pack) {
+                let rows = self.rows(&id.table(tenant, pack))?;
+                let slots = rows.iter().map(|row| row.slot(pack));
+                let mut slots = slots.filter(|slot| span.contains(&slot.position()));
+                slots.try_for_each(|slot| visit(slot, frame::ERASED_HASH))?;
+                continue;
+            }
+            let damage = match file {
+                Some(file) => frame::scan(&*file, pack, range, visit)?,
+                None => Some(0),
+            };
+            if let Some(offset) = damage {
+                let expected = format!("frames up to byte `{len}`");
+                damages.push(StoreError::damaged(path, offset, expected, "none there"));
+                self.change(tenant, |it| it.is_torn |= end_of(&it.lengths).0 == pack);
+            }
+        }
+        Ok(damages)
+    }
+
+    /// Lists a local pack's frames with their hashes, except the erased ones.
+    pub(super) fn frames(
+        &self,
+        tenant: &str,
+        pack: u32,
+    ) -> Result<Vec<(Slot, [u8; 32])>, StoreError> {
+        let mut frames = Vec::new();
+        let mut damages = self.scan(tenant, &((pack, 0)..(pack + 1, 0)), &mut |slot, hash| {
+            frames.push((slot, hash));
+            Ok(())
+        })?;
+        damages.pop().map_or(Ok(frames), Err)
+    }
+}

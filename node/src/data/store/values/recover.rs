@@ -1,0 +1,89 @@
+//! Brings the values' files back to a marker, and loads their index.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::super::truncate::{list, remove, truncate_dir};
+use super::super::{StoreError, names};
+use super::Values;
+use super::index::chain;
+use super::key_table::ObjectId;
+use super::packs::{PackLengths, end_of};
+use super::run::Run;
+use crate::env::Disk;
+
+impl<D: Disk> Values<D> {
+    /// Removes what the marker does not cover, and indexes the frames that no run covers.
+    ///
+    /// Returns the damage to packs. The values that it hides are missing until a peer sends them.
+    pub(in crate::data::store) fn recover(
+        &self,
+        disk: &D,
+        tenants: &PackLengths,
+    ) -> Result<Vec<StoreError>, StoreError> {
+        let dirs: BTreeSet<String> = tenants.keys().map(|name| names::tenant_dir(name)).collect();
+        for entry in disk.list(names::VALUES)? {
+            let path = format!("{}/{}", names::VALUES, entry.name);
+            if !dirs.contains(&path) {
+                remove(disk, &path, entry.is_dir)?;
+            }
+        }
+        let mut damages = Vec::new();
+        for (tenant, lengths) in tenants {
+            damages.extend(self.recover_tenant(disk, tenant, lengths)?);
+        }
+        Ok(damages)
+    }
+
+    fn recover_tenant(
+        &self,
+        disk: &D,
+        tenant: &str,
+        lengths: &BTreeMap<u32, u64>,
+    ) -> Result<Vec<StoreError>, StoreError> {
+        let (dir, end) = (names::tenant_dir(tenant), end_of(lengths));
+        let archived = key_tables(disk, tenant)?;
+        // The index of archived packs is written here, even if the directory was lost.
+        disk.create_dir_all(&dir)?;
+        let (mut runs, mut found) = (Vec::new(), BTreeMap::new());
+        for file in disk.list(&dir)? {
+            runs.extend(Run::named(tenant, &file.name));
+            found.insert(format!("{dir}/{}", file.name), file.len);
+        }
+        let runs = chain(&runs, end);
+        let mut keep: BTreeMap<_, _> = runs.iter().map(|run| (run.path.clone(), None)).collect();
+        let (mut damages, mut is_torn) = (Vec::new(), false);
+        for (number, len) in lengths.iter().filter(|it| !archived.contains_key(it.0)) {
+            let path = names::pack(tenant, *number);
+            let actual = found.get(&path).copied().unwrap_or(0);
+            is_torn = actual < *len;
+            if is_torn {
+                let [expected, found] = [*len, actual].map(|len| format!("`{len}` bytes"));
+                damages.push(StoreError::damaged(&path, actual, expected, found));
+            }
+            keep.insert(path, Some(*len));
+        }
+        truncate_dir(disk, &dir, &keep)?;
+        self.packs.change(tenant, |it| {
+            (it.lengths, it.archived, it.is_torn) = (lengths.clone(), archived, is_torn);
+        });
+        damages.extend(self.index.load(&self.packs, tenant, runs, end)?);
+        Ok(damages)
+    }
+}
+
+/// Lists a tenant's key tables. Deletes an unfinished one, whose keys no erasure would reach.
+fn key_tables<D: Disk>(disk: &D, tenant: &str) -> Result<BTreeMap<u32, ObjectId>, StoreError> {
+    let (dir, mut tables) = (names::keys_dir(tenant), BTreeMap::new());
+    let files = list(disk, &dir)?;
+    for file in &files {
+        if file.name.rsplit('.').next() == Some("tmp") {
+            disk.remove_file(&format!("{dir}/{}", file.name))?;
+        }
+        tables.extend(ObjectId::of_table(&file.name));
+    }
+    if !files.is_empty() {
+        // The previous process may have died before a table was durable, and its pack goes next.
+        disk.sync_dir(&dir)?;
+    }
+    Ok(tables)
+}
