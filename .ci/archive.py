@@ -2,7 +2,8 @@
 
 It writes a ledger of synthetic decisions and lookups, of which 90% are eight months old, and
 compares a node that has archived those to MinIO with a copy that has not. It then kills a node at
-each step of archiving. It needs `minio`, `faketime`, `strace` and the Python package `boto3`.
+each step of archiving entries, and of indexing and archiving contents.
+It needs `minio`, `faketime`, `strace` and the Python package `boto3`.
 """
 
 import argparse
@@ -26,6 +27,7 @@ import boto3  # type: ignore[import-untyped]
 FILE_ENTRIES = 65_536
 FILES = 2
 BUCKET = "s3://archive/ledger"
+PACKS = "contents/values/*/*.pack"
 TIMEOUT_SECONDS = 900
 EIGHT_MONTHS_AGO = {
     "LD_PRELOAD": f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1",
@@ -293,6 +295,69 @@ def kill_at_each_step(objects: list[str]) -> None:
     print("ok: its ledger is proved")
 
 
+def thread_of(process: subprocess.Popen[bytes], name: str) -> str | None:
+    for thread in Path(f"/proc/{process.pid}/task").iterdir():
+        with contextlib.suppress(OSError):
+            if (thread / "comm").read_text().strip() == name:
+                return thread.name
+    return None
+
+
+def add_contents(cases: list[str], process: subprocess.Popen[bytes]) -> None:
+    """Records decisions with a content until the node dies, and lists the acknowledged ones."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while process.poll() is None and time.monotonic() < deadline:
+        case = f"case-{time.monotonic_ns()}"
+        Path("reason.txt").write_text(f"the reason for {case}")
+        add = f"record add {case} --field model=m --content explanation=reason.txt --timeout 2s"
+        if run(add).returncode == 0:
+            cases.append(case)
+        time.sleep(0.2)
+
+
+def kill_thread_at(start: list[str], thread: str, calls: str, number: int, cases: list[str]) -> str:
+    """Kills a node under load when a thread makes its n-th such call, and returns that call."""
+    with running("contents", start) as process:
+        wait_for(lambda: thread_of(process, thread), f"the {thread} thread")
+        trace = ["strace", "-y", "-s", "0", "-p", str(thread_of(process, thread))]
+        trace += ["-e", f"trace={calls}", "-e", f"inject={calls}:signal=KILL:when={number}"]
+        with running("strace", trace) as tracer:
+            add_contents(cases, process)
+            tracer.wait(TIMEOUT_SECONDS)
+    return str(re.findall(r"^\w+\(.*", Path("strace.log").read_text(), re.MULTILINE)[-1])
+
+
+def kill_while_contents_move() -> None:
+    """Kills a node at the calls that change the index of contents, and that archive them."""
+    shutil.copytree("plain", "contents")
+    Path("contents-shelf").mkdir()
+    start = configure("contents", "contents-shelf")
+    with Path("contents.toml").open("a") as config:
+        config.write("after_s = 999999999\nvalues_after_s = 1\n[values]\nindex_pending_max = 2\n")
+    rename, unlink = "rename,renameat,renameat2", "unlink,unlinkat"
+    # A thread also makes these calls for other files, so each step is tried at several counts.
+    steps = [
+        ("marker", "pwrite64", r"\.index\.tmp"),
+        ("marker", rename, r"\.index\.tmp"),
+        ("marker", unlink, r"\.index\b"),
+        ("archiver", rename, r"values-ages"),
+        ("archiver", "fsync,fdatasync", r"values-keys/acme/.*\.tmp"),
+        ("archiver", rename, r"values-keys/acme/.*\.tmp"),
+        ("archiver", "fsync,fdatasync", r"values-keys/acme>"),
+        ("archiver", unlink, r"\.pack"),
+    ]
+    cases: list[str] = []
+    for thread, calls, path in steps:
+        kills = (kill_thread_at(start, thread, calls, n, cases) for n in range(1, 30))
+        check(any(re.search(path, call) for call in kills), f"killed at {calls} of {path}")
+    with running("contents", start):
+        wait_for(lambda: status().get("leader_id"), "the last start")
+        wait_for(lambda: not any(it.stat().st_size for it in Path().glob(PACKS)), "archiving")
+        shown = [f"for {case}" in candor(f"record show {case} --contents") for case in cases]
+        check(len(shown) > 8 and all(shown), f"all {len(cases)} acknowledged contents are served")
+        check(not status()["trouble"], "the node reports no damage")
+
+
 def locked_bucket() -> Any:
     s3 = boto3.client("s3")
     s3.create_bucket(Bucket="archive", ObjectLockEnabledForBucket=True)
@@ -332,6 +397,7 @@ def main() -> None:
         change_an_object(s3, keys[1])
         add_a_node()
         kill_at_each_step([Path(key).name for key in keys])
+        kill_while_contents_move()
 
 
 if __name__ == "__main__":
