@@ -58,6 +58,12 @@ impl Manifest {
         (checkpoint.size == self.size).then_some(checkpoint)
     }
 
+    /// Returns whether a receiver may leave the entries below `end` in the archive. As for any
+    /// archived file, a checkpoint must cover a later entry, so that no restart seals them again.
+    pub(crate) fn may_adopt_until(&self, end: TreeSize) -> bool {
+        end < self.sealed
+    }
+
     /// Encodes the manifest.
     pub fn encode(&self) -> Vec<u8> {
         let mut body = Writer::default();

@@ -4,6 +4,8 @@
 //! page is therefore detected before it is stored, and its source is logged and avoided for a
 //! while. Each request times out after [`FETCH_TIMEOUT`], but the fetch as a whole has no time limit.
 
+mod archived;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,6 +20,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
+use self::archived::Adoption;
 use super::incoming::{INSTALL, Incoming};
 use super::roster::{NoteError, Roster};
 use crate::cluster::peers::{FETCH_TIMEOUT, Page, Peers, Source, addresses};
@@ -205,9 +208,16 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
             self.verify_prefix(offer, &mut incoming, base, &sealed, &mut pool)
                 .await?;
         }
+        let mut adoption = Adoption::Continues;
         while incoming.size() < size {
             self.ensure_current(offer)?;
-            self.next_page(&mut incoming, &sealed, &mut pool).await?;
+            if adoption != Adoption::Ended {
+                let next = self.adopt_next(offer, &mut incoming, &sealed, &mut pool);
+                adoption = next.await?;
+            }
+            if adoption != Adoption::Continues {
+                self.next_page(&mut incoming, &sealed, &mut pool).await?;
+            }
         }
         let roster = self.roster(&incoming, size);
         if let Err(error) = roster.verify_quorum(&manifest.note) {

@@ -2,7 +2,8 @@
 //! and notes.
 //!
 //! ```text
-//! incoming/000000012345.jsonl            entries starting at this seq, one per line
+//! incoming/000000000000.adopted          the leaves and index of a file that stays in the archive
+//! incoming/000000065536.jsonl            entries starting at this seq, one per line
 //! incoming/notes/0000000000000042        notes by size
 //! incoming/install                       the manifest, written once everything is fetched and verified
 //! ```
@@ -17,8 +18,8 @@ use candor_ledger::entry::Entry;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hashes};
 
-use crate::data::store::{LedgerReader, StoreError};
-use crate::env::{Disk, DiskFile, OpenMode};
+use crate::data::store::{AdoptedFile, LedgerReader, StoreError};
+use crate::env::{Disk, DiskFile, MODE_PUBLIC, OpenMode};
 
 pub(super) const FOLDER: &str = "incoming";
 pub(super) const NOTES: &str = "incoming/notes";
@@ -39,6 +40,7 @@ pub struct Incoming<D: Disk> {
     head: ChainHash,
     /// The administrative entries among them: genesis, membership changes and key changes.
     admin_entries: Vec<Entry>,
+    has_adopted: bool,
 }
 
 impl<D: Disk> Incoming<D> {
@@ -51,6 +53,13 @@ impl<D: Disk> Incoming<D> {
         disk.create_dir_all(FOLDER)?;
         disk.create_dir_all(NOTES)?;
         let archived = ledger.archived_size().0;
+        if disk.stat(&adopted_path(TreeSize(archived)))?.is_some() {
+            if let Some(this) = Self::resume_adoption(disk, ledger)? {
+                return Ok(this);
+            }
+            clear(disk)?;
+            return Self::open(disk, ledger, base);
+        }
         let first = match lines_file(disk)? {
             // Staged entries that the ledger has since archived are of no use.
             Some(first) if first <= base.0 && (first > archived || archived == 0) => first,
@@ -67,11 +76,9 @@ impl<D: Disk> Incoming<D> {
             frontier: ledger.frontier(TreeSize(first))?,
             head: ledger.head_at(TreeSize(first))?,
             admin_entries: Vec::new(),
+            has_adopted: false,
         };
-        for line in Lines::of(disk, first)? {
-            this.track(&[line?]);
-        }
-        this.file.set_len(this.bytes)?;
+        this.track_stored()?;
         if this.size() < base {
             // The ledger has overtaken the staged entries by replaying the Raft log.
             drop(this);
@@ -79,6 +86,64 @@ impl<D: Disk> Incoming<D> {
             return Self::open(disk, ledger, base);
         }
         Ok(this)
+    }
+
+    /// Resumes after the adopted files. Returns `None` if they are of no use, or one is damaged.
+    fn resume_adoption(disk: &D, ledger: &LedgerReader<D>) -> Result<Option<Self>, StoreError> {
+        let Some(mut frontier) = before_first_adoptable(ledger)? else {
+            return Ok(None);
+        };
+        let (mut head, mut admin_entries) = (None, Vec::new());
+        while let Some(file) = adopted(disk, frontier.size())? {
+            admin_entries.extend(admin_entries_of(&file.resident_entries()?));
+            head = Some(file.head);
+            frontier.extend(file.leaves);
+        }
+        let end = frontier.size().0;
+        let lines_follow = lines_file(disk)?.is_none_or(|first| first == end);
+        let Some(head) = head.filter(|_| lines_follow) else {
+            return Ok(None);
+        };
+        let mut this = Self {
+            disk: disk.clone(),
+            file: disk.open(&path(end), OpenMode::Create)?,
+            bytes: 0,
+            frontier,
+            head,
+            admin_entries,
+            has_adopted: true,
+        };
+        this.track_stored()?;
+        Ok(Some(this))
+    }
+
+    /// Returns the tree before the next file that can be adopted. Archived files are the ledger's
+    /// first, so there is none once an entry is staged.
+    pub(super) fn before_adoptable(
+        &self,
+        ledger: &LedgerReader<D>,
+    ) -> Result<Option<Frontier>, StoreError> {
+        match (self.bytes, self.has_adopted) {
+            (0, true) => Ok(Some(self.frontier.clone())),
+            (0, false) => before_first_adoptable(ledger),
+            _ => Ok(None),
+        }
+    }
+
+    /// Stages the file that follows the tree from [`Incoming::before_adoptable`].
+    pub(super) fn adopt(&mut self, before: Frontier, file: AdoptedFile) -> Result<(), StoreError> {
+        // The empty file of entries is named after its position. If a crash left it behind, the
+        // adopted files would be discarded with it.
+        self.disk.remove_file(&path(self.size().0))?;
+        self.disk.sync_dir(FOLDER)?;
+        self.disk
+            .write_durable(&adopted_path(file.first), &file.encode(), MODE_PUBLIC)?;
+        self.file = self.disk.open(&path(file.end().0), OpenMode::Create)?;
+        self.admin_entries
+            .extend(admin_entries_of(&file.resident_entries()?));
+        (self.frontier, self.head, self.has_adopted) = (before, file.head, true);
+        self.frontier.extend(file.leaves);
+        Ok(())
     }
 
     /// Returns the number of entries, including those of the local ledger.
@@ -141,6 +206,14 @@ impl<D: Disk> Incoming<D> {
         self.disk.sync_dir("")
     }
 
+    /// Tracks the complete lines of the file, and removes what follows them.
+    fn track_stored(&mut self) -> io::Result<()> {
+        for line in Lines::of(&self.disk, self.size().0)? {
+            self.track(&[line?]);
+        }
+        self.file.set_len(self.bytes)
+    }
+
     fn track(&mut self, entries: &[impl AsRef<[u8]>]) {
         self.frontier.extend(leaf_hashes(entries));
         if let Some(last) = entries.last() {
@@ -148,12 +221,30 @@ impl<D: Disk> Incoming<D> {
         }
         for entry in entries.iter().map(AsRef::as_ref) {
             self.bytes += u64::try_from(entry.len()).unwrap_or(u64::MAX) + 1;
-            let is_admin = memchr::memmem::find(entry, ADMIN_OP_PREFIX).is_some();
-            if is_admin && let Ok(entry) = Entry::parse(entry) {
-                self.admin_entries.push(entry);
-            }
         }
+        self.admin_entries.extend(admin_entries_of(entries));
     }
+}
+
+fn admin_entries_of(entries: &[impl AsRef<[u8]>]) -> impl Iterator<Item = Entry> {
+    let lines = entries.iter().map(AsRef::as_ref);
+    let admin = lines.filter(|line| memchr::memmem::find(line, ADMIN_OP_PREFIX).is_some());
+    admin.filter_map(|line| Entry::parse(line).ok())
+}
+
+/// Returns the tree before the first file that a ledger can adopt, if it has an archive.
+fn before_first_adoptable<D: Disk>(
+    ledger: &LedgerReader<D>,
+) -> Result<Option<Frontier>, StoreError> {
+    let first = ledger.archive_location().and(ledger.adoptable_from());
+    first.map(|first| ledger.frontier(first)).transpose()
+}
+
+/// Reads the adopted file that starts at `first`; `None` if it is not staged, or damaged.
+pub(super) fn adopted<D: Disk>(disk: &D, first: TreeSize) -> io::Result<Option<AdoptedFile>> {
+    let bytes = disk.read(&adopted_path(first))?;
+    let file = bytes.and_then(|bytes| AdoptedFile::decode(&bytes).ok());
+    Ok(file.filter(|file| file.first == first))
 }
 
 /// Deletes the staging area. The manifest that marks it complete goes last, so that a start after
@@ -196,6 +287,10 @@ pub(super) fn note<D: Disk>(disk: &D, size: TreeSize) -> io::Result<Option<Strin
 
 fn note_path(size: TreeSize) -> String {
     format!("{NOTES}/{:016}", size.0)
+}
+
+fn adopted_path(first: TreeSize) -> String {
+    format!("{FOLDER}/{:012}.adopted", first.0)
 }
 
 fn path(first: u64) -> String {

@@ -1,6 +1,8 @@
 //! Installs a fetched snapshot at startup. The ledger is either extended to the snapshot or left
 //! unchanged.
 
+use candor_ledger::ids::Seq;
+
 use super::incoming;
 use super::values::WANTED;
 use crate::commit::consensus::begin_log_after;
@@ -47,9 +49,7 @@ pub fn apply_staged<D: Disk>(
         kept: &manifest.kept,
     };
     let from = opened.marker.size;
-    let mut lines = incoming::lines_from(disk, candor_ledger::ids::Seq(from.0))?;
-    let note = |size| incoming::note(disk, size);
-    match opened.grow_to(&target, &mut lines, &note) {
+    match install(disk, opened, &manifest, &target) {
         Ok(opened) => {
             tracing::info!(%from, to = %manifest.size, at = %manifest.at, "a snapshot is installed");
             Ok((opened, Some(manifest)))
@@ -57,11 +57,34 @@ pub fn apply_staged<D: Disk>(
         Err(InstallError::Store(error)) => Err(error),
         Err(error @ InstallError::Differs(_)) => {
             tracing::error!(problem = %error, "cannot install the snapshot; it will be fetched again");
-            drop(lines);
             incoming::clear(disk)?;
             Ok((Ledger::open(disk.clone())?, None))
         }
     }
+}
+
+/// Appends the adopted files and then the staged entries, and commits both.
+fn install<D: Disk>(
+    disk: &D,
+    mut opened: Opened<D>,
+    manifest: &Manifest,
+    target: &Target<'_>,
+) -> Result<Opened<D>, InstallError> {
+    let reader = opened.ledger.reader();
+    let archived = reader.archived_size();
+    while let Some(first) = reader.adoptable_from()
+        && let Some(file) = incoming::adopted(disk, first).map_err(StoreError::from)?
+        && manifest.may_adopt_until(file.end())
+    {
+        opened.adopt(&file)?;
+    }
+    let lines = incoming::lines_from(disk, Seq(reader.size().0));
+    let mut lines = lines.map_err(StoreError::from)?;
+    let mut opened = opened.install(target, &mut lines, &|size| incoming::note(disk, size))?;
+    if reader.archived_size() > archived {
+        opened.finish_adoption(archived)?;
+    }
+    Ok(opened)
 }
 
 /// Resets the Raft log to start after an installed snapshot, and deletes the staged data.

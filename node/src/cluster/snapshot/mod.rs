@@ -5,7 +5,8 @@
 //! closed it. Raft delivers its [`Manifest`]. Entries and notes are fetched from any peer, verified
 //! and staged ([`fetch`], [`incoming`]). The node then restarts in-process, extends its ledger to
 //! s, writes a marker at (j, s) and starts its Raft log after j ([`install`]). The state is never
-//! transferred, because it is derived from the ledger.
+//! transferred, because it is derived from the ledger. Of the entry files in its archive, the node
+//! stages and installs only the leaves and the index.
 //!
 //! ```text
 //! apply:  seal at j ........ checkpoint s            -> Shelf::sealed

@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
+mod adoption;
 mod crash;
 mod purging;
 mod sources;

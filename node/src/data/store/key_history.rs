@@ -92,6 +92,14 @@ impl<D: Disk> LedgerReader<D> {
     /// Returns the `ledger.member` and `ledger.keys` entries that the seal ending at `size` was the
     /// first to cover, ascending.
     pub(crate) fn changes_first_covered(&self, size: TreeSize) -> Result<Vec<Entry>, StoreError> {
+        match self.changes_before_seal(size) {
+            // An archived file's index holds each change, and the seals before and after it.
+            Err(StoreError::Archive(_)) => Ok(Vec::new()),
+            changes => changes,
+        }
+    }
+
+    fn changes_before_seal(&self, size: TreeSize) -> Result<Vec<Entry>, StoreError> {
         let Some(seal) = size.last() else {
             return Ok(Vec::new());
         };

@@ -78,9 +78,13 @@ impl<D: Disk> Ledger<D> {
                 size: appended,
             });
         }
-        // If damage hides which changes it covers, retain it: one checkpoint too many is harmless.
-        let changes = self.reader().changes_sealed_at(checkpoint.size);
-        let permanent = changes.map_or(true, |changes| !changes.is_empty());
+        let permanent = match self.reader().changes_sealed_at(checkpoint.size) {
+            Ok(changes) => !changes.is_empty(),
+            // A seal that covers a change is in its file's index, and never needs the archive.
+            Err(StoreError::Archive(_)) => false,
+            // Damage hides which changes it covers, and one checkpoint too many is harmless.
+            Err(_) => true,
+        };
         self.write(|ledger| {
             let LedgerFiles {
                 disk,

@@ -28,6 +28,7 @@
 //! [`MarkerWriter::write`] waits for the device.
 
 mod archive;
+mod archive_adoption;
 mod archive_mover;
 mod archive_reader;
 mod checkpoint_index;
@@ -64,6 +65,7 @@ mod values;
 
 #[doc(hidden)]
 pub use self::archive::index::reencode_archive_index;
+pub(crate) use self::archive_adoption::AdoptedFile;
 pub(crate) use self::archive_mover::Mover;
 pub(crate) use self::checkpoint_index::RetainedCheckpoints;
 pub use self::checkpoint_index::{CheckpointIndex, CheckpointMeta};

@@ -118,7 +118,16 @@ impl<D: Disk> TreeWriter<D> {
         dirty: &Dirty<D>,
         entries: &[B],
     ) -> Result<NewNodes, StoreError> {
-        let grown = grow(&mut self.frontier, entries);
+        self.append_leaves(dirty, leaf_hashes(entries))
+    }
+
+    /// Appends leaves and every node that they complete.
+    pub(super) fn append_leaves(
+        &mut self,
+        dirty: &Dirty<D>,
+        leaves: Vec<NodeHash>,
+    ) -> Result<NewNodes, StoreError> {
+        let grown: NewNodes = (0..).zip(self.frontier.extend(leaves)).collect();
         for (level, (first, nodes)) in &grown {
             self.append_level(dirty, *level, *first, nodes)?;
         }

@@ -27,18 +27,18 @@ use crate::env::sim::{SimDisk, SimEnv};
 
 const ORIGIN: &str = "candor.example/log";
 const OLD: u64 = 12;
-const NEW: u64 = 90;
+pub(super) const NEW: u64 = 90;
 /// Entries a source sends at once.
 const PAGE: u64 = 7;
 
 /// The signing keys of a log and of its members.
-struct Log {
+pub(super) struct Log {
     keys: SigningKeys,
     cosigners: Vec<CosignerKey>,
 }
 
 impl Log {
-    fn new(seed: u8) -> Self {
+    pub(super) fn new(seed: u8) -> Self {
         let mut draws = u16::from(seed) << 8;
         let mut fill = |bytes: &mut [u8]| {
             for piece in bytes.chunks_mut(32) {
@@ -88,7 +88,7 @@ impl Log {
         assemble_note(&text, &lines, &vouched.collect()).encode()
     }
 
-    fn manifest(&self, size: u64, cosigner_count: usize) -> Manifest {
+    pub(super) fn manifest(&self, size: u64, cosigner_count: usize) -> Manifest {
         let kept = [size / 4, size / 2].map(|size| {
             let note = self.note(size, 3);
             (size, crc32c::crc32c(note.as_bytes()))
@@ -105,7 +105,7 @@ impl Log {
 
 /// How a source responds to requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Behaviour {
+pub(super) enum Behaviour {
     Honest,
     /// Flips one bit in one entry.
     WrongByte,
@@ -113,21 +113,24 @@ enum Behaviour {
     Short,
     /// Returns entries from another position.
     Stale,
+    /// Sends the paths of a ledger with other entries.
+    Forked,
     Stalls,
     Behind,
     /// Responds to this many requests, then fails.
     DiesAfter(usize),
 }
 
-struct FakeSources {
+pub(super) struct FakeSources {
     behaviours: BTreeMap<u64, Behaviour>,
     notes: BTreeMap<u64, String>,
     requests: BTreeMap<u64, AtomicUsize>,
-    first: AtomicU64,
+    /// The first entry that was requested.
+    pub(super) first: AtomicU64,
 }
 
 impl FakeSources {
-    fn of(log: &Log, behaviours: &[(u64, Behaviour)]) -> Arc<Self> {
+    pub(super) fn of(log: &Log, behaviours: &[(u64, Behaviour)]) -> Arc<Self> {
         Arc::new(Self {
             behaviours: behaviours.iter().copied().collect(),
             notes: [NEW / 4, NEW / 2, NEW]
@@ -187,7 +190,10 @@ impl Sources for Arc<FakeSources> {
             Behaviour::Stale => sent = entries(0..end - range.start.0),
             _ => {}
         }
-        let path = consistency_path(&nodes(proof.0), TreeSize(end), proof).unwrap_or_default();
+        let mut tree = MemoryNodes::new();
+        let shift = u64::from(behaviour == Behaviour::Forked);
+        (0..proof.0).for_each(|seq| tree.push(leaf_hash(&entry(seq + shift))));
+        let path = consistency_path(&tree, TreeSize(end), proof).unwrap_or_default();
         Ok(Page {
             entries: sent,
             path,
@@ -227,14 +233,15 @@ async fn fetch(disk: &SimDisk, log: &Log, offer: &Manifest, fakes: &Arc<FakeSour
     receive(disk, &old_ledger(disk), log, offer, fakes).await
 }
 
-async fn receive(
+pub(super) async fn receive(
     disk: &SimDisk,
     opened: &Opened<SimDisk>,
     log: &Log,
     offer: &Manifest,
     fakes: &Arc<FakeSources>,
 ) -> Progress {
-    let shelf = SnapshotRegistry::load(disk, opened.marker.last_applied, TreeSize(OLD)).unwrap();
+    let shelf =
+        SnapshotRegistry::load(disk, opened.marker.last_applied, opened.ledger.size()).unwrap();
     let bytes = Bytes::from(offer.encode());
     assert!(matches!(
         shelf.offered(8, offer.at, Some(bytes)),

@@ -137,9 +137,22 @@ impl Archived {
 
     /// Prepares the deletion of local files that a crash interrupted. The previous process may have
     /// died before an index was durable.
+    ///
+    /// Also removes the indexes of an interrupted install, which would otherwise take effect once
+    /// the ledger has grown past their files.
     pub(super) fn recover<D: Disk>(&self, disk: &D) -> Result<(), StoreError> {
+        if disk.stat(names::ARCHIVED)?.is_none() {
+            return Ok(());
+        }
+        for entry in disk.list(names::ARCHIVED)? {
+            let stem = entry.name.strip_suffix(names::INDEX_EXTENSION);
+            let first = stem.and_then(|stem| stem.split_once('-')?.0.parse().ok());
+            if first.is_some_and(|first| !self.holds(first)) {
+                disk.remove_file(&format!("{}/{}", names::ARCHIVED, entry.name))?;
+            }
+        }
+        disk.sync_dir(names::ARCHIVED)?;
         if self.size() > 0 {
-            disk.sync_dir(names::ARCHIVED)?;
             write_notice(disk)?;
         }
         Ok(())

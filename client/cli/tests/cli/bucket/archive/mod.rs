@@ -112,9 +112,11 @@ async fn wait_for_retention(cluster: &Cluster) {
     }
 }
 
-/// Adds a node, and returns the first entry file that it builds.
-async fn first_file_of_a_new_node(cluster: &mut Cluster) -> Vec<u8> {
+/// Adds a node with further configuration, and waits until it has installed a snapshot.
+async fn add_node(cluster: &mut Cluster, sections: &str) -> u64 {
     let node = cluster.create_node().unwrap();
+    let config = cluster.root().join(format!("node-{node}.toml"));
+    fs::write(&config, fs::read_to_string(&config).unwrap() + sections).unwrap();
     let keys = cluster.folder(node).join("keys/log.key");
     fs::copy(cluster.root().join("next.key"), keys).unwrap();
     cluster.start(node).await.unwrap();
@@ -125,7 +127,22 @@ async fn first_file_of_a_new_node(cluster: &mut Cluster) -> Vec<u8> {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     assert!(cluster.log_text(node).contains("snapshot is installed"));
-    fs::read(cluster.folder(node).join(FIRST_FILE)).unwrap()
+    node
+}
+
+/// A new node builds the first file from its peers, unless it has the archive too.
+async fn check_new_nodes(cluster: &mut Cluster, original: &[u8]) {
+    let node = add_node(cluster, "").await;
+    assert!(fs::read(cluster.folder(node).join(FIRST_FILE)).unwrap() == original);
+
+    // By its own `after_s`, this node would archive nothing.
+    let node = add_node(cluster, &format!("\n[archive]\nlocation = \"{ARCHIVE}\"\n")).await;
+    let indexes = |node| {
+        let files = fs::read_dir(cluster.folder(node).join("ledger/archived")).unwrap();
+        let contents = files.map(|file| fs::read(file.unwrap().path()).unwrap());
+        contents.collect::<Vec<_>>()
+    };
+    assert!(indexes(node) == indexes(1), "{}", cluster.log_text(node));
 }
 
 /// Restarts the first node, which empties its cache of archived entries.
@@ -209,7 +226,7 @@ async fn archived_entries_are_served_audited_and_copied_and_an_outage_stops_no_w
          s3.copy_object(Bucket='archive', Key=key, CopySource=source)"
     ));
 
-    assert!(first_file_of_a_new_node(&mut cluster).await == original);
+    check_new_nodes(&mut cluster, &original).await;
 
     drop(minio);
     restart(&mut cluster, |_| {}).await;

@@ -1,0 +1,213 @@
+//! Adopts entry files that other nodes have archived: a node that installs a snapshot takes their
+//! leaves and their index, and never stores their entries.
+//!
+//! | step | after a crash |
+//! | --- | --- |
+//! | append a file's leaves to the tree, and write its index | startup removes both |
+//! | write the snapshot's marker, which is the commit point | startup deletes the local file |
+//! | delete the incomplete local file that the first one replaces | the same |
+//!
+//! ```text
+//! file   "CANDORAD" | u32 format = 1 | u32 length of the body | body | SHA3-256 of all before
+//! body   varint first entry | 32 bytes root | 32 bytes chain head
+//!        | varint count | count x 32 bytes                                  leaves
+//!        | varint length | bytes                                            index
+//! ```
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+use candor_ledger::codec::Writer;
+use candor_ledger::digest::ChainHash;
+use candor_ledger::ids::TreeSize;
+use candor_ledger::tree::{Frontier, NodeHash, leaf_hashes};
+
+use super::archive::index::{self, IndexBuilder};
+use super::archive::{ArchivedFile, object, write_notice};
+use super::entries::EntryWriter;
+use super::framed::{self, FrameError};
+use super::lengths::{bytes_of, u64_of};
+use super::locks::write_locked;
+use super::{
+    ArchiveError, ENTRY_BYTES_MAX, InstallError, LedgerReader, OpenedLedger, StoreError, names,
+};
+use crate::env::{Disk, MODE_PUBLIC};
+
+const MAGIC: [u8; 8] = *b"CANDORAD";
+const FORMAT: u32 = 1;
+
+/// Everything that a node needs of an archived file.
+pub(crate) struct AdoptedFile {
+    pub(crate) first: TreeSize,
+    /// The root of the tree at the end of the file.
+    root: NodeHash,
+    /// The chain head at the end of the file.
+    pub(crate) head: ChainHash,
+    pub(crate) leaves: Vec<NodeHash>,
+    index: Vec<u8>,
+}
+
+impl AdoptedFile {
+    pub(crate) fn end(&self) -> TreeSize {
+        TreeSize(self.first.0 + u64_of(self.leaves.len()))
+    }
+
+    /// Returns the entries that the index holds, which include all changes of members and keys.
+    pub(crate) fn resident_entries(&self) -> Result<Vec<Vec<u8>>, StoreError> {
+        let (index, _) = index::decode(&names::index(&self.stem()), self.first.0, &self.index)?;
+        Ok(index.resident.into_values().collect())
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut body = Writer::default();
+        body.varint(self.first.0);
+        body.raw(&self.root.0).raw(&self.head.0);
+        body.varint_count(self.leaves.len());
+        for leaf in &self.leaves {
+            body.raw(&leaf.0);
+        }
+        body.varint_bytes(&self.index);
+        framed::encode(MAGIC, FORMAT, &body.finish())
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, FrameError> {
+        let mut body = framed::decode(bytes, MAGIC, FORMAT)?;
+        let first = TreeSize(body.varint()?);
+        let (root, head) = (NodeHash(body.array()?), ChainHash(body.array()?));
+        let leaves = (0..body.varint()?).map(|_| body.array().map(NodeHash));
+        let leaves = leaves.collect::<Result<_, _>>()?;
+        let index = body.varint_bytes()?.to_vec();
+        body.finish()?;
+        Ok(Self {
+            first,
+            root,
+            head,
+            leaves,
+            index,
+        })
+    }
+
+    fn stem(&self) -> String {
+        names::stem(self.first.0, &self.root)
+    }
+}
+
+impl<D: Disk> LedgerReader<D> {
+    /// Returns the start of the first file that this ledger can adopt.
+    ///
+    /// Archived files are always the first ones, so a complete local file rules adoption out. Its
+    /// index would also take effect under the old marker, before the snapshot is installed.
+    pub(crate) fn adoptable_from(&self) -> Option<TreeSize> {
+        let first = self.archived_size();
+        (self.size() < self.end_of_file(first)).then_some(first)
+    }
+
+    /// Returns the end of the file that starts at `first`.
+    pub(crate) fn end_of_file(&self, first: TreeSize) -> TreeSize {
+        TreeSize(first.0 + self.0.archived.per_file)
+    }
+
+    /// Downloads the file that extends the tree `before` to `root`, and returns it with the length
+    /// of its object. Returns `None` if the archive does not have it. Cancel-safe.
+    pub(crate) async fn download_file(
+        &self,
+        mut before: Frontier,
+        root: NodeHash,
+    ) -> Result<Option<(AdoptedFile, u64)>, ArchiveError> {
+        let (archived, first) = (&self.0.archived, before.size());
+        let stem = names::stem(first.0, &root);
+        // The timeout grows with the range, so a short read finds an outage sooner.
+        if archived.download(&stem, 0..1).await?.is_none() {
+            return Ok(None);
+        }
+        let len_max = archived.per_file * (ENTRY_BYTES_MAX + 1);
+        let Some(object) = archived.download(&stem, 0..len_max).await? else {
+            return Ok(None);
+        };
+        // The index holds the seal after each change in any case, and no other seal is needed.
+        let mut index = IndexBuilder::new(first.0, BTreeSet::new());
+        let (mut rest, mut leaves, mut head) = (&object[..], Vec::new(), ChainHash::EMPTY);
+        while u64_of(leaves.len()) < archived.per_file {
+            let block = rest;
+            let Some(entries) = object::take_block(&mut rest) else {
+                break;
+            };
+            index.add(block.split_at(block.len() - rest.len()).0, &entries);
+            leaves.extend(leaf_hashes(&entries));
+            head = entries.last().map_or(head, |last| ChainHash::of(last));
+            tokio::task::yield_now().await;
+        }
+        before.extend(leaves.clone());
+        if !rest.is_empty() || (before.size(), before.root()) != (self.end_of_file(first), root) {
+            return Err(archived.damaged(&stem, first.0, "was changed"));
+        }
+        // The node that uploaded it may have crashed before it was durable.
+        let remote = archived.remote()?;
+        archived.observe(remote, remote.objects.sync(&names::object(&stem)).await)?;
+        let file = AdoptedFile {
+            first,
+            root,
+            head,
+            leaves,
+            index: index.finish(),
+        };
+        Ok(Some((file, bytes_of(&object))))
+    }
+}
+
+impl<D: Disk> OpenedLedger<D> {
+    /// Extends the ledger to the end of the file that starts at [`LedgerReader::adoptable_from`].
+    /// Nothing takes effect before [`OpenedLedger::install`] has written its marker.
+    pub(crate) fn adopt(&mut self, file: &AdoptedFile) -> Result<(), InstallError> {
+        let own = self.ledger.size().0.checked_sub(file.first.0);
+        let own = own.and_then(|own| usize::try_from(own).ok());
+        let leaves = own.and_then(|own| file.leaves.get(own..));
+        self.append_adopted(file, leaves.unwrap_or_default())?;
+        if self.ledger.tree.root() != file.root {
+            let reason = format!("the archived file at `{}` has another root", file.first);
+            return Err(InstallError::Differs(reason));
+        }
+        Ok(())
+    }
+
+    fn append_adopted(
+        &mut self,
+        file: &AdoptedFile,
+        leaves: &[NodeHash],
+    ) -> Result<(), StoreError> {
+        let (ledger, stem, end) = (&mut self.ledger, file.stem(), file.end().0);
+        let (files, disk) = (&ledger.files, &ledger.files.disk);
+        let grown = ledger.tree.append_leaves(&files.dirty, leaves.to_vec())?;
+        // This bounds the files held open for the marker.
+        files.dirty.take().sync(disk)?;
+        disk.create_dir_all(names::ARCHIVED)?;
+        files.dirty.dir("ledger");
+        disk.write_durable(&names::index(&stem), &file.index, MODE_PUBLIC)?;
+        write_locked(&files.archived.files).push(ArchivedFile {
+            stem,
+            index_bytes: bytes_of(&file.index),
+            summary: None,
+        });
+        files.archived.size.store(end, Ordering::Release);
+        ledger.entries = EntryWriter::new(disk.clone(), files.archived.per_file, end, 0);
+        let mut published = write_locked(&files.published);
+        (published.size, published.head, published.root) = (end, file.head, file.root);
+        published.recent.extend(grown);
+        Ok(())
+    }
+
+    /// Deletes the local part of the file at `first`, after an install that adopted it.
+    pub(crate) fn finish_adoption(&mut self, first: TreeSize) -> Result<(), StoreError> {
+        // The other slot still references that part, and may have the format of earlier releases.
+        self.markers.rewrite()?;
+        self.marker = self.markers.newest().clone();
+        let files = &self.ledger.files;
+        for path in [names::lines(first.0), names::offsets(first.0)] {
+            if files.disk.stat(&path)?.is_some() {
+                files.disk.remove_file(&path)?;
+            }
+        }
+        files.entries.close(first.0);
+        write_notice(&files.disk)
+    }
+}
