@@ -12,7 +12,7 @@ use std::time::Duration;
 use candor_ledger::time::Micros;
 use candor_node::consensus::{Inspector, Look};
 use candor_node::env::sim::SimDisk;
-use candor_node::env::{Env, Listener, Task};
+use candor_node::env::{Env, Listener, Objects, Task};
 use futures::FutureExt as _;
 use rand::Rng as _;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
@@ -35,6 +35,7 @@ struct World {
     clock: Clock,
     /// The proxy for calls to peers, if the run has request-level faults.
     calls: Option<Arc<Calls>>,
+    archive: Arc<dyn Objects>,
     /// The wall clock's error.
     clock_error: Mutex<ClockError>,
     /// How often its Raft instance has started, and the view into it.
@@ -67,10 +68,17 @@ enum RaftView {
 struct ProcessEnded;
 
 impl Host {
-    pub(crate) fn new(disk: SimDisk, clock: Clock, calls: Option<Arc<Calls>>, rng: Rng) -> Self {
+    pub(crate) fn new(
+        disk: SimDisk,
+        clock: Clock,
+        calls: Option<Arc<Calls>>,
+        archive: Arc<dyn Objects>,
+        rng: Rng,
+    ) -> Self {
         let world = World {
             clock,
             calls,
+            archive,
             clock_error: Mutex::default(),
             view: Mutex::new((0, RaftView::Nothing)),
             rng: Mutex::new(rng),
@@ -200,6 +208,10 @@ impl Env for Host {
 
     fn disk(&self) -> &SimDisk {
         &self.disk
+    }
+
+    fn archive(&self, _location: &str) -> io::Result<Arc<dyn Objects>> {
+        Ok(Arc::clone(&self.world.archive))
     }
 
     async fn listen(&self, addr: SocketAddr) -> io::Result<Socket> {

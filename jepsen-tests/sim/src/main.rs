@@ -10,6 +10,7 @@
 //! | `host`, `machine` | one node's environment |
 //! | `nemesis` | fault injection and its schedule |
 //! | `damage` | silent corruption and its repair |
+//! | `archive` | the shared archive and its outages |
 //! | `calls` | lost and duplicated requests |
 //! | `cluster` | the client host: initialization, workload, observers and settling |
 //! | `agreement`, `raft` | continuous invariant checks of the ledger and of Raft |
@@ -18,6 +19,7 @@
 #![forbid(unsafe_code)]
 
 mod agreement;
+mod archive;
 mod calls;
 mod clock;
 mod cluster;

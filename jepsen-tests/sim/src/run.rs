@@ -13,7 +13,7 @@ use candor_jepsen::recording::{Recorder, Recording, RunFiles, TIMEOUT, complete_
 use candor_ledger::signature::SigningKeys;
 use candor_node::config::Config;
 use candor_node::env::Disk as _;
-use candor_node::env::sim::SimDisk;
+use candor_node::env::sim::{MemoryObjects, SimDisk};
 use candor_node::node::run_with_inspector;
 use candor_node::principal::Tokens;
 use rand::rngs::StdRng;
@@ -26,6 +26,7 @@ use tracing_subscriber::fmt::time::FormatTime;
 use turmoil::Sim;
 
 use crate::agreement::{self, LedgerAgreement};
+use crate::archive::Archive;
 use crate::calls::{Calls, lock};
 use crate::clock::{Clock, EPOCH};
 use crate::cluster::{self, ACTOR, CLIENT_PORT, ClientHost, HTTP_PORT, NAME, PEER_PORT, Progress};
@@ -83,6 +84,7 @@ pub(crate) struct Report {
     pub(crate) operations: u64,
     pub(crate) answered: u64,
     pub(crate) entries: u64,
+    pub(crate) archived_objects: u64,
     pub(crate) leader_changes: u64,
     pub(crate) tally: FaultCounts,
     /// Digest of the history and the ledger.
@@ -132,10 +134,12 @@ fn simulate(
     let fill = &mut |bytes: &mut [u8]| random.fill_bytes(bytes);
     let disturbed = swarm.faults.contains(&Kind::Calls);
     let calls = disturbed.then(|| Arc::new(Calls::new(stream(swarm.seed, "calls"))));
+    let archive = Archive::of(swarm);
     let world = World {
         swarm: swarm.clone(),
         clock: clock.clone(),
         calls: calls.clone(),
+        archive: Arc::clone(&archive.objects),
         keys: SigningKeys::generate(ORIGIN, fill)?,
     };
     let progress = Arc::new(Progress::default());
@@ -166,14 +170,12 @@ fn simulate(
         swarm,
         clock,
         &progress,
+        &archive,
         &mut nemesis,
         &mut invariants,
     );
-    let mut wrong: Vec<String> = driven
-        .err()
-        .map(|error| format!("{error:#}"))
-        .into_iter()
-        .collect();
+    let failure = driven.err().map(|error| format!("{error:#}"));
+    let mut wrong: Vec<String> = failure.into_iter().collect();
 
     let recording = recorder.finish();
     let store_requested = store.is_some();
@@ -198,6 +200,7 @@ fn simulate(
         operations: count_invocations(&recording),
         answered: count_responses(&recording),
         entries: u64::try_from(invariants.ledger.len())?,
+        archived_objects: u64::try_from(archive.objects.names().len())?,
         leader_changes: u64::try_from(progress.observations.leaders.changes())?,
         tally: FaultCounts {
             membership_changes: progress.membership.done(),
@@ -249,6 +252,7 @@ fn drive(
     swarm: &Swarm,
     clock: &Clock,
     progress: &Progress,
+    archive: &Archive,
     nemesis: &mut Nemesis,
     invariants: &mut Invariants,
 ) -> anyhow::Result<()> {
@@ -271,6 +275,7 @@ fn drive(
             }
         }
         let since = now.saturating_sub(initialized_at.unwrap_or(now));
+        archive.tick(since);
         nemesis.supervise(sim, since)?;
         if let Some(recovery) = &mut recovery {
             if recovery.is_enough(sim, nemesis)? {
@@ -361,6 +366,7 @@ struct World {
     clock: Clock,
     /// The proxy for calls, if the run has request-level faults.
     calls: Option<Arc<Calls>>,
+    archive: Arc<MemoryObjects>,
     keys: SigningKeys,
 }
 
@@ -370,7 +376,7 @@ impl World {
         let disk = SimDisk::new();
         let random = stream(self.swarm.seed, &name(node));
         let (clock, calls) = (self.clock.clone(), self.calls.clone());
-        let host = Host::new(disk.clone(), clock, calls, random);
+        let host = Host::new(disk.clone(), clock, calls, self.archive.clone(), random);
         let config = config(&self.swarm, node)?;
         let tokens = Tokens::parse(&cluster::tokens())?;
         let machine = Machine::new(node, host.clone(), disk);
@@ -406,6 +412,13 @@ fn config(swarm: &Swarm, node: u64) -> anyhow::Result<Config> {
         ..
     } = swarm;
     let (min, max) = (heartbeat_ms * 5, heartbeat_ms * 10);
+    // No entry file of a run is ever complete, so only values move.
+    let archive = swarm.values_after_s.map_or(String::new(), |after_s| {
+        format!(
+            "[archive]\nlocation = \"simulated\"\nvalues_after_s = {after_s}\n\
+             [values]\nindex_pending_max = 4\n"
+        )
+    });
     let text = format!(
         "[node]\nid = {node}\nfolder = \"simulated\"\n\
          [listen]\nclient = \"{client}\"\npeer = \"{peer}\"\nhttp = \"{http}\"\n\
@@ -415,7 +428,8 @@ fn config(swarm: &Swarm, node: u64) -> anyhow::Result<Config> {
          purge_bytes = {purge_bytes}\n\
          [verifier]\npause_s = 2\n\
          [access]\ntrail = false\n\
-         [limits]\ndisk_reserve_bytes = {RESERVE}\n"
+         [limits]\ndisk_reserve_bytes = {RESERVE}\n\
+         {archive}"
     );
     Config::parse(&text).with_context(|| text.clone())
 }

@@ -78,6 +78,8 @@ pub(crate) struct Swarm {
     pub(crate) seal_every_ms: u64,
     pub(crate) heartbeat_ms: u64,
     pub(crate) purge_bytes: u64,
+    /// The age at which values move to the archive; `None` in a run without an archive.
+    pub(crate) values_after_s: Option<u64>,
 }
 
 /// Overrides for the seed's choices.
@@ -165,6 +167,8 @@ impl Swarm {
         faults.extend(one);
         faults.retain(|kind| !overrides.without.contains(kind));
         faults.extend(&overrides.with);
+        let mut archive_rng = stream(seed, "archive");
+        let archives: bool = archive_rng.random();
         let swarm = Self {
             seed,
             nodes,
@@ -178,6 +182,7 @@ impl Swarm {
             seal_every_ms: rng.random_range(400..=2_000),
             heartbeat_ms: rng.random_range(50..=150),
             purge_bytes: 65_536 << rng.random_range(0..3),
+            values_after_s: archives.then(|| archive_rng.random_range(1..=2)),
         };
         Self {
             pace: overrides.pace.unwrap_or(swarm.pace).max(1),

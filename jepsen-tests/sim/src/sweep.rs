@@ -53,6 +53,7 @@ const SUMS: &[(&str, Count)] = &[
     ("operations", |report| report.operations),
     ("verified responses", |report| report.answered),
     ("ledger entries", |report| report.entries),
+    ("archived objects", |report| report.archived_objects),
     ("leader changes", |report| report.leader_changes),
     ("process crashes", |report| report.tally.crashes),
     ("power cuts of a node", |report| report.tally.power_cuts),
