@@ -8,7 +8,7 @@ use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::seq::IndexedRandom as _;
 
 /// The directories that a node must be able to repair: everything except its keys and genesis body.
-const REPAIRABLE: [&str; 3] = ["ledger", "values", "raft"];
+const REPAIRABLE: [&str; 4] = ["ledger", "values", "values-keys", "raft"];
 const MARKERS: [&str; 2] = ["marker.0", "marker.1"];
 /// The maximum number of corruptions at once.
 const PLACES_MAX: u64 = 24;
