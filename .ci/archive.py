@@ -341,9 +341,9 @@ def kill_while_contents_move() -> None:
         ("marker", rename, r"\.index\.tmp"),
         ("marker", unlink, r"\.index\b"),
         ("archiver", rename, r"values-ages"),
-        ("archiver", "fsync,fdatasync", r"values-keys/acme/.*\.tmp"),
+        ("archiver", "fdatasync", r"values-keys/acme/.*\.tmp"),
         ("archiver", rename, r"values-keys/acme/.*\.tmp"),
-        ("archiver", "fsync,fdatasync", r"values-keys/acme>"),
+        ("archiver", "fsync", r"values-keys/acme>"),
         ("archiver", unlink, r"\.pack"),
     ]
     cases: list[str] = []
