@@ -198,7 +198,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The witness {{ $labels.witness }} has cosigned a history that this ledger does not extend"
-          description: "Find out whether the ledger was restored or forked, or the head key stolen: docs/operate/backup.md."
+          description: "Find out whether the ledger was restored or forked, or the head key stolen: docs/operate/recovery.md."
 
       - alert: CandorAnchorFailing
         expr: increase(candor_anchor_failures_total[30m]) > 10
