@@ -5,12 +5,14 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use candor_ledger::text;
 use candor_proto::tls::{TlsError, TlsFiles};
 use candor_records::privacy::PrivacyPolicy;
+use candor_storage::file::parent;
+use candor_storage::wrapping::{self, KeyCommand};
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
@@ -26,6 +28,8 @@ pub const CONFIG_VARIABLE: &str = "CANDOR_CONFIG";
 
 /// Bearer token, used when the configuration has neither `token` nor `token_file`.
 pub const TOKEN_VARIABLE: &str = "CANDOR_TOKEN";
+
+const UNWRAP_SETTING: &str = "tenant_key_unwrap_command";
 
 /// An invalid or unreadable client configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -133,6 +137,15 @@ struct ConfigFile {
     /// ciphertext of prompts and outputs, and the pseudonyms of people are keyed. On Unix, the file
     /// must not be accessible to other users (mode 600, or 640 if root owns it).
     tenant_key_file: Option<PathBuf>,
+    /// The program and arguments that unwrap `tenant_key_file`, if a KMS has wrapped it. The program
+    /// runs once in each process, reads the file on its standard input, and prints the key ring, as it
+    /// is or in base64. A wrapped file may have any mode.
+    tenant_key_unwrap_command: Option<Vec<String>>,
+    /// The program and arguments that wrap a key ring, which they read in base64. Needed only by the
+    /// `candor keys tenant` commands that change a wrapped ring.
+    tenant_key_wrap_command: Option<Vec<String>>,
+    /// The time in milliseconds after which those programs are killed. Default: 30000.
+    tenant_key_command_timeout_ms: Option<u64>,
     /// The custom record fields that are stored permanently, such as `["region", "product"]`. With this
     /// list, even an empty one, every other field outside the schema is erasable. Without it, a short
     /// custom field that a caller names explicitly is permanent, unless it looks personal.
@@ -170,6 +183,7 @@ impl Config {
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let file = ConfigFile::read(path)?;
         let resolve_path = |name: &Path| resolve_path(path, name);
+        let (unwrap, _) = file.key_commands(path)?;
         let token = match (file.token, file.token_file) {
             (Some(_), Some(_)) => {
                 return Err(ConfigError::setting(
@@ -186,7 +200,7 @@ impl Config {
             endpoints: file.endpoints,
             tenant: file.tenant,
             tenant_key: match file.tenant_key_file {
-                Some(name) => Some(key_ring(&resolve_path(&name))?.to_key()),
+                Some(name) => Some(key_ring(&resolve_path(&name), unwrap.as_ref())?.to_key()),
                 None => None,
             },
             origin: file.origin,
@@ -212,6 +226,10 @@ pub struct Connection {
     pub index: Option<String>,
     /// The path of the key ring, if one is configured.
     pub tenant_key_file: Option<PathBuf>,
+    /// The command that unwraps that file, if it is wrapped.
+    pub tenant_key_unwrap: Option<KeyCommand>,
+    /// The command that wraps a changed key ring, if one is configured.
+    pub tenant_key_wrap: Option<KeyCommand>,
 }
 
 impl Connection {
@@ -221,6 +239,7 @@ impl Connection {
     /// See [`Config::read`].
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let file = ConfigFile::read(path)?;
+        let (tenant_key_unwrap, tenant_key_wrap) = file.key_commands(path)?;
         let resolve = |name: Option<PathBuf>| name.map(|name| resolve_path(path, &name));
         let tls = TlsFiles::from_optional(
             resolve(file.ca_file),
@@ -232,6 +251,8 @@ impl Connection {
             tls: tls?,
             index: file.index,
             tenant_key_file: resolve(file.tenant_key_file),
+            tenant_key_unwrap,
+            tenant_key_wrap,
         })
     }
 }
@@ -254,6 +275,33 @@ impl ConfigFile {
             let (path, problem) = (path.to_owned(), error.to_string());
             ConfigError::Malformed { path, problem }
         })
+    }
+
+    /// Returns the commands that unwrap and wrap the key ring.
+    fn key_commands(
+        &self,
+        path: &Path,
+    ) -> Result<(Option<KeyCommand>, Option<KeyCommand>), ConfigError> {
+        let timeout = self.tenant_key_command_timeout_ms;
+        let timeout = timeout.map_or(wrapping::DEFAULT_TIMEOUT, Duration::from_millis);
+        let command = |arguments: &Option<Vec<String>>| {
+            Some(KeyCommand::new(arguments.clone()?, parent(path), timeout))
+        };
+        let unwrap = command(&self.tenant_key_unwrap_command);
+        let wrap = command(&self.tenant_key_wrap_command);
+        let problem = match (&unwrap, &wrap) {
+            (None, Some(_)) => "is missing: `tenant_key_wrap_command` needs it",
+            // Going on without a key would send contents unencrypted.
+            (Some(_), _) if self.tenant_key_file.is_none() => {
+                "needs `tenant_key_file`: set that to the wrapped file"
+            }
+            // This file is found in the working directory, which may have come from anybody.
+            (Some(_), _) if path.ends_with(DEV_CONFIG) => {
+                "is not run from `.candor-dev/client.toml`: give the configuration another name"
+            }
+            _ => return Ok((unwrap, wrap)),
+        };
+        Err(ConfigError::setting(UNWRAP_SETTING, problem))
     }
 }
 
@@ -285,13 +333,39 @@ pub fn find_config(given: Option<&Path>) -> Result<PathBuf, ConfigError> {
     }
 }
 
-fn key_ring(path: &Path) -> Result<KeyRing, ConfigError> {
-    check_secret_permissions(path)?;
-    let text = Zeroizing::new(read_text(path)?);
+fn key_ring(path: &Path, unwrap: Option<&KeyCommand>) -> Result<KeyRing, ConfigError> {
+    let text = if let Some(command) = unwrap {
+        unwrap_once(path, command)?
+    } else {
+        check_secret_permissions(path)?;
+        Zeroizing::new(read_text(path)?)
+    };
     KeyRing::parse_secret_text(&text).map_err(|error| {
         let problem = format!("is invalid: `{}`: {error}", path.display());
         ConfigError::setting("tenant_key_file", problem)
     })
+}
+
+/// Unwraps a file, unless this process has done so already. The console, for one, reads its
+/// configuration at each sign-in, which must not depend on the KMS.
+fn unwrap_once(path: &Path, command: &KeyCommand) -> Result<Zeroizing<String>, ConfigError> {
+    type Unwrapped = ((KeyCommand, Vec<u8>), Zeroizing<String>);
+    static KNOWN: Mutex<Vec<Unwrapped>> = Mutex::new(Vec::new());
+    let known = || KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    let wrapped = fs::read(path).map_err(|error| ConfigError::Unreadable {
+        path: path.to_owned(),
+        problem: error.to_string(),
+    })?;
+    let source = (command.clone(), wrapped);
+    if let Some((_, text)) = known().iter().find(|(other, _)| *other == source) {
+        return Ok(text.clone());
+    }
+    let text = command.unwrap_key(&source.1).map_err(|error| {
+        let problem = format!("cannot unwrap `{}`: {error}", path.display());
+        ConfigError::setting(UNWRAP_SETTING, problem)
+    })?;
+    known().push((source, text.clone()));
+    Ok(text)
 }
 
 /// Rejects a secret file that other users can access. One that root owns may be readable by its

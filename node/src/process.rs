@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use candor_ledger::signature::SigningKeys;
 use candor_proto::tls::{Tls, TlsFiles};
+use candor_storage::wrapping::KeyCommand;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, reload};
@@ -19,7 +20,8 @@ use crate::cluster::keys::{self, KeysError, encrypted};
 use crate::config::{Config, ConfigError, KeysInMemory, KeysSection, LogFormat};
 use crate::env::probe::{get, local_address};
 use crate::env::process::{
-    on_file_change, on_hangup, read_secret_bytes, read_secret_text, read_text, stopped, variable,
+    on_file_change, on_hangup, read_bytes, read_secret_bytes, read_secret_text, read_text, stopped,
+    variable,
 };
 use crate::env::real::RealEnv;
 use crate::force_new_cluster::{ForceNewClusterError, Survivor};
@@ -285,7 +287,7 @@ fn copy_log_keys(
     }
 }
 
-/// Reads `keys.log` and its passphrase. Sets `keys.in_memory` if the keys are not to be copied.
+/// Reads `keys.log`, and decrypts or unwraps it. Sets `keys.in_memory` if the keys are not to be copied.
 fn read_log_keys(
     keys: &mut KeysSection,
     base_dir: &Path,
@@ -294,13 +296,35 @@ fn read_log_keys(
     let Some(path) = keys.log.as_deref().map(|file| base_dir.join(file)) else {
         return Ok(secrets);
     };
-    let unreadable = |path: &Path| {
-        let path = path.to_owned();
-        move |source| ProcessError::Unreadable { path, source }
+    let text = if let Some(command) = &keys.unwrap_command {
+        let timeout = Duration::from_millis(keys.unwrap_timeout_ms);
+        let command = KeyCommand::new(command.clone(), base_dir, timeout);
+        let text = command.unwrap_key(&read_bytes(&path).map_err(unreadable(&path))?);
+        let text =
+            text.map_err(|error| io::Error::other(format!("`keys.unwrap_command`: {error}")));
+        text.map_err(unreadable(&path))?
+    } else {
+        let passphrase_file = keys.passphrase_file.as_ref().map(|it| base_dir.join(it));
+        read_key_file(&path, passphrase_file.as_deref(), &mut secrets)?
     };
-    let bytes = read_secret_bytes(&path).map_err(unreadable(&path))?;
-    let text = match (encrypted::is_encrypted(&bytes), &keys.passphrase_file) {
-        (false, None) => read_secret_text(&path),
+    let parsed = SigningKeys::parse_secret_text(&text);
+    let parsed = parsed.map_err(|error| NodeError::from(KeysError::Given { problem: error }))?;
+    let parsed = secrets.keys.insert(Arc::new(parsed));
+    if !keys.copy || keys.passphrase_file.is_some() || keys.unwrap_command.is_some() {
+        keys.in_memory = Some(KeysInMemory(Arc::clone(parsed)));
+    }
+    Ok(secrets)
+}
+
+/// Reads a key file that is plain, or encrypted with a passphrase, which goes into `secrets`.
+fn read_key_file(
+    path: &Path,
+    passphrase_file: Option<&Path>,
+    secrets: &mut ConfiguredSecrets,
+) -> Result<Zeroizing<String>, ProcessError> {
+    let bytes = read_secret_bytes(path).map_err(unreadable(path))?;
+    let text = match (encrypted::is_encrypted(&bytes), passphrase_file) {
+        (false, None) => read_secret_text(path),
         (false, Some(_)) => Err(io::Error::other(
             "the file is not encrypted, but `keys.passphrase_file` is set",
         )),
@@ -308,21 +332,18 @@ fn read_log_keys(
             "the file is encrypted: set `keys.passphrase_file`",
         )),
         (true, Some(file)) => {
-            let file = base_dir.join(file);
-            let text = read_secret_text(&file).map_err(unreadable(&file))?;
-            let passphrase = encrypted::passphrase_in(&text).map_err(unreadable(&file))?;
+            let text = read_secret_text(file).map_err(unreadable(file))?;
+            let passphrase = encrypted::passphrase_in(&text).map_err(unreadable(file))?;
             secrets.passphrase = Some(Zeroizing::new(passphrase.to_owned()));
             encrypted::decrypt(&bytes, passphrase)
         }
     };
-    let text = Zeroizing::new(text.map_err(unreadable(&path))?);
-    let parsed = SigningKeys::parse_secret_text(&text);
-    let parsed = parsed.map_err(|error| NodeError::from(KeysError::Given { problem: error }))?;
-    let parsed = secrets.keys.insert(Arc::new(parsed));
-    if !keys.copy || keys.passphrase_file.is_some() {
-        keys.in_memory = Some(KeysInMemory(Arc::clone(parsed)));
-    }
-    Ok(secrets)
+    Ok(Zeroizing::new(text.map_err(unreadable(path))?))
+}
+
+fn unreadable(path: &Path) -> impl FnOnce(io::Error) -> ProcessError {
+    let path = path.to_owned();
+    move |source| ProcessError::Unreadable { path, source }
 }
 
 fn read_config(file: &Path) -> Result<Config, ProcessError> {
@@ -337,10 +358,7 @@ fn read_config(file: &Path) -> Result<Config, ProcessError> {
 }
 
 fn read(path: &Path) -> Result<String, ProcessError> {
-    read_text(path).map_err(|source| ProcessError::Unreadable {
-        path: path.to_owned(),
-        source,
-    })
+    read_text(path).map_err(unreadable(path))
 }
 
 /// Starts logging and returns a function that replaces the filter.

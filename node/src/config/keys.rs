@@ -6,6 +6,8 @@ use std::sync::Arc;
 use candor_ledger::signature::SigningKeys;
 use serde::Deserialize;
 
+use super::ConfigError;
+
 /// `[keys]`
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
@@ -16,12 +18,33 @@ pub struct KeysSection {
     pub log: Option<String>,
     /// The file with the passphrase of `log`, if that is encrypted.
     pub passphrase_file: Option<String>,
-    /// Whether `log` is copied into the data directory. An encrypted file is never copied.
+    /// The program and arguments that unwrap `log`, if a KMS has wrapped it.
+    pub unwrap_command: Option<Vec<String>>,
+    /// The time after which `unwrap_command` is killed.
+    #[serde(default = "unwrap_timeout_ms")]
+    pub unwrap_timeout_ms: u64,
+    /// Whether `log` is copied into the data directory. An encrypted or wrapped file never is.
     #[serde(default = "yes")]
     pub copy: bool,
     /// The keys read from `log`, if they are not to be copied.
     #[serde(skip)]
     pub in_memory: Option<KeysInMemory>,
+}
+
+impl KeysSection {
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        let want = match (&self.unwrap_command, &self.log, &self.passphrase_file) {
+            (Some(_), None, _) => "set `keys.log` to the wrapped file too",
+            (Some(_), _, Some(_)) => "remove either it or `keys.passphrase_file`",
+            _ => return Ok(()),
+        };
+        let (key, found) = ("keys.unwrap_command", "set".to_owned());
+        Err(ConfigError::Range { key, found, want })
+    }
+}
+
+fn unwrap_timeout_ms() -> u64 {
+    30_000
 }
 
 fn yes() -> bool {

@@ -6,13 +6,14 @@ use toml::{Table, Value};
 use super::EXAMPLE;
 
 /// The optional keys, which the example shows only in comments.
-const OPTIONAL: [(&str, &str); 10] = [
+const OPTIONAL: [(&str, &str); 11] = [
     ("advertise", "client"),
     ("advertise", "peer"),
     ("archive", "location"),
     ("archive", "values_after_s"),
     ("keys", "log"),
     ("keys", "passphrase_file"),
+    ("keys", "unwrap_command"),
     ("tls", "ca"),
     ("tls", "certificate"),
     ("tls", "client_ca"),
@@ -49,9 +50,10 @@ pub(super) fn find(variable: impl Fn(&str) -> Option<String>) -> Vec<Override> {
         keys.into_iter()
             .map(move |(key, default)| (section.clone(), key, default))
     });
-    let like = |key: &str| match key.strip_suffix("_s") {
-        Some(_) => Value::Integer(0),
-        None => Value::String(String::new()),
+    let like = |key: &str| match key.rsplit('_').next() {
+        Some("s") => Value::Integer(0),
+        Some("command") => Value::Array(Vec::new()),
+        _ => Value::String(String::new()),
     };
     let optional = OPTIONAL.map(|(section, key)| (section.to_owned(), key.to_owned(), like(key)));
     listed
@@ -109,6 +111,7 @@ fn parse_like(default: &Value, text: String) -> Value {
     let parsed = match default {
         Value::Integer(_) => text.trim().parse().map(Value::Integer).ok(),
         Value::Boolean(_) => text.trim().parse().map(Value::Boolean).ok(),
+        Value::Array(_) => text.trim().parse().ok(),
         _ => None,
     };
     parsed.unwrap_or(Value::String(text))

@@ -23,6 +23,11 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     candor_ledger::text::read(&fs::read(path)?).map_err(io::Error::other)
 }
 
+/// Reads a file that is no secret.
+pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    fs::read(path)
+}
+
 /// Reads a secret text file, after checking that its permissions keep it private.
 ///
 /// A file owned by root may be group-readable, as systemd credentials and Kubernetes Secrets are.

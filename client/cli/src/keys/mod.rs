@@ -21,6 +21,7 @@ mod rotate;
 mod tenant;
 #[cfg(feature = "server")]
 mod tokens;
+mod wrapping;
 
 #[cfg(feature = "server")]
 use install::install;
@@ -84,7 +85,7 @@ Examples:
     #[cfg(feature = "server")]
     Revoke(tokens::RevokeArgs),
     #[cfg(feature = "server")]
-    Rotate(rotate::RotateArgs),
+    Rotate(Box<rotate::RotateArgs>),
     /// Show, rotate, register and retire a tenant's keys.
     #[command(subcommand)]
     Tenant(tenant::Command),

@@ -8,7 +8,8 @@ use anyhow::{Context as _, ensure};
 use candor_client::{KeyRing, TenantKey};
 use candor_storage::file::{self, AtomicWrite};
 
-use crate::common::secrets::{fill_random, read_secret, write_secret};
+use super::wrapping::Wrapping;
+use crate::common::secrets::fill_random;
 
 /// A ring's file, which no other command changes while this exists.
 pub(super) struct RingFile {
@@ -16,16 +17,17 @@ pub(super) struct RingFile {
     name: PathBuf,
     /// The path without symbolic links, which a write would replace.
     path: PathBuf,
+    wrapping: Wrapping,
     _lock: File,
 }
 
-pub(super) fn read_ring(path: &Path) -> anyhow::Result<KeyRing> {
-    let ring = KeyRing::parse_secret_text(&read_secret(path)?);
+pub(super) fn read_ring(path: &Path, wrapping: &Wrapping) -> anyhow::Result<KeyRing> {
+    let ring = KeyRing::parse_secret_text(&wrapping.read(path)?);
     ring.with_context(|| format!("`{}`", path.display()))
 }
 
 impl RingFile {
-    pub(super) fn lock(name: &Path) -> anyhow::Result<Self> {
+    pub(super) fn lock(name: &Path, wrapping: Wrapping) -> anyhow::Result<Self> {
         let cannot = || format!("cannot change `{}`", name.display());
         let path = name.canonicalize().with_context(cannot)?;
         let lock = file::lock(&path.with_added_extension("lock")).with_context(cannot)?;
@@ -35,6 +37,7 @@ impl RingFile {
                 .with_context(cannot)?,
             name: name.to_owned(),
             path,
+            wrapping,
         })
     }
 
@@ -43,7 +46,7 @@ impl RingFile {
     }
 
     pub(super) fn read(&self) -> anyhow::Result<KeyRing> {
-        read_ring(&self.path)
+        read_ring(&self.path, &self.wrapping)
     }
 
     /// Replaces the ring with one that has all its keys. The file keeps its owner and mode.
@@ -54,10 +57,10 @@ impl RingFile {
             old.ids().iter().all(is_kept),
             "`{name}` has changed in the meantime: run the command again"
         );
+        let bytes = self.wrapping.encode(&ring.to_secret_text())?;
         let write = || {
             let like = fs::metadata(&self.path)?;
-            let text = ring.to_secret_text();
-            AtomicWrite::new(&self.path).like(&like).write(&*text)
+            AtomicWrite::new(&self.path).like(&like).write(&*bytes)
         };
         write().with_context(|| format!("cannot write `{name}`"))
     }
@@ -68,9 +71,9 @@ impl RingFile {
         let path = self.next_path();
         if !path.try_exists()? {
             let key = TenantKey::generate(tenant, &mut fill_random)?;
-            write_secret(&path, &key.to_secret_text())?;
+            self.wrapping.create(&path, &key.to_secret_text())?;
         }
-        let key = TenantKey::parse_secret_text(&read_secret(&path)?);
+        let key = TenantKey::parse_secret_text(&self.wrapping.read(&path)?);
         Ok(Arc::new(
             key.with_context(|| format!("`{}`", path.display()))?,
         ))

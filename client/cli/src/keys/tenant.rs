@@ -12,6 +12,7 @@ use clap::{ArgGroup, Subcommand};
 use serde_json::json;
 
 use super::ring_file::{RingFile, read_ring};
+use super::wrapping::Wrapping;
 use crate::common::error::Usage;
 use crate::common::output::{Lines, Output};
 use crate::common::secrets::write_secret;
@@ -117,7 +118,8 @@ pub(super) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> 
 }
 
 async fn rotate(connection: &Connection, lost: &[String]) -> anyhow::Result<String> {
-    let file = RingFile::lock(&ring_path(&connection.file()?)?)?;
+    let (path, wrapping) = configured_ring(&connection.file()?)?;
+    let file = RingFile::lock(&path, wrapping)?;
     let (ring, client) = (file.read()?, connection.client()?);
     let current = Arc::clone(ring.current().ok_or(KeyError::Auditor)?);
     let register = register_of(&client).await?;
@@ -144,13 +146,17 @@ async fn rotate(connection: &Connection, lost: &[String]) -> anyhow::Result<Stri
 }
 
 async fn register(connection: &Connection, given: Option<&Path>) -> anyhow::Result<String> {
-    let (path, client) = (ring_path(&connection.file()?)?, connection.client()?);
+    let (path, wrapping) = configured_ring(&connection.file()?)?;
+    let client = connection.client()?;
     let register = register_of(&client).await?;
-    let keys = read_ring(given.unwrap_or(&path))?;
+    let keys = match given {
+        Some(given) => read_ring(given, &Wrapping::default())?,
+        None => read_ring(&path, &wrapping)?,
+    };
     let own = client.key_ring().and_then(KeyRing::current);
     own.and(keys.current()).ok_or(KeyError::Auditor)?;
     if let Some(given) = given {
-        let file = RingFile::lock(&path)?;
+        let file = RingFile::lock(&path, wrapping)?;
         let merged = merge(file.read()?, &keys).with_context(|| {
             let (given, tenant) = (given.display(), client.tenant());
             format!("`{given}` does not fit the key ring of tenant `{tenant}`")
@@ -220,11 +226,12 @@ async fn retire(client: &Client, id: String) -> anyhow::Result<String> {
 }
 
 fn auditor(out: &Path, ring: Option<PathBuf>, config: Option<&Path>) -> anyhow::Result<ExitCode> {
-    let path = match ring {
-        Some(path) => path,
-        None => ring_path(&candor_client::find_config(config)?)?,
+    let (path, wrapping) = match ring {
+        Some(path) => (path, Wrapping::default()),
+        None => configured_ring(&candor_client::find_config(config)?)?,
     };
-    write_secret(out, &read_ring(&path)?.for_auditor().to_secret_text())?;
+    let ring = read_ring(&path, &wrapping)?;
+    write_secret(out, &ring.for_auditor().to_secret_text())?;
     eprintln!(
         "wrote {}; keep it secret, because it confirms guesses of names and prompts",
         out.display()
@@ -292,9 +299,15 @@ async fn register_of(client: &Client) -> Result<Register, candor_client::Error> 
     Ok(client.register().await?.ok_or(KeyError::NoRegister)?)
 }
 
-fn ring_path(config: &Path) -> anyhow::Result<PathBuf> {
-    let path = candor_client::Connection::read(config)?.tenant_key_file;
+fn configured_ring(config: &Path) -> anyhow::Result<(PathBuf, Wrapping)> {
+    let connection = candor_client::Connection::read(config)?;
+    let path = connection.tenant_key_file;
+    let wrapping = Wrapping {
+        unwrap: connection.tenant_key_unwrap,
+        wrap: connection.tenant_key_wrap,
+        wrap_setting: "tenant_key_wrap_command",
+    };
     let problem = "the configuration has no `tenant_key_file`: set it to the tenant's key ring, or \
                    to a first key from `candor keys generate --purpose tenant`";
-    Ok(path.ok_or_else(|| Usage(problem.to_owned()))?)
+    Ok((path.ok_or_else(|| Usage(problem.to_owned()))?, wrapping))
 }

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use candor_client::{Config, Connection};
+use candor_client::{Config, Connection, KeyRing};
 use candor_storage::file;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde::Serialize;
@@ -56,9 +56,12 @@ impl Key {
         let (config, connection) = (Config::read(path)?, Connection::read(path)?);
         let private_key = connection.tls.and_then(|tls| tls.own).map(|own| own.key);
         let mut secrets = Vec::from_iter(config.token.map(String::into_bytes));
-        for path in private_key.iter().chain(&connection.tenant_key_file) {
-            secrets.push(fs::read(path).with_context(|| format!("`{}`", path.display()))?);
+        if let Some(path) = private_key {
+            secrets.push(fs::read(&path).with_context(|| format!("`{}`", path.display()))?);
         }
+        // Not the ring's file, which is no secret if it is wrapped.
+        let ring = config.tenant_key.map(KeyRing::from);
+        secrets.extend(ring.map(|ring| ring.to_secret_text().as_bytes().to_vec()));
         if secrets.iter().all(Vec::is_empty) {
             return Ok(Self::new(&rand::random::<[u8; 32]>()));
         }

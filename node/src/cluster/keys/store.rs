@@ -6,7 +6,7 @@
 //! | --- | --- | --- |
 //! | `keys/log.key` | `keys/log-<id>.key` | it replaces `keys/log.key` |
 //! | encrypted with a passphrase | `keys/log-<id>.key.age`, under that passphrase | it stays until `keys.log` has it |
-//! | not copied (`keys.copy = false`) | the same, under the secret in `keys.log` | the same |
+//! | wrapped, or not copied (`keys.copy = false`) | the same, under the secret in `keys.log` | the same |
 
 use std::collections::BTreeSet;
 use std::io;

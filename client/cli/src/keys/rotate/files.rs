@@ -7,7 +7,8 @@ use candor_ledger::signature::SigningKeys;
 use candor_node::cluster::keys::encrypted;
 use zeroize::Zeroizing;
 
-use crate::common::secrets::{fill_random, read_secret, write_secret};
+use crate::common::secrets::{fill_random, read_secret};
+use crate::keys::wrapping::Wrapping;
 
 /// Reads the passphrase in a passphrase file.
 pub(super) fn read_passphrase(path: &Path) -> anyhow::Result<Zeroizing<String>> {
@@ -17,17 +18,21 @@ pub(super) fn read_passphrase(path: &Path) -> anyhow::Result<Zeroizing<String>> 
     Ok(Zeroizing::new(passphrase.to_owned()))
 }
 
-/// Reads a log key file, which may be encrypted.
-pub(super) fn read(path: &Path, passphrase: Option<&str>) -> anyhow::Result<SigningKeys> {
+/// Reads a log key file, which may be encrypted or wrapped.
+pub(super) fn read(
+    path: &Path,
+    passphrase: Option<&str>,
+    wrapping: &Wrapping,
+) -> anyhow::Result<SigningKeys> {
     let name = path.display();
     let bytes = std::fs::read(path).with_context(|| format!("cannot read `{name}`"))?;
     let bytes = Zeroizing::new(bytes);
-    let text = if encrypted::is_encrypted(&bytes) {
+    let text = if wrapping.unwrap.is_none() && encrypted::is_encrypted(&bytes) {
         let passphrase = passphrase
             .with_context(|| format!("`{name}` is encrypted: pass `--passphrase-file`"))?;
         Zeroizing::new(encrypted::decrypt(&bytes, passphrase).with_context(|| format!("`{name}`"))?)
     } else {
-        read_secret(path)?
+        wrapping.read(path)?
     };
     SigningKeys::parse_secret_text(&text).with_context(|| format!("`{name}`"))
 }
@@ -38,13 +43,14 @@ pub(super) fn create(
     path: &Path,
     origin: &str,
     passphrase: Option<&str>,
+    wrapping: &Wrapping,
 ) -> anyhow::Result<SigningKeys> {
     let keys = SigningKeys::generate(origin, &mut fill_random)?;
     let text = match passphrase {
         Some(passphrase) => encrypted::encrypt(&keys.to_secret_text(), passphrase)?.into(),
         None => keys.to_secret_text(),
     };
-    write_secret(path, &text)?;
+    wrapping.create(path, &text)?;
     eprintln!("wrote {}; keep it secret and back it up", path.display());
     Ok(keys)
 }

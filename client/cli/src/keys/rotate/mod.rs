@@ -8,11 +8,13 @@ use candor_client::operator::messages::{GetKeysResponse, RotateKeysResponse};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::REASON_LEN_MAX;
 use candor_ledger::signature::SigningKeys;
+use candor_storage::wrapping::{DEFAULT_TIMEOUT, KeyCommand};
 use clap::Args;
 use serde_json::json;
 use tokio::time::Instant;
 
 use self::steps::{Member, Rotation, holds_retired_keys, is_named, newest_view, retry, survey};
+use super::wrapping::Wrapping;
 use crate::cluster::{Cluster, ClusterFlags};
 use crate::common::error::Usage;
 use crate::common::output::{Lines, Output};
@@ -42,6 +44,13 @@ pub(crate) struct RotateArgs {
     /// File with the passphrase of encrypted key files. A generated file is encrypted with it.
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
+    /// Program and arguments that unwrap both key files, as a JSON list. See `keys.unwrap_command` in
+    /// the node configuration.
+    #[arg(long, value_name = "LIST", value_parser = key_command, conflicts_with = "passphrase_file")]
+    unwrap_command: Option<KeyCommand>,
+    /// Program and arguments that wrap a generated file, as a JSON list. They read it in base64.
+    #[arg(long, value_name = "LIST", value_parser = key_command, requires = "unwrap_command")]
+    wrap_command: Option<KeyCommand>,
     /// Reason to record. It is permanent, and appears in all later evidence.
     #[arg(long, value_name = "TEXT", default_value = "scheduled rotation")]
     reason: String,
@@ -69,12 +78,23 @@ pub(super) fn run(args: &RotateArgs, output: Output) -> anyhow::Result<ExitCode>
     })
 }
 
+fn key_command(text: &str) -> Result<KeyCommand, String> {
+    let expected = r#"expected a JSON list, such as ["program", "argument"]"#;
+    let arguments = serde_json::from_str(text).map_err(|_| expected)?;
+    Ok(KeyCommand::new(arguments, ".".as_ref(), DEFAULT_TIMEOUT))
+}
+
 /// Reads the key files, and generates the next keys once it is clear that they can be used.
 async fn prepare<'a>(args: &'a RotateArgs, cluster: &'a Cluster) -> anyhow::Result<Rotation<'a>> {
     let passphrase = args.passphrase_file.as_deref();
     let passphrase = passphrase.map(files::read_passphrase).transpose()?;
     let passphrase = passphrase.as_deref().map(String::as_str);
-    let read = |path| files::read(path, passphrase);
+    let wrapping = Wrapping {
+        unwrap: args.unwrap_command.clone(),
+        wrap: args.wrap_command.clone(),
+        wrap_setting: "--wrap-command",
+    };
+    let read = |path| files::read(path, passphrase, &wrapping);
     let current = args.current.as_deref().map(read).transpose()?;
     let next = args.next.try_exists()?.then(|| read(&args.next));
     let next = next.transpose()?;
@@ -91,7 +111,7 @@ async fn prepare<'a>(args: &'a RotateArgs, cluster: &'a Cluster) -> anyhow::Resu
     }
     let next = match next {
         Some(next) => next,
-        None => files::create(&args.next, &view.origin, passphrase)?,
+        None => files::create(&args.next, &view.origin, passphrase, &wrapping)?,
     };
     // Checked here too, so that the secret keys of another log are not sent to this one.
     let (path, origin) = (args.next.display(), next.key_set().origin());

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use crate::common::{KillOnDrop, candor, free_ports, log, output_text, shell};
 
 mod rotation;
+mod wrapped_keys;
 
 /// Turns a hang into a failure.
 const TIMEOUT: Duration = Duration::from_mins(1);
