@@ -22,9 +22,7 @@ use candor_ledger::digest::sha256_parts;
 use candor_ledger::ids::Seq;
 use candor_storage::file;
 use futures::TryStreamExt as _;
-use object_store::aws::AmazonS3;
 use object_store::path::Path as ObjectPath;
-use object_store::prefix::PrefixStore;
 use object_store::{Error, ObjectStore as _, ObjectStoreExt as _, PutMode};
 use serde_json::json;
 use tokio::sync::Mutex;
@@ -55,7 +53,7 @@ const LIMITS: Limits = Limits {
 /// A location such as `s3://bucket/prefix`, configured by the standard environment variables
 /// (`AWS_ACCESS_KEY_ID`, `AWS_ENDPOINT_URL` and so on).
 pub(crate) struct Bucket {
-    store: PrefixStore<AmazonS3>,
+    store: std::sync::Arc<dyn ObjectStore>,
     state: Mutex<Option<UploadState>>,
 }
 
@@ -69,7 +67,7 @@ struct UploadState {
 impl Bucket {
     pub(crate) fn open(address: &str) -> anyhow::Result<Self> {
         Ok(Self {
-            store: candor_storage::Bucket::open(address, true)?.into_store(),
+            store: candor_storage::Remote::open(address)?.store(),
             state: Mutex::default(),
         })
     }

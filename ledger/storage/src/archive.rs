@@ -10,6 +10,8 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt as _, PutMode};
 
+use crate::storage::is_missing_bucket;
+
 /// A directory or bucket whose objects are created once and read by range. It has no way to replace
 /// or remove one.
 #[derive(Debug)]
@@ -20,22 +22,27 @@ enum Location {
     /// Never created here: a missing directory may be a volume that is not mounted.
     Directory(PathBuf),
     #[cfg(feature = "s3")]
-    Bucket(crate::Bucket),
+    Bucket(Box<crate::Remote>),
 }
 
 impl Archive {
-    /// Parses a directory's path or `s3://bucket/prefix`, without accessing it.
+    /// Parses a directory's path or a bucket's address, without accessing it.
     pub fn open(location: &str) -> anyhow::Result<Self> {
-        Ok(Self(match location.split_once("://") {
-            None => Location::Directory(location.into()),
-            #[cfg(feature = "s3")]
-            Some(("s3", _)) => Location::Bucket(crate::Bucket::open_for_archive(location)?),
-            #[cfg(not(feature = "s3"))]
-            Some(("s3", _)) => bail!("cannot open `{location}`: this build does not support S3"),
-            Some(_) => {
-                bail!("invalid location `{location}`: expected a directory or `s3://bucket/prefix`")
-            }
-        }))
+        if !location.contains("://") {
+            return Ok(Self(Location::Directory(location.into())));
+        }
+        #[cfg(feature = "s3")]
+        {
+            // Readers are waiting, so an outage is reported quickly.
+            let retry = object_store::RetryConfig {
+                max_retries: 2,
+                ..object_store::RetryConfig::default()
+            };
+            let remote = crate::Remote::open_with(location, retry)?;
+            Ok(Self(Location::Bucket(Box::new(remote))))
+        }
+        #[cfg(not(feature = "s3"))]
+        bail!("cannot open `{location}`: this build does not support buckets")
     }
 
     /// Reads a range, or as much of it as the object has. Returns `None` if there is no such object.
@@ -44,9 +51,7 @@ impl Archive {
         match store.get_range(&path, range).await {
             Ok(bytes) => Ok(Some(bytes)),
             // A mistyped bucket has not lost any object.
-            Err(error @ Error::NotFound { .. }) if error.to_string().contains("NoSuchBucket") => {
-                bail!("the bucket does not exist")
-            }
+            Err(error) if is_missing_bucket(&error) => bail!("the bucket does not exist"),
             Err(Error::NotFound { .. }) => Ok(None),
             // A range that starts past the end fails with an error of no particular kind.
             Err(error) => match store.head(&path).await {
@@ -82,7 +87,8 @@ impl Archive {
         Ok(())
     }
 
-    /// Returns whether this is a bucket that locks new objects in compliance mode.
+    /// Returns whether this is a bucket that locks new objects in compliance mode. Fails if
+    /// that is unknown.
     #[cfg_attr(
         not(feature = "s3"),
         expect(clippy::unused_async, reason = "only a bucket is asked")
@@ -91,7 +97,10 @@ impl Archive {
         match &self.0 {
             Location::Directory(_) => Ok(false),
             #[cfg(feature = "s3")]
-            Location::Bucket(bucket) => bucket.is_locked().await,
+            Location::Bucket(remote) => {
+                let bucket = remote.s3().context("only the locks of S3 can be read")?;
+                bucket.is_locked().await
+            }
         }
     }
 
@@ -106,7 +115,7 @@ impl Archive {
                 Ok(Arc::new(opened.with_fsync(true)))
             }
             #[cfg(feature = "s3")]
-            Location::Bucket(bucket) => Ok(Arc::new(bucket.clone().into_store())),
+            Location::Bucket(remote) => Ok(remote.store()),
         }
     }
 }

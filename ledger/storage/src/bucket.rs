@@ -3,21 +3,24 @@
 //! Object Lock protects versions, not names: a writer can still put a new version or a delete
 //! marker on top of a locked one. A reader that distrusts the writer must therefore list versions.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
+use object_store::client::{
+    HttpClient, HttpConnector as _, HttpRequest, HttpRequestBody, ReqwestConnector,
+};
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::signer::{SignedUrlOptions, Signer as _};
-use object_store::{ClientConfigKey, GetOptions, ObjectStore as _, RetryConfig};
-use reqwest::Method;
+use object_store::{ClientConfigKey, ClientOptions, GetOptions, ObjectStore as _, RetryConfig};
+use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-/// Long enough to transfer a 40 MiB file at 1 Mbit/s.
-const TRANSFER_TIMEOUT: &str = "10 minutes";
+use crate::remote::TRANSFER_TIMEOUT;
+
 const QUERY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A location such as `s3://bucket/prefix`, configured by the standard environment variables
@@ -26,6 +29,9 @@ const QUERY_TIMEOUT: Duration = Duration::from_mins(1);
 pub struct Bucket {
     store: AmazonS3,
     prefix: Path,
+    /// For the calls that `object_store` lacks, with the same TLS and proxy settings.
+    client: HttpClient,
+    retry: RetryConfig,
 }
 
 /// One version of an object, or a delete marker.
@@ -84,22 +90,18 @@ struct ErrorBody {
 }
 
 impl Bucket {
-    /// Opens `s3://bucket/prefix`. With `checksums`, each upload carries a SHA-256 checksum: buckets
-    /// with Object Lock demand one, and some S3-compatible stores reject it.
+    /// Opens `s3://bucket/prefix`. With `checksums`, each upload carries a SHA-256 checksum, which
+    /// buckets with Object Lock demand. For a store that rejects it, set
+    /// `AWS_REQUEST_CHECKSUM_CALCULATION=when_required`, as for Amazon's own tools.
     pub fn open(address: &str, checksums: bool) -> anyhow::Result<Self> {
         Self::open_with(address, checksums, RetryConfig::default())
     }
 
-    /// Opens a bucket for readers that are waiting, so that an outage is reported quickly.
-    pub(crate) fn open_for_archive(address: &str) -> anyhow::Result<Self> {
-        let retry = RetryConfig {
-            max_retries: 2,
-            ..RetryConfig::default()
-        };
-        Self::open_with(address, true, retry)
-    }
-
-    fn open_with(address: &str, checksums: bool, retry: RetryConfig) -> anyhow::Result<Self> {
+    pub(crate) fn open_with(
+        address: &str,
+        checksums: bool,
+        retry: RetryConfig,
+    ) -> anyhow::Result<Self> {
         let location = address.strip_prefix("s3://").with_context(|| {
             format!("invalid bucket address `{address}`: expected `s3://bucket/prefix`")
         })?;
@@ -107,15 +109,19 @@ impl Bucket {
         let timeout = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
         let mut builder = AmazonS3Builder::from_env()
             .with_bucket_name(bucket)
-            .with_retry(retry)
+            .with_retry(retry.clone())
             .with_config(timeout, TRANSFER_TIMEOUT);
-        if checksums {
+        let calculation = std::env::var("AWS_REQUEST_CHECKSUM_CALCULATION");
+        if checksums && !calculation.is_ok_and(|it| it.eq_ignore_ascii_case("when_required")) {
             builder = builder.with_checksum_algorithm(Checksum::SHA256);
         }
-        let store = builder.build();
+        let context = || format!("cannot open `{address}`");
+        let client = ReqwestConnector::default().connect(&client_options());
         Ok(Self {
-            store: store.with_context(|| format!("cannot open `{address}`"))?,
+            store: builder.build().with_context(context)?,
             prefix: Path::from(prefix),
+            client: client.with_context(context)?,
+            retry,
         })
     }
 
@@ -127,10 +133,35 @@ impl Bucket {
     /// Lists every version and delete marker directly below the prefix, by name and then by age,
     /// oldest first.
     pub async fn versions(&self) -> anyhow::Result<Vec<Version>> {
-        let prefix = self.key("");
+        self.versions_of("").await
+    }
+
+    /// Removes every version of an object. Returns the reason if the bucket keeps one.
+    ///
+    /// The current version goes last, so that an object that is not entirely gone is still listed.
+    pub(crate) async fn remove_versions(&self, name: &str) -> anyhow::Result<Option<String>> {
+        let path = Path::parse(self.key(name))?;
+        let versions = self.versions_of(name).await?;
+        for version in versions.iter().filter(|version| version.name == name) {
+            let query = [("versionId", version.id.as_str())];
+            let (status, body) = self.request(&Method::DELETE, &path, &query).await?;
+            if !status.is_success() {
+                let ErrorBody { code } = parse(status, &body)?;
+                return Ok(Some(format!(
+                    "the bucket refuses to delete its version ({code}): it is under Object Lock, \
+                     or the permission `s3:DeleteObjectVersion` is missing"
+                )));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Lists the versions of the objects whose names begin with `start`, and have no later `/`.
+    async fn versions_of(&self, start: &str) -> anyhow::Result<Vec<Version>> {
+        let (prefix, start) = (self.key(""), self.key(start));
         let (mut versions, mut markers) = (Vec::new(), Vec::new());
         loop {
-            let mut query = vec![("versions", ""), ("delimiter", "/"), ("prefix", &*prefix)];
+            let mut query = vec![("versions", ""), ("delimiter", "/"), ("prefix", &*start)];
             let names = ["key-marker", "version-id-marker"].into_iter();
             query.extend(names.zip(markers.iter().map(String::as_str)));
             let page: VersionPage = match self.query(&query).await? {
@@ -182,11 +213,23 @@ impl Bucket {
     }
 
     /// Returns whether the bucket locks new objects in compliance mode, in which not even its owner
-    /// can remove a version. A bucket that does not tell counts as unlocked.
+    /// can remove a version.
+    ///
+    /// # Errors
+    /// Fails if the bucket does not tell, as when the request is denied.
     pub async fn is_locked(&self) -> anyhow::Result<bool> {
+        const UNLOCKED: [&str; 2] = ["ObjectLockConfigurationNotFoundError", "NotImplemented"];
         let found = self.query::<LockConfiguration>(&[("object-lock", "")]);
-        let rule = found.await?.ok().and_then(|found| found.rule);
-        Ok(rule.is_some_and(|rule| rule.default_retention.mode == "COMPLIANCE"))
+        match found.await? {
+            Ok(LockConfiguration { rule }) => {
+                Ok(rule.is_some_and(|rule| rule.default_retention.mode == "COMPLIANCE"))
+            }
+            Err(ErrorBody { code }) if UNLOCKED.contains(&code.as_str()) => Ok(false),
+            Err(ErrorBody { code }) => bail!(
+                "cannot read the bucket's Object Lock configuration ({code}): check the \
+                 permission `s3:GetBucketObjectLockConfiguration`"
+            ),
+        }
     }
 
     fn key(&self, name: &str) -> String {
@@ -196,31 +239,80 @@ impl Bucket {
         }
     }
 
-    /// Makes a GET request on the bucket itself, for the calls that `object_store` lacks.
+    /// Makes a GET request on the bucket itself.
     async fn query<T: DeserializeOwned>(
         &self,
         query: &[(&str, &str)],
     ) -> anyhow::Result<Result<T, ErrorBody>> {
+        let (status, body) = self.request(&Method::GET, &Path::default(), query).await?;
+        if status.is_success() {
+            parse(status, &body).map(Ok)
+        } else {
+            parse(status, &body).map(Err)
+        }
+    }
+
+    /// Makes a call that `object_store` lacks, and retries it as that library would.
+    async fn request(
+        &self,
+        method: &Method,
+        path: &Path,
+        query: &[(&str, &str)],
+    ) -> anyhow::Result<(StatusCode, Bytes)> {
+        let (started, backoff) = (Instant::now(), &self.retry.backoff);
+        let mut delay = backoff.init_backoff;
+        for _ in 0..self.retry.max_retries {
+            let response = self.request_once(method, path, query).await;
+            let is_final = matches!(&response, Ok((status, _)) if !is_transient(*status));
+            if is_final || started.elapsed() > self.retry.retry_timeout {
+                return response;
+            }
+            tokio::time::sleep(delay).await;
+            delay = delay.mul_f64(backoff.base).min(backoff.max_backoff);
+        }
+        self.request_once(method, path, query).await
+    }
+
+    async fn request_once(
+        &self,
+        method: &Method,
+        path: &Path,
+        query: &[(&str, &str)],
+    ) -> anyhow::Result<(StatusCode, Bytes)> {
         let options = SignedUrlOptions::new().with_query(query.iter().copied());
-        let root = Path::default();
         let url = self
             .store
-            .signed_url_opts(Method::GET, &root, QUERY_TIMEOUT, &options);
-        let request = reqwest::Client::builder().build()?.get(url.await?);
-        let send = async {
-            let response = request.timeout(QUERY_TIMEOUT).send().await?;
-            Ok((response.status(), response.bytes().await?))
-        };
-        // The URL contains a signature, which must not reach logs.
-        let outcome: reqwest::Result<_> = send.await;
-        let (status, body) = outcome
-            .map_err(reqwest::Error::without_url)
-            .context("cannot reach the bucket")?;
-        let parsed = if status.is_success() {
-            quick_xml::de::from_reader(&*body).map(Ok)
-        } else {
-            quick_xml::de::from_reader(&*body).map(Err)
-        };
-        parsed.with_context(|| format!("the bucket's response ({status}) is not one of S3"))
+            .signed_url_opts(method.clone(), path, QUERY_TIMEOUT, &options);
+        let mut request = HttpRequest::new(HttpRequestBody::empty());
+        *request.method_mut() = method.clone();
+        *request.uri_mut() = url.await?.as_str().parse()?;
+        // The client's errors omit the URL, whose signature must not reach logs.
+        let response = self.client.execute(request).await;
+        let (head, body) = response.context("cannot reach the bucket")?.into_parts();
+        let body = body.bytes().await.context("cannot reach the bucket")?;
+        Ok((head.status, body))
     }
+}
+
+/// Returns the HTTP settings that `object_store` takes from the environment.
+fn client_options() -> ClientOptions {
+    let mut options = ClientOptions::new();
+    for (name, value) in std::env::vars_os() {
+        let name = name.to_str().filter(|name| name.starts_with("AWS_"));
+        let key = name.and_then(|name| name.to_ascii_lowercase().parse().ok());
+        if let (Some(AmazonS3ConfigKey::Client(key)), Some(value)) = (key, value.to_str()) {
+            options = options.with_config(key, value);
+        }
+    }
+    options.with_timeout(QUERY_TIMEOUT)
+}
+
+fn is_transient(status: StatusCode) -> bool {
+    let is_busy = [StatusCode::TOO_MANY_REQUESTS, StatusCode::REQUEST_TIMEOUT].contains(&status);
+    is_busy || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
+}
+
+fn parse<T: DeserializeOwned>(status: StatusCode, body: &[u8]) -> anyhow::Result<T> {
+    quick_xml::de::from_reader(body)
+        .with_context(|| format!("the bucket's response ({status}) is not one of S3"))
 }

@@ -5,7 +5,8 @@
 //! | [`mod@file`] | none | atomic, durable writes and lock files |
 //! | `index` | `index` | the completeness index, for its builder and for auditors |
 //! | `Storage`, `Archive` | `objects` | archives, backups and daily anchors |
-//! | `Bucket` | `s3` | the same in S3-compatible buckets, and the console's replica |
+//! | `Remote`, `Bucket` | `s3` | the same in buckets of S3, Azure and Google, and the console's replica |
+//! | `wrapping` | `wrapping` | key files that an external command wraps, such as the client of a KMS |
 //!
 //! Without features the crate has no dependencies. Only `objects` and `s3` need a runtime.
 #![forbid(unsafe_code)]
@@ -18,10 +19,16 @@ mod bucket;
 pub mod file;
 #[cfg(feature = "index")]
 pub mod index;
+#[cfg(feature = "s3")]
+mod remote;
 #[cfg(feature = "objects")]
 mod storage;
+#[cfg(feature = "wrapping")]
+pub mod wrapping;
 
 #[cfg(feature = "s3")]
 pub use bucket::{Bucket, Version};
+#[cfg(feature = "s3")]
+pub use remote::Remote;
 #[cfg(feature = "objects")]
 pub use {archive::Archive, storage::Storage};

@@ -1,106 +1,272 @@
 //! Named files, each written atomically.
 
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{Error, ObjectStore, ObjectStoreExt as _, PutMode};
+use object_store::{Error, GetResult, ObjectStore, ObjectStoreExt as _, PutMode};
 
 /// A local directory or, with the `s3` feature, a bucket.
 #[derive(Debug)]
 pub struct Storage {
     store: Arc<dyn ObjectStore>,
+    kind: Kind,
     /// The location as the user gave it.
     name: String,
+    /// Whether an upload was given a version.
+    has_versions: AtomicBool,
+    bytes_read: AtomicU64,
+    bytes_written: AtomicU64,
+}
+
+#[derive(Debug)]
+enum Kind {
+    Directory(PathBuf),
+    #[cfg(feature = "s3")]
+    Bucket(Box<crate::Remote>),
 }
 
 impl Storage {
     /// Opens a location. If `create` is set, a missing directory is created.
     pub fn open(name: &str, create: bool) -> anyhow::Result<Self> {
-        Self::open_with(name, create, false)
-    }
-
-    /// Opens a location for writing that may be a bucket with Object Lock.
-    pub fn open_locked(name: &str) -> anyhow::Result<Self> {
-        Self::open_with(name, true, true)
-    }
-
-    fn open_with(name: &str, create: bool, checksums: bool) -> anyhow::Result<Self> {
-        let store = match name.split_once("://") {
-            None => folder(name, create).with_context(|| format!("cannot open `{name}`"))?,
-            Some(("s3", _)) => bucket(name, checksums)?,
-            Some(_) => {
-                bail!("invalid location `{name}`: expected a directory or `s3://bucket/prefix`")
-            }
+        let (store, kind) = if name.contains("://") {
+            bucket(name)?
+        } else {
+            let store = folder(name, create).with_context(|| format!("cannot open `{name}`"))?;
+            (store, Kind::Directory(name.into()))
         };
-        let name = name.to_owned();
-        Ok(Self { store, name })
+        Ok(Self {
+            store,
+            kind,
+            name: name.to_owned(),
+            has_versions: AtomicBool::new(false),
+            bytes_read: AtomicU64::new(0),
+            bytes_written: AtomicU64::new(0),
+        })
+    }
+
+    /// Same as [`Storage::open`] with `create`.
+    #[doc(hidden)]
+    pub fn open_locked(name: &str) -> anyhow::Result<Self> {
+        Self::open(name, true)
     }
 
     /// Reads a file, or returns `None` if it does not exist.
     pub async fn read(&self, file: &str) -> anyhow::Result<Option<Bytes>> {
-        let read = async { self.store.get(&Path::from(file)).await?.bytes().await };
-        match read.await {
-            Ok(bytes) => Ok(Some(bytes)),
-            Err(Error::NotFound { .. }) => Ok(None),
-            Err(error) => {
-                Err(error).with_context(|| format!("cannot read {}", self.describe(file)))
+        let Some(found) = self.get(file).await? else {
+            return Ok(None);
+        };
+        let bytes = found.bytes().await;
+        let bytes = bytes.map_err(|error| self.failure("read", file, error))?;
+        self.bytes_read.fetch_add(bytes.len().try_into()?, Relaxed);
+        Ok(Some(bytes))
+    }
+
+    /// Returns a file's length, or `None` if it does not exist.
+    pub async fn len(&self, file: &str) -> anyhow::Result<Option<u64>> {
+        Ok(self.get(file).await?.map(|found| found.meta.size))
+    }
+
+    /// Lists the files directly in `folder`, by their path and with their lengths. A directory's list
+    /// includes what interrupted writes left. Returns `None` if the store has no such call.
+    pub async fn list(&self, folder: &str) -> anyhow::Result<Option<BTreeMap<String, u64>>> {
+        match &self.kind {
+            Kind::Directory(root) => {
+                let files = list_directory(root, folder).map(Some);
+                files.with_context(|| format!("cannot list {}", self.describe(folder)))
             }
+            #[cfg(feature = "s3")]
+            Kind::Bucket(_) => match self.store.list_with_delimiter(Some(&folder.into())).await {
+                Ok(found) => {
+                    let files = found.objects.into_iter();
+                    Ok(Some(
+                        files.map(|it| (it.location.into(), it.size)).collect(),
+                    ))
+                }
+                Err(error) if is_unsupported(&error) => Ok(None),
+                Err(error) => Err(self.failure("list", folder, error)),
+            },
         }
     }
 
     /// Writes a file durably.
     pub async fn write(&self, file: &str, bytes: Bytes) -> anyhow::Result<()> {
-        let written = self.store.put(&Path::from(file), bytes.into()).await;
-        written.with_context(|| format!("cannot write {}", self.describe(file)))?;
-        Ok(())
+        let written = self.put(file, bytes, PutMode::Overwrite).await;
+        written.map_err(|error| self.failure("write", file, error))
     }
 
     /// Writes a file durably unless it exists. Returns whether it was written.
     pub async fn create(&self, file: &str, bytes: Bytes) -> anyhow::Result<bool> {
-        let (path, mode) = (Path::from(file), PutMode::Create.into());
-        match self.store.put_opts(&path, bytes.into(), mode).await {
-            Ok(_) => Ok(true),
+        match self.put(file, bytes, PutMode::Create).await {
+            Ok(()) => Ok(true),
             Err(Error::AlreadyExists { .. }) => Ok(false),
-            Err(error) => {
-                Err(error).with_context(|| format!("cannot write {}", self.describe(file)))
-            }
+            Err(error) => Err(self.failure("write", file, error)),
         }
     }
 
-    /// Removes a file if it exists.
+    /// Removes a file if it exists. A bucket may keep it as an old version.
     pub async fn remove(&self, file: &str) -> anyhow::Result<()> {
-        match self.store.delete(&Path::from(file)).await {
-            Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
-            Err(error) => {
-                Err(error).with_context(|| format!("cannot remove {}", self.describe(file)))
+        match &self.kind {
+            Kind::Directory(root) => match tokio::fs::remove_file(root.join(file)).await {
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+                done => done.with_context(|| format!("cannot remove {}", self.describe(file))),
+            },
+            #[cfg(feature = "s3")]
+            Kind::Bucket(_) => match self.store.delete(&Path::from(file)).await {
+                Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
+                Err(error) => Err(self.failure("remove", file, error)),
+            },
+        }
+    }
+
+    /// Removes a file with all its versions. If the bucket would keep one, the file stays, so that it
+    /// is not forgotten, and the reason is returned.
+    ///
+    /// Call it after a write, whose response shows whether the bucket has versions.
+    pub async fn purge(&self, file: &str) -> anyhow::Result<Option<String>> {
+        #[cfg(feature = "s3")]
+        if let (Kind::Bucket(remote), true) = (&self.kind, self.has_versions.load(Relaxed)) {
+            if let Some(bucket) = remote.s3() {
+                let kept = bucket.remove_versions(file).await;
+                return Ok(kept.unwrap_or_else(|error| Some(format!("{error:#}"))));
+            }
+            if self.keeps_deleted_versions().await? {
+                let reason = "the bucket keeps deleted objects as versions, which Candor can \
+                              remove only from S3: use a bucket without versioning";
+                return Ok(Some(reason.to_owned()));
             }
         }
+        self.remove(file).await.map(|()| None)
+    }
+
+    /// Returns the number of bytes that were read from files so far.
+    pub fn bytes_read(&self) -> u64 {
+        self.bytes_read.load(Relaxed)
+    }
+
+    /// Returns the number of bytes that were written so far.
+    pub fn bytes_written(&self) -> u64 {
+        self.bytes_written.load(Relaxed)
+    }
+
+    /// Returns the location as it was given.
+    pub fn location(&self) -> &str {
+        &self.name
     }
 
     /// Formats a file's path for error messages.
     pub fn describe(&self, file: &str) -> String {
         format!("`{}/{file}`", self.name.trim_end_matches('/'))
     }
+
+    /// Deletes an empty object, and looks for its version. Google numbers the objects of every
+    /// bucket, so a version alone tells nothing.
+    #[cfg(feature = "s3")]
+    async fn keeps_deleted_versions(&self) -> anyhow::Result<bool> {
+        const PROBE: &str = "probe";
+        let path = Path::from(PROBE);
+        let probe = async {
+            let version = self.store.put(&path, Bytes::new().into()).await?.version;
+            self.store.delete(&path).await?;
+            let options = object_store::GetOptions::new().with_version(version);
+            self.store.get_opts(&path, options).await
+        };
+        match probe.await {
+            Ok(_) => Ok(true),
+            Err(Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(self.failure("write and delete", PROBE, error)),
+        }
+    }
+
+    async fn get(&self, file: &str) -> anyhow::Result<Option<GetResult>> {
+        match self.store.get(&Path::from(file)).await {
+            Ok(found) => Ok(Some(found)),
+            Err(error @ Error::NotFound { .. }) if !is_missing_bucket(&error) => Ok(None),
+            Err(error) => Err(self.failure("read", file, error)),
+        }
+    }
+
+    async fn put(&self, file: &str, bytes: Bytes, mode: PutMode) -> object_store::Result<()> {
+        let (path, len) = (Path::from(file), bytes.len().try_into().unwrap_or(u64::MAX));
+        let done = self
+            .store
+            .put_opts(&path, bytes.into(), mode.into())
+            .await?;
+        self.has_versions.fetch_or(done.version.is_some(), Relaxed);
+        self.bytes_written.fetch_add(len, Relaxed);
+        Ok(())
+    }
+
+    fn failure(&self, action: &str, file: &str, error: Error) -> anyhow::Error {
+        let cause = if is_missing_bucket(&error) {
+            anyhow!("the bucket does not exist")
+        } else {
+            error.into()
+        };
+        cause.context(format!("cannot {action} {}", self.describe(file)))
+    }
+}
+
+/// Returns whether the bucket itself was not found, which the library reports like a missing object.
+pub(crate) fn is_missing_bucket(error: &Error) -> bool {
+    let text = error.to_string();
+    text.contains("NoSuchBucket") || text.contains("ContainerNotFound")
+}
+
+/// Returns whether a list failed because the store lacks the call. Such an error has no kind.
+#[cfg(feature = "s3")]
+fn is_unsupported(error: &Error) -> bool {
+    let text = error.to_string();
+    let statuses = ["404 Not Found", "501 Not Implemented"];
+    !is_missing_bucket(error) && statuses.iter().any(|status| text.contains(status))
+}
+
+fn list_directory(root: &std::path::Path, folder: &str) -> anyhow::Result<BTreeMap<String, u64>> {
+    let mut files = BTreeMap::new();
+    let entries = match std::fs::read_dir(root.join(folder)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(files),
+        entries => entries?,
+    };
+    for entry in entries {
+        let entry = entry?;
+        let metadata = match std::fs::metadata(entry.path()) {
+            // Another process may be removing files.
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            metadata => metadata?,
+        };
+        if let (Some(name), true) = (entry.file_name().to_str(), metadata.is_file()) {
+            let path = format!("{folder}/{name}");
+            files.insert(path.trim_start_matches('/').to_owned(), metadata.len());
+        }
+    }
+    Ok(files)
 }
 
 fn folder(path: &str, create: bool) -> anyhow::Result<Arc<dyn ObjectStore>> {
     if create {
         std::fs::create_dir_all(path)?;
+    } else if !std::path::Path::new(path).is_dir() {
+        bail!("there is no such directory");
     }
     let folder = LocalFileSystem::new_with_prefix(path)?;
     Ok(Arc::new(folder.with_fsync(true)))
 }
 
 #[cfg(feature = "s3")]
-fn bucket(address: &str, checksums: bool) -> anyhow::Result<Arc<dyn ObjectStore>> {
-    let bucket = crate::bucket::Bucket::open(address, checksums)?;
-    Ok(Arc::new(bucket.into_store()))
+fn bucket(address: &str) -> anyhow::Result<(Arc<dyn ObjectStore>, Kind)> {
+    let remote = crate::Remote::open(address)?;
+    Ok((remote.store(), Kind::Bucket(Box::new(remote))))
 }
 
 #[cfg(not(feature = "s3"))]
-fn bucket(address: &str, _: bool) -> anyhow::Result<Arc<dyn ObjectStore>> {
-    bail!("cannot open `{address}`: this build does not support S3; rebuild with the `s3` feature")
+fn bucket(address: &str) -> anyhow::Result<(Arc<dyn ObjectStore>, Kind)> {
+    bail!(
+        "cannot open `{address}`: this build does not support buckets; rebuild with the `s3` feature"
+    )
 }

@@ -48,11 +48,13 @@ impl ArchiveSection {
             let is_valid = match location.split_once("://") {
                 None => !location.is_empty(),
                 Some((scheme, rest)) => {
-                    scheme == "s3" && !rest.is_empty() && !rest.starts_with('/')
+                    ["s3", "az", "gs"].contains(&scheme)
+                        && !rest.is_empty()
+                        && !rest.starts_with('/')
                 }
             };
             if !is_valid {
-                let want = "expected a directory or `s3://bucket/prefix`";
+                let want = "expected a directory or `s3://bucket/prefix`, also with `az` or `gs`";
                 return refuse("archive.location", format!("`{location}`"), want);
             }
         }

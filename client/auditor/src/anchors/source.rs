@@ -104,11 +104,18 @@ fn bucket(address: &str, classify: impl Fn(&str) -> Option<AnchorFile>) -> Resul
         });
         let files = stream::iter(reads).buffered(CONCURRENT_READS);
         let files = files.try_collect().await?;
-        let protection = if bucket.is_locked().await? {
-            "the bucket locks new objects in compliance mode, and all their versions were checked"
-        } else {
-            "the bucket does not show a default retention in compliance mode: whoever may delete \
-             versions could have replaced anchors"
+        let protection = match bucket.is_locked().await {
+            Ok(true) => {
+                "the bucket locks new objects in compliance mode, and all their versions were checked"
+            }
+            Ok(false) => {
+                "the bucket does not show a default retention in compliance mode: whoever may delete \
+                 versions could have replaced anchors"
+            }
+            Err(_) => {
+                "it is unknown whether the bucket locks its objects, because that request failed: \
+                 it needs the permission `s3:GetBucketObjectLockConfiguration`"
+            }
         };
         anyhow::Ok(Listing { files, protection })
     };
