@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::time::Micros;
 use candor_proto::ErrorCode;
 use candor_proto::audit_v1 as wire;
 use candor_runtime::Backoff;
@@ -162,6 +163,36 @@ impl Source {
             .into_iter()
             .map(|stored| stored.value)
             .collect())
+    }
+
+    /// Tells every node when the backup was last updated, verified in full and restored on trial,
+    /// for its metrics. Requires the `backup` right.
+    ///
+    /// # Errors
+    /// The last node's error if no node took the report. Nodes of 0.1.0 take none.
+    pub async fn report_backup(
+        &self,
+        created: Micros,
+        verified: Option<Micros>,
+        rehearsed: Option<Micros>,
+    ) -> Result<(), Error> {
+        let timestamp = |time: Micros| candor_proto::timestamp(time.0);
+        let report = wire::ReportBackupRequest {
+            created: Some(timestamp(created)),
+            verified: verified.map(timestamp),
+            rehearsed: rehearsed.map(timestamp),
+        };
+        let send = async |node| {
+            let channel = self.endpoints.channel(node, self.timeout);
+            let (mut backup, request) = (channel.backup(), channel.request(report));
+            let response = channel.response(backup.report_backup(request)).await;
+            response.map(drop)
+        };
+        let mut outcome = send(0).await;
+        for node in 1..self.nodes() {
+            outcome = outcome.or(send(node).await);
+        }
+        outcome
     }
 
     async fn note(&self, size: u64) -> Result<Bytes, Error> {

@@ -94,6 +94,12 @@ metrics! {
     archive_failures: Counter, "archive_failures", "Failed attempts to archive a file that is due";
     archive_fetched: Total, "archive_fetched_bytes", "Bytes downloaded from the archive";
     archive_verified: Counter, "archive_verified_objects", "Archived objects that were downloaded again and found intact";
+    backup_created: Gauge, "backup_created_timestamp_seconds",
+        "When the backup was last updated, or 0 if no backup has reported to this process";
+    backup_verified: Gauge, "backup_verified_timestamp_seconds",
+        "When the backup was last verified in full, or 0 if that was not reported";
+    backup_rehearsed: Gauge, "backup_rehearsed_timestamp_seconds",
+        "When the backup was last restored on trial, or 0 if that was not reported";
     verifier_passes: Counter, "verifier_passes", "Completed passes of the background verifier";
     verifier_repairs: Counter, "verifier_repairs", "Damaged locations repaired by the background verifier";
     verifier_size: Gauge, "verifier_entries", "Entries covered by the verifier's last pass";

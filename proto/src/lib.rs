@@ -92,6 +92,7 @@ mod tests {
             services,
             [
                 "candor.audit.v1.AuditService",
+                "candor.audit.v1.BackupService",
                 "candor.cache.v1.CacheService",
                 "candor.cluster.v1.ClusterService",
                 "candor.cluster.v1.KeyService",

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use candor_proto::audit_v1::audit_service_client::AuditServiceClient;
+use candor_proto::audit_v1::backup_service_client::BackupServiceClient;
 use candor_proto::cache_v1::cache_service_client::CacheServiceClient;
 use candor_proto::cluster_v1::cluster_service_client::ClusterServiceClient;
 use candor_proto::cluster_v1::key_service_client::KeyServiceClient;
@@ -213,6 +214,10 @@ impl NodeChannel {
     pub(crate) fn audit(&self) -> AuditServiceClient<UnaryChannel> {
         AuditServiceClient::new(UnaryChannel(self.channel.clone()))
             .max_decoding_message_size(RESPONSE_LEN_MAX)
+    }
+
+    pub(crate) fn backup(&self) -> BackupServiceClient<UnaryChannel> {
+        BackupServiceClient::new(UnaryChannel(self.channel.clone()))
     }
 
     pub(crate) fn cluster(&self) -> ClusterServiceClient<UnaryChannel> {

@@ -6,7 +6,7 @@ use super::principal::Right::{
 };
 
 /// Each call with the rights that permit it. Any one of them is sufficient.
-pub const CALLS: [(&str, &[Right]); 50] = [
+pub const CALLS: [(&str, &[Right]); 51] = [
     ("/candor.cache.v1.CacheService/get", &[Read]),
     ("/candor.cache.v1.CacheService/batch_get", &[Read]),
     ("/candor.cache.v1.CacheService/get_as_of", &[Audit]),
@@ -62,6 +62,7 @@ pub const CALLS: [(&str, &[Right]); 50] = [
     ),
     ("/candor.audit.v1.AuditService/list_checkpoints", &[Backup]),
     ("/candor.audit.v1.AuditService/get_values", &[Backup]),
+    ("/candor.audit.v1.BackupService/report_backup", &[Backup]),
     (
         "/candor.cluster.v1.ClusterService/get_status",
         &[Operate, Audit, AuditAll],

@@ -12,6 +12,8 @@ pub const NAME_LEN_MAX: usize = 128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Right {
+    /// Manage the tenants and tokens of the whole cluster.
+    Admin,
     /// Add witnessed heads, time stamps and index runs. Only for the reserved tenant `_anchor`.
     Anchor,
     /// Store results and add records, except those that lift a legal hold.
@@ -22,6 +24,10 @@ pub enum Right {
     AuditAll,
     /// Copy everything: entries and stored outputs of every tenant.
     Backup,
+    /// Read the tenant's entries with proofs, but no content or cached result.
+    Entries,
+    /// Call a shared gateway. On a node, it only shows who the caller is.
+    Gateway,
     /// Read the metrics of a node that is reached over TLS.
     Metrics,
     /// Change membership, settle, transfer leadership.
@@ -34,7 +40,7 @@ pub enum Right {
 
 impl Right {
     /// Every right.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 12] = [
         Self::Read,
         Self::Append,
         Self::Write,
@@ -44,16 +50,22 @@ impl Right {
         Self::Metrics,
         Self::Backup,
         Self::Anchor,
+        Self::Gateway,
+        Self::Entries,
+        Self::Admin,
     ];
 
     /// Returns the name used in the token file.
     pub fn as_str(self) -> &'static str {
         match self {
+            Self::Admin => "admin",
             Self::Anchor => "anchor",
             Self::Append => "append",
             Self::Audit => "audit",
             Self::AuditAll => "audit-all",
             Self::Backup => "backup",
+            Self::Entries => "entries",
+            Self::Gateway => "gateway",
             Self::Metrics => "metrics",
             Self::Operate => "operate",
             Self::Read => "read",

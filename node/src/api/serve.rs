@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_proto::audit_v1::audit_service_server::AuditServiceServer;
+use candor_proto::audit_v1::backup_service_server::BackupServiceServer;
 use candor_proto::cache_v1::cache_service_server::CacheServiceServer;
 use candor_proto::cluster_v1::cluster_service_server::ClusterServiceServer;
 use candor_proto::cluster_v1::key_service_server::KeyServiceServer;
@@ -74,6 +75,7 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
         .add_service(
             SearchServiceServer::new(Service(Arc::clone(api))).max_encoding_message_size(limit),
         )
+        .add_service(BackupServiceServer::new(Service(Arc::clone(api))))
         .add_service(TenantServiceServer::new(Service(Arc::clone(api))))
         .add_service(ClusterServiceServer::new(Service(Arc::clone(api))))
         .add_service(KeyServiceServer::new(Service(Arc::clone(api))));
@@ -204,6 +206,7 @@ async fn report_health<E: Env>(api: Arc<Api<E>>, reporter: tonic_health::server:
                 "",
                 "candor.cache.v1.CacheService",
                 "candor.audit.v1.AuditService",
+                "candor.audit.v1.BackupService",
                 "candor.cluster.v1.ClusterService",
                 "candor.cluster.v1.KeyService",
                 "candor.record.v1.RecordService",

@@ -131,6 +131,44 @@ pub struct GetStatusResponse {
     /// What this node stores on its disk and in the archive.
     #[prost(message, optional, tag = "33")]
     pub storage: ::core::option::Option<StorageStatus>,
+    /// Measurements for `candor doctor`; absent from nodes of 0.1.0.
+    #[prost(message, optional, tag = "34")]
+    pub health: ::core::option::Option<NodeHealth>,
+}
+/// A node's measurements of its own environment.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeHealth {
+    /// Its wall clock, in microseconds since the Unix epoch.
+    #[prost(uint64, tag = "1")]
+    pub time_us: u64,
+    /// Start of its certificate's validity, in seconds since the Unix epoch; absent without TLS.
+    #[prost(sint64, optional, tag = "2")]
+    pub certificate_not_before_s: ::core::option::Option<i64>,
+    /// End of its certificate's validity, in seconds since the Unix epoch; absent without TLS.
+    #[prost(sint64, optional, tag = "3")]
+    pub certificate_not_after_s: ::core::option::Option<i64>,
+    /// Free bytes on the disk of its data directory.
+    #[prost(uint64, tag = "4")]
+    pub disk_free_bytes: u64,
+    /// The free bytes below which it records no new entries.
+    #[prost(uint64, tag = "5")]
+    pub disk_reserve_bytes: u64,
+    /// True while it records no new entries for lack of space.
+    #[prost(bool, tag = "6")]
+    pub disk_full: bool,
+    /// The newest version of the ledger's rules that it supports.
+    #[prost(uint32, tag = "7")]
+    pub rules_newest: u32,
+    /// When the backup was last updated, in seconds since the Unix epoch; 0 if no backup has reported
+    /// to this process.
+    #[prost(uint64, tag = "8")]
+    pub backup_created_s: u64,
+    /// When the backup was last verified in full; 0 if never, or not reported.
+    #[prost(uint64, tag = "9")]
+    pub backup_verified_s: u64,
+    /// When the backup was last restored on trial; 0 if never, or not reported.
+    #[prost(uint64, tag = "10")]
+    pub backup_rehearsed_s: u64,
 }
 /// The storage tiers of one node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -30,6 +30,7 @@ impl Configs {
         files: &TlsFiles,
         contents: &Contents,
         hosts: &[String],
+        is_member: bool,
     ) -> Result<Self, TlsError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let roots = Arc::new(contents.roots(files)?);
@@ -58,7 +59,8 @@ impl Configs {
         let servers = if hosts.is_empty() {
             None
         } else {
-            check_member(files, &own, &certificate, &roots, &provider, hosts)?;
+            let check = (hosts, is_member);
+            check_own(files, &own, &certificate, &roots, &provider, check)?;
             let client_roots = contents.client_roots()?.map(Arc::new);
             let client_roots = client_roots.as_ref().unwrap_or(&roots);
             Some(servers(&own, &roots, client_roots, &provider).map_err(invalid_key)?)
@@ -98,13 +100,13 @@ fn leaf_certificate(files: &TlsFiles, own: &Identity) -> Result<Certificate, Tls
 
 /// Runs the checks that other members will run, so that a bad certificate fails at startup instead
 /// of leaving the node unreachable.
-fn check_member(
+fn check_own(
     files: &TlsFiles,
     own: &Identity,
     certificate: &Certificate,
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
-    hosts: &[String],
+    (hosts, is_member): (&[String], bool),
 ) -> Result<(), TlsError> {
     let path = files.own.as_ref().map_or(&files.ca, |own| &own.certificate);
     let invalid = |message: String| TlsError::new(path, message);
@@ -114,14 +116,12 @@ fn check_member(
     let now = UnixTime::now();
     let as_client =
         client_verifier(roots, provider, true).map_err(|error| invalid(describe(&error)))?;
-    as_client
-        .verify_client_cert(first, rest, now)
-        .map_err(|error| {
-            invalid(format!(
-                "would be rejected by other members: {}",
-                describe(&error)
-            ))
-        })?;
+    if is_member && let Err(error) = as_client.verify_client_cert(first, rest, now) {
+        let problem = describe(&error);
+        return Err(invalid(format!(
+            "would be rejected by other members: {problem}"
+        )));
+    }
     let as_server =
         WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider));
     let as_server = as_server

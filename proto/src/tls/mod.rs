@@ -58,6 +58,8 @@ pub struct Tls {
     client_ca: Option<PathBuf>,
     /// The member's advertised hosts, which its certificate must cover.
     hosts: Vec<String>,
+    /// Whether the certificate must also be valid for calls to other members.
+    is_member: bool,
     current: ArcSwap<Configs>,
     state: Mutex<ReloadState>,
 }
@@ -74,7 +76,19 @@ impl Tls {
     /// # Errors
     /// Fails if a file is unusable.
     pub fn client(files: TlsFiles) -> Result<Self, TlsError> {
-        Self::open(files, None, Vec::new())
+        Self::open(files, None, Vec::new(), false)
+    }
+
+    /// Loads the files for a server that is no member. Unlike a member's, its certificate need not
+    /// allow client authentication, with which it could pass for a member on the same host.
+    ///
+    /// # Errors
+    /// Fails if a file is unusable.
+    pub fn server(files: TlsFiles, hosts: Vec<String>) -> Result<Self, TlsError> {
+        if files.own.is_none() {
+            return Err(files::missing_identity(&files.ca));
+        }
+        Self::open(files, None, hosts, false)
     }
 
     /// Loads the files for a cluster member. Its certificate must cover `hosts` and be signed by a
@@ -99,21 +113,23 @@ impl Tls {
         if files.own.is_none() {
             return Err(files::missing_identity(&files.ca));
         }
-        Self::open(files, client_ca, hosts)
+        Self::open(files, client_ca, hosts, true)
     }
 
     fn open(
         files: TlsFiles,
         client_ca: Option<PathBuf>,
         hosts: Vec<String>,
+        is_member: bool,
     ) -> Result<Self, TlsError> {
         let contents = Contents::read(&files, client_ca.as_deref())?;
         let hash = hash_of(&contents);
-        let configs = Configs::new(&files, &contents, &hosts)?;
+        let configs = Configs::new(&files, &contents, &hosts, is_member)?;
         Ok(Self {
             files,
             client_ca,
             hosts,
+            is_member,
             current: ArcSwap::from_pointee(configs),
             state: Mutex::new(ReloadState {
                 hash,
@@ -136,7 +152,7 @@ impl Tls {
             return Reload::None;
         }
         state.hash = hash;
-        match Configs::new(&self.files, &contents, &self.hosts) {
+        match Configs::new(&self.files, &contents, &self.hosts, self.is_member) {
             Ok(configs) => {
                 self.current.store(Arc::new(configs));
                 state.problem = None;

@@ -25,7 +25,7 @@ pub(super) fn bind(address: SocketAddr, settings: &Settings) -> anyhow::Result<I
         settings.key_file.clone(),
     )?;
     let tls = match (files, &settings.host) {
-        (Some(files), Some(host)) => Some(Arc::new(Tls::member(files, vec![host.clone()])?)),
+        (Some(files), Some(host)) => Some(Arc::new(Tls::server(files, vec![host.clone()])?)),
         (None, None) if address.ip().is_loopback() => None,
         _ => bail!(
             "`index.listen` is `{address}`, and callers send their tokens there: set all of `host`, \

@@ -1,15 +1,16 @@
-//! Bulk reads of checkpoints and stored outputs, used only by backups.
+//! Bulk reads of checkpoints and stored outputs, used only by backups, and their reports.
 #![allow(clippy::unused_async, reason = "`methods!` awaits every handler")]
 
 use bytes::Bytes;
 use candor_ledger::ids::TreeSize;
+use candor_proto::audit_v1::backup_service_server::BackupService;
 use candor_proto::audit_v1::{
     FoundValue, GetValuesRequest, GetValuesResponse, ListCheckpointsRequest,
-    ListCheckpointsResponse, StoredValue,
+    ListCheckpointsResponse, ReportBackupRequest, ReportBackupResponse, StoredValue,
 };
 
-use super::Api;
 use super::call::Call;
+use super::{Api, convert};
 use crate::env::Env;
 use crate::error::ApiError;
 
@@ -67,4 +68,33 @@ impl<E: Env> Api<E> {
             values: values.collect(),
         })
     }
+
+    async fn report_backup(
+        &self,
+        _call: &Call,
+        request: ReportBackupRequest,
+    ) -> Result<ReportBackupResponse, ApiError> {
+        if request.created.is_none() {
+            return Err(ApiError::field("created", "expected a time"));
+        }
+        // A time in the future would silence the alerts until then.
+        let now = self.cluster.env.wall();
+        let seconds = |time: Option<_>, field: &'static str| {
+            let time = time.map(|time| convert::micros(&time, field)).transpose()?;
+            Ok::<_, ApiError>(time.map_or(0, |time| time.min(now).0 / 1_000_000))
+        };
+        let created = seconds(request.created, "created")?;
+        let verified = seconds(request.verified, "verified")?;
+        let rehearsed = seconds(request.rehearsed, "rehearsed")?;
+        let metrics = &self.cluster.metrics;
+        metrics.backup_created.set(created);
+        metrics.backup_verified.set(verified);
+        metrics.backup_rehearsed.set(rehearsed);
+        Ok(ReportBackupResponse {})
+    }
+}
+
+methods! {
+    impl BackupService in "candor.audit.v1";
+    report_backup(ReportBackupRequest) -> ReportBackupResponse;
 }

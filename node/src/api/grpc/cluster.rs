@@ -109,6 +109,7 @@ impl<E: Env> Api<E> {
             catch_up: self.catch_up(),
             rules: applying.rules,
             storage: Some(self.storage_status()),
+            health: Some(self.measurements()),
             raft_log_bytes: self.cluster.log.wal.kept_bytes().unwrap_or_default(),
             purged_index: status.purged.map_or(0, |at| at.index),
         })

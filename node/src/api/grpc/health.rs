@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use candor_ledger::rules::RULES_NEWEST;
+use candor_proto::cluster_v1::NodeHealth;
 use tokio::time::Instant;
 
 use super::Api;
@@ -157,6 +159,25 @@ impl<E: Env> Api<E> {
             Some(format!("{summary}: {}", damage.problem))
         }));
         alarms
+    }
+
+    /// Returns the figures by which `candor doctor` judges this node.
+    pub(super) fn measurements(&self) -> NodeHealth {
+        let certificate = self.cluster.own.tls.as_ref().and_then(|tls| tls.own());
+        let validity = certificate.map(|own| (own.not_before(), own.not_after()));
+        let (storage, metrics) = (*self.readiness.storage.borrow(), &self.cluster.metrics);
+        NodeHealth {
+            time_us: self.cluster.env.wall().0,
+            certificate_not_before_s: validity.map(|(first, _)| first),
+            certificate_not_after_s: validity.map(|(_, last)| last),
+            disk_free_bytes: storage.free,
+            disk_reserve_bytes: self.limits.disk_reserve_bytes,
+            disk_full: storage.room > Room::Enough,
+            rules_newest: RULES_NEWEST,
+            backup_created_s: metrics.backup_created.get(),
+            backup_verified_s: metrics.backup_verified.get(),
+            backup_rehearsed_s: metrics.backup_rehearsed.get(),
+        }
     }
 
     fn certificate_alarm(&self) -> Option<String> {
