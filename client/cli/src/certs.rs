@@ -18,11 +18,18 @@ use crate::common::session::read_text;
 
 const CA_CERTIFICATE: &str = "ca.crt";
 const CLIENT_CA_CERTIFICATE: &str = "client-ca.crt";
+pub(crate) const CA_NAME: &str = "Candor cluster authority";
+pub(crate) const CLIENT_CA_NAME: &str = "Candor client authority";
+/// Default lifetime of a certificate.
+pub(crate) const DAYS: u64 = 365;
 /// Lifetime of a CA: longer than any cluster should run without a review of its certificates.
 const CA_DAYS: u64 = 3_650;
 const DAY: Duration = Duration::from_hours(24);
 /// Certificates are backdated by this much, so that a machine with a slow clock accepts them.
 const BACKDATE: Duration = Duration::from_hours(1);
+
+/// A CA with its key.
+pub(crate) type Authority = Issuer<'static, KeyPair>;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -67,7 +74,7 @@ Example:
         #[arg(long, value_name = "DIR", default_value = "certs")]
         folder: PathBuf,
         /// Validity period in days.
-        #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=CA_DAYS))]
+        #[arg(long, default_value_t = DAYS, value_parser = clap::value_parser!(u64).range(1..=CA_DAYS))]
         days: u64,
         /// Client name. It must match a `name:NAME` line in the nodes' token files.
         name: String,
@@ -77,7 +84,7 @@ Example:
 #[derive(clap::Args)]
 pub(crate) struct NodeArgs {
     /// Validity period in days.
-    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=CA_DAYS))]
+    #[arg(long, default_value_t = DAYS, value_parser = clap::value_parser!(u64).range(1..=CA_DAYS))]
     days: u64,
     /// Host name or IP address of each node, as in its `advertise` setting. For a node with
     /// several, write `node-1=HOST,HOST`.
@@ -96,14 +103,14 @@ struct NodeHosts {
 pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Init { folder, nodes } => {
-            let authority = create_ca(folder, CA_CERTIFICATE, "Candor cluster authority")?;
+            let authority = create_ca(folder, CA_CERTIFICATE, CA_NAME)?;
             issue_all(&authority, folder, nodes)?;
         }
         Command::Issue { folder, nodes } => {
-            issue_all(&load_ca(folder, CA_CERTIFICATE)?, folder, nodes)?;
+            issue_all(&load_ca_in(folder, CA_CERTIFICATE)?, folder, nodes)?;
         }
         Command::ClientCa { folder } => {
-            create_ca(folder, CLIENT_CA_CERTIFICATE, "Candor client authority")?;
+            create_ca(folder, CLIENT_CA_CERTIFICATE, CLIENT_CA_NAME)?;
         }
         Command::Client { folder, days, name } => {
             let is_separate = folder.join(CLIENT_CA_CERTIFICATE).exists();
@@ -112,7 +119,7 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
             } else {
                 CA_CERTIFICATE
             };
-            let authority = load_ca(folder, file)?;
+            let authority = load_ca_in(folder, file)?;
             let mut certificate_params =
                 certificate_params(&[], name, *days, &[ExtendedKeyUsagePurpose::ClientAuth])?;
             // A client's name is not a host name.
@@ -158,19 +165,13 @@ fn file_name(name: &str) -> anyhow::Result<&str> {
 }
 
 /// Creates a CA, and writes its key next to the certificate `file`.
-fn create_ca(folder: &Path, file: &str, name: &str) -> anyhow::Result<Issuer<'static, KeyPair>> {
+fn create_ca(folder: &Path, file: &str, name: &str) -> anyhow::Result<Authority> {
     std::fs::create_dir_all(folder).with_context(|| cannot("make", folder))?;
-    let key = KeyPair::generate()?;
-    let mut params = CertificateParams::new(Vec::new())?;
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    params.distinguished_name.push(DnType::CommonName, name);
-    set_validity(&mut params, CA_DAYS);
+    let (key, params) = (KeyPair::generate()?, ca_params(name)?);
     // Write the key first. That fails if it exists, so a CA in use is never overwritten.
     let key_file = folder.join(file).with_extension("key");
     write_secret(&key_file, &key.serialize_pem())?;
-    let certificate = params.self_signed(&key)?;
-    write(&folder.join(file), &certificate.pem())?;
+    write(&folder.join(file), &params.self_signed(&key)?.pem())?;
     eprintln!(
         "keep `{}` secret, and do not copy it to the nodes",
         key_file.display()
@@ -178,21 +179,28 @@ fn create_ca(folder: &Path, file: &str, name: &str) -> anyhow::Result<Issuer<'st
     Ok(Issuer::new(params, key))
 }
 
-fn load_ca(folder: &Path, file: &str) -> anyhow::Result<Issuer<'static, KeyPair>> {
-    let certificate = folder.join(file);
-    let key = certificate.with_extension("key");
-    let pem =
-        read_secret(&key).context("cannot load the CA (create one with `candor certs init`)")?;
-    let pair = KeyPair::from_pem(&pem).with_context(|| cannot("use", &key))?;
-    Issuer::from_ca_cert_pem(&read_text(&certificate)?, pair)
-        .with_context(|| cannot("use", &certificate))
+pub(crate) fn ca_params(name: &str) -> anyhow::Result<CertificateParams> {
+    let mut params = CertificateParams::new(Vec::new())?;
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params.distinguished_name.push(DnType::CommonName, name);
+    set_validity(&mut params, CA_DAYS);
+    Ok(params)
 }
 
-fn issue_all(
-    authority: &Issuer<'static, KeyPair>,
-    folder: &Path,
-    nodes: &NodeArgs,
-) -> anyhow::Result<()> {
+fn load_ca_in(folder: &Path, file: &str) -> anyhow::Result<Authority> {
+    load_ca(&folder.join(file)).context("cannot load the CA (create one with `candor certs init`)")
+}
+
+/// Loads a CA from its certificate and the key next to it.
+pub(crate) fn load_ca(certificate: &Path) -> anyhow::Result<Authority> {
+    let key = certificate.with_extension("key");
+    let pair = KeyPair::from_pem(&read_secret(&key)?).with_context(|| cannot("use", &key))?;
+    Issuer::from_ca_cert_pem(&read_text(certificate)?, pair)
+        .with_context(|| cannot("use", certificate))
+}
+
+fn issue_all(authority: &Authority, folder: &Path, nodes: &NodeArgs) -> anyhow::Result<()> {
     // A member acts as both server and client.
     let usages = [
         ExtendedKeyUsagePurpose::ServerAuth,
@@ -211,7 +219,7 @@ fn issue_all(
     Ok(())
 }
 
-fn certificate_params(
+pub(crate) fn certificate_params(
     hosts: &[String],
     name: &str,
     days: u64,
@@ -236,7 +244,7 @@ fn set_validity(params: &mut CertificateParams, days: u64) {
 /// Writes a new key and certificate. A node that reloads in between finds a mismatched pair and
 /// keeps its previous one.
 fn issue(
-    authority: &Issuer<'static, KeyPair>,
+    authority: &Authority,
     folder: &Path,
     to: &Path,
     stem: &str,

@@ -14,6 +14,8 @@ use super::{Cluster, POLL_INTERVAL, PROBE_TIMEOUT, member_of};
 use crate::common::output::{Count, Output};
 
 const REPORT_EVERY: Duration = Duration::from_secs(2);
+/// The size up to which a cluster is probably still growing from one node.
+const USUAL_VOTERS: usize = 3;
 
 /// Returns whether the same request may succeed if it is retried later.
 fn is_transient(error: &Error) -> bool {
@@ -77,6 +79,14 @@ pub(super) async fn add(cluster: &Cluster, new: &str, output: Output) -> anyhow:
             }
         }
     };
+    // Clients follow changes only when their policy fails, and one for a single node never does.
+    if voters.len() <= USUAL_VOTERS {
+        eprintln!(
+            "note: a trust policy that was written for a single node still accepts its cosignature \
+             alone: once all nodes are added, distribute the output of `candor cluster policy \
+             --trust POLICY`"
+        );
+    }
     let fields = json!({ "node_id": node_id, "seq": seq, "voters": voters });
     output.print(fields, || {
         format!("node {node_id} is now a voter; voters {voters:?}")

@@ -1,0 +1,197 @@
+//! The text of the configuration files, and the directories of those who work with a cluster.
+
+use anyhow::ensure;
+use serde_json::json;
+
+use super::credentials::CA;
+use super::plan::{Host, OPERATORS, Plan, Platform, Role};
+use super::tree::Tree;
+use crate::common::output::Lines;
+
+pub(super) const POLICY: &str = "operator/policy";
+const TENANT_POLICY: &str = "tenant/policy";
+pub(super) const CLIENT_PORT: u16 = 7401;
+const PEER_PORT: u16 = 7402;
+const INDEX_PORT: u16 = 7392;
+
+/// Reads the trust policy, which exists once the cluster is initialized.
+pub(super) fn read_policy(tree: &Tree<'_>, plan: &Plan) -> anyhow::Result<Option<String>> {
+    if !tree.has(POLICY)? {
+        // Without it, the chart's values would turn the services off.
+        ensure!(
+            !tree.written.digests.contains_key(TENANT_POLICY),
+            "`{}` is missing: bring it back, or write it again with `candor cluster policy`",
+            tree.path(POLICY).display()
+        );
+        return Ok(None);
+    }
+    let (text, origin) = (tree.text(POLICY)?, plan.origin.as_str());
+    let has_keys = |line: &str| line.split_whitespace().take(2).eq(["keyset", origin]);
+    ensure!(
+        text.lines().any(has_keys),
+        "`{}` is not a trust policy for `{origin}`: write it again with `candor cluster policy`",
+        tree.path(POLICY).display()
+    );
+    Ok(Some(text.to_string()))
+}
+
+pub(super) fn write_for_people(
+    tree: &mut Tree<'_>,
+    plan: &Plan,
+    policy: Option<&str>,
+) -> anyhow::Result<()> {
+    for directory in ["operator", "tenant", "applications", "monitoring"] {
+        tree.copy(CA, &format!("{directory}/ca.crt"))?;
+    }
+    let operator = client(plan, OPERATORS, "operator.token", "checkpoint.note");
+    tree.put("operator/client.toml", operator)?;
+    let officer = client(plan, &plan.tenant, "token", "checkpoint.note");
+    tree.put("tenant/client.toml", officer)?;
+    policy.map_or(Ok(()), |policy| tree.put(TENANT_POLICY, policy))
+}
+
+/// Returns a `client.toml`. Only the clients of the deployment's tenant have its key.
+pub(super) fn client(plan: &Plan, tenant: &str, token: &str, checkpoint: &str) -> String {
+    let url = |host: &Host, port| format!("https://{}", host.address(port));
+    let endpoints = plan.hosts_of(Role::Node).map(|it| url(it, CLIENT_PORT));
+    let mut text = Lines::default();
+    // JSON's strings and lists are also TOML's.
+    let mut set = |key: &str, value| text.push(format_args!("{key} = {value}"));
+    set("endpoints", json!(endpoints.collect::<Vec<_>>()));
+    set("tenant", json!(tenant));
+    set("token_file", json!(token));
+    set("policy_file", json!("policy"));
+    set("ca_file", json!("ca.crt"));
+    set("checkpoint_file", json!(checkpoint));
+    if tenant == plan.tenant {
+        set("tenant_key_file", json!("tenant.key"));
+        set("permanent_fields", json!(plan.permanent_fields));
+        if let Some(anchor) = plan.hosts_of(Role::Anchor).next() {
+            set("index", json!(url(anchor, INDEX_PORT)));
+        }
+    }
+    format!("{}\n", text.into_text().trim_end())
+}
+
+pub(super) fn node(plan: &Plan, host: &Host, id: u64) -> String {
+    // Under Compose the volume may hold keys from a rotation, which only a copying node uses.
+    let (folder, copy) = match plan.platform {
+        Platform::Systemd => ("/var/lib/candor", false),
+        _ => ("/data/node", true),
+    };
+    let [client, peer, http] = [CLIENT_PORT, PEER_PORT, 7403].map(|port| host.listen(port));
+    let [as_client, as_peer] = [CLIENT_PORT, PEER_PORT].map(|port| host.address(port));
+    format!(
+        r#"# `candor config example` explains every key.
+[node]
+id = {id}
+folder = "{folder}"
+
+[listen]
+client = "{client}"
+peer = "{peer}"
+http = "{http}"
+
+[advertise]
+client = "{as_client}"
+peer = "{as_peer}"
+
+[tls]
+certificate = "tls/node.crt"
+key = "tls/node.key"
+ca = "tls/ca.crt"
+client_ca = "tls/client-ca.crt"
+
+[keys]
+tokens = "tokens"
+log = "log.key"
+copy = {copy}
+"#
+    )
+}
+
+pub(super) fn gateway(plan: &Plan, host: &Host, has_key: bool) -> String {
+    let (listen, routes) = (host.listen(7480), gateway_routes(plan, has_key));
+    format!(
+        r#"# `candor gateway example` explains every key.
+listen = "{listen}"
+client = "client.toml"
+folder = "/var/lib/candor-gateway/journal"
+
+[tls]
+certificate = "tls.crt"
+key = "tls.key"
+
+{routes}"#
+    )
+}
+
+/// Returns the gateway's `[auth]` and `[[routes]]`.
+pub(super) fn gateway_routes(plan: &Plan, has_key: bool) -> String {
+    // The pattern admits later tokens from `candor token create` without a new configuration.
+    let callers = plan.applications.iter().map(String::as_str);
+    let callers = json!(callers.chain(["app-*"]).collect::<Vec<_>>());
+    let upstream = json!(plan.upstream);
+    let key = if has_key {
+        "key_file = \"upstream.key\"\n"
+    } else {
+        ""
+    };
+    format!(
+        r#"[auth]
+callers = {callers}
+
+[[routes]]
+name = "default"
+upstream = {upstream}
+{key}"#
+    )
+}
+
+pub(super) fn anchor(plan: &Plan, host: &Host) -> String {
+    let [listen, index] = [7390, INDEX_PORT].map(|port| host.listen(port));
+    let (name, daily) = (&host.name, daily(plan, "/var/lib/candor-anchor/anchors"));
+    format!(
+        r#"# `candor anchor example` shows how to add witnesses and time stamps.
+client = "client.toml"
+state = "/var/lib/candor-anchor"
+listen = "{listen}"
+metrics_token_file = "prometheus.token"
+
+[tls]
+certificate = "tls.crt"
+key = "tls.key"
+
+{daily}
+[index]
+listen = "{index}"
+host = "{name}"
+ca_file = "ca.crt"
+certificate_file = "tls.crt"
+key_file = "tls.key"
+"#
+    )
+}
+
+/// Returns the anchor's `[daily]`.
+pub(super) fn daily(plan: &Plan, default: &str) -> String {
+    let to = json!(plan.anchors_to.as_deref().unwrap_or(default));
+    format!("[daily]\nto = {to}\n")
+}
+
+/// Returns the variables that a role's unit reads, if it needs any.
+pub(super) fn environment(plan: &Plan, host: &Host, role: Role) -> Option<String> {
+    match role {
+        Role::Console => Some(format!(
+            "OPTIONS=--listen {} --tls-certificate /etc/candor/console/tls.crt \
+             --tls-key /etc/candor/console/tls.key\n",
+            host.listen(7490)
+        )),
+        Role::Backup => plan.backup_to.as_ref().map(|to| format!("LOCATION={to}\n")),
+        Role::Feed => {
+            let url = plan.feed_to.as_ref();
+            url.map(|url| format!("DESTINATION=--otlp {url}\n"))
+        }
+        Role::Node | Role::Gateway | Role::Anchor => None,
+    }
+}

@@ -1,0 +1,109 @@
+//! Writes the Secrets and the values of the Helm chart.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde_json::{Map, Value, json};
+
+use super::configs;
+use super::credentials::{CA, CLIENT_CA, LOG_KEY, METRICS_TOKEN, TENANT_KEY, TOKENS, UPSTREAM_KEY};
+use super::plan::{Plan, Role};
+use super::tree::Tree;
+
+pub(super) fn write(tree: &mut Tree<'_>, plan: &Plan, policy: Option<&str>) -> anyhow::Result<()> {
+    let has_key = tree.has(UPSTREAM_KEY)?;
+    let list = |items| json!({ "apiVersion": "v1", "kind": "List", "items": items });
+    for (name, document) in [
+        ("secrets", list(secrets(tree, plan, has_key)?)),
+        // A file of their own, because cert-manager can take its place.
+        ("certificates", list(certificates(tree, plan)?)),
+        ("values", values(plan, policy, has_key)),
+    ] {
+        let text = serde_json::to_string_pretty(&document)? + "\n";
+        tree.put(&format!("kubernetes/{name}.json"), text)?;
+    }
+    Ok(())
+}
+
+fn secrets(tree: &Tree<'_>, plan: &Plan, has_key: bool) -> anyhow::Result<Vec<Value>> {
+    let mut items = Vec::new();
+    for (suffix, key, file) in [
+        ("log-key", "log.key", LOG_KEY),
+        ("tokens", "tokens", TOKENS),
+        ("client-ca", "ca.crt", CLIENT_CA),
+        ("tenant-key", "tenant.key", TENANT_KEY),
+        ("metrics", "token", METRICS_TOKEN),
+    ] {
+        items.push(secret(tree, plan, suffix, &[(key, file)])?);
+    }
+    for (host, role) in plan.processes().filter(|(_, role)| *role != Role::Node) {
+        let token = host.file(role, "token");
+        let mut files = vec![("token", token.as_str())];
+        if role == Role::Gateway && has_key {
+            files.push(("upstream.key", UPSTREAM_KEY));
+        }
+        items.push(secret(tree, plan, role.name(), &files)?);
+    }
+    Ok(items)
+}
+
+fn certificates(tree: &Tree<'_>, plan: &Plan) -> anyhow::Result<Vec<Value>> {
+    let mut items = vec![secret(tree, plan, "tls", &[("ca.crt", CA)])?];
+    for (host, role) in plan.processes().filter(|(_, role)| role.serves()) {
+        let pod = host.node_id.map(|pod| pod.to_string());
+        let suffix = format!("{}-tls", pod.as_deref().unwrap_or(role.name()));
+        let (certificate, key) = role.tls_files();
+        let (certificate, key) = (host.file(role, certificate), host.file(role, key));
+        let files = [("tls.crt", certificate.as_str()), ("tls.key", &key)];
+        items.push(secret(tree, plan, &suffix, &files)?);
+    }
+    Ok(items)
+}
+
+fn secret(
+    tree: &Tree<'_>,
+    plan: &Plan,
+    suffix: &str,
+    files: &[(&str, &str)],
+) -> anyhow::Result<Value> {
+    let mut data = Map::new();
+    for (key, file) in files {
+        let encoded = BASE64_STANDARD.encode(&*tree.bytes(file)?);
+        data.insert((*key).to_owned(), encoded.into());
+    }
+    let metadata = json!({ "name": name(plan, suffix), "namespace": plan.namespace });
+    Ok(json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": data }))
+}
+
+fn values(plan: &Plan, policy: Option<&str>, has_key: bool) -> Value {
+    let name = |suffix| name(plan, suffix);
+    // The clients of the cluster cannot start before there is a policy.
+    let enabled = policy.is_some();
+    json!({
+        "replicas": plan.hosts_of(Role::Node).count(),
+        "secrets": {
+            "logKey": name("log-key"), "tokens": name("tokens"), "tls": name("tls"),
+            "clientCa": name("client-ca"), "tenantKey": name("tenant-key"),
+        },
+        "certificate": { "perPod": true },
+        "monitoring": { "tokenSecret": name("metrics") },
+        "policy": policy.unwrap_or_default(),
+        "tenant": plan.tenant,
+        "permanentFields": plan.permanent_fields,
+        "gateway": {
+            "enabled": enabled, "secret": name("gateway"),
+            "config": configs::gateway_routes(plan, has_key),
+        },
+        "console": { "enabled": enabled, "secret": name("console") },
+        "anchor": {
+            "enabled": enabled, "secret": name("anchor"),
+            "config": configs::daily(plan, "/data/anchors"),
+        },
+        "backup": {
+            "enabled": enabled, "secret": name("backup"),
+            "location": plan.backup_to.as_deref().unwrap_or_default(),
+        },
+    })
+}
+
+fn name(plan: &Plan, suffix: &str) -> String {
+    format!("{}-{suffix}", plan.release)
+}

@@ -1,0 +1,219 @@
+//! The hosts and settings of a deployment, which `plan.json` keeps between runs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use anyhow::Context as _;
+use candor_storage::file::AtomicWrite;
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+use super::tree::{Tree, Written};
+use crate::common::session::read_text;
+
+const FILE: &str = "plan.json";
+/// The tenant of the tokens that are about the whole cluster.
+pub(super) const OPERATORS: &str = "ops";
+/// The actor of the token with which a person searches and erases the tenant's records.
+pub(super) const OFFICER: &str = "officer";
+
+#[derive(Clone, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Plan {
+    /// Random. A host refuses the files of another deployment.
+    pub(super) id: String,
+    pub(super) platform: Platform,
+    pub(super) origin: String,
+    pub(super) tenant: String,
+    pub(super) hosts: Vec<Host>,
+    /// The highest ID that a node has ever had.
+    pub(super) last_node_id: u64,
+    /// The IDs of the nodes whose `candor cluster add` or `remove` no run has printed yet.
+    pub(super) joining: BTreeSet<u64>,
+    pub(super) leaving: BTreeSet<u64>,
+    pub(super) aliases: BTreeMap<Role, BTreeSet<String>>,
+    pub(super) applications: BTreeSet<String>,
+    pub(super) permanent_fields: Vec<String>,
+    pub(super) upstream: String,
+    pub(super) backup_to: Option<String>,
+    pub(super) anchors_to: Option<String>,
+    pub(super) feed_to: Option<String>,
+    /// The prefix of the chart's objects, and their namespace.
+    pub(super) release: String,
+    pub(super) namespace: String,
+    pub(super) written: Written,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Platform {
+    /// Machines with systemd.
+    #[default]
+    Systemd,
+    /// The containers of `deploy/docker/compose.yaml`.
+    Compose,
+    /// The Helm chart: writes its Secrets and values.
+    Kubernetes,
+}
+
+#[derive(Clone, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Host {
+    pub(super) name: String,
+    /// Set if the roles include a node.
+    pub(super) node_id: Option<u64>,
+    pub(super) roles: BTreeSet<Role>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Role {
+    Node,
+    Gateway,
+    Console,
+    Anchor,
+    Backup,
+    Feed,
+}
+
+impl Plan {
+    pub(super) fn read(folder: &Path) -> anyhow::Result<Option<Self>> {
+        let path = folder.join(FILE);
+        let invalid = || format!("cannot use `{}`", path.display());
+        if !path.try_exists().with_context(invalid)? {
+            return Ok(None);
+        }
+        serde_json::from_str(&read_text(&path)?)
+            .map(Some)
+            .with_context(invalid)
+    }
+
+    /// Stores the plan, with what the tree has written so far.
+    pub(super) fn save(&mut self, tree: &Tree<'_>) -> anyhow::Result<()> {
+        self.written.clone_from(&tree.written);
+        let (path, text) = (tree.path(FILE), serde_json::to_string_pretty(self)? + "\n");
+        let saved = AtomicWrite::new(&path).private().write(text);
+        saved.with_context(|| format!("cannot write `{}`", path.display()))
+    }
+
+    pub(super) fn host(&self, name: &str) -> Option<&Host> {
+        self.hosts.iter().find(|host| host.name == name)
+    }
+
+    pub(super) fn hosts_of(&self, role: Role) -> impl Iterator<Item = &Host> {
+        self.hosts.iter().filter(move |it| it.roles.contains(&role))
+    }
+
+    /// Returns every process of the deployment.
+    pub(super) fn processes(&self) -> impl Iterator<Item = (&Host, Role)> {
+        let hosts = self.hosts.iter();
+        hosts.flat_map(|host| host.roles.iter().map(move |role| (host, *role)))
+    }
+
+    /// Gives a host a role, and adds the host if it is new.
+    pub(super) fn assign(&mut self, name: &str, role: Role) {
+        if self.host(name).is_none() {
+            self.hosts.push(Host {
+                name: name.to_owned(),
+                node_id: None,
+                roles: BTreeSet::new(),
+            });
+        }
+        for host in &mut self.hosts {
+            if host.name != name {
+                // There is only one of each of the other roles, so it moves.
+                if !matches!(role, Role::Node | Role::Gateway) {
+                    host.roles.remove(&role);
+                }
+            } else if host.roles.insert(role) && role == Role::Node {
+                self.last_node_id += 1;
+                host.node_id = Some(self.last_node_id);
+            }
+        }
+        self.hosts.retain(|host| !host.roles.is_empty());
+    }
+
+    /// Adds the nodes that have come or gone since an earlier plan to those that a run reports.
+    pub(super) fn note_membership_since(&mut self, before: &Self) {
+        let ids = |plan: &Self| plan.hosts.iter().filter_map(|it| it.node_id).collect();
+        let (old, new): (BTreeSet<_>, BTreeSet<_>) = (ids(before), ids(self));
+        let gone = old.difference(&new).filter(|id| !self.joining.contains(id));
+        self.leaving.extend(gone);
+        self.joining.extend(new.difference(&old));
+    }
+
+    /// Returns the name of a Kubernetes Service of the chart, such as `-gateway`.
+    pub(super) fn service_name(&self, suffix: &str) -> String {
+        format!("{}{suffix}.{}.svc", self.release, self.namespace)
+    }
+}
+
+impl Host {
+    pub(super) fn directory(&self) -> String {
+        format!("hosts/{}", self.name)
+    }
+
+    /// Returns the path of a file of one of the host's processes.
+    pub(super) fn file(&self, role: Role, name: &str) -> String {
+        format!("{}/{}/{name}", self.directory(), role.name())
+    }
+
+    pub(super) fn address(&self, port: u16) -> String {
+        match &self.name {
+            name if name.contains(':') => format!("[{name}]:{port}"),
+            name => format!("{name}:{port}"),
+        }
+    }
+
+    /// Returns the socket address on which a process of the host accepts connections.
+    pub(super) fn listen(&self, port: u16) -> String {
+        let is_v6 = self.name.contains(':');
+        format!("{}:{port}", if is_v6 { "[::]" } else { "0.0.0.0" })
+    }
+}
+
+impl Role {
+    /// The roles that a complete deployment has beside its nodes.
+    pub(super) const SERVICES: [Self; 4] =
+        [Self::Gateway, Self::Console, Self::Anchor, Self::Backup];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Node => "node",
+            Self::Gateway => "gateway",
+            Self::Console => "console",
+            Self::Anchor => "anchor",
+            Self::Backup => "backup",
+            Self::Feed => "feed",
+        }
+    }
+
+    /// Whether the process accepts connections, and so needs a certificate.
+    pub(super) fn serves(self) -> bool {
+        !matches!(self, Self::Backup | Self::Feed)
+    }
+
+    pub(super) fn needs_tenant_key(self) -> bool {
+        matches!(self, Self::Gateway | Self::Console)
+    }
+
+    /// Returns the tenant and the rights of the process's token. A node has none.
+    pub(super) fn grant(self, plan: &Plan) -> Option<(&str, &'static str)> {
+        Some(match self {
+            Self::Node => return None,
+            Self::Gateway => (&plan.tenant, "read,append"),
+            Self::Console => (&plan.tenant, "audit"),
+            Self::Anchor => ("_anchor", "anchor,audit-all"),
+            Self::Backup => (OPERATORS, "backup"),
+            Self::Feed => (OPERATORS, "audit-all"),
+        })
+    }
+
+    /// Returns the names of the process's certificate and key.
+    pub(super) fn tls_files(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Node => ("tls/node.crt", "tls/node.key"),
+            _ => ("tls.crt", "tls.key"),
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Writes the files of a deployment without ever losing a secret or an edit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::{ErrorKind, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use candor_storage::file::{self, AtomicWrite};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use zeroize::Zeroizing;
+
+use crate::common::secrets::write_secret;
+use crate::common::session::read_text;
+
+/// Lists each file, with its digest, before a run writes it. Without that, the run after an
+/// interrupted one would take its files for edits, and would not say where to copy them.
+const JOURNAL: &str = ".unfinished";
+/// Stands for the digest of a file that is never updated.
+const NO_DIGEST: &str = "-";
+
+/// What earlier runs wrote, by path within the deployment.
+#[derive(Clone, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Written {
+    /// The files that cannot be created a second time.
+    pub(super) originals: BTreeSet<String>,
+    /// The hashes of the tokens that each token file has held.
+    pub(super) tokens: BTreeMap<String, BTreeSet<String>>,
+    /// The names in each certificate.
+    pub(super) certificates: BTreeMap<String, Vec<String>>,
+    /// The digest of each derived file. A file with another digest has been edited.
+    pub(super) digests: BTreeMap<String, String>,
+}
+
+/// The directory of a deployment. Only its owner can read what is written there.
+pub(super) struct Tree<'a> {
+    pub(super) root: &'a Path,
+    pub(super) written: Written,
+    /// The files that this run, or an interrupted one before it, has created or updated.
+    pub(super) changed: BTreeSet<String>,
+    /// The edited files for which `proposed/` has a newer version.
+    pub(super) conflicts: BTreeSet<String>,
+    /// The operator's own certificates, which this run was asked to renew.
+    pub(super) not_renewed: BTreeSet<String>,
+    /// The directory to which this run has moved files.
+    pub(super) retired: Option<String>,
+}
+
+impl<'a> Tree<'a> {
+    /// Opens the directory, and takes over the files of an interrupted run.
+    pub(super) fn open(root: &'a Path, written: Written) -> anyhow::Result<Self> {
+        let mut tree = Self {
+            root,
+            written,
+            changed: BTreeSet::new(),
+            conflicts: BTreeSet::new(),
+            not_renewed: BTreeSet::new(),
+            retired: None,
+        };
+        if tree.has(JOURNAL)? {
+            let journal = tree.text(JOURNAL)?;
+            for (digest, name) in journal.lines().filter_map(|line| line.split_once(' ')) {
+                tree.changed.insert(name.to_owned());
+                if tree.digest_of(name)?.as_deref() == Some(digest) {
+                    tree.written.digests.insert(name.into(), digest.into());
+                }
+            }
+        }
+        Ok(tree)
+    }
+
+    /// Ends a run whose plan is stored, and whose changes are reported.
+    pub(super) fn finish(&self) -> anyhow::Result<()> {
+        if self.has(JOURNAL)? {
+            fs::remove_file(self.path(JOURNAL)).with_context(|| self.cannot("remove", JOURNAL))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.root.join(name)
+    }
+
+    pub(super) fn has(&self, name: &str) -> anyhow::Result<bool> {
+        let exists = self.path(name).try_exists();
+        exists.with_context(|| self.cannot("read", name))
+    }
+
+    pub(super) fn text(&self, name: &str) -> anyhow::Result<Zeroizing<String>> {
+        read_text(&self.path(name)).map(Zeroizing::new)
+    }
+
+    pub(super) fn bytes(&self, name: &str) -> anyhow::Result<Zeroizing<Vec<u8>>> {
+        let bytes = fs::read(self.path(name)).map(Zeroizing::new);
+        bytes.with_context(|| self.cannot("read", name))
+    }
+
+    /// Writes a secret to a new file.
+    pub(super) fn create(&mut self, name: &str, text: &str) -> anyhow::Result<()> {
+        self.announce(name, NO_DIGEST)?;
+        write_secret(&self.prepare(name)?, text)?;
+        self.changed.insert(name.to_owned());
+        Ok(())
+    }
+
+    /// Creates or updates a derived file. If it has been edited, it stays, and a new version goes to
+    /// `proposed/`.
+    pub(super) fn put(&mut self, name: &str, bytes: impl AsRef<[u8]>) -> anyhow::Result<()> {
+        let (wanted, found) = (digest(bytes.as_ref()), self.digest_of(name)?);
+        let (recorded, proposal) = (self.written.digests.get(name), format!("proposed/{name}"));
+        if found.as_ref() == Some(&wanted) {
+            // It is up to date.
+        } else if found.is_none() || found.as_ref() == recorded {
+            self.announce(name, &wanted)?;
+            self.replace(name, bytes)?;
+        } else {
+            if recorded != Some(&wanted) {
+                self.replace(&proposal, bytes)?;
+            }
+            if self.has(&proposal)? {
+                self.conflicts.insert(name.to_owned());
+            }
+        }
+        self.written.digests.insert(name.to_owned(), wanted);
+        Ok(())
+    }
+
+    /// Like [`Self::put`], with the contents of another file.
+    pub(super) fn copy(&mut self, from: &str, to: &str) -> anyhow::Result<()> {
+        self.put(to, &*self.bytes(from)?)
+    }
+
+    /// Like [`Self::copy`], but retires an earlier copy, which may be the last one of its key.
+    pub(super) fn copy_key(&mut self, from: &str, to: &str) -> anyhow::Result<()> {
+        if self.digest_of(to)? != self.digest_of(from)? && !self.is_edited(to)? {
+            self.retire(to)?;
+        }
+        self.copy(from, to)
+    }
+
+    /// Whether a file exists, and is not as a run has left it.
+    pub(super) fn is_edited(&self, name: &str) -> anyhow::Result<bool> {
+        let found = self.digest_of(name)?;
+        Ok(found.is_some() && found.as_ref() != self.written.digests.get(name))
+    }
+
+    /// Writes a file whatever it contains now.
+    pub(super) fn replace(&mut self, name: &str, bytes: impl AsRef<[u8]>) -> anyhow::Result<()> {
+        let written = AtomicWrite::new(&self.prepare(name)?)
+            .private()
+            .write(bytes);
+        written.with_context(|| self.cannot("write", name))?;
+        self.changed.insert(name.to_owned());
+        Ok(())
+    }
+
+    /// Moves a file or directory to `retired/`, and forgets it.
+    pub(super) fn retire(&mut self, name: &str) -> anyhow::Result<()> {
+        if self.has(name)? {
+            let directory = self.retired_directory()?;
+            let to = self.prepare(&format!("{directory}/{name}"))?;
+            fs::rename(self.path(name), to).with_context(|| self.cannot("move", name))?;
+            self.retired = Some(directory);
+        }
+        let stays = |path: &String| !Path::new(path).starts_with(name);
+        self.written.tokens.retain(|path, _| stays(path));
+        self.written.certificates.retain(|path, _| stays(path));
+        self.written.digests.retain(|path, _| stays(path));
+        Ok(())
+    }
+
+    fn announce(&self, name: &str, digest: &str) -> anyhow::Result<()> {
+        let mut options = fs::OpenOptions::new();
+        let opened = options.create(true).append(true).mode(0o600);
+        let appended = opened.open(self.path(JOURNAL)).and_then(|mut journal| {
+            // The line feed comes first, in case a full disk has cut the last line short.
+            journal.write_all(format!("\n{digest} {name}").as_bytes())?;
+            journal.sync_data()
+        });
+        appended.with_context(|| self.cannot("write", JOURNAL))
+    }
+
+    /// Creates the directory of a file, and returns the file's path.
+    fn prepare(&self, name: &str) -> anyhow::Result<PathBuf> {
+        let path = self.path(name);
+        let created = file::create_private_directory(file::parent(&path));
+        created.with_context(|| self.cannot("write", name))?;
+        Ok(path)
+    }
+
+    fn retired_directory(&self) -> anyhow::Result<String> {
+        if let Some(directory) = &self.retired {
+            return Ok(directory.clone());
+        }
+        let mut number = 1;
+        while self.has(&format!("retired/{number}"))? {
+            number += 1;
+        }
+        Ok(format!("retired/{number}"))
+    }
+
+    fn digest_of(&self, name: &str) -> anyhow::Result<Option<String>> {
+        match fs::read(self.path(name)).map(Zeroizing::new) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            read => Ok(Some(digest(
+                &read.with_context(|| self.cannot("read", name))?,
+            ))),
+        }
+    }
+
+    fn cannot(&self, action: &str, name: &str) -> String {
+        format!("cannot {action} `{}`", self.path(name).display())
+    }
+}
+
+fn digest(bytes: &[u8]) -> String {
+    hex::encode(Sha256::digest(bytes))
+}
