@@ -36,6 +36,7 @@ mod end;
 mod extra;
 mod hashes;
 mod parse;
+mod resume;
 mod state;
 mod trust;
 

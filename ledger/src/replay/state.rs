@@ -10,6 +10,8 @@ use crate::rules::{CompactState, EvolveError, LogState, MemoryState, advance};
 pub(super) enum State {
     Compact(Box<CompactState>),
     Plain(MemoryState),
+    /// None of them: only the rules about the log itself are checked.
+    LogOnly,
 }
 
 impl State {
@@ -22,7 +24,7 @@ impl State {
 
     pub(super) fn mode(&self) -> Mode {
         match self {
-            Self::Compact(_) => Mode::Fast,
+            Self::Compact(_) | Self::LogOnly => Mode::Fast,
             Self::Plain(_) => Mode::Plain,
         }
     }
@@ -46,6 +48,12 @@ impl State {
         {
             return Ok(());
         }
+        let is_of_log = matches!(&read.parsed, Parsed::Other(it) if it.0.op().is_of_the_log());
+        if let (Self::LogOnly, Some(log), false) = (&*self, &mut *log, is_of_log) {
+            let (seq, _, time) = read.place();
+            log.advance_past(seq, time, read.head);
+            return Ok(());
+        }
         let (entry, digests): (&Entry, _) = (&read.entry(), read.digests());
         match self {
             Self::Compact(state) => {
@@ -57,6 +65,7 @@ impl State {
                 let effects = advance(state, log, entry, &digests)?;
                 state.apply(&effects.edits.into());
             }
+            Self::LogOnly => drop(advance(&MemoryState::new(), log, entry, &digests)?),
         }
         Ok(())
     }

@@ -55,6 +55,25 @@ impl Trust {
         }
     }
 
+    /// Returns the policy with the current keys, and with the current members too, where they differ
+    /// from the original.
+    pub(super) fn followed(&self) -> [Option<&Policy>; 2] {
+        [self.rotated.as_ref(), self.updated.as_ref()]
+    }
+
+    /// Continues from the result of [`Trust::followed`].
+    pub(super) fn restore(&mut self, [rotated, updated]: [Option<Policy>; 2]) {
+        if let Some(updated) = &updated {
+            self.members = updated.members();
+        }
+        (self.rotated, self.updated) = (rotated, updated);
+    }
+
+    /// Whether no checkpoint waits for a later one.
+    pub(super) fn is_settled(&self) -> bool {
+        self.open.is_empty() && self.deferred.is_empty()
+    }
+
     /// Notes a seal that ends at this size.
     pub(super) fn sealed(&mut self, size: TreeSize) {
         self.handover = self.next_keys.take().map(|keys| (size, keys));
