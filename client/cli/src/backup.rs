@@ -1,14 +1,19 @@
 //! `candor backup`: copies everything that a cluster has recorded, and audits the copy before
-//! committing it.
+//! publishing it.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use candor_client::{Config, find_config};
 use candor_ledger::policy::Policy;
-use candor_services::backup;
+use candor_ledger::time::Micros;
+use candor_runtime::duration;
+use candor_services::backup::{self, Created, Generation, Location, Options, Retention};
 use candor_storage::Storage;
 use clap::{Args, Subcommand};
+use comfy_table::Table;
+use comfy_table::presets::NOTHING;
 use serde_json::json;
 
 use crate::common::output::{Count, Output, progress_bar};
@@ -16,15 +21,18 @@ use crate::common::session::{Connection, block_on, read_text};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Create a backup, or update it to the cluster's latest checkpoint.
+    /// Create a backup, or add a generation for the cluster's latest checkpoint.
     ///
-    /// Backups are incremental and run while the cluster is serving. The entire ledger is audited
-    /// before the new backup replaces the previous one. An interrupted run is resumed by the next.
-    /// Requires a token with the `backup` right.
+    /// A run copies and audits what is new, while the cluster is serving. It checks that every
+    /// earlier file exists, verifies a share of them, and repairs damage from the cluster. An
+    /// interrupted run is resumed by the next. Requires a token with the `backup` right.
     #[command(after_help = "\
-Example:
-  candor backup create s3://backups/candor --config backup.toml")]
-    Create(CreateArgs),
+Examples:
+  candor backup create /backups/candor --config backup.toml
+  candor backup create s3://backups/candor --config backup.toml --verify-every 7d --rehearse-every 30d")]
+    Create(Box<CreateArgs>),
+    /// List the generations of a backup, as its manifest states them.
+    List(ListArgs),
     /// Audit a backup and check each stored output against its entry.
     Verify(VerifyArgs),
     /// Restore a backup into a new data directory, auditing it on the way.
@@ -38,18 +46,53 @@ Examples:
 
 #[derive(Args)]
 pub(crate) struct CreateArgs {
-    /// Backup directory (created if missing) or `s3://bucket/prefix`.
+    /// Backup directory (created if missing), or `s3://`, `az://` or `gs://` with a bucket and prefix.
     #[arg(value_name = "LOCATION")]
     location: String,
+    /// Refer to the entry files in the nodes' archive in place of copying them. A restore then needs
+    /// the archive.
+    #[arg(long, value_name = "LOCATION")]
+    archive: Option<String>,
+    /// Keep this many of the newest generations.
+    #[arg(long, value_name = "N", default_value_t = 24)]
+    keep_last: usize,
+    /// Keep the last generation of each of this many days.
+    #[arg(long, value_name = "N", default_value_t = 7)]
+    keep_daily: usize,
+    /// Keep the last generation of each of this many months.
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    keep_monthly: usize,
+    /// Also verify all of the backup, if no run has for this long, such as `7d`.
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    verify_every: Option<Duration>,
+    /// Also restore the backup into a temporary directory, if no run has for this long.
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    rehearse_every: Option<Duration>,
+    /// Where that temporary directory is made. It needs the room of a node's data. Default: `$TMPDIR`.
+    #[arg(long, value_name = "DIR", requires = "rehearse_every")]
+    scratch: Option<PathBuf>,
+    /// Warn, and do not fail, while the bucket refuses to delete a file with erased contents.
+    #[arg(long)]
+    accept_retained: bool,
     #[command(flatten)]
     connection: Connection,
 }
 
 #[derive(Args)]
-pub(crate) struct VerifyArgs {
-    /// Backup directory or `s3://bucket/prefix`.
+pub(crate) struct ListArgs {
+    /// Backup directory or bucket.
     #[arg(value_name = "LOCATION")]
     location: String,
+}
+
+#[derive(Args)]
+pub(crate) struct VerifyArgs {
+    /// Backup directory or bucket.
+    #[arg(value_name = "LOCATION")]
+    location: String,
+    /// The nodes' archive, if the backup was created with `--archive`.
+    #[arg(long, value_name = "LOCATION")]
+    archive: Option<String>,
     #[command(flatten)]
     trust: TrustArgs,
 }
@@ -57,9 +100,15 @@ pub(crate) struct VerifyArgs {
 #[cfg(feature = "server")]
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
-    /// Backup directory or `s3://bucket/prefix`.
+    /// Backup directory or bucket.
     #[arg(long, value_name = "LOCATION")]
     from: String,
+    /// The generation to restore, from `candor backup list`. Default: the newest.
+    #[arg(long, value_name = "N")]
+    generation: Option<u64>,
+    /// The nodes' archive, if the backup was created with `--archive`.
+    #[arg(long, value_name = "LOCATION")]
+    archive: Option<String>,
     /// New data directory for the node. It must be empty, except for the log keys.
     #[arg(long, value_name = "DIR")]
     folder: PathBuf,
@@ -94,46 +143,110 @@ impl TrustArgs {
 
 pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode> {
     match command {
-        Command::Create(args) => block_on(create(args, output)),
-        Command::Verify(args) => block_on(verify(args, output)),
+        Command::Create(args) => block_on(Box::pin(create(args, output))),
+        Command::List(args) => block_on(list(args, output)),
+        Command::Verify(args) => block_on(Box::pin(verify(args, output))),
         #[cfg(feature = "server")]
-        Command::Restore(args) => block_on(restore(args, output)),
+        Command::Restore(args) => block_on(Box::pin(restore(args, output))),
     }
 }
 
 async fn create(args: &CreateArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let (storage, connection) = (Storage::open(&args.location, true)?, &args.connection);
-    let settings = connection.settings()?;
-    let tls = connection.tls.files(Some(&connection.file()?))?;
-    let created = Box::pin(backup::create(&settings, tls, &storage, progress())).await?;
-    if let Some(warning) = &created.warning {
+    let location = Location::open(&args.location, args.archive.as_deref(), true)?;
+    let settings = args.connection.settings()?;
+    let tls = args.connection.tls.files(Some(&args.connection.file()?))?;
+    let options = Options {
+        retention: Retention {
+            last: args.keep_last,
+            daily: args.keep_daily,
+            monthly: args.keep_monthly,
+        },
+        verify_every: args.verify_every,
+        rehearse_every: args.rehearse_every,
+        scratch: args.scratch.clone(),
+        accept_retained: args.accept_retained,
+    };
+    let created = backup::create(&settings, tls, &location, &options, &progress()).await?;
+    for warning in &created.warnings {
         eprintln!("warning: {warning}");
     }
     let backup = created.backup;
     let fields = json!({
+        "generation": backup.generation,
         "entries": backup.entries,
         "new_entries": created.new_entries,
         "new_outputs": created.new_outputs,
         "missing_outputs": backup.missing_outputs,
-        "sealed": backup.sealed.map(|time| time.to_string()),
+        "sealed": time_text(backup.sealed),
+        "repaired": created.repaired,
+        "verified": created.verified,
+        "rehearsed": created.rehearsed,
+        "bytes_read": created.bytes_read,
+        "bytes_written": created.bytes_written,
+        "bytes_verified": created.bytes_verified,
+        "warnings": created.warnings,
+    });
+    output.print(fields, || describe(&created))
+}
+
+fn describe(created: &Created) -> String {
+    let backup = created.backup;
+    let counts = [backup.entries, created.new_entries, created.new_outputs];
+    let ([total, entries, outputs], generation) = (counts.map(Count), backup.generation);
+    let mut lines = vec![format!(
+        "proved; entries: {total}, new: {entries}; new outputs: {outputs}; generation: {generation}"
+    )];
+    let repaired = |damage| format!("repaired: {damage}");
+    lines.extend(created.repaired.iter().map(repaired));
+    if created.rehearsed {
+        lines.push("all of the backup was verified, and restored on trial".to_owned());
+    } else if created.verified {
+        lines.push("all of the backup was verified".to_owned());
+    }
+    lines.join("\n") + &missing_note(backup.missing_outputs)
+}
+
+async fn list(args: &ListArgs, output: Output) -> anyhow::Result<ExitCode> {
+    let (status, generations) = backup::list(&Storage::open(&args.location, false)?).await?;
+    let fields_of = |it: &Generation| {
+        let created = time_text(it.created());
+        json!({"generation": it.number, "entries": it.entries, "created": created})
+    };
+    let fields = json!({
+        "generations": generations.iter().map(fields_of).collect::<Vec<_>>(),
+        "verified": time_text(status.verified),
+        "rehearsed": time_text(status.rehearsed),
     });
     output.print(fields, || {
-        let counts = [backup.entries, created.new_entries, created.new_outputs];
-        let [total, entries, outputs] = counts.map(Count);
-        format!("proved; entries: {total}, new: {entries}; new outputs: {outputs}")
-            + &missing_note(backup.missing_outputs)
+        let seconds = |time: Option<Micros>, otherwise: &str| match time_text(time) {
+            Some(text) => format!("{:.19} UTC", text.replace('T', " ")),
+            None => otherwise.to_owned(),
+        };
+        let mut table = Table::new();
+        table.load_style(NOTHING);
+        table.set_header(["generation", "created", "entries"]);
+        for it in &generations {
+            let (created, entries) = (seconds(it.created(), "unknown"), Count(it.entries));
+            table.add_row([it.number.to_string(), created, entries.to_string()]);
+        }
+        let [verified, rehearsed] =
+            [status.verified, status.rehearsed].map(|it| seconds(it, "never"));
+        let table = table.trim_fmt();
+        format!("{table}\nverified in full: {verified}\nrestored on trial: {rehearsed}")
     })
 }
 
 async fn verify(args: &VerifyArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let (policy, storage) = (args.trust.policy()?, Storage::open(&args.location, false)?);
-    let verified = backup::verify(&storage, &policy, progress()).await?;
+    let policy = args.trust.policy()?;
+    let location = Location::open(&args.location, args.archive.as_deref(), false)?;
+    let verified = backup::verify(&location, &policy, &progress()).await?;
     let backup = verified.backup;
     let fields = json!({
+        "generation": backup.generation,
         "entries": backup.entries,
         "outputs": verified.outputs,
         "missing_outputs": backup.missing_outputs,
-        "sealed": backup.sealed.map(|time| time.to_string()),
+        "sealed": time_text(backup.sealed),
     });
     output.print(fields, || {
         let (entries, outputs) = (Count(backup.entries), Count(verified.outputs));
@@ -144,14 +257,20 @@ async fn verify(args: &VerifyArgs, output: Output) -> anyhow::Result<ExitCode> {
 
 #[cfg(feature = "server")]
 async fn restore(args: &RestoreArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let (policy, storage) = (args.trust.policy()?, Storage::open(&args.from, false)?);
-    let (folder, sources) = (&args.folder, &args.reapply_from);
-    let restored = backup::restore(&storage, &policy, folder, sources, progress()).await?;
+    let policy = args.trust.policy()?;
+    let location = Location::open(&args.from, args.archive.as_deref(), false)?;
+    let request = backup::RestoreRequest {
+        folder: &args.folder,
+        generation: args.generation,
+        reapply_from: &args.reapply_from,
+    };
+    let restored = backup::restore(&location, &policy, request, &progress()).await?;
     for warning in &restored.warnings {
         eprintln!("warning: {warning}");
     }
-    let (backup, folder) = (restored.backup, folder.display());
+    let (backup, folder) = (restored.backup, args.folder.display());
     let fields = json!({
+        "generation": backup.generation,
         "entries": backup.entries,
         "outputs": restored.outputs,
         "missing_outputs": backup.missing_outputs,
@@ -182,7 +301,11 @@ fn progress() -> impl Fn(u64, u64) + Sync {
     }
 }
 
-fn missing_note(missing: usize) -> String {
+fn time_text(time: Option<Micros>) -> Option<String> {
+    time.map(|time| time.to_string())
+}
+
+fn missing_note(missing: u64) -> String {
     match missing {
         0 => String::new(),
         1 => "\n1 output is missing: no node had it".to_owned(),

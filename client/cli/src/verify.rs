@@ -9,7 +9,6 @@ use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding};
 use candor_services::backup;
-use candor_storage::Storage;
 use clap::Args;
 
 use crate::common::output::Output;
@@ -48,8 +47,8 @@ pub(crate) fn run(args: Arguments, output: Output) -> ExitCode {
 
 fn verify_backup(dir: &Path, policy: &Policy) -> Result<(String, Option<Micros>), Box<Finding>> {
     let verified = block_on(async {
-        let storage = Storage::open(&dir.to_string_lossy(), false)?;
-        backup::verify(&storage, policy, |_, _| ()).await
+        let location = backup::Location::open(&dir.to_string_lossy(), None, false)?;
+        Box::pin(backup::verify(&location, policy, &|_, _| ())).await
     });
     let verified = verified.map_err(|error| {
         let problem = escaped(&format!("{error:#}")).to_string();

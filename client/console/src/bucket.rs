@@ -23,7 +23,7 @@ use candor_ledger::ids::Seq;
 use candor_storage::file;
 use futures::TryStreamExt as _;
 use object_store::path::Path as ObjectPath;
-use object_store::{Error, ObjectStore as _, ObjectStoreExt as _, PutMode};
+use object_store::{Error, ObjectStore, ObjectStoreExt as _, PutMode};
 use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;

@@ -6,15 +6,14 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::rules::{HoldFact, Holds};
 use candor_node::cluster::redo::Redo;
-use candor_storage::Storage;
 
-use super::manifest::{Manifest, ValueName, lines};
+use super::encoding::ValueName;
+use super::location::EntryReader;
 
 /// Returns those of the `erased` values that stay, because a hold protects them at each of their
 /// erasures in `redo` and at its end.
 pub(super) async fn held_values(
-    storage: &Storage,
-    manifest: &Manifest,
+    mut restored: EntryReader<'_>,
     redo: &Redo,
     erased: &BTreeSet<ValueName>,
 ) -> anyhow::Result<BTreeSet<ValueName>> {
@@ -23,9 +22,9 @@ pub(super) async fn held_values(
         return Ok(held);
     }
     let (mut holds, mut rules) = (Holds::default(), 0);
-    for file in &manifest.entries {
-        for line in lines(&file.load(storage).await?) {
-            let entry = Entry::parse(line)?;
+    while let Some(lines) = restored.next().await? {
+        for line in lines {
+            let entry = Entry::parse(&line)?;
             match &entry.body {
                 Body::Genesis(genesis) => rules = genesis.rules,
                 Body::Rules(change) => rules = change.rules,

@@ -7,6 +7,7 @@ use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use bytes::Bytes;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::export::{ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, parse_hidden};
@@ -15,7 +16,10 @@ use candor_node::cluster::redo::Redo;
 use candor_node::data::store::ENTRIES_PER_FILE;
 use candor_storage::Storage;
 
-use super::manifest::{MANIFEST, Manifest, ValueName, lines};
+use super::encoding::ValueName;
+use super::location::{EntryReader, Location};
+use super::manifest::Manifest;
+use super::published::Published;
 
 /// A source of entries that are newer than the backup.
 pub(super) struct Source {
@@ -32,12 +36,13 @@ enum SourceKind {
         /// Whether the entries before `from` are in a node's archive.
         is_archived: bool,
     },
-    Backup(Storage, Manifest),
+    Backup(Box<(Location, Manifest)>),
 }
 
 impl Source {
-    /// Opens a directory or bucket and detects which kind of source it is.
-    pub(super) async fn open(name: &str) -> anyhow::Result<Self> {
+    /// Opens a directory or bucket and detects which kind of source it is. A newer backup may refer
+    /// to the same archive as the one that is `restored`.
+    pub(super) async fn open(name: &str, restored: &Location) -> anyhow::Result<Self> {
         let folder = Path::new(name);
         let kind = if folder.join(EXPORT_FILE).exists() {
             let description = text::read(&fs::read(folder.join(EXPORT_FILE))?)?;
@@ -62,11 +67,14 @@ impl Source {
                 is_archived: from > 0,
             }
         } else {
-            let storage = Storage::open(name, false)?;
-            let Some(manifest) = Manifest::load(&storage, MANIFEST).await? else {
+            let archive = restored.archive.as_ref().map(Storage::location);
+            let location = Location::open(name, archive, false)?;
+            let published = Published::find(&location.storage).await?;
+            if published.manifest.is_none() && published.damaged.is_empty() {
                 bail!("`{name}` is not a node's data directory, an export or a backup");
-            };
-            SourceKind::Backup(storage, manifest)
+            }
+            let manifest = published.require(&location.storage)?;
+            SourceKind::Backup(Box::new((location, manifest)))
         };
         let name = name.to_owned();
         Ok(Self { name, kind })
@@ -151,10 +159,16 @@ impl LaterEntries {
                         .iter()
                         .try_for_each(|path| self.read_file(path, &mut cursor))
                 }
-                SourceKind::Backup(storage, manifest) => {
-                    for file in &manifest.entries {
-                        let bytes = file.load(storage).await?;
-                        lines(&bytes).try_for_each(|line| self.push_entry(line, &mut cursor))?;
+                SourceKind::Backup(backup) => {
+                    let (location, Manifest { entries, size, .. }) = &**backup;
+                    for range in [0..1, self.backup_size.min(*size)..*size] {
+                        cursor.seq = range.start;
+                        let mut reader = EntryReader::new(location, entries, range);
+                        while let Some(lines) = reader.next().await? {
+                            for line in lines {
+                                self.push_entry(&line, &mut cursor)?;
+                            }
+                        }
                     }
                     Ok(())
                 }
@@ -162,6 +176,16 @@ impl LaterEntries {
         };
         read.await
             .with_context(|| format!("cannot use `{}`", source.name))?;
+        self.size = self.size.max(Some(cursor.seq));
+        Ok(())
+    }
+
+    /// Adds entries of a later generation, from the sequence number `seq` on.
+    pub(super) fn push_audited(&mut self, seq: u64, lines: &[Bytes]) -> anyhow::Result<()> {
+        let mut cursor = Cursor { seq, prev: None };
+        for line in lines {
+            self.push_entry(line, &mut cursor)?;
+        }
         self.size = self.size.max(Some(cursor.seq));
         Ok(())
     }

@@ -1,81 +1,132 @@
-//! The file format of a backup.
+//! The manifest, which lists the files and generations of a backup.
 //!
 //! ```text
-//! manifest                  the files of the backup, each with its digest; written last
-//! manifest.unfinished       the manifest of an incomplete run, from which the next resumes
-//! entries/000000000000      entries from this sequence number on, one per line
-//! checkpoints/000000000000  signed checkpoints with a tree size above this number
-//! values/000000000000       outputs and contents, numbered from 0; suffix `.N` after N erasures
+//! manifests/N           the manifest that run N published
+//! manifest              a copy of it
+//! manifest.unfinished   the manifest of an incomplete run, from which the next resumes
+//! entries/N-DIGEST      entries, one per line
+//! checkpoints/N-DIGEST  signed checkpoints
+//! values/N-DIGEST       outputs and contents
+//! digests/N-DIGEST      which values one such file has, or which ones no node had
 //! ```
-//! A file listed in a manifest is never rewritten. A manifest consists of one line with the
-//! SHA3-256 of the rest of the file, followed by JSON.
+//! N is the number of the run that wrote the file. A file is never changed. The ledger only grows,
+//! so all generations share the files, and each is a prefix of the newest. A manifest consists of
+//! one line with the SHA3-256 of the rest of the file, followed by JSON.
 
-use anyhow::{Context as _, bail};
+use std::ops::Range;
+
+use anyhow::bail;
 use bytes::Bytes;
-use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::digest::sha3_256;
+use candor_ledger::time::Micros;
 use candor_storage::Storage;
 use serde::{Deserialize, Serialize};
 
-/// Manifest of the latest verified backup.
-pub(super) const MANIFEST: &str = "manifest";
-/// Manifest from which the next run resumes.
-pub(super) const UNFINISHED_MANIFEST: &str = "manifest.unfinished";
+use super::encoding::ValueName;
+use super::location::Damaged;
+use super::{Generation, Status, format1};
 
 /// The first word of a manifest, which includes the version of the backup format.
-const MAGIC: &str = "candor-backup-1";
+const MAGIC: &str = "candor-backup-2";
 
-/// An output's tenant and SHA3-256.
-pub(super) type ValueName = (String, [u8; 32]);
-
-/// The files of a backup.
+/// The files and generations of a backup.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Manifest {
-    /// Number of entries.
+    /// The number under which it is published; 0 in format 1.
+    pub(super) number: u64,
+    /// The number of entries.
     pub(super) size: u64,
-    /// Number of entries that the latest checkpoint covers.
+    /// The number of entries that the newest checkpoint covers.
     pub(super) sealed: u64,
-    /// Entry files, in ledger order.
-    pub(super) entries: Vec<File>,
-    /// Checkpoint files, by ascending tree size.
-    pub(super) checkpoints: Vec<File>,
-    /// Value files, unordered.
-    pub(super) values: Vec<File>,
-    /// Outputs that entries refer to but no node had. Each run requests them again.
-    pub(super) missing: Vec<MissingValue>,
-    /// Number of erasures that have been applied to the value files.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub(super) erased: u64,
-    /// Files of earlier backups that contain erased values. They are removed once this manifest is
-    /// committed.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[serde(rename = "former")]
+    /// Oldest first.
+    pub(super) generations: Vec<Generation>,
+    /// In ledger order. An archived file may overlap its neighbours.
+    pub(super) entries: Vec<EntryFile>,
+    pub(super) checkpoints: Vec<CheckpointFile>,
+    pub(super) values: Vec<ValueFile>,
+    pub(super) absent: Vec<AbsentFile>,
+    /// Replaced value files, of which no version may remain.
     pub(super) obsolete: Vec<String>,
-}
-
-#[expect(
-    clippy::trivially_copy_pass_by_ref,
-    reason = "serde requires this signature"
-)]
-fn is_zero(number: &u64) -> bool {
-    *number == 0
+    /// The state of the audit at the newest generation, in hexadecimal.
+    pub(super) audit: Option<String>,
+    /// The times of the last full verification and trial restore.
+    pub(super) verified: Option<u64>,
+    pub(super) rehearsed: Option<u64>,
+    /// The outputs that no node had, which format 1 lists in the manifest itself.
+    #[serde(skip)]
+    pub(super) format1_absent: Vec<ValueName>,
 }
 
 /// A file listed in a manifest.
-#[derive(Clone, Debug, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct File {
     pub(super) name: String,
-    sha3_256: String,
+    /// The digest of the contents; of an archived file, after decompression.
+    pub(super) sha3_256: String,
+    /// The stored length, which format 1 lacks.
+    pub(super) len: Option<u64>,
+    /// The run that last wrote or verified it.
+    #[serde(default)]
+    pub(super) checked: u64,
+    /// Whether it is an object in the nodes' archive.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) archived: bool,
 }
 
-/// An output that no node could provide.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct MissingValue {
-    tenant: String,
-    sha3_256: String,
+pub(super) struct EntryFile {
+    pub(super) entries: Range<u64>,
+    pub(super) file: File,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct CheckpointFile {
+    pub(super) tier: Tier,
+    /// Bounds for the tree sizes of its checkpoints.
+    pub(super) first: u64,
+    pub(super) last: u64,
+    /// The ledger time of the last.
+    pub(super) sealed: u64,
+    pub(super) file: File,
+}
+
+/// How long checkpoints are kept. A file has one tier, so that thinning never rewrites it.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, PartialOrd, Ord)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Tier {
+    /// Followed by another in the same minute.
+    Recent,
+    /// The last of their minutes.
+    Minute,
+    /// The last of their hours, kept for good.
+    Hour,
+    /// The first after a change of keys or members, kept for good.
+    Change,
+    /// The newest of a run, kept as long as its generation.
+    End,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ValueFile {
+    /// The entries that refer to its values.
+    pub(super) entries: Range<u64>,
+    pub(super) file: File,
+    /// The first bytes of each value's digest, by which an erasure finds the file. Format 1 has none.
+    pub(super) digests: Option<File>,
+}
+
+/// A list of values that entries refer to, but that no node had.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AbsentFile {
+    pub(super) entries: Range<u64>,
+    pub(super) count: u64,
+    pub(super) file: File,
 }
 
 impl Manifest {
@@ -84,115 +135,62 @@ impl Manifest {
         let Some(bytes) = storage.read(name).await? else {
             return Ok(None);
         };
-        let corrupt = || format!("{} is corrupt", storage.describe(name));
+        let corrupt = || Damaged::corrupt(storage, name);
         let end = bytes.iter().position(|byte| *byte == b'\n');
-        let (head, body) = bytes.split_at(end.with_context(corrupt)?);
-        match std::str::from_utf8(head).map(|head| head.split_once(' ')) {
-            Ok(Some((MAGIC, digest))) if digest == hex::encode(sha3_256(body)) => {
-                Ok(Some(serde_json::from_slice(body).with_context(corrupt)?))
-            }
-            Ok(Some((other, _))) if other != MAGIC && other.starts_with("candor-backup-") => {
-                bail!(
-                    "{} has format `{other}`, but this version reads `{MAGIC}`",
-                    storage.describe(name)
-                )
-            }
-            _ => bail!(corrupt()),
-        }
-    }
-
-    /// Writes the manifest durably.
-    pub(super) async fn store(&self, storage: &Storage, name: &str) -> anyhow::Result<()> {
-        let body = format!("\n{}\n", serde_json::to_string_pretty(self)?);
-        let digest = hex::encode(sha3_256(body.as_bytes()));
-        let bytes = format!("{MAGIC} {digest}{body}");
-        storage.write(name, bytes.into()).await
-    }
-
-    /// Returns the outputs that no node had.
-    pub(super) fn missing(&self) -> anyhow::Result<Vec<ValueName>> {
-        let parsed = |missing: &MissingValue| {
-            let mut hash = [0; 32];
-            hex::decode_to_slice(&missing.sha3_256, &mut hash)?;
-            Ok((missing.tenant.clone(), hash))
+        let (head, body) = bytes.split_at(end.ok_or_else(corrupt)?);
+        let head = std::str::from_utf8(head).unwrap_or_default();
+        let (magic, digest) = head.split_once(' ').ok_or_else(corrupt)?;
+        let version = magic.strip_prefix("candor-backup-");
+        let manifest = match magic {
+            _ if digest != hex::encode(sha3_256(body)) => None,
+            MAGIC => serde_json::from_slice(body).ok(),
+            format1::MAGIC => format1::parse(body),
+            _ if version.is_some_and(|version| version.parse::<u32>().is_ok()) => bail!(
+                "{} has format `{magic}`, but this version reads `{MAGIC}`",
+                storage.describe(name)
+            ),
+            _ => None,
         };
-        self.missing.iter().map(parsed).collect()
-    }
-}
-
-impl From<ValueName> for MissingValue {
-    fn from((tenant, hash): ValueName) -> Self {
-        let sha3_256 = hex::encode(hash);
-        Self { tenant, sha3_256 }
-    }
-}
-
-impl File {
-    /// Writes a new file durably.
-    pub(super) async fn store(
-        storage: &Storage,
-        name: String,
-        bytes: Vec<u8>,
-    ) -> anyhow::Result<Self> {
-        let sha3_256 = hex::encode(sha3_256(&bytes));
-        storage.write(&name, bytes.into()).await?;
-        Ok(Self { name, sha3_256 })
+        Ok(Some(manifest.ok_or_else(corrupt)?))
     }
 
-    /// Reads the file and verifies its digest.
-    pub(super) async fn load(&self, storage: &Storage) -> anyhow::Result<Bytes> {
-        let bytes = storage.read(&self.name).await?;
-        let bytes =
-            bytes.with_context(|| format!("{} is missing", storage.describe(&self.name)))?;
-        if hex::encode(sha3_256(&bytes)) != self.sha3_256 {
-            bail!("{} is corrupt", storage.describe(&self.name));
+    pub(super) fn encode(&self) -> anyhow::Result<Bytes> {
+        let body = format!("\n{}\n", serde_json::to_string(self)?);
+        let digest = hex::encode(sha3_256(body.as_bytes()));
+        Ok(format!("{MAGIC} {digest}{body}").into())
+    }
+
+    /// Returns every file that the backup needs.
+    pub(super) fn files(&mut self) -> impl Iterator<Item = &mut File> {
+        let entries = self.entries.iter_mut().map(|it| &mut it.file);
+        let checkpoints = self.checkpoints.iter_mut().map(|it| &mut it.file);
+        let values = self.values.iter_mut();
+        let values = values.flat_map(|it| [Some(&mut it.file), it.digests.as_mut()]);
+        let absent = self.absent.iter_mut().map(|it| &mut it.file);
+        entries
+            .chain(checkpoints)
+            .chain(values.flatten())
+            .chain(absent)
+    }
+
+    /// Returns the file with the checkpoint at which a run ended.
+    pub(super) fn end_at(&self, size: u64) -> Option<&CheckpointFile> {
+        let mut files = self.checkpoints.iter();
+        files.find(|file| file.tier == Tier::End && file.last == size)
+    }
+
+    /// Counts the values that no node had.
+    pub(super) fn absent_count(&self) -> u64 {
+        self.absent.iter().map(|list| list.count).sum()
+    }
+
+    pub(super) fn status(&self) -> Status {
+        Status {
+            entries: self.size,
+            generations: self.generations.len(),
+            created: self.generations.last().and_then(Generation::created),
+            verified: self.verified.map(Micros),
+            rehearsed: self.rehearsed.map(Micros),
         }
-        Ok(bytes)
     }
-}
-
-/// Splits an entry file into lines.
-pub(super) fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let lines = bytes.split_inclusive(|byte| *byte == b'\n');
-    lines.map(|line| line.strip_suffix(b"\n").unwrap_or(line))
-}
-
-/// Encodes a file of checkpoint notes.
-pub(super) fn encode_notes(notes: &[Bytes]) -> Vec<u8> {
-    let mut file = Writer::default();
-    file.varint_count(notes.len());
-    for note in notes {
-        file.varint_bytes(note);
-    }
-    file.finish()
-}
-
-/// Decodes a file of checkpoint notes.
-pub(super) fn notes(bytes: &[u8]) -> Result<Vec<Vec<u8>>, Malformed> {
-    let mut reader = Reader::new("notes", bytes);
-    let count = reader.varint()?;
-    let notes = (0..count).map(|_| reader.varint_bytes().map(<[u8]>::to_vec));
-    let notes: Vec<_> = notes.collect::<Result<_, _>>()?;
-    reader.finish()?;
-    Ok(notes)
-}
-
-/// Encodes a file of outputs, each with its tenant.
-pub(super) fn encode_values(values: &[(String, Bytes)]) -> Vec<u8> {
-    let mut file = Writer::default();
-    file.varint_count(values.len());
-    for (tenant, value) in values {
-        file.varint_bytes(tenant.as_bytes()).varint_bytes(value);
-    }
-    file.finish()
-}
-
-/// Decodes a file of outputs.
-pub(super) fn values(bytes: &[u8]) -> Result<Vec<(String, &[u8])>, Malformed> {
-    let mut reader = Reader::new("outputs", bytes);
-    let count = reader.varint()?;
-    let values = (0..count).map(|_| Ok((reader.varint_text()?, reader.varint_bytes()?)));
-    let values: Vec<_> = values.collect::<Result<_, _>>()?;
-    reader.finish()?;
-    Ok(values)
 }

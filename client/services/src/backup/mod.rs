@@ -1,61 +1,80 @@
-//! Backups: copies of everything that a cluster has recorded, audited before they are committed.
+//! Backups: copies of everything that a cluster has recorded, audited before they are published.
 //!
 //! Each function calls `progress` with the number of entries audited so far, and their total.
 
-use anyhow::Context as _;
-use candor_ledger::replay::LedgerReport;
 use candor_ledger::time::Micros;
 use candor_storage::Storage;
 
-use self::manifest::{MANIFEST, Manifest, UNFINISHED_MANIFEST};
+use self::published::Published;
 
+mod audit;
+mod checkpoints;
 mod create;
+mod encoding;
+mod format1;
+mod generations;
 #[cfg(feature = "server")]
 mod holds;
 #[cfg(feature = "server")]
 mod later_entries;
+mod location;
 mod manifest;
+mod published;
 #[cfg(feature = "server")]
 mod restore;
 mod verify;
 
-pub use create::{Created, create};
+pub use create::{Created, Options, create};
+pub use generations::{Generation, Retention};
+pub use location::Location;
 #[cfg(feature = "server")]
-pub use restore::{Restored, restore};
+pub use restore::{RestoreRequest, Restored, restore};
 pub use verify::{Verified, verify};
 
-/// The extent of a backup whose ledger was proved.
+/// A callback for the number of entries audited so far, and their total.
+pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
+
+/// The extent of a generation whose ledger was proved.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Summary {
+    /// The generation's number.
+    pub generation: u64,
     /// The number of entries.
     pub entries: u64,
     /// The number of outputs that entries refer to, but that no node had.
-    pub missing_outputs: usize,
+    pub missing_outputs: u64,
     /// The ledger time of the newest checkpoint.
     pub sealed: Option<Micros>,
 }
 
-impl Summary {
-    fn of(manifest: &Manifest, report: &LedgerReport) -> Self {
-        Self {
-            entries: manifest.size,
-            missing_outputs: manifest.missing.len(),
-            sealed: report.newest.as_ref().and_then(|newest| newest.sealed),
-        }
-    }
+/// What a backup's manifest states. None of it is verified.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Status {
+    /// The number of entries.
+    pub entries: u64,
+    /// The number of generations.
+    pub generations: usize,
+    /// When the newest generation was created. Release 0.1.0 did not record it.
+    pub created: Option<Micros>,
+    /// When a run last verified all of the backup.
+    pub verified: Option<Micros>,
+    /// When a run last restored the backup on trial.
+    pub rehearsed: Option<Micros>,
 }
 
-async fn load_manifest(storage: &Storage) -> anyhow::Result<Manifest> {
-    let manifest = Manifest::load(storage, MANIFEST).await?;
-    manifest.with_context(|| {
-        let (done, unfinished) = (
-            storage.describe(MANIFEST),
-            storage.describe(UNFINISHED_MANIFEST),
-        );
-        format!(
-            "{done} does not exist; if {unfinished} exists, no backup run has completed yet: \
-             run `candor backup create` again"
-        )
-    })
+/// Reads a backup's status, or returns `None` if no run has completed.
+pub async fn status(storage: &Storage) -> anyhow::Result<Option<Status>> {
+    let published = Published::find(storage).await?;
+    if published.manifest.is_none() {
+        published.require_intact()?;
+    }
+    Ok(published.manifest.map(|manifest| manifest.status()))
+}
+
+/// Reads a backup's status and its generations, oldest first.
+pub async fn list(storage: &Storage) -> anyhow::Result<(Status, Vec<Generation>)> {
+    let manifest = Published::find(storage).await?.require(storage)?;
+    Ok((manifest.status(), manifest.generations))
 }

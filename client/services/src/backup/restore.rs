@@ -1,27 +1,47 @@
-//! Restores a backup into a node's data directory.
+//! Restores a generation of a backup into a node's data directory.
 
 use std::path::Path;
 
-use anyhow::Context as _;
-use candor_ledger::digest::{ChainHash, sha3_256};
+use anyhow::{Context as _, ensure};
+use candor_ledger::digest::ChainHash;
 use candor_ledger::policy::Policy;
+use candor_ledger::time::Micros;
 use candor_node::cluster::redo::Redo;
 use candor_node::cluster::restore::Restore;
 use candor_node::env::real::RealEnv;
-use candor_storage::Storage;
 
+use super::audit::Audit;
+use super::checkpoints::CheckpointReader;
+use super::encoding::Value;
 use super::holds::held_values;
 use super::later_entries::{LaterEntries, Source};
-use super::manifest::{lines, notes};
-use super::verify::BackupAudit;
-use super::{Summary, load_manifest};
+use super::location::{Damaged, EntryReader, Location, or_damaged};
+use super::manifest::{Manifest, Tier};
+use super::published::Published;
+use super::verify::Expected;
+use super::{Generation, Progress, Summary};
 use crate::human::Count;
+
+/// The number of checkpoints that are made durable at once.
+const CHECKPOINT_BATCH: usize = 1_024;
+
+/// What [`restore`] restores, and where.
+#[derive(Clone, Copy, Debug)]
+pub struct RestoreRequest<'a> {
+    /// The node's new data directory.
+    pub folder: &'a Path,
+    /// The generation's number; by default, the newest.
+    pub generation: Option<u64>,
+    /// The data directories, exports or newer backups with the erasures and revocations that were
+    /// made after the backup.
+    pub reapply_from: &'a [String],
+}
 
 /// The result of [`restore`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Restored {
-    /// The backup.
+    /// The generation.
     pub backup: Summary,
     /// The number of outputs that were restored.
     pub outputs: u64,
@@ -31,70 +51,200 @@ pub struct Restored {
     pub warnings: Vec<String>,
 }
 
-/// Restores a backup into a node's new data directory. The erasures and revocations made after the
-/// backup are taken from `reapply_from`: data directories, exports or newer backups.
+/// Restores a backup into a node's new data directory. An older generation comes with the erasures
+/// and revocations of the later ones.
 ///
 /// Data is audited as it is written, and the directory becomes valid only when the audit completes.
 pub async fn restore(
-    storage: &Storage,
+    location: &Location,
     policy: &Policy,
-    folder: &Path,
-    reapply_from: &[String],
-    progress: impl Fn(u64, u64) + Sync,
+    request: RestoreRequest<'_>,
+    progress: Progress<'_>,
 ) -> anyhow::Result<Restored> {
-    let manifest = load_manifest(storage).await?;
+    let plan = Plan::new(location, request.generation).await?;
     let mut sources = Vec::new();
-    for name in reapply_from {
-        sources.push(Source::open(name).await?);
+    for name in request.reapply_from {
+        sources.push(Source::open(name, location).await?);
     }
-    let name = folder.display();
+    let name = request.folder.display();
     let context = || format!("`{name}`");
-    let env = RealEnv::open(folder).with_context(context)?;
-    let mut node = Restore::begin(env).with_context(context)?;
-    let mut audit = BackupAudit::new(policy, storage, &manifest, &progress);
-    let written = async {
-        let (mut genesis, mut head) = (None, ChainHash::EMPTY);
-        let entries = |file: &[u8]| {
-            let lines: Vec<_> = lines(file).collect();
-            genesis = genesis
-                .take()
-                .or_else(|| lines.first().map(|line| line.to_vec()));
-            head = lines.last().map_or(head, |line| ChainHash::of(line));
-            Ok(node.entries(&lines)?)
+    let env = RealEnv::open(request.folder).with_context(context)?;
+    let node = Restore::begin(env).with_context(context)?;
+    let audit = Audit::new(policy, location, &plan.manifest, progress);
+    let written = Box::pin(plan.write(node, audit, &sources)).await;
+    written.with_context(|| {
+        format!("the restore into `{name}` is incomplete and unusable: delete the directory")
+    })
+}
+
+struct Plan<'a> {
+    location: &'a Location,
+    manifest: Manifest,
+    generation: Generation,
+    /// The end of the newest generation whose entries can be read. The audit goes on to there,
+    /// because today's policy may accept only later checkpoints.
+    audited_size: u64,
+    lacks_checkpoints: bool,
+    warnings: Vec<String>,
+}
+
+impl<'a> Plan<'a> {
+    async fn new(location: &'a Location, number: Option<u64>) -> anyhow::Result<Self> {
+        let published = Published::find(&location.storage).await?;
+        let spare = |damage: &Damaged| format!("{damage}, so the other manifest is used");
+        let warnings = published.damaged.iter().map(spare).collect();
+        let manifest = published.require(&location.storage)?;
+        for entries in &manifest.entries {
+            location.holder(&entries.file)?;
+        }
+        let mut generations = manifest.generations.iter();
+        let generation = generations.rfind(|it| number.is_none_or(|number| it.number == number));
+        let mut plan = Self {
+            generation: *generation.context("no such generation: see `candor backup list`")?,
+            audited_size: manifest.size,
+            lacks_checkpoints: false,
+            location,
+            manifest,
+            warnings,
         };
-        audit.stored(storage, &manifest, entries).await?;
-        let mut later = LaterEntries::after(genesis.unwrap_or_default(), head, manifest.size);
-        for source in &sources {
+        plan.avoid_later_damage().await?;
+        Ok(plan)
+    }
+
+    /// A damaged file of a later generation must not keep an earlier one from being restored.
+    async fn avoid_later_damage(&mut self) -> anyhow::Result<()> {
+        let size = self.generation.entries;
+        for stored in self.manifest.entries.clone() {
+            if (size..self.audited_size).contains(&stored.entries.start)
+                && let Err(damage) = or_damaged(self.location.load(&stored.file).await)?
+            {
+                self.end_audit_by(stored.entries.start, &damage);
+            }
+        }
+        for stored in std::mem::take(&mut self.manifest.checkpoints) {
+            if stored.last > size
+                && let Err(damage) = or_damaged(self.location.load(&stored.file).await)?
+            {
+                if matches!(stored.tier, Tier::Change | Tier::End) {
+                    self.end_audit_by(stored.last - 1, &damage);
+                } else {
+                    self.warnings.push(format!("{damage}, and is not used"));
+                }
+                self.lacks_checkpoints = true;
+            } else {
+                self.manifest.checkpoints.push(stored);
+            }
+        }
+        let (manifest, audited) = (&self.manifest, self.audited_size);
+        let ends = manifest.generations.iter().map(|it| it.entries);
+        let ends = ends.filter(|end| *end <= audited && manifest.end_at(*end).is_some());
+        self.audited_size = ends.fold(size, u64::max);
+        Ok(())
+    }
+
+    fn end_audit_by(&mut self, size: u64, damage: &Damaged) {
+        self.audited_size = self.audited_size.min(size);
+        self.lacks_checkpoints = true;
+        self.warnings.push(format!(
+            "{damage}, so later entries may be unknown: revoked results and revoked tokens can \
+             come back"
+        ));
+    }
+
+    async fn write(
+        &self,
+        mut node: Restore<RealEnv>,
+        mut audit: Audit<'_>,
+        sources: &[Source],
+    ) -> anyhow::Result<Restored> {
+        let (location, manifest, size) = (self.location, &self.manifest, self.generation.entries);
+        if self.lacks_checkpoints {
+            audit.end_early(self.audited_size);
+        }
+        let (mut expected, mut later) = self.write_entries(&mut node, &mut audit).await?;
+        let audited = audit.finish().await?;
+        for source in sources {
             later.read(source).await?;
         }
         let redo = later.redo();
-        let on_hold = held_values(storage, &manifest, &redo, &later.erased).await?;
-        later.erased.retain(|name| !on_hold.contains(name));
-        let mut skipped = 0;
-        let value = |tenant: &str, value: &[u8]| {
-            if later.erased.contains(&(tenant.to_owned(), sha3_256(value))) {
-                skipped += 1;
-                return Ok(());
+        // What a later generation erased is gone from the files, whatever a hold says.
+        later.erased.retain(|name| !audited.erased.contains(name));
+        let entries = EntryReader::new(location, &manifest.entries, 0..size);
+        let on_hold = held_values(entries, &redo, &later.erased).await?;
+        expected.erase(later.erased.difference(&on_hold).chain(&audited.erased));
+        let write = |values: &[Value]| {
+            for value in values {
+                node.value(&value.name.0, &value.bytes)?;
             }
-            Ok(node.value(tenant, value)?)
+            Ok(node.save()?)
         };
-        let outputs = audit.values(storage, &manifest, value).await? - skipped;
-        for file in &manifest.checkpoints {
-            node.checkpoints(&notes(&file.load(storage).await?)?)?;
-        }
-        let report = audit.finish().await?;
+        let outputs = expected.read(location, manifest, size, write).await?;
+        let missing_outputs = match expected.awaited().count() {
+            // The entries that cannot be read may have erased them.
+            count if count == 0 || self.audited_size < manifest.size => count.try_into()?,
+            _ => expected.require_absent(location, manifest).await?,
+        };
+        let sealed = self.write_checkpoints(&mut node).await?;
         node.redo(&redo)?;
         node.finish()?;
-        anyhow::Ok(Restored {
-            backup: Summary::of(&manifest, &report),
+        let losses = warnings(&redo, later.unseen(), on_hold.len());
+        Ok(Restored {
+            backup: Summary {
+                generation: self.generation.number,
+                entries: size,
+                missing_outputs,
+                sealed: Some(sealed),
+            },
             outputs,
             entries_to_reapply: redo.entries.len(),
-            warnings: warnings(&redo, later.unseen(), on_hold.len()),
+            warnings: [self.warnings.clone(), losses].concat(),
         })
-    };
-    written.await.with_context(|| {
-        format!("the restore into `{name}` is incomplete and unusable: delete the directory")
-    })
+    }
+
+    /// Audits and writes the generation's entries, and then audits the later ones.
+    async fn write_entries(
+        &self,
+        node: &mut Restore<RealEnv>,
+        audit: &mut Audit<'_>,
+    ) -> anyhow::Result<(Expected, LaterEntries)> {
+        let (files, size) = (&self.manifest.entries, self.generation.entries);
+        let (mut expected, mut genesis, mut head) = (Expected::default(), None, ChainHash::EMPTY);
+        let mut reader = EntryReader::new(self.location, files, 0..size);
+        while let Some(lines) = reader.next().await? {
+            for line in &lines {
+                expected.add(audit.entry(line).await?);
+            }
+            genesis = genesis.or_else(|| lines.first().map(|line| line.to_vec()));
+            head = lines.last().map_or(head, |line| ChainHash::of(line));
+            node.entries(&lines.iter().map(|line| &**line).collect::<Vec<_>>())?;
+        }
+        let mut later = LaterEntries::after(genesis.unwrap_or_default(), head, size);
+        let mut reader = EntryReader::new(self.location, files, size..self.audited_size);
+        while let Some(lines) = reader.next().await? {
+            let first = audit.size();
+            for line in &lines {
+                audit.entry(line).await?;
+            }
+            later.push_audited(first, &lines)?;
+        }
+        Ok((expected, later))
+    }
+
+    /// Writes the generation's checkpoints, and returns the time of the last.
+    async fn write_checkpoints(&self, node: &mut Restore<RealEnv>) -> anyhow::Result<Micros> {
+        let mut reader = CheckpointReader::after(self.location, &self.manifest, 0);
+        let (size, mut batch, mut last) = (self.generation.entries, Vec::new(), (0, Micros(0)));
+        while let Some(stated) = reader.next_upto(size).await? {
+            last = (stated.size, stated.sealed);
+            batch.push(stated.note.to_vec());
+            if batch.len() == CHECKPOINT_BATCH {
+                node.checkpoints(&std::mem::take(&mut batch))?;
+            }
+        }
+        node.checkpoints(&batch)?;
+        ensure!(last.0 == size, "the generation's checkpoint is missing");
+        Ok(last.1)
+    }
 }
 
 /// Returns the warnings that the operator must see before starting the node.

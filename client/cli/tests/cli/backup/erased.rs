@@ -4,12 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use candor_ledger::digest::sha3_256;
 use candor_local::{Cluster, Setup, WAIT_TIMEOUT};
 
 use super::{assert_cached, client_of, cluster, fields, files, output, ready, refused, run, write};
 
-fn is_on_disk(folder: &Path, text: &str) -> bool {
+pub(super) fn is_on_disk(folder: &Path, text: &str) -> bool {
     let contains = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).contains(text);
     files(folder)
         .iter()
@@ -21,7 +20,7 @@ fn fingerprint(cluster: &Cluster, seed: u64) -> String {
     client.fingerprint(&fields(seed)).unwrap().to_string()
 }
 
-fn erase(cluster: &Cluster, seed: u64) {
+pub(super) fn erase(cluster: &Cluster, seed: u64) {
     let (root, subject) = (cluster.root(), fingerprint(cluster, seed));
     let flags = "--reason gdpr-17 --approver officer --config client.toml";
     run(root, &format!("erase {subject} {flags}"));
@@ -100,31 +99,6 @@ async fn a_restore_applies_the_erasures_and_revocations_of_a_later_source() {
             "{event}"
         );
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_backup_interrupted_just_after_an_erasure_resumes() {
-    let cluster = cluster().await;
-    let root = cluster.root();
-    write(&cluster.client("service-a").unwrap(), 0..3).await;
-    let create = "backup create copy --config backup.toml";
-    run(root, create);
-    let read = || {
-        let manifest = fs::read_to_string(root.join("copy/manifest")).unwrap();
-        serde_json::from_str::<serde_json::Value>(manifest.split_once('\n').unwrap().1).unwrap()
-    };
-    let before = read();
-    erase(&cluster, 0);
-    run(root, create);
-    // Recreate the state of a run interrupted between writing its manifest and removing the
-    // unfinished one.
-    let mut unfinished = read();
-    (unfinished["values"], unfinished["erased"]) = (before["values"].clone(), 0.into());
-    let body = format!("\n{unfinished}\n");
-    let head = format!("candor-backup-1 {}", hex::encode(sha3_256(body.as_bytes())));
-    fs::write(root.join("copy/manifest.unfinished"), head + &body).unwrap();
-    run(root, create);
-    run(root, "backup verify copy --trust policy");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,6 @@
 //! `candor backup`: creating a backup under load, verifying it, and restoring a node from it.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +11,9 @@ use candor_client::{Client, FieldsWithParameters, HARDWARE_UNDISCLOSED};
 use candor_local::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_node::principal::Right;
 
+mod damage;
 mod erased;
+mod fatal_bucket;
 mod replaced;
 
 const HOUR: Duration = Duration::from_hours(1);
@@ -35,14 +36,19 @@ async fn write(client: &Client, seeds: std::ops::Range<u64>) {
 }
 
 /// Starts a cluster with a principal that has the `backup` right, and writes its configuration.
-async fn cluster() -> Cluster {
+async fn start(nodes: u64, sections: &str) -> Cluster {
     let program = env!("CARGO_BIN_EXE_candor");
     let setup = Setup::new(program).principal("ops", "backup", &[Right::Backup]);
+    let setup = setup.nodes(nodes).sections(sections);
     let cluster = setup.bootstrap().await.unwrap();
     let client = fs::read_to_string(cluster.root().join("client.toml")).unwrap();
     let backup = client.replace("service-a.token", "backup.token");
     fs::write(cluster.root().join("backup.toml"), backup).unwrap();
     cluster
+}
+
+async fn cluster() -> Cluster {
+    start(3, "").await
 }
 
 /// Runs a command that must succeed, and returns its output.
@@ -81,7 +87,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_under_load_is_complete_and_one_flipped_bit_is_detected() {
+async fn a_backup_under_load_is_complete() {
     let cluster = cluster().await;
     let root = cluster.root();
     let client = Arc::new(cluster.client("service-a").unwrap());
@@ -102,24 +108,7 @@ async fn a_backup_under_load_is_complete_and_one_flipped_bit_is_detected() {
         let (fields, long) = (fields(seed), output(seed).repeat(7_000));
         client.set_attested(&fields, &long, HOUR).await.unwrap();
     }
-    let first = tokio::task::block_in_place(|| {
-        // Interrupt the first run by putting a file where its `entries` directory belongs.
-        fs::create_dir(root.join("copy")).unwrap();
-        fs::write(root.join("copy/entries"), "").unwrap();
-        refused(root, create);
-        fs::remove_file(root.join("copy/entries")).unwrap();
-        let first_file = root.join("copy/checkpoints/000000000000");
-        let written = fs::metadata(&first_file).unwrap().ino();
-        let none = refused(root, "backup verify copy --trust policy");
-        assert!(none.contains("no backup run has completed yet"), "{none}");
-        let first = run(root, create);
-        assert_eq!(
-            fs::metadata(&first_file).unwrap().ino(),
-            written,
-            "the file was rewritten"
-        );
-        first
-    });
+    let first = tokio::task::block_in_place(|| run(root, create));
     write(&client, 20..40).await;
     let second = tokio::task::block_in_place(|| run(root, create));
     stop.store(true, Ordering::Relaxed);
@@ -133,8 +122,6 @@ async fn a_backup_under_load_is_complete_and_one_flipped_bit_is_detected() {
     let outputs = files(&root.join("copy/values"));
     assert!(outputs.len() > 2, "{outputs:?}");
 
-    check_flipped_bits_are_detected(root);
-
     run(
         root,
         "backup restore --from copy --folder restored --trust policy",
@@ -145,37 +132,6 @@ async fn a_backup_under_load_is_complete_and_one_flipped_bit_is_detected() {
     );
     assert!(again.contains("not empty"), "{again}");
     audit_ledger(root, "restored", "policy");
-}
-
-/// Verifies the backup, then flips one bit in each kind of file and expects an error that names it.
-fn check_flipped_bits_are_detected(root: &Path) {
-    let verify = "backup verify copy --trust policy";
-    let report = run(root, verify);
-    assert!(report.contains("proved"), "{report}");
-    let kinds = ["manifest", "entries/", "checkpoints/", "values/"];
-    let copy = root.join("copy");
-    for kind in kinds {
-        let of_kind = |path: &&PathBuf| {
-            path.strip_prefix(&copy)
-                .unwrap()
-                .to_str()
-                .unwrap()
-                .starts_with(kind)
-        };
-        let paths = files(&copy);
-        let file = paths.iter().filter(of_kind).max().unwrap();
-        let bytes = fs::read(file).unwrap();
-        let mut changed = bytes.clone();
-        changed[bytes.len() / 2] ^= 1;
-        fs::write(file, changed).unwrap();
-        let error = refused(root, verify);
-        let name = file.strip_prefix(root).unwrap().to_str().unwrap();
-        assert!(
-            error.contains(name) && error.contains("corrupt"),
-            "{name}: {error}"
-        );
-        fs::write(file, bytes).unwrap();
-    }
 }
 
 /// Waits until a node can serve.

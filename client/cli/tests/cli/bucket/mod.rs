@@ -151,7 +151,10 @@ async fn a_backup_in_a_bucket_is_created_restored_and_checked_for_corruption() {
         .unwrap();
     assert!(audit.status.success(), "{}", output_text(&audit));
 
-    let file = "candor/entries/000000000000";
+    let manifest = store.signed_request("GET", "candor/manifest", b"").await;
+    let manifest = String::from_utf8(manifest).unwrap();
+    let name = manifest.split('"').find(|it| it.starts_with("entries/"));
+    let file = &format!("candor/{}", name.unwrap());
     let response = store.signed_request("GET", file, b"").await;
     let body = response
         .windows(4)
@@ -164,7 +167,7 @@ async fn a_backup_in_a_bucket_is_created_restored_and_checked_for_corruption() {
     let refused = store.candor(root, verify);
     let text = output_text(&refused);
     assert!(
-        !refused.status.success() && text.contains("entries/000000000000` is corrupt"),
+        !refused.status.success() && text.contains(&format!("{file}` is corrupt")),
         "{text}"
     );
 }

@@ -14,6 +14,7 @@ use candor_node::data::store::ENTRIES_PER_FILE;
 use super::anchor::servers::{Minio, is_waived};
 use crate::common::{candor, free_ports, output_text};
 
+mod backups;
 mod values;
 
 const FIRST_FILE: &str = "ledger/entries/000000000000.jsonl";

@@ -1,0 +1,110 @@
+//! An S3 server over a directory, which kills its client at a chosen write.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use crate::common::KillOnDrop;
+
+/// Runs a command with `root` as `s3://bucket`, and kills it once it has changed the bucket `step`
+/// times. Returns whether it got that far.
+pub(super) fn kill_at(step: usize, mut command: Command, root: &Path) -> bool {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    command.env_clear().stdout(Stdio::null()).envs([
+        ("AWS_ACCESS_KEY_ID", "test"),
+        ("AWS_SECRET_ACCESS_KEY", "test"),
+        ("AWS_ENDPOINT_URL", &endpoint),
+        ("AWS_ALLOW_HTTP", "true"),
+        ("AWS_DISABLE_BULK_DELETE", "true"),
+    ]);
+    let (mut child, mut changes) = (KillOnDrop(command.spawn().unwrap()), 0);
+    loop {
+        if let Some(status) = child.0.try_wait().unwrap() {
+            assert!(status.success());
+            return false;
+        }
+        let mut stream = match listener.accept() {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                std::thread::sleep(Duration::from_millis(1));
+                continue;
+            }
+            accepted => accepted.unwrap().0,
+        };
+        let request = Request::read(&stream);
+        let (status, body) = request.apply(root);
+        changes += usize::from(request.method != "GET");
+        if changes == step {
+            drop(child);
+            return true;
+        }
+        let head = format!(
+            "HTTP/1.1 {status} -\r\nconnection: close\r\netag: \"1\"\r\ncontent-length: {}\r\n\r\n",
+            body.len()
+        );
+        stream.write_all(&[head.as_bytes(), &body].concat()).ok();
+    }
+}
+
+struct Request {
+    method: String,
+    target: String,
+    body: Vec<u8>,
+}
+
+impl Request {
+    fn read(stream: &TcpStream) -> Self {
+        stream.set_nonblocking(false).unwrap();
+        let (mut reader, mut head) = (BufReader::new(stream), String::new());
+        while reader.read_line(&mut head).unwrap() > "\r\n".len() {}
+        let length = |line: &str| line.strip_prefix("content-length: ")?.parse().ok();
+        let mut body = vec![0; head.lines().find_map(length).unwrap_or(0)];
+        reader.read_exact(&mut body).unwrap();
+        let mut words = head.split(' ').map(str::to_owned);
+        Self {
+            method: words.next().unwrap(),
+            target: words.next().unwrap(),
+            body,
+        }
+    }
+
+    fn apply(&self, root: &Path) -> (u16, Vec<u8>) {
+        if let Some((_, prefix)) = self.target.split_once("prefix=") {
+            return (200, list(root, &prefix.replace("%2F", "/")).into_bytes());
+        }
+        let path = root.join(self.target.strip_prefix("/bucket/").unwrap());
+        match self.method.as_str() {
+            "GET" => fs::read(path).map_or((404, Vec::new()), |body| (200, body)),
+            "PUT" => {
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, &self.body).unwrap();
+                (200, Vec::new())
+            }
+            _ => {
+                fs::remove_file(path).ok();
+                (204, Vec::new())
+            }
+        }
+    }
+}
+
+fn list(root: &Path, prefix: &str) -> String {
+    let mut xml = "<ListBucketResult>".to_owned();
+    for file in fs::read_dir(root.join(prefix)).into_iter().flatten() {
+        let file = file.unwrap();
+        write!(
+            xml,
+            "<Contents><Key>{prefix}{}</Key><Size>{}</Size>\
+             <LastModified>2026-01-01T00:00:00Z</LastModified></Contents>",
+            file.file_name().display(),
+            file.metadata().unwrap().len()
+        )
+        .unwrap();
+    }
+    xml + "</ListBucketResult>"
+}

@@ -1,0 +1,101 @@
+//! Backups in buckets that keep versions, and backups that refer to the archive.
+
+use candor_node::principal::Right;
+
+use super::*;
+
+const SECRET: &str = "an output that must be erased";
+
+async fn cluster_with(s3: &WithBucket, sections: &str) -> Cluster {
+    let setup = Setup::new(env!("CARGO_BIN_EXE_candor")).hosts(s3.clone());
+    let setup = setup.nodes(1).principal("ops", "backup", &[Right::Backup]);
+    let cluster = setup.sections(sections).bootstrap().await.unwrap();
+    let config = fs::read_to_string(cluster.root().join("client.toml")).unwrap();
+    let config = config.replace("service-a.token", "backup.token");
+    fs::write(cluster.root().join("backup.toml"), config).unwrap();
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_removes_every_version_or_fails_the_run_while_a_lock_forbids_it() {
+    if is_waived("minio") {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let minio = Minio::start(folder.path(), free_ports(1) + 1);
+    minio.python(&format!(
+        "{CREATE_BUCKET}\ns3.create_bucket(Bucket='versioned')\n\
+         s3.put_bucket_versioning(Bucket='versioned', VersioningConfiguration={{'Status': 'Enabled'}})"
+    ));
+    let s3 = WithBucket::of(&minio);
+    let cluster = cluster_with(&s3, "").await;
+    let (root, client) = (cluster.root(), cluster.client("service-a").unwrap());
+    let (cached, hour) = (fields(1), Duration::from_hours(1));
+    client.set_attested(&cached, SECRET, hour).await.unwrap();
+    let versioned = "backup create s3://versioned/backup --config backup.toml";
+    let locked = "backup create s3://archive/backup --config backup.toml";
+    let expect_copies = |count: usize| {
+        minio.python(&format!(
+            "versions = s3.list_object_versions(Bucket='versioned')['Versions']\n\
+             bodies = [s3.get_object(Bucket='versioned', Key=it['Key'], VersionId=it['VersionId'])\
+             ['Body'].read() for it in versions]\n\
+             assert sum(b'{SECRET}' in body for body in bodies) == {count}"
+        ));
+    };
+    for create in [versioned, locked, locked] {
+        s3.expect(root, 0, create);
+    }
+    expect_copies(1);
+
+    let subject = client.fingerprint(&cached).unwrap();
+    let erase = format!("erase {subject} --reason gdpr-17 --approver dpo");
+    s3.expect(root, 0, &erase);
+    s3.expect(root, 0, versioned);
+    expect_copies(0);
+    for _ in 0..2 {
+        let refused = s3.expect(root, 1, locked);
+        let is_explained = refused.contains("backup/values/") && refused.contains("Object Lock");
+        assert!(is_explained, "{refused}");
+    }
+    let accepted = s3.expect(root, 0, &format!("{locked} --accept-retained"));
+    assert!(accepted.contains("warning: erased contents"), "{accepted}");
+    s3.expect(root, 0, "backup verify s3://archive/backup --trust policy");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_refers_to_archived_entries_and_copies_them_again_without_the_archive() {
+    let (s3, folder) = (WithBucket(Vec::new()), tempfile::tempdir().unwrap());
+    let archive = folder.path().display();
+    let sections = format!("[archive]\nlocation = \"{archive}\"\nafter_s = 0\n");
+    let mut cluster = cluster_with(&s3, &sections).await;
+    let root = &cluster.root().to_owned();
+    let create = |name: &str, flags: &str| {
+        let create = format!("backup create {name} --config backup.toml{flags}");
+        s3.expect(root, 0, &create);
+        let files = fs::read_dir(root.join(name).join("entries"))
+            .into_iter()
+            .flatten();
+        let lengths = files.map(|file| file.unwrap().metadata().unwrap().len());
+        lengths.sum::<u64>()
+    };
+    let with_archive = format!(" --archive {archive}");
+    create("early", "");
+    fill_first_file(&cluster).await;
+    restart(&mut cluster, |_| {}).await;
+    cluster.settle().await.unwrap();
+    wait_for_archive(&cluster, |it| it.entries > 0).await;
+
+    let referring = create("late", &with_archive);
+    let whole = create("early", "");
+    assert!(referring < whole / 10, "{referring} {whole}");
+    assert!(create("early", &with_archive) < whole / 10);
+    s3.expect(root, 0, &format!("backup verify early{with_archive}"));
+
+    let restore = "backup restore --from late --folder restored";
+    assert!(s3.expect(root, 1, restore).contains("--archive"));
+    s3.expect(root, 0, &format!("{restore}{with_archive}"));
+    s3.expect(root, 0, "audit ledger restored --trust policy");
+
+    assert!(create("late", "") >= whole);
+    s3.expect(root, 0, "backup verify late");
+}

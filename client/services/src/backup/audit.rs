@@ -1,0 +1,191 @@
+//! Audits a ledger whose checkpoints are in a backup, and whose entries come from there or from a
+//! cluster.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, ensure};
+use candor_ledger::entry::{Body, Entry, Params};
+use candor_ledger::policy::Policy;
+use candor_ledger::replay::{LedgerReport, Replay};
+use candor_ledger::time::Micros;
+use candor_ledger::verify::Outcome;
+
+use super::Progress;
+use super::checkpoints::{CheckpointReader, Stated};
+use super::encoding::{Reference, ValueName};
+use super::location::Location;
+use super::manifest::Manifest;
+
+/// Allowance for clock skew and for the time it takes to seal a checkpoint.
+const GRACE_MS: u64 = 60_000;
+
+/// The audit failed; the message lists the findings.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct NotProved(String);
+
+/// An audit in progress.
+pub(super) struct Audit<'a> {
+    policy: &'a Policy,
+    replay: Replay<'a>,
+    checkpoints: CheckpointReader<'a>,
+    /// Whether keys or members changed since the last checkpoint.
+    has_changed: bool,
+    /// The first checkpoint after each such change.
+    changes: Vec<Stated>,
+    erased: BTreeSet<ValueName>,
+    progress: Progress<'a>,
+    total: u64,
+}
+
+/// What a completed audit found.
+pub(super) struct Audited {
+    /// The ledger time of the newest checkpoint.
+    pub(super) sealed: Micros,
+    pub(super) params: Params,
+    /// The first checkpoint after each change of keys or members.
+    pub(super) changes: Vec<Stated>,
+    /// The values that the audited entries erased.
+    pub(super) erased: BTreeSet<ValueName>,
+    /// The state from which the next audit can resume.
+    pub(super) saved: Option<String>,
+}
+
+impl<'a> Audit<'a> {
+    /// Starts a full audit.
+    pub(super) fn new(
+        policy: &'a Policy,
+        location: &'a Location,
+        manifest: &Manifest,
+        progress: Progress<'a>,
+    ) -> Self {
+        Self {
+            policy,
+            replay: Replay::new(policy),
+            checkpoints: CheckpointReader::after(location, manifest, 0),
+            has_changed: false,
+            changes: Vec::new(),
+            erased: BTreeSet::new(),
+            progress,
+            total: manifest.sealed,
+        }
+    }
+
+    /// Continues the audit of the newest generation, or starts a full one if its state was not saved
+    /// or is for another policy.
+    pub(super) async fn resume(
+        policy: &'a Policy,
+        location: &'a Location,
+        manifest: &Manifest,
+        progress: Progress<'a>,
+    ) -> anyhow::Result<Self> {
+        let mut audit = Self::new(policy, location, manifest, progress);
+        let saved = manifest.audit.as_ref().and_then(|it| hex::decode(it).ok());
+        if let (Some(saved), Some(newest)) = (saved, manifest.generations.last())
+            && let Some(end) = Stated::end_at(location, manifest, newest.entries).await?
+            && let Some(replay) = Replay::resume(policy, &saved, &end.note)
+        {
+            audit.checkpoints = CheckpointReader::after(location, manifest, end.size);
+            audit.replay = replay;
+        }
+        Ok(audit)
+    }
+
+    /// Ends the audit at an older generation, whose last checkpoints may have been thinned since.
+    #[cfg(feature = "server")]
+    pub(super) fn end_early(&mut self, size: u64) {
+        self.replay.excuse_unkept();
+        self.total = size;
+    }
+
+    /// Requires a checkpoint as recent as a live log would have at `time`. Otherwise a stalled node
+    /// could serve an old checkpoint indefinitely.
+    pub(super) fn require_checkpoint_of(&mut self, time: Micros) {
+        if let Some(log) = self.replay.log() {
+            let silence_ms = log.params.max_silence_ms.saturating_add(GRACE_MS);
+            let since = time.0.saturating_sub(silence_ms.saturating_mul(1_000));
+            self.replay.require_sealed_since(Micros(since));
+        }
+    }
+
+    /// Returns the number of entries audited so far.
+    pub(super) fn size(&self) -> u64 {
+        self.replay.size().0
+    }
+
+    /// Audits the next entry and any checkpoint that ends with it. Returns the values that the entry
+    /// refers to.
+    pub(super) async fn entry(&mut self, line: &[u8]) -> anyhow::Result<Vec<Reference>> {
+        if !self.replay.push_entry(line, &mut |_, _, _| ()) {
+            let fresh = Replay::new(self.policy);
+            require_proved(std::mem::replace(&mut self.replay, fresh).finish())?;
+        }
+        (self.progress)(self.size(), self.total);
+        while let Some(stated) = self.checkpoints.next_upto(self.size()).await? {
+            self.replay.push_checkpoint(&label(&stated), &stated.note);
+            if std::mem::take(&mut self.has_changed) {
+                self.changes.push(stated);
+            }
+        }
+        let entry = Entry::parse(line)?;
+        match &entry.body {
+            Body::Member(_) | Body::Keys(_) => self.has_changed = true,
+            Body::Erase(erase) => drop(self.erased.insert((entry.tenant.clone(), erase.digest))),
+            _ => (),
+        }
+        Ok(references(&entry))
+    }
+
+    /// Completes the audit. Fails with all findings if the ledger is not proved to its end.
+    pub(super) async fn finish(mut self) -> anyhow::Result<Audited> {
+        while let Some(stated) = self.checkpoints.next_upto(self.total).await? {
+            self.replay.push_beyond(&label(&stated), &stated.note);
+        }
+        let (saved, log) = (self.replay.save().map(hex::encode), self.replay.log());
+        self.replay.ignore_clock();
+        let report = require_proved(self.replay.finish())?;
+        let (size, unsealed) = (report.size, report.unsealed);
+        ensure!(
+            unsealed == 0,
+            "no checkpoint covers the last {unsealed} entries, but its manifest lists {size}"
+        );
+        let log = log.context("the ledger has no entries")?;
+        Ok(Audited {
+            sealed: log.time,
+            params: log.params,
+            changes: self.changes,
+            erased: self.erased,
+            saved,
+        })
+    }
+}
+
+/// Returns the outputs and contents that an entry refers to.
+pub(super) fn references(entry: &Entry) -> Vec<Reference> {
+    let reference = |digest, len| Reference {
+        name: (entry.tenant.clone(), digest),
+        len,
+    };
+    match &entry.body {
+        Body::Write(write) => vec![reference(write.output_hash, write.output_len)],
+        Body::RecordAdd(record) => {
+            let contents = record.content.values();
+            contents.map(|it| reference(it.digest, it.len)).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn label(stated: &Stated) -> String {
+    format!("the checkpoint of size {}", stated.size)
+}
+
+fn require_proved(report: LedgerReport) -> anyhow::Result<LedgerReport> {
+    if report.outcome == Outcome::Proved {
+        return Ok(report);
+    }
+    let findings = report.findings.iter().map(ToString::to_string);
+    let findings = findings.collect::<Vec<_>>().join("; ");
+    let outcome = report.outcome.as_str();
+    Err(NotProved(format!("{outcome}: {findings}")).into())
+}

@@ -1,0 +1,148 @@
+//! Reads a backup's checkpoints in order, and thins them as the nodes do.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use candor_ledger::checkpoint::Checkpoint;
+use candor_ledger::entry::Params;
+use candor_ledger::note::Note;
+use candor_ledger::time::Micros;
+
+use super::encoding::notes;
+use super::location::Location;
+use super::manifest::{CheckpointFile, Manifest, Tier};
+
+const MINUTE_US: u64 = 60_000_000;
+const HOUR_US: u64 = 60 * MINUTE_US;
+
+/// A checkpoint's note with what it states, which is not verified.
+#[derive(Clone, Debug)]
+pub(super) struct Stated {
+    pub(super) size: u64,
+    pub(super) sealed: Micros,
+    pub(super) note: Bytes,
+}
+
+impl Stated {
+    pub(super) fn parse(note: Bytes) -> anyhow::Result<Self> {
+        let parse = || anyhow::Ok(Checkpoint::parse(&Note::parse(&note)?.text)?);
+        let checkpoint = parse().context("cannot parse a checkpoint")?;
+        Ok(Self {
+            size: checkpoint.size.0,
+            sealed: checkpoint.sealed,
+            note,
+        })
+    }
+
+    /// Loads the checkpoint at which a run ended, if the backup has it in a file of its own.
+    pub(super) async fn end_at(
+        location: &Location,
+        manifest: &Manifest,
+        size: u64,
+    ) -> anyhow::Result<Option<Self>> {
+        let Some(end) = manifest.end_at(size) else {
+            return Ok(None);
+        };
+        let note = notes(&location.load(&end.file).await?)?.pop();
+        note.map(Self::parse).transpose()
+    }
+}
+
+/// Returns the tier of a checkpoint that was sealed at `sealed`, if the next was at `next`.
+pub(super) fn tier(sealed: Micros, next: Micros) -> Tier {
+    let is_last_of = |slot_us| sealed.0 / slot_us != next.0 / slot_us;
+    match (is_last_of(HOUR_US), is_last_of(MINUTE_US)) {
+        (true, _) => Tier::Hour,
+        (false, true) => Tier::Minute,
+        (false, false) => Tier::Recent,
+    }
+}
+
+/// Drops the files of which a node would keep no checkpoint at ledger time `now`, and that no
+/// generation ends with.
+pub(super) fn thin(manifest: &mut Manifest, params: &Params, now: Micros) {
+    let generations = &manifest.generations;
+    manifest.checkpoints.retain(|file| {
+        let is_within = |age_ms| Micros(file.sealed).plus_millis(age_ms) >= now;
+        match file.tier {
+            Tier::Recent => is_within(params.thin_minute_after_ms),
+            // The audit may require any checkpoint that is younger than the first age.
+            Tier::Minute => is_within(params.thin_hour_after_ms.max(params.thin_minute_after_ms)),
+            Tier::Hour | Tier::Change => true,
+            Tier::End => generations.iter().any(|it| it.entries == file.last),
+        }
+    });
+}
+
+/// Merges the files of all tiers. Only those that overlap the current position are in memory.
+pub(super) struct CheckpointReader<'a> {
+    location: &'a Location,
+    /// By descending first size.
+    files: Vec<CheckpointFile>,
+    loaded: BTreeMap<u64, Stated>,
+    position: u64,
+}
+
+impl<'a> CheckpointReader<'a> {
+    /// Starts after the checkpoint of this size.
+    pub(super) fn after(location: &'a Location, manifest: &Manifest, position: u64) -> Self {
+        let files = manifest.checkpoints.iter().filter(|it| it.last > position);
+        let mut files: Vec<_> = files.cloned().collect();
+        files.sort_by_key(|file| std::cmp::Reverse(file.first));
+        Self {
+            location,
+            files,
+            loaded: BTreeMap::new(),
+            position,
+        }
+    }
+
+    /// Returns the next checkpoint if it covers at most `size` entries.
+    pub(super) async fn next_upto(&mut self, size: u64) -> anyhow::Result<Option<Stated>> {
+        loop {
+            let next = self.loaded.keys().next().map_or(size, |it| size.min(*it));
+            let Some(due) = self.files.pop_if(|file| file.first <= next) else {
+                break;
+            };
+            for note in notes(&self.location.load(&due.file).await?)? {
+                let stated = Stated::parse(note)?;
+                if stated.size > self.position {
+                    self.loaded.entry(stated.size).or_insert(stated);
+                }
+            }
+        }
+        let next = self.loaded.first_entry().filter(|it| *it.key() <= size);
+        let next = next.map(std::collections::btree_map::OccupiedEntry::remove);
+        self.position = next.as_ref().map_or(self.position, |next| next.size);
+        Ok(next)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::manifest::File;
+    use super::*;
+
+    #[test]
+    fn old_checkpoints_are_thinned_to_one_a_minute_and_then_to_one_an_hour() {
+        const STEP_US: u64 = 20_000_000;
+        let (mut manifest, end) = (Manifest::default(), 9 * 24 * HOUR_US);
+        for time in (0..end).step_by(STEP_US.try_into().unwrap()) {
+            manifest.checkpoints.push(CheckpointFile {
+                tier: tier(Micros(time), Micros(time + STEP_US)),
+                first: time,
+                last: time,
+                sealed: time,
+                file: File::default(),
+            });
+        }
+        thin(&mut manifest, &Params::DEFAULT, Micros(end));
+        let in_hour = |hours_ago: u64| {
+            let hour = end / HOUR_US - hours_ago;
+            let files = manifest.checkpoints.iter();
+            files.filter(|file| file.sealed / HOUR_US == hour).count()
+        };
+        assert_eq!([1, 2, 168, 169, 216].map(in_hour), [180, 60, 60, 1, 1]);
+    }
+}

@@ -1,0 +1,116 @@
+//! Copies checkpoints into the files of their tiers.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, ensure};
+
+use super::{FILE_BYTES, Run};
+use crate::backup::checkpoints::{Stated, tier};
+use crate::backup::encoding::encode_notes;
+use crate::backup::manifest::{CheckpointFile, Tier};
+use crate::backup::published::{CHECKPOINTS, run_of};
+
+impl Run<'_> {
+    /// Starts the checkpoints anew if one of their files is damaged or has format 1, which has no
+    /// tiers. The cluster has all that a backup keeps, except those at which generations end.
+    pub(super) async fn repair_checkpoints(&mut self) -> anyhow::Result<()> {
+        let is_usable = |it: &CheckpointFile| {
+            !self.is_damaged(&it.file) && run_of(&it.file.name).is_some_and(|run| run > 0)
+        };
+        if self.manifest.checkpoints.iter().all(is_usable) {
+            return Ok(());
+        }
+        let ends = self.manifest.checkpoints.iter();
+        let ends = ends.filter(|it| it.tier == Tier::End && is_usable(it));
+        self.manifest.checkpoints = ends.cloned().collect();
+        (self.manifest.sealed, self.manifest.audit) = (0, None);
+        for generation in std::mem::take(&mut self.manifest.generations) {
+            let (number, size) = (generation.number, generation.entries);
+            if self.manifest.end_at(size).is_none() {
+                let Some(end) = self.context.cluster.checkpoint(size).await? else {
+                    self.warnings.push(format!(
+                        "generation {number} is dropped, because the cluster no longer has its \
+                         checkpoint; the later ones contain its entries"
+                    ));
+                    continue;
+                };
+                self.store_checkpoints(Tier::End, &[end]).await?;
+            }
+            self.manifest.generations.push(generation);
+        }
+        Ok(())
+    }
+
+    /// Copies every checkpoint that is newer than the backup's.
+    pub(super) async fn copy_checkpoints(&mut self) -> anyhow::Result<()> {
+        let (location, mut size) = (self.context.location, self.manifest.sealed);
+        // A checkpoint's tier depends on the next one, so the last of the previous run has none yet.
+        let mut newest = Stated::end_at(location, &self.manifest, size).await?;
+        let mut pending: BTreeMap<Tier, (Vec<Stated>, usize)> = BTreeMap::new();
+        loop {
+            let page = self.context.cluster.checkpoints(size).await?;
+            if page.is_empty() {
+                break;
+            }
+            for next in page {
+                ensure!(next.size > size, "a node returned checkpoints out of order");
+                let next_sealed = next.sealed;
+                size = next.size;
+                let Some(previous) = newest.replace(next) else {
+                    continue;
+                };
+                let tier = tier(previous.sealed, next_sealed);
+                let (file, bytes) = pending.entry(tier).or_default();
+                *bytes += previous.note.len();
+                file.push(previous);
+                if *bytes >= FILE_BYTES {
+                    self.store_checkpoints(tier, file).await?;
+                    pending.remove(&tier);
+                }
+            }
+        }
+        let held = self.manifest.size;
+        ensure!(
+            size >= held,
+            "the backup has {held} entries, but the cluster's newest checkpoint covers {size}"
+        );
+        for (tier, (file, _)) in pending {
+            self.store_checkpoints(tier, &file).await?;
+        }
+        // Written even if nothing is new: the response shows whether the bucket keeps versions.
+        let is_same_end = |it: &CheckpointFile| it.tier == Tier::End && it.last == size;
+        self.manifest.checkpoints.retain(|it| !is_same_end(it));
+        let newest = newest.context("the cluster has no checkpoint")?;
+        self.store_checkpoints(Tier::End, &[newest]).await?;
+        self.manifest.sealed = size;
+        Ok(())
+    }
+
+    /// Keeps the checkpoints that follow a change of keys or members, which no audit can do without.
+    pub(super) async fn keep_changes(&mut self, changes: &[Stated]) -> anyhow::Result<()> {
+        for change in changes {
+            let is_kept = |it: &CheckpointFile| it.tier == Tier::Change && it.last == change.size;
+            if !self.manifest.checkpoints.iter().any(is_kept) {
+                self.store_checkpoints(Tier::Change, std::slice::from_ref(change))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn store_checkpoints(&mut self, tier: Tier, stated: &[Stated]) -> anyhow::Result<()> {
+        let (Some(first), Some(last)) = (stated.first(), stated.last()) else {
+            return Ok(());
+        };
+        let contents = encode_notes(stated.iter().map(|it| &it.note));
+        let file = self.store(CHECKPOINTS, contents).await?;
+        self.manifest.checkpoints.push(CheckpointFile {
+            tier,
+            first: first.size,
+            last: last.size,
+            sealed: last.sealed.0,
+            file,
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,110 @@
+//! What a backup reads from the cluster. Nothing here is trusted until it is audited.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use bytes::Bytes;
+use candor_client::{Config, Environment, Source, TlsFiles};
+use candor_ledger::digest::sha3_256;
+use candor_ledger::ids::{Seq, TreeSize};
+
+use crate::backup::Status;
+use crate::backup::checkpoints::Stated;
+use crate::backup::encoding::{Reference, Value};
+
+/// Timeout of one request, for which a node reads 8 MiB from disk.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Attempts to fetch entries from a node that may lag behind the checkpoint.
+const FETCH_ATTEMPTS: u32 = 50;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+pub(super) struct Cluster(Source);
+
+impl Cluster {
+    pub(super) fn connect(settings: &Config, tls: Option<TlsFiles>) -> anyhow::Result<Self> {
+        let environment = match tls {
+            Some(files) => Environment::real().with_tls(files)?,
+            None => Environment::real(),
+        };
+        let (uris, token) = (&settings.endpoints, settings.token.as_deref());
+        let source = Source::with_endpoints(environment, uris, token, CALL_TIMEOUT)?;
+        Ok(Self(source))
+    }
+
+    /// Fetches a page of the checkpoints after this size; none after the newest.
+    pub(super) async fn checkpoints(&self, after: u64) -> anyhow::Result<Vec<Stated>> {
+        let page = self.0.notes(TreeSize(after)).await?;
+        page.into_iter().map(Stated::parse).collect()
+    }
+
+    /// Fetches the checkpoint of this size, unless it was thinned.
+    pub(super) async fn checkpoint(&self, size: u64) -> anyhow::Result<Option<Stated>> {
+        let page = self.checkpoints(size.saturating_sub(1)).await?;
+        Ok(page.into_iter().find(|stated| stated.size == size))
+    }
+
+    /// Fetches a non-empty page from the start of a range of entries.
+    pub(super) async fn entries(&self, range: Range<u64>) -> anyhow::Result<Vec<Bytes>> {
+        for _ in 0..FETCH_ATTEMPTS {
+            let mut page = self.0.entries(Seq(range.start)).await?;
+            page.truncate(usize::try_from(range.end - range.start).unwrap_or(usize::MAX));
+            if !page.is_empty() {
+                return Ok(page);
+            }
+            self.0.switch_node();
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        let first = range.start;
+        bail!("no node has entry {first}, although a checkpoint covers it")
+    }
+
+    /// Fetches values. Returns them, and the references to those that no node has.
+    pub(super) async fn values(
+        &self,
+        mut wanted: Vec<Reference>,
+    ) -> anyhow::Result<(Vec<Value>, Vec<Reference>)> {
+        let mut fetched = Vec::new();
+        for _ in 0..self.0.nodes() {
+            wanted = self.values_of_one_node(wanted, &mut fetched).await?;
+            if wanted.is_empty() {
+                break;
+            }
+            self.0.switch_node();
+        }
+        Ok((fetched, wanted))
+    }
+
+    async fn values_of_one_node(
+        &self,
+        wanted: Vec<Reference>,
+        fetched: &mut Vec<Value>,
+    ) -> anyhow::Result<Vec<Reference>> {
+        let names: Vec<_> = wanted.iter().map(|it| it.name.clone()).collect();
+        let (mut remaining, mut wanted) = (names.as_slice(), wanted.into_iter());
+        let mut absent = Vec::new();
+        while !remaining.is_empty() {
+            let page = self.0.values(remaining).await?;
+            let rest = remaining.get(page.len()..).filter(|_| !page.is_empty());
+            remaining = rest.context("a node returned different outputs than were requested")?;
+            for (bytes, reference) in page.into_iter().zip(&mut wanted) {
+                match bytes.filter(|bytes| sha3_256(bytes) == reference.name.1) {
+                    Some(bytes) => fetched.push(Value {
+                        name: reference.name,
+                        bytes,
+                    }),
+                    None => absent.push(reference),
+                }
+            }
+        }
+        Ok(absent)
+    }
+
+    /// Tells the nodes of the backup, for their metrics. Returns a warning if none took it.
+    pub(super) async fn report(&self, status: Status) -> Option<String> {
+        let (verified, rehearsed) = (status.verified, status.rehearsed);
+        let reported = self.0.report_backup(status.created?, verified, rehearsed);
+        let error = reported.await.err()?;
+        Some(format!("the nodes' metrics do not show this run: {error}"))
+    }
+}

@@ -1,0 +1,106 @@
+//! Copies entries, and replaces damaged files of them.
+
+use std::ops::Range;
+
+use anyhow::{Context as _, ensure};
+
+use super::archive::Objects;
+use super::{FILE_BYTES, Run, SAVE_INTERVAL};
+use crate::backup::audit::Audit;
+use crate::backup::encoding::{Reference, push_line};
+use crate::backup::location::{EntryReader, digest};
+use crate::backup::manifest::EntryFile;
+use crate::backup::published::ENTRIES;
+
+/// Entries that are audited, but not stored yet.
+#[derive(Default)]
+struct Batch {
+    lines: Vec<u8>,
+    references: Vec<Reference>,
+    /// The size of the lines and of their values.
+    bytes: u64,
+}
+
+impl Run<'_> {
+    /// Fetches again the entries of damaged files, and of archived ones if no archive is given.
+    pub(super) async fn repair_entries(&mut self) -> anyhow::Result<()> {
+        let (location, mut files) = (self.context.location, self.manifest.entries.clone());
+        for EntryFile { entries, file } in &mut files {
+            let holder = location.holder(file);
+            if holder.is_ok() && !self.is_damaged(file) {
+                continue;
+            }
+            let path = holder.map_or(format!("`{}`", file.name), |it| it.describe(&file.name));
+            let fetched = self.fetch_entries(entries.clone(), &file.sha3_256).await;
+            let lines = fetched.with_context(|| format!("cannot replace {path}"))?;
+            *file = self.store(ENTRIES, lines).await?;
+        }
+        self.manifest.entries = files;
+        Ok(())
+    }
+
+    async fn fetch_entries(&self, mut range: Range<u64>, known: &str) -> anyhow::Result<Vec<u8>> {
+        let mut lines = Vec::new();
+        while !range.is_empty() {
+            for line in self.context.cluster.entries(range.clone()).await? {
+                push_line(&mut lines, &line);
+                range.start += 1;
+            }
+        }
+        ensure!(
+            digest(&lines) == known,
+            "the cluster's entries differ from those that were backed up"
+        );
+        Ok(lines)
+    }
+
+    /// Audits the stored entries that the audit has not seen, and then copies and audits the others
+    /// that the newest checkpoint covers, with their values.
+    pub(super) async fn copy_entries(&mut self, audit: &mut Audit<'_>) -> anyhow::Result<()> {
+        let (location, end) = (self.context.location, self.manifest.sealed);
+        let unseen = audit.size()..self.manifest.size;
+        let mut stored = EntryReader::new(location, &self.manifest.entries, unseen);
+        while let Some(lines) = stored.next().await? {
+            for line in lines {
+                audit.entry(&line).await?;
+            }
+        }
+        let (objects, mut batch) = (Objects::list(location).await?, Batch::default());
+        while audit.size() < end {
+            for line in self.context.cluster.entries(audit.size()..end).await? {
+                let references = audit.entry(&line).await?;
+                batch.bytes += references.iter().map(|it| it.len).sum::<u64>();
+                batch.bytes += u64::try_from(line.len())?;
+                batch.references.extend(references);
+                push_line(&mut batch.lines, &line);
+                let range = self.manifest.size..audit.size();
+                let is_full = batch.bytes >= FILE_BYTES.try_into()?;
+                if range.end == end || objects.ends_batch(&range, is_full) {
+                    self.store_batch(range, std::mem::take(&mut batch), &objects)
+                        .await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn store_batch(
+        &mut self,
+        entries: Range<u64>,
+        batch: Batch,
+        objects: &Objects<'_>,
+    ) -> anyhow::Result<()> {
+        self.copy_values(&entries, batch.references, 0).await?;
+        let run = self.manifest.number;
+        let file = match objects.find(&entries, &batch.lines, run).await? {
+            Some(archived) => archived,
+            None => self.store(ENTRIES, batch.lines).await?,
+        };
+        self.manifest.size = entries.end;
+        self.manifest.entries.push(EntryFile { entries, file });
+        if self.saved.elapsed() >= SAVE_INTERVAL {
+            self.save().await?;
+        }
+        Ok(())
+    }
+}

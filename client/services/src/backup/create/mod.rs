@@ -1,0 +1,330 @@
+//! Creates or updates a backup.
+//!
+//! A run first checks the stored files. Checkpoints are copied next, until there is no newer one.
+//! The last of them fixes where the generation ends, and at that point the cluster still retains
+//! every checkpoint that an auditor will need. Then come the entries, which are audited as they
+//! arrive, and the values that they refer to. Nothing is removed before the manifest is published.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail};
+use candor_client::{Config, TlsFiles};
+use candor_ledger::policy::Policy;
+use candor_ledger::time::Micros;
+
+use self::cluster::Cluster;
+use self::schedule::Due;
+use super::audit::{Audit, Audited, NotProved};
+use super::checkpoints::thin;
+use super::location::{Damaged, Location, or_damaged};
+use super::manifest::{File, Manifest};
+use super::published::{Published, UNFINISHED, publish, remove_unlisted, run_of};
+use super::{Generation, Progress, Retention, Summary};
+use crate::clock::{now, require_past};
+
+mod archive;
+mod check;
+mod checkpoints;
+mod cluster;
+mod entries;
+mod schedule;
+mod values;
+
+/// The size at which a file is written out.
+const FILE_BYTES: usize = 32 << 20;
+/// An interrupted run loses about this much work. The manifest is too large to write for each file.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The settings of [`create`].
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Which generations are kept.
+    pub retention: Retention,
+    /// Verify all of the backup, if that was last done longer ago than this.
+    pub verify_every: Option<Duration>,
+    /// Restore the backup on trial, if that was last done longer ago than this.
+    pub rehearse_every: Option<Duration>,
+    /// The directory for the trial; by default, the system's for temporary files.
+    pub scratch: Option<PathBuf>,
+    /// Warn, and do not fail, if the bucket keeps a file with erased contents.
+    pub accept_retained: bool,
+}
+
+/// The result of [`create`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Created {
+    /// The new generation.
+    pub backup: Summary,
+    /// The number of entries that this run added.
+    pub new_entries: u64,
+    /// The number of outputs that this run added.
+    pub new_outputs: u64,
+    /// The damage that this run repaired, as one sentence for each file.
+    pub repaired: Vec<String>,
+    /// The bytes of earlier files that were read to check their digests.
+    pub bytes_verified: u64,
+    /// The other bytes that were read from the backup.
+    pub bytes_read: u64,
+    /// The bytes that were written to the backup.
+    pub bytes_written: u64,
+    /// Whether this run verified all of the backup.
+    pub verified: bool,
+    /// Whether this run restored the backup on trial.
+    pub rehearsed: bool,
+    /// What the operator should know.
+    pub warnings: Vec<String>,
+}
+
+/// Adds a generation for the cluster's latest checkpoint to the backup.
+pub async fn create(
+    settings: &Config,
+    tls: Option<TlsFiles>,
+    location: &Location,
+    options: &Options,
+    progress: Progress<'_>,
+) -> anyhow::Result<Created> {
+    let cluster = Cluster::connect(settings, tls)?;
+    // Nodes store checkpoints without the cosignatures of witnesses.
+    let policy = Policy::parse(&settings.policy)?.without_witnessed();
+    let context = Context {
+        cluster: &cluster,
+        location,
+        policy: &policy,
+        options,
+        progress,
+        started: now(),
+    };
+    let mut suspects = BTreeSet::new();
+    loop {
+        let mut run = Run::start(context).await?;
+        let error = match run.collect(&suspects).await {
+            Ok(audited) => return run.complete(&audited).await,
+            Err(error) => error,
+        };
+        if error.is::<NotProved>() {
+            run.discard_progress().await?;
+        }
+        // A file outside the verified share may turn out to be damaged when it is needed.
+        match error.downcast_ref::<Damaged>() {
+            Some(damaged) if suspects.insert(damaged.name.clone()) => (),
+            _ => return Err(error),
+        }
+    }
+}
+
+/// What does not change during a run.
+#[derive(Clone, Copy)]
+struct Context<'a> {
+    cluster: &'a Cluster,
+    location: &'a Location,
+    policy: &'a Policy,
+    options: &'a Options,
+    progress: Progress<'a>,
+    started: Micros,
+}
+
+struct Run<'a> {
+    context: Context<'a>,
+    /// The manifest that this run will publish.
+    manifest: Manifest,
+    /// The number of entries in the published backup.
+    size_before: u64,
+    due: Due,
+    saved: Instant,
+    /// The files that need repair.
+    damaged: Vec<Damaged>,
+    /// The value files that this run replaced, and that the published manifest may still list.
+    replaced: Vec<String>,
+    new_values: u64,
+    bytes_verified: u64,
+    warnings: Vec<String>,
+    /// What makes the run fail, although its generation is published.
+    failures: Vec<String>,
+}
+
+impl<'a> Run<'a> {
+    /// Starts from the manifest of an interrupted run, else from the published one, else from nothing.
+    async fn start(context: Context<'a>) -> anyhow::Result<Self> {
+        let storage = &context.location.storage;
+        let published = Published::find(storage).await?;
+        if published.manifest.is_none() {
+            published.require_unused(storage).await?;
+        }
+        let (number, is_first) = (published.number + 1, published.manifest.is_none());
+        let base = published.manifest.unwrap_or_default();
+        let unfinished = or_damaged(Manifest::load(storage, UNFINISHED).await)?;
+        let unfinished = unfinished.unwrap_or_default();
+        let mut run = Self {
+            context,
+            size_before: base.size,
+            due: Due::at(context.started, &base, context.options),
+            manifest: unfinished.filter(|it| it.number == number).unwrap_or(base),
+            saved: Instant::now(),
+            damaged: published.damaged,
+            replaced: Vec::new(),
+            new_values: 0,
+            bytes_verified: 0,
+            warnings: Vec::new(),
+            failures: Vec::new(),
+        };
+        run.manifest.number = number;
+        if is_first {
+            // It shows that the files to come are not those of a backup that lost its manifest.
+            run.save().await?;
+        }
+        Ok(run)
+    }
+
+    /// Repairs the backup, and copies and audits what is new. The published backup stays as it is.
+    async fn collect(&mut self, suspects: &BTreeSet<String>) -> anyhow::Result<Audited> {
+        let Context {
+            location,
+            policy,
+            progress,
+            started,
+            ..
+        } = self.context;
+        self.check_files(suspects).await?;
+        self.convert_absent().await?;
+        self.repair_entries().await?;
+        self.repair_checkpoints().await?;
+        self.copy_checkpoints().await?;
+        if self.lacks_values() {
+            // Only a full audit tells a lost value from an erased one.
+            self.manifest.audit = None;
+        }
+        let mut audit = Audit::resume(policy, location, &self.manifest, progress).await?;
+        self.copy_entries(&mut audit).await?;
+        audit.require_checkpoint_of(started);
+        let audited = audit.finish().await?;
+        self.keep_changes(&audited.changes).await?;
+        self.update_values(&audited.erased).await?;
+        self.refer_to_archive().await?;
+        Ok(audited)
+    }
+
+    /// Publishes the generation, and does what is due afterwards.
+    async fn complete(mut self, audited: &Audited) -> anyhow::Result<Created> {
+        let (context, manifest) = (self.context, &mut self.manifest);
+        let generation = Generation::after(&manifest.generations, manifest.size, context.started);
+        manifest.generations.push(generation);
+        context.options.retention.apply(&mut manifest.generations);
+        thin(manifest, &audited.params, audited.sealed);
+        manifest.audit.clone_from(&audited.saved);
+        self.forget_removed_values().await?;
+        self.publish().await?;
+
+        let (bytes_read, bytes_written) = context.location.traffic();
+        let new_entries = generation.entries.saturating_sub(self.size_before);
+        self.check_future(audited.sealed, new_entries)?;
+        let published = || format!("generation {} is published, but", generation.number);
+        if !self.failures.is_empty() {
+            bail!("{} {}", published(), self.failures.join("; and "));
+        }
+        let scheduled = self.run_schedule().await;
+        scheduled.with_context(|| format!("{} {} failed", published(), self.due))?;
+        let report = context.cluster.report(self.manifest.status()).await;
+        self.warnings.extend(report);
+        self.warnings.dedup();
+        Ok(Created {
+            backup: Summary {
+                generation: generation.number,
+                entries: generation.entries,
+                missing_outputs: self.manifest.absent_count(),
+                sealed: Some(audited.sealed),
+            },
+            new_entries,
+            new_outputs: self.new_values,
+            repaired: self.damaged.iter().map(ToString::to_string).collect(),
+            bytes_verified: self.bytes_verified,
+            bytes_read: bytes_read.saturating_sub(self.bytes_verified),
+            bytes_written,
+            verified: self.due != Due::Nothing,
+            rehearsed: self.due == Due::Rehearsal,
+            warnings: self.warnings,
+        })
+    }
+
+    async fn publish(&mut self) -> anyhow::Result<()> {
+        let storage = &self.context.location.storage;
+        self.warnings
+            .extend(publish(storage, &self.manifest).await?);
+        let kept = remove_unlisted(storage, &mut self.manifest).await?;
+        let Some((file, reason)) = kept.first() else {
+            return Ok(());
+        };
+        let more = match kept.len() - 1 {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        let problem = format!(
+            "erased contents may remain in {file}{more}: {reason}. Each run tries again \
+             (docs/operate/backup.md, Erasure)"
+        );
+        if self.context.options.accept_retained {
+            self.warnings.push(problem);
+        } else {
+            self.failures.push(problem);
+        }
+        Ok(())
+    }
+
+    /// Drops the obsolete files of the published manifest that are gone with all their versions.
+    async fn forget_removed_values(&mut self) -> anyhow::Result<()> {
+        let (storage, mut remaining) = (&self.context.location.storage, Vec::new());
+        for name in std::mem::take(&mut self.manifest.obsolete) {
+            let is_ours = run_of(&name).is_some();
+            if is_ours && storage.purge(&name).await?.is_some() {
+                remaining.push(name);
+            }
+        }
+        // A file of this run that was repaired has its name again.
+        let values = &self.manifest.values;
+        self.replaced
+            .retain(|name| values.iter().all(|it| it.file.name != *name));
+        remaining.append(&mut self.replaced);
+        self.manifest.obsolete = remaining;
+        Ok(())
+    }
+
+    /// A checkpoint from the future passes for recent however long the cluster has stalled. Only new
+    /// entries then show that it has not.
+    fn check_future(&mut self, sealed: Micros, new_entries: u64) -> anyhow::Result<()> {
+        match require_past(sealed) {
+            Err(ahead) if new_entries == 0 => bail!(
+                "the backup is intact, but nothing was new and the cluster may have stalled: {ahead}"
+            ),
+            Err(ahead) => self
+                .warnings
+                .push(format!("the backup's age is unknown: {ahead}")),
+            Ok(()) => (),
+        }
+        Ok(())
+    }
+
+    async fn store(&self, folder: &str, contents: Vec<u8>) -> anyhow::Result<File> {
+        let location = self.context.location;
+        location.store(folder, self.manifest.number, contents).await
+    }
+
+    fn is_damaged(&self, file: &File) -> bool {
+        self.damaged.iter().any(|damaged| damaged.name == file.name)
+    }
+
+    /// Writes the manifest from which the next run resumes if this one is interrupted.
+    async fn save(&mut self) -> anyhow::Result<()> {
+        let storage = &self.context.location.storage;
+        storage.write(UNFINISHED, self.manifest.encode()?).await?;
+        self.saved = Instant::now();
+        Ok(())
+    }
+
+    /// The next run must not resume from data that may have made the audit fail.
+    async fn discard_progress(mut self) -> anyhow::Result<()> {
+        self.manifest = Manifest::default();
+        self.save().await
+    }
+}

@@ -1,0 +1,208 @@
+//! Copies outputs and contents, replaces damaged files of them, and removes the erased ones.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use candor_ledger::entry::Entry;
+
+use super::{FILE_BYTES, Run};
+use crate::backup::audit;
+use crate::backup::encoding::{
+    Reference, Value, ValueName, encode_marks, encode_references, encode_values, mark, marks,
+    references, values,
+};
+use crate::backup::location::{EntryReader, overlap};
+use crate::backup::manifest::{AbsentFile, ValueFile};
+use crate::backup::published::{DIGESTS, VALUES, run_of};
+
+impl Run<'_> {
+    /// Copies the values that these entries refer to, and lists those that no node has. They are
+    /// requested again when the list is verified; `checked` says how soon.
+    pub(super) async fn copy_values(
+        &mut self,
+        entries: &Range<u64>,
+        mut wanted: Vec<Reference>,
+        checked: u64,
+    ) -> anyhow::Result<()> {
+        let mut seen = BTreeSet::new();
+        wanted.retain(|reference| seen.insert(reference.name.clone()));
+        let (mut wanted, mut absent) = (wanted.into_iter().peekable(), Vec::new());
+        while wanted.peek().is_some() {
+            let (mut part, mut bytes) = (Vec::new(), 0);
+            while bytes < FILE_BYTES
+                && let Some(reference) = wanted.next()
+            {
+                bytes += usize::try_from(reference.len)?;
+                part.push(reference);
+            }
+            let (fetched, not_found) = self.context.cluster.values(part).await?;
+            absent.extend(not_found);
+            self.new_values += u64::try_from(fetched.len())?;
+            self.store_values(entries, &fetched).await?;
+        }
+        self.store_absent(entries, &absent, checked).await
+    }
+
+    /// Whether the backup has to find out which values it has lost.
+    pub(super) fn lacks_values(&self) -> bool {
+        let values = self.manifest.values.iter().map(|it| &it.file);
+        let mut files = values.chain(self.manifest.absent.iter().map(|it| &it.file));
+        files.any(|file| self.is_damaged(file))
+    }
+
+    /// Brings the stored values in line with the audited entries.
+    pub(super) async fn update_values(
+        &mut self,
+        erased: &BTreeSet<ValueName>,
+    ) -> anyhow::Result<()> {
+        self.repair_values(erased).await?;
+        self.remove_erased(erased).await?;
+        self.update_absent(erased).await
+    }
+
+    async fn repair_values(&mut self, erased: &BTreeSet<ValueName>) -> anyhow::Result<()> {
+        let (stored, absent) = (self.manifest.values.clone(), self.manifest.absent.clone());
+        let (lost, intact) = stored.into_iter().partition(|it| self.is_damaged(&it.file));
+        let (lost_lists, lists) = absent.into_iter().partition(|it| self.is_damaged(&it.file));
+        let (lost, lost_lists): (Vec<ValueFile>, Vec<AbsentFile>) = (lost, lost_lists);
+        let absent_before = self.manifest.absent_count();
+        (self.manifest.values, self.manifest.absent) = (intact, lists);
+        let ranges = lost.iter().map(|it| &it.entries);
+        for entries in ranges.chain(lost_lists.iter().map(|it| &it.entries)) {
+            self.copy_unlisted(entries, erased).await?;
+        }
+        let names = lost.iter().map(|it| it.file.name.clone());
+        self.replaced.extend(names);
+        let count = self.manifest.absent_count().saturating_sub(absent_before);
+        if count > 0 {
+            let storage = &self.context.location.storage;
+            let files = lost.iter().map(|it| storage.describe(&it.file.name));
+            self.failures.push(format!(
+                "{count} outputs are lost with the damaged {}: no node has them either",
+                files.collect::<Vec<_>>().join(", ")
+            ));
+        }
+        Ok(())
+    }
+
+    /// Copies the values of these entries that the backup neither has nor lists as absent.
+    async fn copy_unlisted(
+        &mut self,
+        entries: &Range<u64>,
+        erased: &BTreeSet<ValueName>,
+    ) -> anyhow::Result<()> {
+        let (location, manifest) = (self.context.location, &self.manifest);
+        let mut known = BTreeSet::new();
+        for stored in (manifest.values.iter()).filter(|it| overlap(&it.entries, entries)) {
+            let stored = values(&location.load(&stored.file).await?)?;
+            known.extend(stored.into_iter().map(|value| value.name));
+        }
+        for list in (manifest.absent.iter()).filter(|it| overlap(&it.entries, entries)) {
+            let absent = references(&location.load(&list.file).await?)?;
+            known.extend(absent.into_iter().map(|reference| reference.name));
+        }
+        let mut reader = EntryReader::new(location, &manifest.entries, entries.clone());
+        let mut wanted = Vec::new();
+        while let Some(lines) = reader.next().await? {
+            for line in lines {
+                let referred = audit::references(&Entry::parse(&line)?).into_iter();
+                let referred = referred.filter(|it| !erased.contains(&it.name));
+                wanted.extend(referred.filter(|it| known.insert(it.name.clone())));
+            }
+        }
+        self.copy_values(entries, wanted, 0).await
+    }
+
+    /// Rewrites the files that hold erased values, and adds the digests that a file lacks.
+    async fn remove_erased(&mut self, erased: &BTreeSet<ValueName>) -> anyhow::Result<()> {
+        let location = self.context.location;
+        let erased_marks: BTreeSet<_> = erased.iter().map(mark).collect();
+        for mut stored in std::mem::take(&mut self.manifest.values) {
+            stored.digests.take_if(|digests| self.is_damaged(digests));
+            let is_unaffected = match &stored.digests {
+                Some(_) if erased.is_empty() => true,
+                Some(digests) => {
+                    !marks(&location.load(digests).await?).any(|it| erased_marks.contains(it))
+                }
+                None => false,
+            };
+            if !is_unaffected {
+                let mut values = values(&location.load(&stored.file).await?)?;
+                if values.iter().any(|value| erased.contains(&value.name)) {
+                    values.retain(|value| !erased.contains(&value.name));
+                    self.store_values(&stored.entries, &values).await?;
+                    self.replaced.push(stored.file.name);
+                    continue;
+                }
+                if stored.digests.is_none() {
+                    stored.digests = Some(self.store(DIGESTS, encode_marks(&values)).await?);
+                }
+            }
+            self.manifest.values.push(stored);
+        }
+        Ok(())
+    }
+
+    /// Takes erased values off the lists of absent ones, and asks again for those on the lists that
+    /// this run verified.
+    async fn update_absent(&mut self, erased: &BTreeSet<ValueName>) -> anyhow::Result<()> {
+        let run = self.manifest.number;
+        for list in std::mem::take(&mut self.manifest.absent) {
+            let is_due = list.file.checked == run && run_of(&list.file.name) != Some(run);
+            if is_due || !erased.is_empty() {
+                let mut absent = references(&self.context.location.load(&list.file).await?)?;
+                absent.retain(|reference| !erased.contains(&reference.name));
+                if is_due {
+                    self.copy_values(&list.entries, absent, run).await?;
+                    continue;
+                }
+                if u64::try_from(absent.len())? < list.count {
+                    self.store_absent(&list.entries, &absent, list.file.checked)
+                        .await?;
+                    continue;
+                }
+            }
+            self.manifest.absent.push(list);
+        }
+        Ok(())
+    }
+
+    async fn store_values(&mut self, entries: &Range<u64>, values: &[Value]) -> anyhow::Result<()> {
+        if !values.is_empty() {
+            let stored = ValueFile {
+                entries: entries.clone(),
+                file: self.store(VALUES, encode_values(values)).await?,
+                digests: Some(self.store(DIGESTS, encode_marks(values)).await?),
+            };
+            self.manifest.values.push(stored);
+        }
+        Ok(())
+    }
+
+    async fn store_absent(
+        &mut self,
+        entries: &Range<u64>,
+        absent: &[Reference],
+        checked: u64,
+    ) -> anyhow::Result<()> {
+        if !absent.is_empty() {
+            let mut file = self.store(DIGESTS, encode_references(absent)).await?;
+            file.checked = checked;
+            self.manifest.absent.push(AbsentFile {
+                entries: entries.clone(),
+                count: absent.len().try_into()?,
+                file,
+            });
+        }
+        Ok(())
+    }
+
+    /// Moves the absent values that a manifest of format 1 lists into a file. It has no lengths, so
+    /// each is taken to be large.
+    pub(super) async fn convert_absent(&mut self) -> anyhow::Result<()> {
+        let names = std::mem::take(&mut self.manifest.format1_absent).into_iter();
+        let absent: Vec<_> = names.map(|name| Reference { name, len: 1 << 18 }).collect();
+        self.store_absent(&(0..self.manifest.size), &absent, 0)
+            .await
+    }
+}

@@ -1,0 +1,118 @@
+//! The encodings of a backup's files.
+
+use bytes::Bytes;
+use candor_ledger::codec::{Malformed, Reader, Writer};
+use candor_ledger::digest::sha3_256;
+
+/// The length of a value's mark in a file of digests. A false match only costs a read.
+const MARK_BYTES: usize = 8;
+
+/// A value's tenant and SHA3-256.
+pub(super) type ValueName = (String, [u8; 32]);
+
+/// An output or record content that an entry refers to.
+pub(super) struct Reference {
+    pub(super) name: ValueName,
+    pub(super) len: u64,
+}
+
+/// An output or record content.
+pub(super) struct Value {
+    pub(super) name: ValueName,
+    pub(super) bytes: Bytes,
+}
+
+/// Splits an entry file into lines.
+pub(super) fn lines(bytes: &Bytes) -> impl Iterator<Item = Bytes> {
+    let lines = bytes.split_inclusive(|byte| *byte == b'\n');
+    lines.map(|line| bytes.slice_ref(line.strip_suffix(b"\n").unwrap_or(line)))
+}
+
+/// Appends a line to an entry file.
+pub(super) fn push_line(file: &mut Vec<u8>, line: &[u8]) {
+    file.extend_from_slice(line);
+    file.push(b'\n');
+}
+
+/// Encodes a file of checkpoint notes.
+pub(super) fn encode_notes<'a>(notes: impl ExactSizeIterator<Item = &'a Bytes>) -> Vec<u8> {
+    let mut file = Writer::default();
+    file.varint_count(notes.len());
+    for note in notes {
+        file.varint_bytes(note);
+    }
+    file.finish()
+}
+
+pub(super) fn notes(bytes: &Bytes) -> Result<Vec<Bytes>, Malformed> {
+    list("notes", bytes, |reader| {
+        Ok(bytes.slice_ref(reader.varint_bytes()?))
+    })
+}
+
+/// Encodes a file of values, each with its tenant.
+pub(super) fn encode_values(values: &[Value]) -> Vec<u8> {
+    let mut file = Writer::default();
+    file.varint_count(values.len());
+    for value in values {
+        file.varint_bytes(value.name.0.as_bytes())
+            .varint_bytes(&value.bytes);
+    }
+    file.finish()
+}
+
+pub(super) fn values(bytes: &Bytes) -> Result<Vec<Value>, Malformed> {
+    list("outputs", bytes, |reader| {
+        let (tenant, value) = (reader.varint_text()?, reader.varint_bytes()?);
+        Ok(Value {
+            name: (tenant, sha3_256(value)),
+            bytes: bytes.slice_ref(value),
+        })
+    })
+}
+
+/// Returns the mark of a value in a file of digests.
+pub(super) fn mark(name: &ValueName) -> &[u8] {
+    name.1.split_at(MARK_BYTES).0
+}
+
+pub(super) fn encode_marks(values: &[Value]) -> Vec<u8> {
+    let marks = values.iter().flat_map(|value| mark(&value.name));
+    marks.copied().collect()
+}
+
+pub(super) fn marks(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    bytes.chunks(MARK_BYTES)
+}
+
+/// Encodes a list of values that no node had.
+pub(super) fn encode_references(references: &[Reference]) -> Vec<u8> {
+    let mut file = Writer::default();
+    file.varint_count(references.len());
+    for Reference { name, len } in references {
+        file.varint_bytes(name.0.as_bytes()).raw(&name.1).u64(*len);
+    }
+    file.finish()
+}
+
+pub(super) fn references(bytes: &[u8]) -> Result<Vec<Reference>, Malformed> {
+    list("absent outputs", bytes, |reader| {
+        Ok(Reference {
+            name: (reader.varint_text()?, reader.array()?),
+            len: reader.u64()?,
+        })
+    })
+}
+
+fn list<'a, T>(
+    what: &'static str,
+    bytes: &'a [u8],
+    item: impl Fn(&mut Reader<'a>) -> Result<T, Malformed>,
+) -> Result<Vec<T>, Malformed> {
+    let mut reader = Reader::new(what, bytes);
+    let count = reader.varint()?;
+    let items = (0..count).map(|_| item(&mut reader));
+    let items = items.collect::<Result<_, _>>()?;
+    reader.finish()?;
+    Ok(items)
+}

@@ -1,0 +1,176 @@
+//! Reads and writes the files of a backup, each checked against its digest.
+
+use std::io::Read as _;
+use std::ops::Range;
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use candor_ledger::digest::sha3_256;
+use candor_storage::Storage;
+use flate2::bufread::MultiGzDecoder;
+
+use super::encoding::lines;
+use super::manifest::{EntryFile, File};
+
+/// The size up to which an archived object is unpacked. A larger one is not referred to.
+const UNPACKED_MAX: u64 = 1 << 30;
+
+/// Where a backup is.
+#[derive(Debug)]
+pub struct Location {
+    pub(super) storage: Storage,
+    /// The nodes' archive, if the backup refers to its objects in place of copies.
+    pub(super) archive: Option<Storage>,
+}
+
+/// A file is missing or differs from its digest. An error of the storage itself is not damage.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{path} is {state}")]
+pub(super) struct Damaged {
+    pub(super) name: String,
+    path: String,
+    state: &'static str,
+}
+
+impl Damaged {
+    pub(super) fn missing(storage: &Storage, name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            path: storage.describe(name),
+            state: "missing",
+        }
+    }
+
+    pub(super) fn corrupt(storage: &Storage, name: &str) -> Self {
+        Self {
+            state: "corrupt",
+            ..Self::missing(storage, name)
+        }
+    }
+}
+
+/// Separates damage, which can be repaired, from other errors.
+pub(super) fn or_damaged<T>(result: anyhow::Result<T>) -> anyhow::Result<Result<T, Damaged>> {
+    match result {
+        Ok(value) => Ok(Ok(value)),
+        Err(error) => error.downcast().map(Err),
+    }
+}
+
+impl Location {
+    /// Opens a directory or bucket. If `create` is set, a missing directory is created.
+    pub fn open(name: &str, archive: Option<&str>, create: bool) -> anyhow::Result<Self> {
+        let archive = archive.map(|archive| Storage::open(archive, false));
+        Ok(Self {
+            archive: archive.transpose()?,
+            storage: Storage::open(name, create)?,
+        })
+    }
+
+    /// Returns the number of bytes that were read so far, and the number written.
+    pub(super) fn traffic(&self) -> (u64, u64) {
+        let archive = self.archive.as_ref().map_or(0, Storage::bytes_read);
+        let storage = &self.storage;
+        (storage.bytes_read() + archive, storage.bytes_written())
+    }
+
+    /// Returns the storage that holds a file.
+    pub(super) fn holder(&self, file: &File) -> anyhow::Result<&Storage> {
+        if !file.archived {
+            return Ok(&self.storage);
+        }
+        self.archive.as_ref().context(
+            "the backup refers to files in the nodes' archive: name it with `--archive LOCATION`",
+        )
+    }
+
+    /// Reads a file and verifies its digest.
+    pub(super) async fn load(&self, file: &File) -> anyhow::Result<Bytes> {
+        let storage = self.holder(file)?;
+        let stored = storage.read(&file.name).await?;
+        let stored = stored.ok_or_else(|| Damaged::missing(storage, &file.name))?;
+        let contents = if file.archived {
+            unpack(&stored)
+        } else {
+            Some(stored)
+        };
+        let intact = contents.filter(|contents| digest(contents) == file.sha3_256);
+        Ok(intact.ok_or_else(|| Damaged::corrupt(storage, &file.name))?)
+    }
+
+    /// Writes a file durably, for the run with this number.
+    pub(super) async fn store(
+        &self,
+        folder: &str,
+        run: u64,
+        contents: Vec<u8>,
+    ) -> anyhow::Result<File> {
+        let sha3_256 = digest(&contents);
+        let file = File {
+            name: format!("{folder}/{run:012}-{}", sha3_256.split_at(32).0),
+            sha3_256,
+            len: Some(contents.len().try_into()?),
+            checked: run,
+            archived: false,
+        };
+        self.storage.write(&file.name, contents.into()).await?;
+        Ok(file)
+    }
+}
+
+pub(super) fn digest(contents: &[u8]) -> String {
+    hex::encode(sha3_256(contents))
+}
+
+/// Decompresses an archived object, or returns `None` if it is none.
+pub(super) fn unpack(object: &[u8]) -> Option<Bytes> {
+    let mut contents = Vec::new();
+    let mut decoder = MultiGzDecoder::new(object).take(UNPACKED_MAX);
+    decoder.read_to_end(&mut contents).ok()?;
+    (decoder.limit() > 0).then(|| contents.into())
+}
+
+/// Reads a range of a backup's entries, file by file.
+pub(super) struct EntryReader<'a> {
+    location: &'a Location,
+    files: std::vec::IntoIter<EntryFile>,
+    remaining: Range<u64>,
+}
+
+impl<'a> EntryReader<'a> {
+    pub(super) fn new(location: &'a Location, files: &[EntryFile], range: Range<u64>) -> Self {
+        let files = files.iter().filter(|it| overlap(&it.entries, &range));
+        Self {
+            location,
+            files: files.cloned().collect::<Vec<_>>().into_iter(),
+            remaining: range,
+        }
+    }
+
+    /// Returns the next entries, or `None` at the end of the range.
+    pub(super) async fn next(&mut self) -> anyhow::Result<Option<Vec<Bytes>>> {
+        let Range { start, end } = self.remaining;
+        if start >= end {
+            return Ok(None);
+        }
+        let next = self.files.find(|next| next.entries.contains(&start));
+        let EntryFile { entries, file } = next.with_context(|| {
+            format!("the backup has {start} entries, but its manifest lists {end}")
+        })?;
+        let contents = self.location.load(&file).await?;
+        let mut lines: Vec<_> = lines(&contents).collect();
+        let (found, listed) = (lines.len(), entries.end - entries.start);
+        ensure!(
+            u64::try_from(found)? == listed,
+            "{} has {found} entries, but its manifest lists {listed}",
+            self.location.holder(&file)?.describe(&file.name)
+        );
+        self.remaining.start = entries.end;
+        lines.truncate(usize::try_from(end.min(entries.end) - entries.start)?);
+        Ok(Some(lines.split_off((start - entries.start).try_into()?)))
+    }
+}
+
+pub(super) fn overlap(a: &Range<u64>, b: &Range<u64>) -> bool {
+    a.start < b.end && b.start < a.end
+}

@@ -1,0 +1,225 @@
+//! Finds and publishes the manifest, and removes what it no longer lists.
+//!
+//! A run publishes by creating `manifests/N`, where N follows the number that it started from. Of
+//! two overlapping runs only one can, and only that one removes files. It leaves those of runs after
+//! N alone, so no lock is needed, and none can be left behind.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, bail, ensure};
+use candor_storage::Storage;
+
+use super::location::{Damaged, or_damaged};
+use super::manifest::Manifest;
+
+const COPY: &str = "manifest";
+pub(super) const UNFINISHED: &str = "manifest.unfinished";
+const MANIFESTS: &str = "manifests";
+
+pub(super) const ENTRIES: &str = "entries";
+pub(super) const CHECKPOINTS: &str = "checkpoints";
+pub(super) const VALUES: &str = "values";
+pub(super) const DIGESTS: &str = "digests";
+pub(super) const FOLDERS: [&str; 4] = [ENTRIES, CHECKPOINTS, VALUES, DIGESTS];
+
+/// The state of a backup's manifest, which is stored twice.
+pub(super) struct Published {
+    /// The newest manifest that is intact.
+    pub(super) manifest: Option<Manifest>,
+    /// The highest number in use.
+    pub(super) number: u64,
+    pub(super) damaged: Vec<Damaged>,
+}
+
+impl Published {
+    pub(super) async fn find(storage: &Storage) -> anyhow::Result<Self> {
+        let copy = or_damaged(Manifest::load(storage, COPY).await)?;
+        let has_copy = !matches!(copy, Ok(None));
+        let mut damaged = Vec::from_iter(copy.as_ref().err().cloned());
+        let mut manifest = copy.unwrap_or_default();
+        let copied = manifest.as_ref().map_or(0, |copy| copy.number);
+        let number = highest_from(storage, copied).await?;
+        if number > 0 {
+            let name = numbered(number);
+            match or_damaged(Manifest::load(storage, &name).await)? {
+                Ok(Some(newest)) if newest.number == number => manifest = Some(newest),
+                Ok(Some(_)) => damaged.push(Damaged::corrupt(storage, &name)),
+                Ok(None) => damaged.push(Damaged::missing(storage, &name)),
+                Err(damage) => damaged.push(damage),
+            }
+            damaged.extend((!has_copy).then(|| Damaged::missing(storage, COPY)));
+        }
+        Ok(Self {
+            manifest,
+            number,
+            damaged,
+        })
+    }
+
+    /// Fails if either copy is damaged.
+    pub(super) fn require_intact(&self) -> anyhow::Result<()> {
+        let damaged: Vec<_> = self.damaged.iter().map(ToString::to_string).collect();
+        ensure!(damaged.is_empty(), "{}", damaged.join(", and "));
+        Ok(())
+    }
+
+    /// Returns the manifest, of which one intact copy is enough.
+    pub(super) fn require(self, storage: &Storage) -> anyhow::Result<Manifest> {
+        if self.manifest.is_none() {
+            self.require_intact()?;
+        }
+        self.manifest.with_context(|| {
+            let (done, unfinished) = (storage.describe(COPY), storage.describe(UNFINISHED));
+            format!(
+                "{done} does not exist; if {unfinished} exists, no backup run has completed yet: \
+                 run `candor backup create` again"
+            )
+        })
+    }
+
+    /// Fails unless a run may start from nothing, which would remove the files that it finds.
+    pub(super) async fn require_unused(&self, storage: &Storage) -> anyhow::Result<()> {
+        const ADVICE: &str = "put it back, or use an empty location";
+        self.require_intact()
+            .with_context(|| format!("the backup has no intact manifest: {ADVICE}"))?;
+        let entries = storage.list(ENTRIES).await?.unwrap_or_default();
+        if !entries.is_empty() && storage.len(UNFINISHED).await?.is_none() {
+            let manifest = storage.describe(COPY);
+            bail!("there are files of a backup, but {manifest} is missing: {ADVICE}");
+        }
+        Ok(())
+    }
+}
+
+/// Publishes a manifest atomically. Returns a warning if the storage cannot keep runs apart.
+pub(super) async fn publish(
+    storage: &Storage,
+    manifest: &Manifest,
+) -> anyhow::Result<Option<String>> {
+    let (name, bytes) = (numbered(manifest.number), manifest.encode()?);
+    let mut warning = None;
+    let created = storage.create(&name, bytes.clone()).await;
+    // A request whose response was lost is repeated, and then finds its own object.
+    let is_ours = match (created, storage.read(&name).await?) {
+        (_, Some(found)) => found == bytes,
+        (Ok(_), None) => false,
+        (Err(error), None) => {
+            storage.write(&name, bytes.clone()).await?;
+            warning = Some(format!(
+                "the location has no conditional writes, so never start two runs at once: {error:#}"
+            ));
+            true
+        }
+    };
+    // After two later runs, this number is free again.
+    ensure!(
+        is_ours && highest_from(storage, manifest.number).await? == manifest.number,
+        "another run updated the backup in the meantime; the work of this one is discarded"
+    );
+    storage.write(COPY, bytes).await?;
+    Ok(warning)
+}
+
+/// Removes the files of this run and earlier ones that a published manifest does not list. Returns
+/// the value files that the bucket keeps, each with the reason.
+pub(super) async fn remove_unlisted(
+    storage: &Storage,
+    manifest: &mut Manifest,
+) -> anyhow::Result<Vec<(String, String)>> {
+    let mut listed: BTreeSet<_> = manifest.files().map(|file| file.name.clone()).collect();
+    listed.insert(numbered(manifest.number));
+    let mut unlisted: BTreeSet<_> = manifest.obsolete.iter().cloned().collect();
+    for folder in FOLDERS.into_iter().chain([MANIFESTS]) {
+        let names = storage.list(folder).await?.unwrap_or_default().into_keys();
+        unlisted.extend(names);
+    }
+    let is_ours = |name: &&String| run_of(name).is_some_and(|run| run <= manifest.number);
+    let mut kept = Vec::new();
+    for name in unlisted.difference(&listed).filter(is_ours) {
+        if !name.starts_with(VALUES) {
+            storage.remove(name).await?;
+        } else if let Some(reason) = storage.purge(name).await? {
+            kept.push((storage.describe(name), reason));
+        }
+    }
+    storage.remove(UNFINISHED).await?;
+    Ok(kept)
+}
+
+/// Returns the number of the run that wrote a file, or `None` if it is not a backup's. A suffix
+/// `#N` marks an interrupted write.
+pub(super) fn run_of(name: &str) -> Option<u64> {
+    let (folder, file) = name.split_once('/')?;
+    let (digits, rest) = file.split_at_checked(12)?;
+    let number = digits.parse().ok()?;
+    let is_plain = |byte: u8| byte.is_ascii_hexdigit() || b"-.#".contains(&byte);
+    match folder {
+        _ if !rest.bytes().all(is_plain) => None,
+        MANIFESTS => Some(number),
+        _ if !FOLDERS.contains(&folder) => None,
+        _ if rest.starts_with('-') => Some(number),
+        // Format 1 numbers its files in other ways.
+        _ => Some(0),
+    }
+}
+
+fn numbered(number: u64) -> String {
+    format!("{MANIFESTS}/{number:012}")
+}
+
+/// Returns the highest number of a manifest, at least `known`.
+async fn highest_from(storage: &Storage, mut known: u64) -> anyhow::Result<u64> {
+    if let Some(names) = storage.list(MANIFESTS).await? {
+        let number = |name: &String| run_of(name).filter(|run| numbered(*run) == *name);
+        return Ok(names.keys().filter_map(number).fold(known, u64::max));
+    }
+    while storage.len(&numbered(known + 1)).await?.is_some() {
+        known += 1;
+    }
+    Ok(known)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn manifest(number: u64, size: u64) -> Manifest {
+        Manifest {
+            number,
+            size,
+            ..Manifest::default()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_run_that_was_overtaken_publishes_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        let storage = Storage::open(folder.path().to_str().unwrap(), false).unwrap();
+        let newest = async || Published::find(&storage).await.unwrap().manifest.unwrap();
+        publish(&storage, &manifest(1, 10)).await.unwrap();
+        publish(&storage, &manifest(1, 11)).await.unwrap_err();
+        assert_eq!(newest().await.size, 10);
+
+        let mut second = manifest(2, 20);
+        publish(&storage, &second).await.unwrap();
+        remove_unlisted(&storage, &mut second).await.unwrap();
+        publish(&storage, &manifest(1, 12)).await.unwrap_err();
+        assert_eq!(newest().await.size, 20);
+    }
+
+    #[tokio::test]
+    async fn the_files_of_a_later_run_and_of_strangers_are_not_removed() {
+        let folder = tempfile::tempdir().unwrap();
+        let storage = Storage::open(folder.path().to_str().unwrap(), false).unwrap();
+        let kept = ["values/000000000003-ab", "values/notes.txt", "log.key"];
+        let removed = ["values/000000000002-ab", "values/000000000007.1"];
+        for name in kept.iter().chain(&removed) {
+            storage.write(name, "x".into()).await.unwrap();
+        }
+        let mut second = manifest(2, 0);
+        second.obsolete = vec!["log.key".to_owned(), "values/../log.key".to_owned()];
+        remove_unlisted(&storage, &mut second).await.unwrap();
+        let exists = |name: &&str| folder.path().join(name).exists();
+        assert!(kept.iter().all(exists) && !removed.iter().any(exists));
+    }
+}
