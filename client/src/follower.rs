@@ -5,6 +5,7 @@
 //! [`Poller`] time the next round. The client accepts only checkpoints that extend one another, so
 //! stored data needs [`Follower::is_prefix`] only once after a start.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use candor_runtime::Backoff;
 use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
+use crate::config::ConfigError;
 use crate::error::{Error, Fault};
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::range::RangeReader;
@@ -31,6 +33,8 @@ pub struct Follower {
     client: Client,
     /// When all nodes were last asked for a recent checkpoint.
     probed: Mutex<Option<Instant>>,
+    /// Whether a node has confirmed that the token is not limited to a period.
+    is_unlimited: AtomicBool,
 }
 
 /// The ledger does not continue what a follower has read: it was restored or rewritten.
@@ -52,8 +56,31 @@ pub struct Poller {
 impl Follower {
     /// Creates a follower. It sends no request yet.
     pub fn new(client: Client) -> Self {
-        let probed = Mutex::default();
-        Self { client, probed }
+        let (probed, is_unlimited) = Default::default();
+        Self {
+            client,
+            probed,
+            is_unlimited,
+        }
+    }
+
+    /// Refuses a token with a period. The entries outside it would pass for those of other tenants,
+    /// so the derived data would have gaps that nobody notices.
+    async fn require_all_periods(&self) -> Result<(), Error> {
+        if self.is_unlimited.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        if self
+            .client
+            .caller()
+            .await?
+            .is_some_and(|it| it.period.is_some())
+        {
+            let problem = "is limited to a period of records, so it cannot follow the ledger";
+            return Err(ConfigError::setting("token", problem).into());
+        }
+        self.is_unlimited.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Returns the latest checkpoint, unless the ledger has fewer than `passed` entries. `warn`
@@ -67,6 +94,7 @@ impl Follower {
         warn: impl FnOnce(String),
     ) -> Result<Result<Arc<VerifiedCheckpoint>, Diverged>, Error> {
         let mut latest = self.recent(warn).await?;
+        self.require_all_periods().await?;
         for _ in 0..LAG_ATTEMPTS {
             if latest.size() < passed {
                 sleep(LAG_PAUSE).await;

@@ -68,6 +68,7 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+pub mod access;
 mod aliases;
 mod anchor;
 mod audit;
@@ -91,6 +92,7 @@ mod source;
 mod transport;
 mod verify;
 
+pub use access::Caller;
 #[doc(hidden)]
 pub use aliases::*;
 pub use anchor::{AnchorOptions, Anchors, StoredHead, StoredTimestamp};

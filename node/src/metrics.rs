@@ -13,6 +13,8 @@ use crate::error::ErrorCode;
 type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
 /// A counter that mirrors a total maintained elsewhere.
 type Total = Counter<u64, AtomicU64>;
+/// A gauge for each tenant.
+type GaugeByTenant = Family<[(&'static str, String); 1], Gauge>;
 /// A counter with `N` labels.
 type CounterBy<const N: usize> = Family<[(&'static str, &'static str); N], Counter>;
 
@@ -100,6 +102,11 @@ metrics! {
         "When the backup was last verified in full, or 0 if that was not reported";
     backup_rehearsed: Gauge, "backup_rehearsed_timestamp_seconds",
         "When the backup was last restored on trial, or 0 if that was not reported";
+    /// Labelled with `tenant`, like the next two.
+    tenant_entries: GaugeByTenant, "tenant_entries", "Entries of a tenant, once the node counts usage";
+    tenant_used: GaugeByTenant, "tenant_used_bytes",
+        "Bytes of entries, contents and outputs that a tenant has written";
+    tenant_quota: GaugeByTenant, "tenant_quota_bytes", "A tenant's quota, if it has one";
     verifier_passes: Counter, "verifier_passes", "Completed passes of the background verifier";
     verifier_repairs: Counter, "verifier_repairs", "Damaged locations repaired by the background verifier";
     verifier_size: Gauge, "verifier_entries", "Entries covered by the verifier's last pass";
@@ -202,6 +209,15 @@ needs the right `metrics` or `operate`. See [Monitoring](../operate/monitoring.m
         let metrics = Metrics::default();
         let labels = [("op", "get"), ("outcome", "hit")];
         metrics.operations.get_or_create(&labels).inc();
+        for family in [
+            &metrics.tenant_entries,
+            &metrics.tenant_used,
+            &metrics.tenant_quota,
+        ] {
+            family
+                .get_or_create(&[("tenant", "acme".to_owned())])
+                .set(1);
+        }
         let mut page = INTRODUCTION.to_owned();
         // Each family has a HELP line, a TYPE line and at least one sample.
         for family in metrics.text().split("# HELP ").skip(1) {

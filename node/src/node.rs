@@ -7,11 +7,13 @@ use candor_ledger::ids::NodeId;
 use candor_proto::tls::{Tls, TlsError};
 use tokio::sync::{mpsc, watch};
 
+use crate::api::directory::LocalDirectory;
 use crate::api::grpc::{Api, NewSubjects, TokenFiles};
 use crate::api::rates::Rates;
 use crate::api::serve::{Listeners, observe, serve, wait_for_stop};
 use crate::api::tokens::Tokens;
 use crate::api::trail::Trail;
+use crate::api::usage::Usage;
 use crate::cluster::archiver::{self, Archiver};
 use crate::cluster::genesis::{GenesisRefused, StoredGenesis, recorded};
 use crate::cluster::identity::{Identity, IdentityError};
@@ -582,6 +584,9 @@ impl<E: Env> Running<E> {
             ledger: self.cluster.ledger.clone(),
             tokens,
             limits: self.config.limits.clone(),
+            directory: LocalDirectory::load(env.disk(), &self.cluster.ledger.reader),
+            usage: Usage::load(env.disk(), &self.cluster.ledger.reader),
+            administration: tokio::sync::Mutex::default(),
             rates: Rates::default(),
             new_subjects: NewSubjects::default(),
             trail: Trail::default(),
@@ -597,6 +602,8 @@ impl<E: Env> Running<E> {
         let (trail_api, is_enabled) = (Arc::clone(&api), self.config.access.trail);
         let trail = async move { trail_api.run_trail(is_enabled).await };
         self.tasks.push(env.spawn("trail", trail));
+        let tenants = Arc::clone(&api).follow_tenants();
+        self.tasks.push(env.spawn("tenants", tenants));
         let node = self.cluster.own.node;
         tracing::info!(%node, client = %self.config.listen.client, "serving");
         Ok(api)

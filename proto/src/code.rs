@@ -169,6 +169,9 @@ error_codes! {
     /// The leader's queue is full.
     QueueFull = "QUEUE_FULL", ResourceExhausted, true, None,
         "Wait for the delay in `google.rpc.RetryInfo`.";
+    /// The tenant has used up its quota, or was removed, so it may add no data.
+    QuotaExceeded = "QUOTA_EXCEEDED", FailedPrecondition, false, None,
+        "[Raise the quota](../operate/tenants.md#quotas).";
     /// The caller exceeded its token's limit of calls per second.
     RateLimit = "RATE_LIMIT", ResourceExhausted, true, None,
         "Wait for the delay in `google.rpc.RetryInfo`.";

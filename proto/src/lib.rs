@@ -33,6 +33,8 @@ pub mod unary;
 #[doc(hidden)]
 pub use aliases::*;
 pub use code::{Effect, ErrorCode, error_domain, error_metadata};
+/// `candor.access.v1`: tenants, tokens and quotas.
+pub use generated::candor::access::v1 as access_v1;
 /// `candor.audit.v1`: entries, lifecycles, checkpoints, proofs.
 pub use generated::candor::audit::v1 as audit_v1;
 /// `candor.cache.v1`: getting, setting and invalidating cached results.
@@ -91,6 +93,7 @@ mod tests {
         assert_eq!(
             services,
             [
+                "candor.access.v1.AccessService",
                 "candor.audit.v1.AuditService",
                 "candor.audit.v1.BackupService",
                 "candor.cache.v1.CacheService",

@@ -96,6 +96,7 @@ pub fn class_of_code(code: ErrorCode) -> Class {
         | ErrorCode::OutputHashMismatch
         | ErrorCode::PeerRefused
         | ErrorCode::PermissionDenied
+        | ErrorCode::QuotaExceeded
         | ErrorCode::SubjectLimit
         | ErrorCode::TooLarge
         | ErrorCode::Unauthenticated

@@ -2,11 +2,11 @@
 //! shows it.
 
 use super::principal::Right::{
-    self, Anchor, Append, Audit, AuditAll, Backup, Metrics, Operate, Read, Write,
+    self, Admin, Anchor, Append, Audit, AuditAll, Backup, Entries, Metrics, Operate, Read, Write,
 };
 
 /// Each call with the rights that permit it. Any one of them is sufficient.
-pub const CALLS: [(&str, &[Right]); 51] = [
+pub const CALLS: [(&str, &[Right]); 60] = [
     ("/candor.cache.v1.CacheService/get", &[Read]),
     ("/candor.cache.v1.CacheService/batch_get", &[Read]),
     ("/candor.cache.v1.CacheService/get_as_of", &[Audit]),
@@ -20,37 +20,44 @@ pub const CALLS: [(&str, &[Right]); 51] = [
     ("/candor.record.v1.RecordService/find", SEARCH),
     (
         "/candor.record.v1.RecordService/read_content",
-        &[Read, Audit, AuditAll, Anchor],
+        &[Read, Audit, AuditAll, Anchor, Entries],
     ),
     ("/candor.record.v1.RecordService/erase", &[Write]),
     ("/candor.record.v1.SearchService/batch_find", SEARCH),
-    ("/candor.record.v1.TenantService/get_register", &Right::ALL),
+    (
+        "/candor.record.v1.TenantService/get_register",
+        &[
+            Read, Append, Write, Audit, AuditAll, Operate, Metrics, Backup, Anchor, Entries,
+        ],
+    ),
     ("/candor.audit.v1.AuditService/attest", &[Audit]),
     (
         "/candor.audit.v1.AuditService/get_entry",
-        &[Read, Audit, AuditAll, Anchor],
+        &[Read, Audit, AuditAll, Anchor, Entries],
     ),
     (
         "/candor.audit.v1.AuditService/get_receipt",
-        &[Read, Append, Write, Audit, AuditAll, Anchor],
+        &[Read, Append, Write, Audit, AuditAll, Anchor, Entries],
     ),
     (
         "/candor.audit.v1.AuditService/list_lifecycle",
-        &[Read, Audit, AuditAll, Anchor],
+        &[Read, Audit, AuditAll, Anchor, Entries],
     ),
     (
         "/candor.audit.v1.AuditService/resolve_fingerprint",
-        &[Read, Audit],
+        &[Read, Audit, Entries],
     ),
     (
         "/candor.audit.v1.AuditService/get_checkpoint",
         &[
-            Read, Append, Write, Audit, AuditAll, Operate, Backup, Anchor,
+            Read, Append, Write, Audit, AuditAll, Operate, Backup, Anchor, Entries,
         ],
     ),
     (
         "/candor.audit.v1.AuditService/get_consistency",
-        &[Read, Append, Write, Audit, AuditAll, Operate, Anchor],
+        &[
+            Read, Append, Write, Audit, AuditAll, Operate, Anchor, Entries,
+        ],
     ),
     (
         "/candor.audit.v1.AuditService/list_entries",
@@ -58,22 +65,26 @@ pub const CALLS: [(&str, &[Right]); 51] = [
     ),
     (
         "/candor.audit.v1.AuditService/list_range",
-        &[Audit, AuditAll],
+        &[Audit, AuditAll, Entries],
     ),
     ("/candor.audit.v1.AuditService/list_checkpoints", &[Backup]),
     ("/candor.audit.v1.AuditService/get_values", &[Backup]),
     ("/candor.audit.v1.BackupService/report_backup", &[Backup]),
     (
         "/candor.cluster.v1.ClusterService/get_status",
-        &[Operate, Audit, AuditAll],
+        &[Operate, Audit, AuditAll, Entries],
     ),
     (
         "/candor.cluster.v1.ClusterService/get_identity",
-        &[Operate, Read, Append, Write, Audit, AuditAll, Anchor],
+        &[
+            Operate, Read, Append, Write, Audit, AuditAll, Anchor, Entries,
+        ],
     ),
     (
         "/candor.cluster.v1.ClusterService/get_policy",
-        &[Operate, Read, Append, Write, Audit, AuditAll, Anchor],
+        &[
+            Operate, Read, Append, Write, Audit, AuditAll, Anchor, Entries,
+        ],
     ),
     (
         "/candor.cluster.v1.ClusterService/prepare_genesis",
@@ -99,6 +110,15 @@ pub const CALLS: [(&str, &[Right]); 51] = [
     ("/candor.cluster.v1.KeyService/install_keys", &[Operate]),
     ("/candor.cluster.v1.KeyService/test_keys", &[Operate]),
     ("/candor.cluster.v1.KeyService/rotate_keys", &[Operate]),
+    ("/candor.access.v1.AccessService/get_caller", &Right::ALL),
+    ("/candor.access.v1.AccessService/create_token", &[Admin]),
+    ("/candor.access.v1.AccessService/list_tokens", &[Admin]),
+    ("/candor.access.v1.AccessService/expire_token", &[Admin]),
+    ("/candor.access.v1.AccessService/revoke_tokens", &[Admin]),
+    ("/candor.access.v1.AccessService/create_tenant", &[Admin]),
+    ("/candor.access.v1.AccessService/list_tenants", &[Admin]),
+    ("/candor.access.v1.AccessService/set_quota", &[Admin]),
+    ("/candor.access.v1.AccessService/remove_tenant", &[Admin]),
     (ENTRY_TILES, &[AuditAll]),
     (METRICS, &[Metrics, Operate]),
     ("GET /checkpoint", &[]),
@@ -108,7 +128,7 @@ pub const CALLS: [(&str, &[Right]); 51] = [
 ];
 
 /// `audit-all` shows every entry anyway, and without a search its holder would have to read them all.
-const SEARCH: &[Right] = &[Read, Audit, AuditAll, Anchor];
+const SEARCH: &[Right] = &[Read, Audit, AuditAll, Anchor, Entries];
 
 /// The call that adds records.
 pub(crate) const BATCH_ADD: &str = "/candor.record.v1.RecordService/batch_add";

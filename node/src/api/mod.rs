@@ -1,6 +1,7 @@
 //! The gRPC and HTTP servers, with authentication and authorization.
 
 pub mod access;
+pub(crate) mod directory;
 pub mod drain;
 pub mod grpc;
 pub mod http;
@@ -8,10 +9,12 @@ mod incoming;
 pub mod peer;
 pub mod principal;
 pub(crate) mod rates;
+mod saved;
 pub mod serve;
 mod token_changes;
 pub mod tokens;
 pub(crate) mod trail;
+pub(crate) mod usage;
 
 // Old names, kept for compatibility.
 #[doc(hidden)]

@@ -3,7 +3,10 @@
 //! The tenant and actor of every entry come from the principal, never from a request.
 
 use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+
+use candor_ledger::time::Micros;
 
 /// Longest tenant or actor name.
 pub const NAME_LEN_MAX: usize = 128;
@@ -73,6 +76,12 @@ impl Right {
         }
     }
 
+    /// Whether the right reaches beyond the holder's tenant.
+    pub(super) fn is_cluster_wide(self) -> bool {
+        use Right::{Admin, Anchor, AuditAll, Backup, Metrics, Operate};
+        matches!(self, Admin | Anchor | AuditAll | Backup | Metrics | Operate)
+    }
+
     /// Parses a name from [`Right::as_str`], or a role name such as `reader`.
     pub fn parse(text: &str) -> Option<Self> {
         match text {
@@ -104,6 +113,10 @@ pub struct Principal {
     rights: Vec<Right>,
     quota: Quota,
     token_id: Option<Arc<str>>,
+    /// When its credential expires.
+    pub(super) until: Option<Micros>,
+    /// The recorded times of the entries that it may read, if those are limited.
+    pub(super) period: Option<RangeInclusive<Micros>>,
 }
 
 impl Principal {
@@ -114,6 +127,8 @@ impl Principal {
             rights,
             quota,
             token_id: None,
+            until: None,
+            period: None,
         }
     }
 
@@ -132,6 +147,35 @@ impl Principal {
         Self::new(tenant, actor, rights, Quota::default())
     }
 
+    /// Returns its rights as text, each with the period if there is one. A release without periods
+    /// then finds no right that it knows, and so denies a forwarded call.
+    pub(super) fn scopes(&self) -> Vec<String> {
+        let period = self.period.as_ref();
+        let period = period.map_or_else(String::new, |it| format!("@{}/{}", it.start(), it.end()));
+        let rights = Right::ALL.into_iter().filter(|right| self.may(*right));
+        rights
+            .map(|right| format!("{}{period}", right.as_str()))
+            .collect()
+    }
+
+    /// Like [`Principal::forwarded`], from [`Principal::scopes`]. Unknown scopes grant nothing.
+    pub(super) fn with_scopes(tenant: String, actor: String, scopes: &[String]) -> Self {
+        let mut principal = Self::forwarded(tenant, actor, Vec::new());
+        let parse = |scope: &String| {
+            let Some((right, period)) = scope.split_once('@') else {
+                return Some((Right::parse(scope)?, None));
+            };
+            let (from, to) = period.split_once('/')?;
+            let period = Micros::parse(from).ok()?..=Micros::parse(to).ok()?;
+            Some((Right::parse(right)?, Some(period)))
+        };
+        for (right, period) in scopes.iter().filter_map(parse) {
+            principal.rights.push(right);
+            principal.period = principal.period.or(period);
+        }
+        principal
+    }
+
     /// Returns its rights.
     pub fn rights(&self) -> impl Iterator<Item = Right> {
         self.rights.iter().copied()
@@ -145,5 +189,21 @@ impl Principal {
     /// Returns its request limits on one node.
     pub fn quota(&self) -> Quota {
         self.quota
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_period_survives_forwarding_and_a_release_without_periods_grants_nothing() {
+        let (tenant, actor) = ("acme".to_owned(), "examiner".to_owned());
+        let mut limited = Principal::forwarded(tenant.clone(), actor.clone(), vec![Right::Audit]);
+        assert_eq!(limited.scopes(), ["audit"]);
+        limited.period = Some(Micros(0)..=Micros::MAX);
+        let scopes = limited.scopes();
+        assert_eq!(Principal::with_scopes(tenant, actor, &scopes), limited);
+        assert!(scopes.iter().all(|scope| Right::parse(scope).is_none()));
     }
 }

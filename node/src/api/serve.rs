@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use candor_proto::access_v1::access_service_server::AccessServiceServer;
 use candor_proto::audit_v1::audit_service_server::AuditServiceServer;
 use candor_proto::audit_v1::backup_service_server::BackupServiceServer;
 use candor_proto::cache_v1::cache_service_server::CacheServiceServer;
@@ -75,6 +76,7 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
         .add_service(
             SearchServiceServer::new(Service(Arc::clone(api))).max_encoding_message_size(limit),
         )
+        .add_service(AccessServiceServer::new(Service(Arc::clone(api))))
         .add_service(BackupServiceServer::new(Service(Arc::clone(api))))
         .add_service(TenantServiceServer::new(Service(Arc::clone(api))))
         .add_service(ClusterServiceServer::new(Service(Arc::clone(api))))
@@ -204,6 +206,7 @@ async fn report_health<E: Env>(api: Arc<Api<E>>, reporter: tonic_health::server:
             let status = if ready { Serving } else { NotServing };
             for service in [
                 "",
+                "candor.access.v1.AccessService",
                 "candor.cache.v1.CacheService",
                 "candor.audit.v1.AuditService",
                 "candor.audit.v1.BackupService",

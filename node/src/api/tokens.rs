@@ -1,16 +1,17 @@
 //! Authentication by bearer tokens, which are stored hashed, and by client certificates.
 //!
 //! Each line of the token file has the form `<credential> <tenant> <actor> <right>[,<right>...]
-//! [until=<time>] [rate=<calls/s>] [bytes=<n>]`.
+//! [until=<time>] [rate=<calls/s>] [bytes=<n>] [records-from=<time>] [records-to=<time>]`.
 //! The credential is a token's SHA3-256 hash in hex, or `name:` followed by a name in a client
 //! certificate. `bytes` limits the size of a request.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use candor_ledger::digest::sha3_256_parts;
 use candor_ledger::entry::reserved;
-use candor_ledger::time::Micros;
+use candor_ledger::time::{Micros, TimeError};
 use candor_proto::tls::Certificate;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,7 @@ pub use self::Credentials as Shown;
 /// Maximum number of credentials in one file.
 pub const TOKENS_MAX: usize = 10_000;
 const LABEL: &[u8] = b"candor.token.v1\n";
+const TOKEN_PREFIX: &str = "candor_";
 /// The prefix of a certificate name.
 const NAME_PREFIX: &str = "name:";
 
@@ -37,7 +39,7 @@ pub struct Tokens {
 
 #[derive(Clone, Debug, Default)]
 struct TokenFile {
-    grants: BTreeMap<CredentialKey, Grant>,
+    grants: BTreeMap<CredentialKey, Principal>,
     digest: [u8; 32],
 }
 
@@ -58,12 +60,6 @@ pub struct GrantSummary {
 enum CredentialKey {
     Token([u8; 32]),
     Name(String),
-}
-
-#[derive(Clone, Debug)]
-struct Grant {
-    principal: Principal,
-    until: Option<Micros>,
 }
 
 /// The credentials that a caller presents.
@@ -115,6 +111,20 @@ impl Tokens {
         Ok(Self { file })
     }
 
+    /// Parses tokens from the ledger. A line that this release cannot read grants nothing, and
+    /// does not affect the others.
+    pub(super) fn of_lines(lines: impl Iterator<Item = String>) -> Self {
+        let grants = lines.filter_map(|line| parse_line(&line).ok()).collect();
+        let digest = [0; 32];
+        let file = Arc::new(RwLock::new(TokenFile { grants, digest }));
+        Self { file }
+    }
+
+    /// Returns the principals of all credentials, even expired ones.
+    pub(super) fn principals(&self) -> Vec<Principal> {
+        self.read().grants.values().cloned().collect()
+    }
+
     /// Returns the grants by token ID.
     pub fn granted(&self) -> BTreeMap<String, GrantSummary> {
         granted(&self.read().grants)
@@ -155,11 +165,11 @@ impl Tokens {
         }
         let file = self.read();
         match (file.find(credentials), credentials.certificate) {
-            (Some(Grant { until, .. }), _) if until.is_some_and(|until| until <= now) => {
+            (Some(Principal { until, .. }), _) if until.is_some_and(|until| until <= now) => {
                 let until = until.unwrap_or_default();
                 reject(format!("the credential expired at {until}"))
             }
-            (Some(grant), _) => Ok(grant.principal.clone()),
+            (Some(principal), _) => Ok(principal.clone()),
             (None, Some(certificate)) if credentials.authorization.is_none() => {
                 let names = certificate.names().join("`, `");
                 reject(format!(
@@ -177,14 +187,12 @@ impl Tokens {
     pub fn principal(&self, token: &str) -> Option<Principal> {
         let file = self.read();
         let grant = file.grants.get(&CredentialKey::Token(token_hash(token)));
-        grant.map(|grant| grant.principal.clone())
+        grant.cloned()
     }
 
     /// Returns the principal of the presented credential, even an expired one.
     pub fn holder(&self, credentials: Credentials<'_>) -> Option<Principal> {
-        self.read()
-            .find(credentials)
-            .map(|grant| grant.principal.clone())
+        self.read().find(credentials).cloned()
     }
 
     fn read(&self) -> std::sync::RwLockReadGuard<'_, TokenFile> {
@@ -193,7 +201,7 @@ impl Tokens {
 }
 
 impl TokenFile {
-    fn find(&self, credentials: Credentials<'_>) -> Option<&Grant> {
+    fn find(&self, credentials: Credentials<'_>) -> Option<&Principal> {
         if let Some(header) = credentials.authorization {
             return self
                 .grants
@@ -220,18 +228,19 @@ pub fn token_id(token: &str) -> String {
     CredentialKey::Token(token_hash(token)).id()
 }
 
-fn granted(grants: &BTreeMap<CredentialKey, Grant>) -> BTreeMap<String, GrantSummary> {
-    let describe = |(credential, Grant { principal, until }): (&CredentialKey, &Grant)| {
-        let rights = Right::ALL.into_iter().filter(|right| principal.may(*right));
-        let granted = GrantSummary {
-            tenant: principal.tenant.clone(),
-            actor: principal.actor.clone(),
-            rights: rights.map(Right::as_str).collect::<Vec<_>>().join(","),
-            until: until.map(|time| time.to_string()),
-        };
-        (credential.id(), granted)
-    };
+fn granted(grants: &BTreeMap<CredentialKey, Principal>) -> BTreeMap<String, GrantSummary> {
+    let describe =
+        |(credential, principal): (&CredentialKey, _)| (credential.id(), summary(principal));
     grants.iter().map(describe).collect()
+}
+
+fn summary(principal: &Principal) -> GrantSummary {
+    GrantSummary {
+        tenant: principal.tenant.clone(),
+        actor: principal.actor.clone(),
+        rights: principal.scopes().join(","),
+        until: principal.until.map(|time| time.to_string()),
+    }
 }
 
 /// Formats a token file line for a bearer token.
@@ -252,7 +261,12 @@ fn line_for(credential: &str, tenant: &str, actor: &str, rights: &[Right]) -> St
 
 /// Creates a token from 32 random bytes. Its prefix lets secret scanners find leaked tokens.
 pub fn new_token(random: [u8; 32]) -> String {
-    format!("candor_{}", hex::encode(random))
+    format!("{TOKEN_PREFIX}{}", hex::encode(random))
+}
+
+/// Checks whether an `authorization` header has a token in the form of [`new_token`].
+pub(super) fn is_generated(header: &str) -> bool {
+    token_of(header).is_some_and(|token| token.starts_with(TOKEN_PREFIX))
 }
 
 /// Checks whether a line of a token file belongs to this token.
@@ -273,7 +287,7 @@ fn token_hash(token: &str) -> [u8; 32] {
     sha3_256_parts(&[LABEL, token.as_bytes()])
 }
 
-fn parse_line(line: &str) -> Result<(CredentialKey, Grant), String> {
+fn parse_line(line: &str) -> Result<(CredentialKey, Principal), String> {
     let mut words = line.split_ascii_whitespace();
     let (Some(credential), Some(tenant), Some(actor), Some(rights)) =
         (words.next(), words.next(), words.next(), words.next())
@@ -302,13 +316,17 @@ fn parse_line(line: &str) -> Result<(CredentialKey, Grant), String> {
     }
     check_anchor_rights(tenant, &rights)?;
     let (mut until, mut quota) = (None, Quota::default());
+    let (mut from, mut to) = (None, None);
     for word in words {
         let invalid = |expected: &str| format!("`{word}`: expected {expected}");
+        let not_a_time = |error: TimeError| invalid(&error.to_string());
         match word.split_once('=') {
-            Some(("until", time)) => {
-                let time =
-                    Micros::parse_typed(time).map_err(|error| invalid(&error.to_string()))?;
-                until = Some(time);
+            Some(("until", time)) => until = Some(Micros::parse_typed(time).map_err(not_a_time)?),
+            Some(("records-from", time)) => {
+                from = Some(Micros::parse_typed(time).map_err(not_a_time)?);
+            }
+            Some(("records-to", time)) => {
+                to = Some(Micros::parse_typed_end(time).map_err(not_a_time)?);
             }
             Some(("rate", number)) => {
                 let number = number
@@ -319,12 +337,47 @@ fn parse_line(line: &str) -> Result<(CredentialKey, Grant), String> {
             Some(("bytes", number)) => {
                 quota.bytes = Some(number.parse().map_err(|_| invalid("a number of bytes"))?);
             }
-            _ => return Err(invalid("`until=`, `rate=` or `bytes=` after the rights")),
+            _ => {
+                let keys = "`until=`, `rate=`, `bytes=`, `records-from=` or `records-to=`";
+                return Err(invalid(&format!("{keys} after the rights")));
+            }
         }
     }
-    let principal = Principal::new(tenant.to_owned(), actor.to_owned(), rights, quota);
+    let period = period(from, to, &rights)?;
+    let mut principal = Principal::new(tenant.to_owned(), actor.to_owned(), rights, quota);
+    (principal.until, principal.period) = (until, period);
     let principal = principal.with_token_id(&credential.id());
-    Ok((credential, Grant { principal, until }))
+    Ok((credential, principal))
+}
+
+/// Checks a line of a token file, and returns its principal.
+pub(super) fn principal_of(line: &str) -> Result<Principal, String> {
+    parse_line(line).map(|(_, principal)| principal)
+}
+
+/// Allows a period only with the rights whose calls enforce it.
+fn period(
+    from: Option<Micros>,
+    to: Option<Micros>,
+    rights: &[Right],
+) -> Result<Option<RangeInclusive<Micros>>, String> {
+    if from.or(to).is_none() {
+        return Ok(None);
+    }
+    let period = from.unwrap_or_default()..=to.unwrap_or(Micros::MAX);
+    if period.is_empty() {
+        return Err("the period of records ends before it begins".to_owned());
+    }
+    if !rights
+        .iter()
+        .all(|right| matches!(right, Right::Audit | Right::Entries))
+    {
+        return Err(
+            "a token with a period of records can only have the rights `audit` and `entries`"
+                .to_owned(),
+        );
+    }
+    Ok(Some(period))
 }
 
 /// Keeps the right `anchor` and the reserved tenant together. Every tenant can read that tenant's
@@ -438,6 +491,14 @@ mod tests {
             (good.replace(" read", " read until=soon"), 1),
             (good.replace(" read", " read rate=0"), 1),
             (good.replace(" read", " read for=ever"), 1),
+            (good.replace(" read", " read records-to=2026-01-01"), 1),
+            (
+                good.replace(
+                    " read",
+                    " audit records-from=2026-01-02 records-to=2026-01-01",
+                ),
+                1,
+            ),
             (name_line("", "acme", "a", &[Right::Read]), 1),
         ] {
             assert_eq!(Tokens::parse(&text).unwrap_err().line, line, "{text}");

@@ -61,6 +61,12 @@ pub fn revocation_of(token_id: &str) -> Subject {
     Subject::Decision(format!("revoked-{token_id}"))
 }
 
+/// Returns the subject whose lifecycle has the changes to tenants and tokens that were made by
+/// command.
+pub(crate) fn directory() -> Subject {
+    Subject::Decision("access".to_owned())
+}
+
 /// Generates an ID for a request that the node itself makes.
 pub fn request_id(env: &impl Env) -> RequestId {
     let mut random = [0; 10];

@@ -215,9 +215,7 @@ fn operation_of(entry: &Entry) -> Option<Operation> {
             reason: supersede.reason.clone(),
         })),
         Body::RecordAdd(add)
-            if add.kind == HOLD_KIND
-                || tenant::is_register(entry)
-                || revokes_a_token(entry, add) =>
+            if add.kind == HOLD_KIND || tenant::is_register(entry) || limits_access(entry, add) =>
         {
             Operation::AddRecord(Box::new(AddRecord {
                 subject: entry.subject.clone(),
@@ -231,7 +229,14 @@ fn operation_of(entry: &Entry) -> Option<Operation> {
     })
 }
 
-fn revokes_a_token(entry: &Entry, add: &RecordAdd) -> bool {
+/// A later token is not created again: its source may be unverified, and must not grant access.
+fn limits_access(entry: &Entry, add: &RecordAdd) -> bool {
+    let limits = [
+        events::TOKEN_REVOKED,
+        "token_expires",
+        "tenant_quota",
+        "tenant_removed",
+    ];
     let event = add.record.get("event").and_then(Value::as_str);
-    entry.tenant == events::TENANT && event == Some(events::TOKEN_REVOKED)
+    entry.tenant == events::TENANT && event.is_some_and(|event| limits.contains(&event))
 }

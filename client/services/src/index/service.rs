@@ -88,6 +88,14 @@ async fn prove(
     // Everybody with a right to read may read the genesis entry.
     let genesis = follower.client.tenant_of_entry_as(token, Seq(0)).await;
     genesis.map_err(|error| refused(&error))?;
+    let caller = follower.client.caller_as(Some(token)).await;
+    if caller
+        .map_err(|error| refused(&error))?
+        .is_some_and(|it| it.period.is_some())
+    {
+        let message = "the index spans the whole ledger, and this token is limited to a period";
+        return Err(Status::permission_denied(message));
+    }
     let (names, groups) = (parse_names(&request)?, parse_groups(&request)?);
     let cover = authorized_cover(follower, tenants, &request, token).await?;
 

@@ -111,7 +111,7 @@ impl<E: Env> Api<E> {
     }
 
     /// Records an event and waits until it is sealed.
-    async fn record_event(
+    pub(super) async fn record_event(
         &self,
         actor: &str,
         event: &Event,
@@ -164,9 +164,26 @@ impl<E: Env> Api<E> {
             let message = "requires version 2 of the ledger's rules: run `candor cluster upgrade`";
             return Err(ApiError::field("operation", message));
         }
-        let (node, granted) = (self.cluster.own.node, self.tokens.granted());
+        let node = self.cluster.own.node;
         let token_ids = self.token_ids(&request)?;
-        for id in &token_ids {
+        self.revoke_all(call, &token_ids).await?;
+        let confirmed = self.cluster.peers.reports().tokens_digests();
+        let members = self.cluster.addresses().into_keys();
+        let others = members.filter(|member| *member != node.0 && !confirmed.contains_key(member));
+        Ok(RevokeTokenResponse {
+            token_ids,
+            unconfirmed_nodes: others.collect(),
+        })
+    }
+
+    /// Records the revocation of each token that is not revoked yet.
+    pub(super) async fn revoke_all(
+        &self,
+        call: &Call,
+        token_ids: &[String],
+    ) -> Result<(), ApiError> {
+        let (node, granted) = (self.cluster.own.node, self.granted()?);
+        for id in token_ids {
             if self.is_revoked(id)? {
                 continue;
             }
@@ -179,23 +196,24 @@ impl<E: Env> Api<E> {
             self.record_event(actor, &event, request_id, call.deadline)
                 .await?;
         }
-        let confirmed = self.cluster.peers.reports().tokens_digests();
-        let members = self.cluster.addresses().into_keys();
-        let others = members.filter(|member| *member != node.0 && !confirmed.contains_key(member));
-        Ok(RevokeTokenResponse {
-            token_ids,
-            unconfirmed_nodes: others.collect(),
-        })
+        Ok(())
     }
 
-    /// Returns the token IDs that a request names. A token that is not in the token file is
+    /// Returns the grants of the ledger and of the token file.
+    pub(super) fn granted(&self) -> Result<token_changes::Grants, ApiError> {
+        let mut granted = self.directory.current(&self.ledger)?.tokens.granted();
+        granted.extend(self.tokens.granted());
+        Ok(granted)
+    }
+
+    /// Returns the token IDs that a request names. A token that this node does not know is
     /// rejected, because a mistyped token must not appear to be revoked.
     fn token_ids(&self, request: &RevokeTokenRequest) -> Result<Vec<String>, ApiError> {
         if request.token.is_empty() == request.actor.is_empty() {
             return Err(ApiError::field("actor", "set either `token` or `actor`"));
         }
         let requested_id = token_id(&request.token);
-        let matching = self.tokens.granted().into_iter().filter(|(id, granted)| {
+        let matching = self.granted()?.into_iter().filter(|(id, granted)| {
             let is_tenant = request.tenant.is_empty() || granted.tenant == request.tenant;
             *id == requested_id || (granted.actor == request.actor && is_tenant)
         });
@@ -209,7 +227,7 @@ impl<E: Env> Api<E> {
             let node = self.cluster.own.node;
             return Err(ApiError::field(
                 field,
-                format!("not in the token file of node {node}"),
+                format!("not in the token file of node {node}, nor in the ledger"),
             ));
         }
         Ok(ids)

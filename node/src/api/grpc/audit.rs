@@ -22,7 +22,7 @@ use super::call::Call;
 use super::pages::{page_size, page_token};
 use super::proofs::hashes;
 use super::reserved::{is_visible, tenant_and_subject};
-use super::{Api, convert};
+use super::{Api, convert, period};
 use crate::api::principal::Right;
 use crate::data::records;
 use crate::env::Env;
@@ -183,6 +183,10 @@ impl<E: Env> Api<E> {
                 (anchor, Some(seq))
             }
         };
+        let is_own = tenant == call.principal.tenant;
+        if is_own {
+            self.require_lifecycle_in_period(call, &subject).await?;
+        }
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while let Some(seq) = next {
             if !entries.is_empty() && self.is_too_late_for(call, seq) {
@@ -191,7 +195,7 @@ impl<E: Env> Api<E> {
             let line = self.read_entry(call, seq).await?;
             let entry = Entry::parse(&line)
                 .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
-            if entry.tenant == tenant && !is_visible(&call.principal, &entry) {
+            if !is_own && entry.tenant == tenant && !is_visible(&call.principal, &entry) {
                 return Err(no_entries());
             }
             if entry.tenant != tenant || entry.subject != subject {
@@ -401,7 +405,8 @@ fn is_shown_in_range(call: &Call, line: &[u8]) -> Result<bool, ApiError> {
         return Ok(true);
     }
     let entry = parse(line)?;
-    Ok(entry.tenant == call.principal.tenant || entry.tenant.is_empty())
+    let is_own = entry.tenant == call.principal.tenant && period::allows(&call.principal, &entry);
+    Ok(is_own || entry.tenant.is_empty())
 }
 
 fn range_item_for(call: &Call, line: Vec<u8>) -> Result<RangeItem, ApiError> {

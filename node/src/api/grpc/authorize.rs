@@ -1,17 +1,25 @@
 //! Authentication and authorization for gRPC and HTTP. Denied requests and bulk reads are recorded
 //! in the access trail.
 
+use std::time::Duration;
+
+use candor_ledger::rules::RULES_V4;
 use candor_proto::tls::Caller;
 
 use super::Api;
 use super::call::require_right;
+use super::period;
 use crate::api::access::rights_for;
-use crate::api::principal::Principal;
-use crate::api::tokens::Credentials;
+use crate::api::principal::{Principal, Right};
+use crate::api::tokens::{Credentials, is_generated};
 use crate::api::trail;
 use crate::cluster::events;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
+
+/// How far beyond the longest interval between seals a node's newest entry may lie before the node
+/// counts as lagging.
+const LAG_MAX: Duration = Duration::from_secs(5);
 
 impl<E: Env> Api<E> {
     /// Authenticates the caller and checks that it may make this call.
@@ -25,15 +33,43 @@ impl<E: Env> Api<E> {
         caller: &Caller,
     ) -> Result<Principal, ApiError> {
         let result = self.principal(authorization, caller);
-        let result = result.and_then(|it| require_right(&it, rights_for(call)).map(|()| it));
+        let result = result.and_then(|principal| {
+            require_right(&principal, rights_for(call))?;
+            period::require_enforced(&principal, call).map(|()| principal)
+        });
         match &result {
             Ok(principal) => self.record_bulk_read(call, principal),
             Err(error) => {
-                let holder = self.tokens.holder(credentials(authorization, caller));
+                let credentials = credentials(authorization, caller);
+                let holder = self.tokens.holder(credentials);
+                let holder = holder.or_else(|| self.directory.known().tokens.holder(credentials));
+                if holder.is_none() && self.may_lack_token(call, authorization) {
+                    let message = "this node does not know the token, and may lack the entry that \
+                                   created it: try another node";
+                    return Err(ApiError::new(ErrorCode::Behind, message));
+                }
                 self.record_denial(call, holder.as_ref(), error);
             }
         }
         result
+    }
+
+    /// Returns whether an unknown token may be in entries that this node lacks. Calling it invalid
+    /// would fail an application whose first endpoint is a new or partitioned node. Operators
+    /// address single nodes, and get the plain verdict.
+    fn may_lack_token(&self, call: &str, authorization: Option<&str>) -> bool {
+        let is_for_operators = !call.starts_with('/') || call.starts_with("/candor.cluster.");
+        if is_for_operators || !authorization.is_some_and(is_generated) {
+            return false;
+        }
+        let applied = *self.ledger.applying.borrow();
+        let Some(max_silence) = applied.max_silence else {
+            return true;
+        };
+        let age = Duration::from_micros(self.cluster.env.wall().0.saturating_sub(applied.time.0));
+        applied.rules >= RULES_V4
+            && age > max_silence + LAG_MAX
+            && self.cluster.require_leader().is_err()
     }
 
     /// Authenticates the caller.
@@ -46,9 +82,30 @@ impl<E: Env> Api<E> {
         caller: &Caller,
     ) -> Result<Principal, ApiError> {
         let now = self.cluster.env.wall();
-        let principal = self
-            .tokens
-            .authenticate(credentials(authorization, caller), now)?;
+        let credentials = credentials(authorization, caller);
+        let (principal, directory) = match self.tokens.authenticate(credentials, now) {
+            Ok(principal) => match self.directory.current(&self.ledger) {
+                // An operator must be able to look into the failure.
+                Err(_) if principal.may(Right::Operate) => (principal, self.directory.known()),
+                directory => (principal, directory?),
+            },
+            Err(error) if authorization.is_none() || self.tokens.holder(credentials).is_some() => {
+                return Err(error);
+            }
+            Err(_) => {
+                let directory = self.directory.current(&self.ledger)?;
+                (directory.tokens.authenticate(credentials, now)?, directory)
+            }
+        };
+        let principal = directory.with_expiry(principal);
+        if let Some(until) = principal.until.filter(|until| *until <= now) {
+            let message = format!("the credential expired at {until}");
+            return Err(ApiError::new(ErrorCode::Unauthenticated, message));
+        }
+        if directory.is_cut_off(&principal) {
+            let message = format!("tenant `{}` was removed", principal.tenant);
+            return Err(ApiError::new(ErrorCode::Unauthenticated, message));
+        }
         if let Some(id) = principal.token_id()
             && self.is_revoked(id)?
         {

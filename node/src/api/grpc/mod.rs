@@ -8,6 +8,7 @@
 mod methods;
 
 mod access_trail;
+mod admin;
 mod admission;
 mod archive;
 mod as_of;
@@ -22,8 +23,10 @@ mod health;
 mod keys;
 mod lag;
 mod pages;
+mod period;
 mod policy;
 mod proofs;
+mod quotas;
 mod records;
 mod reserved;
 mod search;
@@ -56,10 +59,12 @@ pub(crate) use self::health::TokenFiles;
 use self::proofs::Anchor;
 use self::submission::Submitted;
 use crate::api::access::rights_for;
-use crate::api::principal::{Principal, Quota, Right};
+use crate::api::directory::LocalDirectory;
+use crate::api::principal::{Principal, Quota};
 use crate::api::rates::Rates;
 use crate::api::tokens::Tokens;
 use crate::api::trail::Trail;
+use crate::api::usage::Usage;
 use crate::cluster::members::Cluster;
 use crate::commit::applied::Replica;
 use crate::commit::outcome;
@@ -85,6 +90,12 @@ pub struct Api<E: Env> {
     pub tokens: Tokens,
     /// Request limits.
     pub limits: LimitsSection,
+    /// The tenants and tokens that were created by command.
+    pub(crate) directory: LocalDirectory,
+    /// The bytes that each tenant has written.
+    pub(crate) usage: Usage,
+    /// Held from the checks of a change to the directory until it is recorded.
+    pub(crate) administration: tokio::sync::Mutex<()>,
     /// Per-principal rate limits.
     pub(crate) rates: Rates,
     /// Per-principal counts of new subjects.
@@ -212,14 +223,9 @@ impl<E: Env> Api<E> {
         forwarded: ForwardRequest,
         metadata: &MetadataMap,
     ) -> Result<Bytes, Status> {
-        let rights = forwarded
-            .scopes
-            .iter()
-            .filter_map(|text| Right::parse(text))
-            .collect();
         let remaining = call::time_to_respond(call::timeout(metadata)?).unwrap_or_default();
         let call = Call {
-            principal: Principal::forwarded(forwarded.tenant, forwarded.actor, rights),
+            principal: Principal::with_scopes(forwarded.tenant, forwarded.actor, &forwarded.scopes),
             deadline: self.cluster.env.monotonic() + remaining,
             forwarded: true,
             known_writes: Vec::new(),
@@ -238,6 +244,9 @@ impl<E: Env> Api<E> {
             }
             if result.is_none() {
                 result = Box::pin(self.forwarded_tenant(method, &call, message.clone())).await;
+            }
+            if result.is_none() {
+                result = Box::pin(self.forwarded_access(method, &call, message.clone())).await;
             }
             if result.is_none() {
                 result = Box::pin(self.forwarded_keys(method, &call, message)).await;
@@ -268,12 +277,11 @@ impl<E: Env> Api<E> {
         let remaining = call
             .deadline
             .saturating_duration_since(self.cluster.env.monotonic());
-        let rights = call.principal.rights();
         let request = ForwardRequest {
             session: Bytes::new(),
             tenant: call.principal.tenant.clone(),
             actor: call.principal.actor.clone(),
-            scopes: rights.map(|right| right.as_str().to_owned()).collect(),
+            scopes: call.principal.scopes(),
             method: method.to_owned(),
             message,
         };

@@ -9,6 +9,7 @@ use candor_proto::record_v1::{ReadContentRequest, ReadContentResponse};
 
 use super::Api;
 use super::call::{Call, require_right};
+use super::period;
 use crate::api::access::BATCH_ADD;
 use crate::api::principal::{Principal, Right};
 use crate::data::store::none_if_damaged;
@@ -35,7 +36,7 @@ pub(super) fn is_visible(principal: &Principal, entry: &Entry) -> bool {
             && reserved::audience(entry).is_none_or(|tenant| tenant == principal.tenant)
     };
     principal.may(Right::AuditAll)
-        || entry.tenant == principal.tenant
+        || (entry.tenant == principal.tenant && period::allows(principal, entry))
         || entry.tenant.is_empty()
         || is_shared()
 }

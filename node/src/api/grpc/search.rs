@@ -12,6 +12,7 @@ use candor_proto::record_v1::{BatchFindRequest, BatchFindResponse, FindRequest, 
 use super::Api;
 use super::call::Call;
 use super::pages::{page_size, page_token};
+use super::period;
 use super::proofs::Anchor;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
@@ -140,7 +141,13 @@ impl<E: Env> Api<E> {
                 after = Some(seq);
                 budget.scanned += 1;
                 let line = self.read_entry(call, seq).await?;
-                if matches_filters(&line, filters)? {
+                let place = period::place_of(&call.principal, &line)?;
+                if place.is_lt() {
+                    // Times never decrease, so all further entries are too old as well.
+                    more = false;
+                    break 'page;
+                }
+                if place.is_eq() && matches_filters(&line, filters)? {
                     budget.bytes += line.len();
                     entries.push(self.proof(seq, Some(line), anchor)?);
                 }

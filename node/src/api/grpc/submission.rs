@@ -122,6 +122,7 @@ impl<E: Env> Api<E> {
             return Err(ApiError::field("operation", message));
         }
         self.validate(&request, log.rules, at)?;
+        self.require_quota(&request)?;
         let now = self.cluster.env.monotonic();
         if now >= call.deadline {
             return Err(ApiError::new(

@@ -169,7 +169,7 @@ fn contents(first: u64, last: u64) -> String {
 }
 
 impl StoreError {
-    pub(super) fn damaged(
+    pub(crate) fn damaged(
         file: impl Into<String>,
         seq: u64,
         expected: impl Into<String>,

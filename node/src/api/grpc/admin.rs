@@ -1,0 +1,464 @@
+//! `candor.access.v1`: the caller's own rights, and the management of tenants and tokens.
+#![allow(clippy::unused_async, reason = "`methods!` awaits every handler")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+
+use candor_ledger::entry::reserved;
+use candor_ledger::fingerprint::name_problem;
+use candor_ledger::rules::RULES_V4;
+use candor_ledger::time::Micros;
+use candor_proto::access_v1::access_service_server::AccessService;
+use candor_proto::access_v1::{
+    CreateTenantRequest, CreateTenantResponse, CreateTokenRequest, CreateTokenResponse,
+    ExpireTokenRequest, ExpireTokenResponse, GetCallerRequest, GetCallerResponse, Grant,
+    ListTenantsRequest, ListTenantsResponse, ListTokensRequest, ListTokensResponse,
+    RemoveTenantRequest, RemoveTenantResponse, RevokeTokensRequest, RevokeTokensResponse,
+    SetQuotaRequest, SetQuotaResponse, Tenant, Token, TokenStatus,
+};
+use tokio::sync::MutexGuard;
+
+use super::call::Call;
+use super::{Api, convert};
+use crate::api::directory::{Change, Directory};
+use crate::api::principal::{NAME_LEN_MAX, Principal, Right};
+use crate::api::tokens::{TOKENS_MAX, principal_of};
+use crate::cluster::events;
+use crate::env::Env;
+use crate::error::ApiError;
+
+/// How long a list of tenants waits for the figures to catch up, and how often it looks.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
+const COUNT_POLL: Duration = Duration::from_millis(20);
+
+impl<E: Env> Api<E> {
+    async fn get_caller(
+        &self,
+        call: &Call,
+        _request: GetCallerRequest,
+    ) -> Result<GetCallerResponse, ApiError> {
+        Ok(GetCallerResponse {
+            token_id: call.principal.token_id().unwrap_or_default().to_owned(),
+            grant: Some(grant_of(&call.principal)),
+        })
+    }
+
+    async fn create_token(
+        &self,
+        call: &Call,
+        request: CreateTokenRequest,
+    ) -> Result<CreateTokenResponse, ApiError> {
+        let line = line_of(&request)?;
+        let principal = principal_of(&line).map_err(|problem| ApiError::field("grant", problem))?;
+        let token_id = principal.token_id().unwrap_or_default().to_owned();
+        let (_turn, mut directory) = self.begin_change().await?;
+        let is_repeated = directory
+            .issued
+            .get(&token_id)
+            .is_some_and(|it| it.line == line);
+        if !is_repeated {
+            self.admit_token(&directory, &principal)?;
+            let (token_id, tenant, actor) = (token_id.clone(), principal.tenant, principal.actor);
+            let change = Change::TokenCreated {
+                token_id,
+                tenant,
+                actor,
+                line,
+            };
+            directory = self.record_change(call, &change).await?;
+        }
+        let token = Some(self.token(&directory, &token_id)?);
+        Ok(CreateTokenResponse { token })
+    }
+
+    fn admit_token(&self, directory: &Directory, principal: &Principal) -> Result<(), ApiError> {
+        if ![events::TENANT, reserved::TENANT].contains(&principal.tenant.as_str()) {
+            self.require_tenant(directory, &principal.tenant)?;
+        }
+        if principal
+            .until
+            .is_some_and(|until| until <= self.cluster.env.wall())
+        {
+            return Err(ApiError::field("grant.expires", "is in the past"));
+        }
+        let (id, tokens) = (
+            principal.token_id().unwrap_or_default(),
+            self.all_tokens(directory)?,
+        );
+        if tokens.iter().any(|token| token.id == id) || self.is_revoked(id)? {
+            return Err(ApiError::field("token_hash", "belongs to another token"));
+        }
+        let is_counted =
+            |token: &&Token| token.seq.is_some() && token.status() == TokenStatus::Active;
+        if tokens.iter().filter(is_counted).count() >= TOKENS_MAX {
+            let message = format!("the ledger has {TOKENS_MAX} active tokens: revoke some first");
+            return Err(ApiError::field("grant", message));
+        }
+        Ok(())
+    }
+
+    async fn list_tokens(
+        &self,
+        _call: &Call,
+        _request: ListTokensRequest,
+    ) -> Result<ListTokensResponse, ApiError> {
+        self.cluster.require_up_to_date().await?;
+        let tokens = self.all_tokens(&*self.directory.current(&self.ledger)?)?;
+        Ok(ListTokensResponse { tokens })
+    }
+
+    async fn expire_token(
+        &self,
+        call: &Call,
+        request: ExpireTokenRequest,
+    ) -> Result<ExpireTokenResponse, ApiError> {
+        let until = time(request.expires, "expires")?.unwrap_or_else(|| self.cluster.env.wall());
+        let (_turn, mut directory) = self.begin_change().await?;
+        let present = self
+            .token(&directory, &request.id)?
+            .grant
+            .and_then(|it| it.expires);
+        if time(present, "expires")?.is_none_or(|present| until < present) {
+            let (token_id, until) = (request.id.clone(), until.to_string());
+            directory = self
+                .record_change(call, &Change::TokenExpires { token_id, until })
+                .await?;
+        }
+        let token = Some(self.token(&directory, &request.id)?);
+        Ok(ExpireTokenResponse { token })
+    }
+
+    async fn revoke_tokens(
+        &self,
+        call: &Call,
+        request: RevokeTokensRequest,
+    ) -> Result<RevokeTokensResponse, ApiError> {
+        let _turn = self.begin_change().await?;
+        let granted = self.granted()?;
+        if let Some(id) = request.ids.iter().find(|id| !granted.contains_key(*id)) {
+            return Err(unknown_token(id));
+        }
+        self.revoke_all(call, &request.ids).await?;
+        Ok(RevokeTokensResponse {})
+    }
+
+    async fn create_tenant(
+        &self,
+        call: &Call,
+        request: CreateTenantRequest,
+    ) -> Result<CreateTenantResponse, ApiError> {
+        let CreateTenantRequest {
+            name: tenant,
+            quota_bytes,
+        } = request;
+        check_tenant_name(&tenant)?;
+        let (_turn, directory) = self.begin_change().await?;
+        require_not_removed(&directory, &tenant)?;
+        let created = !self.tenant_names(&directory).contains(&tenant);
+        if created {
+            self.record_change(
+                call,
+                &Change::TenantCreated {
+                    tenant,
+                    quota_bytes,
+                },
+            )
+            .await?;
+        }
+        Ok(CreateTenantResponse { created })
+    }
+
+    async fn list_tenants(
+        &self,
+        call: &Call,
+        _request: ListTenantsRequest,
+    ) -> Result<ListTenantsResponse, ApiError> {
+        self.cluster.require_up_to_date().await?;
+        self.usage.want();
+        let (size, env) = (self.ledger.reader.size().0, &self.cluster.env);
+        let deadline = call.deadline.min(env.monotonic() + COUNT_TIMEOUT);
+        while self.usage.counts().size < size && env.monotonic() < deadline {
+            tokio::time::sleep(COUNT_POLL).await;
+        }
+        let (directory, counts) = (
+            self.directory.current(&self.ledger)?,
+            self.usage.counts().clone(),
+        );
+        let mut names = self.tenant_names(&directory);
+        names.extend(counts.tenants.keys().cloned());
+        let describe = |name: String| {
+            let used = counts.tenants.get(&name).copied().unwrap_or_default();
+            let tenant = directory.tenants.get(&name).cloned().unwrap_or_default();
+            Tenant {
+                name,
+                quota_bytes: tenant.quota_bytes,
+                removed: tenant.removed.is_some(),
+                entries: used.entries,
+                entry_bytes: used.entry_bytes,
+                content_bytes: used.content_bytes,
+                output_bytes: used.output_bytes,
+            }
+        };
+        Ok(ListTenantsResponse {
+            tenants: names.into_iter().map(describe).collect(),
+            uncounted_entries: size.saturating_sub(counts.size),
+        })
+    }
+
+    async fn set_quota(
+        &self,
+        call: &Call,
+        request: SetQuotaRequest,
+    ) -> Result<SetQuotaResponse, ApiError> {
+        let SetQuotaRequest {
+            name: tenant,
+            quota_bytes,
+        } = request;
+        let (_turn, directory) = self.begin_change().await?;
+        self.require_tenant(&directory, &tenant)?;
+        require_not_removed(&directory, &tenant)?;
+        if directory.tenants.get(&tenant).and_then(|it| it.quota_bytes) != quota_bytes {
+            self.record_change(
+                call,
+                &Change::TenantQuota {
+                    tenant,
+                    quota_bytes,
+                },
+            )
+            .await?;
+        }
+        Ok(SetQuotaResponse {})
+    }
+
+    async fn remove_tenant(
+        &self,
+        call: &Call,
+        request: RemoveTenantRequest,
+    ) -> Result<RemoveTenantResponse, ApiError> {
+        let RemoveTenantRequest {
+            name: tenant,
+            approver,
+        } = request;
+        check_name("approver", &approver)?;
+        let (_turn, directory) = self.begin_change().await?;
+        self.require_tenant(&directory, &tenant)?;
+        // Removal is final, and could otherwise lock out the operators or stop the backups.
+        let is_wide = |right: &String| Right::parse(right).is_some_and(Right::is_cluster_wide);
+        let blocks = |token: &Token| {
+            let grant = token.grant.as_ref().filter(|grant| grant.tenant == tenant);
+            token.status() == TokenStatus::Active
+                && grant.is_some_and(|it| it.rights.iter().any(is_wide))
+        };
+        if let Some(Token { id, .. }) = self.all_tokens(&directory)?.into_iter().find(blocks) {
+            let message = format!(
+                "token {id} of `{tenant}` has rights over the whole cluster: replace it with one \
+                 of another tenant, and revoke it first"
+            );
+            return Err(ApiError::field("name", message));
+        }
+        self.record_change(call, &Change::TenantRemoved { tenant, approver })
+            .await?;
+        Ok(RemoveTenantResponse {})
+    }
+
+    /// Waits for the other changes. Rules 4 guarantee that every member will honour this one.
+    async fn begin_change(&self) -> Result<(MutexGuard<'_, ()>, Arc<Directory>), ApiError> {
+        let turn = self.administration.lock().await;
+        self.log()?;
+        self.cluster.require_ready_leader().await?;
+        if self.log()?.rules < RULES_V4 {
+            let message = "requires version 4 of the ledger's rules: run `candor cluster upgrade`";
+            return Err(ApiError::field("operation", message));
+        }
+        Ok((turn, self.directory.current(&self.ledger)?))
+    }
+
+    async fn record_change(
+        &self,
+        call: &Call,
+        change: &Change,
+    ) -> Result<Arc<Directory>, ApiError> {
+        let (event, id) = (
+            change.to_event(self.cluster.own.node)?,
+            events::request_id(&self.cluster.env),
+        );
+        self.record_event(&call.principal.actor, &event, id, call.deadline)
+            .await?;
+        // After a change of leader, the event may have been recorded elsewhere.
+        self.cluster.require_leader()?;
+        self.directory.current(&self.ledger)
+    }
+
+    /// A tenant exists if it was created, or the token file names it.
+    fn tenant_names(&self, directory: &Directory) -> BTreeSet<String> {
+        let in_file = self.tokens.principals().into_iter().map(|it| it.tenant);
+        in_file.chain(directory.tenants.keys().cloned()).collect()
+    }
+
+    fn require_tenant(&self, directory: &Directory, name: &str) -> Result<(), ApiError> {
+        check_tenant_name(name)?;
+        if self.tenant_names(directory).contains(name) {
+            return Ok(());
+        }
+        let message =
+            format!("`{name}` does not exist: check the name, or run `candor tenant create`");
+        Err(ApiError::field("tenant", message))
+    }
+
+    fn token(&self, directory: &Directory, id: &str) -> Result<Token, ApiError> {
+        let principals = [self.tokens.principals(), directory.tokens.principals()];
+        let principal = principals
+            .into_iter()
+            .flatten()
+            .find(|it| it.token_id() == Some(id));
+        self.describe_token(directory, principal.ok_or_else(|| unknown_token(id))?)
+    }
+
+    fn all_tokens(&self, directory: &Directory) -> Result<Vec<Token>, ApiError> {
+        let mut tokens = BTreeMap::new();
+        for principal in [directory.tokens.principals(), self.tokens.principals()].concat() {
+            let name = (principal.tenant.clone(), principal.actor.clone());
+            let token = self.describe_token(directory, principal)?;
+            tokens.insert((name, token.id.clone()), token);
+        }
+        Ok(tokens.into_values().collect())
+    }
+
+    fn describe_token(
+        &self,
+        directory: &Directory,
+        principal: Principal,
+    ) -> Result<Token, ApiError> {
+        let principal = directory.with_expiry(principal);
+        let id = principal.token_id().unwrap_or_default();
+        let status = if directory.is_cut_off(&principal) || self.is_revoked(id)? {
+            TokenStatus::Revoked
+        } else if principal
+            .until
+            .is_some_and(|until| until <= self.cluster.env.wall())
+        {
+            TokenStatus::Expired
+        } else {
+            TokenStatus::Active
+        };
+        let issued = directory.issued.get(id);
+        Ok(Token {
+            id: id.to_owned(),
+            grant: Some(grant_of(&principal)),
+            status: status.into(),
+            seq: issued.map(|it| it.seq),
+            created_by: issued.map(|it| it.created_by.clone()).unwrap_or_default(),
+        })
+    }
+}
+
+fn grant_of(principal: &Principal) -> Grant {
+    let rights = Right::ALL.into_iter().filter(|right| principal.may(*right));
+    let period = principal.period.as_ref();
+    Grant {
+        tenant: principal.tenant.clone(),
+        actor: principal.actor.clone(),
+        rights: rights.map(|right| right.as_str().to_owned()).collect(),
+        expires: principal.until.map(convert::timestamp),
+        rate: principal.quota().rate.map(NonZeroU32::get),
+        max_bytes: principal.quota().bytes,
+        records_from: period.map(|it| convert::timestamp(*it.start())),
+        records_to: period.map(|it| convert::timestamp(*it.end())),
+    }
+}
+
+/// Renders a request as a line of a token file. Each word is checked, so none can add another.
+fn line_of(request: &CreateTokenRequest) -> Result<String, ApiError> {
+    if request.token_hash.len() != 32 {
+        return Err(ApiError::field("token_hash", "expected 32 bytes"));
+    }
+    let grant = request.grant.clone().unwrap_or_default();
+    check_name("grant.tenant", &grant.tenant)?;
+    check_name("grant.actor", &grant.actor)?;
+    let parse = |name: &String| {
+        let unknown = || ApiError::field("grant.rights", format!("unknown right `{name}`"));
+        Right::parse(name).map(Right::as_str).ok_or_else(unknown)
+    };
+    let rights = grant
+        .rights
+        .iter()
+        .map(parse)
+        .collect::<Result<BTreeSet<_>, _>>()?;
+    if rights.is_empty() {
+        return Err(ApiError::field("grant.rights", "expected at least one"));
+    }
+    let rights = Vec::from_iter(rights).join(",");
+    let words = [
+        Some(hex::encode(&request.token_hash)),
+        Some(format!("{} {} {rights}", grant.tenant, grant.actor)),
+        time(grant.expires, "grant.expires")?.map(|it| format!("until={it}")),
+        grant.rate.map(|it| format!("rate={it}")),
+        grant.max_bytes.map(|it| format!("bytes={it}")),
+        time(grant.records_from, "grant.records_from")?.map(|it| format!("records-from={it}")),
+        time(grant.records_to, "grant.records_to")?.map(|it| format!("records-to={it}")),
+    ];
+    Ok(words.into_iter().flatten().collect::<Vec<_>>().join(" "))
+}
+
+fn time(time: Option<prost_types::Timestamp>, field: &str) -> Result<Option<Micros>, ApiError> {
+    let time = time.map(|time| convert::micros(&time, field)).transpose()?;
+    Ok(time.map(|time| time.min(Micros::MAX)))
+}
+
+fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
+    if name.len() > NAME_LEN_MAX {
+        return Err(ApiError::field(
+            field,
+            format!("has more than {NAME_LEN_MAX} bytes"),
+        ));
+    }
+    name_problem(name).map_or(Ok(()), |problem| Err(ApiError::field(field, problem)))
+}
+
+fn check_tenant_name(name: &str) -> Result<(), ApiError> {
+    check_name("tenant", name)?;
+    if name.starts_with('_') {
+        return Err(ApiError::field(
+            "tenant",
+            "names that start with `_` are reserved",
+        ));
+    }
+    Ok(())
+}
+
+fn require_not_removed(directory: &Directory, name: &str) -> Result<(), ApiError> {
+    if directory
+        .tenants
+        .get(name)
+        .is_some_and(|it| it.removed.is_some())
+    {
+        let message = format!("`{name}` was removed, and its name cannot be used again");
+        return Err(ApiError::field("tenant", message));
+    }
+    Ok(())
+}
+
+/// Does not repeat what may be a secret that was pasted in place of its ID.
+fn unknown_token(id: &str) -> ApiError {
+    let message = if id.len() == 16 {
+        format!("no token has the ID `{id}`: see `candor token list`")
+    } else {
+        "expected 16 hex digits, as `candor token list` shows them".to_owned()
+    };
+    ApiError::field("id", message)
+}
+
+methods! {
+    impl AccessService in "candor.access.v1", forwarded by forwarded_access;
+    get_caller(GetCallerRequest) -> GetCallerResponse;
+    create_token(CreateTokenRequest) -> CreateTokenResponse;
+    list_tokens(ListTokensRequest) -> ListTokensResponse;
+    expire_token(ExpireTokenRequest) -> ExpireTokenResponse;
+    revoke_tokens(RevokeTokensRequest) -> RevokeTokensResponse;
+    create_tenant(CreateTenantRequest) -> CreateTenantResponse;
+    list_tenants(ListTenantsRequest) -> ListTenantsResponse;
+    set_quota(SetQuotaRequest) -> SetQuotaResponse;
+    remove_tenant(RemoveTenantRequest) -> RemoveTenantResponse;
+}
