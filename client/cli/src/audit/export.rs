@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
+use candor_ledger::time::Micros;
 use candor_ledger::tree::{Frontier, leaf_hash};
 use candor_storage::file;
 use clap::Args;
@@ -40,7 +42,8 @@ use crate::common::session::{self, Connection};
 /// signatures, the proof that links the entries to the checkpoint, the genesis entry, and a README
 /// for the recipient. With the `audit-all` right, all entries are included. With `audit`, your
 /// tenant's entries and the log's own are included; every other entry appears only as its hash, so
-/// that no position is skipped.
+/// that no position is skipped. The right `entries` exports the same as `audit`. A token that is
+/// limited to a period exports that period.
 ///
 /// A time range includes one extra entry at each end, which proves that nothing in between is
 /// missing. Each page is verified on arrival and the complete export is verified at the end. Until
@@ -78,11 +81,11 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         let client = args.connection.client()?;
         // Fetch the checkpoint first: the log may prune it later.
         let checkpoint = client.checkpoint(None).await?;
-        let signed = Signed::fetch(&client, checkpoint).await?;
-        let (from, to) = resolve_range(&client, &signed.checkpoint, args).await?;
-        let (to, outside) = anchor_range(&client, &signed, (from, to), args).await?;
-        let export = fetch(&client, &signed.checkpoint, (from, to), &draft).await?;
-        draft.complete(export, &signed, &outside, &client.current_policy())
+        let mut bounds = (args.from, args.to);
+        if let Some(period) = client.caller().await?.and_then(|caller| caller.period) {
+            bounds = within_period(bounds, &period, checkpoint.sealed())?;
+        }
+        write(&client, checkpoint, bounds, &args.anchors, &mut draft).await
     })?;
     draft.finish()?;
     // Evidence that the log misbehaved is kept, but the command still fails.
@@ -95,6 +98,65 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     } else {
         ExitCode::FAILURE
     })
+}
+
+/// Fails unless an export can be created at this path.
+pub(crate) fn check_destination(out: &Path) -> anyhow::Result<()> {
+    Draft::create(out).map(drop)
+}
+
+/// Exports all entries that the client may read, and returns the export's digest.
+pub(crate) async fn write_complete(
+    client: &Client,
+    checkpoint: Arc<VerifiedCheckpoint>,
+    out: &Path,
+    anchors: &AnchorArgs,
+) -> anyhow::Result<String> {
+    let mut draft = Draft::create(out)?;
+    let (report, id) = write(client, checkpoint, (None, None), anchors, &mut draft).await?;
+    draft.finish()?;
+    if let Some(finding) = report.findings.first() {
+        bail!("the export in `{}` has a finding: {finding}", out.display());
+    }
+    Ok(format!("sha3-256:{id}"))
+}
+
+/// The first and the last entry that were asked for.
+type Bounds = (Option<Bound>, Option<Bound>);
+
+async fn write(
+    client: &Client,
+    checkpoint: Arc<VerifiedCheckpoint>,
+    bounds: Bounds,
+    anchors: &AnchorArgs,
+    draft: &mut Draft,
+) -> anyhow::Result<(ExportReport, String)> {
+    let signed = Signed::fetch(client, checkpoint).await?;
+    let (from, to) = resolve_range(client, &signed.checkpoint, bounds).await?;
+    let is_open = bounds.1.is_none();
+    let (to, outside) = anchor_range(client, &signed, (from, to), is_open, anchors).await?;
+    let export = fetch(client, &signed.checkpoint, (from, to), draft).await?;
+    draft.complete(export, &signed, &outside, &client.current_policy())
+}
+
+/// Keeps an export within a token's period. Beyond it, the tenant's entries would pass for those of
+/// other tenants, and the export would look complete without them.
+fn within_period(
+    (from, to): Bounds,
+    period: &RangeInclusive<Micros>,
+    sealed: Micros,
+) -> anyhow::Result<Bounds> {
+    let (start, end) = (*period.start(), *period.end());
+    let is_within = |bound: Bound| matches!(bound, Bound::Time(time) if period.contains(&time));
+    if !from.into_iter().chain(to).all(is_within) {
+        let error = format!(
+            "this token is limited to the records from {start} to {end}: give --from and --to as \
+             times within that period, or omit them"
+        );
+        return Err(Usage(error).into());
+    }
+    let end = (end < sealed).then_some(Bound::Time(end));
+    Ok((from.or(Some(Bound::Time(start))), to.or(end)))
 }
 
 /// A checkpoint with the receipts that tie it to an auditor's policy.
@@ -181,7 +243,10 @@ struct Draft {
 impl Draft {
     fn create(out: &Path) -> anyhow::Result<Self> {
         if fs::symlink_metadata(out).is_ok() {
-            bail!("`{}` already exists: choose another `--out`", out.display());
+            bail!(
+                "`{}` already exists: choose another directory",
+                out.display()
+            );
         }
         let name = out
             .file_name()
@@ -270,11 +335,11 @@ impl Drop for Draft {
 async fn resolve_range(
     client: &Client,
     checkpoint: &Arc<VerifiedCheckpoint>,
-    args: &Arguments,
+    (from, to): Bounds,
 ) -> anyhow::Result<(Seq, Seq)> {
     let (size, sealed) = (checkpoint.size(), checkpoint.sealed());
     let last = size.last().context("the ledger is empty")?;
-    let from = match args.from {
+    let from = match from {
         None => Seq(0),
         Some(Bound::Seq(seq)) => seq,
         Some(Bound::Time(time)) => {
@@ -288,7 +353,7 @@ async fn resolve_range(
             located.before.unwrap_or(Seq(0))
         }
     };
-    let to = match args.to {
+    let to = match to {
         None => last,
         Some(Bound::Seq(seq)) => seq,
         Some(Bound::Time(time)) => {
@@ -322,15 +387,16 @@ async fn anchor_range(
     client: &Client,
     signed: &Signed,
     (from, mut to): (Seq, Seq),
-    args: &Arguments,
+    is_open: bool,
+    anchors: &AnchorArgs,
 ) -> anyhow::Result<(Seq, OutsideProofs)> {
-    if args.anchors.no_anchors {
+    if anchors.no_anchors {
         return Ok((to, OutsideProofs::default()));
     }
     let checkpoint = &signed.checkpoint;
-    let (tree, options) = (Head::of(checkpoint.checkpoint()), args.anchors.options()?);
+    let (tree, options) = (Head::of(checkpoint.checkpoint()), anchors.options()?);
     let needs_witnesses = options.wait.is_some() || client.policy().witnessed().is_some();
-    if needs_witnesses && args.to.is_none() {
+    if needs_witnesses && is_open {
         let last = client
             .last_activity(from, checkpoint)
             .await?

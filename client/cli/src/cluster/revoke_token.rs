@@ -13,7 +13,7 @@ use crate::common::session::read_text;
 
 #[derive(Args)]
 pub(super) struct RevokeArgs {
-    /// Revoke every token and certificate name that the leader's token file lists for this actor.
+    /// Revoke every token and certificate name of this actor, in the ledger or the leader's token file.
     #[arg(long, required_unless_present = "token")]
     actor: Option<String>,
     /// Limit --actor to this tenant.

@@ -1,5 +1,6 @@
 //! Code shared by the command groups: output, errors, connections, secrets and argument types.
 
+pub(crate) mod admin;
 pub(crate) mod anchors;
 pub(crate) mod entry_status;
 pub(crate) mod error;

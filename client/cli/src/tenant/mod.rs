@@ -1,0 +1,151 @@
+//! `candor tenant`: tenants, their usage and quotas, and their removal.
+
+mod remove;
+mod size;
+mod usage;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::bail;
+use candor_client::TenantKey;
+use clap::{Args, Subcommand};
+use indicatif::BinaryBytes;
+use serde_json::json;
+
+use self::size::Quota;
+use crate::common::admin::AdminFlags;
+use crate::common::output::{Lines, Output};
+use crate::common::secrets::{fill_random, write_secret};
+use crate::common::session;
+
+/// Create and remove tenants, and manage their usage and quotas.
+///
+/// Changes are recorded in the ledger and apply to all nodes. These commands need the right `admin`.
+/// A tenant that a token file names exists without being created.
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor tenant create globex --quota 50GiB --tenant-key globex.key
+  candor tenant list
+  candor tenant remove globex --export globex-export --approver dpo")]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Create a tenant.
+    Create {
+        /// The tenant's name, which is permanent.
+        name: String,
+        /// Limit on the bytes that it writes, such as `50GiB`.
+        #[arg(long, value_name = "SIZE", default_value = "none")]
+        quota: Quota,
+        /// Also generate a tenant key, in this new file (mode 0600).
+        #[arg(long, value_name = "FILE")]
+        tenant_key: Option<PathBuf>,
+        #[command(flatten)]
+        flags: AdminFlags,
+    },
+    /// List the tenants with their usage and quotas.
+    List {
+        #[command(flatten)]
+        flags: AdminFlags,
+    },
+    /// Show the entries, contents and outputs that a tenant has written.
+    Usage {
+        /// The tenant.
+        name: String,
+        #[command(flatten)]
+        flags: AdminFlags,
+    },
+    /// Set or lift a tenant's quota.
+    ///
+    /// At its quota, a tenant's new records, results and lookups fail with `QUOTA_EXCEEDED`. It can
+    /// still search, read, export, hold, revoke and erase. Erasure does not lower its usage.
+    Quota {
+        /// The tenant.
+        name: String,
+        /// Limit on the bytes that it has written, such as `50GiB`, or `none`.
+        #[arg(value_name = "SIZE")]
+        quota: Quota,
+        #[command(flatten)]
+        flags: AdminFlags,
+    },
+    Remove(Box<remove::Arguments>),
+}
+
+pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
+    session::block_on(async {
+        match &args.command {
+            Command::Create {
+                name,
+                quota,
+                tenant_key,
+                flags,
+            } => create(name, *quota, tenant_key.as_deref(), flags, output).await,
+            Command::List { flags } => usage::list(&flags.client()?, output).await,
+            Command::Usage { name, flags } => usage::show(&flags.client()?, name, output).await,
+            Command::Quota {
+                name,
+                quota: Quota(bytes),
+                flags,
+            } => {
+                flags.client()?.admin().set_quota(name, *bytes).await?;
+                output.print(json!({ "tenant": name, "quota_bytes": bytes }), || {
+                    format!("tenant {name} has {}", describe_quota(*bytes))
+                })
+            }
+            Command::Remove(args) => Box::pin(remove::run(args, output)).await,
+        }
+    })
+}
+
+async fn create(
+    name: &str,
+    Quota(bytes): Quota,
+    key_file: Option<&Path>,
+    flags: &AdminFlags,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    let client = flags.client()?;
+    if let Some(path) = key_file {
+        write_secret(
+            path,
+            &TenantKey::generate(name, &mut fill_random)?.to_secret_text(),
+        )?;
+    }
+    let created = client.admin().create_tenant(name, bytes).await;
+    // Nothing was written with the key yet, and it could be mistaken for the tenant's own.
+    if let Some(path) = key_file.filter(|_| !matches!(created, Ok(true))) {
+        drop(fs::remove_file(path));
+    }
+    if !created? {
+        bail!("tenant `{name}` exists already");
+    }
+    let key_file = key_file.map(|path| path.display().to_string());
+    let fields = json!({ "tenant": name, "quota_bytes": bytes, "tenant_key_file": key_file });
+    output.print(fields, || {
+        let mut text = Lines::default();
+        text.push(format_args!(
+            "created tenant {name} with {}",
+            describe_quota(bytes)
+        ));
+        if let Some(file) = &key_file {
+            text.push(format_args!(
+                "wrote {file}: back it up, because no content can be read without it"
+            ));
+        }
+        text.into_text()
+    })
+}
+
+fn describe_quota(bytes: Option<u64>) -> String {
+    bytes.map_or_else(
+        || "no quota".to_owned(),
+        |bytes| format!("a quota of {}", BinaryBytes(bytes)),
+    )
+}

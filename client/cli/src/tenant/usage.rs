@@ -1,0 +1,124 @@
+//! `candor tenant list` and `candor tenant usage`.
+
+use std::process::ExitCode;
+
+use anyhow::{Context as _, bail};
+use candor_client::Client;
+use candor_client::access::messages::Tenant;
+use indicatif::BinaryBytes;
+use serde_json::{Value, json};
+
+use crate::common::admin::table;
+use crate::common::output::{Count, Lines, Output};
+
+/// The number of responses without progress after which the count is taken to be stuck.
+const STALLS_MAX: u32 = 20;
+
+pub(super) async fn list(client: &Client, output: Output) -> anyhow::Result<ExitCode> {
+    let tenants = counted(client).await?;
+    let listed: Vec<_> = tenants.iter().map(to_json).collect();
+    output.print(json!({ "tenants": listed }), || {
+        let row = |tenant: &Tenant| {
+            let (entries, used) = (Count(tenant.entries), BinaryBytes(used(tenant)));
+            let status = status(tenant).to_owned();
+            [
+                tenant.name.clone(),
+                status,
+                entries.to_string(),
+                used.to_string(),
+                quota(tenant),
+            ]
+        };
+        table(
+            ["tenant", "status", "entries", "used", "quota"],
+            tenants.iter().map(row),
+        )
+    })
+}
+
+pub(super) async fn show(client: &Client, name: &str, output: Output) -> anyhow::Result<ExitCode> {
+    let tenant = find(client, name).await?;
+    output.print(to_json(&tenant), || {
+        let (count, size) = (Count(tenant.entries), BinaryBytes(tenant.entry_bytes));
+        let mut text = Lines::default();
+        text.push(format_args!("used       {}", BinaryBytes(used(&tenant))));
+        text.push(format_args!("quota      {}", quota(&tenant)));
+        text.push(format_args!("status     {}", status(&tenant)));
+        text.push(format_args!("entries    {size} ({count} entries)"));
+        text.push(format_args!(
+            "contents   {}",
+            BinaryBytes(tenant.content_bytes)
+        ));
+        text.push(format_args!(
+            "outputs    {}",
+            BinaryBytes(tenant.output_bytes)
+        ));
+        text.into_text()
+    })
+}
+
+pub(super) async fn find(client: &Client, name: &str) -> anyhow::Result<Tenant> {
+    let tenant = counted(client)
+        .await?
+        .into_iter()
+        .find(|it| it.name == name);
+    tenant.with_context(|| format!("tenant `{name}` does not exist: see `candor tenant list`"))
+}
+
+/// Waits until the figures are complete. A node takes about a second over each incomplete response.
+async fn counted(client: &Client) -> anyhow::Result<Vec<Tenant>> {
+    let (mut fewest, mut stalls) = (u64::MAX, 0);
+    loop {
+        let response = client.admin().tenants().await?;
+        let left = response.uncounted_entries;
+        if left == 0 {
+            return Ok(response.tenants);
+        }
+        if fewest == u64::MAX {
+            eprintln!("the leader is counting: {} entries are left", Count(left));
+        }
+        (fewest, stalls) = if left < fewest {
+            (left, 0)
+        } else {
+            (fewest, stalls + 1)
+        };
+        if stalls == STALLS_MAX {
+            bail!(
+                "the leader makes no progress with {} entries left to count: see its log",
+                Count(left)
+            );
+        }
+    }
+}
+
+fn to_json(tenant: &Tenant) -> Value {
+    json!({
+        "tenant": tenant.name,
+        "status": status(tenant),
+        "quota_bytes": tenant.quota_bytes,
+        "used_bytes": used(tenant),
+        "entries": tenant.entries,
+        "entry_bytes": tenant.entry_bytes,
+        "content_bytes": tenant.content_bytes,
+        "output_bytes": tenant.output_bytes,
+    })
+}
+
+fn used(tenant: &Tenant) -> u64 {
+    let values = tenant.content_bytes.saturating_add(tenant.output_bytes);
+    tenant.entry_bytes.saturating_add(values)
+}
+
+fn quota(tenant: &Tenant) -> String {
+    tenant
+        .quota_bytes
+        .map_or_else(|| "none".to_owned(), |bytes| BinaryBytes(bytes).to_string())
+}
+
+fn status(tenant: &Tenant) -> &'static str {
+    match tenant.quota_bytes {
+        _ if tenant.removed => "removed",
+        Some(quota) if used(tenant) >= quota => "full",
+        _ => "active",
+    }
+}

@@ -1,0 +1,172 @@
+//! `candor token`: tokens that are recorded in the ledger, and so are known to every node.
+
+mod create;
+mod describe;
+mod directory;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use candor_client::Caller;
+use candor_client::access::messages::{Token, TokenStatus};
+use candor_ledger::escape::escaped;
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use crate::common::admin::{AdminFlags, time_after};
+use crate::common::output::Output;
+use crate::common::{duration, session};
+
+/// Create, list, expire and revoke tokens.
+///
+/// Changes are recorded in the ledger and apply to all nodes. All commands but `whoami` need the
+/// right `admin`. The tokens in the nodes' token files can be listed, expired and revoked too.
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor token create --tenant acme --actor billing --out billing
+  candor token create --tenant acme --actor support-bot --rights gateway --expires 90d
+  candor token revoke --tenant acme --actor billing")]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    Create(Box<create::Arguments>),
+    /// List the active tokens.
+    List {
+        /// List only this tenant's tokens.
+        #[arg(long)]
+        tenant: Option<String>,
+        /// Include expired and revoked tokens.
+        #[arg(long)]
+        all: bool,
+        #[command(flatten)]
+        flags: AdminFlags,
+    },
+    /// Make a token expire, for example once its replacement is rolled out.
+    ///
+    /// A token's life can only be shortened.
+    Expire {
+        /// The token's ID, as `candor token list` shows it.
+        id: String,
+        /// Time that the token has left, such as `1h`. Default: none.
+        #[arg(long = "in", value_name = "DURATION", value_parser = duration::parse_positive)]
+        after: Option<Duration>,
+        #[command(flatten)]
+        flags: AdminFlags,
+    },
+    /// Revoke tokens on all nodes. This cannot be undone.
+    Revoke {
+        /// The tokens' IDs, as `candor token list` shows them.
+        #[arg(value_name = "ID", required_unless_present = "actor")]
+        ids: Vec<String>,
+        /// Revoke every token and certificate name of this actor.
+        #[arg(long, conflicts_with = "ids")]
+        actor: Option<String>,
+        /// The actor's tenant. Needed if several tenants have an actor of that name.
+        #[arg(long, requires = "actor", conflicts_with = "ids")]
+        tenant: Option<String>,
+        #[command(flatten)]
+        flags: AdminFlags,
+    },
+    /// Show the tenant, actor and rights of your own token.
+    Whoami {
+        #[command(flatten)]
+        flags: AdminFlags,
+    },
+}
+
+pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
+    session::block_on(async {
+        match &args.command {
+            Command::Create(args) => create::run(args, output).await,
+            Command::List { tenant, all, flags } => {
+                let mut tokens = flags.client()?.admin().tokens().await?;
+                tokens
+                    .retain(|token| is_of(token, tenant.as_deref()) && (*all || is_active(token)));
+                let listed: Vec<_> = tokens.iter().map(describe::token_json).collect();
+                output.print(json!({ "tokens": listed }), || describe::list(&tokens))
+            }
+            Command::Expire { id, after, flags } => expire(id, *after, flags, output).await,
+            Command::Revoke {
+                ids,
+                actor,
+                tenant,
+                flags,
+            } => {
+                let client = flags.client()?;
+                let ids = match actor {
+                    Some(actor) => {
+                        ids_of(client.admin().tokens().await?, actor, tenant.as_deref())?
+                    }
+                    None => ids.clone(),
+                };
+                client.admin().revoke_tokens(&ids).await?;
+                output.print(json!({ "token_ids": ids }), || {
+                    format!("revoked on all nodes: {}", escaped(&ids.join(", ")))
+                })
+            }
+            Command::Whoami { flags } => {
+                let caller = flags.client()?.caller().await?;
+                let caller =
+                    caller.context("the node runs a release that cannot tell: upgrade it")?;
+                output.print(describe::caller_json(&caller), || describe::caller(&caller))
+            }
+        }
+    })
+}
+
+async fn expire(
+    id: &str,
+    after: Option<Duration>,
+    flags: &AdminFlags,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    let at = after.map(time_after);
+    let token = flags.client()?.admin().expire_token(id, at).await?;
+    let expires = Caller::of(&token).expires.unwrap_or_default();
+    let when = describe::time(expires);
+    if at.is_some_and(|at| expires < at) {
+        bail!(
+            "token {id} already expires at {when}, and its life cannot be extended: create a new one"
+        );
+    }
+    let verb = if at.is_some() { "expires" } else { "expired" };
+    output.print(describe::token_json(&token), || {
+        format!("token {id} {verb} at {when}")
+    })
+}
+
+/// Returns the IDs of one actor's tokens. Actors of the same name in two tenants are unrelated.
+fn ids_of(
+    mut tokens: Vec<Token>,
+    actor: &str,
+    tenant: Option<&str>,
+) -> anyhow::Result<Vec<String>> {
+    tokens.retain(|token| is_of(token, tenant) && Caller::of(token).actor == actor);
+    let mut tenants: Vec<_> = tokens
+        .iter()
+        .map(|token| Caller::of(token).tenant)
+        .collect();
+    tenants.dedup();
+    match tenants.len() {
+        0 => bail!("actor `{actor}` has no token: see `candor token list --all`"),
+        1 => Ok(tokens.into_iter().map(|token| token.id).collect()),
+        _ => bail!(
+            "`{}` each have an actor `{actor}`: choose one with --tenant",
+            tenants.join("`, `")
+        ),
+    }
+}
+
+fn is_of(token: &Token, tenant: Option<&str>) -> bool {
+    tenant.is_none_or(|tenant| Caller::of(token).tenant == tenant)
+}
+
+fn is_active(token: &Token) -> bool {
+    token.status() == TokenStatus::Active
+}
