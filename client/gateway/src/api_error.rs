@@ -54,7 +54,7 @@ error_codes! {
     /// revoked.
     Unauthenticated = "unauthenticated", UNAUTHORIZED,
         "Pass a valid Candor token as the API key.";
-    /// The token lacks the right `read`, or its actor is not listed for this route or endpoint.
+    /// The token lacks the right `gateway`, or its actor is not listed for this route or endpoint.
     Forbidden = "forbidden", FORBIDDEN,
         "Add the actor to the gateway's configuration, or use another token.";
     /// No route has the name that follows `/r/` in the path.

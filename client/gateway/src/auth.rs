@@ -1,14 +1,14 @@
 //! Identifies callers by their Candor tokens.
 //!
 //! The cluster decides whose a token is, so expiry and revocation apply here as they do on the
-//! nodes. The gateway makes a cache lookup with the token, and reads the actor from its entry.
+//! nodes. The gateway asks a node with the token itself.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::http::request::Parts;
-use candor_client::{Client, ClientBuilder, Error, GetOptions, Lookup};
+use candor_client::{Caller, Client, ClientBuilder, Error, GetOptions, Lookup};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::fingerprint::Fingerprint;
 use tokio::sync::Semaphore;
@@ -59,6 +59,16 @@ type Rejection = (ErrorCode, &'static str);
 const UNAVAILABLE: Rejection = (
     ErrorCode::AuditUnavailable,
     "the cluster is unavailable, so the token cannot be checked: retry later",
+);
+
+const NO_RIGHT: Rejection = (
+    ErrorCode::Forbidden,
+    "the Candor token lacks the right `gateway`",
+);
+
+const OTHER_TENANT: Rejection = (
+    ErrorCode::Forbidden,
+    "the Candor token could not be verified as one of the gateway's tenant",
 );
 
 impl Authenticator {
@@ -134,14 +144,32 @@ impl Authenticator {
             let turn = self.first_checks.acquire().await.ok()?;
             (self.builder.clone().token(token).build().ok()?, Some(turn))
         };
-        let probe = Fingerprint(sha3_256(b"candor.gateway.sign-in"));
-        let verdict = match client.look_up(probe, None, GetOptions::default()).await {
-            Ok(Lookup::Miss(miss)) => Ok(miss.entry.actor),
-            Ok(Lookup::Hit(_)) => return None,
+        let verdict = match client.caller().await {
+            Ok(Some(caller)) => admit(caller, client.tenant()),
+            Ok(None) => actor_by_lookup(&client).await?,
             Err(error) => Err(rejection(&error)?),
         };
         state.client = verdict.is_ok().then_some(client);
         Some(verdict)
+    }
+}
+
+/// The right `read` admitted callers before there was a right `gateway`, and still does.
+fn admit(caller: Caller, tenant: &str) -> Result<String, Rejection> {
+    if caller.tenant != tenant {
+        return Err(OTHER_TENANT);
+    }
+    let is_allowed = caller.may("gateway") || caller.may("read");
+    is_allowed.then_some(caller.actor).ok_or(NO_RIGHT)
+}
+
+/// A node of release 0.1.0 names a caller only in the entry of a lookup.
+async fn actor_by_lookup(client: &Client) -> Option<Result<String, Rejection>> {
+    let probe = Fingerprint(sha3_256(b"candor.gateway.sign-in"));
+    match client.look_up(probe, None, GetOptions::default()).await {
+        Ok(Lookup::Miss(miss)) => Some(Ok(miss.entry.actor)),
+        Ok(Lookup::Hit(_)) => None,
+        Err(error) => rejection(&error).map(Err),
     }
 }
 
@@ -164,15 +192,9 @@ fn rejection(error: &Error) -> Option<Rejection> {
             ErrorCode::Unauthenticated,
             "the Candor token is unknown, expired or revoked",
         ),
-        "PERMISSION_DENIED" => (
-            ErrorCode::Forbidden,
-            "the Candor token lacks the right `read`",
-        ),
+        "PERMISSION_DENIED" => NO_RIGHT,
         // The lookup's entry names another tenant than the gateway's.
-        "UNPROVEN" => (
-            ErrorCode::Forbidden,
-            "the Candor token could not be verified as one of the gateway's tenant",
-        ),
+        "UNPROVEN" => OTHER_TENANT,
         _ => {
             tracing::warn!(problem = %error, "failed to check a caller's token");
             return None;

@@ -23,7 +23,7 @@ TENANT = tomllib.loads((CLUSTER / "client.toml").read_text())["tenant"]
 BODY = {"model": "m", "messages": [{"role": "user", "content": "hello"}]}
 
 
-def new_token(actor, tenant=TENANT, rights="read"):
+def new_token(actor, tenant=TENANT, rights="gateway"):
     out = Path(tempfile.mkdtemp()) / "token"
     options = ["--tenant", tenant, "--actor", actor, "--rights", rights, "--out", str(out)]
     run("keys", "token", "--file", str(CLUSTER / "tokens"), *options)
@@ -45,8 +45,10 @@ class Shared(unittest.TestCase):
     def setUpClass(cls):
         cls.tokens = {
             name: new_token(name)
-            for name in ("team-a", "team-b", "team-gone", "outsider", "collector", "prometheus")
+            for name in ("team-a", "team-gone", "outsider", "collector", "prometheus")
         }
+        # Before there was a right `gateway`, callers needed `read`.
+        cls.tokens["team-b"] = new_token("team-b", rights="read")
         cls.tokens["foreign"] = new_token("team-a", tenant="other")
         cls.tokens["no-read"] = new_token("team-c", rights="append")
         cls.upstream, cls.files = Scripted(), Path(tempfile.mkdtemp())

@@ -99,7 +99,11 @@ pub(super) async fn sign_in(
 ) -> Result<Response, PageError> {
     let (token, secure) = (params.token.trim(), secure_attribute(&headers));
     match client(&console, token).await {
-        Ok(client) => Ok(console.sessions.open(client, token_name(token), secure)),
+        Ok(client) => {
+            let caller = client.caller().await.ok().flatten();
+            let name = caller.map_or_else(|| token_name(token), |caller| caller.actor);
+            Ok(console.sessions.open(client, name, secure))
+        }
         Err(error) => {
             let page: PageResult = render(&Page {
                 error: Some(format!("{error:#}")),
@@ -117,7 +121,7 @@ pub(super) async fn sign_out(State(console): Shared, parts: HeaderMap) -> Redire
     Redirect::to("/sign-in")
 }
 
-/// Names a token by the start of its line in the token file. Nodes do not tell a caller its actor.
+/// Names a token by the start of its line in the token file. Nodes of 0.1.0 name no actor.
 fn token_name(token: &str) -> String {
     let id = hex::encode(sha3_256_parts(&[b"candor.token.v1\n", token.as_bytes()]));
     format!("token {}", id.get(..8).unwrap_or_default())
@@ -153,7 +157,7 @@ pub(super) async fn client(console: &Console, token: &str) -> anyhow::Result<Cli
     let can_read = console.replica.is_readable_by(&client).await?;
     anyhow::ensure!(
         can_read,
-        "this token may not read the records of `{tenant}`"
+        "this token may not read the records of `{tenant}`, or only those of a period"
     );
     Ok(client)
 }

@@ -1,6 +1,7 @@
 //! Forms that change something: their checks, and their results.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -133,23 +134,50 @@ pub(super) async fn replicate(console: Arc<Console>, client: Client) -> anyhow::
 
 /// Turns a node's refusal of a token into a message for its holder.
 pub(super) fn explain(error: anyhow::Error) -> PageError {
-    match error.downcast_ref() {
+    let message = match error.downcast_ref() {
         Some(candor_client::Error::Rejected { code, message, .. })
             if code == "PERMISSION_DENIED" =>
         {
-            let text = format!(
-                "Your token may not do this, and nothing was changed: {message}. Ask an operator \
-                 for a token with that right, and sign in with it."
-            );
-            PageError::Status(StatusCode::FORBIDDEN, text)
+            message.clone()
         }
-        _ => error.into(),
+        _ if error.is::<MissingRight>() => error.to_string(),
+        _ => return error.into(),
+    };
+    let text = format!(
+        "Your token may not do this, and nothing was changed: {message}. Ask an operator for a \
+         token with that right, and sign in with it."
+    );
+    PageError::Status(StatusCode::FORBIDDEN, text)
+}
+
+/// The error of an actor that may not erase.
+#[derive(Debug)]
+struct MissingRight(String);
+
+impl fmt::Display for MissingRight {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "this requires the right `write`, which `{}` lacks",
+            self.0
+        )
     }
 }
 
-/// Fails unless the client may erase. The nodes check the right before the request, and no valid
-/// erasure has an empty reason.
+impl std::error::Error for MissingRight {}
+
+/// Fails unless the client may erase.
 pub(super) async fn require_erase_right(client: &Client) -> anyhow::Result<()> {
+    match client.caller().await? {
+        Some(caller) if caller.may("write") => Ok(()),
+        Some(caller) => Err(MissingRight(caller.actor).into()),
+        None => try_invalid_erasure(client).await,
+    }
+}
+
+/// A node of release 0.1.0 tells no caller its rights, but checks them before the request. No valid
+/// erasure has an empty reason.
+async fn try_invalid_erasure(client: &Client) -> anyhow::Result<()> {
     let subject = Subject::Decision(super::CASE.to_owned());
     let options = ChangeOptions::default();
     match client.erase(&subject, [0; 32], "", "", options).await {
