@@ -11,7 +11,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use candor_ledger::entry::{Entry, Op};
+use candor_ledger::entry::{Entry, Member, Op};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{Checker, IndexError};
@@ -31,7 +31,7 @@ use super::download::Download;
 use super::error::WatchError;
 use super::metrics::Metrics;
 use super::policy::{FollowedPolicy, SignedCheckpoint};
-use super::replayed::{Position, Replayed};
+use super::replayed::{Obstacle, Position, Replayed};
 use super::rules;
 use super::source::Source;
 use super::spool::SpoolReader;
@@ -118,7 +118,16 @@ impl Follower {
 
     /// Replays the ledger up to the source's newest checkpoint, or raises the alarm.
     pub(super) fn catch_up(&mut self, alarms: &Alarms) -> Result<(), WatchError> {
-        match self.advance() {
+        let outcome = self.advance();
+        let obstacle = match &outcome {
+            Err(Stop::Error(WatchError::Policy(_))) => Some(Obstacle::Policy),
+            Err(Stop::Error(_)) => Some(Obstacle::Source),
+            Ok(()) | Err(Stop::Misbehaviour(_)) => None,
+        };
+        let is_refused = obstacle == Some(Obstacle::Policy);
+        self.metrics.policy_not_met.set(is_refused.into());
+        self.ledger.obstacle.send_replace(obstacle);
+        match outcome {
             Ok(()) => Ok(()),
             Err(Stop::Misbehaviour(accusation)) => {
                 alarms.raise(&self.ledger.origin, *accusation, self.policy.receipts());
@@ -254,13 +263,13 @@ impl Follower {
             return Err(accusation.into());
         }
         let log = rules::log(&self.store).map_err(WatchError::from)?;
-        let applied = log.map_or(TreeSize(0), |log| log.size);
+        let (applied, before) = log.map(|log| (log.size, log.members)).unwrap_or_default();
         if applied < signed.checkpoint.size {
             let changes = self.replay_spool(signed, applied, is_resumed)?;
             if !changes.is_empty() {
                 let log = rules::log(&self.store).map_err(WatchError::from)?;
                 let members = log.map(|log| log.members).unwrap_or_default();
-                self.policy.follow(changes, &members);
+                self.follow(signed, changes, [&before, &members]);
                 self.store.put(CHANGES_KEY, Some(self.policy.stored()));
             }
             self.commit()?;
@@ -268,6 +277,28 @@ impl Follower {
             std::fs::write(self.spool(), b"").map_err(WatchError::damaged)?;
         }
         Ok(())
+    }
+
+    /// Carries the policy over the changes under a checkpoint that it accepted.
+    fn follow(&mut self, signed: &SignedCheckpoint, changes: Vec<String>, members: [&[Member]; 2]) {
+        let [before, after] = members;
+        let [by_before, by_after] = members.map(|it| self.policy.is_signed_by(signed, it));
+        // A recovered node also signs a checkpoint from the middle of its changes. The policy that
+        // accepts it is ahead of the replay, and must not go back to lost nodes.
+        if by_before != Some(true) && by_after == Some(false) {
+            return self.policy.follow_keys(changes);
+        }
+        if !before.is_empty() && by_before == Some(false) {
+            let ids: Vec<_> = after.iter().map(|it| it.node.to_string()).collect();
+            eprintln!(
+                "candor-audit: RECOVERY: the members are now [{}], and the earlier ones did not sign \
+                 the checkpoint of size {}; it is accepted because your trust policy names the new \
+                 ones",
+                ids.join(", "),
+                signed.checkpoint.size
+            );
+        }
+        self.policy.follow(changes, after);
     }
 
     /// Checks the spooled entries, of which those below `applied` are already in the rules' state.

@@ -19,6 +19,7 @@ pub(super) struct Metrics {
     pub(super) sealed: Gauge,
     pub(super) index_size: Gauge,
     pub(super) clock_contradicted: Gauge,
+    pub(super) policy_not_met: Gauge,
     pub(super) errors: Counter,
     pub(super) misbehaviour: Family<Label, Gauge>,
     pub(super) cosigned_size: Family<Label, Gauge>,
@@ -49,6 +50,8 @@ impl Metrics {
         registry.register("index_size", help, self.index_size.clone());
         let help = "1 if the watcher has seen the ledger's clock contradicted since it started";
         registry.register("clock_contradicted", help, self.clock_contradicted.clone());
+        let help = "1 while the trust policy does not accept the ledger, as after a recovery";
+        registry.register("policy_not_met", help, self.policy_not_met.clone());
         let help = "Failed attempts to follow the ledger";
         registry.register("errors", help, self.errors.clone());
         let help = "1 if the log `origin` misbehaved and is no longer cosigned";

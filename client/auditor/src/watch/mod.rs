@@ -114,6 +114,7 @@ fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
             origin,
             tree: TreeFile::open(&path).map_err(|error| WatchError::file(&path, error))?,
             position: tokio::sync::watch::Sender::default(),
+            obstacle: tokio::sync::watch::Sender::default(),
             wake,
         };
         let source = source(args, &runtime)?;
@@ -293,7 +294,9 @@ fn follow(
             Err(error) => {
                 let retry = poller.pause(true);
                 eprintln!("candor-audit: {error}; retrying in {retry:?}");
-                std::thread::sleep(retry);
+                // A request for a head gets a new attempt, so that its refusal is not out of date.
+                std::thread::sleep(RETRY_MIN);
+                let _ = woken.recv_timeout(retry.saturating_sub(RETRY_MIN));
                 is_reported = false;
             }
         }

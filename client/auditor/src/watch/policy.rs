@@ -1,7 +1,9 @@
 //! The trust policy as it follows the ledger's membership changes and key rotations.
 
+use std::collections::BTreeSet;
+
 use candor_ledger::checkpoint::{Checkpoint, CosignerPublic};
-use candor_ledger::entry::Member;
+use candor_ledger::entry::{Body, Entry, Member, MemberChange};
 use candor_ledger::ids::NodeId;
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
@@ -11,6 +13,9 @@ use candor_ledger::verify::notes::check_note;
 use serde::{Deserialize, Serialize};
 
 use super::error::WatchError;
+
+const RECOVERY_ADVICE: &str = "; if the cluster was recovered, confirm that with its operator, and \
+     restart with a policy that names the new members (docs/guides/watcher.md, After a recovery)";
 
 /// A checkpoint whose signatures may not have been verified.
 #[derive(Clone, Debug)]
@@ -26,12 +31,17 @@ struct Step {
     receipts: Vec<String>,
     /// The ids and keys of the members after the changes.
     members: Vec<(u64, [u8; 32])>,
+    /// The members in the auditor's own policy when the step was taken. Older versions stored none.
+    #[serde(default)]
+    configured: Option<Vec<(u64, [u8; 32])>>,
 }
 
 /// The policy as of the replayed entries.
 pub(super) struct FollowedPolicy {
     origin: String,
     policy: Policy,
+    /// The members in the auditor's own policy.
+    configured: Vec<(u64, [u8; 32])>,
     /// The policy before the last step, under which that step's checkpoint was accepted.
     previous: Option<Policy>,
     steps: Vec<Step>,
@@ -47,6 +57,29 @@ impl SignedCheckpoint {
     }
 }
 
+impl Step {
+    /// Returns whether the step's changes turn a policy's members into the step's own.
+    fn continues(&self, policy: &Policy) -> bool {
+        let mut members: BTreeSet<_> = members_of(policy).into_iter().collect();
+        let entry = |text: &String| Entry::parse(&Receipt::parse(text.as_bytes()).ok()?.entry).ok();
+        for entry in self.receipts.iter().filter_map(entry) {
+            match entry.body {
+                Body::Member(MemberChange::Join(new)) => {
+                    members.insert((new.node.0, new.cosigner));
+                }
+                Body::Member(MemberChange::Leave(node)) => members.retain(|it| it.0 != node.0),
+                _ => (),
+            }
+        }
+        members == self.members.iter().copied().collect()
+    }
+}
+
+fn members_of(policy: &Policy) -> Vec<(u64, [u8; 32])> {
+    let members = policy.members().unwrap_or_default();
+    members.iter().map(|it| (it.node.0, it.key)).collect()
+}
+
 impl FollowedPolicy {
     /// Applies the steps that [`FollowedPolicy::stored`] returned earlier.
     pub(super) fn restore(
@@ -58,6 +91,7 @@ impl FollowedPolicy {
             origin: origin.to_owned(),
             // A witness cannot wait for witnesses.
             policy: policy.without_witnessed(),
+            configured: members_of(policy),
             previous: None,
             steps: Vec::new(),
         };
@@ -85,7 +119,33 @@ impl FollowedPolicy {
     /// Follows the changes under a checkpoint that was accepted and replayed.
     pub(super) fn follow(&mut self, receipts: Vec<String>, members: &[Member]) {
         let members = members.iter().map(|m| (m.node.0, m.cosigner)).collect();
-        self.apply(Step { receipts, members });
+        self.take_step(receipts, members);
+    }
+
+    /// Like [`FollowedPolicy::follow`], but keeps the policy's members.
+    pub(super) fn follow_keys(&mut self, receipts: Vec<String>) {
+        self.take_step(receipts, members_of(&self.policy));
+    }
+
+    fn take_step(&mut self, receipts: Vec<String>, members: Vec<(u64, [u8; 32])>) {
+        self.apply(Step {
+            receipts,
+            members,
+            configured: Some(self.configured.clone()),
+        });
+    }
+
+    /// Returns whether a majority of these members cosigned a checkpoint, or else `None` if the
+    /// policy's quorum is not one of members.
+    pub(super) fn is_signed_by(
+        &self,
+        signed: &SignedCheckpoint,
+        members: &[Member],
+    ) -> Option<bool> {
+        let member = |it: &Member| CosignerPublic::new(&self.origin, it.node, it.cosigner);
+        let members: Vec<_> = members.iter().map(member).collect();
+        let policy = self.policy.with_members(&members)?;
+        Some(self.check_under(&policy, signed).is_ok())
     }
 
     fn apply(&mut self, step: Step) {
@@ -101,9 +161,15 @@ impl FollowedPolicy {
             |(node, key): &(u64, _)| CosignerPublic::new(&self.origin, NodeId(*node), *key);
         let members: Vec<_> = step.members.iter().map(member).collect();
         let policy = follower.policy();
-        let policy = policy
-            .with_members(&members)
-            .unwrap_or_else(|| policy.clone());
+        // An auditor who names other members, as after a recovery, overrules the earlier steps.
+        let applies =
+            step.configured.as_ref() == Some(&self.configured) || step.continues(&self.policy);
+        let policy = if applies {
+            let with_members = policy.with_members(&members);
+            with_members.unwrap_or_else(|| policy.clone())
+        } else {
+            self.policy.with_keys_of(policy)
+        };
         self.previous = Some(std::mem::replace(&mut self.policy, policy));
         self.steps.push(step);
     }
@@ -129,8 +195,12 @@ impl FollowedPolicy {
             return Ok(());
         }
         let reasons: Vec<_> = findings.iter().map(ToString::to_string).collect();
+        let advice = match findings.as_slice() {
+            [only] if only.code == "quorum-not-met" => RECOVERY_ADVICE,
+            _ => "",
+        };
         Err(WatchError::Policy(format!(
-            "your trust policy does not accept {}",
+            "your trust policy does not accept {}{advice}",
             reasons
                 .first()
                 .map_or("another log's checkpoint", String::as_str)

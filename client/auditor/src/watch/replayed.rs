@@ -18,8 +18,19 @@ pub(super) struct Replayed {
     pub(super) origin: String,
     pub(super) tree: TreeFile,
     pub(super) position: watch::Sender<Option<Arc<Position>>>,
+    /// The reason why the follower's last round failed, if it did.
+    pub(super) obstacle: watch::Sender<Option<Obstacle>>,
     /// Ends the follower's pause.
     pub(super) wake: SyncSender<()>,
+}
+
+/// A reason why the replay does not advance, however long a caller waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// The trust policy does not accept the ledger's checkpoints.
+    Policy,
+    /// The ledger cannot be read.
+    Source,
 }
 
 /// A checkpoint up to which every entry and index run was verified.

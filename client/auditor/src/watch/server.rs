@@ -16,6 +16,7 @@ use candor_ledger::note::NOTE_LEN_MAX;
 
 use super::error::WatchError;
 use super::metrics::Metrics;
+use super::replayed::Obstacle;
 use super::witness::{Refusal, Witness};
 
 /// The time that a request waits for the replay to reach its head.
@@ -82,7 +83,15 @@ fn refuse(refusal: Refusal) -> Response {
             return (StatusCode::CONFLICT, headers, format!("{size}\n")).into_response();
         }
         Refusal::Inconsistent(reason) => (StatusCode::UNPROCESSABLE_ENTITY, reason),
-        Refusal::NotReplayed => {
+        // The protocol has no status for these, so `candor anchor` goes by the first word.
+        Refusal::NotReplayed(Some(obstacle)) => {
+            let reason = match obstacle {
+                Obstacle::Policy => "refused: the trust policy does not accept the ledger",
+                Obstacle::Source => "stuck: the ledger cannot be read",
+            };
+            (StatusCode::SERVICE_UNAVAILABLE, reason.to_owned())
+        }
+        Refusal::NotReplayed(None) => {
             let reason = "the ledger has not been replayed up to this head\n";
             let headers = [(RETRY_AFTER, "1")];
             return (StatusCode::SERVICE_UNAVAILABLE, headers, reason).into_response();

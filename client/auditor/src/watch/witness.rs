@@ -14,7 +14,7 @@ use super::error::WatchError;
 use super::keys::Keys;
 use super::logs::LogKeys;
 use super::metrics::{Metrics, now_s, origin_label};
-use super::replayed::{Position, Replayed};
+use super::replayed::{Obstacle, Position, Replayed};
 use super::state_dir::{StateDir, origin_hash};
 use crate::misbehaviour::{Proof, parse_hash};
 
@@ -56,7 +56,7 @@ pub(super) enum Refusal {
     /// The request does not start at this size, which the witness has.
     OtherSize(TreeSize),
     Inconsistent(String),
-    NotReplayed,
+    NotReplayed(Option<Obstacle>),
     Failed(WatchError),
 }
 
@@ -201,7 +201,9 @@ impl Witness {
         }
         let mut keys = vec![&self.keys.witness];
         if let Some(ledger) = self.replay_of(&origin) {
-            self.check_replayed(ledger, position.ok_or(Refusal::NotReplayed)?, &request)?;
+            let position =
+                position.ok_or_else(|| Refusal::NotReplayed(*ledger.obstacle.borrow()))?;
+            self.check_replayed(ledger, position, &request)?;
             keys.push(&self.keys.checker);
         }
         self.check_extends(latest.as_ref(), &request)?;

@@ -166,8 +166,8 @@ async fn cosign(
     size: TreeSize,
     metrics: &Metrics,
 ) -> Result<NoteSignature, Refusal> {
-    if witness.is_paused() {
-        return Err(Refusal::Busy("it asked for a pause".to_owned()));
+    if let Some(refusal) = witness.pause() {
+        return Err(refusal);
     }
     let path_from = |old| client.consistency_path(old, size);
     let outcome = witness.submit(head, size, path_from).await;

@@ -17,6 +17,8 @@ const ATTEMPTS_MAX: usize = 3;
 const RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
 /// The pause after a 429 that states none.
 const RATE_LIMIT_PAUSE: Duration = Duration::from_mins(1);
+/// A witness that is still busy after this long is stuck.
+const BUSY_MAX: Duration = Duration::from_mins(10);
 
 /// The reason why a witness did not cosign.
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +40,13 @@ pub(super) enum Refusal {
     #[error("cannot get the consistency path from the nodes: {0}")]
     Ledger(candor_client::Error),
     #[error(
+        "it refuses this ledger ({0}): after a recovery, its operator must accept the new members \
+         (docs/operate/recovery.md); this alone is no reason to start a new ledger"
+    )]
+    Refused(String),
+    #[error("it is stuck ({0}): ask its operator to read its log")]
+    Stuck(String),
+    #[error(
         "it does not trust the head key ({0}): send it the key that `candor anchor policy` prints"
     )]
     UnknownKey(String),
@@ -58,6 +67,8 @@ impl Refusal {
             Self::Inconsistent(_) => "inconsistent",
             Self::Invalid(_) => "invalid",
             Self::Ledger(_) => "ledger",
+            Self::Refused(_) => "refused",
+            Self::Stuck(_) => "stuck",
             Self::UnknownKey(_) => "unknown_key",
             Self::UnknownLog(_) => "unknown_log",
             Self::Unreachable(_) => "unreachable",
@@ -72,6 +83,8 @@ pub(super) struct Witness {
     /// The size that it is believed to hold.
     held: TreeSize,
     paused_until: Option<Instant>,
+    /// When it was first busy since its last cosignature, and whether that has lasted too long.
+    busy: Option<(Instant, bool)>,
 }
 
 impl Witness {
@@ -86,13 +99,31 @@ impl Witness {
             http,
             held: TreeSize(0),
             paused_until: None,
+            busy: None,
         }
     }
 
-    /// Returns whether it asked not to be called yet.
-    pub(super) fn is_paused(&self) -> bool {
-        self.paused_until
-            .is_some_and(|until| Instant::now() < until)
+    /// Returns its refusal if it asked not to be called yet.
+    pub(super) fn pause(&self) -> Option<Refusal> {
+        let is_paused = self.paused_until.is_some_and(|it| Instant::now() < it);
+        is_paused.then(|| self.delay("it asked for a pause".to_owned()))
+    }
+
+    /// Takes note of a response that asks for patience.
+    fn note_busy(&mut self, detail: String) -> Refusal {
+        let since = self.busy.map_or_else(Instant::now, |(since, _)| since);
+        self.busy = Some((since, since.elapsed() >= BUSY_MAX));
+        self.delay(detail)
+    }
+
+    fn delay(&self, detail: String) -> Refusal {
+        match self.busy {
+            Some((since, true)) => {
+                let minutes = since.elapsed().as_secs() / 60;
+                Refusal::Stuck(format!("busy for {minutes} minutes; {detail}"))
+            }
+            _ => Refusal::Busy(detail),
+        }
     }
 
     /// Returns its valid cosignature among these lines.
@@ -130,7 +161,7 @@ impl Witness {
             let response = sent.await.map_err(Refusal::Unreachable)?;
             if response.status.as_u16() != 409 {
                 let cosignature = self.read(head, &response)?;
-                self.held = size;
+                (self.held, self.busy) = (size, None);
                 return Ok(cosignature);
             }
             let stated = held_size(&response)?;
@@ -144,7 +175,7 @@ impl Witness {
             }
             old = stated;
         }
-        Err(Refusal::Busy("its size keeps changing".to_owned()))
+        Err(self.note_busy("its size keeps changing".to_owned()))
     }
 
     fn read(&mut self, head: &Note, response: &Response) -> Result<NoteSignature, Refusal> {
@@ -162,11 +193,14 @@ impl Witness {
             403 => Err(Refusal::UnknownKey(described)),
             404 => Err(Refusal::UnknownLog(described)),
             422 => Err(Refusal::Inconsistent(described)),
+            // `candor-audit watch` says so if waiting will not help.
+            503 if response.body.starts_with(b"refused: ") => Err(Refusal::Refused(described)),
+            503 if response.body.starts_with(b"stuck: ") => Err(Refusal::Stuck(described)),
             status @ (429 | 503) => {
                 let default = (status == 429).then_some(RATE_LIMIT_PAUSE);
                 let pause = response.retry_after.or(default).unwrap_or_default();
                 self.paused_until = Some(Instant::now() + pause.min(RETRY_AFTER_MAX));
-                Err(Refusal::Busy(described))
+                Err(self.note_busy(described))
             }
             _ => Err(Refusal::Invalid(described)),
         }
@@ -239,7 +273,7 @@ mod tests {
         let other = line(2, &Head::new("log.example", TreeSize(8), hash).text());
         let both = format!("{foreign}{good}");
         let huge = "x".repeat(100_000);
-        let cases: [(&[(u16, &str)], &str); 15] = [
+        let cases: [(&[(u16, &str)], &str); 17] = [
             (&[(409, "4\n"), (200, &both)], "cosigned"),
             (&[(200, &foreign)], "invalid"),
             (&[(200, &other)], "invalid"),
@@ -252,6 +286,8 @@ mod tests {
             (&[(404, "")], "unknown_log"),
             (&[(429, "")], "busy"),
             (&[(503, "")], "busy"),
+            (&[(503, "refused: its policy")], "refused"),
+            (&[(503, "stuck: its source")], "stuck"),
             (&[(307, "")], "invalid"),
             (&[(200, &huge)], "unreachable"),
             (&[(HANG, "")], "unreachable"),
@@ -273,11 +309,41 @@ mod tests {
                 .await;
             let label = outcome.as_ref().map_or_else(Refusal::label, |_| "cosigned");
             assert_eq!(label, expected, "{status}: {outcome:?}");
-            assert_eq!(witness.is_paused(), [429, 503].contains(&status));
+            let is_paused = expected == "busy" && status != 409;
+            assert_eq!(witness.pause().is_some(), is_paused);
             if outcome.is_ok() {
                 let expected = ["old 0".to_owned(), format!("old 4\n{hash}")];
                 assert_eq!(*requests.lock().unwrap(), expected);
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_witness_that_stays_busy_is_stuck_until_it_cosigns() {
+        let (size, hash) = (TreeSize(9), NodeHash([1; 32]));
+        let log = HeadKey::generate("log.example", &mut |bytes| bytes.fill(1)).unwrap();
+        let head = log.sign(&Head::new("log.example", size, hash)).unwrap();
+        let key = WitnessKey::generate("w.example", &mut |bytes| bytes.fill(2)).unwrap();
+        let (busy, line) = ((503, String::new()), key.cosign(&head.text, 5).unwrap());
+        let responses = vec![busy.clone(), busy.clone(), (200, format!("{line}\n")), busy];
+        let config = config::Witness {
+            name: "w".to_owned(),
+            url: serve(responses).await.0,
+            key: key.verifier_key().clone(),
+            checker: false,
+        };
+        let mut witness = Witness::new(config, Http::new(Duration::from_mins(1)).unwrap());
+        for expected in ["busy", "stuck", "cosigned", "busy"] {
+            let outcome = witness.submit(&head, size, |_| async { Ok(vec![]) }).await;
+            let label = outcome.as_ref().map_or_else(Refusal::label, |_| "cosigned");
+            assert_eq!(label, expected);
+            assert_eq!(
+                witness.pause().map_or("cosigned", |it| it.label()),
+                expected
+            );
+            tokio::time::pause();
+            tokio::time::advance(BUSY_MAX).await;
+            tokio::time::resume();
         }
     }
 }

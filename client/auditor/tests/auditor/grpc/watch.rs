@@ -400,6 +400,49 @@ fn the_first_policy_follows_new_members_and_keys_and_still_checks_the_proof() {
     assert_eq!(outsider.check_proof().0, 1);
 }
 
+#[test]
+fn a_recovery_is_followed_only_under_a_policy_that_names_the_new_members() {
+    let mut sample = Sample::new("watch");
+    let outsider = Outsider::of(&sample);
+    let change = |sample: &mut Sample, change| {
+        sample.push_by("recovery", Subject::Ledger, Body::Member(change));
+    };
+    let join = |sample: &mut Sample, id: u64| {
+        let (node, mut random) = (NodeId(id), bytes_from(&id.to_string()));
+        let key = CosignerKey::generate(ORIGIN, node, &mut random).unwrap();
+        let cosigner = key.public().key;
+        sample.cosigners.push(key);
+        MemberChange::Join(Member { node, cosigner })
+    };
+    // A stored change from before the loss must not overrule the new policy.
+    let fourth = join(&mut sample, 4);
+    change(&mut sample, fourth);
+    sample.seal_by(&[1, 2, 3]);
+    outsider.assert_follows(&sample);
+
+    // As on a real node, one checkpoint falls between the changes.
+    let fifth = join(&mut sample, 5);
+    change(&mut sample, MemberChange::Leave(NodeId(1)));
+    sample.seal_by(&[5]);
+    change(&mut sample, fifth);
+    for lost in 2..=4 {
+        change(&mut sample, MemberChange::Leave(NodeId(lost)));
+    }
+    sample.seal_by(&[5]);
+    assert_eq!(outsider.once(NodeState::of(&sample)).0, 4);
+
+    let recovered = sample.policy().with_members(&sample.members()[4..]);
+    let newcomer = Outsider::of(&sample);
+    for outsider in [&outsider, &newcomer] {
+        let text = recovered.as_ref().unwrap().to_text();
+        fs::write(outsider.dir.path().join("policy"), text).unwrap();
+        outsider.assert_follows(&sample);
+    }
+    sample.write("forged", b"signed by the lost nodes");
+    sample.seal_by(&[1, 2, 3, 4]);
+    assert_eq!(outsider.once(NodeState::of(&sample)).0, 4);
+}
+
 fn digest(operation: Operation) -> [u8; 32] {
     let (tenant, actor) = (TENANT.to_owned(), "alice".to_owned());
     let request = Request {
