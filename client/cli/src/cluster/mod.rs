@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use candor_client::operator::messages::{GetIdentityResponse, GetStatusResponse, Node};
-use candor_client::{Environment, Operator, TlsFiles};
+use candor_client::{Client, Environment, Operator, TlsFiles};
+use candor_ledger::policy::Policy;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tokio::time::Instant;
@@ -19,6 +20,7 @@ mod add;
 mod clock;
 mod init;
 mod policy;
+mod recovery;
 mod revoke_token;
 mod status;
 mod third_parties;
@@ -116,6 +118,11 @@ Example:
         /// changes. Versions up to 0.1.0 (rules 2) cannot parse these lines.
         #[arg(long, alias = "present-only", requires = "trust")]
         current_only: bool,
+        /// Follow the recovery with this ID, although the members in the trusted policy did not sign
+        /// it. Without the flag, the command prints the ID and fails: confirm it with the cluster's
+        /// operator. It does not wait for witnesses. Repeatable.
+        #[arg(long, value_name = "ID", requires = "trust", value_parser = recovery_id)]
+        accept_recovery: Vec<String>,
         #[command(flatten)]
         outside: third_parties::OutsideArgs,
     },
@@ -169,9 +176,11 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
                 out,
                 trust,
                 current_only,
+                accept_recovery: ids,
                 outside,
             } => {
-                let policy = policy(&cluster, trust.as_deref(), current_only, &outside).await?;
+                let policy =
+                    policy(&cluster, trust.as_deref(), current_only, &ids, &outside).await?;
                 write_policy(&policy, out.as_deref())
             }
             Command::Remove { id } => {
@@ -257,17 +266,36 @@ async fn policy(
     cluster: &Cluster,
     trust: Option<&Path>,
     current_only: bool,
+    accepted: &[String],
     outside: &third_parties::OutsideArgs,
 ) -> anyhow::Result<String> {
     let Some(path) = trust else {
-        return outside.apply(cluster.leader().await?.policy().await?);
+        let reported = cluster.leader().await?.policy().await?;
+        policy::warn_if_one_node_suffices(&reported);
+        return outside.apply(reported);
     };
     let trusted = session::read_text(path)?;
-    let updated = policy::update(cluster, (path, &trusted), current_only).await?;
+    let updated = policy::update(cluster, (path, &trusted), current_only, accepted).await?;
     Ok(policy::with_comments(&outside.apply(updated)?, &trusted))
 }
 
+fn recovery_id(text: &str) -> Result<String, &'static str> {
+    let is_id = text.len() == 2 * recovery::ID_BYTES && hex::decode(text).is_ok();
+    let id = is_id.then(|| text.to_ascii_lowercase());
+    id.ok_or("expected 32 hex digits: run the command without this flag to see the ID")
+}
+
 impl ClusterFlags {
+    /// Returns the flags that select the client configuration.
+    #[cfg(feature = "server")]
+    pub(crate) fn connection(&self) -> Connection {
+        Connection {
+            config: self.config.clone(),
+            timeout: Some(self.timeout.min(CALL_TIMEOUT)),
+            tls: self.tls.clone(),
+        }
+    }
+
     /// Reads the files that the flags name, and fills in the defaults.
     pub(crate) fn resolve(self) -> anyhow::Result<Cluster> {
         let connection = Connection {
@@ -343,6 +371,26 @@ impl Cluster {
             Some(&self.token),
             self.timeout.min(CALL_TIMEOUT),
         )?)
+    }
+
+    /// Connects to nodes with the operator's token, and verifies their responses under a policy.
+    pub(crate) fn client(
+        &self,
+        addresses: &[String],
+        policy: &Policy,
+        origin: &str,
+    ) -> anyhow::Result<Client> {
+        let endpoints = addresses.iter().map(|address| self.uri(address));
+        let builder = endpoints
+            .fold(Client::builder(), candor_client::ClientBuilder::endpoint)
+            .environment(self.environment()?)
+            .token(&self.token)
+            .timeout(self.timeout.min(CALL_TIMEOUT))
+            .policy(policy.to_text())
+            .origin(origin)
+            // The client reads no entry of a tenant of its own, so the token's does not matter.
+            .tenant("operator");
+        Ok(builder.build()?)
     }
 
     fn uri(&self, address: &str) -> String {

@@ -3,18 +3,19 @@
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
-use candor_client::{AnchorOptions, Client, Error};
+use candor_client::{AnchorOptions, Error};
 use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::policy::Policy;
 use candor_ledger::signature::KeySet;
 
-use super::{CALL_TIMEOUT, Cluster};
+use super::{Cluster, recovery};
 
 /// Returns the policy that follows from `text`, which is the contents of the file `path`.
 pub(super) async fn update(
     cluster: &Cluster,
     (path, text): (&Path, &str),
     current_only: bool,
+    accepted: &[String],
 ) -> anyhow::Result<String> {
     let path = path.display();
     let trusted = Policy::parse(text).with_context(|| format!("cannot use `{path}`"))?;
@@ -28,7 +29,30 @@ pub(super) async fn update(
              copy from a source you trust"
         )
     };
-    let client = client(cluster, &trusted).await?.with_context(refused)?;
+    // The leader is asked, because a lagging node may lack a change.
+    let (address, leader) = cluster.find_leader().await?;
+    let reported = Policy::parse(&leader.policy().await?)?;
+    let origin = shared_origin(&trusted, &reported).with_context(refused)?;
+    let connect = |policy: &Policy| cluster.client(std::slice::from_ref(&address), policy, origin);
+    let mut changes = Vec::new();
+    if trusted.members().is_some() && trusted.members() != reported.members() {
+        let client = connect(&reported)?;
+        let checkpoint = client.checkpoint(None).await?;
+        changes = client.membership_changes(&checkpoint).await?;
+    }
+    let followed = recovery::follow(&trusted, &changes)?;
+    let is_recovered = !followed.recoveries.is_empty();
+    if is_recovered {
+        followed.require_accepted(&trusted, accepted)?;
+    } else if !accepted.is_empty() {
+        eprintln!("warning: --accept-recovery is ignored: no recovery is newer than `{path}`");
+    }
+    // Witnesses cosign a recovered ledger only once they have the policy that is written here.
+    let client = connect(if is_recovered {
+        &followed.policy
+    } else {
+        &trusted
+    })?;
     let mut audit = AuditOptions::default();
     audit.timestamps = Some(candor_audit::timestamp::verify);
     let anchors = AnchorOptions::default().wait(cluster.timeout);
@@ -40,41 +64,46 @@ pub(super) async fn update(
         }
         update => update?,
     };
-    eprintln!("verified: the current policy follows from `{path}`");
+    for recovery in &followed.recoveries {
+        eprintln!("accepted {recovery}");
+    }
+    let apart = if is_recovered {
+        ", apart from what you accepted"
+    } else {
+        ""
+    };
+    eprintln!("verified: the current policy follows from `{path}`{apart}");
     if update.pinned_genesis {
         eprintln!(
             "pinned the genesis entry: evidence that lacks it needs `candor evidence renew`, or the \
              old policy"
         );
     }
-    let policy = if current_only {
-        update.policy
+    let mut policy = if current_only {
+        recovery::without_new_former_lines(&update.policy, &trusted, |_| true)?
     } else {
         update.with_former
     };
+    if let Some(name) = trusted.witnessed().filter(|_| is_recovered) {
+        policy = policy.with_lines(&format!("witnessed {name}"))?;
+    }
     Ok(policy.to_text())
 }
 
-/// Connects to the leader under the trusted policy, because a lagging node may lack a change.
-/// Returns `None` if that policy is for other logs.
-async fn client(cluster: &Cluster, trusted: &Policy) -> anyhow::Result<Option<Client>> {
-    let (address, leader) = cluster.find_leader().await?;
-    let reported = Policy::parse(&leader.policy().await?)?;
+/// Returns the log of the reported policy, unless the trusted one is for other logs.
+fn shared_origin<'a>(trusted: &Policy, reported: &'a Policy) -> Option<&'a str> {
     let mut origins = reported.keysets().iter().map(KeySet::origin);
-    let is_trusted = |origin: &&str| trusted.keysets().iter().any(|it| it.origin() == *origin);
-    let Some(origin) = origins.find(is_trusted) else {
-        return Ok(None);
-    };
-    let builder = Client::builder()
-        .endpoint(cluster.uri(&address))
-        .environment(cluster.environment()?)
-        .token(&cluster.token)
-        .timeout(cluster.timeout.min(CALL_TIMEOUT))
-        .policy(trusted.to_text())
-        .origin(origin)
-        // The client reads no entry of any tenant, so the token's own does not matter.
-        .tenant("operator");
-    Ok(Some(builder.build()?))
+    origins.find(|origin| trusted.keysets().iter().any(|it| it.origin() == *origin))
+}
+
+/// Warns about a policy that one compromised machine can meet.
+pub(super) fn warn_if_one_node_suffices(text: &str) {
+    if Policy::parse(text).is_ok_and(|policy| policy.required_nodes() < 2) {
+        eprintln!(
+            "warning: this policy accepts the cosignature of one node. After a recovery, add nodes \
+             first, and pass the earlier policy to --trust (docs/operate/recovery.md)"
+        );
+    }
 }
 
 /// Copies the comments of the old text into the new one, each above the line that it was above. Those

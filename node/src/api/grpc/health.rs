@@ -170,7 +170,7 @@ impl<E: Env> Api<E> {
             time_us: self.cluster.env.wall().0,
             certificate_not_before_s: validity.map(|(first, _)| first),
             certificate_not_after_s: validity.map(|(_, last)| last),
-            disk_free_bytes: storage.free,
+            disk_free_bytes: metrics.disk_free.get(),
             disk_reserve_bytes: self.limits.disk_reserve_bytes,
             disk_full: storage.room > Room::Enough,
             rules_newest: RULES_NEWEST,

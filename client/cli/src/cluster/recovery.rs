@@ -1,0 +1,200 @@
+//! Carries a trust policy across a recovery: a change of members that the earlier ones did not sign.
+//!
+//! Only the log keys sign such a change, and every node has those. So no program follows it by
+//! itself: the policy's owner accepts it by an ID that the cluster's operator confirms.
+
+use anyhow::{Context as _, anyhow, ensure};
+use candor_ledger::checkpoint::{Checkpoint, CosignerPublic};
+use candor_ledger::digest::sha3_256;
+use candor_ledger::entry::{Body, Entry, MemberChange};
+use candor_ledger::ids::Seq;
+use candor_ledger::note::VerifierKey;
+use candor_ledger::policy::Policy;
+use candor_ledger::receipt::Receipt;
+use candor_ledger::succession::PolicyFollower;
+
+/// 128 bits, because a forger would have to match one given ID.
+pub(super) const ID_BYTES: usize = 16;
+
+/// One change of members without the earlier members' signatures.
+pub(super) struct Recovery {
+    /// A digest of the new members, and of the checkpoint that added the last of them.
+    pub(super) id: String,
+    /// Its first entry. The earlier members signed no checkpoint beyond it.
+    seq: Seq,
+    before: Vec<CosignerPublic>,
+    after: Vec<CosignerPublic>,
+}
+
+/// A policy after all of a ledger's changes, if its owner accepts the recoveries among them.
+pub(super) struct Followed {
+    pub(super) recoveries: Vec<Recovery>,
+    /// It has `former` lines for the earlier members, and no `witnessed` line.
+    pub(super) policy: Policy,
+}
+
+impl std::fmt::Display for Recovery {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let ids: Vec<_> = self.before.iter().map(|it| it.node.to_string()).collect();
+        let (id, seq, ids) = (&self.id, self.seq, ids.join(", "));
+        write!(
+            f,
+            "recovery {id} at entry {seq}, which replaced the members [{ids}]"
+        )
+    }
+}
+
+/// Follows the receipts of all changes, which need not be verified.
+pub(super) fn follow(trusted: &Policy, changes: &[Receipt]) -> anyhow::Result<Followed> {
+    let mut follower = PolicyFollower::new(&trusted.without_witnessed());
+    let mut recoveries = Vec::<Recovery>::new();
+    // The changes since the policy last had the ledger's members. A recovery may span checkpoints.
+    let (mut before, mut open) = (follower.clone(), Vec::new());
+    for batch in changes.chunk_by(|a, b| a.note().text == b.note().text) {
+        open.extend_from_slice(batch);
+        follow_all(&mut follower, batch);
+        let after = members_after(before.policy(), &open);
+        // A change from before the policy is not followed either, but a later one undoes it.
+        if let Some(after) = after.filter(|it| follower.policy().members().as_ref() != Some(it)) {
+            let Some(recovery) = Recovery::find(before.policy(), &open, after) else {
+                continue;
+            };
+            follower = PolicyFollower::new(&recovery.apply(&before.policy_with_former())?);
+            // A key rotation may share the checkpoint.
+            follow_all(&mut follower, batch);
+            recoveries.push(recovery);
+        } else if let Some(recovery) = recoveries.last_mut() {
+            recovery.include_second_member(follower.policy(), batch);
+        }
+        (before, open) = (follower.clone(), Vec::new());
+    }
+    let policy = follower.policy_with_former();
+    let policy = if trusted.required_nodes() > 1 {
+        without_new_former_lines(&policy, trusted, |members| members == 1)?
+    } else {
+        policy
+    };
+    Ok(Followed { recoveries, policy })
+}
+
+/// Skips what cannot be followed. The caller compares the members afterwards.
+fn follow_all(follower: &mut PolicyFollower, batch: &[Receipt]) {
+    for change in batch {
+        drop(follower.follow(change));
+    }
+}
+
+/// Returns a policy's members after some changes, whoever signed those.
+fn members_after(policy: &Policy, changes: &[Receipt]) -> Option<Vec<CosignerPublic>> {
+    let mut members = policy.members()?;
+    let origin = Checkpoint::parse(&changes.first()?.note().text)
+        .ok()?
+        .origin;
+    for receipt in changes {
+        match Entry::parse(&receipt.entry).ok()?.body {
+            Body::Member(MemberChange::Join(new)) => {
+                members.push(CosignerPublic::new(&origin, new.node, new.cosigner));
+            }
+            Body::Member(MemberChange::Leave(node)) => members.retain(|it| it.node != node),
+            _ => {}
+        }
+    }
+    members.sort_by_key(|member| member.node);
+    members.dedup();
+    Some(members)
+}
+
+fn id_of(changes: &[Receipt], members: &[CosignerPublic]) -> Option<String> {
+    let mut named = changes.last()?.note().text.clone().into_bytes();
+    for member in members {
+        named.extend(member.node.0.to_be_bytes().iter().chain(&member.key));
+    }
+    Some(hex::encode(sha3_256(&named).get(..ID_BYTES)?))
+}
+
+impl Recovery {
+    /// Recognizes changes that remove some of a policy's members, under checkpoints that its log
+    /// keys and the resulting members signed.
+    fn find(policy: &Policy, changes: &[Receipt], after: Vec<CosignerPublic>) -> Option<Self> {
+        let (before, recovered) = (policy.members()?, policy.with_members(&after)?);
+        let is_signed = changes.iter().all(|it| it.verify(&recovered).is_ok());
+        let removes_one = before.iter().any(|member| !after.contains(member));
+        (is_signed && removes_one).then_some(Self {
+            id: id_of(changes, &after)?,
+            seq: changes.first()?.proof.index,
+            before,
+            after,
+        })
+    }
+
+    /// Extends the ID to the first node that joins. The recovered node approves that one alone, so
+    /// it could otherwise show an auditor other members under the ID that the operator confirms.
+    fn include_second_member(&mut self, policy: &Policy, batch: &[Receipt]) {
+        let members = policy.members().unwrap_or_default();
+        if self.after.len() == 1
+            && members.len() > 1
+            && let Some(id) = id_of(batch, &members)
+        {
+            (self.id, self.after) = (id, members);
+        }
+    }
+
+    /// Returns the policy with the new members as its quorum, and the earlier ones as former.
+    fn apply(&self, policy: &Policy) -> anyhow::Result<Policy> {
+        let key =
+            |it: &CosignerPublic| Ok(VerifierKey::for_cosigner(&it.name, &it.key)?.to_string());
+        let keys: Vec<_> = self.before.iter().map(key).collect::<anyhow::Result<_>>()?;
+        let former = format!("former {} {}", self.seq, keys.join(" "));
+        let policy = policy.with_members(&self.after);
+        let policy = policy.with_context(|| format!("the policy has no room for {self}"))?;
+        let policy = policy.with_lines(&former);
+        policy.map_err(|error| anyhow!("cannot add the former members: {}", error.problem))
+    }
+}
+
+impl Followed {
+    /// Fails unless the owner of `trusted` named each recovery, and gives up no safety by it.
+    pub(super) fn require_accepted(&self, trusted: &Policy, ids: &[String]) -> anyhow::Result<()> {
+        ensure!(
+            self.policy.required_nodes() > 1 || trusted.required_nodes() < 2,
+            "the recovered cluster has one node, whose cosignature alone would be enough: add \
+             nodes with `candor cluster add`, then write the policy"
+        );
+        let unknown = |id: &&String| self.recoveries.iter().all(|it| it.id != **id);
+        if let Some(id) = ids.iter().find(unknown) {
+            return Err(anyhow!(
+                "this cluster has no recovery `{id}` that the policy lacks: check the ID, and that \
+                 you reach the cluster whose operator gave it to you"
+            ));
+        }
+        match self.recoveries.iter().find(|it| !ids.contains(&it.id)) {
+            Some(recovery) => Err(anyhow!(
+                "the members that the policy trusts did not sign {recovery}. A thief of one \
+                 node's keys could claim the same: confirm the ID with the cluster's operator, then \
+                 add `--accept-recovery {}`",
+                recovery.id
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Removes the `former` lines that `trusted` lacks, if `is_unwanted` holds for their number of nodes.
+///
+/// A recovered node signs alone until others have joined. A line for that time would let it sign
+/// any history of that size, for ever.
+pub(super) fn without_new_former_lines(
+    policy: &Policy,
+    trusted: &Policy,
+    is_unwanted: impl Fn(usize) -> bool,
+) -> anyhow::Result<Policy> {
+    let (text, trusted) = (policy.to_text(), trusted.to_text());
+    let is_kept = |line: &&str| match line.strip_prefix("former ") {
+        Some(rest) if is_unwanted(rest.split(' ').skip(1).count()) => {
+            trusted.lines().any(|known| known == *line)
+        }
+        _ => true,
+    };
+    let lines: Vec<_> = text.lines().filter(is_kept).collect();
+    Ok(Policy::parse(&(lines.join("\n") + "\n"))?)
+}

@@ -1,0 +1,98 @@
+//! The checks of a client configuration: its trust policy and its key ring.
+
+use anyhow::Context as _;
+use candor_client::{Fault, KeyRing};
+use candor_ledger::checkpoint::majority;
+use candor_ledger::entry::tenant::Register;
+
+use super::nodes::Nodes;
+use super::report::{Check, Finding};
+use crate::common::session::Connection;
+
+pub(super) async fn policy(connection: &Connection, nodes: &Nodes) -> anyhow::Result<Vec<Finding>> {
+    let name = format!("the policy of `{}`", connection.file()?.display());
+    let members = &nodes.view().context("no node responded")?.members;
+    let members = members.iter().filter(|it| it.cosigner).count();
+    let client = connection.client()?;
+    if let Err(error) = client.checkpoint(None).await {
+        if !matches!(error.fault(), Fault::Endpoint | Fault::Log) {
+            return Err(error).context(name);
+        }
+        let action = "after a recovery, write a new policy: docs/operate/recovery.md; otherwise \
+                      the ledger may be forged, so audit it";
+        let message = format!("{name} rejects the ledger: {error}");
+        return Ok(vec![Check::Policy.failed(message, action)]);
+    }
+    let required = client.policy().required_nodes();
+    let message =
+        format!("{name} accepts the ledger, with {required} of {members} nodes cosigning");
+    let action = "distribute the output of `candor cluster policy --trust POLICY`";
+    Ok(vec![if required >= majority(members) {
+        Check::Policy.ok(message)
+    } else if required < 2 {
+        Check::Policy.failed(
+            format!("{message}: one machine could forge a receipt"),
+            action,
+        )
+    } else {
+        Check::Policy.warning(format!("{message}, which is no majority"), action)
+    }])
+}
+
+pub(super) async fn key_ring(connection: &Connection) -> anyhow::Result<Vec<Finding>> {
+    let client = connection.client()?;
+    let name = format!(
+        "`{}` (tenant `{}`)",
+        connection.file()?.display(),
+        client.tenant()
+    );
+    let caller = client.caller().await.with_context(|| name.clone())?;
+    let uses_contents = ["read", "write", "append", "audit"];
+    if caller.is_some_and(|caller| !uses_contents.iter().any(|right| caller.may(right))) {
+        let message = format!("the token of {name} has no access to contents, and needs no key");
+        let action = "pass an application's configuration to --client";
+        return Ok(vec![Check::KeyRing.skipped(message, action)]);
+    }
+    let register = client.register().await;
+    let register =
+        register.with_context(|| format!("cannot read the registered keys of {name}"))?;
+    let Some(register) = register else {
+        let message = format!("{name}: this ledger's rules register no keys to compare with");
+        return Ok(vec![
+            Check::KeyRing.unknown(message, "see the finding under `rules`"),
+        ]);
+    };
+    Ok(vec![compare(&name, client.key_ring(), &register)])
+}
+
+fn compare(name: &str, ring: Option<&KeyRing>, register: &Register) -> Finding {
+    let (check, keys) = (Check::KeyRing, register.keys());
+    let missing = keys
+        .iter()
+        .filter(|key| !ring.is_some_and(|ring| ring.holds(key)));
+    let missing: Vec<_> = missing.map(|key| key.id.as_str()).collect();
+    if !missing.is_empty() {
+        let message = format!("{name} lacks the registered keys {}", missing.join(", "));
+        let action = "searches and erasures miss what they protect: set `tenant_key_file` to the \
+                      current ring (docs/guides/tenant-keys.md)";
+        return check.failed(message, action);
+    }
+    let Some(ring) = ring else {
+        let action = "pass an application's configuration to --client, or create a key: \
+                      docs/guides/tenant-keys.md";
+        return check.warning(
+            format!("{name} has no tenant key, so nodes see its contents"),
+            action,
+        );
+    };
+    match ring.current().map(|key| key.id()) {
+        _ if keys.is_empty() => {
+            check.ok(format!("{name} has a key, which its first write registers"))
+        }
+        Some(id) if !register.is_usable(&id) => check.failed(
+            format!("{name} writes with the key {id}, which is retired or not registered"),
+            "run `candor keys tenant show`, then `rotate` or `register`",
+        ),
+        _ => check.ok(format!("{name} has every registered key ({})", keys.len())),
+    }
+}

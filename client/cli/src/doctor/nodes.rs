@@ -1,0 +1,344 @@
+//! The checks of what each node reports about itself: alarms, clock, disk, certificate and version.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use candor_client::operator::messages::{GetStatusResponse, NodeHealth};
+use candor_ledger::time::Micros;
+use futures::future::join_all;
+use indicatif::DecimalBytes;
+
+use super::report::{Check, Finding, Status};
+use super::{certificates, now};
+use crate::cluster::Cluster;
+
+/// The time that a node gets to respond.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Nodes refuse requests if no majority agrees with their clock to within two seconds.
+const SKEW_WARNING_MS: u64 = 1_000;
+const SKEW_MAX_MS: u64 = 2_000;
+/// The smallest cluster that survives the loss of a node.
+const VOTERS_MIN: usize = 3;
+
+const CLOCKS: &str = "fix time synchronisation (NTP): docs/operate/troubleshooting.md, Clocks";
+const DISKS: &str = "free some space, or enlarge the disk: docs/operate/troubleshooting.md, Disks";
+const UPGRADE: &str = "upgrade the node: docs/operate/upgrades.md";
+
+/// For a word in an alarm: the check that it belongs to, how bad it is, and what to do.
+const ALARMS: [(&str, Check, Status, &str); 9] = [
+    (
+        "archive",
+        Check::Nodes,
+        Status::Failed,
+        "see docs/operate/archive.md, Failures",
+    ),
+    (
+        "damaged",
+        Check::Disk,
+        Status::Failed,
+        "see docs/operate/troubleshooting.md, Damaged files",
+    ),
+    ("clock", Check::Clocks, Status::Failed, CLOCKS),
+    ("disk is nearly full", Check::Disk, Status::Failed, DISKS),
+    (
+        "disk",
+        Check::Disk,
+        Status::Warning,
+        "check the disk for other users and for failure",
+    ),
+    (
+        "new certificates",
+        Check::Certificates,
+        Status::Warning,
+        "correct the new files",
+    ),
+    (
+        "token file",
+        Check::Nodes,
+        Status::Warning,
+        "give every node the same token file",
+    ),
+    (
+        "catching up",
+        Check::Nodes,
+        Status::Warning,
+        "wait until it has caught up",
+    ),
+    (
+        "",
+        Check::Nodes,
+        Status::Failed,
+        "see docs/operate/monitoring.md, Alarms",
+    ),
+];
+
+/// The responses of all members.
+pub(super) struct Nodes(Vec<Probe>);
+
+struct Probe {
+    address: String,
+    /// This machine's time before the request and after the response.
+    during: (Micros, Micros),
+    response: Result<GetStatusResponse, String>,
+}
+
+impl Nodes {
+    /// Asks the given nodes for the members, and then each member for its status.
+    pub(super) async fn query(cluster: &Cluster) -> Self {
+        let quick = &Cluster {
+            timeout: cluster.timeout.min(PROBE_TIMEOUT),
+            ..cluster.clone()
+        };
+        let given = Self(join_all(cluster.nodes.iter().map(|it| Probe::of(quick, it))).await);
+        let members = given.view().map(|view| view.members.clone());
+        let members = members
+            .unwrap_or_default()
+            .into_iter()
+            .filter_map(|it| it.node);
+        let members: Vec<_> = members.collect();
+        if members.is_empty() {
+            return given;
+        }
+        // The given addresses may lead elsewhere than the advertised ones, as through a tunnel.
+        let mut probes: Vec<_> = given.0.into_iter().filter(|it| it.id().is_some()).collect();
+        probes.sort_by_key(Probe::id);
+        probes.dedup_by_key(|it| it.id());
+        let is_missing = |id| probes.iter().all(|it| it.id() != Some(id));
+        let missing = members.iter().filter(|it| is_missing(it.node_id));
+        let others = missing.map(|member| async {
+            let mut probe = Probe::of(quick, &member.client_address).await;
+            if let Some(id) = probe.id().filter(|id| *id != member.node_id) {
+                probe.response = Err(format!("node {id} responds at its address"));
+            }
+            probe.address = format!("node {} at {}", member.node_id, probe.address);
+            probe
+        });
+        let others = join_all(others.collect::<Vec<_>>()).await;
+        probes.extend(others);
+        Self(probes)
+    }
+
+    fn statuses(&self) -> impl Iterator<Item = &GetStatusResponse> {
+        self.0.iter().filter_map(|it| it.response.as_ref().ok())
+    }
+
+    /// Returns the status of the node that knows most.
+    pub(super) fn view(&self) -> Option<&GetStatusResponse> {
+        self.statuses().max_by_key(|it| (it.term, it.applied_index))
+    }
+
+    pub(super) fn health(&self) -> impl Iterator<Item = &NodeHealth> {
+        self.statuses().filter_map(|it| it.health.as_ref())
+    }
+
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        let mut findings: Vec<_> = self.0.iter().flat_map(Probe::findings).collect();
+        if let Some(view) = self.view() {
+            findings.extend([self.membership(view), self.rules(view)]);
+        }
+        findings
+    }
+
+    fn membership(&self, view: &GetStatusResponse) -> Finding {
+        let voters = view.members.iter().filter(|it| it.voter).count();
+        let (responding, members) = (self.statuses().count(), view.members.len());
+        let state = format!("{responding} of {members} members respond, {voters} may vote");
+        match view.leader_id {
+            None => Check::Nodes.failed(
+                format!("there is no leader; {state}"),
+                "start the missing nodes; if a majority is lost, see docs/operate/recovery.md",
+            ),
+            Some(_) if responding != members => Check::Nodes.failed(
+                state,
+                "start the missing nodes, and stop those that were removed",
+            ),
+            Some(_) if voters < VOTERS_MIN.max(members) => Check::Nodes.warning(
+                state,
+                "run `candor cluster add` until there are at least three, and all may vote",
+            ),
+            Some(leader) => Check::Nodes.ok(format!("{state}; node {leader} leads")),
+        }
+    }
+
+    fn rules(&self, view: &GetStatusResponse) -> Finding {
+        let versions: BTreeSet<_> = self.statuses().map(|it| &*it.software_version).collect();
+        let versions = Vec::from_iter(versions);
+        let state = format!(
+            "rules version {}, release {}",
+            view.rules,
+            versions.join(" and ")
+        );
+        let newest: BTreeSet<_> = self.health().map(|it| it.rules_newest).collect();
+        if versions.len() > 1 || newest.len() > 1 {
+            Check::Rules.warning(state, "finish the upgrade: docs/operate/upgrades.md")
+        } else if self.health().count() < self.0.len() {
+            let message = format!("{state}; not every node says which rules it supports");
+            Check::Rules.unknown(message, "start or upgrade those nodes")
+        } else if let Some(newest) = newest.first().filter(|it| **it > view.rules) {
+            let message = format!("{state}; the nodes support version {newest}");
+            let action = "upgrade auditors and watchers, then run `candor cluster upgrade`";
+            Check::Rules.warning(message, action)
+        } else {
+            Check::Rules.ok(state)
+        }
+    }
+}
+
+impl Probe {
+    async fn of(cluster: &Cluster, address: &str) -> Self {
+        let timed = async {
+            let operator = cluster.to(address)?;
+            // The first request includes the handshake, which would blur the clock's offset.
+            operator.status().await?;
+            let (before, status) = (now(), operator.status().await?);
+            anyhow::Ok(((before, now()), status))
+        };
+        let (during, response) = match timed.await {
+            Ok((during, status)) => (during, Ok(status)),
+            Err(error) => ((now(), now()), Err(format!("{error:#}"))),
+        };
+        Self {
+            address: address.to_owned(),
+            during,
+            response,
+        }
+    }
+
+    fn id(&self) -> Option<u64> {
+        Some(self.response.as_ref().ok()?.node_id)
+    }
+
+    fn findings(&self) -> Vec<Finding> {
+        let unknown = |message: &str, action| {
+            let checks = [Check::Certificates, Check::Clocks, Check::Disk];
+            checks.map(|check| check.unknown(message, action))
+        };
+        let status = match &self.response {
+            Ok(status) => status,
+            Err(error) => {
+                let message = format!("{} gave no status", self.address);
+                let action = "start it, or correct its address, certificate or your token; \
+                              if it is lost, replace it: docs/operate/members.md";
+                let mut findings = vec![Check::Nodes.failed(format!("{message}: {error}"), action)];
+                findings.extend(unknown(&message, "see the findings under `nodes`"));
+                return findings;
+            }
+        };
+        let node = format!("node {}", status.node_id);
+        // The measurements below say the same, with figures.
+        let is_measured = |alarm: &&String| {
+            let starts = ["this node's certificate", "the disk is nearly full"];
+            status.health.is_some() && starts.iter().any(|start| alarm.starts_with(start))
+        };
+        let alarms = status.trouble.iter().filter(|alarm| !is_measured(alarm));
+        let mut findings: Vec<_> = alarms.filter_map(|it| alarm(&node, it)).collect();
+        findings.extend(match &status.health {
+            Some(health) => [
+                certificate(&node, health),
+                clock(&node, Micros(health.time_us), self.during),
+                disk(&node, health),
+            ],
+            None => unknown(
+                &format!("{node} runs a release that does not report this"),
+                UPGRADE,
+            ),
+        });
+        findings
+    }
+}
+
+fn alarm(node: &str, alarm: &str) -> Option<Finding> {
+    let (_, check, status, action) = ALARMS.iter().find(|(word, ..)| alarm.contains(word))?;
+    Some(check.problem(*status, format!("{node}: {alarm}"), action))
+}
+
+fn certificate(node: &str, health: &NodeHealth) -> Finding {
+    match health
+        .certificate_not_before_s
+        .zip(health.certificate_not_after_s)
+    {
+        Some(validity) => certificates::judge(node, validity),
+        None => Check::Certificates.warning(
+            format!("{node} does not use TLS"),
+            "that suits a trial on one machine; for production, see docs/operate/deploy.md",
+        ),
+    }
+}
+
+/// Compares a node's time with the period in which it was read.
+fn clock(node: &str, time: Micros, (before, after): (Micros, Micros)) -> Finding {
+    let (time, before, after) = (time.as_millis(), before.as_millis(), after.as_millis());
+    let (least, direction) = match time.saturating_sub(after) {
+        0 => (before.saturating_sub(time), "behind"),
+        ahead => (ahead, "ahead of"),
+    };
+    let most = time.abs_diff(before).max(time.abs_diff(after));
+    let differs = format!("{node} is {least} ms {direction} this machine");
+    if least >= SKEW_MAX_MS {
+        Check::Clocks.failed(differs, CLOCKS)
+    } else if least >= SKEW_WARNING_MS {
+        Check::Clocks.warning(differs, CLOCKS)
+    } else if most >= SKEW_MAX_MS {
+        let message = format!("{node} responded too slowly to compare the clocks");
+        Check::Clocks.unknown(message, "run the command again")
+    } else {
+        Check::Clocks.ok(format!(
+            "{node} is within {} ms of this machine",
+            most.max(1)
+        ))
+    }
+}
+
+fn disk(node: &str, health: &NodeHealth) -> Finding {
+    let (free, reserve) = (health.disk_free_bytes, health.disk_reserve_bytes);
+    let state = format!("{node} has {} free", DecimalBytes(free));
+    let stops = format!(
+        "{state}, and records nothing below {}",
+        DecimalBytes(reserve)
+    );
+    if free == 0 && !health.disk_full {
+        Check::Disk.unknown(format!("{node} has not measured its disk"), "read its log")
+    } else if health.disk_full || free < reserve {
+        Check::Disk.failed(stops, DISKS)
+    } else if free < reserve.saturating_mul(2) {
+        Check::Disk.warning(stops, DISKS)
+    } else {
+        Check::Disk.ok(state)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_is_ok_only_if_the_round_trip_rules_out_a_large_offset() {
+        for (time_ms, after_ms, expected) in [
+            (10_005, 10_010, Status::Ok),
+            (11_500, 10_010, Status::Warning),
+            (8_500, 10_010, Status::Warning),
+            (13_000, 10_010, Status::Failed),
+            (0, 10_010, Status::Failed),
+            (10_005, 15_000, Status::Unknown),
+        ] {
+            let [time, before, after] = [time_ms, 10_000, after_ms].map(Micros::from_millis);
+            assert_eq!(
+                clock("", time, (before, after)).status,
+                expected,
+                "{time_ms}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_node_of_an_older_release_is_not_called_ok() {
+        let probe = Probe {
+            address: String::new(),
+            during: (now(), now()),
+            response: Ok(GetStatusResponse::default()),
+        };
+        let findings = Nodes(vec![probe]).findings();
+        assert_eq!(findings.len(), 5);
+        assert!(findings.iter().all(|it| it.status >= Status::Unknown));
+    }
+}

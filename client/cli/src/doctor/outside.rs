@@ -1,0 +1,217 @@
+//! The checks of the anchor and the witnesses, by what they left in the ledger.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use candor_audit::anchors::{CHECKPOINT_EXTENSION, Day};
+use candor_client::{AnchorOptions, Client, StoredHead, VerifiedCheckpoint};
+use candor_ledger::head::Head;
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::policy::Policy;
+use candor_ledger::time::Micros;
+use candor_storage::Storage;
+
+use super::report::{Check, Finding};
+use super::{Installation, age, now, roughly};
+
+/// The stored heads that are searched for a witness's cosignature.
+const HEADS_MAX: usize = 256;
+/// Twice the anchor's default interval for time stamps, and for the heads of an idle ledger.
+const HOURLY_WITHIN: Duration = Duration::from_hours(2);
+/// A day's anchor is due an hour after midnight.
+const DAILY_GRACE_US: u64 = 3_600_000_000;
+
+const READ_LOG: &str =
+    "check that `candor anchor` runs; its log names the cause: docs/guides/anchoring.md";
+
+/// The ledger, as the auditors' policy accepts it.
+struct Ledger<'a> {
+    client: Client,
+    policy: &'a Policy,
+    checkpoint: Arc<VerifiedCheckpoint>,
+}
+
+/// Checks that the anchor stores heads and time stamps.
+pub(super) async fn anchor(installation: &Installation<'_>) -> anyhow::Result<Vec<Finding>> {
+    let (ledger, mut findings) = (Ledger::open(installation).await?, Vec::new());
+    if let Some(newest) = ledger.client.stored_heads(1).await?.first() {
+        let message = format!(
+            "the newest head was stored {} ago",
+            roughly(age(newest.time))
+        );
+        findings.push(if ledger.is_current(newest, installation).await? {
+            Check::Anchor.ok(message)
+        } else {
+            Check::Anchor.failed(format!("{message}, and a newer one is overdue"), READ_LOG)
+        });
+    }
+    if let (_, Some(stamp)) = ledger.client.last_timestamp().await? {
+        let since = roughly(age(stamp.recorded.entry.time));
+        let message = format!("the newest time stamp was stored {since} ago");
+        findings.push(if ledger.is_overdue(stamp.size, HOURLY_WITHIN).await? {
+            Check::Anchor.failed(format!("{message}, and a newer one is overdue"), READ_LOG)
+        } else if stamp.is_complete {
+            Check::Anchor.ok(message)
+        } else {
+            Check::Anchor.warning(format!("{message}, but an authority failed"), READ_LOG)
+        });
+    } else if !ledger.policy.timestamp_authorities().is_empty() {
+        let message = "the policy names a time-stamp authority, but the ledger has no time stamp";
+        findings.push(Check::Anchor.failed(message, READ_LOG));
+    }
+    if findings.is_empty() && installation.args.anchors.is_none() {
+        findings.push(Check::Anchor.unknown(
+            "the ledger has no witnessed head and no time stamp",
+            "pass --anchors if the anchor only writes daily anchors; otherwise see \
+             docs/guides/anchoring.md",
+        ));
+    }
+    Ok(findings)
+}
+
+/// Checks that the newest daily anchor that is due exists, and is of this ledger.
+pub(super) async fn daily(
+    installation: &Installation<'_>,
+    location: &str,
+) -> anyhow::Result<Vec<Finding>> {
+    let (ledger, storage) = (
+        Ledger::open(installation).await?,
+        Storage::open(location, false)?,
+    );
+    let days = [now().0, now().0.saturating_sub(DAILY_GRACE_US)];
+    for day in days.map(|time| Day::of(Micros(time))) {
+        let name = format!("{day}.{CHECKPOINT_EXTENSION}");
+        let Some(note) = storage.read(&name).await? else {
+            continue;
+        };
+        let (place, newest) = (storage.describe(&name), ledger.tree());
+        let linked = match Head::parse_prefix(&String::from_utf8_lossy(&note)) {
+            Ok(head) => match ledger.client.link_trees(&newest, &head).await {
+                Err(error) if error.fault() == candor_client::Fault::World => {
+                    return Err(error.into());
+                }
+                linked => linked.map(drop).map_err(|error| error.to_string()),
+            },
+            Err(error) => Err(error.to_string()),
+        };
+        return Ok(vec![match linked {
+            Ok(()) => Check::Anchor.ok(format!("the ledger extends the daily anchor {place}")),
+            Err(error) => Check::Anchor.failed(
+                format!("the ledger does not extend the daily anchor {place}: {error}"),
+                "run `candor audit ledger --anchors`; after a restore, see docs/operate/recovery.md",
+            ),
+        }]);
+    }
+    let message = format!("`{location}` has no anchor for today");
+    Ok(vec![Check::Anchor.failed(message, READ_LOG)])
+}
+
+/// Checks that each of the policy's witnesses keeps cosigning, and that enough of them do.
+pub(super) async fn witnesses(installation: &Installation<'_>) -> anyhow::Result<Vec<Finding>> {
+    let ledger = Ledger::open(installation).await?;
+    let (heads, policy) = (ledger.client.stored_heads(HEADS_MAX).await?, ledger.policy);
+    if policy.witnesses().is_empty() {
+        return Ok(vec![if heads.is_empty() {
+            let message = "nobody outside the operator cosigns this ledger";
+            Check::Witnesses.warning(message, "add a witness: docs/guides/anchoring.md")
+        } else {
+            let message = "the policy names no witness, so no cosignature can be verified";
+            Check::Witnesses.unknown(message, "pass the auditors' policy to --trust")
+        }]);
+    }
+    let mut findings = Vec::new();
+    for witness in policy.witnesses() {
+        let is_cosigned = |stored: &&StoredHead| {
+            let verified = policy.check_head(&stored.note);
+            verified.is_ok_and(|it| it.cosignatures.iter().any(|by| by.name == witness.name))
+        };
+        let name = format!("`{}`", witness.name);
+        let Some(newest) = heads.iter().find(is_cosigned) else {
+            findings.push(
+                Check::Witnesses.warning(format!("{name} has cosigned no recent head"), READ_LOG),
+            );
+            continue;
+        };
+        let (size, since) = (newest.head.size, roughly(age(newest.time)));
+        let message = format!("{name} cosigned {size} entries {since} ago");
+        findings.push(if ledger.is_current(newest, installation).await? {
+            Check::Witnesses.ok(message)
+        } else {
+            Check::Witnesses.warning(format!("{message}, and has fallen behind"), READ_LOG)
+        });
+    }
+    if policy.witnessed().is_some() {
+        findings.extend(
+            ledger
+                .check_quorum(installation.args.witness_within)
+                .await?,
+        );
+    }
+    Ok(findings)
+}
+
+impl<'a> Ledger<'a> {
+    async fn open(installation: &'a Installation<'_>) -> anyhow::Result<Self> {
+        let policy = installation.policy.as_ref();
+        let policy = policy.map_err(|error| anyhow!("there is no trust policy: {error:#}"))?;
+        let origin = &installation
+            .nodes
+            .view()
+            .context("no node responded")?
+            .origin;
+        let cluster = &installation.cluster;
+        let client = cluster.client(&cluster.nodes, policy, origin)?;
+        let checkpoint = client.checkpoint(None).await;
+        Ok(Self {
+            checkpoint: checkpoint.context("cannot verify the newest checkpoint")?,
+            client,
+            policy,
+        })
+    }
+
+    fn tree(&self) -> Head {
+        Head::of(self.checkpoint.checkpoint())
+    }
+
+    /// Returns whether no newer head than this one is due.
+    async fn is_current(
+        &self,
+        stored: &StoredHead,
+        installation: &Installation<'_>,
+    ) -> anyhow::Result<bool> {
+        let within = installation.args.witness_within;
+        Ok(age(stored.time) <= HOURLY_WITHIN.max(within)
+            && !self.is_overdue(stored.head.size, within).await?)
+    }
+
+    async fn check_quorum(&self, within: Duration) -> anyhow::Result<Option<Finding>> {
+        let (tree, options) = (self.tree(), AnchorOptions::default());
+        let last = tree.size.last().unwrap_or_default();
+        let size = self
+            .client
+            .witnessed_heads(&tree, last, &options)
+            .await?
+            .witnessed;
+        let message = format!(
+            "the witnesses that the policy requires cover only {size} entries, so audits of later ones fail"
+        );
+        let is_overdue = self.is_overdue(size, within).await?;
+        Ok(is_overdue.then(|| Check::Witnesses.failed(message, READ_LOG)))
+    }
+
+    /// Returns whether an entry beyond `covered` has waited for longer than `within`.
+    async fn is_overdue(&self, covered: TreeSize, within: Duration) -> anyhow::Result<bool> {
+        // Entries ascend by time, so this finds the first that may still wait.
+        let (mut low, mut high) = (covered.0, self.checkpoint.size().0);
+        while low < high {
+            let middle = low.midpoint(high);
+            if age(self.client.entry(Seq(middle)).await?.entry.time) > within {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        Ok(self.client.has_activity(Seq(covered.0)..Seq(low)).await?)
+    }
+}

@@ -1,0 +1,148 @@
+//! `candor doctor` against `candor dev`: healthy at first, and then with one fault at a time.
+
+use std::fs;
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::common::{KillOnDrop, candor, free_ports, log, output_text, shell};
+
+/// Turns a hang into a failure.
+const TIMEOUT: Duration = Duration::from_mins(5);
+/// `candor dev` has no TLS, and a loaded machine may respond too slowly to compare clocks.
+const USUAL: &str = "--skip certificates,clocks --trust .candor-dev/witnessed.policy";
+
+/// Runs a script in the cluster's directory.
+fn run(folder: &Path, script: &str) {
+    let program = env!("CARGO_BIN_EXE_candor");
+    let script = format!("set -e; candor() {{ {program} \"$@\"; }}; cd .candor-dev\n{script}");
+    let output = shell(folder, &script);
+    assert!(
+        output.status.success(),
+        "{script}: {}",
+        output_text(&output)
+    );
+}
+
+/// Returns the exit status, and one line for each finding that is a problem.
+fn doctor(folder: &Path, flags: &str) -> (i32, String) {
+    let mut command = candor(folder);
+    let command = command.args(["doctor", "--output", "json"]);
+    let output = command.args(flags.split(' ')).output().unwrap();
+    let report: Value = serde_json::from_slice(&output.stdout).expect(flags);
+    let findings = report["findings"].as_array().unwrap().iter();
+    let problems = findings.filter(|it| it["status"] != "ok" && it["status"] != "skipped");
+    let lines = problems.map(|it| {
+        let parts = ["status", "check", "message", "action"].map(|key| it[key].as_str().unwrap());
+        parts.join(" ") + "\n"
+    });
+    (output.status.code().unwrap(), lines.collect())
+}
+
+/// Repeats the command until it has this exit status and reports each of the words.
+#[track_caller]
+fn expect(folder: &Path, flags: &str, status: i32, words: &[&str]) {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let (code, problems) = doctor(folder, flags);
+        if code == status && words.iter().all(|it| problems.contains(it)) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{flags}: {code}\n{problems}");
+        sleep(Duration::from_millis(500));
+    }
+}
+
+fn start(folder: &Path, base: u16) -> KillOnDrop {
+    let mut command = candor(folder);
+    command.args(["dev", "--no-demo", "--base-port", &base.to_string()]);
+    let command = command
+        .stdout(log(folder, "out"))
+        .stderr(log(folder, "err"));
+    let mut dev = KillOnDrop(command.spawn().unwrap());
+    let (deadline, errors) = (Instant::now() + TIMEOUT, || {
+        fs::read_to_string(folder.join("err")).unwrap()
+    });
+    while !errors().contains("serving;") {
+        let is_running = dev.0.try_wait().unwrap().is_none();
+        assert!(is_running && Instant::now() < deadline, "{}", errors());
+        sleep(Duration::from_millis(100));
+    }
+    dev
+}
+
+#[test]
+fn a_sound_installation_is_healthy_and_each_fault_is_named() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let (folder, base) = (temp_dir.path(), free_ports(80));
+    let dev = start(folder, base);
+    let expect = |flags: &str, status, words: &[&str]| {
+        expect(folder, format!("{USUAL} {flags}").trim_end(), status, words);
+    };
+    expect("", 3, &["unknown backup no backup has reported"]);
+
+    run(
+        folder,
+        "candor record add a --config client.toml --field model=m --field prediction=p
+        candor keys token --file tokens --tenant ops --actor backup --rights backup --out backup.token
+        sed s/service-a.token/backup.token/ client.toml > backup.toml
+        # The nodes reload the token file within seconds.
+        for _ in $(seq 100); do candor backup create ../backup --config backup.toml && exit; sleep 1; done
+        false",
+    );
+    expect(
+        "--backup backup",
+        4,
+        &["warning backup `backup` was never restored on trial"],
+    );
+    run(
+        folder,
+        "candor backup create ../backup --config backup.toml --verify-every 7d --rehearse-every 30d
+        printf '%s\n' 'client = \"anchor-client.toml\"' 'state = \"daily\"' '[daily]' \
+            'to = \"../anchors\"' > daily.toml
+        candor anchor --config daily.toml --once",
+    );
+    let watcher = format!("http://127.0.0.1:{}/livez", base + 70);
+    expect(&format!("--anchors anchors --url {watcher}"), 0, &[]);
+    expect(
+        "--backup-within 1s",
+        1,
+        &["failed backup the reported backup was updated"],
+    );
+
+    run(
+        folder,
+        "mkdir ../empty
+        sed 's/^group nodes 2/group nodes 1/' policy > weak.policy
+        sed 's/\"policy\"/\"weak.policy\"/; /tenant_key_file/d' client.toml > weak.toml",
+    );
+    let closed = format!("http://127.0.0.1:{}/livez", base + 80);
+    let faults = [
+        "failed backup `empty` has no backup",
+        "failed anchor `empty` has no anchor",
+        "one machine could forge a receipt",
+        "failed key-ring `.candor-dev/weak.toml` (tenant `acme`) lacks the registered keys",
+        "failed services",
+    ];
+    let flags = "--backup empty --anchors empty --client .candor-dev/weak.toml";
+    expect(&format!("{flags} --url {closed}"), 1, &faults);
+
+    run(
+        folder,
+        "other=$(candor audit watch --state other --init other.example/w | sed -n 's/^checker //p')
+        sed -i \"s|^checker watcher .*|checker watcher $other|\" witnessed.policy",
+    );
+    let silent = ["failed witnesses", "`watcher` has cosigned no recent head"];
+    expect("--witness-within 1s", 1, &silent);
+
+    drop(dev);
+    let unknown = [
+        "failed nodes",
+        "unknown disk",
+        "unknown rules",
+        "unknown witnesses",
+    ];
+    expect("--timeout 1s", 1, &unknown);
+}
