@@ -178,3 +178,108 @@ tests:
             exp_annotations:
               summary: No run of candor-backup has succeeded for more than a day
               description: "Read the log of its last Job, and check whether the CronJob is suspended."
+
+  - name: a backup is old after a day, and a restart of the node does not make it so
+    interval: 1h
+    input_series:
+      - {series: 'candor_backup_created_timestamp_seconds{job="candor", instance="node-1"}', values: "0 3600x9 0x20"}
+    alert_rule_test:
+      - {alertname: CandorBackupOld, eval_time: 1590m, exp_alerts: []}
+      - alertname: CandorBackupOld
+        eval_time: 28h
+        exp_alerts:
+          - exp_labels: {severity: critical, job: candor}
+            exp_annotations:
+              summary: No backup has succeeded for more than a day
+              description: "Check the schedule of `candor backup create`, and read its log: docs/operate/backup.md."
+
+  - name: a cluster that never had a backup gets a day
+    interval: 1h
+    input_series:
+      - {series: 'candor_backup_created_timestamp_seconds{job="candor", instance="node-1"}', values: "0x30"}
+      - {series: 'candor_backup_verified_timestamp_seconds{job="candor", instance="node-1"}', values: "0x30"}
+      - {series: 'candor_backup_rehearsed_timestamp_seconds{job="candor", instance="node-1"}', values: "0x30"}
+    alert_rule_test:
+      - {alertname: CandorBackupOld, eval_time: 25h, exp_alerts: []}
+      - alertname: CandorBackupOld
+        eval_time: 28h
+        exp_alerts:
+          - exp_labels: {severity: critical, job: candor}
+            exp_annotations:
+              summary: No backup has succeeded for more than a day
+              description: "Check the schedule of `candor backup create`, and read its log: docs/operate/backup.md."
+      - {alertname: CandorBackupUnverified, eval_time: 28h, exp_alerts: []}
+
+  # The clock of these tests starts at 0, so the first ages are negative times.
+  - name: a backup that runs, but is no longer verified or restored
+    interval: 1h
+    input_series:
+      - {series: 'candor_backup_created_timestamp_seconds{job="candor", instance="node-1"}', values: "1+3600x6"}
+      - {series: 'candor_backup_verified_timestamp_seconds{job="candor", instance="node-1"}', values: "-770400x6"}
+      - {series: 'candor_backup_rehearsed_timestamp_seconds{job="candor", instance="node-1"}', values: "-2757600x6"}
+    alert_rule_test:
+      - {alertname: CandorBackupUnverified, eval_time: 2h, exp_alerts: []}
+      - {alertname: CandorBackupNotRehearsed, eval_time: 2h, exp_alerts: []}
+      - alertname: CandorBackupUnverified
+        eval_time: 4h
+        exp_alerts:
+          - exp_labels: {severity: warning, job: candor}
+            exp_annotations:
+              summary: The backup has not been verified in full for nine days, or ever
+              description: "Run `candor backup create` with `--verify-every 7d`: docs/operate/backup.md."
+      - alertname: CandorBackupNotRehearsed
+        eval_time: 4h
+        exp_alerts:
+          - exp_labels: {severity: warning, job: candor}
+            exp_annotations:
+              summary: No restore has been tried for 32 days, or ever
+              description: "Run `candor backup create` with `--rehearse-every 30d`: docs/operate/backup.md."
+      - {alertname: CandorBackupOld, eval_time: 4h, exp_alerts: []}
+
+  - name: a witness that refuses or is stuck is reported, one that is busy or has caught up is not
+    interval: 1m
+    input_series:
+      - {series: 'candor_anchor_submissions_total{job="candor-anchor", instance="a", witness="w1", outcome="refused"}', values: "1+1x20"}
+      - {series: 'candor_anchor_submissions_total{job="candor-anchor", instance="a", witness="w2", outcome="stuck"}', values: "1+1x20"}
+      - {series: 'candor_anchor_submissions_total{job="candor-anchor", instance="a", witness="w3", outcome="busy"}', values: "1+1x20"}
+      - {series: 'candor_anchor_submissions_total{job="candor-anchor", instance="a", witness="w4", outcome="stuck"}', values: "1 2x20"}
+      - {series: 'candor_anchor_witnessed_entries{job="candor-anchor", instance="a", witness="w4"}', values: "5 5 9x20"}
+    alert_rule_test:
+      - alertname: CandorWitnessRefuses
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: candor-anchor, instance: a, witness: w1, outcome: refused}
+            exp_annotations:
+              summary: The witness w1 does not accept this ledger (refused)
+              description: "Its operator must accept a recovery, or register the head key: docs/guides/anchoring.md, Witnesses."
+      - alertname: CandorWitnessStuck
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: candor-anchor, instance: a, witness: w2, outcome: stuck}
+            exp_annotations:
+              summary: The witness w2 responds, but does not catch up
+              description: "Ask its operator to read its log. A watcher's token may have been revoked, or the nodes may have moved."
+
+  - name: a quota is a warning near its end and critical at it, and a tenant without one is neither
+    interval: 1m
+    input_series:
+      - {series: 'candor_tenant_used_bytes{job="candor", instance="node-1", tenant="acme"}', values: "95x15 100x5"}
+      - {series: 'candor_tenant_quota_bytes{job="candor", instance="node-1", tenant="acme"}', values: "100x21"}
+      - {series: 'candor_tenant_used_bytes{job="candor", instance="node-1", tenant="globex"}', values: "999x21"}
+    alert_rule_test:
+      - alertname: CandorQuotaNearlyUsed
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: candor, tenant: acme}
+            exp_annotations:
+              summary: The tenant acme has used 95% of its quota
+              description: "Raise the quota before its writes are refused: docs/operate/tenants.md, Quotas."
+      - {alertname: CandorQuotaExceeded, eval_time: 12m, exp_alerts: []}
+      - alertname: CandorQuotaExceeded
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: candor, tenant: acme}
+            exp_annotations:
+              summary: The tenant acme has used its quota, so its writes are refused
+              description: "Raise the quota: docs/operate/tenants.md, Quotas."
+      - {alertname: CandorQuotaNearlyUsed, eval_time: 18m, exp_alerts: []}

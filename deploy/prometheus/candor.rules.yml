@@ -161,6 +161,22 @@ groups:
           summary: "The token file of {{ $labels.instance }} differs from a member's"
           description: "Give every node the same file. If nobody changed one, read the access trail: docs/operate/access.md."
 
+      - alert: CandorQuotaNearlyUsed
+        expr: |
+          0.9 < max by (job, cluster, namespace, tenant) (candor_tenant_used_bytes / candor_tenant_quota_bytes) < 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The tenant {{ $labels.tenant }} has used {{ $value | humanizePercentage }} of its quota"
+          description: "Raise the quota before its writes are refused: docs/operate/tenants.md, Quotas."
+
+      - alert: CandorQuotaExceeded
+        expr: max by (job, cluster, namespace, tenant) (candor_tenant_used_bytes >= candor_tenant_quota_bytes)
+        labels: {severity: critical}
+        annotations:
+          summary: "The tenant {{ $labels.tenant }} has used its quota, so its writes are refused"
+          description: "Raise the quota: docs/operate/tenants.md, Quotas."
+
       - alert: CandorInternalError
         expr: increase(candor_errors_total{code="INTERNAL"}[1h]) > 0
         labels: {severity: warning}
@@ -200,6 +216,26 @@ groups:
           summary: "The witness {{ $labels.witness }} has cosigned a history that this ledger does not extend"
           description: "Find out whether the ledger was restored or forked, or the head key stolen: docs/operate/recovery.md."
 
+      - alert: CandorWitnessRefuses
+        # The anchor tries again each minute.
+        expr: increase(candor_anchor_submissions_total{outcome=~"refused|unknown_key|unknown_log"}[5m]) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The witness {{ $labels.witness }} does not accept this ledger ({{ $labels.outcome }})"
+          description: "Its operator must accept a recovery, or register the head key: docs/guides/anchoring.md, Witnesses."
+
+      - alert: CandorWitnessStuck
+        # A witness may ask for a pause of an hour between two attempts.
+        expr: |
+          increase(candor_anchor_submissions_total{outcome="stuck"}[65m]) > 0
+            unless on (job, instance, witness) changes(candor_anchor_witnessed_entries[65m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The witness {{ $labels.witness }} responds, but does not catch up"
+          description: "Ask its operator to read its log. A watcher's token may have been revoked, or the nodes may have moved."
+
       - alert: CandorAnchorFailing
         expr: increase(candor_anchor_failures_total[30m]) > 10
         labels: {severity: warning}
@@ -207,9 +243,47 @@ groups:
           summary: "The task {{ $labels.task }} of `candor anchor` keeps failing"
           description: "Read its log, which names the witness, authority or bucket and the cause."
 
-  # For the Helm chart's CronJob. It needs kube-state-metrics.
+  # Each run of `candor backup create` reports its times to the nodes. A node forgets them when it
+  # restarts, so the rules look back by a day and more. 0 means never.
   - name: candor-backup
     rules:
+      - alert: CandorBackupOld
+        # `abs`, because a time from a clock that was ahead would silence it. A new cluster gets a day.
+        expr: |
+          abs(time() - max by (job, cluster, namespace) (max_over_time(candor_backup_created_timestamp_seconds[27h])))
+            > 26 * 3600
+          and count by (job, cluster, namespace) (count_over_time(candor_backup_created_timestamp_seconds[7d] offset 26h))
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: No backup has succeeded for more than a day
+          description: "Check the schedule of `candor backup create`, and read its log: docs/operate/backup.md."
+
+      - alert: CandorBackupUnverified
+        # The default of `--verify-every`, and two days.
+        expr: |
+          abs(time() - max by (job, cluster, namespace) (max_over_time(candor_backup_verified_timestamp_seconds[27h])))
+            > 9 * 86400
+          and max by (job, cluster, namespace) (max_over_time(candor_backup_created_timestamp_seconds[27h])) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The backup has not been verified in full for nine days, or ever
+          description: "Run `candor backup create` with `--verify-every 7d`: docs/operate/backup.md."
+
+      - alert: CandorBackupNotRehearsed
+        # The default of `--rehearse-every`, and two days.
+        expr: |
+          abs(time() - max by (job, cluster, namespace) (max_over_time(candor_backup_rehearsed_timestamp_seconds[27h])))
+            > 32 * 86400
+          and max by (job, cluster, namespace) (max_over_time(candor_backup_created_timestamp_seconds[27h])) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: No restore has been tried for 32 days, or ever
+          description: "Run `candor backup create` with `--rehearse-every 30d`: docs/operate/backup.md."
+
+      # For the Helm chart's CronJob. It needs kube-state-metrics.
       - alert: CandorBackupMissing
         # Counts from the CronJob's creation until its first success. `abs`, because a time from a
         # clock that was ahead would silence it.
