@@ -77,7 +77,13 @@ impl Recorder {
             ..GetOptions::default()
         };
         let probe = Fingerprint(sha3_256(b"candor.gateway.is-ready"));
-        let is_available = self.client.look_up(probe, None, options).await.is_ok();
+        let probed = self.client.look_up(probe, None, options).await;
+        let is_available = probed.is_ok();
+        // Callers only learn that the ledger is unavailable, although the cause may be a quota.
+        let was_available = last_check.is_none_or(|(_, was_available)| was_available);
+        if was_available && let Err(error) = probed {
+            tracing::warn!(problem = %error, "the ledger accepts no records");
+        }
         *last_check = Some((Instant::now(), is_available));
         is_available
     }
