@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use candor_ledger::checkpoint::{Checkpoint, CosignerPublic};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, Entry, MemberChange};
-use candor_ledger::ids::Seq;
+use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::note::VerifierKey;
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
@@ -147,6 +147,10 @@ impl Recovery {
         let former = format!("former {} {}", self.seq, keys.join(" "));
         let policy = policy.with_members(&self.after);
         let policy = policy.with_context(|| format!("the policy has no room for {self}"))?;
+        // A change just before the recovery has left a line that reaches as far.
+        if policy.former_at(TreeSize(self.seq.0)).is_some() {
+            return Ok(policy);
+        }
         let policy = policy.with_lines(&former);
         policy.map_err(|error| anyhow!("cannot add the former members: {}", error.problem))
     }
