@@ -8,7 +8,6 @@ use axum::Router;
 use axum::extract::Request;
 use axum::http::HeaderValue;
 use axum::middleware::map_request;
-use axum::routing::get;
 use candor_runtime::server::Acceptor;
 use clap::Args;
 use tokio::net::TcpListener;
@@ -54,17 +53,16 @@ impl Listener {
         Ok(format!("{scheme}://{}", self.socket.local_addr()?))
     }
 
-    /// Serves `pages`, and `/livez` for health checks, until `stop` resolves.
+    /// Serves `app` until `stop` resolves.
     pub(crate) fn serve(
         self,
-        pages: Router,
+        mut app: Router,
         stop: impl Future<Output = ()>,
     ) -> impl Future<Output = ()> {
         // Reports a renewed certificate that cannot be used. It fails only if a log already exists.
         let log = tracing_subscriber::fmt().with_env_filter("candor_runtime=warn");
         let log = log.with_ansi(false).log_internal_errors(false);
         drop(log.with_writer(std::io::stderr).try_init());
-        let mut app = pages.route("/livez", get(async || "ok\n"));
         if self.tls.is_some() {
             app = app.layer(map_request(mark_as_https));
         }

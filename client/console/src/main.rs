@@ -87,8 +87,9 @@ fn run_on_large_stacks(
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
     let thread = thread.spawn(move || {
         let result = runtime.block_on(work);
-        // Long reads in the background cannot be cancelled, and all writes are atomic.
-        runtime.shutdown_timeout(Duration::from_secs(5));
+        // The runtime ends with the process. A shutdown would stop the timers under any task that is
+        // inside `block_in_place`, which then panics at its next sleep. All writes are atomic.
+        std::mem::forget(runtime);
         result
     })?;
     thread

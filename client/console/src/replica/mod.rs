@@ -200,6 +200,13 @@ impl Replica {
         store::ledger(self.client.origin(), self.client.tenant())
     }
 
+    /// Returns whether the replica's directory is still there. Queries would not notice its loss for
+    /// as long as their entries are in memory.
+    pub(crate) fn has_directory(&self) -> bool {
+        let segments = self.store.folder();
+        segments.is_dir() && segments.with_file_name("ledger").is_file()
+    }
+
     /// Returns whether the tenant has any entry. Until it does, read access cannot be tested.
     pub(crate) fn has_own_entries(&self) -> bool {
         let snapshot = self.unchecked_snapshot();
@@ -225,8 +232,11 @@ impl Replica {
     }
 
     /// Returns whether the client may read this replica's data, by fetching one entry of its
-    /// tenant.
+    /// tenant. The replica has all periods, so a token that is limited to one may not.
     pub(crate) async fn is_readable_by(&self, client: &Client) -> anyhow::Result<bool> {
+        if client.caller().await?.is_some_and(|it| it.period.is_some()) {
+            return Ok(false);
+        }
         let snapshot = self.unchecked_snapshot()?;
         let seq = own_entry(&snapshot).unwrap_or_default();
         let mut range = client.range(seq, seq, snapshot.checkpoint)?;

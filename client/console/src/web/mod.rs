@@ -14,6 +14,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use candor_client::{Poller, Story};
 use candor_ledger::time::Micros;
+use tokio::task::JoinSet;
 
 mod buckets;
 mod case;
@@ -27,6 +28,7 @@ mod fairness;
 mod figures;
 mod findings;
 pub(crate) mod frame;
+mod health;
 mod listing;
 pub(crate) mod navigation;
 mod oidc;
@@ -78,6 +80,9 @@ const LIMITS: Limits = Limits {
 /// The interval at which one more segment is read again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The time that the background tasks get to end.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The state that all handlers share.
 struct Console {
     replica: Replica,
@@ -103,6 +108,8 @@ struct Health {
     checked: Option<(Micros, CheckResult)>,
     /// The error of the last refresh, if it failed.
     refresh_error: Option<String>,
+    /// Whether that error is about the console's own token.
+    is_token_refused: bool,
     /// The error of the last upload, if it failed.
     upload_error: Option<String>,
 }
@@ -138,19 +145,24 @@ pub(crate) async fn serve(
         Some(code) => eprintln!("console     open {url}/sign-in?code={code}"),
         None => eprintln!("console     open {url}/ and sign in with a token"),
     }
-    tasks::start(&console);
-    let served = listener.serve(app(&console), stop);
-    let follow = Arc::clone(&console);
-    tokio::spawn(async move { follow.follow().await });
-    if let Some(bucket) = bucket {
-        let upload = Arc::clone(&console);
-        tokio::spawn(async move { upload.upload(bucket).await });
-    }
-    let prepare = Arc::clone(&console);
-    tokio::spawn(async move { prepare.prepare().await });
-    tokio::spawn(async move { console.check().await });
-    served.await;
+    let mut background = start_background(&console, bucket);
+    listener.serve(app(&console), stop).await;
+    // A long read cannot be cancelled, and all writes are atomic.
+    drop(tokio::time::timeout(STOP_TIMEOUT, background.shutdown()).await);
     Ok(())
+}
+
+fn start_background(console: &Arc<Console>, bucket: Option<Uploader>) -> JoinSet<()> {
+    let mut background = JoinSet::new();
+    let [follow, upload, prepare, check] = std::array::from_fn(|_| Arc::clone(console));
+    background.spawn(tasks::follow_schedule(Arc::clone(console)));
+    background.spawn(async move { follow.follow().await });
+    if let Some(bucket) = bucket {
+        background.spawn(async move { upload.upload(bucket).await });
+    }
+    background.spawn(async move { prepare.prepare().await });
+    background.spawn(async move { check.check().await });
+    background
 }
 
 fn app(console: &Arc<Console>) -> Router {
@@ -195,6 +207,8 @@ fn app(console: &Arc<Console>) -> Router {
         .fallback(not_found)
         .layer(from_fn(origin::refuse_foreign))
         .layer(from_fn_with_state(Arc::clone(console), frame::provide))
+        // Probes use any host name, and have no session.
+        .merge(health::routes())
         .layer(map_response(add_security_headers))
         .with_state(Arc::clone(console))
 }
@@ -249,12 +263,18 @@ impl Console {
     async fn follow(&self) {
         let mut poller = Poller::default();
         loop {
-            let round = self.replica.refresh().await;
-            if let Ok(mut health) = self.health.lock() {
-                health.refresh_error = round.as_ref().err().map(|error| format!("{error:#}"));
-            }
-            poller.wait(round, drop).await;
+            let report = |error| eprintln!("cannot update the replica, retrying: {error:#}");
+            poller.wait(self.refresh().await, report).await;
         }
+    }
+
+    async fn refresh(&self) -> anyhow::Result<()> {
+        let round = self.replica.refresh().await;
+        if let Ok(mut health) = self.health.lock() {
+            health.refresh_error = round.as_ref().err().map(|error| format!("{error:#}"));
+            health.is_token_refused = round.as_ref().is_err_and(health::is_token_refused);
+        }
+        round
     }
 
     /// Uploads in a task of its own, so that a slow bucket does not delay replication.

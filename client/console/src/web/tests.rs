@@ -469,3 +469,30 @@ fn figures_come_from_stored_totals_and_are_exact_where_a_range_cuts_one() {
             .expect(200, "Statistics are unavailable");
     });
 }
+
+#[test]
+fn a_refused_token_or_a_lost_directory_is_not_healthy() {
+    with_ledger(|ledger| async move {
+        let probe = Browser::new(&ledger).await;
+        let statuses = async || {
+            drop(probe.console.refresh().await);
+            [
+                probe.get("/livez").await.status,
+                probe.get("/readyz").await.status,
+            ]
+        };
+        assert_eq!(statuses().await, [200, 200]);
+        ledger.add(json!({ "id": "a" }));
+        ledger.seal();
+        refuse(&ledger, Some(ErrorCode::Unauthenticated));
+        assert_eq!(statuses().await, [503, 503]);
+        assert_contains(&probe.get("/readyz").await.html, "token");
+        refuse(&ledger, Some(ErrorCode::InvalidField));
+        assert_eq!(statuses().await, [200, 503]);
+        refuse(&ledger, None);
+        assert_eq!(statuses().await, [200, 200]);
+        std::fs::remove_dir_all(ledger.folder()).unwrap();
+        assert_eq!(statuses().await, [503, 503]);
+        assert_contains(&probe.get("/livez").await.html, "directory is gone");
+    });
+}

@@ -107,9 +107,9 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/readiness", get(readiness::page))
 }
 
-/// Starts to follow the retention schedule.
-pub(super) fn start(console: &Arc<Console>) {
-    tokio::spawn(runs::follow_schedule(Arc::clone(console)));
+/// Follows the retention schedule for ever.
+pub(super) async fn follow_schedule(console: Arc<Console>) {
+    runs::follow_schedule(console).await;
 }
 
 /// Records a task under the client's actor. All fields are permanent.
