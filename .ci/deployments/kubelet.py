@@ -10,6 +10,7 @@ import base64
 import http.client
 import json
 import os
+import re
 import socket
 import ssl
 import subprocess
@@ -163,20 +164,23 @@ class Pod:
         options += [f"--read-only={security['readOnlyRootFilesystem']}", "--read-only-tmpfs=false"]
         options += ["--security-opt=no-new-privileges", "--network=pods", "--pull=never"]
         options += [f"--network-alias={name}" for name in self.host_names()]
-        for mount in container.get("volumeMounts", []):
-            source = self.volumes[mount["name"]] / mount.get("subPath", "")
-            mode = "ro" if mount.get("readOnly") else "rw"
-            options.append(f"--volume={source}:{mount['mountPath']}:{mode}")
         environment = {"KUBERNETES_SERVICE_HOST": "192.0.2.1", "KUBERNETES_SERVICE_PORT": "6443"}
         for source in container.get("envFrom", []):
             files = self.files({"secret": source["secretRef"]})
             environment |= {name: data.decode() for name, data in files.items()}
         for it in container.get("env", []):
             environment[it["name"]] = it.get("value") or self.field(it["valueFrom"]["fieldRef"])
-        arguments = container.get("args", [])
-        for name, value in environment.items():
-            options.append(f"--env={name}={value}")
-            arguments = [argument.replace(f"$({name})", value) for argument in arguments]
+        options += [f"--env={name}={value}" for name, value in environment.items()]
+
+        def expand(text: str) -> str:
+            return re.sub(r"\$\((\w+)\)", lambda it: environment.get(it[1], it[0]), text)
+
+        for mount in container.get("volumeMounts", []):
+            part = mount.get("subPath") or expand(mount.get("subPathExpr", ""))
+            mode = "ro" if mount.get("readOnly") else "rw"
+            source = self.volumes[mount["name"]] / part
+            options.append(f"--volume={source}:{mount['mountPath']}:{mode}")
+        arguments = map(expand, container.get("args", []))
         if "command" in container:
             options.append(f"--entrypoint={json.dumps(container['command'])}")
         return [*options, container["image"], *arguments]

@@ -16,6 +16,7 @@ COPY --from=build /tree/etc/ssl /etc/ssl
 COPY deploy/docker/setup deploy/docker/backup /usr/bin/
 # A new volume takes its owner from the directory that it is mounted on.
 RUN install --directory --owner 10001 --group 10001 /cluster /data \
+    /credentials/node-1 /credentials/node-2 /credentials/node-3 /credentials/prometheus \
     /credentials/gateway /credentials/console /credentials/anchor /credentials/backup
 USER 10001:10001
 ENTRYPOINT ["setup"]

@@ -13,17 +13,17 @@ x-service: &service
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
+# Each container sees only its own files from `candor init`, in /run/candor, and keeps its state in /data.
 x-node: &node
   <<: *service
-  command: [node, --config, /etc/candor/node.toml]
+  command: [node, --config, /run/candor/node.toml]
   depends_on:
     secrets: {condition: service_completed_successfully}
   healthcheck:
-    test: [CMD, candor, health, --config, /etc/candor/node.toml]
+    test: [CMD, candor, health, --config, /run/candor/node.toml]
     interval: 5s
     start_period: 1m
 
-# A client of the cluster. It sees only its own credentials, in /run/candor, and keeps its state in /data.
 x-client: &client
   <<: *service
   environment: &client-environment {CANDOR_CONFIG: /run/candor/client.toml, TMPDIR: /data}
@@ -33,52 +33,34 @@ x-client: &client
 x-setup: &setup
   image: candor-setup:0.2.0
   build: {<<: *build, target: setup}
-  environment: {CANDOR_CONFIG: /cluster/client.toml}
+  environment:
+    CANDOR_CONFIG: /cluster/tenant/client.toml
+    # The comma-separated custom record fields that are permanent. All others are erasable.
+    PERMANENT_FIELDS: ${PERMANENT_FIELDS:-}
   volumes:
     - cluster:/cluster
-    - ./client.toml:/cluster/client.toml:ro
+    - node-1-credentials:/credentials/node-1
+    - node-2-credentials:/credentials/node-2
+    - node-3-credentials:/credentials/node-3
     - gateway-credentials:/credentials/gateway
     - console-credentials:/credentials/console
     - anchor-credentials:/credentials/anchor
     - backup-credentials:/credentials/backup
+    - prometheus-credentials:/credentials/prometheus
 
 services:
   node-1:
     <<: *node
-    environment:
-      CANDOR_NODE_ID: 1
-      CANDOR_ADVERTISE_CLIENT: node-1:7401
-      CANDOR_ADVERTISE_PEER: node-1:7402
-      CANDOR_TLS_CERTIFICATE: /cluster/certs/node-1/node.crt
-      CANDOR_TLS_KEY: /cluster/certs/node-1/node.key
-      CANDOR_TLS_CA: /cluster/certs/node-1/ca.crt
-      CANDOR_TLS_CLIENT_CA: /cluster/certs/client-ca.crt
     ports: ["127.0.0.1:7401:7401"]
-    volumes: ["node-1:/data", "cluster:/cluster:ro", "./node.toml:/etc/candor/node.toml:ro"]
+    volumes: ["node-1:/data", "node-1-credentials:/run/candor:ro"]
   node-2:
     <<: *node
-    environment:
-      CANDOR_NODE_ID: 2
-      CANDOR_ADVERTISE_CLIENT: node-2:7401
-      CANDOR_ADVERTISE_PEER: node-2:7402
-      CANDOR_TLS_CERTIFICATE: /cluster/certs/node-2/node.crt
-      CANDOR_TLS_KEY: /cluster/certs/node-2/node.key
-      CANDOR_TLS_CA: /cluster/certs/node-2/ca.crt
-      CANDOR_TLS_CLIENT_CA: /cluster/certs/client-ca.crt
     ports: ["127.0.0.1:7411:7401"]
-    volumes: ["node-2:/data", "cluster:/cluster:ro", "./node.toml:/etc/candor/node.toml:ro"]
+    volumes: ["node-2:/data", "node-2-credentials:/run/candor:ro"]
   node-3:
     <<: *node
-    environment:
-      CANDOR_NODE_ID: 3
-      CANDOR_ADVERTISE_CLIENT: node-3:7401
-      CANDOR_ADVERTISE_PEER: node-3:7402
-      CANDOR_TLS_CERTIFICATE: /cluster/certs/node-3/node.crt
-      CANDOR_TLS_KEY: /cluster/certs/node-3/node.key
-      CANDOR_TLS_CA: /cluster/certs/node-3/ca.crt
-      CANDOR_TLS_CLIENT_CA: /cluster/certs/client-ca.crt
     ports: ["127.0.0.1:7421:7401"]
-    volumes: ["node-3:/data", "cluster:/cluster:ro", "./node.toml:/etc/candor/node.toml:ro"]
+    volumes: ["node-3:/data", "node-3-credentials:/run/candor:ro"]
 
   gateway:
     <<: *client
@@ -99,7 +81,7 @@ services:
       - --tls-certificate=/run/candor/tls.crt
       - --tls-key=/run/candor/tls.key
     healthcheck:
-      test: [CMD, candor, health, --url, "https://localhost:7490/livez", --ca, /run/candor/ca.crt]
+      test: [CMD, candor, health, --url, "https://localhost:7490/readyz", --ca, /run/candor/ca.crt]
       interval: 5s
       # It serves once its replica has caught up.
       start_period: 1h
@@ -120,7 +102,12 @@ services:
     build: {<<: *build, target: setup}
     entrypoint: [backup]
     command: [run]
-    environment: {<<: *client-environment, BACKUP_TO: /data/backup, BACKUP_MINUTES: 60}
+    environment:
+      <<: *client-environment
+      BACKUP_TO: /data/backup
+      BACKUP_MINUTES: 60
+      BACKUP_VERIFY_EVERY: 7d
+      BACKUP_REHEARSE_EVERY: 30d
     healthcheck:
       test: [CMD, backup, check]
       interval: 1m
@@ -150,7 +137,7 @@ services:
     volumes:
       - ./prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ../prometheus/candor.rules.yml:/etc/prometheus/candor.rules.yml:ro
-      - cluster:/cluster:ro
+      - prometheus-credentials:/run/candor:ro
       - prometheus:/prometheus
     depends_on:
       secrets: {condition: service_completed_successfully}
@@ -170,8 +157,11 @@ services:
 volumes:
   cluster:
   node-1:
+  node-1-credentials:
   node-2:
+  node-2-credentials:
   node-3:
+  node-3-credentials:
   gateway:
   gateway-credentials:
   console:
@@ -181,4 +171,5 @@ volumes:
   backup:
   backup-credentials:
   prometheus:
+  prometheus-credentials:
   grafana:

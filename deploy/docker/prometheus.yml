@@ -4,13 +4,13 @@ rule_files: [/etc/prometheus/candor.rules.yml]
 scrape_configs:
   - job_name: candor
     scheme: https
-    tls_config: {ca_file: /cluster/certs/ca.crt}
-    authorization: {credentials_file: /cluster/prometheus.token}
+    tls_config: {ca_file: /run/candor/ca.crt}
+    authorization: {credentials_file: /run/candor/prometheus.token}
     static_configs:
       - targets: ["node-1:7403", "node-2:7403", "node-3:7403"]
   - job_name: candor-anchor
     scheme: https
-    tls_config: {ca_file: /cluster/certs/ca.crt}
-    authorization: {credentials_file: /cluster/prometheus.token}
+    tls_config: {ca_file: /run/candor/ca.crt}
+    authorization: {credentials_file: /run/candor/prometheus.token}
     static_configs:
       - targets: ["anchor:7390"]

@@ -1,4 +1,5 @@
-# Settings of the chart. Secrets are created separately: README.md beside this file shows how.
+# Settings of the chart. `candor init` writes the Secrets and the values that name them: README.md beside this file
+# shows how.
 
 # How many nodes. An odd number: three survive the loss of one, five that of two.
 replicas: 3
@@ -24,7 +25,7 @@ secrets:
   logKey: candor-log-key
   # tokens: the hashed tokens, from `candor keys token`.
   tokens: candor-tokens
-  # tls.crt, tls.key and ca.crt, as cert-manager writes them.
+  # ca.crt, and without `certificate.perPod` the tls.crt and tls.key that all nodes share.
   tls: candor-tls
   # ca.crt: a separate CA for client certificates, from `candor certs client-ca`. Default: the nodes' CA.
   clientCa: ""
@@ -32,7 +33,9 @@ secrets:
   tenantKey: candor-tenant-key
 
 certificate:
-  # Let cert-manager create the Secret `secrets.tls`, and those of the gateway, the console and the anchor.
+  # Give each node its own tls.crt and tls.key, from the Secret POD-tls, such as candor-1-tls. `candor init` sets this.
+  perPod: false
+  # Let cert-manager create those Secrets, `secrets.tls`, and those of the gateway, the console and the anchor.
   create: false
   issuerRef: {kind: Issuer, name: candor-ca}
   # Names and addresses by which clients outside Kubernetes reach the nodes, such as a load balancer's.
@@ -169,7 +172,14 @@ backup:
   # Its token needs `backup`.
   secret: candor-backup
   schedule: "17 * * * *"
-  # s3://BUCKET/PREFIX, with the credentials in `envFrom`. With "", a volume that outlives the release.
+  # How often a run also verifies every file, and how often it rehearses a restore.
+  verifyEvery: 7d
+  rehearseEvery: 30d
+  # The volume for a rehearsal, which needs the space of a node's data, such as
+  # {persistentVolumeClaim: {claimName: scratch}}. Default: an emptyDir.
+  scratch: {}
+  # s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or gs://BUCKET/PREFIX, with the credentials in `envFrom`.
+  # With "", a volume that outlives the release.
   location: ""
   storage: {size: 100Gi, className: ""}
   deadlineSeconds: 43200

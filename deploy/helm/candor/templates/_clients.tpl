@@ -82,6 +82,7 @@ A client that serves: its ConfigMap, StatefulSet and Services. Takes a dictionar
   dataFiles  the names of those that also appear in /data
   ports      by name; `service` names the one that the Service publishes
   probe      how to check that it is alive
+  ready      how to check that it can serve, if that is another check
 */}}
 {{- define "candor.client.server" -}}
 {{- $root := .root }}{{ $id := list .root .component }}{{ $own := get .root.Values .component }}
@@ -149,7 +150,7 @@ spec:
           # The console serves once its replica has caught up: up to three hours.
           startupProbe: {{ merge (dict "periodSeconds" 5 "timeoutSeconds" 5 "failureThreshold" 2160) .probe | toJson }}
           livenessProbe: {{ merge (dict "periodSeconds" 10 "timeoutSeconds" 5 "failureThreshold" 6) .probe | toJson }}
-          readinessProbe: {{ merge (dict "periodSeconds" 5 "timeoutSeconds" 5 "failureThreshold" 2) .probe | toJson }}
+          readinessProbe: {{ merge (dict "periodSeconds" 5 "timeoutSeconds" 5 "failureThreshold" 2) (.ready | default .probe) | toJson }}
           volumeMounts:
             - {name: data, mountPath: /data}
             {{- range .dataFiles }}

@@ -44,10 +44,15 @@ resources:
   requests: {storage: {{ .size }}}
 {{- end }}
 
-{{/* What a node needs beside its data directory. These two take the root. */}}
+{{/* What a node needs beside its data directory. Takes the root and the pod's name. */}}
 {{- define "candor.node.mounts" -}}
+{{- $pod := last . }}{{ with first . -}}
 - {name: config, mountPath: /etc/candor, readOnly: true}
 - {name: tls, mountPath: /run/candor/tls, readOnly: true}
+{{- if .Values.certificate.perPod }}
+# The container sees no other pod's key. A mount of one file is never updated, so renewals keep the key.
+- {name: tls-keys, mountPath: /run/candor/tls-key/tls.key, subPathExpr: "{{ $pod }}.key", readOnly: true}
+{{- end }}
 - {name: tokens, mountPath: /run/candor/tokens, readOnly: true}
 - {name: log-key, mountPath: /run/candor/log-key, readOnly: true}
 {{- if .Values.secrets.clientCa }}
@@ -57,12 +62,30 @@ resources:
 {{ toYaml . }}
 {{- end }}
 {{- end }}
+{{- end }}
 
+{{/* Takes the root. */}}
 {{- define "candor.node.volumes" -}}
 - name: config
   configMap: {name: {{ include "candor.name" . }}}
+{{- if .Values.certificate.perPod }}
+{{- range $volume, $kind := dict "tls" "crt" "tls-keys" "key" }}
+- name: {{ $volume }}
+  projected:
+    defaultMode: 0400
+    sources:
+      {{- if eq $kind "crt" }}
+      - secret: {name: {{ $.Values.secrets.tls }}, items: [{key: ca.crt, path: ca.crt}]}
+      {{- end }}
+      {{- range $number := untilStep 1 (add1 $.Values.replicas | int) 1 }}
+      {{- $pod := printf "%s-%d" (include "candor.name" $) $number }}
+      - secret: {name: {{ $pod }}-tls, items: [{key: tls.{{ $kind }}, path: {{ $pod }}.{{ $kind }}}]}
+      {{- end }}
+{{- end }}
+{{- else }}
 - name: tls
   secret: {secretName: {{ .Values.secrets.tls }}, defaultMode: 0400}
+{{- end }}
 - name: tokens
   secret: {secretName: {{ .Values.secrets.tokens }}, defaultMode: 0400}
 - name: log-key

@@ -16,7 +16,6 @@ metadata:
 spec:
   schedule: {{ $own.schedule | quote }}
   suspend: {{ .Values.maintenance }}
-  # Two runs must never write to one backup.
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
@@ -38,17 +37,27 @@ spec:
           containers:
             - name: backup
               {{- include "candor.container" (list . $own) | nindent 14 }}
-              args: [backup, create, {{ $own.location | default "/backup/candor" | quote }}, --config=/etc/candor/client.toml]
+              args:
+                - backup
+                - create
+                - {{ $own.location | default "/backup/candor" | quote }}
+                - --config=/etc/candor/client.toml
+                - {{ printf "--verify-every=%s" ($own.verifyEvery | default "7d") | quote }}
+                - {{ printf "--rehearse-every=%s" ($own.rehearseEvery | default "30d") | quote }}
+                - --scratch=/scratch
               {{- with $own.env }}
               env: {{- toYaml . | nindent 16 }}
               {{- end }}
               volumeMounts:
                 {{- include "candor.client.mounts" $own | nindent 16 }}
+                - {name: scratch, mountPath: /scratch}
                 {{- if not $own.location }}
                 - {name: backup, mountPath: /backup}
                 {{- end }}
           volumes:
             {{- include "candor.client.volumes" $id | nindent 12 }}
+            - name: scratch
+              {{- $own.scratch | default (dict "emptyDir" dict) | toYaml | nindent 14 }}
             {{- if not $own.location }}
             - name: backup
               persistentVolumeClaim: {claimName: {{ $name }}}

@@ -1,7 +1,28 @@
+{{/* The usages and names of a certificate for nodes. Takes the root and a list of pods. */}}
+{{- define "candor.certificate.names" -}}
+{{- $root := first . -}}
+usages: [digital signature, server auth, client auth]
+dnsNames:
+  - {{ include "candor.host" $root }}
+  {{- range last . }}
+  - {{ . }}.{{ include "candor.domain" $root }}
+  {{- end }}
+  {{- range $root.Values.certificate.extraDnsNames }}
+  - {{ quote . }}
+  {{- end }}
+{{- with $root.Values.certificate.extraIpAddresses }}
+ipAddresses: {{ toJson . }}
+{{- end }}
+{{- end }}
+
 {{- include "candor.checkValues" . }}
 {{- if .Values.certificate.create }}
-# One certificate that names every pod and the service. cert-manager renews it, and nodes load the
-# new one without a restart.
+# cert-manager renews the certificates, and nodes load the new ones without a restart.
+{{- $pods := list }}
+{{- range $pod := untilStep 1 (add1 .Values.replicas | int) 1 }}
+{{- $pods = append $pods (printf "%s-%d" (include "candor.name" $) $pod) }}
+{{- end }}
+{{- $perPod := .Values.certificate.perPod }}
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -11,18 +32,27 @@ spec:
   secretName: {{ .Values.secrets.tls }}
   issuerRef: {{- toYaml .Values.certificate.issuerRef | nindent 4 }}
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
-  usages: [digital signature, server auth, client auth]
-  dnsNames:
-    - {{ include "candor.host" . }}
-    {{- range $pod := untilStep 1 (add1 .Values.replicas | int) 1 }}
-    - {{ include "candor.name" $ }}-{{ $pod }}.{{ include "candor.domain" $ }}
-    {{- end }}
-    {{- range .Values.certificate.extraDnsNames }}
-    - {{ quote . }}
-    {{- end }}
-  {{- with .Values.certificate.extraIpAddresses }}
-  ipAddresses: {{ toJson . }}
+  {{- if $perPod }}
+  # Pods use only the ca.crt of this Secret.
+  usages: [digital signature, server auth]
+  dnsNames: [{{ include "candor.host" . }}]
+  {{- else }}
+  {{- include "candor.certificate.names" (list . $pods) | nindent 2 }}
   {{- end }}
+{{- range $pod := ternary $pods list (not (not $perPod)) }}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: {{ $pod }}
+  labels: {{- include "candor.labels" $ | nindent 4 }}
+spec:
+  secretName: {{ $pod }}-tls
+  issuerRef: {{- toYaml $.Values.certificate.issuerRef | nindent 4 }}
+  # A pod sees a new key only when it restarts.
+  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Never}
+  {{- include "candor.certificate.names" (list $ (list $pod)) | nindent 2 }}
+{{- end }}
 {{- range $component := list "gateway" "console" "anchor" }}
 {{- $own := get $.Values $component }}{{ $id := list $ $component }}
 {{- if and $own.enabled (not $own.tlsSecret) }}
@@ -36,8 +66,7 @@ spec:
   secretName: {{ include "candor.component.tlsSecret" $id }}
   issuerRef: {{- toYaml $.Values.certificate.issuerRef | nindent 4 }}
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
-  # The index checks its certificate as a node does.
-  usages: [digital signature, server auth{{ if eq $component "anchor" }}, client auth{{ end }}]
+  usages: [digital signature, server auth]
   dnsNames: {{ prepend $own.extraDnsNames (include "candor.component.host" $id) | toJson }}
 {{- end }}
 {{- end }}

@@ -6,6 +6,10 @@ metadata:
   name: {{ include "candor.name" . }}
   labels: {{- include "candor.labels" . | nindent 4 }}
 data:
+{{- with .Values.policy }}
+  # Nodes do not read it. After a recovery, `candor cluster policy` runs in their pods and starts from it.
+  policy: {{ toJson . }}
+{{- end }}
 {{- range $pod := untilStep 1 (add1 .Values.replicas | int) 1 }}
   {{- $name := printf "%s-%d" (include "candor.name" $) $pod }}
   {{- $number := include "candor.nodeNumber" (list $ $pod) }}
@@ -28,8 +32,13 @@ data:
     peer = "{{ $name }}.{{ include "candor.domain" $ }}:7402"
 
     [tls]
+    {{- if $.Values.certificate.perPod }}
+    certificate = "/run/candor/tls/{{ $name }}.crt"
+    key = "/run/candor/tls-key/tls.key"
+    {{- else }}
     certificate = "/run/candor/tls/tls.crt"
     key = "/run/candor/tls/tls.key"
+    {{- end }}
     ca = "/run/candor/tls/ca.crt"
     {{- if $.Values.secrets.clientCa }}
     client_ca = "/run/candor/client-ca/ca.crt"

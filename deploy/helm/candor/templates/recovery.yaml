@@ -75,7 +75,7 @@ spec:
           {{- end }}
           volumeMounts:
             - {name: data, mountPath: /data}
-            {{- include "candor.node.mounts" $ | nindent 12 }}
+            {{- include "candor.node.mounts" (list $ $node) | nindent 12 }}
       volumes:
         - name: data
           persistentVolumeClaim: {claimName: data-{{ $node }}}

@@ -67,7 +67,7 @@ spec:
             failureThreshold: 2
           volumeMounts:
             - {name: data, mountPath: /data}
-            {{- include "candor.node.mounts" . | nindent 12 }}
+            {{- include "candor.node.mounts" (list . "$(POD_NAME)") | nindent 12 }}
       volumes: {{- include "candor.node.volumes" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata:
