@@ -10,7 +10,7 @@ use super::ConfigError;
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct ArchiveSection {
-    /// A directory or `s3://bucket/prefix`. Without it, nothing is archived.
+    /// A directory, or a bucket such as `s3://bucket/prefix`. Without it, nothing is archived.
     pub location: Option<String>,
     /// The age of its last entry at which a complete entry file is archived.
     pub after_s: u64,

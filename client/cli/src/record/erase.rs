@@ -84,7 +84,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         for item in &erasure.remaining {
             text.push(format_args!("remains    {item}"));
         }
-        text.push("remains    anything in backups that were made before now");
+        text.push("remains    anything in a backup, until its next run");
         for gap in &erasure.not_covered {
             text.push(format_args!("not covered: {gap}"));
         }

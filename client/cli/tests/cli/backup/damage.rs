@@ -134,8 +134,8 @@ async fn an_older_generation_is_restored_without_what_was_erased_since() {
     assert!(redo.any(|file| String::from_utf8_lossy(&fs::read(file).unwrap()).contains(&erased)));
 
     // Without a cluster to repair it from, damage to a generation leaves the earlier ones.
-    let last = files(&root.join("copy/entries")).into_iter().max().unwrap();
-    fs::remove_file(last).unwrap();
+    let file = files(&root.join("copy/entries")).into_iter().max().unwrap();
+    fs::remove_file(file).unwrap();
     refused(root, "backup restore --from copy --folder x --trust policy");
     assert!(restore(root, " --generation 2") < newest);
     assert_eq!([0, 3, 4].map(restored), [false, true, false]);

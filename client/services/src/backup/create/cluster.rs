@@ -105,6 +105,8 @@ impl Cluster {
         let (verified, rehearsed) = (status.verified, status.rehearsed);
         let reported = self.0.report_backup(status.created?, verified, rehearsed);
         let error = reported.await.err()?;
-        Some(format!("the nodes' metrics do not show this run: {error}"))
+        Some(format!(
+            "no node took the report for its metrics, which those of 0.1.0 cannot: {error}"
+        ))
     }
 }
