@@ -14,7 +14,7 @@ use super::judgement::Question::{Approved, Authorised, Reconstructable, Usual, W
 use super::judgement::{Answer, Finding, Judgement, Question, Rating};
 use super::reading::Reading;
 use super::uses::{Use, guardrails, mandates, uses};
-use super::{Bound, Mandate, seconds};
+use super::{Bound, Mandate, seconds, tools};
 use crate::fields;
 use crate::privacy::ERASABLE_FIELDS_ROLE;
 use crate::view::{Record, Revision, value_text};
@@ -159,6 +159,9 @@ impl<'a> Judge<'a> {
             let terms = own.map_or_else(|| of_case.collect(), |used| Vec::from_iter(used.terms()));
             let bounds: Vec<_> = terms.iter().flat_map(|(_, one)| &one.bounds).collect();
             self.recorded_checks(*record, &bounds);
+        }
+        for finding in tools::objections(self.records, &uses) {
+            self.push(finding);
         }
         for used in &uses {
             self.approved(used, approvals);
@@ -411,7 +414,7 @@ impl<'a> Judge<'a> {
 
     fn within_bounds(&mut self, used: &Use<'a>, mandate: &Mandate, approval: Seq) {
         let (record, cites) = (used.record, &[approval]);
-        if mandate.bounds.is_empty() {
+        if mandate.bounds.is_empty() && mandate.tools.is_none() {
             let reason = "the mandate states no bounds";
             self.add(WithinBounds, NotEvidenced, record, cites, reason);
         }

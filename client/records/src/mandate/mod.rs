@@ -19,12 +19,15 @@ mod reading;
 mod reference;
 #[cfg(test)]
 mod tests;
+mod tools;
 mod uses;
 
 pub use approvals::Approvals;
 pub use judge::{judge, judge_under};
 pub use judgement::{Answer, Finding, Judgement, Question, Rating};
 pub use reference::{Histogram, Limit, Reference, Tail};
+use tools::Tools;
+pub use tools::is_alias_of;
 
 /// The terms on which a model version is approved for one category of decisions.
 #[derive(Clone, Debug, Deserialize)]
@@ -44,6 +47,10 @@ pub struct Mandate {
     bounds: Vec<Bound>,
     #[serde(default)]
     authorities: Vec<Authority>,
+    /// Read by [`Mandate::parse`]. Serde's error for an unknown member lists the others, and reports
+    /// of release 0.1.0 quote that error.
+    #[serde(skip)]
+    tools: Option<Tools>,
 }
 
 /// The data that is needed to reconstruct a decision.
@@ -97,10 +104,11 @@ impl Mandate {
     /// Describes the first invalid member. An unknown member is an error, because ignoring it could
     /// turn a violation into a pass.
     pub fn parse(json: &Value) -> Result<Self, String> {
-        if !json.is_object() {
-            return Err("expected a JSON object".to_owned());
-        }
-        let mandate = Self::deserialize(json).map_err(|error| error.to_string())?;
+        let mut members = json.as_object().ok_or("expected a JSON object")?.clone();
+        let tools = members.remove("tools");
+        let mandate = Self::deserialize(&Value::Object(members));
+        let mut mandate = mandate.map_err(|error| error.to_string())?;
+        mandate.tools = tools.as_ref().map(Tools::parse).transpose()?;
         for (number, bound) in (1..).zip(&mandate.bounds) {
             let checked = bound.check();
             checked.map_err(|problem| format!("bound {number} {problem}"))?;

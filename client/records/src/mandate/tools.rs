@@ -1,0 +1,166 @@
+//! Judges the tool calls of a case against the tools that its mandates list.
+
+use std::collections::BTreeMap;
+
+use candor_ledger::canonical;
+use candor_ledger::ids::Seq;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::deadline;
+use super::judgement::Answer::{No, NotEvidenced, Yes};
+use super::judgement::Question::WithinBounds;
+use super::judgement::{Answer, Finding};
+use super::uses::Use;
+use crate::names;
+use crate::view::{LATE_HOURS, Record};
+
+/// The tools that a mandate allows.
+#[derive(Clone, Debug)]
+pub(super) struct Tools(Vec<Allowed>);
+
+/// A tool of any server, a tool of one MCP server, or all tools of that server.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Allowed {
+    name: Option<String>,
+    server: Option<String>,
+}
+
+impl Tools {
+    pub(super) fn parse(json: &Value) -> Result<Self, String> {
+        let all = json.as_array().ok_or("`tools` must be a list")?;
+        let parse = |(number, one): (usize, &Value)| {
+            Allowed::parse(one).map_err(|problem| format!("tool {number}: {problem}"))
+        };
+        let all = (1..).zip(all).map(parse);
+        all.collect::<Result<_, _>>().map(Self)
+    }
+
+    fn allows(&self, name: Option<&str>, server: Option<&str>) -> Answer {
+        let matches = |listed: Option<&str>, recorded: Option<&str>| match (listed, recorded) {
+            (Some(_), None) => NotEvidenced,
+            (Some(listed), Some(recorded)) if listed != recorded => No,
+            _ => Yes,
+        };
+        let answers = self.0.iter().map(|one| {
+            matches(one.name.as_deref(), name).max(matches(one.server.as_deref(), server))
+        });
+        answers.min().unwrap_or(No)
+    }
+}
+
+impl Allowed {
+    fn parse(json: &Value) -> Result<Self, String> {
+        let expected = "expected a name, or an object with `name`, `server` or both";
+        let Self { name, server } = match json {
+            Value::String(name) => Self {
+                name: Some(name.clone()),
+                server: None,
+            },
+            // A null, such as a template's unset variable, must not widen the entry.
+            Value::Object(members)
+                if !members.is_empty() && members.values().all(Value::is_string) =>
+            {
+                Self::deserialize(json).map_err(|error| error.to_string())?
+            }
+            _ => return Err(expected.to_owned()),
+        };
+        let [name, server] = [name, server].map(|text| text.map(|text| names::name(&text)));
+        Ok(Self { name, server })
+    }
+}
+
+/// Returns whether a model may know the tool `name` as `alias`. Agents put the server's name before
+/// it, as in `mcp__files__read`, and replace characters that providers reject.
+pub fn is_alias_of(alias: &str, name: &str) -> bool {
+    let plain = |text: &str| text.replace(|char: char| !char.is_ascii_alphanumeric(), "_");
+    let alias = plain(alias);
+    let prefix = alias.strip_suffix(&plain(name));
+    !name.is_empty() && prefix.is_some_and(|prefix| prefix.is_empty() || prefix.ends_with('_'))
+}
+
+/// Returns the findings about tools that are not allowed, or not known to be.
+pub(super) fn objections(records: &[Record<'_>], uses: &[Use<'_>]) -> Vec<Finding> {
+    let lists: BTreeMap<_, _> = uses.iter().filter_map(list_of).collect();
+    if lists.is_empty() {
+        return Vec::new();
+    }
+    let calls = records.iter().copied().filter(|one| one.is("tool"));
+    let calls: Vec<_> = calls.collect();
+    let mut findings = Vec::new();
+    // A call that was refused did not run.
+    for call in calls
+        .iter()
+        .filter(|it| it.text("status") != Some("refused"))
+    {
+        let own = requester(*call, uses).and_then(Use::terms);
+        let applicable = lists.iter();
+        let applicable = applicable.filter(|(seq, _)| own.is_none_or(|(own, _)| own == **seq));
+        findings.extend(applicable.filter_map(|(seq, tools)| judge_call(*call, *seq, tools)));
+    }
+    for used in uses {
+        if let Some((approval, tools)) = list_of(used) {
+            let doubt =
+                |reason| Finding::new(WithinBounds, NotEvidenced, used.record, &[approval], reason);
+            findings.extend(gaps(used, tools, &calls).into_iter().map(doubt));
+        }
+    }
+    findings
+}
+
+fn list_of<'a>(used: &Use<'a>) -> Option<(Seq, &'a Tools)> {
+    let (approval, mandate) = used.terms()?;
+    Some((approval, mandate.tools.as_ref()?))
+}
+
+/// Returns the model call that requested a tool. One that was recorded after the tool does not
+/// count, because it could have been added to bring a laxer mandate.
+fn requester<'u, 'a>(call: Record<'_>, uses: &'u [Use<'a>]) -> Option<&'u Use<'a>> {
+    let parent = call.text("parent_span_id")?;
+    uses.iter().find(|used| {
+        used.record.entry.seq < call.entry.seq && used.record.text("span_id") == Some(parent)
+    })
+}
+
+fn judge_call(call: Record<'_>, approval: Seq, tools: &Tools) -> Option<Finding> {
+    let (name, server) = (call.text("tool"), call.text("mcp_server"));
+    let answer = tools.allows(name, server);
+    let tool = name.map_or("an unnamed tool".to_owned(), |it| {
+        format!("the tool `{it}`")
+    });
+    let of = server.map_or(String::new(), |server| format!(" of `{server}`"));
+    let reason = match answer {
+        Yes => return None,
+        No => format!("{tool}{of} was called, which the mandate does not allow"),
+        NotEvidenced if name.is_some() => format!("the call of {tool} names no MCP server"),
+        NotEvidenced => "the tool's name is not recorded".to_owned(),
+    };
+    let finding = Finding::new(WithinBounds, answer, call, &[approval], reason);
+    Some(finding)
+}
+
+/// Describes why the records may not show all tools that a use led to.
+fn gaps(used: &Use<'_>, tools: &Tools, calls: &[Record<'_>]) -> Vec<String> {
+    let record = used.record;
+    let end = deadline(record.entry.time, LATE_HOURS);
+    let timely = || calls.iter().filter(|call| call.entry.time <= end);
+    if record.is("decision") && used.calls.is_empty() && timely().next().is_none() {
+        return vec!["neither model calls nor tool calls show which tools were used".to_owned()];
+    }
+    let is_recorded = |alias: &str| {
+        let mut names = timely().filter_map(|call| call.text("tool"));
+        names.any(|name| is_alias_of(alias, name))
+    };
+    let requested = record.field("requested_tools");
+    let requested = requested.and_then(canonical::Value::as_array);
+    let open = requested.unwrap_or_default().iter();
+    let open = open.filter_map(canonical::Value::as_str);
+    let open = open.filter(|name| tools.allows(Some(name), None) != Yes && !is_recorded(name));
+    let describe = |name| format!("the model requested the tool `{name}`, and no call is recorded");
+    let mut gaps: Vec<_> = open.map(describe).collect();
+    if record.field("requested_tool_count").is_some() {
+        gaps.push("the model requested more tools than its record lists".to_owned());
+    }
+    gaps
+}
