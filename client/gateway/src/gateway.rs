@@ -16,6 +16,7 @@ use crate::cache::Cache;
 use crate::config::{AuthSettings, Settings};
 use crate::followup::FollowUp;
 use crate::journal::{Journal, Recorder};
+use crate::mcp::{McpRoutes, Sink};
 use crate::metrics::Metrics;
 use crate::providers::Api;
 use crate::route::Route;
@@ -58,11 +59,12 @@ impl GatewayError {
 pub(crate) struct Gateway {
     pub(crate) config: Settings,
     pub(crate) routes: Vec<Arc<Route>>,
+    pub(crate) mcp: McpRoutes,
     authenticator: Option<Authenticator>,
     pub(crate) client: Client,
     pub(crate) http: reqwest::Client,
     pub(crate) journal: Arc<Journal>,
-    pub(crate) recorder: Recorder,
+    pub(crate) recorder: Arc<Recorder>,
     pub(crate) cache: Cache,
     pub(crate) traces: TraceIndex,
     pub(crate) metrics: Metrics,
@@ -98,14 +100,22 @@ impl Gateway {
         let journal = Arc::new(journal);
         let http = candor_runtime::client::builder().build();
         let buffer = config.max_buffered_bytes.max(config.max_body_bytes);
+        let metrics = Metrics::default();
+        let sink = Sink {
+            client: client.clone(),
+            journal: Arc::clone(&journal),
+            recorder: Arc::new(Recorder::new(client.clone(), Arc::clone(&journal))),
+            calls: metrics.calls.clone(),
+        };
         Ok(Self {
             routes,
+            mcp: McpRoutes::open(&config.mcp, &sink).map_err(GatewayError::Settings)?,
             authenticator: authenticator.transpose()?,
             http: http.map_err(|error| GatewayError::Settings(error.to_string()))?,
-            recorder: Recorder::new(client.clone(), Arc::clone(&journal)),
+            recorder: sink.recorder,
             cache: Cache::new(client.clone()),
             traces: TraceIndex::default(),
-            metrics: Metrics::default(),
+            metrics,
             permits: Arc::new(Semaphore::new(config.max_in_flight)),
             buffer: Arc::new(Semaphore::new(buffer.min(Semaphore::MAX_PERMITS))),
             follow_ups,

@@ -13,6 +13,7 @@
 //! | `cache` | looks up and stores responses, and coalesces identical calls |
 //! | `semantic` | matches similar prompts, and measures how often that is wrong |
 //! | `ingest` | turns telemetry and logs from other programs into records |
+//! | `mcp` | records tool calls over the Model Context Protocol |
 //! | `journal` | keeps records on disk and sends them to the ledger |
 //! | `trace` | links calls into agent runs |
 
@@ -28,9 +29,11 @@ mod followup;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gateway;
+mod identity;
 mod ingest;
 mod journal;
 mod json;
+mod mcp;
 mod metrics;
 mod price;
 mod providers;
@@ -48,10 +51,11 @@ pub use aliases::Left;
 #[doc(hidden)]
 pub use aliases::{Repeated, repeat};
 pub use config::{
-    AuthSettings, CacheMode, CacheScope, Config, ConfigError, EXAMPLE, Recording, Route,
-    RouteSettings, SemanticMode, SemanticSettings, Settings, TlsSettings,
+    AuthSettings, CacheMode, CacheScope, Cloud, Config, ConfigError, EXAMPLE, McpSettings,
+    Recording, Route, RouteSettings, SemanticMode, SemanticSettings, Settings, TlsSettings,
 };
 pub use gateway::GatewayError;
 pub use journal::{Backlog, Journal};
+pub use mcp::{StdioSettings, serve_stdio};
 pub use price::{ModelPrice, Money, Price};
 pub use server::serve;

@@ -7,12 +7,14 @@ use serde::Deserialize;
 
 use crate::price::PriceRule;
 
+pub(crate) mod mcp;
 mod released;
 mod route;
 mod semantic;
 
+pub use mcp::McpSettings;
 pub use released::{Config, Route};
-pub use route::{CacheMode, CacheScope, Recording, RouteSettings};
+pub use route::{CacheMode, CacheScope, Cloud, Recording, RouteSettings};
 pub use semantic::{SemanticMode, SemanticSettings};
 
 /// An example configuration that documents every key and its default.
@@ -57,7 +59,11 @@ pub struct Settings {
     #[serde(default)]
     pub(crate) prices: Vec<PriceRule>,
     /// The upstreams. Each is served at `/r/NAME/v1`, and the first also at `/v1`.
+    #[serde(default)]
     pub routes: Vec<RouteSettings>,
+    /// The MCP servers. Each is served at `/mcp/NAME`.
+    #[serde(default)]
+    pub mcp: Vec<McpSettings>,
 }
 
 /// The PEM files of the gateway's server certificate.
@@ -113,6 +119,9 @@ impl Settings {
         let keys = settings.routes.iter_mut();
         keys.flat_map(|route| &mut route.key_file)
             .for_each(&resolve);
+        let keys = settings.mcp.iter_mut();
+        keys.flat_map(|server| &mut server.key_file)
+            .for_each(&resolve);
         let semantic = settings
             .routes
             .iter_mut()
@@ -151,7 +160,8 @@ impl Settings {
                 self.max_in_flight
             ));
         }
-        if self.routes.is_empty() {
+        mcp::validate(&self.mcp, self.auth.is_some())?;
+        if self.routes.is_empty() && self.mcp.is_empty() {
             let message =
                 "`routes` is empty: add at least one route with a `name` and an `upstream`";
             return Err(message.to_owned());

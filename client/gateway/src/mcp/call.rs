@@ -1,0 +1,315 @@
+//! One tool call: its start in the journal, its outcome and its record.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use candor_client::Client;
+use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_records::persons;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use serde_json::{Map, Value, json};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::catalog::Offered;
+use super::link::Link;
+use super::message::{Message, Messages, Refusal, at, digest};
+use crate::api_error::ErrorCode;
+use crate::clock::now;
+use crate::config::Recording;
+use crate::gateway::Gateway;
+use crate::journal::{Journal, PendingRecord, Recorder};
+use crate::json::non_null_fields;
+use crate::providers::record_name;
+use crate::proxy::contents::{Content, fit};
+use crate::proxy::handler::describe_journal_error;
+
+/// MCP clients do not retry, so a call waits out an election of the cluster's leader.
+const READY_RETRIES: usize = 4;
+
+/// Longer than the recorder remembers a failed probe.
+const READY_RETRY_DELAY: Duration = Duration::from_millis(600);
+
+/// The way from a call to the ledger.
+#[derive(Clone)]
+pub(crate) struct Sink {
+    pub(crate) client: Client,
+    pub(crate) journal: Arc<Journal>,
+    pub(crate) recorder: Arc<Recorder>,
+    /// The gateway's counter of finished calls.
+    pub(crate) calls: Family<[(&'static str, String); 4], Counter>,
+}
+
+/// An MCP server, and the policy for recording its calls.
+pub(super) struct Server {
+    pub(super) name: String,
+    pub(super) transport: &'static str,
+    pub(super) recording: Recording,
+    pub(super) store_content: bool,
+    /// The time for which a call without a result waits for its client to continue it.
+    pub(super) wait: Duration,
+    pub(super) sink: Sink,
+}
+
+/// The facts that a transport has about the messages of one request or line.
+#[derive(Default)]
+pub(super) struct Context<'a> {
+    /// A random number that stands for the request or line.
+    pub(super) exchange: u64,
+    pub(super) actor: Option<String>,
+    pub(super) decision: Option<String>,
+    /// The trace ID and the parent span.
+    pub(super) parent: Option<(String, String)>,
+    /// The deferred pseudonyms of the persons concerned.
+    pub(super) persons: Vec<String>,
+    pub(super) purpose: Option<String>,
+    /// The gateway whose model calls may have requested the tool.
+    pub(super) gateway: Option<&'a Gateway>,
+    pub(super) share: Option<Share>,
+}
+
+/// Counts a request against `max_in_flight` and `max_buffered_bytes` until its last call ends.
+pub(super) type Share = Arc<(OwnedSemaphorePermit, Bytes)>;
+
+/// The facts that a session has about a call.
+pub(super) struct SessionFacts {
+    pub(super) id: Option<String>,
+    pub(super) client: Option<String>,
+    pub(super) offered: Offered,
+}
+
+/// A call that is in the journal, and has no outcome yet.
+pub(super) struct Call {
+    number: u64,
+    decision: String,
+    fields: Map<String, Value>,
+    /// Empty unless contents are stored.
+    arguments: String,
+    started: Instant,
+    /// Identifies the tool and the arguments, which every round of the call repeats.
+    pub(super) identity: TaggedDigest,
+    pub(super) round: u32,
+    _share: Option<Share>,
+}
+
+/// The way in which a call ended.
+#[derive(Clone)]
+pub(super) struct Outcome<'a> {
+    status: &'static str,
+    error_type: Option<String>,
+    http_status: Option<u16>,
+    /// The response's `result` or `error`.
+    result: Option<&'a Value>,
+}
+
+impl Server {
+    /// Parses a client's messages. The server might find a call in those that cannot be read, so
+    /// they are forwarded only if recording is not required.
+    pub(super) fn read(&self, bytes: &[u8]) -> Result<Messages, Refusal> {
+        match Messages::parse(bytes) {
+            Some(messages) if !messages.is_ambiguous() => Ok(messages),
+            _ if self.recording == Recording::Required => Err(Refusal::new(
+                ErrorCode::InvalidBody,
+                "the message is not plain JSON-RPC, so it cannot be recorded and was not forwarded",
+            )),
+            messages => {
+                let server = &self.name;
+                tracing::warn!(server, "forwarding a message that is not plain JSON-RPC");
+                Ok(messages.unwrap_or_default())
+            }
+        }
+    }
+
+    /// Journals the start of a call. It returns after `fsync`.
+    pub(super) async fn begin(
+        &self,
+        request: Message<'_>,
+        context: &Context<'_>,
+        session: SessionFacts,
+    ) -> Result<Call, Refusal> {
+        let unavailable = |message| Refusal::new(ErrorCode::AuditUnavailable, message);
+        if self.recording == Recording::Required && !self.is_ready().await {
+            let message = "the ledger is unavailable, so the call was not forwarded: retry later";
+            return Err(unavailable(message));
+        }
+        let mut call = self.describe(request, context, &session);
+        let mut start = call.fields.clone();
+        start.insert("decision".to_owned(), call.decision.as_str().into());
+        start.insert("kind".to_owned(), "tool".into());
+        let number = self.sink.journal.begin(Value::Object(start).to_string());
+        let number = number.await;
+        call.number = number.map_err(|error| unavailable(describe_journal_error(&error)))?;
+        if let Some(gateway) = context.gateway {
+            // A span of the same call then does not count again.
+            gateway.traces.reports().observe(&[PendingRecord {
+                subject: call.decision.clone(),
+                kind: "tool".to_owned(),
+                record: json!(call.fields).to_string(),
+                contents: Vec::new(),
+            }]);
+        }
+        Ok(call)
+    }
+
+    async fn is_ready(&self) -> bool {
+        for _ in 0..READY_RETRIES {
+            if self.sink.recorder.is_ready().await {
+                return true;
+            }
+            tokio::time::sleep(READY_RETRY_DELAY).await;
+        }
+        self.sink.recorder.is_ready().await
+    }
+
+    fn describe(
+        &self,
+        request: Message<'_>,
+        context: &Context<'_>,
+        session: &SessionFacts,
+    ) -> Call {
+        let tool = request.at("/params/name").as_str().unwrap_or_default();
+        let arguments = match request.at("/params/arguments") {
+            Value::Null => "{}".to_owned(),
+            arguments => arguments.to_string(),
+        };
+        let args_hash = TaggedDigest::sha3(sha3_256(arguments.as_bytes()));
+        let default_trace = session.id.clone().unwrap_or_else(new_trace_id);
+        let link = Link::of(request, (tool, args_hash), context, default_trace);
+        let client = request.at("/params/_meta/io.modelcontextprotocol~1clientInfo/name");
+        let client = client.as_str().and_then(record_name);
+        let fields = non_null_fields(json!({
+            "args_hash": args_hash.to_string(),
+            "call_id": link.call_id,
+            "capture": "gateway",
+            "gateway_caller": context.actor,
+            "mcp_client": client.as_ref().or(session.client.as_ref()),
+            "mcp_server": self.name,
+            "mcp_session": session.id,
+            "mcp_transport": self.transport,
+            "occurred": now().to_string(),
+            "parent_span_id": link.trace.parent_span_id,
+            "person": persons::to_value(link.persons),
+            "purpose": context.purpose,
+            "source": self.sink.journal.name(),
+            "span_id": link.trace.span_id,
+            "tool": record_name(tool).unwrap_or_else(|| "unnamed".to_owned()),
+            "tool_hash": session.offered.tool.map(|digest| digest.to_string()),
+            "tools_hash": session.offered.tools.map(|digest| digest.to_string()),
+            "trace_id": link.trace.trace_id,
+        }));
+        Call {
+            number: 0,
+            decision: link.trace.decision,
+            fields,
+            arguments: if self.store_content {
+                arguments
+            } else {
+                String::new()
+            },
+            started: Instant::now(),
+            identity: identity(request),
+            round: 1,
+            _share: context.share.clone(),
+        }
+    }
+
+    /// Journals a call's record. The result is passed on even if that fails: the tool has run, and
+    /// a client that got an error would run it again.
+    pub(super) async fn end(&self, call: Call, outcome: &Outcome<'_>) {
+        let labels = [
+            ("route", self.name.clone()),
+            ("operation", "mcp".to_owned()),
+            ("cache", "off".to_owned()),
+            ("status", outcome.status.to_owned()),
+        ];
+        self.sink.calls.get_or_create(&labels).inc();
+        let number = call.number;
+        let record = self.record(call, outcome);
+        if let Err(error) = self.sink.journal.end(number, vec![record]).await {
+            tracing::error!(call = number, problem = %error, "failed to journal the outcome of a tool call; it waits in memory until the disk takes it");
+        }
+    }
+
+    fn record(&self, call: Call, outcome: &Outcome<'_>) -> PendingRecord {
+        let result = outcome.result.map(Value::to_string);
+        let result_hash = result.as_ref().map(|text| sha3_256(text.as_bytes()));
+        let result = result.filter(|_| self.store_content).unwrap_or_default();
+        let texts = [("arguments", &call.arguments), ("result", &result)];
+        let contents = texts.map(|(role, text)| Content {
+            role,
+            media_type: "application/json",
+            bytes: text.as_bytes(),
+        });
+        let (contents, is_complete) = fit(contents.into());
+        let mut fields = call.fields;
+        fields.extend(non_null_fields(json!({
+            "contents": (!is_complete).then_some("partial"),
+            "error_type": outcome.error_type,
+            "http_status": outcome.http_status,
+            "latency_ms": u64::try_from(call.started.elapsed().as_millis()).ok(),
+            "result_hash": result_hash.map(|hash| TaggedDigest::sha3(hash).to_string()),
+            "round": (call.round > 1).then_some(call.round),
+            "source_seq": call.number,
+            "status": outcome.status,
+        })));
+        PendingRecord {
+            subject: call.decision,
+            kind: "tool".to_owned(),
+            record: Value::Object(fields).to_string(),
+            contents,
+        }
+    }
+}
+
+impl<'a> Outcome<'a> {
+    /// Judges a response. Only a result in the form that the protocol defines is `ok`.
+    pub(super) fn of(response: Message<'a>) -> Self {
+        let (result, error) = (response.at("/result"), response.at("/error"));
+        let kind = at(result, "/resultType");
+        let is_complete = (kind.is_null() || kind == "complete")
+            && (at(result, "/content").is_array() || !at(result, "/structuredContent").is_null());
+        let mut outcome = match (at(error, "/code").as_i64(), at(result, "/isError")) {
+            (Some(code), _) => Self::failed(&format!("rpc_error:{code}")),
+            _ if !error.is_null() => Self::failed("rpc_error"),
+            (_, Value::Bool(true)) => Self::failed("tool_error"),
+            (_, Value::Bool(false) | Value::Null) if is_complete => Self::new("ok", None),
+            _ => Self::unknown("unknown_result"),
+        };
+        outcome.result = [error, result].into_iter().find(|value| !value.is_null());
+        outcome
+    }
+
+    /// The tool failed, or certainly did not run.
+    pub(super) fn failed(error_type: &str) -> Self {
+        Self::new("error", Some(error_type))
+    }
+
+    /// The tool may have run.
+    pub(super) fn unknown(error_type: &str) -> Self {
+        Self::new("incomplete", Some(error_type))
+    }
+
+    pub(super) fn with_http_status(mut self, status: u16) -> Self {
+        self.http_status = Some(status);
+        self
+    }
+
+    fn new(status: &'static str, error_type: Option<&str>) -> Self {
+        Self {
+            status,
+            error_type: error_type.map(str::to_owned),
+            http_status: None,
+            result: None,
+        }
+    }
+}
+
+pub(super) fn identity(request: Message<'_>) -> TaggedDigest {
+    let arguments = digest(request.at("/params/arguments")).to_string();
+    digest(&json!([request.at("/params/name"), arguments]))
+}
+
+pub(super) fn new_trace_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}

@@ -1,0 +1,107 @@
+//! The digests of the tool definitions that a server offered to a client.
+
+use std::collections::BTreeSet;
+
+use candor_ledger::digest::{TaggedDigest, sha3_256};
+use serde_json::Value;
+
+use super::message::at;
+
+/// The most tools of one list, at 64 bytes each. A longer list has no digest.
+const TOOLS_MAX: usize = 4_096;
+
+/// The digests of each tool's name and definition. They are sorted, because order means nothing.
+type Tools = BTreeSet<([u8; 32], [u8; 32])>;
+
+/// The latest result of `tools/list`.
+#[derive(Default)]
+pub(super) struct Catalog {
+    tools: Tools,
+    /// The cursor of the next page, while the list is incomplete.
+    next: Option<[u8; 32]>,
+    /// The digest of the list, once it is complete.
+    digest: Option<TaggedDigest>,
+}
+
+/// The digests that a call's record states.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Offered {
+    pub(super) tools: Option<TaggedDigest>,
+    pub(super) tool: Option<TaggedDigest>,
+}
+
+impl Catalog {
+    /// Adds the page that was requested with `cursor`. One without a cursor starts a new list.
+    pub(super) fn add_page(&mut self, cursor: Option<[u8; 32]>, result: &Value) {
+        let Some(page) = at(result, "/tools").as_array() else {
+            return;
+        };
+        if cursor.is_none() {
+            self.tools.clear();
+        }
+        let follows = cursor.is_none() || cursor == self.next;
+        if !follows || self.tools.len() + page.len() > TOOLS_MAX {
+            *self = Self::default();
+            return;
+        }
+        let digests = page
+            .iter()
+            .map(|tool| (hash(at(tool, "/name")), hash(tool)));
+        self.tools.extend(digests);
+        self.next = cursor_of(at(result, "/nextCursor"));
+        self.digest = self.next.is_none().then(|| {
+            let all: Vec<u8> = self.tools.iter().flat_map(|(_, tool)| *tool).collect();
+            TaggedDigest::sha3(sha3_256(&all))
+        });
+    }
+
+    pub(super) fn offered(&self, name: &Value) -> Offered {
+        let name = hash(name);
+        let mut definitions = self.tools.range((name, [0; 32])..=(name, [u8::MAX; 32]));
+        Offered {
+            tools: self.digest,
+            tool: definitions
+                .next()
+                .map(|(_, tool)| TaggedDigest::sha3(*tool)),
+        }
+    }
+}
+
+pub(super) fn cursor_of(cursor: &Value) -> Option<[u8; 32]> {
+    (!cursor.is_null() && cursor != "").then(|| hash(cursor))
+}
+
+fn hash(value: &Value) -> [u8; 32] {
+    sha3_256(value.to_string().as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_digests_depend_on_the_definitions_but_not_on_pages_or_order() {
+        let (a, b) = (json!({"name": "a"}), json!({"name": "b"}));
+        let (mut catalog, name) = (Catalog::default(), json!("a"));
+        catalog.add_page(None, &json!({"tools": [a, b]}));
+        let first = catalog.offered(&name);
+        assert!(first.tools.is_some() && first.tool.is_some());
+        assert_eq!(catalog.offered(&json!("c")).tool, None);
+
+        catalog.add_page(None, &json!({"tools": [b], "nextCursor": "2"}));
+        assert_eq!(catalog.offered(&name), Offered::default());
+        catalog.add_page(cursor_of(&json!("2")), &json!({"tools": [a]}));
+        assert_eq!(catalog.offered(&name), first);
+
+        let changed = json!({"name": "b", "description": "new"});
+        catalog.add_page(None, &json!({"tools": [a, changed]}));
+        let second = catalog.offered(&name);
+        assert!(second.tool == first.tool && second.tools != first.tools);
+
+        // The earlier pages of this list went through another gateway.
+        catalog.add_page(cursor_of(&json!("7")), &json!({"tools": [a]}));
+        assert_eq!(catalog.offered(&name), Offered::default());
+    }
+}

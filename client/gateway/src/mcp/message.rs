@@ -1,0 +1,161 @@
+//! Reads copies of JSON-RPC messages, and writes the errors for those that are not forwarded.
+
+use candor_ledger::digest::{TaggedDigest, sha3_256};
+use serde_json::{Value, json};
+
+use crate::api_error::ErrorCode;
+
+const PARSE_ERROR: i32 = -32_700;
+const INTERNAL_ERROR: i32 = -32_603;
+
+/// The members that decide whether a message is a tool call, and of what.
+const DECISIVE: [&str; 5] = ["arguments", "id", "method", "name", "params"];
+
+/// The messages of one HTTP body, event or line.
+#[derive(Default)]
+pub(super) struct Messages {
+    all: Vec<Value>,
+    is_batch: bool,
+}
+
+/// One request, notification or response.
+#[derive(Clone, Copy)]
+pub(super) struct Message<'a>(&'a Value);
+
+/// The reason why messages were not forwarded, or got no response.
+pub(super) struct Refusal {
+    pub(super) code: ErrorCode,
+    pub(super) message: String,
+}
+
+impl Messages {
+    /// Returns `None` for anything but JSON or blank space.
+    pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
+        if bytes.trim_ascii().is_empty() {
+            return Some(Self::default());
+        }
+        let lenient = || serde_json::from_str(&without_lone_surrogates(bytes)).ok();
+        let (all, is_batch) = match serde_json::from_slice(bytes).ok().or_else(lenient)? {
+            Value::Array(all) => (all, true),
+            one => (vec![one], false),
+        };
+        Some(Self { all, is_batch })
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = Message<'_>> {
+        self.all.iter().map(Message)
+    }
+
+    pub(super) fn has_method(&self, method: &str) -> bool {
+        self.iter().any(|message| message.method() == Some(method))
+    }
+
+    /// Checks for members such as `Method`. Servers that ignore case, as Go's decoder does, would
+    /// read another call than the one that is recorded.
+    pub(super) fn is_ambiguous(&self) -> bool {
+        let is_variant = |key: &String| {
+            let mut names = DECISIVE.iter();
+            names.any(|name| key != name && key.to_uppercase().eq_ignore_ascii_case(name))
+        };
+        let objects = self.iter().flat_map(|one| [one.0, one.at("/params")]);
+        let mut objects = objects.filter_map(Value::as_object);
+        objects.any(|object| object.keys().any(is_variant))
+    }
+
+    /// Returns the error response to each request, or `None` if there is no request.
+    pub(super) fn errors(&self, refusal: &Refusal) -> Option<Value> {
+        let requests = self.iter().filter(|message| message.method().is_some());
+        let mut errors = requests.filter_map(|request| Some(refusal.to_json(request.id()?)));
+        if !self.is_batch {
+            return errors.next();
+        }
+        let errors: Vec<_> = errors.collect();
+        (!errors.is_empty()).then(|| errors.into())
+    }
+}
+
+impl<'a> Message<'a> {
+    /// Returns the value at a JSON pointer, or null.
+    pub(super) fn at(self, pointer: &str) -> &'a Value {
+        at(self.0, pointer)
+    }
+
+    pub(super) fn method(self) -> Option<&'a str> {
+        self.at("/method").as_str()
+    }
+
+    pub(super) fn id(self) -> Option<&'a Value> {
+        Some(self.at("/id")).filter(|id| !id.is_null())
+    }
+}
+
+impl Refusal {
+    pub(super) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+        let message = message.into();
+        Self { code, message }
+    }
+
+    pub(super) fn to_json(&self, id: &Value) -> Value {
+        let code = match self.code {
+            ErrorCode::InvalidBody => PARSE_ERROR,
+            _ => INTERNAL_ERROR,
+        };
+        let data = json!({ "candor_error": self.code.as_str() });
+        let error = json!({ "code": code, "message": self.message, "data": data });
+        json!({ "jsonrpc": "2.0", "id": id, "error": error })
+    }
+}
+
+/// Returns the value at a JSON pointer, or null.
+pub(super) fn at<'a>(value: &'a Value, pointer: &str) -> &'a Value {
+    value.pointer(pointer).unwrap_or(&Value::Null)
+}
+
+/// Digests a value as compact JSON with sorted keys.
+pub(super) fn digest(value: &Value) -> TaggedDigest {
+    TaggedDigest::sha3(sha3_256(value.to_string().as_bytes()))
+}
+
+/// Replaces what JavaScript accepts in a string but Rust does not. A program that cuts a text in the
+/// middle of an emoji sends half a surrogate pair.
+fn without_lone_surrogates(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
+    let (mut repaired, mut rest) = (String::with_capacity(text.len()), &*text);
+    while let Some(start) = rest.find('\\') {
+        let (before, escape) = rest.split_at(start);
+        let (len, replacement) = match (unit(escape), escape.get(6..).and_then(unit)) {
+            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => (12, None),
+            (Some(0xd800..=0xdfff), _) => (6, Some("\u{fffd}")),
+            _ => (2, None),
+        };
+        let (own, after) = escape.split_at_checked(len).unwrap_or((escape, ""));
+        repaired.push_str(before);
+        repaired.push_str(replacement.unwrap_or(own));
+        rest = after;
+    }
+    repaired + rest
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+    use super::*;
+
+    #[test]
+    fn half_an_emoji_is_readable_but_a_member_in_another_case_is_not() {
+        let parse = |text: &str| Messages::parse(text.as_bytes());
+        let cut = parse(r#"{"result": "\ud83d\ude00 \\ud83d \ud83d"}"#).unwrap();
+        let text = cut.iter().next().unwrap().at("/result");
+        assert_eq!(text, "\u{1f600} \\ud83d \u{fffd}");
+        assert!(parse(r#"{"id": NaN}"#).is_none() && parse("\"\\").is_none());
+        for (text, is_ambiguous) in [
+            (r#"{"method": "ping", "Method": "tools/call"}"#, true),
+            (r#"[{"params": {"name": "a", "NAME": "b"}}]"#, true),
+            (r#"{"param\u017f": {}}"#, true),
+            (r#"{"params": {"arguments": {"Name": "a"}}}"#, false),
+        ] {
+            assert_eq!(parse(text).unwrap().is_ambiguous(), is_ambiguous, "{text}");
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Records the tool calls of the Model Context Protocol (MCP), without changing any message.
+//!
+//! | module | purpose |
+//! | --- | --- |
+//! | `http`, `relay` | the transport of a gateway route: streamable HTTP |
+//! | `stdio`, `journals` | the transport of `candor mcp`: a child process |
+//! | `session` | matches responses with requests, for both transports |
+//! | `call` | journals one call and builds its record |
+//! | `catalog` | digests the tool definitions that a server offered |
+//! | `link` | finds the run that a call belongs to |
+//! | `message` | reads JSON-RPC |
+
+mod call;
+mod catalog;
+mod http;
+mod journals;
+mod link;
+mod message;
+mod relay;
+mod session;
+mod stdio;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub(crate) use call::Sink;
+pub(crate) use http::{McpRoutes, end_streams_after, router};
+pub use stdio::{StdioSettings, serve_stdio};
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
