@@ -250,7 +250,7 @@ fn the_manual_leads_from_no_node_to_three_witnessed_ones_and_one_policy() {
 fn the_manual_also_restores_entries_and_contents_that_were_archived() {
     let site = Site::deploy();
     site.run(&format!(
-        r#"seq {ENTRIES_PER_FILE} | sed 's/.*/{{"request": {{"model": "m", "seed": &}}, "model_version": "1"}}/' |
+        r#"seq {ENTRIES_PER_FILE} | sed 's/.*/{{"request": {{"model": "m", "prompt": "&"}}, "model_version": "1"}}/' |
             candor batch - {TENANT} > /dev/null || [ $? = 3 ]"#
     ));
     site.wait_for_archive(".jsonl.gz");
