@@ -19,8 +19,8 @@ use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::remote::TRANSFER_TIMEOUT;
-
+/// Long enough to transfer a 40 MiB file at 1 Mbit/s.
+pub(crate) const TRANSFER_TIMEOUT: &str = "10 minutes";
 const QUERY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A location such as `s3://bucket/prefix`, configured by the standard environment variables

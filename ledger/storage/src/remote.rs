@@ -9,10 +9,7 @@ use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::prefix::PrefixStore;
 use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
 
-use crate::bucket::Bucket;
-
-/// Long enough to transfer a 40 MiB file at 1 Mbit/s.
-pub(crate) const TRANSFER_TIMEOUT: &str = "10 minutes";
+use crate::bucket::{Bucket, TRANSFER_TIMEOUT};
 
 /// A prefix in a bucket or container.
 #[derive(Clone, Debug)]

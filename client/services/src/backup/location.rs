@@ -9,6 +9,7 @@ use candor_ledger::digest::sha3_256;
 use candor_storage::Storage;
 use flate2::bufread::MultiGzDecoder;
 
+use super::damage::Damaged;
 use super::encoding::lines;
 use super::manifest::{EntryFile, File};
 
@@ -21,40 +22,6 @@ pub struct Location {
     pub(super) storage: Storage,
     /// The nodes' archive, if the backup refers to its objects in place of copies.
     pub(super) archive: Option<Storage>,
-}
-
-/// A file is missing or differs from its digest. An error of the storage itself is not damage.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("{path} is {state}")]
-pub(super) struct Damaged {
-    pub(super) name: String,
-    path: String,
-    state: &'static str,
-}
-
-impl Damaged {
-    pub(super) fn missing(storage: &Storage, name: &str) -> Self {
-        Self {
-            name: name.to_owned(),
-            path: storage.describe(name),
-            state: "missing",
-        }
-    }
-
-    pub(super) fn corrupt(storage: &Storage, name: &str) -> Self {
-        Self {
-            state: "corrupt",
-            ..Self::missing(storage, name)
-        }
-    }
-}
-
-/// Separates damage, which can be repaired, from other errors.
-pub(super) fn or_damaged<T>(result: anyhow::Result<T>) -> anyhow::Result<Result<T, Damaged>> {
-    match result {
-        Ok(value) => Ok(Ok(value)),
-        Err(error) => error.downcast().map(Err),
-    }
 }
 
 impl Location {

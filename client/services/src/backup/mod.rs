@@ -10,8 +10,8 @@ use self::published::Published;
 mod audit;
 mod checkpoints;
 mod create;
+mod damage;
 mod encoding;
-mod format1;
 mod generations;
 #[cfg(feature = "server")]
 mod holds;

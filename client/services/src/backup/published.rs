@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, bail, ensure};
 use candor_storage::Storage;
 
-use super::location::{Damaged, or_damaged};
+use super::damage::{Damaged, or_damaged};
 use super::manifest::Manifest;
 
 const COPY: &str = "manifest";

@@ -12,10 +12,11 @@ use candor_node::env::real::RealEnv;
 
 use super::audit::Audit;
 use super::checkpoints::CheckpointReader;
+use super::damage::{Damaged, or_damaged};
 use super::encoding::Value;
 use super::holds::held_values;
 use super::later_entries::{LaterEntries, Source};
-use super::location::{Damaged, EntryReader, Location, or_damaged};
+use super::location::{EntryReader, Location};
 use super::manifest::{Manifest, Tier};
 use super::published::Published;
 use super::verify::Expected;

@@ -6,8 +6,9 @@ use anyhow::{Context as _, bail};
 use candor_ledger::policy::Policy;
 
 use super::audit::Audit;
+use super::damage::Damaged;
 use super::encoding::{Reference, Value, ValueName, references, values};
-use super::location::{Damaged, EntryReader, Location};
+use super::location::{EntryReader, Location};
 use super::manifest::Manifest;
 use super::published::Published;
 use super::{Progress, Summary};

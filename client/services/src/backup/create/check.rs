@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Due, Run};
-use crate::backup::location::{Damaged, Location, or_damaged};
+use crate::backup::damage::{Damaged, or_damaged};
+use crate::backup::location::Location;
 use crate::backup::manifest::File;
 use crate::backup::published::FOLDERS;
 

@@ -22,9 +22,11 @@ use candor_ledger::time::Micros;
 use candor_storage::Storage;
 use serde::{Deserialize, Serialize};
 
+use super::damage::Damaged;
 use super::encoding::ValueName;
-use super::location::Damaged;
-use super::{Generation, Status, format1};
+use super::{Generation, Status};
+
+mod format1;
 
 /// The first word of a manifest, which includes the version of the backup format.
 const MAGIC: &str = "candor-backup-2";

@@ -10,9 +10,9 @@ use std::ops::Range;
 
 use serde::Deserialize;
 
-use super::Generation;
-use super::encoding::ValueName;
-use super::manifest::{CheckpointFile, EntryFile, File, Manifest, Tier, ValueFile};
+use super::{CheckpointFile, EntryFile, File, Manifest, Tier, ValueFile};
+use crate::backup::Generation;
+use crate::backup::encoding::ValueName;
 
 pub(super) const MAGIC: &str = "candor-backup-1";
 
