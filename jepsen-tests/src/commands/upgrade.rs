@@ -15,6 +15,9 @@ pub(crate) struct Arguments {
     /// The program to upgrade to. Default: this one.
     #[arg(long, value_name = "PROGRAM")]
     to: Option<PathBuf>,
+    /// The version of the ledger's rules. The older release must support it.
+    #[arg(long, default_value_t = 1)]
+    rules: u32,
     /// Number of clients that set and get results during the upgrade.
     #[arg(long, default_value_t = 8)]
     workers: usize,
@@ -31,7 +34,8 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         workers: arguments.workers,
         quiet: Duration::from_secs(arguments.quiet_seconds),
     };
-    let mut cluster = Setup::plain(from).bootstrap().await?;
+    let setup = Setup::plain(from).rules(arguments.rules);
+    let mut cluster = setup.bootstrap().await?;
     let report = upgrade::run(&mut cluster, &plan).await?;
     for (step, pause) in &report.steps {
         println!("longest gap between responses {pause:>8.1?}: {step}");
