@@ -20,16 +20,24 @@ mod dead_letters;
 #[cfg(feature = "server")]
 mod dev;
 #[cfg(feature = "server")]
+mod doctor;
+#[cfg(feature = "server")]
 mod feed;
 #[cfg(feature = "server")]
 mod gateway;
+#[cfg(feature = "server")]
+mod init;
 mod keys;
 mod mandate;
+#[cfg(feature = "server")]
+mod mcp;
 mod model;
 #[cfg(feature = "server")]
 mod node;
 mod record;
 mod replay;
+mod tenant;
+mod token;
 mod verify;
 
 #[cfg(feature = "server")]

@@ -6,7 +6,7 @@ use clap::Command;
 pub(super) const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Record",
-        &["record", "gateway", "mandate", "model", "erase"],
+        &["record", "gateway", "mcp", "mandate", "model", "erase"],
     ),
     (
         "Cache",
@@ -39,9 +39,13 @@ pub(super) const GROUPS: [(&str, &[&str]); 4] = [
         "Operate",
         &[
             "dev",
+            "init",
             "node",
             "cluster",
+            "doctor",
             "health",
+            "tenant",
+            "token",
             "config",
             "keys",
             "certs",

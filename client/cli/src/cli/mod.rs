@@ -12,8 +12,8 @@ use clap_complete::Shell;
 use crate::common::output::{Output, write_data};
 use crate::model;
 #[cfg(feature = "server")]
-use crate::{anchor, config, dev, feed, gateway, node};
-use crate::{audit, backup, cache, certs, cluster, keys, record, replay, verify};
+use crate::{anchor, config, dev, doctor, feed, gateway, init, mcp, node};
+use crate::{audit, backup, cache, certs, cluster, keys, record, replay, tenant, token, verify};
 
 mod help;
 
@@ -70,6 +70,8 @@ enum Command {
     Config(config::Command),
     #[cfg(feature = "server")]
     Dev(dev::Arguments),
+    #[cfg(feature = "server")]
+    Doctor(doctor::Arguments),
     Erase(record::erase::Arguments),
     Evidence(audit::EvidenceArgs),
     Export(audit::export::Arguments),
@@ -80,6 +82,8 @@ enum Command {
     Get(cache::GetArgs),
     #[cfg(feature = "server")]
     Health(node::health::Arguments),
+    #[cfg(feature = "server")]
+    Init(init::Arguments),
     /// Manage signing keys and access tokens.
     #[command(subcommand)]
     Keys(keys::Command),
@@ -87,6 +91,8 @@ enum Command {
     #[command(subcommand)]
     Mandate(crate::mandate::Command),
     ManPages(ManPagesArgs),
+    #[cfg(feature = "server")]
+    Mcp(mcp::Arguments),
     #[command(subcommand)]
     Model(model::Command),
     #[cfg(feature = "server")]
@@ -100,6 +106,8 @@ enum Command {
     Set(cache::SetArgs),
     Supersede(cache::SupersedeArgs),
     SupersedeModel(cache::SupersedeModelArgs),
+    Tenant(tenant::Arguments),
+    Token(token::Arguments),
     Verify(verify::Arguments),
 }
 
@@ -193,6 +201,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Config(command) => config::run(&command),
         #[cfg(feature = "server")]
         Command::Dev(args) => dev::run(&args),
+        #[cfg(feature = "server")]
+        Command::Doctor(args) => doctor::run(&args, output),
         Command::Erase(args) => record::erase::run(&args, output),
         #[cfg(feature = "server")]
         Command::Gateway(args) => gateway::run(args, output),
@@ -203,9 +213,13 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Get(args) => cache::get(&args, output),
         #[cfg(feature = "server")]
         Command::Health(args) => node::health::run(&args),
+        #[cfg(feature = "server")]
+        Command::Init(args) => init::run(&args, output),
         Command::Keys(command) => keys::run(command, output),
         Command::Mandate(command) => crate::mandate::run(&command, output),
         Command::ManPages(args) => man_pages(&args),
+        #[cfg(feature = "server")]
+        Command::Mcp(args) => mcp::run(args),
         Command::Model(command) => model::run(&command, output),
         #[cfg(feature = "server")]
         Command::Node(args) => node::run(&args, output),
@@ -217,6 +231,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Set(args) => cache::set(&args, output),
         Command::Supersede(args) => cache::supersede(&args, output),
         Command::SupersedeModel(args) => cache::supersede_model(&args, output),
+        Command::Tenant(args) => tenant::run(&args, output),
+        Command::Token(args) => token::run(&args, output),
         Command::Verify(args) => Ok(verify::run(args, output)),
     }
 }

@@ -1,17 +1,25 @@
 //! Runs the `candor` program. One test binary holds every module, so that it is linked only once.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
+#[cfg(feature = "server")]
+mod access;
 mod backup;
 #[cfg(all(feature = "outside-programs", feature = "s3", feature = "server"))]
 mod bucket;
 mod common;
 mod dev;
+#[cfg(feature = "server")]
+mod doctor;
 mod holds;
 #[cfg(all(feature = "network-namespaces", feature = "server"))]
 mod hosts;
+#[cfg(feature = "server")]
+mod init;
 mod local;
 mod node;
 mod records;
+#[cfg(feature = "server")]
+mod recovery;
 #[cfg(feature = "server")]
 mod replay;
 #[cfg(feature = "server")]
