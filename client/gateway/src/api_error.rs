@@ -60,6 +60,10 @@ error_codes! {
     /// No route has the name that follows `/r/` in the path.
     UnknownRoute = "unknown_route", NOT_FOUND,
         "Correct the base URL, or add the route.";
+    /// The path resembles one of the gateway's own, such as `/v1/logs`, but has a prefix or a typo.
+    /// It is never forwarded.
+    OwnPath = "own_path", NOT_FOUND,
+        "Give the sender the gateway's address without a route or `/v1`.";
     /// The request body exceeds `max_body_bytes`, before or after decompression.
     RequestTooLarge = "request_too_large", PAYLOAD_TOO_LARGE,
         "Send smaller requests, or raise the limit.";
@@ -82,6 +86,9 @@ error_codes! {
     /// The provider's response stopped early or timed out. The provider may bill the call.
     UpstreamInterrupted = "upstream_broke_off", BAD_GATEWAY,
         "Discard the partial response, and retry.";
+    /// The route has an `identity`, but the gateway could not get credentials for it.
+    NoIdentity = "identity_unavailable", BAD_GATEWAY,
+        "Check the gateway's log, and the cloud's variables in its environment.";
     /// The connection to the provider failed before a response arrived.
     UpstreamUnreachable = "upstream_unreachable", BAD_GATEWAY,
         "Retry. If it persists, check the route's `upstream` and the network.";

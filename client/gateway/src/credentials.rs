@@ -42,6 +42,10 @@ pub(crate) fn is_candor_token(value: &[u8]) -> bool {
 }
 
 fn without_scheme(value: &[u8]) -> &[u8] {
+    // An AWS signature differs for each request. The key's ID in it may be a Candor token.
+    if let Some(signed) = value.strip_prefix(b"AWS4-HMAC-SHA256 Credential=") {
+        return signed.split(|byte| *byte == b'/').next().unwrap_or(signed);
+    }
     match value.split_at_checked("bearer ".len()) {
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case(b"bearer ") => rest.trim_ascii(),
         _ => value.trim_ascii(),

@@ -17,6 +17,8 @@ pub(crate) enum Framing {
     Lines,
     /// The objects of one JSON array. The punctuation before an object belongs to its event.
     Array,
+    /// Amazon's binary messages, each of which begins with its length.
+    Messages,
 }
 
 /// An incremental splitter for a stream of events.
@@ -88,12 +90,25 @@ impl Events {
         let mut unscanned = self.rest.get(self.scanned..)?.iter();
         let last = match self.framing {
             Framing::Sse => return self.end_of_blank_line(),
+            Framing::Messages => return self.end_of_message(),
             Framing::Lines => unscanned.position(|byte| *byte == b'\n'),
             Framing::Array => unscanned.position(|byte| self.nesting.closes_object(*byte)),
         };
         let end = last.map(|last| self.scanned + last + 1);
         self.scanned = self.rest.len();
         end
+    }
+
+    fn end_of_message(&self) -> Option<usize> {
+        const EMPTY_MESSAGE_BYTES: usize = 16;
+        let len = usize::try_from(u32::from_be_bytes(*self.rest.first_chunk()?)).ok()?;
+        // What follows an impossible length cannot be split.
+        let len = if len < EMPTY_MESSAGE_BYTES {
+            self.rest.len()
+        } else {
+            len
+        };
+        (len <= self.rest.len()).then_some(len)
     }
 
     fn end_of_blank_line(&mut self) -> Option<usize> {

@@ -10,6 +10,7 @@ use percent_encoding::percent_decode_str;
 use reqwest::Url;
 
 use crate::config::RouteSettings;
+use crate::identity::Identity;
 use crate::semantic::Matcher;
 
 /// Path segments with which both a base URL and a provider's client may name the API's root.
@@ -20,6 +21,7 @@ pub(crate) struct Route {
     base: Url,
     /// The upstream credential from `key_file`.
     pub(crate) key: Option<String>,
+    pub(crate) identity: Option<Identity>,
     /// True while the upstream reports other weights than `model_checksum`.
     has_other_weights: AtomicBool,
     pub(crate) matcher: Option<Arc<Matcher>>,
@@ -37,8 +39,14 @@ impl Route {
             let key = read(semantic.encoder_key_file.as_deref())?;
             Matcher::new(&settings.name, semantic, settings.ttl(), key).map(Arc::new)
         });
+        let base = settings.upstream_url()?;
+        let identity = settings.identity.map(|cloud| {
+            let identity = Identity::open(cloud, region(&settings, &base));
+            identity.map_err(|problem| format!("route `{}`: `identity`: {problem}", settings.name))
+        });
         Ok(Self {
-            base: settings.upstream_url()?,
+            identity: identity.transpose()?,
+            base,
             key: read(settings.key_file.as_deref())?,
             matcher: matcher.transpose()?,
             has_other_weights: AtomicBool::new(false),
@@ -48,6 +56,18 @@ impl Route {
 
     pub(crate) fn host(&self) -> Option<&str> {
         self.base.host_str()
+    }
+
+    /// Checks whether the route replaces its callers' credentials with its own.
+    pub(crate) fn has_credential(&self) -> bool {
+        self.key.is_some() || self.identity.is_some()
+    }
+
+    /// Returns the region in which a request to `path` is served, if it is known.
+    pub(crate) fn region<'a>(&'a self, path: &'a str) -> Option<&'a str> {
+        let location = path.split_once("/locations/");
+        let location = location.and_then(|(_, rest)| rest.split('/').next());
+        location.or_else(|| region(&self.settings, &self.base))
     }
 
     /// Builds the upstream URL of a request. Only the path and the query differ from the base URL,
@@ -105,6 +125,25 @@ impl Route {
     }
 }
 
+fn region<'a>(settings: &'a RouteSettings, base: &'a Url) -> Option<&'a str> {
+    let labels = base.host_str()?.split('.');
+    let mut after_service = labels.skip_while(|label| !label.starts_with("bedrock-"));
+    settings.region.as_deref().or_else(|| after_service.nth(1))
+}
+
+/// Checks whether a request is meant for one of the gateway's own endpoints, however its sender has
+/// joined it to a base URL. Such a request holds prompts that are not for the provider.
+pub(crate) fn is_own_path(path: &str) -> bool {
+    let decoded = percent_decode_str(path).decode_utf8_lossy().to_lowercase();
+    let segments: Vec<_> = decoded.split('/').filter(|it| !it.is_empty()).collect();
+    let is_signal = |name: &str| matches!(name, "logs" | "metrics" | "profiles" | "traces");
+    match segments.as_slice() {
+        [.., "v1" | "v1development", last] | [last] if is_signal(last) => true,
+        [.., "ingest", "litellm" | "records"] | ["v1", "ingest", ..] | ["mcp", ..] => true,
+        segments => segments.iter().any(|it| it.starts_with("opentelemetry.")),
+    }
+}
+
 /// Checks that no server can resolve `path` to something above the base path.
 pub(crate) fn stays_below_base(path: &str) -> bool {
     let decoded = percent_decode_str(path).decode_utf8_lossy();
@@ -142,7 +181,7 @@ fn hex_of_checksum(text: &str) -> Option<&str> {
     (hex.len() == 64 && hex.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(hex)
 }
 
-fn read_key(path: &Path) -> io::Result<String> {
+pub(crate) fn read_key(path: &Path) -> io::Result<String> {
     let text = candor_ledger::text::read(&std::fs::read(path)?).map_err(io::Error::other)?;
     let key = text.trim();
     if key.is_empty()
@@ -162,6 +201,21 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
     use super::*;
     use crate::config::{CacheMode, Settings};
+
+    #[test]
+    fn the_gateways_own_paths_are_recognised_under_any_base_url() {
+        for path in [
+            "/v1/logs/",
+            "/v1/v1/traces",
+            "/otlp/V1/%6Cogs",
+            "/metrics",
+            "/v1/ingest/other",
+            "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
+        ] {
+            assert!(is_own_path(path), "{path}");
+        }
+        assert!(!is_own_path("/v1/traces/ingest") && !is_own_path("/v1/files/logs"));
+    }
 
     #[test]
     fn a_path_is_joined_below_the_upstream_and_never_changes_its_host() {

@@ -64,7 +64,7 @@ class Clients(unittest.TestCase):
             chunks = create(model="small", messages=self.messages, stream=True)
             deltas = [chunk.choices[0].delta.content for chunk in chunks]
             self.assertEqual(deltas, ["he", "llo", None])
-            reply = self.openai.responses.create(model="small", input=self.prompt)
+            reply = self.openai.responses.create(model="small", input=self.prompt, store=False)
             self.assertEqual(reply.output_text, "hello")
             vector = self.openai.embeddings.create(model="small", input=self.prompt)
             self.assertEqual(vector.data[0].embedding, [1.0, 2.0])
@@ -141,9 +141,9 @@ class Clients(unittest.TestCase):
         steps = [line[24:].split("   (")[0] for line in steps if "   (entry" in line]
         expected = [
             "called model small",
-            "  called tool weather",
+            "  called tool weather: unknown",
             "  called model small",
-            "    called tool traffic",
+            "    called tool traffic: unknown",
             "  called model small",
         ]
         self.assertEqual(steps, expected, timeline)

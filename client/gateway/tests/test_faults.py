@@ -77,7 +77,7 @@ class Faults(unittest.TestCase):
     def test_streams_of_every_api_are_cached(self) -> None:
         """BerriAI/litellm 24579."""
         for path in ("responses", "messages", "chat/completions"):
-            fields = {"path": path, "stream": True, "input": self.prompt}
+            fields = {"path": path, "stream": True, "input": self.prompt, "store": False}
             self.assert_misses(1, self.send(**fields), self.send(**fields))
 
     def test_saved_tokens_are_not_counted_as_bought(self) -> None:

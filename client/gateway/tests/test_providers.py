@@ -90,7 +90,7 @@ class Case(unittest.TestCase):
             self.assert_fields(second, status="ok", requested_tools=None)
             self.assertEqual(second["trace_id"], first["trace_id"])
             (result,) = [item for item in results if item.get("trace_id") == first["trace_id"]]
-            self.assert_fields(result, tool=tool, parent_span_id=first["span_id"], status=None)
+            self.assert_fields(result, tool=tool, parent_span_id=first["span_id"], status="unknown")
         self.assertEqual(len({record["trace_id"] for record in found}), len(tools))
 
     def assert_endings(self, *expected: tuple[str, str]) -> None:
@@ -249,7 +249,7 @@ class Agents(Case, unittest.IsolatedAsyncioTestCase):
 
     async def run_plain_and_streamed(self, *tools: Any) -> None:
         """Runs an agent in both ways."""
-        settings = agents.ModelSettings(temperature=0)
+        settings = agents.ModelSettings(temperature=0, store=False)
         agent = agents.Agent("clerk", model=self.model, model_settings=settings, tools=list(tools))
         self.assertEqual((await agents.Runner.run(agent, "Hi")).final_output, "hello")
         run = agents.Runner.run_streamed(agent, "Hi")

@@ -11,9 +11,11 @@ use crate::trace::CallerKey;
 
 /// Headers that concern transport, tracing or the client's software. Every other header is part of
 /// the key, because a list of those that change a response would miss the next one.
-const IGNORED_HEADERS: [&str; 31] = [
+const IGNORED_HEADERS: [&str; 36] = [
     "accept",
     "accept-encoding",
+    "amz-sdk-invocation-id",
+    "amz-sdk-request",
     "b3",
     "baggage",
     "cache-control",
@@ -36,6 +38,9 @@ const IGNORED_HEADERS: [&str; 31] = [
     "upgrade",
     "user-agent",
     "via",
+    "x-amz-content-sha256",
+    "x-amz-date",
+    "x-amz-security-token",
     "x-amzn-trace-id",
     "x-client-request-id",
     "x-cloud-trace-context",

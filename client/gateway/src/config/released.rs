@@ -158,6 +158,7 @@ impl From<Config> for Settings {
             auth: None,
             prices: config.prices.into_iter().map(Into::into).collect(),
             routes: config.routes.into_iter().map(Into::into).collect(),
+            mcp: Vec::new(),
         }
     }
 }
@@ -168,6 +169,9 @@ impl From<Route> for RouteSettings {
             name: route.name,
             upstream: route.upstream,
             key_file: route.key_file,
+            identity: None,
+            region: None,
+            price_list: None,
             callers: None,
             cache: route.cache,
             cache_scope: CacheScope::default(),

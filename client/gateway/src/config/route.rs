@@ -9,6 +9,7 @@ use reqwest::Url;
 use serde::Deserialize;
 
 use super::semantic::SemanticSettings;
+use crate::price::is_provider;
 
 /// One upstream, with its caching and recording policy.
 #[derive(Clone, Debug, Deserialize)]
@@ -21,6 +22,12 @@ pub struct RouteSettings {
     pub upstream: String,
     /// A file with the API key to send upstream instead of the caller's own.
     pub key_file: Option<PathBuf>,
+    /// The cloud whose credentials in the gateway's environment replace the caller's own.
+    pub identity: Option<Cloud>,
+    /// The upstream's region, if its host or the request's path does not name it.
+    pub region: Option<String>,
+    /// The provider whose shipped prices apply where no configured one does, or `none`.
+    pub price_list: Option<String>,
     /// The actors that may use this route, in place of `auth.callers`.
     pub callers: Option<Vec<String>>,
     /// The calls that may be served from the cache.
@@ -63,6 +70,17 @@ pub struct RouteSettings {
     pub cancel_on_disconnect: bool,
     /// The rules for serving the response to a similar prompt. Without them, matching is exact.
     pub semantic: Option<SemanticSettings>,
+}
+
+/// A cloud in which the gateway can have a role of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Cloud {
+    /// Requests are signed for Amazon Bedrock.
+    Aws,
+    /// Requests carry a token for Vertex AI.
+    Google,
 }
 
 /// The calls that may be served from the cache.
@@ -136,6 +154,7 @@ impl RouteSettings {
             ("model_checksum", &self.model_checksum),
             ("hardware_class", &self.hardware_class),
             ("category", &self.category),
+            ("region", &self.region),
         ] {
             if let Some(value) = value
                 && let Some(problem) = name_problem(value)
@@ -147,6 +166,21 @@ impl RouteSettings {
             if HeaderName::try_from(header).is_err() {
                 return invalid("cache_ignore_headers", header, "is not a header name");
             }
+        }
+        if self.identity.is_some() && self.key_file.is_some() {
+            return Err(format!(
+                "route `{name}` has both `identity` and `key_file`: keep one"
+            ));
+        }
+        if let Some(list) = self.price_list.as_deref()
+            && list != "none"
+            && !is_provider(list)
+        {
+            return invalid(
+                "price_list",
+                list,
+                "is neither `none` nor a provider of the list",
+            );
         }
         if self.timeout_s == 0 {
             return invalid("timeout_s", "0", "must be at least 1");

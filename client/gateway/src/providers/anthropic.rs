@@ -1,4 +1,4 @@
-//! Anthropic's Messages API.
+//! Anthropic's Messages API, also as Vertex AI serves it.
 
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use serde_json::{Value, json};
@@ -28,6 +28,12 @@ pub(super) struct Anthropic;
 
 impl Provider for Anthropic {
     fn detect(&self, endpoint: &Endpoint<'_>, headers: &HeaderMap) -> Option<Operation> {
+        if let Some(model) = self.model_in_path(endpoint) {
+            return Some(match model {
+                "count-tokens" => Operation::Auxiliary,
+                _ => Operation::Messages,
+            });
+        }
         let has_header = headers.contains_key("anthropic-version");
         match endpoint.resource() {
             ["messages"] => Some(Operation::Messages),
@@ -40,8 +46,8 @@ impl Provider for Anthropic {
     }
 
     fn key_header(&self, key: &str) -> (HeaderName, String) {
-        // OAuth access tokens have this prefix.
-        if key.starts_with("sk-ant-oat") {
+        // The OAuth access tokens of Anthropic and Google have these prefixes.
+        if key.starts_with("sk-ant-oat") || key.starts_with("ya29.") {
             return bearer(key);
         }
         (HeaderName::from_static("x-api-key"), key.to_owned())
@@ -52,8 +58,16 @@ impl Provider for Anthropic {
         json!({ "type": "error", "error": { "type": error_type(status), "message": message } })
     }
 
-    fn error_event(&self, body: &Value) -> String {
-        format!("event: error\ndata: {body}\n\n")
+    fn error_event(&self, body: &Value) -> Vec<u8> {
+        format!("event: error\ndata: {body}\n\n").into_bytes()
+    }
+
+    fn model_in_path<'a>(&self, endpoint: &Endpoint<'a>) -> Option<&'a str> {
+        let [.., "publishers", "anthropic", "models", last] = endpoint.segments.as_slice() else {
+            return None;
+        };
+        let (model, method) = last.rsplit_once(':')?;
+        matches!(method, "rawPredict" | "streamRawPredict").then_some(model)
     }
 
     fn read_request(&self, _: Operation, _: &Endpoint<'_>, body: &Value) -> RequestFacts {
@@ -61,6 +75,7 @@ impl Provider for Anthropic {
         let mut conversation = Conversation::default();
         conversation.continues(body.at("thread").text("previous_message_id"));
         for block in messages.iter().flat_map(|message| message.list("content")) {
+            conversation.note_arguments(block.text("id"), block.get("input"));
             if let Some(id) = block.text("tool_use_id") {
                 conversation.add_result(Some(id), None, result(block));
             }
@@ -166,6 +181,16 @@ fn read_usage(usage: &Value, response: &mut ParsedResponse) {
     };
     let total = |name: &str| sum(steps.iter().map(|step| step.count(name)));
     let hourly = |step: &Value| step.at("cache_creation").count("ephemeral_1h_input_tokens");
+    response.billing.read_figures(usage);
+    // The fast mode has a price of its own, whatever the tier.
+    let speed = usage.text("speed").filter(|speed| *speed != "standard");
+    response
+        .billing
+        .set_tier(speed.or(usage.text("service_tier")));
+    let region = usage.text("inference_geo");
+    response
+        .billing
+        .set_region(region.filter(|it| *it != "not_available"));
     let old = response.tokens;
     let old_cached = sum([old.provider_cached, old.cache_written]).unwrap_or(0);
     let uncached =

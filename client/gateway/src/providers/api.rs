@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use super::anthropic::Anthropic;
 use super::azure::Azure;
+use super::bedrock::Bedrock;
 use super::endpoint::{Endpoint, Operation};
 use super::gemini::Gemini;
 use super::ollama::Ollama;
@@ -43,6 +44,7 @@ pub(crate) enum Api {
 pub(crate) enum ProviderId {
     Anthropic,
     Azure,
+    Bedrock,
     Gemini,
     Ollama,
     OpenAi,
@@ -50,7 +52,8 @@ pub(crate) enum ProviderId {
 
 impl ProviderId {
     /// The order of detection. `OpenAI` is last, because many servers imitate it under any path.
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
+        Self::Bedrock,
         Self::Ollama,
         Self::Anthropic,
         Self::Gemini,
@@ -62,6 +65,7 @@ impl ProviderId {
         match self {
             Self::Anthropic => &Anthropic,
             Self::Azure => &Azure,
+            Self::Bedrock => &Bedrock,
             Self::Gemini => &Gemini,
             Self::Ollama => &Ollama,
             Self::OpenAi => &OpenAi,
@@ -77,8 +81,12 @@ impl Api {
         let found = providers.find_map(|id| Some((id, id.provider().detect(&endpoint, headers)?)));
         let (id, operation) =
             found.unwrap_or_else(|| (ProviderId::OpenAi, endpoint.unparsed_operation()));
+        let operation = match operation {
+            _ if method == Method::POST => operation,
+            Operation::Unknown if !endpoint.is_stored_resource() => Operation::Unknown,
+            _ => Operation::Auxiliary,
+        };
         match (id, operation) {
-            _ if method != Method::POST => Self::Known(id, Operation::Auxiliary),
             (ProviderId::OpenAi, Operation::Unknown) => Self::Other,
             _ => Self::Known(id, operation),
         }
@@ -86,23 +94,27 @@ impl Api {
 
     /// Returns the operation name used in records and metrics.
     pub(crate) fn name(self) -> &'static str {
-        match self.operation() {
-            Operation::Chat => "chat",
-            Operation::Completions => "completions",
-            Operation::Embeddings => "embeddings",
-            Operation::GenerateContent | Operation::StreamGenerateContent => "generate_content",
-            Operation::Images => "images",
-            Operation::Messages => "messages",
-            Operation::Responses => "responses",
-            Operation::Speech => "speech",
-            Operation::Transcriptions => "transcriptions",
-            Operation::Auxiliary | Operation::Unknown => "other",
-        }
+        self.operation().name()
     }
 
-    /// Checks whether the call may run a model.
+    /// Checks whether the call is known to run a model.
     pub(crate) fn is_inference(self) -> bool {
-        self.operation() != Operation::Auxiliary
+        !matches!(self.operation(), Operation::Auxiliary | Operation::Unknown)
+    }
+
+    /// Checks whether the gateway knows the endpoint, and so can tell that a call succeeded.
+    pub(crate) fn is_known(self) -> bool {
+        self.operation() != Operation::Unknown
+    }
+
+    /// Checks whether the API marks the result of a tool that failed. Others carry only its text.
+    pub(crate) fn marks_tool_errors(self) -> bool {
+        matches!(self.operation(), Operation::Converse | Operation::Messages)
+    }
+
+    /// Checks whether requests name a deployment in place of a model.
+    pub(crate) fn names_deployments(self) -> bool {
+        matches!(self, Self::Known(ProviderId::Azure, _))
     }
 
     /// Returns the header in which the provider expects a route's key.
@@ -117,7 +129,7 @@ impl Api {
 
     /// Frames an error body so that the provider's SDKs raise it in the middle of a stream.
     pub(crate) fn error_event(self, body: &Value) -> Vec<u8> {
-        self.provider().error_event(body).into_bytes()
+        self.provider().error_event(body)
     }
 
     pub(super) fn provider(self) -> &'static dyn Provider {

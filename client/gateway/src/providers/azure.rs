@@ -39,7 +39,7 @@ impl Provider for Azure {
         OpenAi.error_body(status, code, message)
     }
 
-    fn error_event(&self, body: &Value) -> String {
+    fn error_event(&self, body: &Value) -> Vec<u8> {
         OpenAi.error_event(body)
     }
 
@@ -66,6 +66,12 @@ impl Provider for Azure {
 
     fn read_body(&self, operation: Operation, body: &Value, response: &mut ParsedResponse) {
         OpenAi.read_body(operation, body, response);
+    }
+
+    fn read_headers(&self, headers: &HeaderMap, response: &mut ParsedResponse) {
+        let region = headers.get("x-ms-region").and_then(|it| it.to_str().ok());
+        let region = region.map(|name| name.replace(' ', "").to_ascii_lowercase());
+        response.billing.set_region(region.as_deref());
     }
 
     fn read_event(&self, operation: Operation, event: &Value, response: &mut ParsedResponse) {

@@ -1,9 +1,10 @@
 //! The endpoint that a request addresses, and the operations that endpoints perform.
 
 /// Resources whose `POST` requests store or count something without running a model.
-const AUXILIARY_RESOURCES: [&str; 23] = [
+const AUXILIARY_RESOURCES: [&str; 24] = [
     "apply-template",
     "assistants",
+    "batches",
     "cachedContents",
     "containers",
     "conversations",
@@ -27,26 +28,51 @@ const AUXILIARY_RESOURCES: [&str; 23] = [
     "webhook_endpoints",
 ];
 
+/// Further resources that can be read or deleted.
+const STORED_RESOURCES: [&str; 4] = ["chat", "messages", "models", "responses"];
+
 /// The kind of work that an endpoint does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
     Chat,
     Completions,
+    /// Bedrock's common format for all models.
+    Converse,
     Embeddings,
     GenerateContent,
     StreamGenerateContent,
     Images,
+    /// Bedrock with a model's own format.
+    Invoke,
     Messages,
     Responses,
     Speech,
     Transcriptions,
     /// Runs no model: a listing, an upload, a token count.
     Auxiliary,
-    /// May run a model, in a format that the gateway does not know.
+    /// An endpoint that the gateway does not know, and whose outcome it therefore cannot judge.
     Unknown,
 }
 
 impl Operation {
+    /// Returns the name used in records and metrics.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Chat => "chat",
+            Self::Completions => "completions",
+            Self::Converse => "converse",
+            Self::Embeddings => "embeddings",
+            Self::GenerateContent | Self::StreamGenerateContent => "generate_content",
+            Self::Images => "images",
+            Self::Invoke => "invoke",
+            Self::Messages => "messages",
+            Self::Responses => "responses",
+            Self::Speech => "speech",
+            Self::Transcriptions => "transcriptions",
+            Self::Auxiliary | Self::Unknown => "other",
+        }
+    }
+
     /// Checks whether the gateway knows the formats well enough to cache a response. All these
     /// operations respond with JSON or a stream of JSON.
     pub(super) fn is_cacheable(self) -> bool {
@@ -97,11 +123,16 @@ impl<'a> Endpoint<'a> {
         pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
     }
 
-    /// Classifies a `POST` to an endpoint that no provider parses. It counts as an inference unless
-    /// it is known not to be one.
+    /// Checks whether a request other than a `POST` addresses something that providers store.
+    pub(super) fn is_stored_resource(&self) -> bool {
+        let first = self.resource().first();
+        first.is_some_and(|first| STORED_RESOURCES.contains(first))
+    }
+
+    /// Classifies a `POST` to an endpoint that no provider parses.
     pub(super) fn unparsed_operation(&self) -> Operation {
         let is_auxiliary = match self.resource() {
-            ["messages", "count_tokens"]
+            ["messages", "count_tokens" | "batches"]
             | ["responses", "input_tokens"]
             | ["chat", "completions", _]
             | [.., "cancel"] => true,

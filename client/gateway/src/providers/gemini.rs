@@ -71,8 +71,8 @@ impl Provider for Gemini {
     }
 
     /// Gemini sends an error as bare JSON, even among server-sent events.
-    fn error_event(&self, body: &Value) -> String {
-        format!("{body}\n")
+    fn error_event(&self, body: &Value) -> Vec<u8> {
+        format!("{body}\n").into_bytes()
     }
 
     /// The Python SDK takes any line without `data:` for the start of an error.
@@ -109,6 +109,7 @@ impl Provider for Gemini {
             Operation::GenerateContent | Operation::StreamGenerateContent => {
                 read_content(body, response);
             }
+            Operation::Embeddings if body.has("predictions") => read_predictions(body, response),
             Operation::Embeddings => {
                 read_common(body, response);
                 let vectors = [repeated(body, "embedding"), repeated(body, "embeddings")];
@@ -134,6 +135,8 @@ fn model_and_operation<'a>(endpoint: &Endpoint<'a>) -> Option<(&'a str, Operatio
         "generateContent" => Operation::GenerateContent,
         "streamGenerateContent" => Operation::StreamGenerateContent,
         "embedContent" | "batchEmbedContents" => Operation::Embeddings,
+        // Vertex AI serves all kinds of models under this method.
+        "predict" if model.contains("embedding") => Operation::Embeddings,
         "cancel" | "computeTokens" | "countTokens" => Operation::Auxiliary,
         "asyncBatchEmbedContent"
         | "batchGenerateContent"
@@ -180,6 +183,8 @@ fn check_request(body: &Value) -> Result<(), &'static str> {
     require(is_blank(member(body, "cachedContent")), STORED_STATE)?;
     let is_callers = |tool: &Value| sets_only(tool, &["functionDeclarations"]);
     require(repeated(body, "tools").iter().all(is_callers), HOSTED_TOOLS)?;
+    let is_text = |instance: &Value| sets_only(instance, &["content", "taskType", "title"]);
+    require(body.list("instances").iter().all(is_text), UNKNOWN_CONTENT)?;
     let batch = repeated(body, "requests")
         .iter()
         .map(|request| request.at("content"));
@@ -321,11 +326,32 @@ fn read_grounding(index: u64, candidate: &Value, response: &mut ParsedResponse) 
     }
 }
 
+/// Reads embeddings in the format of Vertex AI.
+fn read_predictions(body: &Value, response: &mut ParsedResponse) {
+    let predictions = body.list("predictions");
+    let tokens = |item: &Value| item.at("embeddings").at("statistics").count("token_count");
+    response.count_tokens(TokenUsage {
+        input: sum(predictions.iter().map(tokens)),
+        ..TokenUsage::default()
+    });
+    response.billing.read_figures(body.at("metadata"));
+    let has_vector = |item: &Value| {
+        let others = ["imageEmbedding", "textEmbedding", "videoEmbeddings"];
+        item.at("embeddings").has("values") || item.first_of(&others).is_some()
+    };
+    response.is_complete = !predictions.is_empty() && predictions.iter().all(has_vector);
+    response.add_output(Output::Harmless);
+}
+
 /// Reads the ID, model and token counts. Gemini counts thinking apart from the output, and tool
 /// results apart from the input, but bills them as such.
 fn read_common(body: &Value, response: &mut ParsedResponse) {
     response.identify(body.text("responseId"), body.text("modelVersion"));
-    let count = |name: &str| body.at("usageMetadata").count(name);
+    let usage = body.at("usageMetadata");
+    response.billing.read_figures(usage);
+    let tier = usage.text("trafficType").or(usage.text("serviceTier"));
+    response.billing.set_tier(tier);
+    let count = |name: &str| usage.count(name);
     response.count_tokens(TokenUsage {
         input: sum([count("promptTokenCount"), count("toolUsePromptTokenCount")]),
         output: sum([count("candidatesTokenCount"), count("thoughtsTokenCount")]),

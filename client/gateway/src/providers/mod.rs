@@ -8,9 +8,12 @@
 mod anthropic;
 mod api;
 mod azure;
+mod bedrock;
+mod billing;
 mod endpoint;
 mod fields;
 mod gemini;
+mod jobs;
 pub(crate) mod multipart;
 mod ollama;
 mod openai;
@@ -22,10 +25,13 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod tools;
+mod verbatim;
 
 pub(crate) use api::{Api, CREDENTIAL_HEADERS, CREDENTIAL_PARAMETERS};
+pub(crate) use billing::Billing;
 pub(crate) use fields::record_name;
+pub(crate) use jobs::{JobResult, JobResults};
 pub(crate) use request::ParsedRequest;
-pub(crate) use response::{CONTENT_FILTER, Ending, ParsedResponse};
+pub(crate) use response::{CONTENT_FILTER, Ending, ParsedResponse, is_refusal};
 pub(crate) use stream::{Frame, StreamParser};
 pub(crate) use tools::{Reference, ToolCall, ToolResult};

@@ -39,8 +39,8 @@ impl Provider for Ollama {
         json!({ "error": format!("{message} ({code})") })
     }
 
-    fn error_event(&self, body: &Value) -> String {
-        format!("{body}\n")
+    fn error_event(&self, body: &Value) -> Vec<u8> {
+        format!("{body}\n").into_bytes()
     }
 
     fn read_request(&self, operation: Operation, _: &Endpoint<'_>, body: &Value) -> RequestFacts {

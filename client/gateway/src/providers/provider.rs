@@ -22,7 +22,7 @@ pub(super) trait Provider {
     fn error_body(&self, status: StatusCode, code: &str, message: &str) -> Value;
 
     /// Frames an error so that the provider's SDKs raise it in the middle of a stream.
-    fn error_event(&self, body: &Value) -> String;
+    fn error_event(&self, body: &Value) -> Vec<u8>;
 
     /// Checks whether the provider's SDKs skip comments in server-sent events.
     fn skips_comments(&self) -> bool {
@@ -44,6 +44,9 @@ pub(super) trait Provider {
 
     /// Reads a response that is one JSON value.
     fn read_body(&self, operation: Operation, body: &Value, response: &mut ParsedResponse);
+
+    /// Reads what only the response's headers say.
+    fn read_headers(&self, _headers: &HeaderMap, _response: &mut ParsedResponse) {}
 
     /// Reads the next event of a stream.
     fn read_event(&self, operation: Operation, event: &Value, response: &mut ParsedResponse);

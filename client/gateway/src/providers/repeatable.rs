@@ -11,6 +11,7 @@ use super::fields::Fields as _;
 pub(super) const EXTERNAL_CONTENT: &str = "refers to files or sounds";
 pub(super) const HOSTED_TOOLS: &str = "uses tools that run elsewhere";
 pub(super) const NOT_UNDERSTOOD: &str = "not understood";
+pub(super) const STORED: &str = "is stored by the provider";
 pub(super) const STORED_STATE: &str = "depends on what is stored elsewhere";
 pub(super) const UNKNOWN_CONTENT: &str = "has unknown content";
 

@@ -1,10 +1,13 @@
 //! Parses a request to find its model, its tool results and whether it is cacheable.
 
+use std::collections::HashMap;
+
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 use candor_client::FieldsWithParameters;
 use candor_ledger::fingerprint::FieldError;
 use candor_records::names;
+use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
 use super::api::Api;
@@ -15,6 +18,7 @@ use super::provider::{RequestFacts, ResponseFormat};
 use super::repeatable::NOT_UNDERSTOOD;
 use super::response::ParsedResponse;
 use super::tools::Reference;
+use super::verbatim;
 use crate::config::CacheMode;
 
 /// The fields parsed from a request's path, headers and body.
@@ -26,6 +30,8 @@ pub(crate) struct ParsedRequest {
     pub(crate) user: Option<String>,
     /// The earlier tool calls and responses that this request refers to.
     pub(crate) references: Vec<Reference>,
+    /// The arguments of the earlier tool calls that it repeats, by their ID.
+    pub(crate) tool_arguments: HashMap<String, String>,
     /// The reason why the call bypasses the cache, or `None` if it is cacheable. Callers see it in
     /// the `x-candor-cache-reason` header.
     pub(crate) bypass_reason: Option<&'static str>,
@@ -36,6 +42,8 @@ pub(crate) struct ParsedRequest {
     format: ResponseFormat,
     accepts_usage_option: bool,
     layout: Layout,
+    /// The parts of the body that the cache key must take as they are written.
+    verbatim: Vec<u8>,
     /// The hash of the conversation, from which tool calls without an ID get one.
     context: u64,
 }
@@ -55,13 +63,13 @@ impl ParsedRequest {
         api: Api,
         path: &str,
         query: Option<&str>,
-        body: &[u8],
+        bytes: &[u8],
         headers: &HeaderMap,
         mode: CacheMode,
     ) -> Self {
         let (provider, operation) = (api.provider(), api.operation());
         let endpoint = Endpoint::new(path, query);
-        let body = read_object(api, headers, body).unwrap_or_default();
+        let body = read_object(api, headers, bytes).unwrap_or_default();
         let facts = if operation.is_cacheable() && body.is_object() {
             provider.read_request(operation, &endpoint, &body)
         } else {
@@ -70,9 +78,9 @@ impl ParsedRequest {
                 ..RequestFacts::default()
             }
         };
-        let model = provider
-            .model_in_path(&endpoint)
-            .or_else(|| body.text("model"));
+        let in_path = provider.model_in_path(&endpoint);
+        let in_path = in_path.map(|model| percent_decode_str(model).decode_utf8_lossy());
+        let model = in_path.as_deref().or_else(|| body.text("model"));
         let metadata = body.at("metadata");
         let users = [
             body.at("user"),
@@ -103,6 +111,11 @@ impl ParsedRequest {
             model: model.and_then(record_name),
             user,
             references: facts.conversation.references,
+            tool_arguments: facts.conversation.arguments,
+            verbatim: match bypass_reason {
+                None => verbatim::parts(operation, bytes),
+                Some(_) => Vec::new(),
+            },
             bypass_reason,
             max_age: control.max_age,
             path: path.to_owned(),
@@ -148,6 +161,10 @@ impl ParsedRequest {
                 "candor_target",
                 format!("{} {model_in_body}", self.path).as_bytes(),
             );
+        if !self.verbatim.is_empty() {
+            fields.parameters =
+                (fields.parameters).with_digest_of("candor_verbatim", &self.verbatim);
+        }
         Ok(fields)
     }
 }
@@ -170,9 +187,9 @@ impl Layout {
     }
 }
 
-/// Reads the body of an inference as a JSON object, or the text fields of a form.
+/// Reads the body of an inference or an unknown request as a JSON object, or the text fields of a form.
 fn read_object(api: Api, headers: &HeaderMap, body: &[u8]) -> Option<Value> {
-    if !api.is_inference() {
+    if api.operation() == Operation::Auxiliary {
         return None;
     }
     let content_type = headers.get(header::CONTENT_TYPE);

@@ -4,12 +4,23 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::billing::Billing;
 use super::fields::{Fields as _, record_name};
 use super::tools::{DerivedIds, MAX_TOOL_CALLS, ToolCall, ToolResult};
 use crate::price::TokenUsage;
 
 /// The error type of a response that the provider blocked or the model refused.
 pub(crate) const CONTENT_FILTER: &str = "content_filter";
+
+/// The error codes with which providers block a prompt.
+const BLOCKED_CODES: [&str; 6] = [
+    "ResponsibleAIPolicyViolation",
+    "content_policy_violation",
+    "cyber_policy",
+    "image_content_policy_violation",
+    "invalid_prompt",
+    "moderation_blocked",
+];
 
 /// The maximum number of choices in a response, which is also `OpenAI`'s limit for `n`.
 const MAX_CHOICES: usize = 128;
@@ -25,6 +36,7 @@ pub(crate) struct ParsedResponse {
     pub(crate) system_fingerprint: Option<String>,
     pub(crate) finish_reasons: Vec<String>,
     pub(crate) tokens: TokenUsage,
+    pub(crate) billing: Billing,
     pub(crate) tool_calls: Vec<ToolCall>,
     /// True if everything that a finished response must have was seen.
     pub(super) is_complete: bool,
@@ -88,12 +100,19 @@ enum Finish {
     Unknown,
 }
 
+/// Whether a finish reason means that the provider blocked the response, or the model refused.
+pub(crate) fn is_refusal(finish_reason: &str) -> bool {
+    Finish::of(finish_reason) == Finish::Refusal
+}
+
 impl Finish {
     /// Classifies the reasons of all providers together, because proxies pass them on untranslated.
     fn of(reason: &str) -> Self {
         match reason.to_ascii_lowercase().as_str() {
-            "completed" | "end_turn" | "eos" | "eos_token" | "function_call" | "stop"
-            | "stop_sequence" | "tool_calls" | "tool_use" => Self::Natural,
+            "complete" | "completed" | "end_turn" | "finish" | "eos" | "eos_token"
+            | "function_call" | "stop" | "stop_sequence" | "tool_calls" | "tool_use" => {
+                Self::Natural
+            }
             "compaction"
             | "length"
             | "load"
@@ -104,6 +123,9 @@ impl Finish {
             | "unload" => Self::Limit,
             "blocklist"
             | "content_filter"
+            | "content_filtered"
+            | "error_toxic"
+            | "guardrail_intervened"
             | "image_prohibited_content"
             | "image_recitation"
             | "image_safety"
@@ -117,7 +139,9 @@ impl Finish {
             "error"
             | "failed"
             | "malformed_function_call"
+            | "malformed_model_output"
             | "malformed_response"
+            | "malformed_tool_use"
             | "missing_thought_signature"
             | "no_image"
             | "schema_enforcement_failed"
@@ -326,6 +350,19 @@ impl ParsedResponse {
         self.error.get_or_insert_with(|| error_type.to_owned());
     }
 
+    /// Adds the text with which the model declined to answer.
+    pub(super) fn add_refusal(&mut self, choice: u64, text: Option<&str>) {
+        if text.is_some() {
+            self.add_text(choice, text);
+            self.fail(CONTENT_FILTER);
+        }
+    }
+
+    /// Replaces the type of an error whose body names none.
+    pub(super) fn name_error(&mut self, error_type: &str) {
+        self.error = record_name(error_type);
+    }
+
     /// Notes the provider's error object. Its message may quote the prompt, so only a code that
     /// looks like an identifier is kept.
     pub(super) fn fail_with(&mut self, error: &Value) {
@@ -337,6 +374,10 @@ impl ParsedResponse {
         let name = names
             .filter_map(|name| error.text(name))
             .find(is_identifier);
+        let name = match name {
+            Some(code) if BLOCKED_CODES.contains(&code) => Some(CONTENT_FILTER),
+            name => name,
+        };
         let number = error.count("code").map(|code| code.to_string());
         self.fail(name.or(number.as_deref()).unwrap_or("provider_error"));
     }

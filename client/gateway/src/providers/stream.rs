@@ -1,9 +1,11 @@
 //! Parses a response, either at once or while it is streamed.
 
+use axum::http::HeaderMap;
 use bytes::Bytes;
 use serde_json::Value;
 
 use super::api::Api;
+use super::bedrock::open_message;
 use super::endpoint::Operation;
 use super::fields::Fields as _;
 use super::response::{ParsedResponse, Progress};
@@ -59,6 +61,11 @@ impl ParsedResponse {
         response.finalize()
     }
 
+    /// Adds what the response's headers say.
+    pub(crate) fn read_headers(&mut self, api: Api, headers: &HeaderMap) {
+        api.provider().read_headers(headers, self);
+    }
+
     /// Notes the error that a body or event reports, in the shape of any provider.
     fn read_error(&mut self, operation: Operation, value: &Value) {
         // A stored job or response has the error that it once ended with, but reading it succeeded.
@@ -91,6 +98,7 @@ impl StreamParser {
         let framing = match essence(media_type).as_str() {
             "text/event-stream" => Framing::Sse,
             "application/x-ndjson" | "application/ndjson" => Framing::Lines,
+            "application/vnd.amazon.eventstream" => Framing::Messages,
             "application/json" if operation == Operation::StreamGenerateContent => Framing::Array,
             _ => return None,
         };
@@ -141,6 +149,11 @@ impl StreamParser {
         let event = match self.framing {
             Framing::Sse => self.read_sse(&bytes),
             Framing::Lines => self.read_json(without_bom(&bytes).trim_ascii()),
+            Framing::Messages => open_message(&bytes, &mut self.response).inspect(|event| {
+                let (provider, operation) = (self.api.provider(), self.api.operation());
+                self.response.read_error(operation, event);
+                provider.read_event(operation, event, &mut self.response);
+            }),
             Framing::Array => {
                 let start = bytes.iter().position(|byte| *byte == b'{');
                 start.and_then(|start| self.read_json(bytes.get(start..)?))

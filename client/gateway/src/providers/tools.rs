@@ -4,6 +4,7 @@
 //! For such a call the gateway derives an ID from the turns that led to it and from the call itself.
 //! The request with the result repeats both, so it gives the same ID.
 
+use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::LazyLock;
 
@@ -38,6 +39,8 @@ pub(crate) struct ToolCall {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ToolResult {
     pub(crate) digest: TaggedDigest,
+    /// The text that has this digest.
+    pub(crate) content: String,
     pub(crate) is_error: bool,
 }
 
@@ -53,6 +56,8 @@ pub(crate) struct Reference {
 #[derive(Default)]
 pub(super) struct Conversation {
     pub(super) references: Vec<Reference>,
+    /// The arguments of the calls that the request repeats, by their ID.
+    pub(super) arguments: HashMap<String, String>,
     /// A hash of the user's and the tools' turns so far.
     pub(super) context: u64,
     /// The IDs of the model's latest turn.
@@ -95,12 +100,12 @@ impl ToolCall {
 
 impl ToolResult {
     pub(super) fn new(content: &Value, is_error: bool) -> Self {
-        let digest = match content {
-            Value::String(text) => sha3_256(text.as_bytes()),
-            other => sha3_256(other.to_string().as_bytes()),
-        };
+        let content = content
+            .as_str()
+            .map_or_else(|| content.to_string(), str::to_owned);
         Self {
-            digest: TaggedDigest::sha3(digest),
+            digest: TaggedDigest::sha3(sha3_256(content.as_bytes())),
+            content,
             is_error,
         }
     }
@@ -145,11 +150,19 @@ impl Conversation {
             return;
         }
         let derived = (!call.has_own_id).then(|| self.ids.next(&call));
+        let id = derived.unwrap_or(call.id);
+        self.arguments.insert(id.clone(), call.arguments);
         self.pending.push(PendingCall {
             stated_id: stated_id.map(str::to_owned),
-            id: derived.unwrap_or(call.id),
+            id,
             name: call.name,
         });
+    }
+
+    /// Notes the arguments of a call whose result will have the same ID.
+    pub(super) fn note_arguments(&mut self, id: Option<&str>, arguments: Option<&Value>) {
+        let id = id.and_then(record_name);
+        self.arguments.extend(id.zip(arguments.map(to_text)));
     }
 
     /// Adds a result. Without an ID on both sides, it belongs to the first open call of that name.

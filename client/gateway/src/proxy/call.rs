@@ -19,7 +19,7 @@ use crate::clock::now;
 use crate::credentials::{credentials, is_candor_token};
 use crate::gateway::Gateway;
 use crate::price::TokenUsage;
-use crate::providers::{Api, CONTENT_FILTER, Ending, ParsedRequest, ParsedResponse};
+use crate::providers::{Api, CONTENT_FILTER, Ending, JobResults, ParsedRequest, ParsedResponse};
 use crate::proxy::capture::CapturedBody;
 use crate::proxy::headers::persons_of;
 use crate::route::Route;
@@ -98,6 +98,8 @@ pub(super) enum Status {
     Ok,
     Error,
     Refused,
+    /// The response arrived, but the gateway does not know its format.
+    Unknown,
     #[default]
     Incomplete,
 }
@@ -109,9 +111,12 @@ pub(super) struct Outcome {
     pub(super) error_type: Option<String>,
     pub(super) http_status: Option<StatusCode>,
     pub(super) first_byte: Option<Duration>,
+    pub(super) headers: HeaderMap,
     pub(super) media_type: String,
     pub(super) body: CapturedBody,
     pub(super) parsed: ParsedResponse,
+    /// The results of a batch or background response that the body may hold.
+    pub(super) job_results: Option<JobResults>,
     /// The provenance of the response, if it came from the cache.
     pub(super) cached: Option<Provenance>,
     /// The checksum that the response reports, if it differs from the route's.
@@ -140,7 +145,24 @@ impl Status {
             Self::Ok => "ok",
             Self::Error => "error",
             Self::Refused => "refused",
+            Self::Unknown => "unknown",
             Self::Incomplete => "incomplete",
+        }
+    }
+
+    /// Judges a response by its ending, and returns the error's type too.
+    pub(super) fn of(ending: Ending, is_success: bool) -> (Self, Option<String>) {
+        match ending {
+            Ending::Failed(error_type) if error_type == CONTENT_FILTER => {
+                (Self::Refused, Some(error_type))
+            }
+            // An error page is not expected to be JSON.
+            Ending::Failed(error_type) if is_success || error_type != "invalid_json" => {
+                (Self::Error, Some(error_type))
+            }
+            Ending::Complete if is_success => (Self::Ok, None),
+            Ending::Incomplete if is_success => (Self::Incomplete, None),
+            _ => (Self::Error, None),
         }
     }
 }
@@ -298,20 +320,14 @@ impl Outcome {
 
     /// Sets the status of a response that was read to its end. A provider can fail after it has sent
     /// status 200, so the body decides.
-    pub(super) fn judge(&mut self) {
+    pub(super) fn judge(&mut self, api: Api, parsed: ParsedResponse) {
+        self.parsed = parsed;
+        self.parsed.read_headers(api, &self.headers);
         let is_success = self.http_status.is_some_and(|status| status.is_success());
-        (self.status, self.error_type) = match self.parsed.ending() {
-            Ending::Failed(error_type) if error_type == CONTENT_FILTER => {
-                (Status::Refused, Some(error_type))
-            }
-            // An error page is not expected to be JSON.
-            Ending::Failed(error_type) if is_success || error_type != "invalid_json" => {
-                (Status::Error, Some(error_type))
-            }
-            Ending::Complete if is_success => (Status::Ok, None),
-            Ending::Incomplete if is_success => (Status::Incomplete, None),
-            _ => (Status::Error, None),
-        };
+        (self.status, self.error_type) = Status::of(self.parsed.ending(), is_success);
+        if self.status == Status::Ok && !api.is_known() {
+            self.status = Status::Unknown;
+        }
     }
 
     /// Returns the tokens that the call used or, on a cache hit, saved.

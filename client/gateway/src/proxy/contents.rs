@@ -14,17 +14,17 @@ const CONTENTS_BYTES_MAX: usize = 5 << 20;
 const FILE_LEN_MIN: usize = 16 << 10;
 
 /// One content, before it is fitted into the record.
-pub(super) struct Content<'a> {
-    pub(super) role: &'static str,
-    pub(super) media_type: &'a str,
-    pub(super) bytes: &'a [u8],
+pub(crate) struct Content<'a> {
+    pub(crate) role: &'static str,
+    pub(crate) media_type: &'a str,
+    pub(crate) bytes: &'a [u8],
 }
 
 /// Returns the role, media type and base64 value of each content, and whether all are complete.
 ///
 /// Small contents are stored unchanged, and larger ones share the remaining space. A content that
 /// exceeds its share loses its embedded files first, and then its end.
-pub(super) fn fit(mut contents: Vec<Content<'_>>) -> (Vec<(String, String, String)>, bool) {
+pub(crate) fn fit(mut contents: Vec<Content<'_>>) -> (Vec<(String, String, String)>, bool) {
     contents.retain(|content| !content.bytes.is_empty());
     contents.sort_by_key(|content| content.bytes.len());
     let (mut space, mut is_complete, mut fitted) = (CONTENTS_BYTES_MAX, true, Vec::new());

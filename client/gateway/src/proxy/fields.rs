@@ -10,8 +10,8 @@ use serde_json::{Map, Value, json};
 
 use crate::gateway::Gateway;
 use crate::json::non_null_fields;
-use crate::price::{PriceRule, TokenUsage};
-use crate::providers::record_name;
+use crate::price::{PriceRule, TokenUsage, Usage};
+use crate::providers::{Billing, record_name};
 use crate::proxy::call::{Call, Outcome};
 use crate::proxy::headers::header_text;
 
@@ -93,7 +93,9 @@ impl Call {
         }));
         if self.parsed.api.is_inference() {
             fields.extend(self.inference_fields(outcome));
-            fields.extend(self.usage_fields(outcome, prices));
+            let (parsed, is_saved) = (&outcome.parsed, outcome.cached.is_some());
+            let usage = self.usage(parsed.model.as_deref(), outcome.tokens(), &parsed.billing);
+            fields.extend(self.usage_fields(&usage, &parsed.billing, prices, is_saved));
         }
         if let Some((matcher, attempt)) = self.route.matcher.as_ref().zip(self.attempt.as_ref()) {
             fields.extend(non_null_fields(matcher.describe(attempt)));
@@ -129,21 +131,52 @@ impl Call {
         }))
     }
 
-    fn usage_fields(&self, outcome: &Outcome, prices: &[PriceRule]) -> Map<String, Value> {
-        let tokens = outcome.tokens();
-        if tokens.input.or(tokens.output).is_none() {
-            return Map::new();
+    /// Describes what a response on this call's route used.
+    pub(super) fn usage<'a>(
+        &'a self,
+        observed: Option<&'a str>,
+        tokens: TokenUsage,
+        billing: &'a Billing,
+    ) -> Usage<'a> {
+        let list = self.route.settings.price_list.as_deref();
+        Usage {
+            provider: list.or(self.route.host()),
+            is_list_chosen: list.is_some(),
+            requested: self.parsed.model.as_deref(),
+            is_deployment: self.parsed.api.names_deployments(),
+            observed,
+            tokens,
+            has_media: billing.has_media(),
+            service_tier: billing.service_tier.as_deref(),
+            occurred: self.occurred,
         }
-        let names = [
-            self.parsed.model.as_deref(),
-            outcome.parsed.model.as_deref(),
-        ];
-        let cost = PriceRule::find(prices, names).map(|price| price.cost(&tokens).to_string());
-        let tokens = tokens_json(tokens);
-        non_null_fields(match outcome.cached {
-            None => json!({ "cost": cost, "tokens": tokens }),
-            Some(_) => json!({ "cost_saved": cost, "tokens_saved": tokens }),
-        })
+    }
+
+    /// Builds the fields from which a cost follows, and can be corrected later.
+    pub(super) fn usage_fields(
+        &self,
+        usage: &Usage<'_>,
+        billing: &Billing,
+        prices: &[PriceRule],
+        is_saved: bool,
+    ) -> Map<String, Value> {
+        let region = || self.route.region(&self.path).and_then(record_name);
+        let mut fields = non_null_fields(json!({
+            "region": billing.region.clone().or_else(region),
+            "service_tier": billing.service_tier,
+            "usage": (!billing.figures.is_empty() && !is_saved).then_some(&billing.figures),
+        }));
+        if usage.tokens.input.or(usage.tokens.output).is_some() {
+            let (cost, tokens) = (usage.cost(prices), usage.tokens.to_json());
+            let amount = cost.amount.map(|amount| amount.to_string());
+            fields.insert("price_source".to_owned(), cost.source.into());
+            fields.extend(non_null_fields(if is_saved {
+                json!({ "cost_saved": amount, "tokens_saved": tokens })
+            } else {
+                json!({ "cost": amount, "tokens": tokens })
+            }));
+        }
+        fields
     }
 
     /// Builds the metadata to store with the cached response.
@@ -158,17 +191,6 @@ impl Call {
             ..Metadata::default()
         }
     }
-}
-
-fn tokens_json(tokens: TokenUsage) -> Map<String, Value> {
-    non_null_fields(json!({
-        "cache_written": tokens.cache_written,
-        "cache_written_1h": tokens.cache_written_1h,
-        "input": tokens.input,
-        "output": tokens.output,
-        "provider_cached": tokens.provider_cached,
-        "reasoning": tokens.reasoning,
-    }))
 }
 
 /// Cuts a path to the length of a name. It may hold personal data, so no digest stands for the rest.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::{StatusCode, header};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::api_error::{ApiError, ErrorCode};
 use crate::cache::NewResponse;
@@ -11,8 +11,6 @@ use crate::config::{CacheMode, Recording};
 use crate::followup::{FollowUp, ModelResponse};
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
-use crate::json::non_null_fields;
-use crate::providers::ToolResult;
 use crate::proxy::call::{Call, Outcome, SemanticRole, Status};
 use crate::proxy::contents::{Content, fit};
 use crate::semantic::Origin;
@@ -30,19 +28,18 @@ impl Call {
         }
         self.update_metrics(gateway, outcome);
         // Before `remember`, because some models reuse a tool call's ID in the next step.
-        let returned = self.parsed.references.iter();
-        let returned =
-            returned.filter_map(|item| self.tool_record(gateway, &item.id, item.result.as_ref()?));
-        let mut records: Vec<_> = returned.collect();
+        let mut records = self.returned_tools(gateway);
         outcome.parsed.link_to(&self.parsed);
         gateway
             .traces
             .remember(&self.caller, &outcome.parsed, &self.trace);
-        // Tools that the provider ran come with their results.
-        let hosted = outcome.parsed.tool_calls.iter();
-        let hosted =
-            hosted.filter_map(|tool| self.tool_record(gateway, &tool.id, tool.result.as_ref()?));
-        let hosted: Vec<_> = hosted.collect();
+        gateway.mcp.expect_calls(
+            (self.actor.as_deref(), self.caller),
+            (&self.trace.decision, &self.persons),
+            &outcome.parsed.tool_calls,
+        );
+        let hosted = self.hosted_tools(gateway, &outcome.parsed);
+        let results = self.record_job_results(gateway, outcome).await;
         let own = records.len();
         records.push(self.record(gateway, outcome));
         records.extend(hosted);
@@ -53,8 +50,9 @@ impl Call {
                 mark_as_withheld(record);
             }
         };
+        gateway.traces.reports().observe(&records);
         let ended = gateway.journal.end_or_amend(self.number, records, amend);
-        let Err(error) = ended.await else {
+        let Err(error) = ended.await.and(results) else {
             return Ok(());
         };
         tracing::error!(call = self.number, problem = %error, withheld = is_required, "failed to journal the outcome of a call; it waits in memory until the disk takes it");
@@ -222,39 +220,6 @@ impl Call {
             content("answer", &outcome.media_type, outcome.body.bytes()),
             content("answer_text", "text/plain; charset=utf-8", text.as_bytes()),
         ]
-    }
-
-    /// Builds the `tool` record of a result, unless it has appeared before.
-    fn tool_record(
-        &self,
-        gateway: &Gateway,
-        id: &str,
-        result: &ToolResult,
-    ) -> Option<PendingRecord> {
-        let (trace, tool) = gateway.traces.take_tool(&self.caller, id)?;
-        let record = non_null_fields(json!({
-            "args_hash": tool.arguments.to_string(),
-            "call_id": id,
-            "capture": "gateway",
-            "gateway_caller": self.actor,
-            // The time at which the result reached the gateway.
-            "occurred": self.initial_fields.get("occurred"),
-            "parent_span_id": trace.parent_span_id,
-            "result_hash": result.digest.to_string(),
-            "source": gateway.journal.name(),
-            "source_seq": self.number,
-            "span_id": trace.span_id,
-            "status": result.is_error.then_some("error"),
-            "tool": tool.name,
-            "trace_id": trace.trace_id,
-            "workflow": self.route.settings.name,
-        }));
-        Some(PendingRecord {
-            subject: trace.decision,
-            kind: "tool".to_owned(),
-            record: Value::Object(record).to_string(),
-            contents: Vec::new(),
-        })
     }
 
     fn update_metrics(&self, gateway: &Gateway, outcome: &Outcome) {

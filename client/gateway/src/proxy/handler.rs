@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, Method, header};
 use axum::response::{IntoResponse as _, Response};
 use candor_ledger::entry::Subject;
 use tokio_util::sync::CancellationToken;
@@ -18,7 +18,7 @@ use crate::proxy::body::{read_body, reject};
 use crate::proxy::call::{Admission, Call};
 use crate::proxy::lookup::look_up;
 use crate::proxy::respond::{forward, serve_cached};
-use crate::route::stays_below_base;
+use crate::route::{Route, is_own_path, stays_below_base};
 
 /// Handles one call. The work runs in its own task, so that the outcome is recorded even if the
 /// caller disconnects, which drops this future.
@@ -66,10 +66,7 @@ async fn admit(gateway: &Gateway, parts: &Parts) -> Result<Admission, ApiError> 
                        gateway's configuration";
         ApiError::new(api, ErrorCode::UnknownRoute, message)
     })?;
-    if !stays_below_base(path) {
-        let message = "invalid path: it must not contain `.` or `..` segments, or backslashes";
-        return Err(ApiError::new(api, ErrorCode::InvalidPath, message));
-    }
+    check_path(api, route, &parts.method, path)?;
     check_headers(api, &parts.headers)?;
     let permit = Arc::clone(&gateway.permits).try_acquire_owned();
     let permit = permit.map_err(|_| {
@@ -89,7 +86,28 @@ async fn admit(gateway: &Gateway, parts: &Parts) -> Result<Admission, ApiError> 
     })
 }
 
-fn check_headers(api: Api, headers: &HeaderMap) -> Result<(), ApiError> {
+fn check_path(api: Api, route: &Route, method: &Method, path: &str) -> Result<(), ApiError> {
+    let counts_tokens = ["/count-tokens", "/count-tokens:rawPredict", ":countTokens"];
+    let is_model_call = api.is_inference() || counts_tokens.iter().any(|it| path.ends_with(it));
+    let (code, message) = if !stays_below_base(path) {
+        let message = "invalid path: it must not contain `.` or `..` segments, or backslashes";
+        (ErrorCode::InvalidPath, message)
+    } else if method != Method::GET && is_own_path(path) {
+        // A `GET` carries no telemetry, and may be for the upstream's own `/metrics`.
+        let message = "this path is not forwarded: send telemetry to `/v1/traces` or `/v1/logs` at \
+                       the gateway's own address, without a route";
+        (ErrorCode::OwnPath, message)
+    } else if route.identity.is_some() && !is_model_call {
+        // A cloud role can usually do much more than call models.
+        let message = "a route with an `identity` forwards only model calls and token counts";
+        (ErrorCode::Forbidden, message)
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::new(api, code, message))
+}
+
+pub(crate) fn check_headers(api: Api, headers: &HeaderMap) -> Result<(), ApiError> {
     let upgrade = headers
         .get(header::UPGRADE)
         .and_then(|value| value.to_str().ok());
@@ -144,7 +162,7 @@ pub(super) async fn serve(
     }
 }
 
-fn describe_journal_error(error: &io::Error) -> &'static str {
+pub(crate) fn describe_journal_error(error: &io::Error) -> &'static str {
     tracing::error!(problem = %error, "rejected a call because the journal is not writable");
     if error.kind() == io::ErrorKind::StorageFull {
         "the gateway's journal is full, so the call was not forwarded: retry later"

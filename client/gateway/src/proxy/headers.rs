@@ -11,7 +11,7 @@ const PERSON_HEADER: &str = "x-candor-person";
 const PERSONS_HEADER: &str = "x-candor-persons";
 
 /// Returns the persons whom a request's headers name, or else its end user.
-pub(super) fn persons_of(headers: &HeaderMap, user: Option<&str>) -> Vec<String> {
+pub(crate) fn persons_of(headers: &HeaderMap, user: Option<&str>) -> Vec<String> {
     let values = |name| headers.get_all(name).iter().map(HeaderValue::as_bytes);
     let listed = values(PERSONS_HEADER).flat_map(|list| list.split(|byte| *byte == b','));
     let named = values(PERSON_HEADER).chain(listed.map(<[u8]>::trim_ascii));
@@ -34,7 +34,7 @@ pub(super) fn set_persons(headers: &mut HeaderMap, persons: &[String]) {
     }
 }
 
-pub(super) fn header_text(headers: &HeaderMap, name: &str) -> Option<String> {
+pub(crate) fn header_text(headers: &HeaderMap, name: &str) -> Option<String> {
     decode(headers.get(name)?.as_bytes())
 }
 

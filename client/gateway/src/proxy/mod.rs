@@ -3,13 +3,15 @@
 pub(crate) mod body;
 mod call;
 mod capture;
-mod contents;
+pub(crate) mod contents;
 mod fields;
 mod finish;
 pub(crate) mod handler;
-mod headers;
+pub(crate) mod headers;
+mod jobs;
 mod lookup;
 mod respond;
 mod stream;
-mod upstream;
+mod tools;
+pub(crate) mod upstream;
 pub(crate) mod worker;

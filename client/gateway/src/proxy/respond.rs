@@ -8,7 +8,7 @@ use axum::response::{IntoResponse as _, Response};
 use crate::api_error::{ApiError, ErrorCode};
 use crate::cache::CachedResponse;
 use crate::gateway::Gateway;
-use crate::providers::{ParsedResponse, StreamParser};
+use crate::providers::{JobResults, ParsedResponse, StreamParser};
 use crate::proxy::call::{CALLER_DISCONNECTED, Call, Outcome, Status};
 use crate::proxy::capture::{CapturedBody, MAX_CAPTURE_BYTES};
 use crate::proxy::stream::relay;
@@ -75,6 +75,8 @@ async fn return_response(
     let media_type = media_type.and_then(|value| value.to_str().ok());
     let mut outcome = Outcome {
         http_status: Some(response.status()),
+        headers: response.headers().clone(),
+        job_results: JobResults::of(&call.request.method, &call.path, response.status()),
         media_type: media_type.unwrap_or_default().to_owned(),
         ..Outcome::default()
     };
@@ -106,9 +108,11 @@ async fn return_response(
             return Ok(relay(gateway, call, response, outcome, None, body));
         }
     }
-    outcome.parsed = ParsedResponse::parse(api, &outcome.media_type, &body);
     outcome.body = CapturedBody::new(&body);
-    outcome.judge();
+    outcome.judge(api, ParsedResponse::parse(api, &outcome.media_type, &body));
+    if let Some(results) = &mut outcome.job_results {
+        results.push(&body);
+    }
     call.end(&gateway, &mut outcome).await?;
     let mut reply = Response::new(body.into());
     *reply.status_mut() = response.status();

@@ -117,6 +117,9 @@ impl Relay {
 
     /// Processes the next chunk and forwards the events that it completes.
     async fn push(&mut self, chunk: Bytes) -> Result<(), Interruption> {
+        if let Some(results) = &mut self.outcome.job_results {
+            results.push(&chunk);
+        }
         let Some(parser) = &mut self.parser else {
             self.outcome.body.push(&chunk);
             return self.send(chunk).await;
@@ -206,13 +209,12 @@ impl Relay {
         let api = self.call.parsed.api;
         let Some(parser) = self.parser.take() else {
             let (media_type, body) = (&self.outcome.media_type, self.outcome.body.bytes());
-            self.outcome.parsed = ParsedResponse::parse(api, media_type, body);
-            self.outcome.judge();
+            let parsed = ParsedResponse::parse(api, media_type, body);
+            self.outcome.judge(api, parsed);
             return result;
         };
         let (rest, parsed) = parser.finish();
-        self.outcome.parsed = parsed;
-        self.outcome.judge();
+        self.outcome.judge(api, parsed);
         // Some servers close the connection without a blank line after the last event or an error.
         let rest = match rest {
             Some(last) if last.is_terminal => self.forward(last).await.map(|()| None)?,

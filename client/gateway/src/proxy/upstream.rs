@@ -27,6 +27,9 @@ const UNFORWARDED_HEADERS: [&str; 12] = [
     "upgrade",
 ];
 
+/// The headers that belong to a caller's own AWS signature.
+const SIGNATURE_HEADERS: [&str; 3] = ["x-amz-content-sha256", "x-amz-date", "x-amz-security-token"];
+
 /// The response headers in which providers and other gateways name a request, by preference.
 const REQUEST_ID_HEADERS: [&str; 6] = [
     "x-request-id",
@@ -54,8 +57,17 @@ pub(super) async fn send(
         parameter_credential(pair).is_none_or(|key| forwards_credential(call, &key))
     });
     let url = call.route.url(&call.path, &query, &call.request.headers);
-    let request = http.request(call.request.method.clone(), url);
-    let response = request.headers(request_headers(call)).body(body).send();
+    let (method, mut headers) = (&call.request.method, request_headers(call));
+    if let Some(identity) = &call.route.identity {
+        let authorized = identity.authorize((method, &url, &body), &mut headers);
+        authorized.await.map_err(|error| {
+            tracing::error!(route = call.route.settings.name, problem = %error, "cannot get the route's cloud credentials");
+            let message = "the gateway cannot get the credentials of its cloud identity";
+            ApiError::new(call.parsed.api, ErrorCode::NoIdentity, message)
+        })?;
+    }
+    let request = http.request(method.clone(), url);
+    let response = request.headers(headers).body(body).send();
     let (code, problem) = match tokio::time::timeout(read_timeout(call), response).await {
         Ok(Ok(response)) => return Ok(response),
         Ok(Err(error)) => (
@@ -93,7 +105,7 @@ pub(super) async fn next_chunk(
 }
 
 /// Describes an error with its causes, but without the URL, which may contain a key.
-fn describe(error: reqwest::Error) -> String {
+pub(crate) fn describe(error: reqwest::Error) -> String {
     let error = error.without_url();
     let first: &dyn std::error::Error = &error;
     let causes = std::iter::successors(Some(first), |error| (*error).source());
@@ -129,13 +141,19 @@ pub(super) fn read_timeout(call: &Call) -> Duration {
 
 /// A route's key replaces the caller's, and the token that authenticated a caller goes no further.
 fn forwards_credential(call: &Call, value: &[u8]) -> bool {
-    call.route.key.is_none() && !(call.actor.is_some() && is_candor_token(value))
+    let is_own_token = call.actor.is_some() && is_candor_token(value);
+    !call.route.has_credential() && !is_own_token
 }
 
 fn request_headers(call: &Call) -> HeaderMap {
     let mut headers = end_to_end_headers(&call.request.headers, |name, value| {
         !CREDENTIAL_HEADERS.contains(&name.as_str()) || forwards_credential(call, value.as_bytes())
     });
+    if call.route.has_credential() {
+        for name in SIGNATURE_HEADERS {
+            headers.remove(name);
+        }
+    }
     // The gateway has to read the response.
     headers.insert(
         header::ACCEPT_ENCODING,
@@ -166,7 +184,7 @@ pub(super) fn provider_request_id(headers: &HeaderMap) -> Option<String> {
 }
 
 /// Copies the headers that concern neither one connection nor this gateway.
-fn end_to_end_headers(
+pub(crate) fn end_to_end_headers(
     headers: &HeaderMap,
     accept: impl Fn(&HeaderName, &HeaderValue) -> bool,
 ) -> HeaderMap {

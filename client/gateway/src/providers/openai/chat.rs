@@ -6,7 +6,9 @@ use super::read_common;
 use crate::providers::endpoint::Operation;
 use crate::providers::fields::{Fields as _, has_only};
 use crate::providers::provider::{RequestFacts, ResponseFormat};
-use crate::providers::repeatable::{check_parts, check_settings, is_greedy, is_seeded};
+use crate::providers::repeatable::{
+    STORED, check_parts, check_settings, is_greedy, is_seeded, require,
+};
 use crate::providers::response::ParsedResponse;
 use crate::providers::tools::{Conversation, ToolCall, ToolResult};
 
@@ -43,6 +45,7 @@ pub(super) fn read_request(operation: Operation, body: &Value) -> RequestFacts {
         false => ResponseFormat::Sse,
     };
     let checked = check_settings(body)
+        .and_then(|()| require(!body.enables("store"), STORED))
         .and_then(|()| check_parts(body.list("messages"), &INPUT_PARTS))
         // Text and token IDs are the only known inputs of an embedding.
         .and_then(|()| match body.list("input") {
@@ -114,10 +117,11 @@ pub(super) fn read(body: &Value, response: &mut ParsedResponse) {
 fn read_message(index: u64, message: &Value, response: &mut ParsedResponse) {
     response.expect_known(has_only(message, &HARMLESS_MEMBERS));
     response.add_text(index, message.text("content"));
-    response.add_text(index, message.text("refusal"));
+    response.add_refusal(index, message.text("refusal"));
     for part in message.list("content") {
         response.expect_known(matches!(part.kind(), "text" | "thinking"));
         response.add_text(index, part.text("text"));
+        response.add_refusal(index, part.text("refusal"));
     }
 }
 

@@ -24,8 +24,8 @@ impl Provider for OpenAi {
         json!({ "error": { "message": message, "type": kind, "param": null, "code": code } })
     }
 
-    fn error_event(&self, body: &Value) -> String {
-        format!("data: {body}\n\n")
+    fn error_event(&self, body: &Value) -> Vec<u8> {
+        format!("data: {body}\n\n").into_bytes()
     }
 
     fn read_request(&self, operation: Operation, _: &Endpoint<'_>, body: &Value) -> RequestFacts {
@@ -115,7 +115,9 @@ fn read_common(body: &Value, response: &mut ParsedResponse) {
     }
     if body.at("usage").is_object() {
         response.count_tokens(tokens(body.at("usage")));
+        response.billing.read_figures(body.at("usage"));
     }
+    response.billing.set_tier(body.text("service_tier"));
 }
 
 /// Reads a `usage` object. The input includes the cached tokens, even where `LiteLLM` repeats them
@@ -142,6 +144,9 @@ fn tokens(usage: &Value) -> TokenUsage {
         cache_written_1h: input
             .at("cache_creation_token_details")
             .count("ephemeral_1h_input_tokens"),
-        reasoning: output.count("reasoning_tokens"),
+        reasoning: output
+            .count("reasoning_tokens")
+            .or_else(|| usage.count("reasoning_tokens")),
     }
+    .reconciled(usage.count("total_tokens"))
 }

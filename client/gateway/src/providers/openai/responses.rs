@@ -5,7 +5,9 @@ use serde_json::Value;
 use super::read_common;
 use crate::providers::fields::Fields as _;
 use crate::providers::provider::{RequestFacts, ResponseFormat};
-use crate::providers::repeatable::{STORED_STATE, check_parts, check_settings, is_greedy, require};
+use crate::providers::repeatable::{
+    STORED, STORED_STATE, check_parts, check_settings, is_greedy, require,
+};
 use crate::providers::response::{CONTENT_FILTER, Output, ParsedResponse, Progress};
 use crate::providers::tools::{Conversation, ToolCall, ToolResult};
 
@@ -50,9 +52,14 @@ pub(super) fn read_request(body: &Value) -> RequestFacts {
     let is_stored = body.enables("prompt") || items.iter().any(is_reference);
     let checked = check_settings(body)
         .and_then(|()| require(!is_stored, STORED_STATE))
-        .and_then(|()| check_parts(items, &INPUT_PARTS));
+        .and_then(|()| check_parts(items, &INPUT_PARTS))
+        // This API stores by default. A hit would hand out the ID of another caller's response.
+        .and_then(|()| require(body.at("store") == false, STORED));
     let mut conversation = Conversation::default();
     conversation.continues(body.text("previous_response_id"));
+    for item in items.iter().filter(|item| !is_result(item)) {
+        conversation.note_arguments(call_id(item), item.first_of(&ARGUMENTS));
+    }
     for item in items
         .iter()
         .filter(|item| is_result(item) || item.kind() == "mcp_call")
@@ -91,9 +98,8 @@ pub(super) fn read_body(body: &Value, response: &mut ParsedResponse) {
 pub(super) fn read_event(event: &Value, response: &mut ParsedResponse) {
     let index = event.count("output_index").unwrap_or(0);
     match event.kind() {
-        "response.output_text.delta" | "response.refusal.delta" => {
-            response.add_text(0, event.text("delta"));
-        }
+        "response.output_text.delta" => response.add_text(0, event.text("delta")),
+        "response.refusal.delta" => response.add_refusal(0, event.text("delta")),
         "response.function_call_arguments.delta" | "response.custom_tool_call_input.delta" => {
             response.add_arguments((0, index), event.text("delta").unwrap_or_default());
         }
@@ -119,6 +125,9 @@ fn read_item(index: u64, item: &Value, response: &mut ParsedResponse) {
         "message" => {
             for part in item.list("content") {
                 response.expect_known(part.kind() == "output_text" && !part.has("annotations"));
+                if part.kind() == "refusal" {
+                    response.fail(CONTENT_FILTER);
+                }
                 match response.progress {
                     Progress::NotStreamed => response.add_text(0, part.text("text")),
                     // The text itself came in deltas.

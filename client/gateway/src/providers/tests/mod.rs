@@ -5,6 +5,7 @@
     reason = "callers pass `json!` literals"
 )]
 
+mod clouds;
 mod requests;
 mod responses;
 mod tool_calls;
@@ -21,6 +22,8 @@ const MESSAGES: &str = "/v1/messages";
 const AZURE: &str = "/openai/deployments/clerk/chat/completions";
 const GEMINI: &str = "/v1beta/models/gemini-2.5-flash:generateContent";
 const GEMINI_STREAM: &str = "/v1beta/models/gemini-2.5-flash:streamGenerateContent";
+const VERTEX_CLAUDE: &str =
+    "/v1/projects/p/locations/eu/publishers/anthropic/models/c@1:rawPredict";
 const OLLAMA: &str = "/api/chat";
 const SSE: &str = "text/event-stream";
 const JSON: &str = "application/json";

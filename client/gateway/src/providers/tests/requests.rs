@@ -23,8 +23,9 @@ fn each_endpoint_has_its_operation_and_its_providers_key_header() {
         ("/v1/completions", "completions", "authorization"),
         ("/v1/images/edits", "images", "authorization"),
         ("/v1/audio/speech", "speech", "authorization"),
-        ("/v1/rerank", "other", "authorization"),
-        ("/v1/threads/t/runs", "other", "authorization"),
+        ("/model/m/converse-stream", "converse", "authorization"),
+        ("/model/m/invoke", "invoke", "authorization"),
+        (VERTEX_CLAUDE, "messages", "x-api-key"),
         (AZURE, "chat", "api-key"),
         (
             "/deployments/v2/audio/translations",
@@ -53,7 +54,11 @@ fn each_endpoint_has_its_operation_and_its_providers_key_header() {
 }
 
 #[test]
-fn listings_uploads_and_token_counts_are_not_inferences() {
+fn listings_uploads_token_counts_and_unknown_requests_are_not_inferences() {
+    for path in ["/v1/rerank", "/v1/threads/t/runs", "/v1/analytics/costs"] {
+        let read = Api::detect(&Method::GET, path, &HeaderMap::new());
+        assert!(!api(path).is_known() && !api(path).is_inference() && !read.is_known());
+    }
     for path in [
         "/v1/files",
         "/v1/messages/count_tokens",
@@ -127,7 +132,10 @@ fn the_model_and_user_are_found_in_paths_bodies_and_forms() {
 
 #[test]
 fn only_settings_that_the_provider_honors_make_a_call_deterministic() {
-    let base = with(&hello(), json!({"temperature": 1, "input": "hello"}));
+    let base = with(
+        &hello(),
+        json!({"temperature": 1, "input": "hello", "store": false}),
+    );
     for (path, settings, is_deterministic) in [
         (CHAT, json!({}), false),
         (CHAT, json!({"temperature": 0.0}), true),
@@ -185,6 +193,9 @@ fn only_known_tools_and_embedded_content_are_cacheable() {
             json!({"data_sources": [{"type": "azure_search"}]}),
             stored,
         ),
+        (CHAT, json!({"store": true}), "is stored by the provider"),
+        (RESPONSES, json!({}), "is stored by the provider"),
+        (RESPONSES, json!({"store": false}), ""),
         (RESPONSES, tool("shell"), hosted),
         (RESPONSES, tool("apply_patch"), hosted),
         (RESPONSES, tool("invented_next_year"), hosted),
@@ -272,6 +283,46 @@ fn the_cache_key_covers_the_path_the_format_and_the_body() {
         assert!(!keys[..index].contains(key), "key {index} is not unique");
     }
     assert_eq!(key(CHAT, &with(&hello(), json!({"user": "u"}))), keys[0]);
+}
+
+#[test]
+fn the_cache_key_keeps_what_a_model_reads_in_order_and_what_a_provider_echoes() {
+    let key = |path: &str, members: &str| {
+        let body = format!(r#"{{"model": "m", "store": false, {members}}}"#);
+        let (body, headers) = (body.as_bytes(), HeaderMap::new());
+        let parsed = ParsedRequest::parse(api(path), path, None, body, &headers, CacheMode::All);
+        assert_eq!(parsed.bypass_reason, None, "{members}");
+        parsed.cache_fields(body, "v", "h").unwrap()
+    };
+    let schema = r#""messages": [], "response_format": {"properties": @}"#;
+    let tool = r#""messages": [{"role": "a", "content": [{"type": "tool_use", "input": @}]}]"#;
+    let (user, metadata) = (r#""input": "", "user": @"#, r#""input": "", "metadata": @"#);
+    let (ordered, reversed) = (r#"{"a": 1, "b": 2}"#, r#"{"b": 2, "a": 1}"#);
+    for (path, members, first, second, is_shared) in [
+        (CHAT, schema, ordered, reversed, false),
+        (CHAT, schema, ordered, r#"{"a":1,"b":2}"#, true),
+        (CHAT, schema, r#"{"a\" b": 1}"#, r#"{"a\"b": 1}"#, false),
+        (
+            CHAT,
+            r#""messages": [], "tools": [{"f": {"properties": @}}]"#,
+            ordered,
+            reversed,
+            false,
+        ),
+        (MESSAGES, tool, ordered, reversed, false),
+        (MESSAGES, tool, r#"{"a": 1}"#, r#"{"a": 1.0}"#, false),
+        (RESPONSES, user, "1", "2", false),
+        (CHAT, user, "1", "2", true),
+        (CHAT, metadata, r#"{"tags": ["eu"]}"#, "{}", false),
+        (MESSAGES, metadata, r#"{"user_id": "u"}"#, "{}", true),
+    ] {
+        let [first, second] = [first, second].map(|it| members.replace('@', it));
+        assert_eq!(
+            key(path, &first) == key(path, &second),
+            is_shared,
+            "{first}"
+        );
+    }
 }
 
 #[test]

@@ -13,7 +13,12 @@ fn calls(response: &ParsedResponse) -> Vec<[&str; 3]> {
 
 fn result(content: &str, is_error: bool) -> ToolResult {
     let digest = TaggedDigest::sha3(sha3_256(content.as_bytes()));
-    ToolResult { digest, is_error }
+    let content = content.to_owned();
+    ToolResult {
+        digest,
+        content,
+        is_error,
+    }
 }
 
 fn results(path: &str, body: Value) -> Vec<(String, ToolResult)> {

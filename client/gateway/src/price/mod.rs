@@ -6,6 +6,12 @@ use std::str::FromStr;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error as _};
 
+mod list;
+mod usage;
+
+pub(crate) use list::is_provider;
+pub(crate) use usage::{TokenUsage, Usage};
+
 /// The token prices of one model, in any currency.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -25,6 +31,8 @@ pub struct ModelPrice {
 #[serde(deny_unknown_fields)]
 pub(crate) struct PriceRule {
     model: String,
+    /// If set, the rule applies only to calls of this service tier.
+    service_tier: Option<String>,
     input: Price,
     cached_input: Option<Price>,
     /// Defaults to `input`.
@@ -32,23 +40,6 @@ pub(crate) struct PriceRule {
     /// Defaults to `cache_write`.
     cache_write_1h: Option<Price>,
     output: Price,
-}
-
-/// The token counts of one call, as reported by the provider.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TokenUsage {
-    /// All input tokens, including those read from or written to the provider's prompt cache.
-    pub(crate) input: Option<u64>,
-    /// All output tokens, including those spent on reasoning.
-    pub(crate) output: Option<u64>,
-    /// Input tokens read from the provider's prompt cache.
-    pub(crate) provider_cached: Option<u64>,
-    /// Input tokens written to the provider's prompt cache.
-    pub(crate) cache_written: Option<u64>,
-    /// The part of `cache_written` that the provider retains for an hour.
-    pub(crate) cache_written_1h: Option<u64>,
-    /// Output tokens spent on hidden reasoning.
-    pub(crate) reasoning: Option<u64>,
 }
 
 /// The price of a million tokens.
@@ -88,6 +79,7 @@ impl From<ModelPrice> for PriceRule {
     fn from(price: ModelPrice) -> Self {
         Self {
             model: price.model,
+            service_tier: None,
             input: price.input,
             cached_input: price.cached_input,
             cache_write: None,
@@ -98,19 +90,16 @@ impl From<ModelPrice> for PriceRule {
 }
 
 impl PriceRule {
-    /// Finds the first price that matches a name, trying the names in order.
-    pub(crate) fn find<'p>(prices: &'p [Self], names: [Option<&str>; 2]) -> Option<&'p Self> {
-        let matches = |price: &&Self, name: &str| match price.model.strip_suffix('*') {
-            Some(prefix) => name.starts_with(prefix),
-            None => name == price.model,
-        };
-        let mut names = names.into_iter().flatten();
-        names.find_map(|name| prices.iter().find(|price| matches(price, name)))
+    fn matches(&self, model: &str) -> bool {
+        match self.model.strip_suffix('*') {
+            Some(prefix) => model.starts_with(prefix),
+            None => model == self.model,
+        }
     }
 
     /// Returns the exact cost of a call. Each token is charged once, even if the provider's counts
     /// contradict each other.
-    pub(crate) fn cost(&self, tokens: &TokenUsage) -> Money {
+    fn cost(&self, tokens: &TokenUsage) -> Money {
         let input = tokens.input.unwrap_or(0);
         let read = tokens.provider_cached.unwrap_or(0).min(input);
         let written = tokens.cache_written.unwrap_or(0).min(input - read);
@@ -198,33 +187,6 @@ impl fmt::Display for Money {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
     use super::*;
-
-    #[test]
-    fn a_call_is_priced_by_the_first_matching_model() {
-        let price = |model: &str, input: &str| ModelPrice {
-            model: model.to_owned(),
-            input: input.parse().unwrap(),
-            cached_input: Some("0.5".parse().unwrap()),
-            output: "4".parse().unwrap(),
-        };
-        let prices = [price("gpt-5-mini", "1"), price("gpt-5*", "2")].map(PriceRule::from);
-        let find = |names| PriceRule::find(&prices, names).map(|price| price.input.to_string());
-        assert_eq!(find([Some("gpt-5-mini"), None]).as_deref(), Some("1.00"));
-        assert_eq!(find([Some("gpt-5.2"), None]).as_deref(), Some("2.00"));
-        assert_eq!(
-            find([Some("mine"), Some("gpt-5-x")]).as_deref(),
-            Some("2.00")
-        );
-        assert_eq!(find([Some("mine"), None]), None);
-        let tokens = TokenUsage {
-            input: Some(1_000_000),
-            output: Some(500_000),
-            provider_cached: Some(400_000),
-            ..TokenUsage::default()
-        };
-        // 0.6 for uncached input, 0.2 for cached input, 2 for output.
-        assert_eq!(prices[0].cost(&tokens).to_string(), "2.80");
-    }
 
     #[test]
     fn cache_writes_have_their_own_prices_and_small_costs_are_exact() {

@@ -1,0 +1,85 @@
+//! The gateway's own role in a cloud, which stands in for a route's key.
+//!
+//! `object_store` finds and refreshes the credentials, as it does for buckets, and signs for AWS.
+
+use axum::http::{HeaderMap, HeaderValue, Method, Request, header};
+use bytes::Bytes;
+use object_store::aws::{AmazonS3Builder, AwsAuthorizer, AwsCredentialProvider};
+use object_store::gcp::{GcpCredentialProvider, GoogleCloudStorageBuilder};
+use reqwest::Url;
+
+use crate::config::Cloud;
+
+/// The builders want a bucket, which is never addressed.
+const NO_BUCKET: &str = "none";
+
+pub(crate) enum Identity {
+    Aws {
+        credentials: AwsCredentialProvider,
+        region: String,
+    },
+    Google(GcpCredentialProvider),
+}
+
+impl Identity {
+    /// Reads the cloud's standard environment variables. No request is made yet.
+    pub(crate) fn open(cloud: Cloud, region: Option<&str>) -> Result<Self, String> {
+        let identity = match cloud {
+            Cloud::Aws => {
+                let region =
+                    region.ok_or("set `region`, which the upstream's host does not name")?;
+                let store = AmazonS3Builder::from_env().with_region(region);
+                store
+                    .with_bucket_name(NO_BUCKET)
+                    .build()
+                    .map(|store| Self::Aws {
+                        credentials: store.credentials().clone(),
+                        region: region.to_owned(),
+                    })
+            }
+            Cloud::Google => {
+                let store = GoogleCloudStorageBuilder::from_env().with_bucket_name(NO_BUCKET);
+                store
+                    .build()
+                    .map(|store| Self::Google(store.credentials().clone()))
+            }
+        };
+        identity.map_err(|error| error.to_string())
+    }
+
+    /// Adds the headers that authenticate this request.
+    pub(crate) async fn authorize(
+        &self,
+        (method, url, body): (&Method, &Url, &Bytes),
+        headers: &mut HeaderMap,
+    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        match self {
+            Self::Aws {
+                credentials,
+                region,
+            } => {
+                let request = Request::builder().method(method).uri(url.as_str());
+                let mut request = request.body(body.clone().into())?;
+                // The signer takes every header that it is given, but only ASCII.
+                let own = headers.iter().filter(|(name, value)| {
+                    (*name == header::CONTENT_TYPE || name.as_str().starts_with("x-amz"))
+                        && *name != "x-amzn-trace-id"
+                        && value.to_str().is_ok()
+                });
+                let own = own.map(|(name, value)| (name.clone(), value.clone()));
+                request.headers_mut().extend(own);
+                let credential = credentials.get_credential().await?;
+                AwsAuthorizer::new(&credential, "bedrock", region)
+                    .try_authorize(&mut request, None)?;
+                headers.extend(request.into_parts().0.headers);
+            }
+            Self::Google(tokens) => {
+                let token = tokens.get_credential().await?;
+                let mut value = HeaderValue::try_from(format!("Bearer {}", token.bearer))?;
+                value.set_sensitive(true);
+                headers.insert(header::AUTHORIZATION, value);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,76 @@
+//! The binary messages of Amazon's event streams.
+//!
+//! ```text
+//! total length, headers' length, CRC-32 of those | headers | payload | CRC-32 of all before it
+//! ```
+
+const PRELUDE_BYTES: usize = 12;
+const STRING: u8 = 7;
+
+/// A message whose checksums are right.
+pub(in crate::providers) struct Message<'a> {
+    headers: &'a [u8],
+    pub(in crate::providers) payload: &'a [u8],
+}
+
+impl<'a> Message<'a> {
+    pub(in crate::providers) fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let (checked, sum) = bytes.split_last_chunk()?;
+        let (lengths, rest) = checked.split_first_chunk::<8>()?;
+        let (prelude_sum, rest) = rest.split_first_chunk()?;
+        let headers_len = u32::from_be_bytes(*lengths.last_chunk()?);
+        let (headers, payload) = rest.split_at_checked(headers_len.try_into().ok()?)?;
+        let is_intact = crc(checked) == *sum && crc(lengths) == *prelude_sum;
+        is_intact.then_some(Self { headers, payload })
+    }
+
+    /// Returns a header that is a string.
+    pub(in crate::providers) fn header(&self, wanted: &str) -> Option<&'a str> {
+        let mut rest = self.headers;
+        loop {
+            let name_len = usize::from(*rest.split_off_first()?);
+            let name = rest.split_off(..name_len)?;
+            let kind = *rest.split_off_first()?;
+            let len = match kind {
+                0 | 1 => 0,
+                2 => 1,
+                3 => 2,
+                4 => 4,
+                5 | 8 => 8,
+                9 => 16,
+                6 | STRING => u16::from_be_bytes(rest.split_off(..2)?.try_into().ok()?).into(),
+                _ => return None,
+            };
+            let value = rest.split_off(..len)?;
+            if name == wanted.as_bytes() && kind == STRING {
+                return std::str::from_utf8(value).ok();
+            }
+        }
+    }
+}
+
+/// Encodes a message with short headers and a short payload.
+pub(in crate::providers) fn encode(headers: &[(&str, &str)], payload: &[u8]) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    for (name, value) in headers {
+        encoded.push(name.len().try_into().unwrap_or(u8::MAX));
+        encoded.extend(name.bytes().chain([STRING]));
+        let len = u16::try_from(value.len()).unwrap_or(u16::MAX);
+        encoded.extend(len.to_be_bytes().into_iter().chain(value.bytes()));
+    }
+    let lengths = [
+        PRELUDE_BYTES + encoded.len() + payload.len() + 4,
+        encoded.len(),
+    ];
+    let lengths = lengths.map(|len| u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes());
+    let lengths = lengths.as_flattened();
+    let mut message = [lengths, &crc(lengths), &encoded, payload].concat();
+    message.extend(crc(&message));
+    message
+}
+
+fn crc(bytes: &[u8]) -> [u8; 4] {
+    let mut crc = flate2::Crc::new();
+    crc.update(bytes);
+    crc.sum().to_be_bytes()
+}

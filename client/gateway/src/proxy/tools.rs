@@ -1,0 +1,100 @@
+//! The `tool` records of the results that pass through a model call.
+
+use serde_json::{Value, json};
+
+use crate::gateway::Gateway;
+use crate::journal::PendingRecord;
+use crate::json::non_null_fields;
+use crate::providers::{ParsedResponse, ToolResult};
+use crate::proxy::call::Call;
+use crate::proxy::contents::{Content, fit};
+
+/// A tool call with its result.
+struct Use<'a> {
+    id: &'a str,
+    arguments: &'a str,
+    result: &'a ToolResult,
+    /// Whether a failure would have been marked as one.
+    marks_errors: bool,
+}
+
+impl Call {
+    /// Builds the records of the results that the request carries.
+    pub(super) fn returned_tools(&self, gateway: &Gateway) -> Vec<PendingRecord> {
+        let uses = self.parsed.references.iter().filter_map(|reference| {
+            let arguments = self.parsed.tool_arguments.get(&reference.id);
+            Some(Use {
+                id: &reference.id,
+                arguments: arguments.map_or("", String::as_str),
+                result: reference.result.as_ref()?,
+                marks_errors: self.parsed.api.marks_tool_errors(),
+            })
+        });
+        uses.filter_map(|it| self.tool_record(gateway, &it))
+            .collect()
+    }
+
+    /// Builds the records of the tools that the provider ran, which come with their results.
+    pub(super) fn hosted_tools(
+        &self,
+        gateway: &Gateway,
+        response: &ParsedResponse,
+    ) -> Vec<PendingRecord> {
+        let uses = response.tool_calls.iter().filter_map(|call| {
+            Some(Use {
+                id: &call.id,
+                arguments: &call.arguments,
+                result: call.result.as_ref()?,
+                marks_errors: true,
+            })
+        });
+        uses.filter_map(|it| self.tool_record(gateway, &it))
+            .collect()
+    }
+
+    /// Builds the record of a result, unless it has appeared before.
+    fn tool_record(&self, gateway: &Gateway, used: &Use<'_>) -> Option<PendingRecord> {
+        let (trace, tool) = gateway.traces.take_tool(&self.caller, used.id)?;
+        let status = match (used.result.is_error, used.marks_errors) {
+            (true, _) => "error",
+            (false, true) => "ok",
+            (false, false) => "unknown",
+        };
+        let texts = [
+            ("arguments", used.arguments),
+            ("result", &used.result.content),
+        ];
+        let stored = texts.iter().filter(|_| self.route.settings.store_content);
+        let stored = stored.map(|&(role, text)| Content {
+            role,
+            media_type: "text/plain; charset=utf-8",
+            bytes: text.as_bytes(),
+        });
+        let (contents, is_complete) = fit(stored.collect());
+        let record = non_null_fields(json!({
+            "args_hash": tool.arguments.to_string(),
+            "call_id": used.id,
+            "capture": "gateway",
+            "contents": (!is_complete).then_some("partial"),
+            "gateway_caller": self.actor,
+            // The time at which the result reached the gateway.
+            "occurred": self.initial_fields.get("occurred"),
+            "parent_span_id": trace.parent_span_id,
+            "person": self.initial_fields.get("person"),
+            "result_hash": used.result.digest.to_string(),
+            "source": gateway.journal.name(),
+            "source_seq": self.number,
+            "span_id": trace.span_id,
+            "status": status,
+            "tool": tool.name,
+            "trace_id": trace.trace_id,
+            "workflow": self.route.settings.name,
+        }));
+        Some(PendingRecord {
+            subject: trace.decision,
+            kind: "tool".to_owned(),
+            record: Value::Object(record).to_string(),
+            contents,
+        })
+    }
+}
