@@ -216,7 +216,7 @@ pub fn storage_in_entry(name: &str) -> Storage {
     match name {
         // `source_id` is a hash of a whole imported row, the person included.
         "person" | "source_id" => Storage::Pseudonym,
-        "original" | "shown" | "tools_hash" => Storage::KeyedDigest,
+        "original" | "shown" | "tool_hash" | "tools_hash" => Storage::KeyedDigest,
         _ if CONTENT_DIGESTS.contains(&name) => Storage::KeyedDigest,
         _ => Storage::Permanent,
     }

@@ -57,6 +57,8 @@ export interface AgentRecord {
   agentId?: string;
   /** Version of the agent. */
   agentVersion?: string;
+  /** When a coding agent asks before it uses a tool, in its own terms. */
+  approvalPolicy?: Json;
   /** How the record was captured. */
   capture?: "gateway" | "server" | "callback" | "telemetry" | "sdk" | "shipped";
   /** Id of the conversation. */
@@ -81,6 +83,8 @@ export interface AgentRecord {
   affectedUserId?: string;
   /** Purpose of the processing. */
   purpose?: string;
+  /** What a coding agent's tools may touch, in its own terms. */
+  sandboxPolicy?: Json;
   /** The system that reported the record. */
   source?: string;
   /** Id of this step within its trace. */
@@ -89,6 +93,59 @@ export interface AgentRecord {
   status?: "ok" | "error" | "timeout" | "refused";
   /** Step number, which orders records with the same time. */
   step?: number;
+  /** Id of the trace that the record belongs to. */
+  traceId?: string;
+  /** Name of the workflow or gateway route. */
+  workflow?: string;
+}
+
+/** A step of an agent that is no call of its own. */
+export interface AgentStepRecord {
+  kind: "agent_step";
+  /** Name of the agent or workflow that acted. */
+  agent?: Json;
+  /** Id of the tool call. */
+  callId?: string;
+  /** How the record was captured. */
+  capture?: "gateway" | "server" | "callback" | "telemetry" | "sdk" | "shipped";
+  /** Id of the conversation. */
+  conversation?: string;
+  /** Id of the decision. */
+  decisionId: string;
+  /** Deployment environment, such as `production`. */
+  environment?: string;
+  /** Type of the error, if any. */
+  errorType?: string;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
+  /** Digest of the input. */
+  inputHash?: string;
+  /** Duration in milliseconds. */
+  latencyMs?: number;
+  /** Time of the event, as opposed to the time when it was recorded. */
+  timestamp?: string;
+  /** Operation, as the telemetry names it. */
+  operation?: string;
+  /** Digest of the output. */
+  outputHash?: string;
+  /** Span id of the step that caused this one. */
+  parentSpanId?: string;
+  /** The person concerned. Pass a name or an id: the SDK stores its digest. */
+  affectedUserId?: string;
+  /** Purpose of the processing. */
+  purpose?: string;
+  /** Span id of the record that counts, if the step reports a call a second time. */
+  sameCallAs?: string;
+  /** The system that reported the record. */
+  source?: string;
+  /** Id of this step within its trace. */
+  spanId?: string;
+  /** How the step ended, such as `ok` or `error`. */
+  status?: string;
+  /** Step number, which orders records with the same time. */
+  step?: number;
+  /** Name of the step. */
+  stepName?: string;
   /** Id of the trace that the record belongs to. */
   traceId?: string;
   /** Name of the workflow or gateway route. */
@@ -212,6 +269,55 @@ export interface AIDecisionLog {
   workflow?: string;
 }
 
+/** A check of a model's input or output. */
+export interface GuardrailRecord {
+  kind: "guardrail";
+  /** Name of the agent or workflow that acted. */
+  agent?: Json;
+  /** How the record was captured. */
+  capture?: "gateway" | "server" | "callback" | "telemetry" | "sdk" | "shipped";
+  /** Id of the conversation. */
+  conversation?: string;
+  /** Id of the decision. */
+  decisionId: string;
+  /** Deployment environment, such as `production`. */
+  environment?: string;
+  /** Type of the error, if any. */
+  errorType?: string;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
+  /** Digest of the input. */
+  inputHash?: string;
+  /** Duration in milliseconds. */
+  latencyMs?: number;
+  /** Time of the event, as opposed to the time when it was recorded. */
+  timestamp?: string;
+  /** Operation, as the telemetry names it. */
+  operation?: string;
+  /** Digest of the output. */
+  outputHash?: string;
+  /** Span id of the step that caused this one. */
+  parentSpanId?: string;
+  /** The person concerned. Pass a name or an id: the SDK stores its digest. */
+  affectedUserId?: string;
+  /** Purpose of the processing. */
+  purpose?: string;
+  /** The system that reported the record. */
+  source?: string;
+  /** Id of this step within its trace. */
+  spanId?: string;
+  /** How the step ended, such as `ok` or `error`. */
+  status?: string;
+  /** Step number, which orders records with the same time. */
+  step?: number;
+  /** Name of the step. */
+  stepName?: string;
+  /** Id of the trace that the record belongs to. */
+  traceId?: string;
+  /** Name of the workflow or gateway route. */
+  workflow?: string;
+}
+
 /** The placing or lifting of a legal hold on a subject's contents. */
 export interface HoldRecord {
   kind: "hold";
@@ -328,12 +434,16 @@ export interface InferenceRecord {
   affectedUserId?: string;
   /** Policy that was applied. */
   policy?: string | { id: string; version?: string; outcome?: string };
+  /** Where the price came from: `configured`, the shipped list with its date, or `unknown`. */
+  priceSource?: string;
   /** Model provider. */
   provider?: string;
   /** The provider's id for the request. */
   providerRequestId?: string;
   /** Purpose of the processing. */
   purpose?: string;
+  /** Region that served the call. */
+  region?: string;
   /** Number of tool calls, if `requested_tools` lists only the first. */
   requestedToolCount?: number;
   /** Names of the tools that the model called. */
@@ -356,6 +466,8 @@ export interface InferenceRecord {
   semanticThreshold?: number;
   /** Whether the response was fresh or came from the cache. */
   servedFrom?: "fresh" | "exact" | "semantic";
+  /** Service tier that the provider reported. */
+  serviceTier?: string;
   /** Cosine similarity of the match, or of the nearest prompt. */
   similarity?: number;
   /** The system that reported the record. */
@@ -380,6 +492,8 @@ export interface InferenceRecord {
   traceId?: string;
   /** Reference to the training data. */
   trainingDataRef?: string;
+  /** Further usage figures, under the names that the provider gives them. */
+  usage?: Json;
   /** Pseudonym of the end user that the request body names. */
   userPseudonym?: string;
   /** Name of the workflow or gateway route. */
@@ -490,6 +604,104 @@ export interface OutcomeRecord {
   workflow?: string;
 }
 
+/** The rendering of a prompt from a template. */
+export interface PromptTemplateRecord {
+  kind: "prompt_template";
+  /** Name of the agent or workflow that acted. */
+  agent?: Json;
+  /** How the record was captured. */
+  capture?: "gateway" | "server" | "callback" | "telemetry" | "sdk" | "shipped";
+  /** Id of the conversation. */
+  conversation?: string;
+  /** Id of the decision. */
+  decisionId: string;
+  /** Deployment environment, such as `production`. */
+  environment?: string;
+  /** Type of the error, if any. */
+  errorType?: string;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
+  /** Digest of the input. */
+  inputHash?: string;
+  /** Duration in milliseconds. */
+  latencyMs?: number;
+  /** Time of the event, as opposed to the time when it was recorded. */
+  timestamp?: string;
+  /** Operation, as the telemetry names it. */
+  operation?: string;
+  /** Digest of the output. */
+  outputHash?: string;
+  /** Span id of the step that caused this one. */
+  parentSpanId?: string;
+  /** The person concerned. Pass a name or an id: the SDK stores its digest. */
+  affectedUserId?: string;
+  /** Purpose of the processing. */
+  purpose?: string;
+  /** The system that reported the record. */
+  source?: string;
+  /** Id of this step within its trace. */
+  spanId?: string;
+  /** How the step ended, such as `ok` or `error`. */
+  status?: string;
+  /** Step number, which orders records with the same time. */
+  step?: number;
+  /** Name of the step. */
+  stepName?: string;
+  /** Id of the trace that the record belongs to. */
+  traceId?: string;
+  /** Name of the workflow or gateway route. */
+  workflow?: string;
+}
+
+/** A search for documents, or their ranking. */
+export interface RetrievalRecord {
+  kind: "retrieval";
+  /** Name of the agent or workflow that acted. */
+  agent?: Json;
+  /** How the record was captured. */
+  capture?: "gateway" | "server" | "callback" | "telemetry" | "sdk" | "shipped";
+  /** Id of the conversation. */
+  conversation?: string;
+  /** Id of the decision. */
+  decisionId: string;
+  /** Deployment environment, such as `production`. */
+  environment?: string;
+  /** Type of the error, if any. */
+  errorType?: string;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
+  /** Digest of the input. */
+  inputHash?: string;
+  /** Duration in milliseconds. */
+  latencyMs?: number;
+  /** Time of the event, as opposed to the time when it was recorded. */
+  timestamp?: string;
+  /** Operation, as the telemetry names it. */
+  operation?: string;
+  /** Digest of the output. */
+  outputHash?: string;
+  /** Span id of the step that caused this one. */
+  parentSpanId?: string;
+  /** The person concerned. Pass a name or an id: the SDK stores its digest. */
+  affectedUserId?: string;
+  /** Purpose of the processing. */
+  purpose?: string;
+  /** The system that reported the record. */
+  source?: string;
+  /** Id of this step within its trace. */
+  spanId?: string;
+  /** How the step ended, such as `ok` or `error`. */
+  status?: string;
+  /** Step number, which orders records with the same time. */
+  step?: number;
+  /** Name of the step. */
+  stepName?: string;
+  /** Id of the trace that the record belongs to. */
+  traceId?: string;
+  /** Name of the workflow or gateway route. */
+  workflow?: string;
+}
+
 /** A human review of a decision. */
 export interface ReviewRecord {
   kind: "review";
@@ -568,8 +780,18 @@ export interface ToolRecord {
   errorType?: string;
   /** Actor whose token the gateway authenticated. */
   gatewayCaller?: string;
+  /** HTTP status of the response. */
+  httpStatus?: number;
   /** Duration in milliseconds. */
   latencyMs?: number;
+  /** Name that the MCP client states. */
+  mcpClient?: string;
+  /** Name of the MCP server that has the tool. */
+  mcpServer?: string;
+  /** Random id of the MCP session. */
+  mcpSession?: string;
+  /** Transport of the MCP call: `http` or `stdio`. */
+  mcpTransport?: string;
   /** Time of the event, as opposed to the time when it was recorded. */
   timestamp?: string;
   /** Span id of the step that caused this one. */
@@ -582,16 +804,108 @@ export interface ToolRecord {
   purpose?: string;
   /** Digest of the result. */
   resultHash?: string;
+  /** Round of a call that asked for input. */
+  round?: number;
   /** The system that reported the record. */
   source?: string;
   /** Id of this step within its trace. */
   spanId?: string;
   /** How the call ended. */
-  status?: "ok" | "error" | "timeout" | "refused";
+  status?: "ok" | "error" | "timeout" | "refused" | "incomplete" | "unknown";
   /** Step number, which orders records with the same time. */
   step?: number;
   /** Name of the tool. */
   tool: string;
+  /** Digest of the tool's definition. */
+  toolHash?: string;
+  /** Digest of the tool definitions. */
+  toolsHash?: string;
+  /** Id of the trace that the record belongs to. */
+  traceId?: string;
+  /** Name of the workflow or gateway route. */
+  workflow?: string;
+}
+
+/** An agent's statement that a tool call was allowed or denied, which is never a human review. */
+export interface ToolPermissionRecord {
+  kind: "tool_permission";
+  /** Name of the agent or workflow that acted. */
+  agent?: Json;
+  /** Id of the tool call. */
+  callId?: string;
+  /** How the record was captured. */
+  capture?: "gateway" | "server" | "callback" | "telemetry" | "sdk" | "shipped";
+  /** Id of the conversation. */
+  conversation?: string;
+  /** Id of the decision. */
+  decisionId: string;
+  /** Deployment environment, such as `production`. */
+  environment?: string;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
+  /** Name of the MCP server that has the tool. */
+  mcpServer?: string;
+  /** Time of the event, as opposed to the time when it was recorded. */
+  timestamp?: string;
+  /** Span id of the step that caused this one. */
+  parentSpanId?: string;
+  /** The person concerned. Pass a name or an id: the SDK stores its digest. */
+  affectedUserId?: string;
+  /** Purpose of the processing. */
+  purpose?: string;
+  /** The system that reported the record. */
+  source?: string;
+  /** Id of this step within its trace. */
+  spanId?: string;
+  /** Who decided, in the agent's terms. It does not show that a person was present. */
+  statedDecider?: string;
+  /** The decision in the agent's terms. */
+  statedPermission?: string;
+  /** Step number, which orders records with the same time. */
+  step?: number;
+  /** Name of the tool. */
+  tool?: string;
+  /** The decision. */
+  toolPermission?: "allowed" | "denied" | "unknown";
+  /** Id of the trace that the record belongs to. */
+  traceId?: string;
+  /** Name of the workflow or gateway route. */
+  workflow?: string;
+}
+
+/** A prompt that an agent was given. */
+export interface UserPromptRecord {
+  kind: "user_prompt";
+  /** Name of the agent or workflow that acted. */
+  agent?: Json;
+  /** How the record was captured. */
+  capture?: "gateway" | "server" | "callback" | "telemetry" | "sdk" | "shipped";
+  /** Id of the conversation. */
+  conversation?: string;
+  /** Id of the decision. */
+  decisionId: string;
+  /** Deployment environment, such as `production`. */
+  environment?: string;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
+  /** Digest of the input. */
+  inputHash?: string;
+  /** Time of the event, as opposed to the time when it was recorded. */
+  timestamp?: string;
+  /** Span id of the step that caused this one. */
+  parentSpanId?: string;
+  /** The person concerned. Pass a name or an id: the SDK stores its digest. */
+  affectedUserId?: string;
+  /** Length of the prompt in characters. */
+  promptLength?: number;
+  /** Purpose of the processing. */
+  purpose?: string;
+  /** The system that reported the record. */
+  source?: string;
+  /** Id of this step within its trace. */
+  spanId?: string;
+  /** Step number, which orders records with the same time. */
+  step?: number;
   /** Id of the trace that the record belongs to. */
   traceId?: string;
   /** Name of the workflow or gateway route. */

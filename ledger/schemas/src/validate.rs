@@ -18,21 +18,29 @@ static VALIDATORS: [OnceLock<Compiled>; SCHEMAS.len()] = [const { OnceLock::new(
 static TENANT_VALIDATOR: LazyLock<Compiled> = LazyLock::new(|| Compiled::new("tenant", TENANT.1));
 
 /// The kinds that had no schema in the first release with records.
-const LATER_KINDS: [&str; 5] = [
+const LATER_KINDS: [&str; 11] = [
+    "agent_step",
     "api_call",
     "cluster_event",
+    "guardrail",
+    "prompt_template",
+    "retrieval",
     "semantic_block",
     "semantic_check",
     "semantic_prompt",
+    "tool_permission",
+    "user_prompt",
 ];
 
 /// The fields that got a narrower type after that release, each with its kind, or `None` for all.
-const LATER_FIELDS: [(Option<&str>, &str); 17] = [
+const LATER_FIELDS: [(Option<&str>, &str); 28] = [
     (None, "gateway_caller"),
     (Some("inference"), "category"),
     (Some("inference"), "credential_pseudonym"),
     (Some("inference"), "expected_checksum"),
+    (Some("inference"), "price_source"),
     (Some("inference"), "provider_request_id"),
+    (Some("inference"), "region"),
     (Some("inference"), "request_id"),
     (Some("inference"), "requested_tool_count"),
     (Some("inference"), "requested_tools"),
@@ -43,8 +51,17 @@ const LATER_FIELDS: [(Option<&str>, &str); 17] = [
     (Some("inference"), "semantic_result"),
     (Some("inference"), "semantic_role"),
     (Some("inference"), "semantic_threshold"),
+    (Some("inference"), "service_tier"),
     (Some("inference"), "similarity"),
     (Some("inference"), "user_pseudonym"),
+    (Some("tool"), "http_status"),
+    (Some("tool"), "mcp_client"),
+    (Some("tool"), "mcp_server"),
+    (Some("tool"), "mcp_session"),
+    (Some("tool"), "mcp_transport"),
+    (Some("tool"), "round"),
+    (Some("tool"), "tool_hash"),
+    (Some("tool"), "tools_hash"),
 ];
 
 /// Compiles the validators of all kinds now, instead of when each is first needed.
@@ -332,9 +349,14 @@ mod tests {
     }
 
     #[test]
-    fn every_schema_compiles_and_rejects_an_empty_record() {
-        for (kind, _) in SCHEMAS {
-            assert!(violations(kind, &json!({}))[0].ends_with("is missing"));
+    fn every_schema_compiles_and_rejects_a_record_without_its_required_fields() {
+        for (kind, schema) in SCHEMAS {
+            // The steps of a run require nothing, because programs may have used their names before.
+            if schema.contains(r#""required": []"#) {
+                assert_eq!(check(kind, &schema_of(kind), &json!({})), Verdict::Fits);
+            } else {
+                assert!(violations(kind, &json!({}))[0].ends_with("is missing"));
+            }
         }
     }
 

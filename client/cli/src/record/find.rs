@@ -19,17 +19,23 @@ use crate::common::output::{Lines, Output};
 use crate::common::session::{self, Connection, LostKeys};
 
 /// The nodes have no index by time, so a time range alone searches these kinds.
-const KINDS: [&str; 10] = [
+const KINDS: [&str; 16] = [
     "access",
     "agent",
+    "agent_step",
     "api_call",
     "decision",
+    "guardrail",
     "hold",
     "inference",
     "model",
     "outcome",
+    "prompt_template",
+    "retrieval",
     "review",
     "tool",
+    "tool_permission",
+    "user_prompt",
 ];
 
 /// Find records, newest first.

@@ -55,6 +55,16 @@ const CHAPTERS: [(&str, &[&str]); 6] = [
     ("Legal holds", &["hold"]),
 ];
 
+/// The kinds that were other records in [`Revision::V1`], and are processing steps since.
+const LATER_STEPS: [&str; 6] = [
+    "agent_step",
+    "guardrail",
+    "prompt_template",
+    "retrieval",
+    "tool_permission",
+    "user_prompt",
+];
+
 /// Labels for fields whose names are not self-explanatory.
 const LABELS: [(&str, &str); 11] = [
     ("alternatives", "alternative predictions"),
@@ -155,9 +165,9 @@ impl Timeline<'_> {
         };
         let known = CHAPTERS.iter();
         let known =
-            known.map(|(heading, kinds)| chapter(heading, &|it| kinds.contains(&it.kind())));
+            known.map(|(heading, kinds)| chapter(heading, &|it| kinds.contains(&it.listed_as())));
         let mut chapters: Vec<Chapter> = known.collect();
-        let is_other = |item: &RecordEntry<'_>| !is_known(item.kind()) && !item.is_register();
+        let is_other = |item: &RecordEntry<'_>| !is_known(item.listed_as()) && !item.is_register();
         chapters.push(chapter("Other records", &is_other));
         chapters.push(chapter(REGISTER, &|item| item.is_register()));
         chapters.push(Chapter {
@@ -379,6 +389,19 @@ impl RecordEntry<'_> {
         &self.record.kind
     }
 
+    fn is_later_step(&self) -> bool {
+        self.revision != Revision::V1 && LATER_STEPS.contains(&self.kind())
+    }
+
+    /// Returns the kind in whose chapter the record is listed.
+    fn listed_as(&self) -> &str {
+        if self.is_later_step() {
+            "agent"
+        } else {
+            self.kind()
+        }
+    }
+
     fn is_register(&self) -> bool {
         self.revision != Revision::V1 && tenant::is_register(self.entry)
     }
@@ -513,9 +536,35 @@ impl RecordEntry<'_> {
                 )
             }
             "model" => (of("event").replace('_', " "), &["event"]),
+            _ if self.is_later_step() => self.step_headline(),
             _ if self.is_register() => ("changed the register".to_owned(), &[]),
             other => (other.to_owned(), &[]),
         }
+    }
+
+    /// Like [`RecordEntry::headline`], for the kinds in [`LATER_STEPS`].
+    fn step_headline(&self) -> (String, &'static [&'static str]) {
+        let of = |name| text(&self.record.record, name);
+        let summary = match self.kind() {
+            "tool_permission" => {
+                let tool = of("tool").unwrap_or_default();
+                let permission = of("tool_permission").unwrap_or_else(|| "unknown".to_owned());
+                let summary =
+                    format!("permission for tool {tool}: {permission} (not a human review)");
+                return (summary, &["tool", "tool_permission"]);
+            }
+            "user_prompt" => "received a prompt",
+            "guardrail" => "ran a guardrail",
+            "prompt_template" => "filled in a template",
+            "retrieval" => "retrieved documents",
+            _ if of("same_call_as").is_some() => "reported a call that has its own record",
+            _ => "took a step",
+        };
+        let name = of("step_name").map(|name| format!(": {name}"));
+        (
+            format!("{summary}{}", name.unwrap_or_default()),
+            &["step_name"],
+        )
     }
 }
 
