@@ -24,11 +24,34 @@ const KNOWN_MAX: usize = 100_000;
 /// Maximum searches at a time. Nodes of 0.1.0 get a call for each.
 const SEARCHES_MAX: usize = 256;
 
+/// The kinds of the records that the gateway makes of telemetry.
+const TELEMETRY_KINDS: [&str; 9] = [
+    "agent",
+    "agent_step",
+    "guardrail",
+    "inference",
+    "prompt_template",
+    "retrieval",
+    "tool",
+    "tool_permission",
+    "user_prompt",
+];
+
+/// Stands for a kind where the records of all kinds are compared.
+const ANY_KIND: &str = "";
+
+/// Shorter response IDs, such as Ollama's `chatcmpl-17`, repeat.
+const UNIQUE_ID_LEN_MIN: usize = 16;
+
 /// A filter that separates new records from duplicates.
 ///
 /// Two records are duplicates if they have the same subject, kind, schema and fields. Contents are
 /// encrypted and therefore not compared. If they matter, add a field that reflects them, such as a
 /// digest in `source_id`.
+///
+/// A record with the capture `telemetry` is known by its span or its `source_id` instead, whatever
+/// kind and fields a release or a price list gave it. Its model call is also a duplicate of a
+/// gateway's record with the same subject and `response_id`.
 pub struct Deduplicator {
     client: Client,
     /// Digests of the known records, by subject and kind.
@@ -56,10 +79,11 @@ impl Deduplicator {
     /// See [`Error`].
     pub async fn find_duplicates(&mut self, records: &[NewRecord]) -> Result<Vec<bool>, Error> {
         // A shipped log line is one record, whichever release mapped its fields.
-        let is_shipped =
-            |record: &NewRecord| record.record.get("capture") == Some(&"shipped".into());
+        let by_source = |record: &NewRecord| {
+            is_captured(&record.record, "shipped") || group_of(record).1 == ANY_KIND
+        };
         self.fetch(records).await?;
-        Ok(self.find_by(records, is_shipped, |_| Vec::new()))
+        Ok(self.find_by(records, by_source, |_| Vec::new()))
     }
 
     /// Like [`Deduplicator::find_duplicates`], for the results of [`NewRecord::imported`]. They are
@@ -118,10 +142,9 @@ impl Deduplicator {
                 Some(source) if by_source(record) => source,
                 _ => digest(schema, fields),
             };
-            let known = self
-                .known
-                .entry((record.subject.clone(), record.kind.clone()))
-                .or_default();
+            let known = self.known.entry(group_of(record)).or_default();
+            let is_proxied = is_captured(&record.record, "telemetry")
+                && response_digest(kind, &record.record).is_some_and(|it| known.contains(&it));
             let stored = identity(conceal(
                 record,
                 spell(kind, fields.clone(), folds),
@@ -140,7 +163,8 @@ impl Deduplicator {
                 })
             };
             let is_duplicate = !known.is_empty()
-                && (has_any(&fields, &identity)
+                && (is_proxied
+                    || has_any(&fields, &identity)
                     || earlier_forms(at)
                         .iter()
                         .any(|fields| has_any(fields, &|fields| digest(schema, fields))));
@@ -162,9 +186,7 @@ impl Deduplicator {
             self.client.read_barrier().await?;
             self.client.inner.fetch_register(None).await?;
         }
-        let keys = records
-            .iter()
-            .map(|record| (record.subject.clone(), record.kind.clone()));
+        let keys = records.iter().map(group_of);
         let unknown: Vec<_> = keys
             .filter(|(subject, _)| matches!(subject, Subject::Decision(_) | Subject::Model(_)))
             .filter(|key| !self.known.contains_key(key))
@@ -215,8 +237,7 @@ impl Client {
         fields.remove(KEY_FIELD);
         let mut one = Deduplicator::new(self.clone());
         let known = HashSet::from([digest(&add.schema, fields)]);
-        let key = (record.subject.clone(), record.kind.clone());
-        one.known.insert(key, known);
+        one.known.insert(group_of(record), known);
         subjects.contains(&entry.subject)
             && one.find_by(std::slice::from_ref(record), |_| false, |_| Vec::new()) == [true]
     }
@@ -249,6 +270,9 @@ impl Client {
                         keys.extend(key);
                         record.record.remove(KEY_FIELD);
                         known_digests.extend(source_digest(&record.record));
+                        if is_captured(&record.record, "gateway") {
+                            known_digests.extend(response_digest(&record.kind, &record.record));
+                        }
                         known_digests.insert(digest(&record.schema, record.record));
                     }
                     _ => {}
@@ -260,10 +284,23 @@ impl Client {
     }
 }
 
+fn is_captured(fields: &Object, capture: &str) -> bool {
+    fields.get("capture").and_then(Value::as_str) == Some(capture)
+}
+
+/// Returns the subject and the kind of the records that this one may duplicate.
+fn group_of(record: &NewRecord) -> (Subject, String) {
+    let is_telemetry = is_captured(&record.record, "telemetry")
+        && TELEMETRY_KINDS.contains(&record.kind.as_str())
+        && source_digest(&record.record).is_some();
+    let kind = if is_telemetry { ANY_KIND } else { &record.kind };
+    (record.subject.clone(), kind.to_owned())
+}
+
 /// Returns the search for the records of one kind about a decision or model.
 fn search_for((subject, kind): &(Subject, String)) -> Search {
     let mut search = Search {
-        kind: Some(kind.clone()),
+        kind: (kind != ANY_KIND).then(|| kind.clone()),
         ..Search::default()
     };
     match subject {
@@ -284,8 +321,20 @@ fn only_source(record: &NewRecord) -> Option<Object> {
     is_canonical.then(|| Object::from([("source_id", id.into())]))
 }
 
+/// Identifies the row, line, log record or span that a record was made of.
 fn source_digest(record: &Object) -> Option<[u8; 32]> {
-    Some(sha3_256(record.get("source_id")?.as_str()?.as_bytes()))
+    let text = |name| record.get(name)?.as_str();
+    if let Some(id) = text("source_id") {
+        return Some(sha3_256(id.as_bytes()));
+    }
+    let span = format!("span\n{}\n{}", text("trace_id")?, text("span_id")?);
+    is_captured(record, "telemetry").then(|| sha3_256(span.as_bytes()))
+}
+
+fn response_digest(kind: &str, record: &Object) -> Option<[u8; 32]> {
+    let id = record.get("response_id")?.as_str()?;
+    (kind == "inference" && id.len() >= UNIQUE_ID_LEN_MIN)
+        .then(|| sha3_256(format!("response\n{id}").as_bytes()))
 }
 
 fn digest(schema: &str, record: Object) -> [u8; 32] {
