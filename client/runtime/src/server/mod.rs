@@ -1,18 +1,20 @@
-//! Accepts connections and serves HTTP/1.1 on them.
+//! Accepts connections and serves HTTP/1.1 on them, and HTTP/2 where gRPC needs it.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::http::{Request, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tower::util::MapRequestLayer;
+use tower::util::{MapRequest, MapRequestLayer};
 
 mod body;
 mod tls;
@@ -39,6 +41,32 @@ pub async fn serve(
     app: Router,
     stop: impl Future<Output = ()>,
 ) {
+    run(listener, tls, app, Protocols::Http1, stop).await;
+}
+
+/// Like [`serve`], and also serves the clients that speak only HTTP/2, as those of gRPC do.
+pub async fn serve_with_http2(
+    listener: TcpListener,
+    tls: Option<Acceptor>,
+    app: Router,
+    stop: impl Future<Output = ()>,
+) {
+    run(listener, tls, app, Protocols::Both, stop).await;
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Protocols {
+    Http1,
+    Both,
+}
+
+async fn run(
+    listener: TcpListener,
+    tls: Option<Acceptor>,
+    app: Router,
+    protocols: Protocols,
+    stop: impl Future<Output = ()>,
+) {
     let app = app.layer(MapRequestLayer::new(body::with_timeout));
     let (tls, mut stop) = (tls.map(Arc::new), pin!(stop));
     let (connections, stopping) = (TaskTracker::new(), CancellationToken::new());
@@ -48,7 +76,7 @@ pub async fn serve(
             () = &mut stop => break,
         };
         let stopping = stopping.child_token();
-        connections.spawn(open(stream, tls.clone(), app.clone(), stopping));
+        connections.spawn(open(stream, tls.clone(), app.clone(), protocols, stopping));
     }
     drop(listener);
     stopping.cancel();
@@ -77,38 +105,65 @@ async fn open(
     stream: TcpStream,
     tls: Option<Arc<Acceptor>>,
     app: Router,
+    protocols: Protocols,
     stopping: CancellationToken,
 ) {
     let Some(tls) = tls else {
-        return serve_http(stream, app, stopping).await;
+        return serve_http(stream, app, protocols, stopping).await;
     };
-    match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.current().accept(stream)).await {
-        Ok(Ok(stream)) => serve_http(stream, app, stopping).await,
+    let tls = match protocols {
+        Protocols::Http1 => tls.current(),
+        Protocols::Both => tls::with_http2(&tls.current()),
+    };
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
+        Ok(Ok(stream)) => serve_http(stream, app, protocols, stopping).await,
         Ok(Err(error)) => tracing::debug!(problem = %error, "a TLS handshake failed"),
         Err(_) => tracing::debug!("a TLS handshake timed out"),
     }
 }
 
-async fn serve_http<S>(stream: S, app: Router, stopping: CancellationToken)
+async fn serve_http<S>(stream: S, app: Router, protocols: Protocols, stopping: CancellationToken)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let mut builder = Builder::new(TokioExecutor::new()).http1_only();
+    let mut builder = Builder::new(TokioExecutor::new());
+    if protocols == Protocols::Http1 {
+        builder = builder.http1_only();
+    }
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(IDLE_TIMEOUT);
     builder
         .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_TIMEOUT);
-    let service = TowerToHyperService::new(app);
+    let (version, versions) = watch::channel(Version::HTTP_2);
+    let service = TowerToHyperService::new(MapRequest::new(app, move |request: Request<_>| {
+        version.send_replace(request.version());
+        request
+    }));
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let result = tokio::select! {
         result = &mut connection => result,
-        () = stopping.cancelled() => {
+        _ = stopping.run_until_cancelled(until_idle(versions)) => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
     };
     if let Err(error) = result {
         tracing::debug!(problem = %error, "a connection failed");
+    }
+}
+
+/// Resolves when a connection has had no request for too long. HTTP/1.1 has its own timeout, but
+/// HTTP/2 has none, and neither has the detection of the protocol.
+async fn until_idle(mut versions: watch::Receiver<Version>) {
+    while let Ok(Ok(())) = tokio::time::timeout(IDLE_TIMEOUT, versions.changed()).await {
+        let version = *versions.borrow();
+        if version != Version::HTTP_2 {
+            std::future::pending::<()>().await;
+        }
     }
 }
 
@@ -126,7 +181,12 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let app = Router::new().route("/", post(async |body: String| body));
-        tokio::spawn(serve(listener, None, app, std::future::pending()));
+        tokio::spawn(serve_with_http2(
+            listener,
+            None,
+            app,
+            std::future::pending(),
+        ));
         let head = "POST / HTTP/1.1\r\nconnection: close\r\ncontent-length: 3\r\n\r\n";
         for (parts, ending) in [
             (&[""][..], ""),

@@ -70,6 +70,13 @@ impl Acceptor {
     }
 }
 
+/// Offers HTTP/2 too. It comes last, so only a client that speaks nothing else gets it.
+pub(super) fn with_http2(acceptor: &TlsAcceptor) -> TlsAcceptor {
+    let mut config = ServerConfig::clone(acceptor.config());
+    config.alpn_protocols.push(b"h2".to_vec());
+    TlsAcceptor::from(Arc::new(config))
+}
+
 fn read(files: &Files) -> Result<[String; 2], String> {
     Ok([pem::read(&files.certificate)?, pem::read(&files.key)?])
 }
