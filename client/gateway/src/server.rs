@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::header;
-use axum::middleware::{Next, from_fn_with_state};
+use axum::middleware::{Next, from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use candor_runtime::server::Acceptor;
@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use crate::config::{AuthSettings, Settings};
 use crate::followup::QUEUE_LEN;
 use crate::gateway::{Gateway, GatewayError};
-use crate::ingest::{self, Sender};
+use crate::ingest::{self, Sender, Signal};
 use crate::providers::Api;
 use crate::proxy::body::reject;
 use crate::proxy::handler::handle;
@@ -66,8 +66,9 @@ pub async fn serve(
         background.spawn(semantic::follow(matcher, gateway.client.clone(), source));
     }
     ready(address);
+    let stop = crate::mcp::end_streams_after(Arc::clone(&gateway), stop);
     // The next start records the calls that are still open after this.
-    candor_runtime::server::serve(listener, tls, app(&gateway), stop).await;
+    candor_runtime::server::serve_with_http2(listener, tls, app(&gateway), stop).await;
     let drained = async {
         // A call can outlive its connection.
         while gateway.journal.pending_count() > 0 || calls_in_flight(&gateway) > 0 {
@@ -84,16 +85,30 @@ type Allowed = fn(&AuthSettings) -> &[String];
 
 fn app(gateway: &Arc<Gateway>) -> Router {
     let only = |allowed: Allowed| from_fn_with_state((Arc::clone(gateway), allowed), authorize);
-    Router::new()
-        .route("/v1/traces", post(ingest::traces))
-        .route("/v1/ingest/litellm", post(ingest::litellm))
+    let (mut http, mut grpc) = (Router::new(), Router::new());
+    for signal in Signal::ALL {
+        let export = move |State(gateway): State<Arc<Gateway>>, request: Request| {
+            ingest::otlp_http(gateway, signal, request)
+        };
+        http = http.route(&format!("/v1/{}", signal.name()), post(export));
+        let export = move |State(gateway): State<Arc<Gateway>>, request: Request| {
+            ingest::otlp_grpc(gateway, signal, request)
+        };
+        grpc = grpc.route(signal.grpc_path(), post(export));
+    }
+    let grpc = grpc
+        .route_layer(only(|auth| &auth.ingesters))
+        .route_layer(map_response(ingest::error_as_status));
+    http.route("/v1/ingest/litellm", post(ingest::litellm))
         .route("/v1/ingest/records", post(ingest::records))
         .route_layer(only(|auth| &auth.ingesters))
+        .merge(grpc)
         .route(
             "/metrics",
             get(metrics).route_layer(only(|auth| &auth.monitors)),
         )
         .route("/livez", get(async || "ok\n"))
+        .merge(crate::mcp::router(gateway))
         .fallback(handle)
         .with_state(Arc::clone(gateway))
 }

@@ -13,6 +13,10 @@ use serde_json::Value;
 
 use crate::providers::{ParsedResponse, Reference, ToolCall};
 
+mod reports;
+
+pub(crate) use reports::Reports;
+
 /// The number of tool call IDs and response IDs to remember.
 const CAPACITY: usize = 100_000;
 
@@ -32,7 +36,7 @@ pub(crate) struct TraceContext {
 /// An index of recent responses, by caller and by response ID or tool call ID. One caller's ID never
 /// links to another caller's run.
 #[derive(Default)]
-pub(crate) struct TraceIndex(Mutex<Index>);
+pub(crate) struct TraceIndex(Mutex<Index>, Reports);
 
 #[derive(Default)]
 struct Index {
@@ -69,6 +73,11 @@ pub(crate) struct RequestedTool {
 }
 
 impl TraceIndex {
+    /// Returns the index by which a call that telemetry reports too counts once.
+    pub(crate) fn reports(&self) -> &Reports {
+        &self.1
+    }
+
     /// Returns the context of a new call: from its `traceparent` header, else from the earlier
     /// calls it refers to, else a new run.
     pub(crate) fn context_for(
@@ -78,7 +87,8 @@ impl TraceIndex {
         references: &[Reference],
     ) -> TraceContext {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
-        let decision = header("x-candor-decision").map(str::to_owned);
+        let decision = header("x-candor-decision").or_else(|| codex_run(headers));
+        let decision = decision.map(str::to_owned);
         let parent = traceparent(headers).or_else(|| self.find_parent(caller, references));
         let (inherited, trace_id, parent_span_id) = match parent {
             Some((decision, trace_id, parent)) => (decision, trace_id, Some(parent)),
@@ -127,6 +137,13 @@ impl TraceIndex {
         {
             index.origins.remove(&oldest);
         }
+    }
+
+    /// Checks whether the tool that was requested under `id` has yet to be taken.
+    pub(crate) fn awaits_tool(&self, caller: &CallerKey, id: &str) -> bool {
+        let index = self.index();
+        let origin = index.origins.get(&Key::new(caller, id));
+        origin.is_some_and(|origin| origin.as_ref().is_some_and(|it| it.tool.is_some()))
     }
 
     /// Takes the tool that was requested under `id`. Returns it only once, because later requests
@@ -185,12 +202,25 @@ impl RequestedTool {
     }
 }
 
-fn new_span_id() -> String {
+pub(crate) fn new_span_id() -> String {
     format!("{:016x}", rand::random::<u64>())
 }
 
+/// Returns the run that a request of Codex belongs to. Its logs have the same ID.
+fn codex_run(headers: &HeaderMap) -> Option<&str> {
+    let header = |name: &str| headers.get(name)?.to_str().ok();
+    let is_uuid = |id: &&str| {
+        id.len() == 36
+            && id
+                .bytes()
+                .all(|byte| byte == b'-' || byte.is_ascii_hexdigit())
+    };
+    let is_codex = header("originator")?.starts_with("codex");
+    header("session-id").filter(|id| is_codex && is_uuid(id))
+}
+
 /// Parses the trace ID and parent span of a W3C `traceparent` header, which has no decision.
-fn traceparent(headers: &HeaderMap) -> Option<(Option<String>, String, String)> {
+pub(crate) fn traceparent(headers: &HeaderMap) -> Option<(Option<String>, String, String)> {
     let text = headers.get("traceparent")?.to_str().ok()?;
     let parts: Vec<&str> = text.trim().split('-').collect();
     let is_hex = |text: &str| text.bytes().all(|byte| byte.is_ascii_hexdigit());

@@ -26,6 +26,11 @@ mod litellm;
 mod otlp;
 pub(crate) mod records;
 
+pub(crate) use otlp::Signal;
+use otlp::grpc;
+pub(crate) use otlp::grpc::error_as_status;
+use otlp::{Context, Encoding};
+
 /// The authenticated actor of an ingestion request, as a request extension.
 #[derive(Clone)]
 pub(crate) struct Sender(pub(crate) Option<String>);
@@ -37,28 +42,55 @@ pub(crate) struct Ingested {
     rejected: Vec<String>,
 }
 
-/// Handles `POST /v1/traces`.
-pub(crate) async fn traces(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
-    let headers = request.headers().clone();
-    let is_json = headers
-        .get(header::CONTENT_TYPE)
-        .is_some_and(|value| value.as_bytes().starts_with(b"application/json"));
-    let parse = |body: &[u8]| otlp::parse(body, is_json, gateway.config.store_ingested_content);
-    match ingest(&gateway, "traces", request, parse).await {
-        Ok(ingested) => otlp::reply(&ingested.rejected, is_json),
-        Err(api_error) => api_error.into_response(),
-    }
+/// The way in which a request's body holds its payload.
+#[derive(Clone, Copy)]
+enum Framing {
+    Grpc,
+    Http,
+}
+
+/// Handles an OTLP export over HTTP.
+pub(crate) async fn otlp_http(gateway: Arc<Gateway>, signal: Signal, request: Request) -> Response {
+    let encoding = match request.headers().get(header::CONTENT_TYPE) {
+        Some(value) if value.as_bytes().starts_with(b"application/json") => Encoding::Json,
+        _ => Encoding::Protobuf,
+    };
+    let reply = export(&gateway, signal, request, Framing::Http, encoding).await;
+    reply.map(|body| encoding.response(body)).into_response()
+}
+
+/// Handles an OTLP export over gRPC. Its errors need [`error_as_status`].
+pub(crate) async fn otlp_grpc(gateway: Arc<Gateway>, signal: Signal, request: Request) -> Response {
+    let reply = export(&gateway, signal, request, Framing::Grpc, Encoding::Protobuf).await;
+    reply.map(|body| grpc::response(&body)).into_response()
+}
+
+async fn export(
+    gateway: &Gateway,
+    signal: Signal,
+    request: Request,
+    framing: Framing,
+    encoding: Encoding,
+) -> Result<Vec<u8>, ApiError> {
+    let context = Context {
+        prices: &gateway.config.prices,
+        reports: gateway.traces.reports(),
+        store_content: gateway.config.store_ingested_content,
+    };
+    let parse = |body: &[u8]| signal.parse(body, encoding, &context);
+    let ingested = ingest(gateway, signal.name(), request, framing, parse).await?;
+    Ok(signal.reply(&ingested.rejected, encoding))
 }
 
 /// Handles `POST /v1/ingest/litellm`.
 pub(crate) async fn litellm(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
     let parse = |body: &[u8]| litellm::parse(body, gateway.config.store_ingested_content);
-    reply(ingest(&gateway, "litellm", request, parse).await)
+    reply(ingest(&gateway, "litellm", request, Framing::Http, parse).await)
 }
 
 /// Handles `POST /v1/ingest/records`.
 pub(crate) async fn records(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
-    reply(ingest(&gateway, "records", request, records::parse).await)
+    reply(ingest(&gateway, "records", request, Framing::Http, records::parse).await)
 }
 
 /// Parses a request and writes its records to the journal.
@@ -66,10 +98,11 @@ async fn ingest(
     gateway: &Gateway,
     source: &'static str,
     request: Request,
+    framing: Framing,
     parse: impl FnOnce(&[u8]) -> Result<Ingested, String>,
 ) -> Result<Ingested, ApiError> {
     let (parts, body) = request.into_parts();
-    let body = read_decompressed(gateway, &parts.headers, body).await?;
+    let body = read_decompressed(gateway, &parts.headers, body, framing).await?;
     let invalid = |message| ApiError::new(Api::Other, ErrorCode::InvalidBody, message);
     let mut ingested = parse(&body).map_err(invalid)?;
     let mut records = std::mem::take(&mut ingested.records);
@@ -112,17 +145,26 @@ async fn read_decompressed(
     gateway: &Gateway,
     headers: &HeaderMap,
     body: Body,
+    framing: Framing,
 ) -> Result<Bytes, ApiError> {
     let body = read_body(gateway, Api::Other, headers, body).await?;
-    match headers
-        .get(header::CONTENT_ENCODING)
-        .map(HeaderValue::as_bytes)
-    {
+    let (body, encoding) = match framing {
+        Framing::Http => (body, headers.get(header::CONTENT_ENCODING)),
+        Framing::Grpc => {
+            let invalid = |message| ApiError::new(Api::Other, ErrorCode::InvalidBody, message);
+            let (message, is_compressed) = grpc::message(&body).map_err(invalid)?;
+            (
+                message,
+                headers.get("grpc-encoding").filter(|_| is_compressed),
+            )
+        }
+    };
+    match encoding.map(HeaderValue::as_bytes) {
         None | Some(b"identity" | b"") => return Ok(body),
         Some(b"gzip") => {}
         Some(_) => {
             let code = ErrorCode::UnsupportedEncoding;
-            let message = "unsupported `Content-Encoding`: expected `gzip` or none".to_owned();
+            let message = "unsupported compression: expected `gzip` or none".to_owned();
             return Err(ApiError::new(Api::Other, code, message));
         }
     }

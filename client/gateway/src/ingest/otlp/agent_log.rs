@@ -1,0 +1,76 @@
+//! The records that the logs of all coding agents become.
+//!
+//! An agent may put personal data into any attribute. So only listed attributes are read, and
+//! only single words of them become permanent.
+
+use candor_ledger::time::Micros;
+use serde_json::json;
+
+use super::attributes::{Attributes, is_word};
+use super::draft::{Draft, PROMPT};
+
+/// Stands for a name that is missing, or that is not safe to make permanent.
+const UNKNOWN: &str = "unknown";
+
+/// One log record of an agent.
+pub(super) struct Event<'a> {
+    /// The event's name, without the agent's prefix.
+    pub(super) name: &'a str,
+    pub(super) time: Micros,
+    pub(super) attributes: &'a Attributes,
+}
+
+impl Event<'_> {
+    pub(super) fn name_in(&self, attribute: &str) -> String {
+        let name = self.attributes.word(&[attribute]);
+        name.unwrap_or_else(|| UNKNOWN.to_owned())
+    }
+
+    /// Returns the model, whose name may have an organisation before it and a version after it.
+    pub(super) fn model(&self) -> String {
+        let is_model = |text: &String| {
+            let (name, version) = text.split_once('@').unwrap_or((text, ""));
+            let is_part = |part: &str| is_word(part) && part.starts_with(char::is_alphanumeric);
+            name.split('/').all(is_part) && version.bytes().all(|byte| byte.is_ascii_digit())
+        };
+        let model = self.attributes.text(&["model", "model_name"]);
+        model.filter(is_model).unwrap_or_else(|| UNKNOWN.to_owned())
+    }
+
+    pub(super) fn duration_ms(&self) -> Option<u64> {
+        self.attributes.count(&["duration_ms"])
+    }
+
+    /// Returns the time at which the work began that the event reports.
+    pub(super) fn start(&self) -> String {
+        let micros = self.duration_ms().unwrap_or(0).saturating_mul(1_000);
+        Micros(self.time.0.saturating_sub(micros)).to_string()
+    }
+
+    pub(super) fn is_success(&self) -> Option<bool> {
+        self.attributes.text(&["success"])?.parse().ok()
+    }
+
+    pub(super) fn prompt(&self) -> Draft {
+        let prompt = self.attributes.text(&["prompt"]);
+        let fields = json!({ "prompt_length": self.attributes.count(&["prompt_length"]) });
+        Draft::new("user_prompt", fields).with(PROMPT, prompt.filter(|it| it != "[REDACTED]"))
+    }
+
+    /// Builds the record of a permission decision. It is never a `review`, and names no approver:
+    /// with nobody present, agents still give the user as the source.
+    pub(super) fn permission(&self, allowed: &[&str], denied: &[&str]) -> Draft {
+        let stated = self.attributes.word(&["decision"]);
+        let permission = match stated.as_deref() {
+            Some(word) if allowed.contains(&word) => "allowed",
+            Some(word) if denied.contains(&word) => "denied",
+            _ => UNKNOWN,
+        };
+        let fields = json!({
+            "stated_decider": self.attributes.word(&["source"]),
+            "stated_permission": stated,
+            "tool_permission": permission,
+        });
+        Draft::new("tool_permission", fields)
+    }
+}

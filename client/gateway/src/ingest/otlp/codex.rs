@@ -1,0 +1,129 @@
+//! Converts the log events of Codex.
+
+use std::collections::HashSet;
+
+use serde_json::{Value, json};
+
+use super::agent_log::Event;
+use super::draft::{ARGUMENTS, Draft, RESULT};
+use crate::price::TokenUsage;
+
+const ALLOWED: [&str; 4] = [
+    "approved",
+    "approved_for_session",
+    "approved_mcp_policy_amendment",
+    "approved_with_amendment",
+];
+const DENIED: [&str; 3] = ["abort", "denied", "timed_out"];
+
+pub(super) fn convert(event: &Event<'_>) -> Option<Draft> {
+    let attributes = event.attributes;
+    match event.name {
+        "conversation_starts" => Some(run(event)),
+        "user_prompt" => Some(event.prompt()),
+        "api_request" => failed_request(event),
+        // It arrives twice for each call, and only once with the outcome.
+        "sse_event" if attributes.text(&["event.kind"])? == "response.completed" => response(event),
+        "tool_decision" => Some(event.permission(&ALLOWED, &DENIED).or(tool_names(event))),
+        "tool_result" => Some(tool(event).or(tool_names(event))),
+        _ => None,
+    }
+}
+
+/// Marks the tool calls that a permission has denied. Their own events show only a failure.
+pub(super) fn mark_refused(drafts: &mut [Draft]) {
+    let call = |draft: &Draft| Some((draft.subject.clone(), draft.text("call_id")?.to_owned()));
+    let mut denied = HashSet::new();
+    for draft in drafts {
+        if draft.text("tool_permission") == Some("denied") {
+            denied.extend(call(draft));
+        } else if draft.kind == "tool" && call(draft).is_some_and(|call| denied.contains(&call)) {
+            draft.fields.insert("status".to_owned(), "refused".into());
+        }
+    }
+}
+
+fn run(event: &Event<'_>) -> Draft {
+    let fields = json!({
+        "agent_version": event.attributes.word(&["app.version"]),
+        "approval_policy": event.attributes.word(&["approval_policy"]),
+        "model": event.model(),
+        "sandbox_policy": event.attributes.word(&["sandbox_policy"]),
+    });
+    Draft::new("agent", fields)
+}
+
+/// A request that succeeds is recorded from the end of its stream.
+fn failed_request(event: &Event<'_>) -> Option<Draft> {
+    let attributes = event.attributes;
+    let status = attributes.count(&["http.response.status_code"]);
+    let error = attributes.text(&["error.message"]);
+    let is_failed = error.is_some() || status.is_some_and(|status| status >= 400);
+    let endpoint = attributes.text(&["endpoint"]);
+    let runs_a_model = endpoint.is_none_or(|path| path.starts_with("/responses"));
+    (is_failed && runs_a_model).then(|| {
+        model_call(event, "error").with_error(error).or(json!({
+            "http_status": status,
+            "latency_ms": event.duration_ms(),
+            "occurred": event.start(),
+        }))
+    })
+}
+
+fn response(event: &Event<'_>) -> Option<Draft> {
+    let attributes = event.attributes;
+    if let Some(error) = attributes.text(&["error.message"]) {
+        return Some(model_call(event, "error").with_error(Some(error)));
+    }
+    let tokens = TokenUsage {
+        input: Some(attributes.count(&["input_token_count"])?),
+        output: attributes.count(&["output_token_count"]),
+        provider_cached: attributes.count(&["cached_token_count"]),
+        cache_written: attributes.count(&["cache_write_token_count"]),
+        cache_written_1h: None,
+        reasoning: attributes.count(&["reasoning_token_count"]),
+    };
+    // Despite its name, this is the total.
+    let total = attributes.count(&["tool_token_count"]);
+    Some(model_call(event, "ok").with_tokens(tokens.reconciled(total)))
+}
+
+fn model_call(event: &Event<'_>, status: &str) -> Draft {
+    let fields = json!({
+        "model": event.model(),
+        "operation": "responses",
+        "service_tier": event.attributes.word(&["service_tier"]),
+        "status": status,
+    });
+    Draft::new("inference", fields)
+}
+
+fn tool_names(event: &Event<'_>) -> Value {
+    json!({
+        "call_id": event.attributes.word(&["call_id"]),
+        "mcp_server": event.attributes.word(&["mcp_server"]),
+        "tool": event.name_in("tool_name"),
+    })
+}
+
+fn tool(event: &Event<'_>) -> Draft {
+    let output = event.attributes.text(&["output"]);
+    // `success` only means that a command was started. Its end is in the lines before its output.
+    let lines = output.as_deref().unwrap_or_default().lines();
+    let mut header = lines.take_while(|line| *line != "Output:").take(8);
+    let process = header.find_map(|line| line.strip_prefix("Process "));
+    let code = process.and_then(|text| text.strip_prefix("exited with code ")?.parse::<i32>().ok());
+    let status = match event.is_success() {
+        Some(true) if process.is_none() || code == Some(0) => "ok",
+        Some(true) | None if code.is_none() => "unknown",
+        _ => "error",
+    };
+    let fields = json!({
+        "error_type": code.filter(|code| *code != 0).map(|code| format!("exit_code_{code}")),
+        "latency_ms": event.duration_ms(),
+        "status": status,
+    });
+    Draft::new("tool", fields)
+        .with(ARGUMENTS, event.attributes.text(&["arguments"]))
+        .with(RESULT, output)
+}

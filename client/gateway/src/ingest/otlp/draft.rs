@@ -1,0 +1,149 @@
+//! A record while it is being built from a span or a log record.
+
+use candor_ledger::time::Micros;
+use candor_records::persons;
+use serde_json::{Map, Value, json};
+
+use crate::ingest::{content, digest};
+use crate::journal::PendingRecord;
+use crate::json::non_null_fields;
+use crate::price::{PriceRule, TokenUsage, Usage};
+
+/// The fields that a second report of a call keeps. None of them counts in a total or a verdict.
+const FIELDS_OF_A_STEP: [&str; 18] = [
+    "agent",
+    "call_id",
+    "capture",
+    "conversation",
+    "environment",
+    "error_type",
+    "input_hash",
+    "latency_ms",
+    "occurred",
+    "operation",
+    "output_hash",
+    "parent_span_id",
+    "person",
+    "source",
+    "source_id",
+    "span_id",
+    "status",
+    "trace_id",
+];
+
+/// The role of a content, and the field with its digest.
+pub(super) type Role = (&'static str, &'static str);
+
+pub(super) const ANSWER: Role = ("answer", "output_hash");
+pub(super) const ARGUMENTS: Role = ("arguments", "args_hash");
+pub(super) const INPUT: Role = ("input", "input_hash");
+pub(super) const OUTPUT: Role = ("output", "output_hash");
+pub(super) const PROMPT: Role = ("prompt", "input_hash");
+pub(super) const REQUEST: Role = ("request", "input_hash");
+pub(super) const RESULT: Role = ("result", "result_hash");
+pub(super) const SYSTEM_PROMPT: Role = ("system_prompt", "system_prompt_hash");
+
+pub(super) struct Draft {
+    pub(super) subject: String,
+    pub(super) kind: &'static str,
+    pub(super) fields: Map<String, Value>,
+    tokens: TokenUsage,
+    contents: Vec<(&'static str, String)>,
+}
+
+impl Draft {
+    pub(super) fn new(kind: &'static str, fields: Value) -> Self {
+        let mut fields = non_null_fields(fields);
+        fields.insert("capture".to_owned(), "telemetry".into());
+        Self {
+            subject: String::new(),
+            kind,
+            fields,
+            tokens: TokenUsage::default(),
+            contents: Vec::new(),
+        }
+    }
+
+    /// Adds the fields that are not null, and that the record does not have yet.
+    pub(super) fn or(mut self, fields: Value) -> Self {
+        for (name, value) in non_null_fields(fields) {
+            self.fields.entry(name).or_insert(value);
+        }
+        self
+    }
+
+    /// Adds a content and its digest.
+    pub(super) fn with(mut self, (role, field): Role, text: Option<String>) -> Self {
+        if let Some(text) = text {
+            self.fields.insert(field.to_owned(), digest(&text).into());
+            self.contents.push((role, text));
+        }
+        self
+    }
+
+    /// Adds an error's message. It may quote anything, so it is a content.
+    pub(super) fn with_error(mut self, message: Option<String>) -> Self {
+        self.contents.extend(message.map(|text| ("error", text)));
+        self
+    }
+
+    pub(super) fn with_tokens(mut self, tokens: TokenUsage) -> Self {
+        self.tokens = tokens;
+        let tokens = Some(tokens.to_json()).filter(|tokens| !tokens.is_empty());
+        self.or(json!({ "tokens": tokens }))
+    }
+
+    pub(super) fn add_persons(&mut self, mut more: Vec<String>) {
+        let own = self.fields.get(persons::FIELD).and_then(persons::of);
+        more.extend(own.into_iter().flatten());
+        let all = persons::to_value(more);
+        self.fields
+            .extend(all.map(|all| (persons::FIELD.to_owned(), all)));
+    }
+
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        self.fields.get(name)?.as_str()
+    }
+
+    /// Adds the cost of a model call, as the proxy computes it.
+    pub(super) fn price(&mut self, prices: &[PriceRule]) {
+        if self.tokens.input.or(self.tokens.output).is_none() {
+            return;
+        }
+        let occurred = self.text("occurred").map(Micros::parse);
+        let usage = Usage {
+            provider: self.text("provider"),
+            requested: self.text("model"),
+            observed: self.text("observed_model"),
+            tokens: self.tokens,
+            service_tier: self.text("service_tier"),
+            occurred: occurred.and_then(Result::ok).unwrap_or(Micros(0)),
+            ..Usage::default()
+        };
+        let cost = usage.cost(prices);
+        let amount = cost.amount.map(|amount| amount.to_string());
+        let fields = json!({ "cost": amount, "price_source": cost.source });
+        self.fields.extend(non_null_fields(fields));
+    }
+
+    /// Turns a call that has a record already into a step that refers to that record. It keeps its
+    /// place in the trace, and its contents.
+    pub(super) fn refer_to(&mut self, span_id: &str) {
+        let name = self.fields.get("tool").or(self.fields.get("model"));
+        let added = non_null_fields(json!({ "same_call_as": span_id, "step_name": name }));
+        self.fields
+            .retain(|name, _| FIELDS_OF_A_STEP.contains(&name.as_str()));
+        self.fields.extend(added);
+        self.kind = "agent_step";
+    }
+
+    pub(super) fn into_record(self, store_content: bool) -> PendingRecord {
+        let contents = self.contents.iter().filter(|_| store_content);
+        PendingRecord {
+            contents: contents.map(|(role, text)| content(role, text)).collect(),
+            subject: self.subject,
+            kind: self.kind.to_owned(),
+            record: Value::Object(self.fields).to_string(),
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Converts log records: the events of coding agents, and model calls that have no span.
+
+use candor_ledger::time::Micros;
+use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
+use opentelemetry_proto::tonic::logs::v1::LogRecord;
+use serde_json::json;
+
+use super::agent_log::Event;
+use super::attributes::Attributes;
+use super::draft::Draft;
+use super::spans::is_id;
+use super::{codex, gemini, inference};
+use crate::ingest::{digest, subject_of};
+
+const MODEL_CALL: &str = "gen_ai.client.inference.operation.details";
+
+/// Returns the records of an export, and the reason for each log record that is rejected.
+pub(super) fn convert(request: ExportLogsServiceRequest) -> (Vec<Draft>, Vec<String>) {
+    let (mut drafts, mut rejected) = (Vec::new(), Vec::new());
+    for group in request.resource_logs {
+        let resource = Attributes::of_resource(group.resource);
+        for scope in group.scope_logs {
+            for log in scope.log_records {
+                match records(&resource, log) {
+                    Ok(records) => drafts.extend(records),
+                    Err(error) => rejected.push(error),
+                }
+            }
+        }
+    }
+    codex::mark_refused(&mut drafts);
+    (drafts, rejected)
+}
+
+fn records(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft>, String> {
+    let attributes = Attributes::new(log.attributes);
+    // Codex has a source location in the record's own field, and sets only the observed time.
+    let name = attributes.text(&["event.name"]).unwrap_or(log.event_name);
+    let nanos = Some(log.time_unix_nano).filter(|nanos| *nanos != 0);
+    let nanos = nanos.unwrap_or(log.observed_time_unix_nano);
+    let (prefix, rest) = name.split_once('.').unwrap_or_default();
+    let event = Event {
+        name: rest,
+        time: Micros(nanos / 1_000),
+        attributes: &attributes,
+    };
+    let source = resource.word(&["service.name"]);
+    // A span reports its own call, and Gemini CLI has an event of its own for each.
+    let is_only_report = !is_id(&log.span_id, 8) && source.as_deref() != Some("gemini-cli");
+    let (agent, drafts) = match prefix {
+        "codex" => (Some("codex"), Vec::from_iter(codex::convert(&event))),
+        "gemini_cli" => (Some("gemini-cli"), gemini::convert(&event)),
+        _ if name == MODEL_CALL && is_only_report => (None, vec![model_call(&attributes)]),
+        _ => (None, Vec::new()),
+    };
+    if drafts.is_empty() {
+        return Ok(drafts);
+    }
+    let run = attributes.word(&["conversation.id", "session.id", "gen_ai.conversation.id"]);
+    if agent.is_some() && run.is_none() {
+        return Err(format!(
+            "event `{name}` has no valid `conversation.id` or `session.id`"
+        ));
+    }
+    let decision = [&attributes, resource].map(|it| it.text(&["candor.decision"]));
+    let decision = decision.into_iter().flatten().next().or(run.clone());
+    let whole = attributes.gathered("").unwrap_or_default();
+    let complete = |draft: Draft| {
+        // A log record has no ID. This one is the same when it is sent again, in either encoding.
+        let id = digest(&format!("{}\n{nanos}\n{whole}", draft.kind));
+        let mut draft = draft.or(json!({
+            "agent": agent,
+            "conversation": run,
+            "environment": resource.word(&["deployment.environment.name"]),
+            "occurred": (nanos != 0).then(|| event.time.to_string()),
+            "source": source,
+            "source_id": id,
+        }));
+        draft.subject = decision.clone().unwrap_or_else(|| subject_of(&id));
+        draft.add_persons([attributes.persons(), resource.persons()].concat());
+        draft
+    };
+    Ok(drafts.into_iter().map(complete).collect())
+}
+
+fn model_call(attributes: &Attributes) -> Draft {
+    let error_type = attributes.text(&["error.type"]);
+    inference::draft(attributes).or(json!({
+        "error_type": error_type,
+        "operation": attributes.word(&["gen_ai.operation.name"]),
+        "status": if error_type.is_some() { "error" } else { "ok" },
+    }))
+}

@@ -1,0 +1,143 @@
+//! OTLP: decodes the exports of OpenTelemetry's signals, and turns them into records.
+
+use axum::http::header;
+use axum::response::{IntoResponse as _, Response};
+use opentelemetry_proto::tonic::collector::logs::v1::{
+    ExportLogsPartialSuccess, ExportLogsServiceResponse,
+};
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTracePartialSuccess, ExportTraceServiceResponse,
+};
+use prost::Message;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::Ingested;
+use crate::price::PriceRule;
+use crate::trace::Reports;
+
+mod agent_log;
+mod attributes;
+mod codex;
+mod draft;
+mod gemini;
+pub(super) mod grpc;
+mod inference;
+mod logs;
+mod spans;
+#[cfg(test)]
+mod tests;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Signal {
+    Logs,
+    Metrics,
+    Traces,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Encoding {
+    Json,
+    Protobuf,
+}
+
+/// The gateway's state that records depend on.
+pub(super) struct Context<'g> {
+    pub(super) prices: &'g [PriceRule],
+    pub(super) reports: &'g Reports,
+    pub(super) store_content: bool,
+}
+
+impl Signal {
+    pub(crate) const ALL: [Self; 3] = [Self::Logs, Self::Metrics, Self::Traces];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Logs => "logs",
+            Self::Metrics => "metrics",
+            Self::Traces => "traces",
+        }
+    }
+
+    pub(crate) fn grpc_path(self) -> &'static str {
+        match self {
+            Self::Logs => "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
+            Self::Metrics => "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export",
+            Self::Traces => "/opentelemetry.proto.collector.trace.v1.TraceService/Export",
+        }
+    }
+
+    pub(super) fn parse(
+        self,
+        body: &[u8],
+        encoding: Encoding,
+        context: &Context<'_>,
+    ) -> Result<Ingested, String> {
+        let (drafts, rejected) = match self {
+            Self::Logs => logs::convert(encoding.decode(body)?),
+            // Exporters send all signals to one address, and would log an error for each refusal.
+            Self::Metrics => Default::default(),
+            Self::Traces => spans::convert(encoding.decode(body)?),
+        };
+        let records = drafts.into_iter().map(|mut draft| {
+            match context
+                .reports
+                .earlier(&draft.subject, draft.kind, &draft.fields)
+            {
+                Some(span_id) => draft.refer_to(&span_id),
+                None => draft.price(context.prices),
+            }
+            draft.into_record(context.store_content)
+        });
+        Ok(Ingested {
+            records: records.collect(),
+            rejected,
+        })
+    }
+
+    /// Encodes the response. Rejected items are reported as a partial success, which tells the
+    /// sender not to retry them.
+    pub(super) fn reply(self, rejected: &[String], encoding: Encoding) -> Vec<u8> {
+        let count = i64::try_from(rejected.len()).unwrap_or(i64::MAX);
+        let error = rejected.first().cloned();
+        match self {
+            // Without a partial success, the responses of all signals are the same.
+            Self::Logs | Self::Metrics => encoding.encode(&ExportLogsServiceResponse {
+                partial_success: error.map(|error_message| ExportLogsPartialSuccess {
+                    rejected_log_records: count,
+                    error_message,
+                }),
+            }),
+            Self::Traces => encoding.encode(&ExportTraceServiceResponse {
+                partial_success: error.map(|error_message| ExportTracePartialSuccess {
+                    rejected_spans: count,
+                    error_message,
+                }),
+            }),
+        }
+    }
+}
+
+impl Encoding {
+    pub(super) fn response(self, body: Vec<u8>) -> Response {
+        let media_type = match self {
+            Self::Json => "application/json",
+            Self::Protobuf => "application/x-protobuf",
+        };
+        ([(header::CONTENT_TYPE, media_type)], body).into_response()
+    }
+
+    fn decode<M: Message + Default + DeserializeOwned>(self, body: &[u8]) -> Result<M, String> {
+        match self {
+            Self::Json => serde_json::from_slice(body).map_err(|error| error.to_string()),
+            Self::Protobuf => M::decode(body).map_err(|error| error.to_string()),
+        }
+    }
+
+    fn encode(self, message: &(impl Message + Serialize)) -> Vec<u8> {
+        match self {
+            Self::Json => serde_json::to_vec(message).unwrap_or_default(),
+            Self::Protobuf => message.encode_to_vec(),
+        }
+    }
+}

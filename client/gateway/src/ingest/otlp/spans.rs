@@ -1,0 +1,218 @@
+//! Converts spans, following the conventions for generative AI and for MCP, `OpenInference` and
+//! `OpenLLMetry`.
+
+use std::collections::HashMap;
+
+use candor_ledger::time::Micros;
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::tonic::trace::v1::{Span, status::StatusCode};
+use serde_json::json;
+
+use super::attributes::{Attributes, is_word};
+use super::draft::{ARGUMENTS, Draft, INPUT, OUTPUT, RESULT};
+use super::inference;
+
+/// Attribute prefixes that mark a span as AI activity.
+const AI_PREFIXES: [&str; 5] = [
+    "gen_ai.",
+    "llm.",
+    "mcp.method.",
+    "openinference.",
+    "traceloop.",
+];
+
+/// The attributes that name a span's operation, by preference.
+const OPERATIONS: [&str; 6] = [
+    "gen_ai.operation.name",
+    "openinference.span.kind",
+    "traceloop.span.kind",
+    "mcp.method.name",
+    "llm.request.type",
+    "db.operation.name",
+];
+
+const VECTOR_STORES: [&str; 8] = [
+    "chroma", "lancedb", "marqo", "milvus", "pgvector", "pinecone", "qdrant", "weaviate",
+];
+
+/// The most ancestors in which a span's person is looked for. Parents may form a cycle.
+const ANCESTORS_MAX: usize = 64;
+
+/// A span with its attributes parsed.
+struct Parsed {
+    span: Span,
+    attributes: Attributes,
+}
+
+/// Returns the records of an export, and the reason for each span that is rejected.
+pub(super) fn convert(request: ExportTraceServiceRequest) -> (Vec<Draft>, Vec<String>) {
+    let (mut drafts, mut rejected) = (Vec::new(), Vec::new());
+    for group in request.resource_spans {
+        let resource = Attributes::of_resource(group.resource);
+        let spans = group.scope_spans.into_iter().flat_map(|scope| scope.spans);
+        let (valid, invalid): (Vec<_>, Vec<_>) = spans.map(Parsed::new).partition(Parsed::has_ids);
+        rejected.extend(invalid.iter().map(|Parsed { span, .. }| {
+            format!("span `{}` has an invalid trace ID or span ID", span.name)
+        }));
+        let by_id = valid
+            .iter()
+            .map(|one| ((&one.span.trace_id, &one.span.span_id), one));
+        let by_id: HashMap<_, _> = by_id.collect();
+        for one in &valid {
+            let Some(mut draft) = one.draft(&resource) else {
+                continue;
+            };
+            // Programs often name the person only on the span of the whole request.
+            let lineage = std::iter::successors(Some(one), |child| {
+                let parent = (&child.span.trace_id, &child.span.parent_span_id);
+                by_id.get(&parent).copied()
+            });
+            let named = lineage.take(ANCESTORS_MAX).map(|one| &one.attributes);
+            let mut named = named.chain([&resource]).map(Attributes::persons);
+            draft.add_persons(named.find(|all| !all.is_empty()).unwrap_or_default());
+            drafts.push(draft);
+        }
+    }
+    (drafts, rejected)
+}
+
+pub(super) fn is_id(id: &[u8], len: usize) -> bool {
+    id.len() == len && id.iter().any(|byte| *byte != 0)
+}
+
+impl Parsed {
+    fn new(mut span: Span) -> Self {
+        let attributes = Attributes::new(std::mem::take(&mut span.attributes));
+        Self { span, attributes }
+    }
+
+    fn has_ids(&self) -> bool {
+        is_id(&self.span.trace_id, 16) && is_id(&self.span.span_id, 8)
+    }
+
+    /// Converts the span, or returns `None` if it is no step of an AI program.
+    fn draft(&self, resource: &Attributes) -> Option<Draft> {
+        let Self { span, attributes } = self;
+        let source = resource.text(&["service.name"]);
+        // Their spans repeat their logs, with less in them.
+        let is_coding_agent =
+            attributes.has_any_under(&["codex."]) || source.as_deref() == Some("gemini-cli");
+        if is_coding_agent || !attributes.has_any_under(&AI_PREFIXES) {
+            return None;
+        }
+        let operation = attributes.text(&OPERATIONS).map(|it| it.to_lowercase());
+        let draft = self.of_kind(operation.as_deref())?;
+        let status = span.status.as_ref();
+        let failure = status.filter(|it| StatusCode::try_from(it.code) == Ok(StatusCode::Error));
+        let error_type = attributes.text(&["error.type"]);
+        let error_type = error_type.or_else(|| failure.map(|_| "other".to_owned()));
+        let message = failure.map(|status| status.message.clone());
+        let (start, end) = (span.start_time_unix_nano, span.end_time_unix_nano);
+        let trace_id = hex::encode(&span.trace_id);
+        let mut draft = draft
+            .with_error(message.filter(|text| !text.is_empty()))
+            .or(json!({
+                "conversation": attributes.text(&["gen_ai.conversation.id", "session.id"]),
+                "environment": resource.text(&["deployment.environment.name"]),
+                "error_type": error_type,
+                "latency_ms": end.saturating_sub(start) / 1_000_000,
+                "occurred": Micros(start / 1_000).to_string(),
+                "operation": operation,
+                "parent_span_id": is_id(&span.parent_span_id, 8).then(|| hex::encode(&span.parent_span_id)),
+                "source": source,
+                "span_id": hex::encode(&span.span_id),
+                "status": if error_type.is_some() { "error" } else { "ok" },
+                "trace_id": trace_id,
+            }));
+        // A span that is sent again is recognised within its subject, so this must never change.
+        draft.subject = attributes.text(&["candor.decision"]).unwrap_or(trace_id);
+        Some(draft)
+    }
+
+    /// Builds the part of the record that depends on the operation.
+    fn of_kind(&self, operation: Option<&str>) -> Option<Draft> {
+        let attributes = &self.attributes;
+        let store = attributes.text(&["db.system.name", "db.system"]);
+        let is_search = store.is_some_and(|it| VECTOR_STORES.contains(&&*it.to_lowercase()));
+        Some(match operation.unwrap_or_default() {
+            "execute_tool" | "tool" | "tools/call" => self.tool(),
+            "invoke_agent" | "create_agent" | "invoke_workflow" | "agent" | "chain"
+            | "workflow" => self.agent(),
+            "retrieval" | "retriever" | "reranker" | "resources/read" => self.step("retrieval"),
+            "prompt" | "prompts/get" => self.step("prompt_template"),
+            "guardrail" | "apply_guardrail" => self.step("guardrail"),
+            "task" | "plan" | "evaluator" | "decision" => self.step("agent_step"),
+            "chat" | "completion" | "text_completion" | "generate_content" | "embedding"
+            | "embeddings" | "llm" => inference::draft(attributes),
+            // The rest of MCP only keeps a session going.
+            _ if attributes.get("mcp.method.name").is_some() => return None,
+            _ if is_search => self.step("retrieval"),
+            _ if inference::is_model_call(attributes) => {
+                inference::draft(attributes).or(json!({ "operation": operation.unwrap_or("chat") }))
+            }
+            _ => self.step("agent_step"),
+        })
+    }
+
+    fn tool(&self) -> Draft {
+        let attributes = &self.attributes;
+        let name = attributes.text(&["gen_ai.tool.name", "tool.name", "traceloop.entity.name"]);
+        // An MCP client's span may have the tool only in its name.
+        let in_span = self.span.name.trim_start_matches("tools/call ");
+        let fields = json!({
+            "call_id": attributes.text(&["gen_ai.tool.call.id", "tool_call.id", "tool.id"]),
+            "operation": attributes.text(&["mcp.method.name"]),
+            "tool": name.as_deref().unwrap_or(in_span),
+        });
+        let arguments = attributes.text(&["gen_ai.tool.call.arguments"]);
+        let result = attributes.text(&["gen_ai.tool.call.result"]);
+        Draft::new("tool", fields)
+            .with(ARGUMENTS, arguments.or_else(|| self.input()))
+            .with(RESULT, result.or_else(|| self.output()))
+    }
+
+    fn agent(&self) -> Draft {
+        let attributes = &self.attributes;
+        let name = attributes.text(&["gen_ai.agent.name", "gen_ai.workflow.name", "agent.name"]);
+        let fields = json!({
+            "agent": name.as_ref().unwrap_or(&self.span.name),
+            "agent_id": attributes.text(&["gen_ai.agent.id"]),
+            "agent_version": attributes.text(&["gen_ai.agent.version"]),
+            "model": attributes.text(&["gen_ai.request.model"]),
+        });
+        Draft::new("agent", fields)
+    }
+
+    /// Builds a step that runs no model. It names none either, so no search by model finds it.
+    fn step(&self, kind: &'static str) -> Draft {
+        let attributes = &self.attributes;
+        let named = attributes.word(&["gen_ai.data_source.id", "gen_ai.prompt.name"]);
+        // The name of a span may end in a path or a URL.
+        let words = self.span.name.split(' ').take_while(|word| is_word(word));
+        let name = named.unwrap_or_else(|| words.collect::<Vec<_>>().join(" "));
+        let input = attributes.text(&[
+            "gen_ai.retrieval.query.text",
+            "reranker.query",
+            "mcp.resource.uri",
+        ]);
+        let input = input.or_else(|| self.input());
+        let input = input.or_else(|| attributes.gathered("llm.prompt_template."));
+        let output = attributes.text(&["gen_ai.retrieval.documents"]);
+        let output = output.or_else(|| attributes.gathered("retrieval.documents."));
+        let output = output.or_else(|| attributes.gathered("reranker.output_documents."));
+        let fields = json!({ "step_name": Some(name).filter(|name| !name.is_empty()) });
+        Draft::new(kind, fields)
+            .with(INPUT, input)
+            .with(OUTPUT, output.or_else(|| self.output()))
+    }
+
+    fn input(&self) -> Option<String> {
+        self.attributes
+            .text(&["input.value", "traceloop.entity.input"])
+    }
+
+    fn output(&self) -> Option<String> {
+        self.attributes
+            .text(&["output.value", "traceloop.entity.output"])
+    }
+}

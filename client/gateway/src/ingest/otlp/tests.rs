@@ -1,0 +1,204 @@
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
+
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::journal::PendingRecord;
+
+const TRACE: &str = "5b8efff798038103d269b633813fc60c";
+
+fn listed(attributes: &Value) -> Value {
+    let typed = |(key, value): (&String, &Value)| match value {
+        Value::Number(_) => json!({ "key": key, "value": { "intValue": value } }),
+        _ => json!({ "key": key, "value": { "stringValue": value } }),
+    };
+    attributes.as_object().unwrap().iter().map(typed).collect()
+}
+
+fn span(id: u64, parent: u64, attributes: &Value) -> Value {
+    json!({
+        "traceId": TRACE, "spanId": format!("{id:016x}"), "parentSpanId": format!("{parent:016x}"),
+        "name": "tools/call echo", "attributes": listed(attributes),
+        "startTimeUnixNano": "1767225599250000000", "endTimeUnixNano": "1767225599750000000",
+    })
+}
+
+fn traces(spans: &[Value]) -> String {
+    json!({ "resourceSpans": [{ "scopeSpans": [{ "spans": spans }] }] }).to_string()
+}
+
+fn logs(events: &[Value]) -> String {
+    let log = |event| json!({ "observedTimeUnixNano": "1767225599250000000", "attributes": listed(event) });
+    let records: Vec<_> = events.iter().map(log).collect();
+    json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": records }] }] }).to_string()
+}
+
+fn parse(signal: Signal, body: &[u8], encoding: Encoding, reports: &Reports) -> Ingested {
+    let context = Context {
+        prices: &[],
+        reports,
+        store_content: true,
+    };
+    signal.parse(body, encoding, &context).unwrap()
+}
+
+/// Returns the fields of each record, with its kind among them. All must fit their schemas.
+fn records(signal: Signal, body: &str, reports: &Reports) -> Vec<Value> {
+    let fields = |record: &PendingRecord| {
+        let mut fields: Value = serde_json::from_str(&record.record).unwrap();
+        let mut checked = fields.clone();
+        checked.as_object_mut().unwrap().remove("person");
+        let schema = candor_records::schema_of(&record.kind);
+        let verdict = candor_records::check_text(&record.kind, &schema, &checked.to_string());
+        assert_eq!(verdict, candor_records::Verdict::Fits, "{fields}");
+        fields["kind"] = record.kind.as_str().into();
+        fields
+    };
+    let ingested = parse(signal, body.as_bytes(), Encoding::Json, reports);
+    ingested.records.iter().map(fields).collect()
+}
+
+fn column(records: &[Value], name: &str) -> String {
+    let texts = records.iter().map(|it| it[name].as_str().unwrap_or("-"));
+    texts.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn each_span_gets_its_own_kind_and_the_person_of_its_parent_in_both_encodings() {
+    let children = [
+        json!({ "gen_ai.operation.name": "chat", "gen_ai.request.model": "m", "llm.finish_reason": "SAFETY" }),
+        json!({ "gen_ai.operation.name": "execute_tool", "gen_ai.tool.name": "f", "error.type": "tool_error" }),
+        json!({ "gen_ai.operation.name": "retrieval", "gen_ai.request.model": "m" }),
+        json!({ "openinference.span.kind": "PROMPT" }),
+        json!({ "openinference.span.kind": "GUARDRAIL", "user.id": "bob" }),
+        json!({ "traceloop.workflow.name": "w" }),
+        json!({ "mcp.method.name": "tools/list" }),
+        json!({ "gen_ai.usage.input_tokens": 100, "codex.usage.total_tokens": 120 }),
+        json!({ "http.route": "/" }),
+    ];
+    let root =
+        json!({ "openinference.span.kind": "AGENT", "agent.name": "clerk", "user.id": "ann" });
+    let mut spans = vec![span(1, 0, &root), span(0, 0, &root)];
+    spans.extend((2..).zip(&children).map(|(id, child)| span(id, 1, child)));
+    let (body, reports) = (traces(&spans), Reports::default());
+    let found = records(Signal::Traces, &body, &reports);
+    let kinds = "agent inference tool retrieval prompt_template guardrail agent_step";
+    assert_eq!(column(&found, "kind"), kinds);
+    assert_eq!(column(&found, "person"), "ann ann ann ann ann bob ann");
+    assert_eq!(column(&found, "status"), "ok refused error ok ok ok ok");
+    assert_eq!(column(&found, "model"), "- m - - - - -");
+    let request: ExportTraceServiceRequest = serde_json::from_str(&body).unwrap();
+    let binary = parse(
+        Signal::Traces,
+        &request.encode_to_vec(),
+        Encoding::Protobuf,
+        &reports,
+    );
+    let text = parse(Signal::Traces, body.as_bytes(), Encoding::Json, &reports);
+    assert_eq!((binary.records, binary.rejected.len()), (text.records, 1));
+}
+
+#[test]
+fn a_call_counts_once_and_a_similar_call_still_counts() {
+    let reports = Reports::default();
+    let proxied = |fields: Value| PendingRecord {
+        subject: "other".to_owned(),
+        kind: "inference".to_owned(),
+        record: fields.to_string(),
+        contents: Vec::new(),
+    };
+    reports.observe(&[
+        proxied(json!({ "model": "m", "span_id": "by-id", "response_id": "chatcmpl-0123456789" })),
+        proxied(json!({ "model": "m", "span_id": "by-parent", "trace_id": TRACE, "parent_span_id": format!("{:016x}", 2) })),
+        proxied(json!({ "model": "m", "span_id": "by-usage", "tokens": { "input": 8 }, "occurred": "2025-12-31T23:59:59.300000Z" })),
+    ]);
+    let call = |tokens: u64, id: &str| json!({ "gen_ai.request.model": "m", "gen_ai.usage.input_tokens": tokens, "gen_ai.response.id": id });
+    let server = json!({ "mcp.method.name": "tools/call", "gen_ai.operation.name": "execute_tool", "gen_ai.tool.name": "echo" });
+    let body = traces(&[
+        span(1, 0, &call(1, "chatcmpl-0123456789")),
+        span(2, 0, &call(1, "")),
+        span(3, 0, &call(8, "chatcmpl-not-proxied")),
+        span(
+            10,
+            0,
+            &json!({ "candor.decision": "mine", "gen_ai.request.model": "m", "gen_ai.usage.input_tokens": 8 }),
+        ),
+        span(4, 0, &call(8, "")),
+        span(5, 0, &call(8, "")),
+        span(6, 7, &server),
+        span(7, 9, &json!({ "mcp.method.name": "tools/call" })),
+        span(8, 9, &json!({ "mcp.method.name": "tools/call" })),
+    ]);
+    for _ in 0..2 {
+        let found = records(Signal::Traces, &body, &reports);
+        let expected = "by-id by-parent - - by-usage - - 0000000000000006 -";
+        assert_eq!(column(&found, "same_call_as"), expected);
+        assert_eq!(found[0]["kind"], "agent_step");
+        assert_eq!(found[0].get("tokens"), None);
+    }
+}
+
+#[test]
+fn an_agents_failures_are_not_ok_and_nothing_personal_is_permanent() {
+    let secret = "/home/ann/tax return.pdf";
+    let event = |name: &str, mut attributes: Value| {
+        attributes["event.name"] = name.into();
+        attributes["conversation.id"] = "run-1".into();
+        for name in [
+            "model",
+            "prompt",
+            "arguments",
+            "mcp_server",
+            "source",
+            "cwd",
+        ] {
+            attributes[name] = secret.into();
+        }
+        attributes
+    };
+    let result = |id: &str, success: &str, output: &str| {
+        let fields =
+            json!({ "call_id": id, "tool_name": "sh", "success": success, "output": output });
+        event("codex.tool_result", fields)
+    };
+    let body = logs(&[
+        event("codex.user_prompt", json!({})),
+        event(
+            "codex.api_request",
+            json!({ "http.response.status_code": "429" }),
+        ),
+        event(
+            "codex.sse_event",
+            json!({ "event.kind": "response.completed" }),
+        ),
+        event(
+            "codex.tool_decision",
+            json!({ "call_id": "a", "tool_name": secret, "decision": "denied" }),
+        ),
+        result("a", "false", "rejected"),
+        result("b", "true", "Process exited with code 1\nOutput:\n"),
+        result(
+            "c",
+            "true",
+            "Process running with session ID 7\nOutput:\nProcess exited with code 0",
+        ),
+        event(
+            "gemini_cli.tool_call",
+            json!({ "function_name": "f", "decision": "new", "success": "false" }),
+        ),
+        json!({ "event.name": "codex.user_prompt", "conversation.id": "ann@example.com" }),
+    ]);
+    let found = records(Signal::Logs, &body, &Reports::default());
+    let kinds = "user_prompt inference tool_permission tool tool tool tool_permission tool";
+    assert_eq!(column(&found, "kind"), kinds);
+    assert_eq!(
+        column(&found, "status"),
+        "- error - refused error unknown - error"
+    );
+    assert_eq!(
+        column(&found, "tool_permission"),
+        "- - denied - - - unknown -"
+    );
+    assert!(!json!(found).to_string().contains("ann"));
+}
