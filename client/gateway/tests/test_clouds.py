@@ -100,7 +100,7 @@ class Bedrock(Case):
         self.assertEqual(len(list(chunks)), 6)
         arn = f"arn:aws:bedrock:{REGION}::foundation-model/amazon.titan-embed-text-v2:0"
         self.client.invoke_model(modelId=arn, body="{}")
-        converse = USED | {"operation": "converse", "model": HAIKU, "region": REGION}
+        converse = USED | {"operation": "converse", "model": HAIKU, "provider_region": REGION}
         invoke = converse | {"operation": "invoke"}
         embedding = {"status": "ok", "model": arn, "tokens": {"input": 8}}
         self.assert_records(converse, converse, invoke, invoke, embedding)
@@ -162,8 +162,12 @@ class Vertex(Case):
         )
         google.models.embed_content(model="text-embedding-005", contents="Hi")
         self.assertGreater(self.clouds.tokens, tokens)
-        claude = USED | {"operation": "messages", "model": request["model"], "region": "global"}
-        embedding = {"status": "ok", "tokens": {"input": 8}, "region": "europe-west4"}
+        claude = USED | {
+            "operation": "messages",
+            "model": request["model"],
+            "provider_region": "global",
+        }
+        embedding = {"status": "ok", "tokens": {"input": 8}, "provider_region": "europe-west4"}
         self.assert_records(claude, claude, {"status": "incomplete"}, embedding)
 
 

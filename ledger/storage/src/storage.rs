@@ -75,6 +75,10 @@ impl Storage {
 
     /// Lists the files directly in `folder`, by their path and with their lengths. A directory's list
     /// includes what interrupted writes left. Returns `None` if the store has no such call.
+    #[cfg_attr(
+        not(feature = "s3"),
+        expect(clippy::unused_async, reason = "only a bucket is asked")
+    )]
     pub async fn list(&self, folder: &str) -> anyhow::Result<Option<BTreeMap<String, u64>>> {
         match &self.kind {
             Kind::Directory(root) => {

@@ -162,9 +162,9 @@ impl Call {
     ) -> Map<String, Value> {
         let region = || self.route.region(&self.path).and_then(record_name);
         let mut fields = non_null_fields(json!({
-            "region": billing.region.clone().or_else(region),
+            "provider_region": billing.region.clone().or_else(region),
             "service_tier": billing.service_tier,
-            "usage": (!billing.figures.is_empty() && !is_saved).then_some(&billing.figures),
+            "provider_usage": (!billing.figures.is_empty() && !is_saved).then_some(&billing.figures),
         }));
         if usage.tokens.input.or(usage.tokens.output).is_some() {
             let (cost, tokens) = (usage.cost(prices), usage.tokens.to_json());

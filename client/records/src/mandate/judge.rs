@@ -361,7 +361,13 @@ impl<'a> Judge<'a> {
             let name = path.split('.').next().unwrap_or_default();
             // The schemas of revision 1 lacked these.
             let is_newer = [tenant::KEY_FIELD, tenant::PERSONS_FIELD].contains(&name)
-                || ["price_source", "region", "service_tier", "usage"].contains(&name);
+                || [
+                    "price_source",
+                    "provider_region",
+                    "provider_usage",
+                    "service_tier",
+                ]
+                .contains(&name);
             let may_be_erasable = fields::type_of(&record.body.kind, name).is_none()
                 || (is_newer && self.reading == Reading::V1);
             if record.body.content.contains_key(ERASABLE_FIELDS_ROLE)

@@ -1,0 +1,132 @@
+//! The cost of a call. The proxy and the ingestion both price calls here.
+
+use super::usage::Usage;
+use super::{Money, PriceRule, list};
+
+/// The cost of a call, with the origin of its price.
+#[derive(Debug)]
+pub(crate) struct Cost {
+    pub(crate) amount: Option<Money>,
+    /// `configured`, the name of the shipped list, or `unknown`.
+    pub(crate) source: String,
+}
+
+impl Usage<'_> {
+    /// Prices the model that answered. The list is in US dollars, so it adds to configured prices,
+    /// which may be in any currency, only if the operator says so.
+    pub(crate) fn cost(&self, configured: &[PriceRule]) -> Cost {
+        let applies = |rule: &&PriceRule| {
+            let tier = rule.service_tier.as_deref();
+            tier.is_none_or(|tier| Some(tier) == self.service_tier)
+                && self.names().any(|name| rule.matches(name))
+        };
+        let own = configured.iter().find(applies);
+        let own = own.map(|rule| (rule.cost(&self.tokens), "configured"));
+        let listed = || {
+            let is_allowed = configured.is_empty() || self.is_list_chosen;
+            Some((is_allowed.then(|| list::cost(self))??, list::name()))
+        };
+        let has_tokens = self.tokens.input.or(self.tokens.output).is_some();
+        let found = own.or_else(listed).filter(|_| has_tokens);
+        Cost {
+            amount: found.map(|(amount, _)| amount),
+            source: found.map_or("unknown", |(_, source)| source).to_owned(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+    use candor_ledger::time::Micros;
+
+    use super::*;
+    use crate::price::TokenUsage;
+
+    const MILLION_IN: Usage<'static> = Usage {
+        provider: None,
+        is_list_chosen: false,
+        requested: None,
+        is_deployment: false,
+        observed: None,
+        tokens: TokenUsage {
+            input: Some(1_000_000),
+            output: None,
+            provider_cached: None,
+            cache_written: None,
+            cache_written_1h: None,
+            reasoning: None,
+        },
+        has_media: false,
+        service_tier: None,
+        // 2026-11-01.
+        occurred: Micros(1_793_491_200_000_000),
+    };
+
+    fn cost(usage: Usage<'_>, configured: &[PriceRule]) -> String {
+        let Cost { amount, source } = usage.cost(configured);
+        amount.map_or(source, |amount| amount.to_string())
+    }
+
+    #[test]
+    fn the_model_that_answered_is_priced_and_never_another() {
+        let rule = |keys: &str| toml::from_str(&format!("{keys}\noutput = 0")).unwrap();
+        let rules = [
+            rule("model = 'big'\nservice_tier = 'flex'\ninput = 5"),
+            rule("model = 'big'\ninput = 10"),
+            rule("model = 'small*'\ninput = 1"),
+            rule("model = 'us.vendor.big-4-20250514-v1:0'\ninput = 11"),
+        ];
+        for (requested, observed, expected) in [
+            ("big", None, "10.00"),
+            ("big", Some("big-2026-01-31"), "10.00"),
+            ("big", Some("small-1"), "1.00"),
+            ("big", Some("big-mini"), "unknown"),
+            ("big", Some("big-5"), "unknown"),
+            (
+                "us.vendor.big-4-20250514-v1:0",
+                Some("big-4-20250514"),
+                "11.00",
+            ),
+        ] {
+            let usage = Usage {
+                requested: Some(requested),
+                observed,
+                ..MILLION_IN
+            };
+            assert_eq!(cost(usage, &rules), expected, "{observed:?}");
+        }
+        let mut deployed = MILLION_IN;
+        (deployed.requested, deployed.observed) = (Some("big"), Some("gpt"));
+        (deployed.is_deployment, deployed.service_tier) = (true, Some("flex"));
+        assert_eq!(cost(deployed, &rules), "5.00");
+    }
+
+    #[test]
+    fn the_shipped_list_prices_only_what_it_knows() {
+        let mini = Usage {
+            provider: Some("api.openai.com"),
+            observed: Some("gpt-4o-mini-2024-07-18"),
+            ..MILLION_IN
+        };
+        let changed = |change: fn(&mut Usage<'static>)| {
+            let mut usage = mini;
+            change(&mut usage);
+            cost(usage, &[])
+        };
+        assert_eq!(changed(|_| ()), "0.15");
+        assert_eq!(changed(|it| it.provider = Some("openai")), "0.15");
+        assert_eq!(changed(|it| it.service_tier = Some("batch")), "0.075");
+        assert_eq!(changed(|it| it.service_tier = Some("priority")), "unknown");
+        assert_eq!(changed(|it| it.provider = Some("10.0.0.7")), "unknown");
+        assert_eq!(changed(|it| it.observed = Some("mine")), "unknown");
+
+        let in_euros = [toml::from_str("model = 'x'\ninput = 1\noutput = 1").unwrap()];
+        assert_eq!(cost(mini, &in_euros), "unknown");
+        let mut long = MILLION_IN;
+        (long.provider, long.observed) = (Some("gcp.gemini"), Some("gemini-2.5-pro"));
+        assert_eq!(cost(long, &[]), "2.50");
+        long.tokens.input = Some(100_000);
+        assert_eq!(cost(long, &[]), "0.125");
+    }
+}
