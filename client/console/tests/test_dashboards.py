@@ -86,6 +86,7 @@ class Dashboards(BrowserTest):
             {"kind": "agent", "agent": "planner", "span_id": root},
             {"kind": "agent", "agent": "worker", "span_id": child, "parent_span_id": root},
             {"kind": "tool", "tool": "other", "span_id": other, "parent_span_id": root},
+            {"kind": "tool_permission", "tool": "sh", "tool_permission": "allowed"},
         ]
         decision = {"model": MODEL, "prediction": "no", "occurred": "2019-03-02T10:00:00Z"}
         review = {"kind": "review", "reviewer": "r", "occurred": "2019-03-03T10:00:00Z"}
@@ -227,7 +228,9 @@ class Dashboards(BrowserTest):
         depths = """links => links.map(link => [link.textContent,
             [...document.querySelectorAll('.tree li')].filter(li => li.contains(link)).length])"""
         tree = page.locator(".tree a").evaluate_all(depths)
-        self.assertCountEqual(tree, [["planner", 1], ["worker", 2], ["<i>leaf", 3], ["other", 2]])
+        steps = [["planner", 1], ["worker", 2], ["<i>leaf", 3], ["other", 2], ["sh", 1]]
+        self.assertCountEqual(tree, steps)
+        self.assertIn("sh not a human review", page.locator(".tree").inner_text())
         self.assert_accessible(page, "/trace")
         seq = page.get_by_role("link", name="worker").get_attribute("href").split("=")[1]
         self.assertIn('"agent": "worker"', search(f"#{seq}"))

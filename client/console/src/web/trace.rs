@@ -17,6 +17,18 @@ use super::unit::Unit;
 
 const SPANS_MAX: usize = 1_000;
 
+/// The kinds that make a case the run of an agent.
+const RUN_KINDS: [&str; 8] = [
+    "agent",
+    "agent_step",
+    "guardrail",
+    "prompt_template",
+    "retrieval",
+    "tool",
+    "tool_permission",
+    "user_prompt",
+];
+
 /// Deeper spans are shown at this depth.
 const DEPTH_MAX: usize = 12;
 
@@ -42,6 +54,8 @@ struct Step {
     colour: &'static str,
     name: String,
     url: String,
+    /// The tokens and cost of a call, or a caveat.
+    note: String,
     /// The status and the class of its badge.
     status: Option<(String, &'static str)>,
     duration: String,
@@ -79,7 +93,7 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
 impl Tree {
     /// Returns the tree of a case, if an agent or a tool took part in it.
     pub(super) fn of_case<'e>(entries: impl Iterator<Item = &'e Entry>) -> Option<Self> {
-        let is_run = |record: &Record<'_>| record.is("agent") || record.is("tool");
+        let is_run = |record: &Record<'_>| RUN_KINDS.iter().any(|kind| record.is(kind));
         let is_step = |record: &Record<'_>| {
             is_run(record) || record.is("inference") || record.text("span_id").is_some()
         };
@@ -94,7 +108,11 @@ impl Tree {
         let origin = records.first()?.occurred().as_millis();
         let start = |record: Record<'_>| {
             let millis = u32::try_from(record.occurred().as_millis() - origin);
-            f64::from(millis.unwrap_or(u32::MAX))
+            // In a coding agent's log, a tool has the time of its result.
+            let is_logged =
+                record.text("capture") == Some("telemetry") && record.text("span_id").is_none();
+            let earlier = latency(record).filter(|_| is_logged && record.is("tool"));
+            (f64::from(millis.unwrap_or(u32::MAX)) - earlier.unwrap_or(0.0)).max(0.0)
         };
         let ends = records
             .iter()
@@ -107,9 +125,6 @@ impl Tree {
             .zip(next_depths)
             .map(|(&(record, depth), next)| {
                 let (kind, colour, name) = describe(record);
-                let status = record
-                    .text("status")
-                    .map(|status| escaped(status).to_string());
                 let entry = record.entry.seq.to_string();
                 let width = (latency(record).unwrap_or(0.0) * percent).max(1.0);
                 Step {
@@ -117,8 +132,8 @@ impl Tree {
                     colour,
                     name,
                     url: Frame::current().link(&url("/entry", &[("seq", &entry)])),
-                    status: status
-                        .and_then(|status| badge("status", &status).map(|class| (status, class))),
+                    note: note(record),
+                    status: status(record),
                     duration: Unit::Millis.format_known(latency(record)),
                     bar: ((start(record) * percent).min(100.0 - width), width),
                     has_children: next > depth,
@@ -137,6 +152,41 @@ fn latency(record: Record<'_>) -> Option<f64> {
     (millis.is_finite() && millis >= 0.0).then_some(millis)
 }
 
+fn status(record: Record<'_>) -> Option<(String, &'static str)> {
+    // A permission is the agent's own statement, so it is never green.
+    if record.is("tool_permission") {
+        let permission = record.text("tool_permission")?;
+        let class = if permission == "allowed" {
+            "neutral"
+        } else {
+            "warn"
+        };
+        return Some((escaped(permission).to_string(), class));
+    }
+    let status = escaped(record.text("status")?).to_string();
+    badge("status", &status).map(|class| (status, class))
+}
+
+fn note(record: Record<'_>) -> String {
+    if record.is("tool_permission") {
+        return "not a human review".to_owned();
+    }
+    if record.field("same_call_as").is_some() {
+        return "second report, not counted".to_owned();
+    }
+    let facts = [
+        ("", "tokens.input", " tokens in"),
+        ("", "tokens.output", " out"),
+        ("cost ", "cost", ""),
+        ("on ", "mcp_server", ""),
+    ];
+    let facts = facts.into_iter().filter_map(|(before, field, after)| {
+        let value = value_text(record.field(field)?);
+        Some(format!("{before}{}{after}", escaped(&value)))
+    });
+    facts.collect::<Vec<_>>().join(", ")
+}
+
 /// Returns a step's kind, colour and name.
 fn describe(record: Record<'_>) -> (String, &'static str, String) {
     let kind = match &record.entry.body {
@@ -147,6 +197,11 @@ fn describe(record: Record<'_>) -> (String, &'static str, String) {
         "agent" => (kind, "s3", &["agent", "agent_id"]),
         "tool" => (kind, "s2", &["tool"]),
         "inference" => ("model", "s0", &["model"]),
+        "tool_permission" => ("permission", "s2", &["tool"]),
+        "user_prompt" => ("prompt", "s3", &[]),
+        "agent_step" => ("step", "s3", &["step_name", "operation"]),
+        "prompt_template" => ("template", "s1", &["step_name", "operation"]),
+        "guardrail" | "retrieval" => (kind, "s1", &["step_name", "operation"]),
         _ => (kind, "s1", &["prediction", "action", "operation"]),
     };
     let name = fields.iter().find_map(|field| record.field(field));
