@@ -8,7 +8,7 @@ use crate::cases::{ModelName, Selection};
 
 /// Judges every case, with the same function as the console and `candor-audit mandates`.
 pub(crate) fn judged(mut selection: Selection<'_>, revision: Revision) -> Selection<'_> {
-    let mut approvals = Approvals::default();
+    let mut approvals = Approvals::under(revision);
     for entry in selection.lifecycles.values().flatten() {
         approvals.add(entry);
     }

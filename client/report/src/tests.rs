@@ -38,13 +38,13 @@ const LAYOUT_1_SOURCES: [(&str, &str); 11] = [
     ("../ledger/verify/src/format/escape.rs", "3182c707b285"),
     ("../ledger/schemas/json/common-1.json", "07675935b8cc"),
     ("../ledger/schemas/json/decision-1.json", "c12c6a7f47fb"),
-    ("../ledger/schemas/json/inference-1.json", "238315ae41fa"),
+    ("../ledger/schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/lifecycle.rs", "d83c4249aa4b"),
-    ("records/src/mandate", "09abd01b2d4b"),
+    ("records/src/mandate", "65ea7f1e41ad"),
     ("records/src/timeline", "8c46ae8c23d8"),
     ("records/src/view.rs", "e334a3b0240a"),
     ("report/src/cases.rs", "f617ca37f68d"),
-    ("report/src/judge.rs", "801b423b0d2a"),
+    ("report/src/judge.rs", "871ef4efbff2"),
     ("report/src/page", "5c5b69dbd802"),
 ];
 

@@ -11,7 +11,7 @@ use super::judgement::Answer;
 use super::reading::Reading;
 use super::{Mandate, is_not_after, seconds};
 use crate::json;
-use crate::view::Record;
+use crate::view::{Record, Revision};
 
 const APPROVED: &str = "deployment_approved";
 
@@ -24,6 +24,7 @@ pub struct Approvals {
     /// The events by model name and version, in the order in which they occurred.
     models: BTreeMap<String, BTreeMap<String, Vec<Event>>>,
     is_partial: bool,
+    revision: Revision,
 }
 
 #[derive(Clone, Debug)]
@@ -49,9 +50,18 @@ pub(super) struct Objection {
 }
 
 impl Approvals {
+    /// Starts a collection whose mandates are read as this revision reads them.
+    pub fn under(revision: Revision) -> Self {
+        Self {
+            revision,
+            ..Self::default()
+        }
+    }
+
     /// Adds an entry, in any order. Entries that are not model events are ignored.
     pub fn add(&mut self, entry: &Entry) {
-        let (Subject::Model(model), Some(event)) = (&entry.subject, Event::of(entry)) else {
+        let event = Event::of(entry, self.revision);
+        let (Subject::Model(model), Some(event)) = (&entry.subject, event) else {
             return;
         };
         let versions = self.models.entry(model.name.clone()).or_default();
@@ -218,7 +228,7 @@ impl Approvals {
 }
 
 impl Event {
-    fn of(entry: &Entry) -> Option<Self> {
+    fn of(entry: &Entry, revision: Revision) -> Option<Self> {
         let record = Record::of(entry).filter(|record| record.is("model"))?;
         let evaluation = |item: &Value| {
             let item = item.as_object()?;
@@ -232,7 +242,8 @@ impl Event {
             seq: entry.seq,
             actor: entry.actor.clone(),
             artifact: record.text("artifact").map(str::to_owned),
-            mandate: mandate.map(|terms| Mandate::parse(&json::from_canonical(terms).into())),
+            mandate: mandate
+                .map(|terms| Mandate::parse_under(revision, &json::from_canonical(terms).into())),
             recorded: entry.time,
             time: record.occurred(),
             name: record.text("event")?.to_owned(),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use crate::timeline::seconds;
-use crate::view::SHIPPING_ALLOWANCE;
+use crate::view::{Revision, SHIPPING_ALLOWANCE};
 
 mod approvals;
 mod due;
@@ -104,8 +104,14 @@ impl Mandate {
     /// Describes the first invalid member. An unknown member is an error, because ignoring it could
     /// turn a violation into a pass.
     pub fn parse(json: &Value) -> Result<Self, String> {
+        Self::parse_under(Revision::default(), json)
+    }
+
+    /// Like [`Mandate::parse`]. Under revision 1, `tools` is an unknown member.
+    fn parse_under(revision: Revision, json: &Value) -> Result<Self, String> {
         let mut members = json.as_object().ok_or("expected a JSON object")?.clone();
-        let tools = members.remove("tools");
+        let tools = (revision != Revision::V1).then(|| members.remove("tools"));
+        let tools = tools.flatten();
         let mandate = Self::deserialize(&Value::Object(members));
         let mut mandate = mandate.map_err(|error| error.to_string())?;
         mandate.tools = tools.as_ref().map(Tools::parse).transpose()?;

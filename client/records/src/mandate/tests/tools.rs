@@ -85,3 +85,9 @@ fn a_list_that_cannot_be_read_completely_is_an_error() {
         assert!(Mandate::parse(&mandate).is_err(), "{mandate}");
     }
 }
+
+#[test]
+fn the_reports_of_revision_1_still_find_a_list_of_tools_invalid() {
+    let error = Mandate::parse_under(Revision::V1, &json!({"tools": []})).unwrap_err();
+    assert!(error.starts_with("unknown field `tools`"), "{error}");
+}
