@@ -16,10 +16,10 @@ use crate::cache::Cache;
 use crate::config::{AuthSettings, Settings};
 use crate::followup::FollowUp;
 use crate::journal::{Journal, Recorder};
-use crate::mcp::{McpRoutes, Sink};
 use crate::metrics::Metrics;
 use crate::providers::Api;
 use crate::route::Route;
+use crate::tool_requests::ToolRequests;
 use crate::trace::TraceIndex;
 
 /// An error that prevents the gateway from starting or serving.
@@ -59,7 +59,6 @@ impl GatewayError {
 pub(crate) struct Gateway {
     pub(crate) config: Settings,
     pub(crate) routes: Vec<Arc<Route>>,
-    pub(crate) mcp: McpRoutes,
     authenticator: Option<Authenticator>,
     pub(crate) client: Client,
     pub(crate) http: reqwest::Client,
@@ -67,6 +66,7 @@ pub(crate) struct Gateway {
     pub(crate) recorder: Arc<Recorder>,
     pub(crate) cache: Cache,
     pub(crate) traces: TraceIndex,
+    pub(crate) tool_requests: ToolRequests,
     pub(crate) metrics: Metrics,
     /// One permit for each call that may be in flight.
     pub(crate) permits: Arc<Semaphore>,
@@ -100,22 +100,15 @@ impl Gateway {
         let journal = Arc::new(journal);
         let http = candor_runtime::client::builder().build();
         let buffer = config.max_buffered_bytes.max(config.max_body_bytes);
-        let metrics = Metrics::default();
-        let sink = Sink {
-            client: client.clone(),
-            journal: Arc::clone(&journal),
-            recorder: Arc::new(Recorder::new(client.clone(), Arc::clone(&journal))),
-            calls: metrics.calls.clone(),
-        };
         Ok(Self {
             routes,
-            mcp: McpRoutes::open(&config.mcp, &sink).map_err(GatewayError::Settings)?,
             authenticator: authenticator.transpose()?,
             http: http.map_err(|error| GatewayError::Settings(error.to_string()))?,
-            recorder: sink.recorder,
+            recorder: Arc::new(Recorder::new(client.clone(), Arc::clone(&journal))),
             cache: Cache::new(client.clone()),
             traces: TraceIndex::default(),
-            metrics,
+            tool_requests: ToolRequests::default(),
+            metrics: Metrics::default(),
             permits: Arc::new(Semaphore::new(config.max_in_flight)),
             buffer: Arc::new(Semaphore::new(buffer.min(Semaphore::MAX_PERMITS))),
             follow_ups,

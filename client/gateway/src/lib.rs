@@ -43,6 +43,7 @@ mod reference;
 mod route;
 mod semantic;
 mod server;
+mod tool_requests;
 mod trace;
 
 #[doc(hidden)]

@@ -19,6 +19,7 @@ use crate::config::{AuthSettings, Settings};
 use crate::followup::QUEUE_LEN;
 use crate::gateway::{Gateway, GatewayError};
 use crate::ingest::{self, Sender, Signal};
+use crate::mcp::McpRoutes;
 use crate::providers::Api;
 use crate::proxy::body::reject;
 use crate::proxy::handler::handle;
@@ -45,6 +46,7 @@ pub async fn serve(
     let tls = tls.transpose().map_err(GatewayError::Settings)?;
     let (follow_ups, queue) = mpsc::channel(QUEUE_LEN);
     let gateway = Arc::new(Gateway::open(config, follow_ups).await?);
+    let mcp = McpRoutes::open(&gateway).map_err(GatewayError::Settings)?;
     let listener = TcpListener::bind(address).await;
     let listener = listener.map_err(GatewayError::system(&address))?;
     let address = listener
@@ -66,9 +68,9 @@ pub async fn serve(
         background.spawn(semantic::follow(matcher, gateway.client.clone(), source));
     }
     ready(address);
-    let stop = crate::mcp::end_streams_after(Arc::clone(&gateway), stop);
+    let (app, stop) = (mcp.add_to(app(&gateway)), mcp.end_streams_after(stop));
     // The next start records the calls that are still open after this.
-    candor_runtime::server::serve_with_http2(listener, tls, app(&gateway), stop).await;
+    candor_runtime::server::serve_with_http2(listener, tls, app, stop).await;
     let drained = async {
         // A call can outlive its connection.
         while gateway.journal.pending_count() > 0 || calls_in_flight(&gateway) > 0 {
@@ -108,7 +110,6 @@ fn app(gateway: &Arc<Gateway>) -> Router {
             get(metrics).route_layer(only(|auth| &auth.monitors)),
         )
         .route("/livez", get(async || "ok\n"))
-        .merge(crate::mcp::router(gateway))
         .fallback(handle)
         .with_state(Arc::clone(gateway))
 }

@@ -3,22 +3,20 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use candor_client::Client;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_records::persons;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use serde_json::{Map, Value, json};
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::catalog::Offered;
+use super::context::{Context, Share};
 use super::link::Link;
 use super::message::{Message, Messages, Refusal, at, digest};
 use crate::api_error::ErrorCode;
 use crate::clock::now;
 use crate::config::Recording;
-use crate::gateway::Gateway;
 use crate::journal::{Journal, PendingRecord, Recorder};
 use crate::json::non_null_fields;
 use crate::providers::record_name;
@@ -51,26 +49,6 @@ pub(super) struct Server {
     pub(super) wait: Duration,
     pub(super) sink: Sink,
 }
-
-/// The facts that a transport has about the messages of one request or line.
-#[derive(Default)]
-pub(super) struct Context<'a> {
-    /// A random number that stands for the request or line.
-    pub(super) exchange: u64,
-    pub(super) actor: Option<String>,
-    pub(super) decision: Option<String>,
-    /// The trace ID and the parent span.
-    pub(super) parent: Option<(String, String)>,
-    /// The deferred pseudonyms of the persons concerned.
-    pub(super) persons: Vec<String>,
-    pub(super) purpose: Option<String>,
-    /// The gateway whose model calls may have requested the tool.
-    pub(super) gateway: Option<&'a Gateway>,
-    pub(super) share: Option<Share>,
-}
-
-/// Counts a request against `max_in_flight` and `max_buffered_bytes` until its last call ends.
-pub(super) type Share = Arc<(OwnedSemaphorePermit, Bytes)>;
 
 /// The facts that a session has about a call.
 pub(super) struct SessionFacts {

@@ -17,8 +17,9 @@ use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::call::{Context, Server, Share, Sink};
-use super::link::{Requester, ToolRequests, parent_in};
+use super::call::{Server, Sink};
+use super::context::{Context, Share};
+use super::link::parent_in;
 use super::locked;
 use super::message::{Messages, Refusal};
 use super::relay::{Exchange, error_response};
@@ -27,13 +28,12 @@ use crate::api_error::{ApiError, ErrorCode};
 use crate::config::McpSettings;
 use crate::credentials::{credentials, is_candor_token};
 use crate::gateway::Gateway;
-use crate::providers::{Api, CREDENTIAL_HEADERS, ToolCall};
+use crate::providers::{Api, CREDENTIAL_HEADERS};
 use crate::proxy::body::{read_body, reject};
 use crate::proxy::handler::check_headers;
 use crate::proxy::headers::{header_text, persons_of};
 use crate::proxy::upstream::end_to_end_headers;
 use crate::route::read_key;
-use crate::trace::CallerKey;
 
 const SESSION_HEADER: &str = "mcp-session-id";
 
@@ -43,8 +43,8 @@ const SESSIONS_MAX: usize = 4_096;
 
 /// The MCP servers behind a gateway.
 pub(crate) struct McpRoutes {
+    gateway: Arc<Gateway>,
     routes: Vec<Arc<Route>>,
-    pub(super) requests: ToolRequests,
     stopping: CancellationToken,
 }
 
@@ -70,61 +70,50 @@ struct Admitted {
 }
 
 impl McpRoutes {
-    pub(crate) fn open(servers: &[McpSettings], sink: &Sink) -> Result<Self, String> {
-        let routes = servers
-            .iter()
-            .map(|one| Route::open(one, sink).map(Arc::new));
-        Ok(Self {
-            routes: routes.collect::<Result<_, _>>()?,
-            requests: ToolRequests::default(),
-            stopping: CancellationToken::new(),
-        })
-    }
-
-    /// Notes the tools that a model has requested, so that their calls can join its run.
-    pub(crate) fn expect_calls(
-        &self,
-        (actor, caller): (Option<&str>, CallerKey),
-        (decision, persons): (&str, &[String]),
-        tools: &[ToolCall],
-    ) {
-        if self.routes.is_empty() || tools.is_empty() {
-            return;
-        }
-        let requester = Requester {
-            actor: actor.map(str::to_owned),
-            caller,
-            decision: decision.to_owned(),
-            persons: persons.to_vec(),
+    pub(crate) fn open(gateway: &Arc<Gateway>) -> Result<Arc<Self>, String> {
+        let sink = Sink {
+            client: gateway.client.clone(),
+            journal: Arc::clone(&gateway.journal),
+            recorder: Arc::clone(&gateway.recorder),
+            calls: gateway.metrics.calls.clone(),
         };
-        self.requests.add(&requester, tools);
+        let routes = gateway.config.mcp.iter();
+        let routes = routes.map(|one| Route::open(one, &sink).map(Arc::new));
+        Ok(Arc::new(Self {
+            gateway: Arc::clone(gateway),
+            routes: routes.collect::<Result<_, _>>()?,
+            stopping: CancellationToken::new(),
+        }))
     }
-}
 
-/// Returns the MCP routes. A gateway without any leaves their paths to its first upstream.
-pub(crate) fn router(gateway: &Gateway) -> Router<Arc<Gateway>> {
-    if gateway.mcp.routes.is_empty() {
-        return Router::new();
+    /// Adds the routes to a gateway's. Without any, their paths are left to its first upstream.
+    pub(crate) fn add_to(self: &Arc<Self>, app: Router) -> Router {
+        if self.routes.is_empty() {
+            return app;
+        }
+        let route = |app: Router, path| app.route(path, any(handle).with_state(Arc::clone(self)));
+        ["/mcp", "/mcp/", "/mcp/{*name}"]
+            .into_iter()
+            .fold(app, route)
     }
-    let paths = ["/mcp", "/mcp/", "/mcp/{*name}"].into_iter();
-    paths.fold(Router::new(), |all, path| all.route(path, any(handle)))
-}
 
-/// Waits for `stop`, and then ends the streams on which clients only listen. They never end by
-/// themselves, and so would delay the shutdown.
-pub(crate) async fn end_streams_after(gateway: Arc<Gateway>, stop: impl Future<Output = ()>) {
-    stop.await;
-    gateway.mcp.stopping.cancel();
+    /// Waits for `stop`, and then ends the streams on which clients only listen. They never end by
+    /// themselves, and so would delay the shutdown.
+    pub(crate) async fn end_streams_after(self: Arc<Self>, stop: impl Future<Output = ()>) {
+        stop.await;
+        self.stopping.cancel();
+    }
 }
 
 /// Handles one request. The work runs in its own task, so that it outlives a caller that leaves.
-async fn handle(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
+async fn handle(State(mcp): State<Arc<McpRoutes>>, request: Request) -> Response {
+    let gateway = &mcp.gateway;
     let (parts, body) = request.into_parts();
-    let (route, actor, permit) = match admit(&gateway, &parts).await {
+    let (route, actor, permit) = match admit(&mcp, &parts).await {
         Ok(admission) => admission,
-        Err(api_error) => return reject(&gateway, &parts.headers, body, api_error).await,
+        Err(api_error) => return reject(gateway, &parts.headers, body, api_error).await,
     };
-    let body = match read_body(&gateway, Api::Other, &parts.headers, body).await {
+    let body = match read_body(gateway, Api::Other, &parts.headers, body).await {
         Ok(body) => body,
         Err(api_error) => {
             gateway.count_rejection(api_error.code);
@@ -138,7 +127,7 @@ async fn handle(State(gateway): State<Arc<Gateway>>, request: Request) -> Respon
         share: Arc::new((permit, body)),
     };
     let (reply, response) = oneshot::channel();
-    tokio::spawn(async move { admitted.serve(&gateway, reply).await });
+    tokio::spawn(async move { admitted.serve(&mcp, reply).await });
     response.await.unwrap_or_else(|_| {
         let message = "internal error in the gateway: see its log";
         ApiError::new(Api::Other, ErrorCode::Internal, message).into_response()
@@ -147,12 +136,14 @@ async fn handle(State(gateway): State<Arc<Gateway>>, request: Request) -> Respon
 
 /// Runs the checks that need no body, and takes a concurrency permit.
 async fn admit(
-    gateway: &Gateway,
+    McpRoutes {
+        gateway, routes, ..
+    }: &McpRoutes,
     parts: &Parts,
 ) -> Result<(Arc<Route>, Option<String>, OwnedSemaphorePermit), ApiError> {
     let error = |code, message: &str| ApiError::new(Api::Other, code, message);
     let name = parts.uri.path().trim_end_matches('/').strip_prefix("/mcp/");
-    let mut routes = gateway.mcp.routes.iter();
+    let mut routes = routes.iter();
     let route = routes.find(|route| Some(route.server.name.as_str()) == name);
     let own_callers = route.and_then(|route| route.callers.as_deref());
     let actor = gateway.authorize(Api::Other, parts, |it| own_callers.unwrap_or(&it.callers));
@@ -186,7 +177,8 @@ fn has_foreign_origin(headers: &HeaderMap) -> bool {
 }
 
 impl Admitted {
-    async fn serve(self, gateway: &Gateway, reply: oneshot::Sender<Response>) {
+    async fn serve(self, mcp: &McpRoutes, reply: oneshot::Sender<Response>) {
+        let gateway = &*mcp.gateway;
         let Self { route, parts, .. } = &self;
         let refuse = |messages: &Messages, refusal: &Refusal| {
             gateway.count_rejection(refusal.code);
@@ -212,7 +204,7 @@ impl Admitted {
         let exchange = Exchange {
             session: &session,
             number: context.exchange,
-            stopping: is_listening.then_some(&gateway.mcp.stopping),
+            stopping: is_listening.then_some(&mcp.stopping),
         };
         let sent = exchange.send(self.upstream_request(), messages, reply);
         let Some((response, reply)) = sent.await else {

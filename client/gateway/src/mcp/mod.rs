@@ -7,11 +7,13 @@
 //! | `session` | matches responses with requests, for both transports |
 //! | `call` | journals one call and builds its record |
 //! | `catalog` | digests the tool definitions that a server offered |
+//! | `context` | what a transport knows about its messages |
 //! | `link` | finds the run that a call belongs to |
 //! | `message` | reads JSON-RPC |
 
 mod call;
 mod catalog;
+mod context;
 mod http;
 mod journals;
 mod link;
@@ -22,8 +24,7 @@ mod stdio;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub(crate) use call::Sink;
-pub(crate) use http::{McpRoutes, end_streams_after, router};
+pub(crate) use http::McpRoutes;
 pub use stdio::{StdioSettings, serve_stdio};
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -8,8 +8,9 @@ use std::sync::{Arc, Mutex};
 use candor_ledger::digest::TaggedDigest;
 use serde_json::Value;
 
-use super::call::{Call, Context, Outcome, Server, SessionFacts, identity, new_trace_id};
+use super::call::{Call, Outcome, Server, SessionFacts, identity, new_trace_id};
 use super::catalog::{Catalog, cursor_of};
+use super::context::Context;
 use super::locked;
 use super::message::{Message, Messages, Refusal, at, digest};
 use crate::api_error::ErrorCode;

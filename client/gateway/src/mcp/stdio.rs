@@ -19,7 +19,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::call::{Context, Server, Sink};
+use super::call::{Server, Sink};
+use super::context::Context;
 use super::journals::{Journals, drained};
 use super::session::Session;
 use crate::config::Recording;

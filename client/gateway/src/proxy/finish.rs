@@ -33,11 +33,7 @@ impl Call {
         gateway
             .traces
             .remember(&self.caller, &outcome.parsed, &self.trace);
-        gateway.mcp.expect_calls(
-            (self.actor.as_deref(), self.caller),
-            (&self.trace.decision, &self.persons),
-            &outcome.parsed.tool_calls,
-        );
+        self.expect_tool_calls(gateway, &outcome.parsed);
         let hosted = self.hosted_tools(gateway, &outcome.parsed);
         let results = self.record_job_results(gateway, outcome).await;
         let own = records.len();

@@ -8,6 +8,7 @@ use crate::json::non_null_fields;
 use crate::providers::{ParsedResponse, ToolResult};
 use crate::proxy::call::Call;
 use crate::proxy::contents::{Content, fit};
+use crate::tool_requests::Requester;
 
 /// A tool call with its result.
 struct Use<'a> {
@@ -19,6 +20,20 @@ struct Use<'a> {
 }
 
 impl Call {
+    /// Notes the tools that the model has requested, so that their MCP calls can join its run.
+    pub(super) fn expect_tool_calls(&self, gateway: &Gateway, response: &ParsedResponse) {
+        if gateway.config.mcp.is_empty() || response.tool_calls.is_empty() {
+            return;
+        }
+        let requester = Requester {
+            actor: self.actor.clone(),
+            caller: self.caller,
+            decision: self.trace.decision.clone(),
+            persons: self.persons.clone(),
+        };
+        gateway.tool_requests.add(&requester, &response.tool_calls);
+    }
+
     /// Builds the records of the results that the request carries.
     pub(super) fn returned_tools(&self, gateway: &Gateway) -> Vec<PendingRecord> {
         let uses = self.parsed.references.iter().filter_map(|reference| {
