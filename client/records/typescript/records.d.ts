@@ -438,12 +438,14 @@ export interface InferenceRecord {
   priceSource?: string;
   /** Model provider. */
   provider?: string;
+  /** Region that served the call. */
+  providerRegion?: string;
   /** The provider's id for the request. */
   providerRequestId?: string;
+  /** Further usage figures, under the names that the provider gives them. */
+  providerUsage?: Json;
   /** Purpose of the processing. */
   purpose?: string;
-  /** Region that served the call. */
-  region?: string;
   /** Number of tool calls, if `requested_tools` lists only the first. */
   requestedToolCount?: number;
   /** Names of the tools that the model called. */
@@ -492,8 +494,6 @@ export interface InferenceRecord {
   traceId?: string;
   /** Reference to the training data. */
   trainingDataRef?: string;
-  /** Further usage figures, under the names that the provider gives them. */
-  usage?: Json;
   /** Pseudonym of the end user that the request body names. */
   userPseudonym?: string;
   /** Name of the workflow or gateway route. */

@@ -121,6 +121,7 @@ impl<'a> CheckpointReader<'a> {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
     use super::super::manifest::File;
     use super::*;
 

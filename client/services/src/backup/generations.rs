@@ -74,6 +74,7 @@ fn last_of_each(generations: &[Generation], prefix: usize) -> impl Iterator<Item
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
     use super::*;
 
     #[test]

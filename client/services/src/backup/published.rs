@@ -181,6 +181,7 @@ async fn highest_from(storage: &Storage, mut known: u64) -> anyhow::Result<u64> 
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
     use super::*;
 
     fn manifest(number: u64, size: u64) -> Manifest {
