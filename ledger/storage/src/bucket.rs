@@ -136,6 +136,14 @@ impl Bucket {
         self.versions_of("").await
     }
 
+    /// Checks whether an object is known to have a version. A bucket that never had versioning
+    /// need not permit the question.
+    pub(crate) async fn shows_version_of(&self, name: &str) -> bool {
+        let versions = self.versions_of(name).await.unwrap_or_default();
+        let mut versions = versions.iter();
+        versions.any(|version| version.name == name && version.id != "null")
+    }
+
     /// Removes every version of an object. Returns the reason if the bucket keeps one.
     ///
     /// The current version goes last, so that an object that is not entirely gone is still listed.

@@ -35,7 +35,9 @@ enum Kind {
 impl Storage {
     /// Opens a location. If `create` is set, a missing directory is created.
     pub fn open(name: &str, create: bool) -> anyhow::Result<Self> {
-        let (store, kind) = if name.contains("://") {
+        // A mistyped bucket must not become a directory.
+        let is_bucket = ["s3:", "az:", "gs:"].iter().any(|it| name.starts_with(it));
+        let (store, kind) = if is_bucket || name.contains("://") {
             bucket(name)?
         } else {
             let store = folder(name, create).with_context(|| format!("cannot open `{name}`"))?;
@@ -135,15 +137,20 @@ impl Storage {
     /// Call it after a write, whose response shows whether the bucket has versions.
     pub async fn purge(&self, file: &str) -> anyhow::Result<Option<String>> {
         #[cfg(feature = "s3")]
-        if let (Kind::Bucket(remote), true) = (&self.kind, self.has_versions.load(Relaxed)) {
-            if let Some(bucket) = remote.s3() {
-                let kept = bucket.remove_versions(file).await;
-                return Ok(kept.unwrap_or_else(|error| Some(format!("{error:#}"))));
-            }
-            if self.keeps_deleted_versions().await? {
-                let reason = "the bucket keeps deleted objects as versions, which Candor can \
-                              remove only from S3: use a bucket without versioning";
-                return Ok(Some(reason.to_owned()));
+        if let Kind::Bucket(remote) = &self.kind {
+            let has_versions = self.has_versions.load(Relaxed);
+            match remote.s3() {
+                // A bucket whose versioning is suspended gives none, but keeps the earlier ones.
+                Some(bucket) if has_versions || bucket.shows_version_of(file).await => {
+                    let kept = bucket.remove_versions(file).await;
+                    return Ok(kept.unwrap_or_else(|error| Some(format!("{error:#}"))));
+                }
+                None if has_versions && self.keeps_deleted_versions().await? => {
+                    let reason = "the bucket keeps deleted objects as versions, which Candor can \
+                                  remove only from S3: use a bucket without versioning";
+                    return Ok(Some(reason.to_owned()));
+                }
+                _ => {}
             }
         }
         self.remove(file).await.map(|()| None)

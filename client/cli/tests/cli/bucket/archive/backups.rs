@@ -50,6 +50,9 @@ async fn an_erasure_removes_every_version_or_fails_the_run_while_a_lock_forbids_
     let subject = client.fingerprint(&cached).unwrap();
     let erase = format!("erase {subject} --reason gdpr-17 --approver dpo");
     s3.expect(root, 0, &erase);
+    minio.python(
+        "s3.put_bucket_versioning(Bucket='versioned', VersioningConfiguration={'Status': 'Suspended'})",
+    );
     s3.expect(root, 0, versioned);
     expect_copies(0);
     for _ in 0..2 {
