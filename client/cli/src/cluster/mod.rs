@@ -393,6 +393,16 @@ impl Cluster {
         Ok(builder.build()?)
     }
 
+    /// Connects to the nodes with the operator's token, for reads that are not verified.
+    #[cfg(feature = "server")]
+    pub(crate) fn source(&self) -> anyhow::Result<candor_client::Source> {
+        let uris: Vec<_> = self.nodes.iter().map(|node| self.uri(node)).collect();
+        let (token, timeout) = (Some(self.token.as_str()), self.timeout.min(CALL_TIMEOUT));
+        let source =
+            candor_client::Source::with_endpoints(self.environment()?, &uris, token, timeout);
+        Ok(source?)
+    }
+
     fn uri(&self, address: &str) -> String {
         let has_scheme = address.contains("://");
         // Either all nodes of a cluster use TLS or none does.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use candor_client::operator::messages::NodeHealth;
 use candor_ledger::time::Micros;
+use candor_services::backup::{self, Location};
 use candor_storage::Storage;
 
 use super::report::{Check, Finding, Status};
@@ -21,14 +22,18 @@ const CREATE: &str = "run `candor backup create`, and check its schedule: docs/o
 pub(super) async fn check(installation: &Installation<'_>) -> anyhow::Result<Vec<Finding>> {
     let (name, [created, verified, rehearsed]) = match &installation.args.backup {
         Some(location) => {
-            let read =
-                async { candor_services::backup::status(&Storage::open(location, false)?).await };
+            let read = async { backup::status(&Storage::open(location, false)?).await };
             let name = format!("`{location}`");
             let Some(status) = read.await.with_context(|| format!("cannot read {name}"))? else {
                 return Ok(vec![
                     Check::Backup.failed(format!("{name} has no backup"), CREATE),
                 ]);
             };
+            if is_continued(installation, location).await? == Some(false) {
+                let message = format!("{name} is not a backup of this ledger as it is now");
+                let action = "keep it, and back up to a new location: docs/operate/backup.md";
+                return Ok(vec![Check::Backup.failed(message, action)]);
+            }
             (name, [status.created, status.verified, status.rehearsed])
         }
         None => ("the reported backup".to_owned(), reported(installation)),
@@ -73,6 +78,11 @@ pub(super) async fn check(installation: &Installation<'_>) -> anyhow::Result<Vec
         }
     };
     Ok(events.map(judge).into())
+}
+
+async fn is_continued(installation: &Installation<'_>, name: &str) -> anyhow::Result<Option<bool>> {
+    let source = installation.cluster.source()?;
+    backup::is_continued(&Location::open(name, None, false)?, &source).await
 }
 
 /// Returns the times of the newest report that a node has.

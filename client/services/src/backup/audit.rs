@@ -18,6 +18,7 @@ use super::manifest::Manifest;
 
 /// Allowance for clock skew and for the time it takes to seal a checkpoint.
 const GRACE_MS: u64 = 60_000;
+const FINDINGS_SHOWN: usize = 3;
 
 /// The audit failed; the message lists the findings.
 #[derive(Debug, thiserror::Error)]
@@ -136,7 +137,7 @@ impl<'a> Audit<'a> {
         Ok(references(&entry))
     }
 
-    /// Completes the audit. Fails with all findings if the ledger is not proved to its end.
+    /// Completes the audit. Fails with the findings if the ledger is not proved to its end.
     pub(super) async fn finish(mut self) -> anyhow::Result<Audited> {
         while let Some(stated) = self.checkpoints.next_upto(self.total).await? {
             self.replay.push_beyond(&label(&stated), &stated.note);
@@ -184,8 +185,13 @@ fn require_proved(report: LedgerReport) -> anyhow::Result<LedgerReport> {
     if report.outcome == Outcome::Proved {
         return Ok(report);
     }
-    let findings = report.findings.iter().map(ToString::to_string);
-    let findings = findings.collect::<Vec<_>>().join("; ");
+    // A policy that does not fit objects to every checkpoint.
+    let (shown, more) = report
+        .findings
+        .split_at(report.findings.len().min(FINDINGS_SHOWN));
+    let mut findings: Vec<_> = shown.iter().map(ToString::to_string).collect();
+    findings.extend((!more.is_empty()).then(|| format!("and {} more", more.len())));
+    let findings = findings.join("; ");
     let outcome = report.outcome.as_str();
     Err(NotProved(format!("{outcome}: {findings}")).into())
 }

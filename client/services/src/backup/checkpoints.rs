@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use bytes::Bytes;
 use candor_ledger::checkpoint::Checkpoint;
+use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::Params;
 use candor_ledger::note::Note;
 use candor_ledger::time::Micros;
@@ -21,6 +22,7 @@ const HOUR_US: u64 = 60 * MINUTE_US;
 pub(super) struct Stated {
     pub(super) size: u64,
     pub(super) sealed: Micros,
+    pub(super) chain: ChainHash,
     pub(super) note: Bytes,
 }
 
@@ -31,6 +33,7 @@ impl Stated {
         Ok(Self {
             size: checkpoint.size.0,
             sealed: checkpoint.sealed,
+            chain: checkpoint.chain,
             note,
         })
     }

@@ -9,6 +9,7 @@ use self::published::Published;
 
 mod audit;
 mod checkpoints;
+mod continuity;
 mod create;
 mod damage;
 mod encoding;
@@ -24,6 +25,7 @@ mod published;
 mod restore;
 mod verify;
 
+pub use continuity::is_continued;
 pub use create::{Created, Options, create};
 pub use generations::{Generation, Retention};
 pub use location::Location;

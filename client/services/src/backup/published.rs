@@ -22,6 +22,9 @@ pub(super) const VALUES: &str = "values";
 pub(super) const DIGESTS: &str = "digests";
 pub(super) const FOLDERS: [&str; 4] = [ENTRIES, CHECKPOINTS, VALUES, DIGESTS];
 
+pub(super) const OVERTAKEN: &str =
+    "another run updated the backup in the meantime; the work of this one is discarded";
+
 /// The state of a backup's manifest, which is stored twice.
 pub(super) struct Published {
     /// The newest manifest that is intact.
@@ -114,7 +117,7 @@ pub(super) async fn publish(
     // After two later runs, this number is free again.
     ensure!(
         is_ours && highest_from(storage, manifest.number).await? == manifest.number,
-        "another run updated the backup in the meantime; the work of this one is discarded"
+        OVERTAKEN
     );
     storage.write(COPY, bytes).await?;
     Ok(warning)

@@ -123,7 +123,11 @@ async fn an_older_generation_is_restored_without_what_was_erased_since() {
     let cluster = cluster_after_two_runs().await;
     let root = cluster.root();
     reset(root, "before");
+    let abandoned = root.join("candor-rehearsal-killed");
+    fs::create_dir(&abandoned).unwrap();
+    fs::write(abandoned.join("lock"), "").unwrap();
     run(root, &format!("{CREATE} --rehearse-every 1d --scratch ."));
+    assert!(!abandoned.exists());
     let newest = restore(root, "");
     let restored = |seed| is_on_disk(&root.join("restored/values"), &output(seed));
     assert!(restore(root, " --generation 1") < newest);
@@ -172,6 +176,11 @@ async fn what_cannot_be_repaired_fails_the_run_and_is_named() {
     for command in [VERIFY, CREATE] {
         assert!(run(root, command).contains("1 output is missing"));
     }
+
+    let other = start(1, "").await;
+    let foreign = CREATE.replace("copy", root.join("copy").to_str().unwrap());
+    assert!(refused(other.root(), &foreign).contains("does not continue the backup"));
+    assert!(refused(root, &CREATE.replace("copy", "s3:/typo")).contains("invalid location"));
 
     fs::remove_file(root.join("copy/manifest")).unwrap();
     fs::remove_dir_all(root.join("copy/manifests")).unwrap();

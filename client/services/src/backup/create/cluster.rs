@@ -19,7 +19,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const FETCH_ATTEMPTS: u32 = 50;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-pub(super) struct Cluster(Source);
+pub(super) struct Cluster(pub(super) Source);
 
 impl Cluster {
     pub(super) fn connect(settings: &Config, tls: Option<TlsFiles>) -> anyhow::Result<Self> {

@@ -18,10 +18,11 @@ use self::cluster::Cluster;
 use self::schedule::Due;
 use super::audit::{Audit, Audited, NotProved};
 use super::checkpoints::thin;
+use super::continuity::continues;
 use super::damage::{Damaged, or_damaged};
 use super::location::Location;
 use super::manifest::{File, Manifest};
-use super::published::{Published, UNFINISHED, publish, remove_unlisted, run_of};
+use super::published::{OVERTAKEN, Published, UNFINISHED, publish, remove_unlisted, run_of};
 use super::{Generation, Progress, Retention, Summary};
 use crate::clock::{now, require_past};
 
@@ -105,6 +106,10 @@ pub async fn create(
             Ok(audited) => return run.complete(&audited).await,
             Err(error) => error,
         };
+        // The other run removes the files of this one, which may fail it in any way.
+        if run.is_overtaken().await {
+            bail!(OVERTAKEN);
+        }
         if error.is::<NotProved>() {
             run.discard_progress().await?;
         }
@@ -188,6 +193,7 @@ impl<'a> Run<'a> {
             started,
             ..
         } = self.context;
+        self.require_same_ledger().await?;
         self.check_files(suspects).await?;
         self.convert_absent().await?;
         self.repair_entries().await?;
@@ -205,6 +211,19 @@ impl<'a> Run<'a> {
         self.update_values(&audited.erased).await?;
         self.refer_to_archive().await?;
         Ok(audited)
+    }
+
+    async fn require_same_ledger(&self) -> anyhow::Result<()> {
+        let (cluster, location) = (&self.context.cluster.0, self.context.location);
+        if continues(cluster, location, &self.manifest).await? == Some(false) {
+            bail!(
+                "the cluster's ledger does not continue the backup in `{}`: it is another ledger, was \
+                 restored to an earlier state, or was rewritten. Keep that backup, and use a new \
+                 location",
+                location.storage.location()
+            );
+        }
+        Ok(())
     }
 
     /// Publishes the generation, and does what is due afterwards.
@@ -321,6 +340,11 @@ impl<'a> Run<'a> {
         storage.write(UNFINISHED, self.manifest.encode()?).await?;
         self.saved = Instant::now();
         Ok(())
+    }
+
+    async fn is_overtaken(&self) -> bool {
+        let published = Published::find(&self.context.location.storage).await;
+        published.is_ok_and(|published| published.number >= self.manifest.number)
     }
 
     /// The next run must not resume from data that may have made the audit fail.

@@ -1,13 +1,18 @@
 //! The full verification and the trial restore, which a run does when they are due.
 
-use std::fmt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fmt, fs};
 
 use candor_ledger::time::Micros;
 
 use super::{Context, Options, Run};
 use crate::backup::manifest::Manifest;
 use crate::backup::verify::verify_files;
+
+/// The start of the name of a trial's directory, and the file in it that is locked while it runs.
+const SCRATCH_PREFIX: &str = "candor-rehearsal-";
+const SCRATCH_LOCK: &str = "lock";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Due {
@@ -47,6 +52,17 @@ impl Run<'_> {
     /// Does what is due, and publishes the time.
     pub(super) async fn run_schedule(&mut self) -> anyhow::Result<()> {
         let (context, manifest) = (self.context, &mut self.manifest);
+        if context.options.rehearse_every.is_some() {
+            let parent = scratch_parent(context.options);
+            let problem = |error| {
+                format!(
+                    "cannot use `{}` for trial restores: {error}",
+                    parent.display()
+                )
+            };
+            self.warnings
+                .extend(remove_abandoned(&parent).err().map(problem));
+        }
         match self.due {
             Due::Nothing => return Ok(()),
             Due::Verification => {
@@ -63,17 +79,40 @@ impl Run<'_> {
     }
 }
 
+fn scratch_parent(options: &Options) -> PathBuf {
+    options.scratch.clone().unwrap_or_else(std::env::temp_dir)
+}
+
+/// Removes what killed trials left, which may hold contents that were erased since.
+fn remove_abandoned(parent: &Path) -> std::io::Result<()> {
+    for entry in fs::read_dir(parent)? {
+        let entry = entry?;
+        let is_trial = entry
+            .file_name()
+            .to_string_lossy()
+            .starts_with(SCRATCH_PREFIX);
+        if is_trial
+            && let Ok(lock) = fs::File::open(entry.path().join(SCRATCH_LOCK))
+            && lock.try_lock().is_ok()
+        {
+            fs::remove_dir_all(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
 #[cfg(feature = "server")]
 async fn rehearse(context: Context<'_>) -> anyhow::Result<()> {
     use anyhow::Context as _;
 
     use crate::backup::{RestoreRequest, restore};
 
-    let parent = context.options.scratch.clone();
-    let parent = parent.unwrap_or_else(std::env::temp_dir);
+    let parent = scratch_parent(context.options);
     let mut builder = tempfile::Builder::new();
-    let scratch = builder.prefix("candor-rehearsal-").tempdir_in(&parent);
+    let scratch = builder.prefix(SCRATCH_PREFIX).tempdir_in(&parent);
     let scratch = scratch.with_context(|| format!("cannot use `{}`", parent.display()))?;
+    let lock = fs::File::create(scratch.path().join(SCRATCH_LOCK))?;
+    lock.lock()?;
     let request = RestoreRequest {
         folder: &scratch.path().join("data"),
         generation: None,
