@@ -34,8 +34,8 @@ pub(super) fn find(name: &str, reporter: &dyn Reporter) -> anyhow::Result<PathBu
     let found = on_path(name).or_else(|| sibling.is_file().then_some(sibling));
     found.with_context(|| {
         format!(
-            "`{name}` is neither on the PATH nor next to `{}`: install it with `cargo \
-                 install --locked --git URL {name}`",
+            "`{name}` is neither on the PATH nor next to `{}`: take it from the release \
+             archive, or install it with `cargo install --locked --git URL {name}`",
             program.display()
         )
     })
