@@ -116,8 +116,10 @@ pub use range::{RangeBoundary, RangeItem, RangeReader};
 pub use record::PreparedRecords;
 pub use record::deduplicate::Deduplicator;
 pub use record::erase::{ErasedValue, Erasure, ErasurePreview, Remaining, RemainingReason};
+pub use record::hold::{HoldChange, WaitingErasure};
+pub use record::import::{ImportCheck, ImportedFile, RowChange, RowConflict};
 pub use record::person::Gap;
-pub use record::search::{NextPage, SearchPage};
+pub use record::search::{NextPage, SEARCHED_KINDS, SearchPage};
 pub use record::waiting::{ErasureGuard, WaitingRecord};
 pub use request::fields::{
     Fields, FieldsWithParameters, FingerprintFields, ResultOnlyFields, SemanticFields,

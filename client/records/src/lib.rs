@@ -11,6 +11,7 @@ pub mod digests;
 mod fields;
 #[cfg(feature = "files")]
 pub mod file;
+pub mod findings;
 pub mod json;
 #[doc(hidden)]
 pub mod legacy;
@@ -25,6 +26,7 @@ pub mod persons;
 pub mod privacy;
 #[cfg(all(test, feature = "check"))]
 mod reference;
+pub mod retraction;
 mod shape;
 mod subject;
 mod time;
@@ -33,6 +35,7 @@ pub mod typed;
 #[cfg(all(test, feature = "check"))]
 mod typescript;
 pub mod view;
+pub mod warnings;
 
 #[doc(hidden)]
 pub use aliases::*;
@@ -42,8 +45,9 @@ pub use candor_schemas::{check, check_text, compile_schemas};
 pub use fields::{is_known_kind, is_subject_column, is_time_column, unknown_kind_warning};
 pub use lifecycle::check_model_event;
 pub use mapping::{
-    Alternatives, Columns, MappedRecord, MappedRow, Mapper, Mapping, PRESETS, Source, apply_aliases,
+    Alternatives, Ambiguity, Columns, MappedRecord, MappedRow, Mapper, Mapping, PRESETS, Source,
+    apply_aliases,
 };
 pub use number::DecimalMark;
 pub use subject::parse_subject;
-pub use time::{DateOrder, parse_timestamp};
+pub use time::{DateOrder, parse_period_end, parse_timestamp};

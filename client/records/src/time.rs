@@ -191,6 +191,16 @@ pub fn parse_timestamp(text: &str) -> Result<Micros, String> {
     reading.map(|reading| reading.time).map_err(invalid)
 }
 
+/// Parses the inclusive end of a period like [`parse_timestamp`]. A date includes that whole day.
+///
+/// # Errors
+/// Says why the text is not a timestamp.
+pub fn parse_period_end(text: &str) -> Result<Micros, String> {
+    let is_date = !text.contains(':') && text.contains(['-', '/']);
+    let rest_of_day = if is_date { 86_399_999_999 } else { 0 };
+    Ok(Micros(parse_timestamp(text)?.0 + rest_of_day))
+}
+
 /// Parses `UTC`, `+5:30`, `GMT+2` or `Europe/Berlin`.
 pub(crate) fn parse_zone(text: &str) -> Option<TimeZone> {
     let text = text.trim_matches(['[', ']', '(', ')']);

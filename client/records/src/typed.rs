@@ -87,7 +87,7 @@ pub(crate) fn is_version(path: &str) -> bool {
 }
 
 /// Returns the field of which a name is an unambiguous alias, or else the name.
-fn field_of(name: &str) -> &str {
+pub fn field_of(name: &str) -> &str {
     let found = fields::lookup(name).filter(|found| !found.is_loose);
     found.map_or(name, |found| found.field)
 }

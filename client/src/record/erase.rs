@@ -178,7 +178,8 @@ impl Client {
     }
 
     /// Erases a decision's contents and the cached outputs of its calls, or the latest output of a
-    /// fingerprint. If `roles` is not empty, it erases only the contents with these roles.
+    /// fingerprint. If `roles` is not empty, it erases only the contents with these roles. Under a
+    /// legal hold it only records the request, which [`Client::lift_hold`] later names.
     ///
     /// # Errors
     /// See [`Error`]. Some values may have been erased before the error.
@@ -199,11 +200,14 @@ impl Client {
                 let unkeyed = std::mem::replace(&mut targets, decision_targets(&spelled, self));
                 targets.retain(|target| !unkeyed.contains(target));
             }
-            if trail.hold().is_none() {
-                let request = |target| Request::new(target, roles, reason, approver);
-                let requests: Vec<_> = targets.into_iter().map(request).collect();
-                Request::record(&requests, self).await?;
-            }
+            let request = |target| Request::new(target, roles, reason, approver);
+            let requests: Vec<_> = targets.into_iter().map(request).collect();
+            Request::record(&requests, self).await?;
+        } else if matches!(spelled, Subject::Model(_))
+            && self.trail_or_empty(&spelled).await?.hold().is_some()
+        {
+            let request = Request::new(decision_target(&spelled), roles, reason, approver);
+            Request::record(&[request], self).await?;
         }
         eraser.subject(&spelled, roles).await?;
         // Earlier releases stored an id as it was typed.

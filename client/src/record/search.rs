@@ -2,11 +2,13 @@
 //! search is many for the nodes. Their results are merged, newest first.
 
 use std::cmp::Reverse;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::{self, Index};
+use candor_ledger::time::Micros;
 use candor_proto::audit_v1::Proof;
 use candor_proto::record_v1 as wire;
 use candor_records::names;
@@ -21,6 +23,29 @@ use crate::request::record::Search;
 use crate::response::recorded::Recorded;
 use crate::transport::endpoint::NodeChannel;
 use crate::verify::entry::recorded;
+
+/// The kinds that a search by time alone covers. The nodes have no index by time.
+pub const SEARCHED_KINDS: &[&str] = &[
+    "access",
+    "agent",
+    "agent_step",
+    "api_call",
+    "decision",
+    "guardrail",
+    "hold",
+    "inference",
+    "model",
+    "outcome",
+    "prompt_template",
+    "retrieval",
+    "review",
+    "tool",
+    "tool_permission",
+    "user_prompt",
+];
+
+/// How far a stated time may be ahead of its entry's for a search by time to find it: one day.
+const AHEAD_MAX_MICROS: u64 = 86_400_000_000;
 
 /// Entries requested per page.
 const PAGE_SIZE: u32 = 500;
@@ -56,6 +81,8 @@ pub struct NextPage {
     size: u32,
     /// Further names in the trace index, of which entries must have one. The client applies them.
     filter: Option<Vec<String>>,
+    /// The times at which entries must have occurred. The client applies them.
+    period: Option<RangeInclusive<Micros>>,
 }
 
 /// The position in the results of one search by the nodes.
@@ -97,6 +124,7 @@ impl NextPage {
             cursors: searches.into_iter().map(cursor).collect(),
             size: PAGE_SIZE,
             filter: None,
+            period: None,
         }
     }
 
@@ -108,6 +136,16 @@ impl NextPage {
     pub(super) fn having(self, names: Vec<String>) -> Self {
         let filter = Some(names);
         Self { filter, ..self }
+    }
+
+    /// Returns the position from which [`Client::find_before`] continues this search: the earlier
+    /// pages had all matches from it on.
+    pub fn position(&self) -> Option<Seq> {
+        let of = |cursor: &Cursor| match (cursor.fetched.first(), &cursor.token) {
+            (Some(newest), _) => Some(Seq(newest.seq().0.saturating_add(1))),
+            (None, token) => token.as_ref()?.split_once('.')?.1.parse().ok().map(Seq),
+        };
+        self.cursors.iter().filter_map(of).max()
     }
 
     /// Returns whether a further page can have an entry.
@@ -144,6 +182,55 @@ impl Client {
         self.find_more(&NextPage::of(searches)).await
     }
 
+    /// Like [`Client::find_records`], for the entries that [occurred](Recorded::occurred) in a
+    /// period. A search without criteria covers [`SEARCHED_KINDS`]. It reads back only to a day
+    /// before the period, because nothing is recorded long before it occurs.
+    ///
+    /// # Errors
+    /// See [`Client::find_records`].
+    pub async fn find_in_period(
+        &self,
+        search: &Search,
+        period: RangeInclusive<Micros>,
+    ) -> Result<SearchPage, Error> {
+        let mut searches = self.searches(search).await?;
+        if *search == Search::default() {
+            let kinds: Vec<_> = SEARCHED_KINDS.iter().map(|it| (*it).to_owned()).collect();
+            vary(&mut searches, &kinds, |it| &mut it.kind);
+        }
+        let mut first = NextPage::of(searches);
+        first.period = Some(period);
+        self.find_more(&first).await
+    }
+
+    /// Like [`Client::find_records`], for a program that keeps nothing between two pages. It returns
+    /// only entries before `position`, and requests `size` of them for each spelling, at most 1,000.
+    ///
+    /// # Errors
+    /// See [`Client::find_records`].
+    pub async fn find_before(
+        &self,
+        search: &Search,
+        position: Option<Seq>,
+        size: u32,
+    ) -> Result<SearchPage, Error> {
+        let mut first = NextPage::of(self.searches(search).await?).sized(size);
+        let Some(position) = position else {
+            return self.find_more(&first).await;
+        };
+        let checkpoint = self.checkpoint(None).await?;
+        // A node's token names a checkpoint and an entry. Few entries are newer than the checkpoint.
+        if checkpoint.size().covers(position) {
+            for cursor in &mut first.cursors {
+                let token = format!("{}.{position}", checkpoint.size());
+                cursor.move_on(Vec::new(), token, Some(Arc::clone(&checkpoint)));
+            }
+        }
+        let mut page = self.find_more(&first).await?;
+        page.entries.retain(|item| item.seq() < position);
+        Ok(page)
+    }
+
     /// Returns the next page of a search. A page may be empty without being the last.
     ///
     /// # Errors
@@ -162,10 +249,16 @@ impl Client {
             entries.retain(|item| rules::names(&item.entry).iter().any(is_wanted));
         }
         let checkpoints = next.cursors.iter().filter_map(|it| it.checkpoint.clone());
+        let mut has_more = next.has_more();
+        if let Some(period) = &page.period {
+            let oldest = Micros(period.start().0.saturating_sub(AHEAD_MAX_MICROS));
+            has_more &= entries.last().is_none_or(|last| last.entry.time >= oldest);
+            entries.retain(|item| item.entry.time >= oldest && period.contains(&item.occurred()));
+        }
         Ok(SearchPage {
             entries,
             checkpoint: checkpoints.min_by_key(|checkpoint| checkpoint.size()),
-            next: next.has_more().then_some(next),
+            next: has_more.then_some(next),
         })
     }
 
@@ -181,7 +274,7 @@ impl Client {
         self.find_rest(NextPage::of(searches)).await
     }
 
-    async fn find_rest(&self, first: NextPage) -> Result<Vec<Recorded>, Error> {
+    pub(super) async fn find_rest(&self, first: NextPage) -> Result<Vec<Recorded>, Error> {
         let (mut next, mut all) = (Some(first), Vec::new());
         while let Some(request) = next {
             let mut page = self.find_more(&request).await?;

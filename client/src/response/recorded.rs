@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use candor_ledger::entry::Entry;
+use candor_ledger::entry::{Body, Entry};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::Seq;
 use candor_ledger::proof::TlogProof;
@@ -78,6 +78,11 @@ impl Recorded {
         self.entry.seq
     }
 
+    /// Returns the time in a record's field `occurred`, or else the time of the entry.
+    pub fn occurred(&self) -> Micros {
+        occurred(&self.entry)
+    }
+
     /// Returns the entry, path and checkpoint as a receipt that anyone can verify offline, or
     /// `None` if the entry is not sealed.
     pub fn receipt(&self) -> Option<Receipt> {
@@ -91,4 +96,13 @@ impl Recorded {
             },
         })
     }
+}
+
+pub(crate) fn occurred(entry: &Entry) -> Micros {
+    let stated = match &entry.body {
+        Body::RecordAdd(add) => add.record.get("occurred").and_then(|it| it.as_str()),
+        _ => None,
+    };
+    let stated = stated.and_then(|time| candor_records::parse_timestamp(time).ok());
+    stated.unwrap_or(entry.time)
 }

@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 use std::process::ExitCode;
 
-use candor_client::{Client, Error, Recorded, Search};
+use candor_client::{Client, Error, Recorded, SEARCHED_KINDS, Search};
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::time::Micros;
-use candor_records::parse_timestamp;
+use candor_records::{parse_period_end, parse_timestamp};
 use clap::Args;
 use serde_json::json;
 
@@ -17,26 +17,6 @@ use super::complete::{EvidenceArgs, Find};
 use crate::common::error::Usage;
 use crate::common::output::{Lines, Output};
 use crate::common::session::{self, Connection, LostKeys};
-
-/// The nodes have no index by time, so a time range alone searches these kinds.
-const KINDS: [&str; 16] = [
-    "access",
-    "agent",
-    "agent_step",
-    "api_call",
-    "decision",
-    "guardrail",
-    "hold",
-    "inference",
-    "model",
-    "outcome",
-    "prompt_template",
-    "retrieval",
-    "review",
-    "tool",
-    "tool_permission",
-    "user_prompt",
-];
 
 /// Find records, newest first.
 #[derive(Args)]
@@ -75,7 +55,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
     from: Option<Micros>,
     /// Only records that occurred at or before this time. A date includes that whole day, in UTC.
-    #[arg(long, value_name = "TIME", value_parser = parse_end)]
+    #[arg(long, value_name = "TIME", value_parser = parse_period_end)]
     to: Option<Micros>,
     /// Maximum number of records to print.
     #[arg(long, default_value_t = 50, value_name = "N")]
@@ -108,18 +88,19 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     }
     let queries = args.queries()?;
     let (mut matches, mut size) = (Vec::new(), None);
-    session::block_on(async {
+    let (more, retracted) = session::block_on(async {
         let client = args.connection.client()?.with_lost_keys(&args.lost.ids);
         for query in &queries {
             let covered = LostKeys::explain(args.collect(&client, query, &mut matches).await)?;
             size = size.or(covered);
         }
-        Ok(())
+        matches.sort_by_key(|recorded| Reverse(recorded.seq()));
+        matches.dedup_by_key(|recorded| recorded.seq());
+        let more = matches.len() > args.limit;
+        matches.truncate(args.limit);
+        let entries: Vec<_> = matches.iter().map(|recorded| &recorded.entry).collect();
+        Ok((more, client.retracted_among(&entries).await?))
     })?;
-    matches.sort_by_key(|recorded| Reverse(recorded.seq()));
-    matches.dedup_by_key(|recorded| recorded.seq());
-    let more = matches.len() > args.limit;
-    matches.truncate(args.limit);
     let entries: Result<Vec<serde_json::Value>, _> = matches
         .iter()
         .map(|recorded| serde_json::from_slice(&recorded.line))
@@ -127,11 +108,17 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     let size_text = size.map_or("no checkpoint yet".to_owned(), |size| {
         format!("as of the checkpoint of {size} entries")
     });
-    let fields = json!({ "entries": entries?, "more": more, "size": size.map(|size| size.0) });
+    let fields = json!({
+        "entries": entries?,
+        "more": more,
+        "retracted": retracted.iter().map(|seq| seq.0).collect::<Vec<_>>(),
+        "size": size.map(|size| size.0),
+    });
     output.print(fields, || {
         let mut text = Lines::default();
         for recorded in &matches {
-            text.push(format_match(recorded));
+            let mark = retracted.get(&recorded.seq()).map_or("", |_| "  retracted");
+            text.push(format_args!("{}{mark}", format_match(recorded)));
         }
         let suffix = if more {
             "; more match, raise --limit to see them"
@@ -180,13 +167,14 @@ impl Arguments {
             let filters = "--decision, --trace, --person, --model, --observed-model, --actor, --kind, --from or --to";
             return Err(Usage(format!("pass at least one filter: {filters}")).into());
         }
-        Ok(KINDS
+        Ok(SEARCHED_KINDS
+            .iter()
             .map(|kind| Search {
-                kind: Some(kind.to_owned()),
+                kind: Some((*kind).to_owned()),
                 ..Search::default()
             })
             .map(|search| (search, None))
-            .into())
+            .collect())
     }
 
     /// Adds matches until there is one more than the limit, and returns the checkpoint's size.
@@ -207,7 +195,7 @@ impl Arguments {
             matches.extend(
                 page.entries
                     .into_iter()
-                    .filter(|recorded| range.contains(&time_of(recorded))),
+                    .filter(|recorded| range.contains(&recorded.occurred())),
             );
             match page.next.filter(|_| matches.len() <= enough) {
                 Some(next) => page = client.find_more(&next).await?,
@@ -215,13 +203,6 @@ impl Arguments {
             }
         }
     }
-}
-
-fn parse_end(text: &str) -> Result<Micros, String> {
-    let is_date = !text.contains(':') && text.contains(['-', '/']);
-    Ok(Micros(
-        parse_timestamp(text)?.0 + if is_date { 86_399_999_999 } else { 0 },
-    ))
 }
 
 pub(super) fn field(recorded: &Recorded, name: &str) -> Option<String> {
@@ -234,11 +215,6 @@ pub(super) fn field(recorded: &Recorded, name: &str) -> Option<String> {
     })
 }
 
-fn time_of(recorded: &Recorded) -> Micros {
-    let occurred = field(recorded, "occurred").and_then(|time| parse_timestamp(&time).ok());
-    occurred.unwrap_or(recorded.entry.time)
-}
-
 fn format_match(recorded: &Recorded) -> String {
     let entry = &recorded.entry;
     let kind = match &entry.body {
@@ -246,7 +222,7 @@ fn format_match(recorded: &Recorded) -> String {
         Body::Write(_) => "result",
         _ => entry.op().as_str(),
     };
-    let time = time_of(recorded).to_string();
+    let time = recorded.occurred().to_string();
     let time = time.split('.').next().unwrap_or(&time);
     let details = ["model", "observed_model", "prediction"]
         .map(|name| field(recorded, name).map(|value| format!("  {name}={value}")));

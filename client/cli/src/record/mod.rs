@@ -4,23 +4,24 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use candor_client::{ChangeOptions, Client, NewRecord, Recorded};
+use candor_client::{ChangeOptions, Client, HoldChange, NewRecord, Recorded};
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_records::typed;
+use candor_records::{typed, warnings};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::common::entry_status::{recorded_json, recorded_text};
 use crate::common::error::Usage;
-use crate::common::output::Output;
+use crate::common::output::{Lines, Output};
 use crate::common::session::{self, Connection};
 
 mod complete;
 pub(crate) mod erase;
 mod find;
 mod import;
+mod retract;
 mod show;
 
 /// Add, import, find and show records of decisions and models.
@@ -30,6 +31,7 @@ pub(crate) enum Command {
     Find(Box<find::Arguments>),
     Import(Box<import::Arguments>),
     Read(ReadArgs),
+    Retract(retract::Arguments),
     Show(show::Arguments),
 }
 
@@ -92,6 +94,7 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
         Command::Find(args) => find::run(args, output),
         Command::Import(args) => import::run(args, output),
         Command::Read(args) => read(args, output),
+        Command::Retract(args) => retract::run(args, output),
         Command::Show(args) => show::run(args, output),
     }
 }
@@ -112,6 +115,12 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
         .map_err(|error| Usage(format!("--json: the record {error}")))?;
     typed::set(&args.kind, &schema, &mut fields, &args.fields);
     let subject = subject(&args.subject)?;
+    // These come first, because a misspelt name also explains a missing field.
+    let names: Vec<_> = fields.keys().map(String::as_str).collect();
+    let typos = warnings::about_fields(&args.kind, &schema, &names);
+    for warning in typos.into_iter().chain(warnings::about_subject(&subject)) {
+        eprintln!("warning: {warning}");
+    }
     let mut record = NewRecord::new(subject, &args.kind, &schema, &json!(fields).to_string())?;
     for (role, path) in &args.content {
         let value = std::fs::read(path).with_context(|| format!("cannot read `{path}`"))?;
@@ -121,14 +130,21 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
         };
         record = record.with(role, media_type, value);
     }
-    let recorded = session::block_on(async {
+    let (recorded, hold) = session::block_on(async {
         let client = args.connection.client()?;
         let recorded = client.add_record(record, ChangeOptions::default()).await?;
         if args.kind == "model" {
             warn_if_irregular(&client, &recorded).await;
         }
-        Ok(recorded)
+        let hold = match args.kind.as_str() {
+            "hold" => Some(client.describe_hold(recorded.clone()).await),
+            _ => None,
+        };
+        Ok((recorded, hold))
     })?;
+    if let Some(change) = hold {
+        return print_hold(&change, output);
+    }
     if args.schema.is_none() && !candor_records::is_known_kind(&args.kind) {
         eprintln!(
             "warning: {}",
@@ -141,6 +157,29 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
             recorded.entry.subject,
             recorded_text(&recorded)
         )
+    })
+}
+
+fn print_hold(change: &HoldChange, output: Output) -> anyhow::Result<ExitCode> {
+    for warning in &change.warnings {
+        eprintln!("warning: {warning}");
+    }
+    let waiting = change.waiting.iter().map(|it| {
+        json!({ "seq": it.seq.0, "time": it.time.to_string(), "person": it.person, "roles": it.roles,
+                "reason": it.reason, "approver": it.approver })
+    });
+    let mut fields = recorded_json(&change.recorded);
+    if let Some(fields) = fields.as_object_mut() {
+        fields.insert("waiting_erasures".to_owned(), waiting.collect());
+    }
+    output.print(fields, || {
+        let mut text = Lines::default();
+        text.push(format_args!("recorded   {}", change.recorded.entry.subject));
+        text.push(recorded_text(&change.recorded));
+        for erasure in &change.waiting {
+            text.push(format_args!("waiting    {erasure}"));
+        }
+        text.into_text()
     })
 }
 

@@ -1,0 +1,276 @@
+//! Sets and lifts legal holds, and finds the erasures that a hold has blocked.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+
+use candor_ledger::canonical::Value;
+use candor_ledger::entry::{Body, Entry, Subject, tenant};
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::Seq;
+use candor_ledger::rules::erasure_request::{DECISION, KIND};
+use candor_ledger::time::Micros;
+use candor_records::schema_of;
+use serde_json::json;
+
+use super::erasure_request::{Request, decision_targets};
+use super::search::NextPage;
+use crate::client::Client;
+use crate::error::Error;
+use crate::request::options::ChangeOptions;
+use crate::request::record::{NewRecord, Search};
+use crate::response::recorded::{Recorded, occurred};
+
+const HOLD: &str = "hold";
+
+/// A legal hold that was set or lifted.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct HoldChange {
+    /// The `hold` record.
+    pub recorded: Recorded,
+    /// What the caller should check, such as an ID that has no records.
+    pub warnings: Vec<String>,
+    /// After a lift, the erasures that the hold has blocked, oldest first.
+    pub waiting: Vec<WaitingErasure>,
+}
+
+/// An erasure that was requested during a legal hold. It takes effect only if it is repeated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WaitingErasure {
+    /// The entry of the request.
+    pub seq: Seq,
+    /// The time of the request.
+    pub time: Micros,
+    /// The person's pseudonym, or `None` if the request named the held subject itself.
+    pub person: Option<String>,
+    /// The roles of the contents to erase. It is empty for all of them.
+    pub roles: Vec<String>,
+    /// The request's reason.
+    pub reason: String,
+    /// The request's approver.
+    pub approver: String,
+}
+
+impl fmt::Display for WaitingErasure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let what = match (&self.person, self.roles.as_slice()) {
+            (Some(_), _) => "a person in this case".to_owned(),
+            (None, []) => "this case".to_owned(),
+            (None, roles) => format!("`{}` in this case", escaped(&roles.join(", "))),
+        };
+        let (reason, approver) = (escaped(&self.reason), escaped(&self.approver));
+        write!(
+            f,
+            "the erasure of {what}, requested {} (entry {}) for `{reason}` and approved by \
+             `{approver}`, waited for the hold: erase again to carry it out",
+            self.time, self.seq
+        )
+    }
+}
+
+impl Client {
+    /// Puts a decision or a model under a legal hold, and waits until that is sealed.
+    ///
+    /// # Errors
+    /// See [`Client::add_record`].
+    pub async fn set_hold(
+        &self,
+        subject: &Subject,
+        approver: &str,
+        reason_code: Option<&str>,
+    ) -> Result<HoldChange, Error> {
+        self.add_hold(subject, "set", approver, reason_code).await
+    }
+
+    /// Lifts a legal hold, and names the erasures that waited for it. It erases nothing.
+    ///
+    /// # Errors
+    /// See [`Client::add_record`].
+    pub async fn lift_hold(
+        &self,
+        subject: &Subject,
+        approver: &str,
+        reason_code: Option<&str>,
+    ) -> Result<HoldChange, Error> {
+        self.add_hold(subject, "lift", approver, reason_code).await
+    }
+
+    /// Returns the warnings and waiting erasures for a `hold` record that was just sealed.
+    ///
+    /// The record is in the ledger, so a look-up that fails is one more warning and no error.
+    pub async fn describe_hold(&self, recorded: Recorded) -> HoldChange {
+        let mut change = HoldChange {
+            recorded,
+            warnings: Vec::new(),
+            waiting: Vec::new(),
+        };
+        if let Err(error) = self.examine_hold(&mut change).await {
+            change.warnings.push(format!(
+                "the change of the hold is recorded, but its case could not be checked for records \
+                 and waiting erasures: {error}"
+            ));
+        }
+        change
+    }
+
+    async fn add_hold(
+        &self,
+        subject: &Subject,
+        action: &str,
+        approver: &str,
+        reason_code: Option<&str>,
+    ) -> Result<HoldChange, Error> {
+        let fields = json!({ "action": action, "approver": approver, "reason_code": reason_code });
+        let record = NewRecord::new(subject.clone(), HOLD, &schema_of(HOLD), &fields.to_string())?;
+        let recorded = self.add_record(record, ChangeOptions::default()).await?;
+        Ok(self.describe_hold(recorded).await)
+    }
+
+    async fn examine_hold(&self, change: &mut HoldChange) -> Result<(), Error> {
+        let own = &change.recorded.entry;
+        let trail = self.trail_or_empty(&own.subject).await?;
+        let mut entries: Vec<_> = trail.entries.iter().map(|event| &event.entry).collect();
+        let name = escaped(&own.subject.to_string()).to_string();
+        if is_hold_set(own) != Some(false) {
+            let is_other_record =
+                |it: &&Entry| matches!(&it.body, Body::RecordAdd(add) if add.kind != HOLD);
+            if !entries.iter().any(is_other_record) {
+                change.warnings.push(format!(
+                    "`{name}` has no records, so check the ID. The hold is recorded, and protects \
+                     any that arrive later"
+                ));
+            }
+            return Ok(());
+        }
+        entries.retain(|entry| entry.seq < own.seq);
+        entries.push(own);
+        let periods = held_periods(&entries);
+        if periods.last().is_none_or(|last| last.end != own.seq) {
+            let warning = format!("`{name}` was not under a hold, so check the ID");
+            change.warnings.push(warning);
+        }
+        change.waiting = self.blocked_erasures(own, &entries, &periods).await?;
+        Ok(())
+    }
+
+    /// Lists the requests from the held periods that no request outside them has made up for.
+    async fn blocked_erasures(
+        &self,
+        lift: &Entry,
+        entries: &[&Entry],
+        periods: &[Range<Seq>],
+    ) -> Result<Vec<WaitingErasure>, Error> {
+        let Some(first) = periods.first() else {
+            return Ok(Vec::new());
+        };
+        let targets = self.erasure_targets(&lift.subject, entries);
+        let mut waiting: Vec<WaitingErasure> = Vec::new();
+        for (seq, request) in self.requests_for(&targets, first.start..lift.seq).await? {
+            let person = targets.get(&request.target).and_then(|it| it.0.clone());
+            let is_same =
+                |other: &WaitingErasure| other.person == person && other.roles == request.roles;
+            if !periods.iter().any(|period| period.contains(&seq)) {
+                let is_total = person.is_none() && request.roles.is_empty();
+                waiting.retain(|other| !is_total && !is_same(other));
+                continue;
+            }
+            // One erasure of a person leaves a request for each key and spelling.
+            let is_repeated = |other: &WaitingErasure| {
+                is_same(other)
+                    && other.reason == request.reason
+                    && other.approver == request.approver
+            };
+            if !waiting.iter().any(is_repeated) {
+                waiting.push(WaitingErasure {
+                    seq,
+                    time: request.time,
+                    person,
+                    roles: request.roles,
+                    reason: request.reason,
+                    approver: request.approver,
+                });
+            }
+        }
+        Ok(waiting)
+    }
+
+    fn erasure_targets(&self, subject: &Subject, entries: &[&Entry]) -> Targets {
+        let own = decision_targets(subject, self).into_iter();
+        let mut targets: Targets = own.map(|target| (target, (None, Micros(0)))).collect();
+        let state = self.inner.register.known();
+        for entry in entries {
+            let Body::RecordAdd(add) = &entry.body else {
+                continue;
+            };
+            // A record that waited in a journal existed before its entry.
+            let since = occurred(entry).min(entry.time);
+            for person in tenant::persons_of(&add.record) {
+                for target in self.pseudonyms_under(&state.register, person) {
+                    let known = targets
+                        .entry(target)
+                        .or_insert_with(|| (Some(person.to_owned()), since));
+                    known.1 = known.1.min(since);
+                }
+            }
+        }
+        targets
+    }
+
+    /// Returns the erasure requests among these entries that apply to a target, oldest first.
+    async fn requests_for(
+        &self,
+        targets: &Targets,
+        seqs: Range<Seq>,
+    ) -> Result<Vec<(Seq, Request)>, Error> {
+        let search = Search {
+            decision: Some(DECISION.to_owned()),
+            kind: Some(KIND.to_owned()),
+            ..Search::default()
+        };
+        let applies = |request: &Request| {
+            let target = targets.get(&request.target);
+            target.is_some_and(|(_, since)| *since <= request.time)
+        };
+        let (mut next, mut requests) = (Some(NextPage::of([search])), Vec::new());
+        while let Some(cursor) = next {
+            let page = self.find_more(&cursor).await?;
+            for item in page.entries.iter().filter(|it| seqs.contains(&it.seq())) {
+                let request = Request::of(&item.entry).filter(applies);
+                requests.extend(request.map(|request| (item.seq(), request)));
+            }
+            let is_past = page.entries.last().is_some_and(|it| it.seq() < seqs.start);
+            next = page.next.filter(|_| !is_past);
+        }
+        requests.reverse();
+        Ok(requests)
+    }
+}
+
+/// Maps each name by which a request can reach a subject to the person whom it stands for, if any,
+/// and to the time from which the subject has had data about them.
+type Targets = BTreeMap<String, (Option<String>, Micros)>;
+
+/// Returns whether an entry sets a hold or lifts one, or `None` if it does neither.
+fn is_hold_set(entry: &Entry) -> Option<bool> {
+    match &entry.body {
+        Body::RecordAdd(add) if add.kind == HOLD => {
+            Some(add.record.get("action").and_then(Value::as_str) != Some("lift"))
+        }
+        _ => None,
+    }
+}
+
+/// Returns the holds that have ended, each from its first entry to the one that lifted it.
+fn held_periods(entries: &[&Entry]) -> Vec<Range<Seq>> {
+    let (mut periods, mut start) = (Vec::new(), None);
+    for entry in entries {
+        match is_hold_set(entry) {
+            Some(true) => start = start.or(Some(entry.seq)),
+            Some(false) => periods.extend(start.take().map(|start| start..entry.seq)),
+            None => {}
+        }
+    }
+    periods
+}
