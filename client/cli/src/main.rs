@@ -36,6 +36,8 @@ mod model;
 mod node;
 mod record;
 mod replay;
+#[cfg(feature = "server")]
+mod spool;
 mod tenant;
 mod token;
 mod verify;

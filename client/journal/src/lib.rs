@@ -32,7 +32,7 @@ pub use file::reencode_line;
 pub use journal::{Backlog, Journal, JournalOptions};
 pub use record::{PendingRecord, SpoolRecord};
 pub use recorder::Recorder;
-pub use spool::{FlushTicket, Spool, SpoolError, SpoolStatus};
+pub use spool::{FlushTicket, Spool, SpoolBacklog, SpoolError, SpoolStatus, SpoolSurvey};
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -51,6 +51,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 4] = [
             "certs",
             "backup",
             "feed",
+            "spool",
             "completions",
             "man-pages",
         ],

@@ -104,6 +104,10 @@ enum Command {
     Replay(replay::Arguments),
     Revoke(cache::RevokeArgs),
     Set(cache::SetArgs),
+    /// Show or send the records that wait in a spool of Python's buffered mode.
+    #[cfg(feature = "server")]
+    #[command(subcommand)]
+    Spool(crate::spool::Command),
     Supersede(cache::SupersedeArgs),
     SupersedeModel(cache::SupersedeModelArgs),
     Tenant(tenant::Arguments),
@@ -229,6 +233,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Replay(args) => replay::run(&args, output),
         Command::Revoke(args) => cache::revoke(&args, output),
         Command::Set(args) => cache::set(&args, output),
+        #[cfg(feature = "server")]
+        Command::Spool(command) => crate::spool::run(&command, output),
         Command::Supersede(args) => cache::supersede(&args, output),
         Command::SupersedeModel(args) => cache::supersede_model(&args, output),
         Command::Tenant(args) => tenant::run(&args, output),

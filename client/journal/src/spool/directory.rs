@@ -23,8 +23,8 @@ use super::numbering::{self, Source};
 use crate::file::FILE_MODE;
 use crate::locked;
 
-const PREFIX: &str = "spool-";
-const SOURCE_PREFIX: &str = "source-";
+pub(super) const PREFIX: &str = "spool-";
+pub(super) const SOURCE_PREFIX: &str = "source-";
 const UNSENT: &str = "jsonl";
 const SENDING: &str = "sending";
 
@@ -181,10 +181,7 @@ impl Directory {
 
     fn move_segments(&self, from: &Path, adopted: &mut impl FnMut(PathBuf, u64)) -> io::Result<()> {
         for path in list(from)? {
-            let is_segment = path
-                .extension()
-                .is_some_and(|end| end == UNSENT || end == SENDING);
-            if let (true, Some(name)) = (is_segment, path.file_name()) {
+            if let (true, Some(name)) = (is_segment(&path), path.file_name()) {
                 let file = File::open(&path)?;
                 // Its owner may have died before flushing it.
                 file.sync_data()?;
@@ -244,7 +241,7 @@ fn try_lock(path: &Path) -> io::Result<Option<File>> {
     Ok(if path.try_exists()? { lock } else { None })
 }
 
-fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let paths = fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
     let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
     paths.sort();
@@ -256,7 +253,12 @@ fn name_of(path: &Path) -> String {
     name.to_string_lossy().into_owned()
 }
 
-fn has_prefix(path: &Path, prefix: &str) -> bool {
+pub(super) fn is_segment(path: &Path) -> bool {
+    path.extension()
+        .is_some_and(|end| end == UNSENT || end == SENDING)
+}
+
+pub(super) fn has_prefix(path: &Path, prefix: &str) -> bool {
     path.file_name()
         .is_some_and(|name| name.to_string_lossy().starts_with(prefix))
 }

@@ -7,6 +7,7 @@ mod background;
 mod directory;
 mod numbering;
 mod queue;
+mod survey;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,6 +26,7 @@ use self::background::{Progress, Shared};
 use self::directory::Directory;
 use self::numbering::Source;
 use self::queue::{Queue, Segment};
+pub use self::survey::{SpoolBacklog, SpoolSurvey};
 use crate::file::{Event, FIRST_INGEST_NUMBER};
 use crate::locked;
 use crate::record::SpoolRecord;
@@ -234,6 +236,14 @@ impl Spool {
             dead_letters: progress.dead_letters,
             error: progress.error.clone(),
         }
+    }
+
+    /// Describes the records that are not yet in the ledger, and why.
+    pub fn describe_backlog(&self) -> String {
+        let (status, root) = (self.status(), self.shared.directory.root.display());
+        let cause = status.error.map(|error| format!(": {error}"));
+        let (bytes, cause) = (status.pending_bytes, cause.unwrap_or_default());
+        format!("{bytes} bytes in `{root}` are not yet in the ledger{cause}")
     }
 
     /// Returns the newest problem that the background threads met since the last call.
