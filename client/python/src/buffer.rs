@@ -12,6 +12,7 @@ use crate::connection::Connection;
 use crate::errors::spool_exception;
 use crate::process::{self, PerProcess};
 use crate::records::RawRecord;
+use crate::termination;
 
 /// A spool directory, with a separate spool in it for each process.
 #[pyclass(frozen, module = "candor")]
@@ -19,6 +20,8 @@ pub(crate) struct Buffer {
     connection: Py<Connection>,
     path: PathBuf,
     max_bytes: u64,
+    /// The time that a flush on SIGTERM may take, or `None` to leave that signal alone.
+    sigterm_timeout: Option<Duration>,
     spool: PerProcess<Spool>,
 }
 
@@ -31,11 +34,13 @@ impl Buffer {
         connection: Py<Connection>,
         path: PathBuf,
         max_bytes: u64,
+        sigterm_timeout: Option<f64>,
     ) -> PyResult<Self> {
         let buffer = Self {
             connection,
             path,
             max_bytes,
+            sigterm_timeout: sigterm_timeout.map(to_duration),
             spool: PerProcess::new(),
         };
         buffer.spool(py)?;
@@ -65,13 +70,14 @@ impl Buffer {
         spool
             .append(records.collect())
             .map_err(|error| spool_exception(py, error))?;
+        termination::stop_if_terminating();
         Ok(spool.take_warning())
     }
 
     /// Waits until the ledger has the records. Returns `false` after `timeout` seconds.
     fn flush(&self, py: Python<'_>, timeout: f64) -> PyResult<bool> {
         let (spool, started) = (&self.spool(py)?.1, Instant::now());
-        let timeout = Duration::try_from_secs_f64(timeout.max(0.0)).unwrap_or(Duration::MAX);
+        let timeout = to_duration(timeout);
         let raise = |error: SpoolError| spool_exception(py, error);
         let ticket = py.detach(|| spool.start_flush()).map_err(raise)?;
         loop {
@@ -94,6 +100,16 @@ impl Buffer {
         })
     }
 
+    fn describe_backlog(&self) -> Option<String> {
+        Some(self.spool.existing()?.1.describe_backlog())
+    }
+
+    /// Returns the warning about the records that remain, if any do.
+    fn describe_leftover(&self) -> Option<String> {
+        let spool = &self.spool.existing()?.1;
+        (spool.status().pending_bytes > 0).then(|| termination::describe_leftover(spool))
+    }
+
     fn take_warning(&self) -> Option<String> {
         self.spool.existing()?.1.take_warning()
     }
@@ -108,6 +124,7 @@ impl Buffer {
         let Some(spool) = self.spool.existing() else {
             return Ok(());
         };
+        termination::stop_if_terminating();
         py.detach(|| spool.1.close())
             .map_err(|error| spool_exception(py, error))
     }
@@ -122,10 +139,21 @@ impl Buffer {
 
 impl Buffer {
     fn spool(&self, py: Python<'_>) -> PyResult<Arc<(u32, Spool)>> {
-        self.spool.get(|| {
+        if let Some(spool) = self.spool.existing() {
+            return Ok(spool);
+        }
+        let spool = self.spool.get(|| {
             let client = self.connection.get().client(py)?;
             let spool = Spool::open(&self.path, self.max_bytes, client, process::handle()?);
             spool.map_err(|error| spool_exception(py, error))
-        })
+        })?;
+        if let Some(timeout) = self.sigterm_timeout {
+            termination::guard(py, &spool, timeout)?;
+        }
+        Ok(spool)
     }
+}
+
+fn to_duration(seconds: f64) -> Duration {
+    Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX)
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use candor_client::{
     AnchorOptions, ChangeOptions, Client, ClientBuilder, Config, Environment, Error,
-    FieldsWithParameters, GetOptions, Lookup, Search, TlsFiles, WaitFor,
+    FieldsWithParameters, GetOptions, Lookup, NewRecord, Search, TlsFiles, WaitFor,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
@@ -22,7 +22,7 @@ use crate::errors::{field_error, to_exception};
 use crate::fields::Fields;
 use crate::process::{self, PerProcess};
 use crate::records::{self, RawRecord, parse_subject};
-use crate::results::{AuditTrail, Recorded, SearchPage, Value};
+use crate::results::{AuditTrail, Recorded, SearchPage, Value, raw_erasure, raw_hold};
 
 /// A connection to a cluster, with a separate SDK client for each process.
 #[pyclass(frozen, module = "candor")]
@@ -82,6 +82,35 @@ impl Connection {
     #[getter]
     fn tenant(&self) -> &str {
         &self.settings.tenant
+    }
+
+    #[getter]
+    fn endpoints(&self) -> Vec<String> {
+        self.settings.endpoints.clone()
+    }
+
+    /// Drops this process's client. Calls in flight and spools have their own handles on it.
+    fn close(&self) {
+        self.client.clear();
+    }
+
+    /// Returns a decision's `input_hash` as this client writes it to the ledger.
+    fn recorded_input_hash(&self, py: Python<'_>, digest: &str) -> PyResult<Option<String>> {
+        let (kind, fields) = ("decision", format!(r#"{{"input_hash":"{digest}"}}"#));
+        let subject = Subject::Decision(String::new());
+        let record = NewRecord::new(subject, kind, &candor_records::schema_of(kind), &fields);
+        let record = record.map_err(|error| to_exception(py, &error.into()))?;
+        let stored = self.client(py)?.ledger_fields(&record);
+        Ok(stored
+            .get("input_hash")
+            .and_then(|it| it.as_str())
+            .map(str::to_owned))
+    }
+
+    /// Returns the reason why a record is invalid, if it is.
+    fn find_problem(&self, record: RawRecord) -> Option<String> {
+        let checked = records::to_new_record(record).and_then(|it| Ok(it.validate(&self.privacy)?));
+        checked.err().map(|error| error.to_string())
     }
 
     fn fingerprint(&self, py: Python<'_>, fields: &Bound<'_, Fields>) -> PyResult<String> {
@@ -200,11 +229,11 @@ impl Connection {
     }
 
     /// Returns a page of search results, continuing from `after` if it is given. `filters` holds
-    /// the decision, trace ID, person, model, model version, actor and kind.
+    /// the decision, trace ID, person, model, model version, actor and kind, and the bounds of a period.
     fn find<'py>(
         &self,
         py: Python<'py>,
-        filters: [Option<String>; 7],
+        filters: [Option<String>; 9],
         after: Option<Bound<'py, SearchPage>>,
         lost_keys: Vec<String>,
     ) -> PyResult<Bound<'py, PyAny>> {
@@ -218,6 +247,8 @@ impl Connection {
                 model_version,
                 actor,
                 kind,
+                since,
+                until,
             ] = filters;
             let results = match next {
                 Some(Some(next)) => Some(client.find_more(&next).await?),
@@ -233,7 +264,12 @@ impl Connection {
                         kind,
                     };
                     let client = client.with_lost_keys(&lost_keys);
-                    Some(client.find_records(&search).await?)
+                    Some(
+                        match records::parse_period(since.as_deref(), until.as_deref())? {
+                            Some(period) => client.find_in_period(&search, period).await?,
+                            None => client.find_records(&search).await?,
+                        },
+                    )
                 }
             };
             Ok(results.map(SearchPage::from))
@@ -269,8 +305,6 @@ impl Connection {
         })
     }
 
-    /// Returns the erasure entries, the subject, reason and description of what remains, and what is
-    /// not covered.
     fn erase_person<'py>(
         &self,
         py: Python<'py>,
@@ -282,24 +316,49 @@ impl Connection {
         self.run(py, async move |client: Client| {
             let client = client.with_lost_keys(&lost_keys);
             let erasure = client.erase_person(&person, &reason, &approver).await?;
-            let gaps = erasure.not_covered.iter().map(ToString::to_string);
-            let erased = erasure
-                .erased
-                .into_iter()
-                .map(|value| Recorded::from(value.recorded));
-            let remaining = erasure.remaining.into_iter();
-            let remaining = remaining.map(|item| {
-                (
-                    item.subject.to_string(),
-                    item.reason.as_str(),
-                    item.description,
-                )
-            });
-            Ok((
-                erased.collect::<Vec<_>>(),
-                remaining.collect::<Vec<_>>(),
-                gaps.collect::<Vec<_>>(),
-            ))
+            Ok(raw_erasure(erasure))
+        })
+    }
+
+    fn erase_decision<'py>(
+        &self,
+        py: Python<'py>,
+        decision: String,
+        roles: Vec<String>,
+        reason: String,
+        approver: String,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| {
+            let subject @ Subject::Decision(_) = parse_subject(&decision)? else {
+                return Err(field_error("decision", "is not a decision ID".to_owned()));
+            };
+            let erasure = client.erase_subject(&subject, &roles, &reason, &approver);
+            Ok(raw_erasure(erasure.await?))
+        })
+    }
+
+    /// Returns the sequence numbers of the entries that were retracted.
+    fn retracted<'py>(
+        &self,
+        py: Python<'py>,
+        entries: Vec<Bound<'py, Recorded>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let entries: Vec<_> = entries.iter().map(|it| it.get().to_sdk().entry).collect();
+        self.run(py, async move |client: Client| {
+            let entries: Vec<_> = entries.iter().collect();
+            let retracted = client.retracted_among(&entries).await?;
+            Ok(retracted.into_iter().map(|seq| seq.0).collect::<Vec<_>>())
+        })
+    }
+
+    fn describe_hold<'py>(
+        &self,
+        py: Python<'py>,
+        recorded: &Bound<'py, Recorded>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let recorded = recorded.get().to_sdk();
+        self.run(py, async move |client: Client| {
+            Ok(raw_hold(client.describe_hold(recorded).await))
         })
     }
 }

@@ -11,6 +11,8 @@ mod fields;
 mod process;
 mod records;
 mod results;
+mod schema;
+mod termination;
 
 #[pymodule]
 mod _candor {
@@ -24,4 +26,11 @@ mod _candor {
     use crate::fields::Fields;
     #[pymodule_export]
     use crate::results::{AuditTrail, Recorded, SearchPage};
+    #[pymodule_export]
+    use crate::schema::{field_of, field_warnings, subject_warning};
+    #[pymodule_export]
+    use crate::termination::after_fork;
+
+    #[pymodule_export]
+    const VERSION: &str = env!("CARGO_PKG_VERSION");
 }

@@ -35,6 +35,13 @@ impl<T> PerProcess<T> {
             .filter(|current| current.0 == process::id())
     }
 
+    /// Drops this process's value, if it has one.
+    pub(crate) fn clear(&self) {
+        if self.existing().is_some() {
+            self.current.store(None);
+        }
+    }
+
     /// Returns this process's value, creating it on first use.
     pub(crate) fn get(&self, create: impl FnOnce() -> PyResult<T>) -> PyResult<Arc<(u32, T)>> {
         if let Some(current) = self.existing() {

@@ -1,10 +1,12 @@
 //! Adds records so that a retry does not add them twice.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::RangeInclusive;
 
 use candor_client::{ChangeOptions, Client, Deduplicator, Error, NewRecord, Recorded, Search};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::RequestId;
+use candor_ledger::time::Micros;
 
 use crate::errors::field_error;
 
@@ -148,7 +150,9 @@ fn still_unknown(item: &Item, error: Error) -> Error {
     }
 }
 
-fn to_new_record((subject, kind, schema, fields, contents): RawRecord) -> Result<NewRecord, Error> {
+pub(crate) fn to_new_record(
+    (subject, kind, schema, fields, contents): RawRecord,
+) -> Result<NewRecord, Error> {
     let subject = parse_subject(&subject)?;
     let mut record = NewRecord::new(subject, &kind, &schema, &fields)?;
     for (role, media_type, value) in contents {
@@ -165,4 +169,22 @@ pub(crate) fn parse_subject(text: &str) -> Result<Subject, Error> {
         candor_records::parse_subject(text)
     };
     subject.map_err(|error| field_error("subject", format!("is invalid: {error}")))
+}
+
+/// Parses the inclusive bounds of a search by time.
+pub(crate) fn parse_period(
+    since: Option<&str>,
+    until: Option<&str>,
+) -> Result<Option<RangeInclusive<Micros>>, Error> {
+    if since.or(until).is_none() {
+        return Ok(None);
+    }
+    let start = since.map_or(Ok(Micros(0)), candor_records::parse_timestamp);
+    let start = start.map_err(|error| field_error("since", format!("is an {error}")))?;
+    let end = until.map_or(Ok(Micros(u64::MAX)), candor_records::parse_period_end);
+    let end = end.map_err(|error| field_error("until", format!("is an {error}")))?;
+    if end < start {
+        return Err(field_error("until", "is before `since`".to_owned()));
+    }
+    Ok(Some(start..=end))
 }

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 use candor_client as sdk;
+use candor_ledger::canonical::{self, Object};
+use candor_ledger::entry::{Body, RecordAdd, Subject};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
@@ -32,6 +34,36 @@ impl Recorded {
         self.recorded.entry.subject.to_string()
     }
 
+    /// The ID of the decision that the entry is about, or `None` for any other subject.
+    #[getter]
+    fn decision_id(&self) -> Option<&str> {
+        match &self.recorded.entry.subject {
+            Subject::Decision(id) => Some(id),
+            _ => None,
+        }
+    }
+
+    /// The time in the field `occurred`, or else the entry's, in RFC 3339 format.
+    #[getter]
+    fn occurred(&self) -> String {
+        self.recorded.occurred().to_string()
+    }
+
+    /// The record's kind, or `None` if the entry is not a record.
+    #[getter]
+    fn kind(&self) -> Option<&str> {
+        self.record().map(|add| add.kind.as_str())
+    }
+
+    /// The record's permanent fields, as a dict. It is empty if the entry is not a record.
+    #[getter]
+    fn fields<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        let fields = self
+            .record()
+            .map_or_else(Object::new, |add| add.record.clone());
+        from_json(py, &canonical::Value::Object(fields).to_bytes())
+    }
+
     /// The complete entry, as a dict.
     #[getter]
     fn entry<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
@@ -53,7 +85,22 @@ impl Recorded {
     fn __repr__(&self) -> String {
         let (subject, seq) = (self.subject(), self.seq());
         let sealed = if self.sealed() { "True" } else { "False" };
-        format!("Recorded(subject={subject:?}, seq={seq}, sealed={sealed})")
+        let kind = self.kind().map(|kind| format!(", kind={kind:?}"));
+        let kind = kind.unwrap_or_default();
+        format!("Recorded(subject={subject:?}{kind}, seq={seq}, sealed={sealed})")
+    }
+}
+
+impl Recorded {
+    pub(crate) fn to_sdk(&self) -> sdk::Recorded {
+        self.recorded.clone()
+    }
+
+    fn record(&self) -> Option<&RecordAdd> {
+        match &self.recorded.entry.body {
+            Body::RecordAdd(add) => Some(add),
+            _ => None,
+        }
     }
 }
 
@@ -172,4 +219,48 @@ impl<'py> IntoPyObject<'py> for Value {
 
 fn from_json<'py>(py: Python<'py>, line: &[u8]) -> PyResult<Bound<'py, PyAny>> {
     py.import("json")?.call_method1("loads", (line,))
+}
+
+/// An erasure's entries, the subject, reason and description of what remains, and what is not covered.
+type RawErasure = (
+    Vec<Recorded>,
+    Vec<(String, &'static str, String)>,
+    Vec<String>,
+);
+
+pub(crate) fn raw_erasure(erasure: sdk::Erasure) -> RawErasure {
+    let erased = erasure.erased.into_iter().map(|it| it.recorded.into());
+    let remaining = erasure.remaining.into_iter();
+    let remaining =
+        remaining.map(|it| (it.subject.to_string(), it.reason.as_str(), it.description));
+    let gaps = erasure.not_covered.iter().map(ToString::to_string);
+    (erased.collect(), remaining.collect(), gaps.collect())
+}
+
+/// The members of `candor.WaitingErasure`, in order.
+type RawWaiting = (
+    u64,
+    String,
+    Option<String>,
+    Vec<String>,
+    String,
+    String,
+    String,
+);
+
+/// Returns the warnings and the waiting erasures of a hold.
+pub(crate) fn raw_hold(change: sdk::HoldChange) -> (Vec<String>, Vec<RawWaiting>) {
+    let waiting = change.waiting.into_iter().map(|it| {
+        let (time, description) = (it.time.to_string(), it.to_string());
+        (
+            it.seq.0,
+            time,
+            it.person,
+            it.roles,
+            it.reason,
+            it.approver,
+            description,
+        )
+    });
+    (change.warnings, waiting.collect())
 }

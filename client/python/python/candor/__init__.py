@@ -13,13 +13,16 @@
 """
 
 from candor._buffered import BufferedClient, SpoolStatus
+from candor._candor import VERSION as _VERSION
 from candor._candor import AuditTrail, Fields, Recorded
 from candor._client import AsyncClient, Client
-from candor._erasure import Erasure, Remaining
+from candor._decision import Decision, current_decision
+from candor._erasure import Erasure, HoldChange, Remaining, WaitingErasure
 from candor._logger import AIAuditLogger, AuditEntry
 from candor._requests import HARDWARE_UNDISCLOSED, Record, request_fields
 from candor.errors import (
     CandorError,
+    CandorWarning,
     ConfigError,
     Conflict,
     FieldError,
@@ -33,6 +36,8 @@ from candor.errors import (
     Unproven,
 )
 
+__version__: str = _VERSION
+
 __all__ = [
     "HARDWARE_UNDISCLOSED",
     "AIAuditLogger",
@@ -41,12 +46,15 @@ __all__ = [
     "AuditTrail",
     "BufferedClient",
     "CandorError",
+    "CandorWarning",
     "Client",
     "ConfigError",
     "Conflict",
+    "Decision",
     "Erasure",
     "FieldError",
     "Fields",
+    "HoldChange",
     "Misbehaviour",
     "OutcomeUnknown",
     "Record",
@@ -59,5 +67,7 @@ __all__ = [
     "SpoolStatus",
     "Unavailable",
     "Unproven",
+    "WaitingErasure",
+    "current_decision",
     "request_fields",
 ]

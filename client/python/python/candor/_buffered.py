@@ -6,13 +6,14 @@ import atexit
 import logging
 import math
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from candor._candor import Buffer
+from candor._candor import Buffer, after_fork
 from candor._client import Client
+from candor._exit import ExitHooks
 from candor._requests import Identifier, Record, to_record
 from candor.errors import SpoolError, Unavailable
 
@@ -40,6 +41,9 @@ class BufferedClient:
 
     Records are numbered in `source_seq`, for each `source`, so that a lost one leaves a gap.
 
+    When the process ends, it waits for the ledger as `close` does. That includes SIGTERM, and the
+    workers of `multiprocessing`, gunicorn, uvicorn and Celery.
+
     It is thread-safe, can be pickled, and keeps working after a fork.
     """
 
@@ -50,6 +54,7 @@ class BufferedClient:
         client: Client | None = None,
         max_bytes: int = 1 << 30,
         close_timeout: float = 5.0,
+        exit_hooks: bool = True,
     ) -> None:
         """Opens the spool, and starts sending what dead processes left in it.
 
@@ -58,6 +63,8 @@ class BufferedClient:
             client: The client that sends the records. Defaults to `Client()`.
             max_bytes: The size limit of the directory.
             close_timeout: The number of seconds that `close` waits for the ledger.
+            exit_hooks: Whether to wait for the ledger on SIGTERM, in `os._exit`, and when uvicorn
+                or a Celery worker stops. Otherwise only `atexit` is used.
 
         Raises:
             SpoolError: The directory cannot be used.
@@ -67,12 +74,23 @@ class BufferedClient:
         self.spool = Path(spool).absolute()
         self._max_bytes = max_bytes
         self._close_timeout = close_timeout
-        self._buffer = Buffer(self.client._connection, self.spool, max_bytes)
+        self._exit_hooks = exit_hooks
+        # True if a wait for the ledger has timed out on the way out, and no record was added since.
+        self._has_given_up = False
+        sigterm_timeout = close_timeout if exit_hooks else None
+        self._buffer = Buffer(self.client._connection, self.spool, max_bytes, sigterm_timeout)
         _open.add(self)
+        if exit_hooks:
+            _hooks.install()
 
     def __reduce__(self) -> tuple[object, ...]:
         """Pickles only the constructor arguments."""
-        return _unpickle, (self.spool, self.client, self._max_bytes, self._close_timeout)
+        limits = (self._max_bytes, self._close_timeout, self._exit_hooks)
+        return _unpickle, (self.spool, self.client, *limits)
+
+    def __repr__(self) -> str:
+        state = f"{self.status().pending_bytes} bytes pending" if self in _open else "closed"
+        return f"BufferedClient({str(self.spool)!r}, tenant={self.client.tenant!r}, {state})"
 
     def __enter__(self) -> BufferedClient:
         return self
@@ -106,6 +124,9 @@ class BufferedClient:
         """
         self._check_open()
         converted = [to_record(record, deduplicate, unique=True) for record in records]
+        if self._exit_hooks:
+            _hooks.install()
+        self._has_given_up = False
         _warn(self._buffer.append(converted, deduplicate))
 
     def flush(self, timeout: float | None = 30.0) -> None:
@@ -119,21 +140,20 @@ class BufferedClient:
         is_done = self._buffer.flush(math.inf if timeout is None else timeout)
         _warn(self._buffer.take_warning())
         if not is_done:
-            raise Unavailable(self._describe_backlog(), "UNAVAILABLE", "world")
+            raise Unavailable(self._buffer.describe_backlog() or "", "UNAVAILABLE", "world")
 
     def close(self) -> None:
         """Waits up to `close_timeout` seconds for the ledger, then stops sending.
 
-        Records that remain are logged as a warning, and sent by the next client on the same spool.
-        It runs automatically when the interpreter exits.
+        Records that remain are logged as a warning, and sent by `candor spool drain` or by the
+        next client on the same spool. It runs automatically when the process ends.
         """
         try:
             _open.remove(self)
         except KeyError:
             return
         try:
-            if self._buffer.is_started and not self._buffer.flush(self._close_timeout):
-                _warn(f"{self._describe_backlog()}. The next client on this spool sends them")
+            self._wait_or_warn()
         finally:
             self._buffer.close()
             _warn(self._buffer.take_warning())
@@ -146,22 +166,35 @@ class BufferedClient:
         if self not in _open:
             raise SpoolError("the spool is closed", "SPOOL_CLOSED")
 
-    def _describe_backlog(self) -> str:
-        status = self.status()
-        cause = "" if status.error is None else f": {status.error}"
-        return f"{status.pending_bytes} bytes in `{self.spool}` are not yet in the ledger{cause}"
+    def _wait_or_warn(self) -> None:
+        if not self._buffer.is_started or self._has_given_up:
+            return
+        is_done = False
+        try:
+            is_done = self._buffer.flush(self._close_timeout)
+        finally:
+            # Also if a signal has interrupted the wait.
+            _warn(self._buffer.take_warning())
+            _warn(None if is_done else self._buffer.describe_leftover())
+        self._has_given_up = not is_done
 
 
 _open: set[BufferedClient] = set()
 _unpickled: dict[object, BufferedClient] = {}
 
 
-def _unpickle(spool: Path, client: Client, max_bytes: int, close_timeout: float) -> BufferedClient:
+def _unpickle(
+    spool: Path, client: Client, max_bytes: int, close_timeout: float, exit_hooks: bool = True
+) -> BufferedClient:
     """Reuses a copy, because a process pool unpickles its arguments again for each task."""
-    key = (spool, client._arguments, max_bytes, close_timeout)
+    key = (spool, client._arguments, max_bytes, close_timeout, exit_hooks)
     if _unpickled.get(key) not in _open:
         _unpickled[key] = BufferedClient(
-            spool, client=client, max_bytes=max_bytes, close_timeout=close_timeout
+            spool,
+            client=client,
+            max_bytes=max_bytes,
+            close_timeout=close_timeout,
+            exit_hooks=exit_hooks,
         )
     return _unpickled[key]
 
@@ -171,18 +204,24 @@ def _warn(warning: str | None) -> None:
         _log.warning("%s", warning)
 
 
-@atexit.register
-def _close_all() -> None:
+def _for_each(action: Callable[[BufferedClient], None], *, is_hook: bool) -> None:
     for client in list(_open):
         try:
-            client.close()
+            if client._exit_hooks or not is_hook:
+                action(client)
         except SpoolError as error:
             _warn(str(error))
 
 
 def _after_fork() -> None:
+    after_fork()
     for client in _open:
         client._buffer.after_fork()
 
 
+_hooks = ExitHooks(
+    flush=lambda: _for_each(BufferedClient._wait_or_warn, is_hook=True),
+    close=lambda: _for_each(BufferedClient.close, is_hook=True),
+)
+atexit.register(_for_each, BufferedClient.close, is_hook=False)
 os.register_at_fork(after_in_child=_after_fork)

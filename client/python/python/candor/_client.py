@@ -6,15 +6,25 @@ import os
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from datetime import timedelta
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, TypeVar, cast
 
 from candor._aliases import keyword_alias
 from candor._candor import AuditTrail, Connection, Recorded, SearchPage
-from candor._erasure import Erasure, to_erasure
+from candor._erasure import Erasure, HoldChange, to_erasure, to_hold_change
+from candor._frames import (
+    FrameBuilder,
+    add_content,
+    all_recorded,
+    to_records,
+    to_roles,
+    unless_erased,
+)
 from candor._requests import (
     FieldsLike,
     Identifier,
     Record,
+    TimeBound,
+    to_bound,
     to_bytes,
     to_endpoint,
     to_fields,
@@ -25,6 +35,8 @@ from candor._requests import (
 from candor._retries import Unconfirmed
 from candor._values import invalid, to_identifier
 from candor.errors import CandorError
+
+_Self = TypeVar("_Self", bound="_Base")
 
 
 class _Base:
@@ -64,6 +76,20 @@ class _Base:
         self._arguments = arguments
         self._connection = Connection(config, to_endpoint(address), timeout, self._is_async)
         self._unconfirmed = Unconfirmed()
+
+    def __repr__(self) -> str:
+        endpoints = self._connection.endpoints
+        return f"{type(self).__name__}(tenant={self.tenant!r}, endpoints={endpoints!r})"
+
+    def __enter__(self: _Self) -> _Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Releases the connections once the calls in flight end. A later call reconnects."""
+        self._connection.close()
 
     @property
     def tenant(self) -> str:
@@ -151,11 +177,11 @@ class Client(_Base):
         `deduplicate=True` on every attempt. A record that was already added in this way is then
         skipped, and its existing entry is returned.
         """
-        converted = [to_record(record, deduplicate) for record in records]
-        attempts = self._unconfirmed.attempts(converted)
-        outcomes = self._connection.add(converted, attempts, sealed, deduplicate)
-        self._unconfirmed.update(converted, attempts, outcomes)
-        return cast("list[Recorded | CandorError]", outcomes)
+        outcomes = self._send(records, sealed, deduplicate)
+        for outcome in outcomes:
+            if isinstance(outcome, Recorded) and outcome.kind == "hold":
+                to_hold_change(outcome, self._connection.describe_hold(outcome))
+        return outcomes
 
     def find(
         self,
@@ -167,11 +193,18 @@ class Client(_Base):
         model_version: str | int | None = None,
         actor: str | None = None,
         kind: str | None = None,
+        since: TimeBound | None = None,
+        until: TimeBound | None = None,
         lost_keys: Sequence[str] = (),
     ) -> Iterator[Recorded]:
-        """Yields the entries that match all the given filters, newest first."""
+        """Yields the entries that match all the given filters, newest first.
+
+        `since` and `until` are inclusive, and apply to `Recorded.occurred`. A date includes that
+        whole day in UTC, and a `timedelta` means that long ago.
+        """
         version = to_version(model_version)
         filters = [*_to_identifiers(decision, trace_id, person), model, version, actor, kind]
+        filters += [to_bound(since, "since"), to_bound(until, "until")]
         page = cast("SearchPage | None", self._connection.find(filters, None, lost_keys))
         while page is not None:
             yield from page.entries
@@ -201,14 +234,110 @@ class Client(_Base):
         tenant has registered, this erases the rest and raises `ConfigError`, unless `lost_keys`
         has the ID of that key.
         """
-        call = self._connection.erase_person(_to_person(person), reason, approver, lost_keys)
+        name = _to_required(person, "person")
+        call = self._connection.erase_person(name, reason, approver, lost_keys)
         return to_erasure(call)
+
+    def erase_decision(
+        self, decision: Identifier, *, reason: str, approver: str, roles: Sequence[str] = ()
+    ) -> Erasure:
+        """Erases all contents of a decision, and the cached outputs of its calls.
+
+        With `roles`, it erases only those contents. A legal hold raises no error: check
+        `Erasure.is_blocked`.
+        """
+        name, selected = _to_required(decision, "decision"), to_roles(roles, "roles")
+        return to_erasure(self._connection.erase_decision(name, selected, reason, approver))
+
+    def set_hold(
+        self, subject: Identifier, *, approver: str, reason: str | None = None
+    ) -> HoldChange:
+        """Puts a decision or a model under a legal hold. It warns if that has no records."""
+        return self._change_hold(_hold_record(subject, "set", approver, reason))
+
+    def lift_hold(
+        self, subject: Identifier, *, approver: str, reason: str | None = None
+    ) -> HoldChange:
+        """Lifts a legal hold, and names the erasures that waited for it. It erases nothing."""
+        return self._change_hold(_hold_record(subject, "lift", approver, reason))
+
+    def add_dataframe(
+        self,
+        frame: Any,
+        *,
+        id_column: str = "decision_id",
+        id_prefix: str = "",
+        columns: Mapping[str, str] | None = None,
+        fields: Mapping[str, Any] | None = None,
+        kind: str = "decision",
+    ) -> list[Recorded]:
+        """Adds one record for each row of a pandas or Polars `DataFrame`.
+
+        A column becomes a field if `columns` says so, or if its name can mean nothing else, such as
+        `prediction` or `customer_id`. All others go into the erasable content `input`. Rows that
+        were added in this way before are skipped, so the call can be repeated.
+
+        Args:
+            frame: The rows.
+            id_column: The column, or level of the index, with the decision IDs.
+            id_prefix: A text to put before each ID, to keep those of different tables apart.
+            columns: The column of each field, such as `{"prediction": "verdict"}`.
+            fields: The fields that all rows share, such as `{"model": "credit-risk"}`.
+            kind: The kind of the records.
+
+        Raises:
+            FieldError: A row is invalid. None was added.
+            CandorError: Some rows could not be added.
+        """
+        records = to_records(
+            self._connection, frame, id_column, id_prefix, columns or {}, fields or {}, kind
+        )
+        return all_recorded(self.add_all(records, deduplicate=True))
+
+    def find_dataframe(
+        self, *, contents: Sequence[str] = (), limit: int | None = None, **filters: Any
+    ) -> Any:
+        """Returns the records that match the filters of `find` as a pandas `DataFrame`.
+
+        It has a column for each permanent field, and the newest `limit` records. `contents` names
+        the roles to read too, such as `["input"]`. Each of those reads is recorded in the ledger.
+        """
+        if limit is not None and limit < 1:
+            raise invalid("limit", "must be at least 1")
+        builder = FrameBuilder(contents)
+        for entry in self.find(**filters):
+            builder.add(entry)
+            if len(builder.entries) == limit:
+                break
+        for row, seq, role in builder.contents():
+            with unless_erased():
+                add_content(row, role, self.read(seq, role))
+        return builder.build(self._connection.retracted(builder.entries))
+
+    def _change_hold(self, record: Record) -> HoldChange:
+        recorded = _single_result(self._send([record], True, False))
+        return to_hold_change(recorded, self._connection.describe_hold(recorded))
+
+    def _send(
+        self, records: Sequence[Record], sealed: bool, deduplicate: bool
+    ) -> list[Recorded | CandorError]:
+        converted = [to_record(record, deduplicate) for record in records]
+        attempts = self._unconfirmed.attempts(converted)
+        outcomes = self._connection.add(converted, attempts, sealed, deduplicate)
+        self._unconfirmed.update(converted, attempts, outcomes)
+        return cast("list[Recorded | CandorError]", outcomes)
 
 
 class AsyncClient(_Base):
     """The `asyncio` version of `Client`. Its calls can run concurrently and be cancelled."""
 
     _is_async = True
+
+    async def __aenter__(self: _Self) -> _Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
 
     async def get_verified(self, fields: FieldsLike) -> Any:
         """See `Client.get_verified`."""
@@ -253,11 +382,11 @@ class AsyncClient(_Base):
         self, records: Sequence[Record], *, sealed: bool = True, deduplicate: bool = False
     ) -> list[Recorded | CandorError]:
         """See `Client.add_all`."""
-        converted = [to_record(record, deduplicate) for record in records]
-        attempts = self._unconfirmed.attempts(converted)
-        outcomes = await self._connection.add(converted, attempts, sealed, deduplicate)
-        self._unconfirmed.update(converted, attempts, outcomes)
-        return cast("list[Recorded | CandorError]", outcomes)
+        outcomes = await self._send(records, sealed, deduplicate)
+        for outcome in outcomes:
+            if isinstance(outcome, Recorded) and outcome.kind == "hold":
+                to_hold_change(outcome, await self._connection.describe_hold(outcome))
+        return outcomes
 
     async def find(
         self,
@@ -269,11 +398,14 @@ class AsyncClient(_Base):
         model_version: str | int | None = None,
         actor: str | None = None,
         kind: str | None = None,
+        since: TimeBound | None = None,
+        until: TimeBound | None = None,
         lost_keys: Sequence[str] = (),
     ) -> AsyncIterator[Recorded]:
         """See `Client.find`."""
         version = to_version(model_version)
         filters = [*_to_identifiers(decision, trace_id, person), model, version, actor, kind]
+        filters += [to_bound(since, "since"), to_bound(until, "until")]
         page = cast("SearchPage | None", await self._connection.find(filters, None, lost_keys))
         while page is not None:
             for entry in page.entries:
@@ -293,15 +425,84 @@ class AsyncClient(_Base):
         self, person: Identifier, *, reason: str, approver: str, lost_keys: Sequence[str] = ()
     ) -> Erasure:
         """See `Client.erase_person`."""
-        call = self._connection.erase_person(_to_person(person), reason, approver, lost_keys)
+        name = _to_required(person, "person")
+        call = self._connection.erase_person(name, reason, approver, lost_keys)
         return to_erasure(await call)
 
+    async def erase_decision(
+        self, decision: Identifier, *, reason: str, approver: str, roles: Sequence[str] = ()
+    ) -> Erasure:
+        """See `Client.erase_decision`."""
+        name, selected = _to_required(decision, "decision"), to_roles(roles, "roles")
+        return to_erasure(await self._connection.erase_decision(name, selected, reason, approver))
 
-def _to_person(person: Identifier) -> str:
-    """Converts the ID of a person, which must not be missing."""
-    converted = to_identifier(person, "person")
+    async def set_hold(
+        self, subject: Identifier, *, approver: str, reason: str | None = None
+    ) -> HoldChange:
+        """See `Client.set_hold`."""
+        return await self._change_hold(_hold_record(subject, "set", approver, reason))
+
+    async def lift_hold(
+        self, subject: Identifier, *, approver: str, reason: str | None = None
+    ) -> HoldChange:
+        """See `Client.lift_hold`."""
+        return await self._change_hold(_hold_record(subject, "lift", approver, reason))
+
+    async def add_dataframe(
+        self,
+        frame: Any,
+        *,
+        id_column: str = "decision_id",
+        id_prefix: str = "",
+        columns: Mapping[str, str] | None = None,
+        fields: Mapping[str, Any] | None = None,
+        kind: str = "decision",
+    ) -> list[Recorded]:
+        """See `Client.add_dataframe`."""
+        records = to_records(
+            self._connection, frame, id_column, id_prefix, columns or {}, fields or {}, kind
+        )
+        return all_recorded(await self.add_all(records, deduplicate=True))
+
+    async def find_dataframe(
+        self, *, contents: Sequence[str] = (), limit: int | None = None, **filters: Any
+    ) -> Any:
+        """See `Client.find_dataframe`."""
+        if limit is not None and limit < 1:
+            raise invalid("limit", "must be at least 1")
+        builder = FrameBuilder(contents)
+        async for entry in self.find(**filters):
+            builder.add(entry)
+            if len(builder.entries) == limit:
+                break
+        for row, seq, role in builder.contents():
+            with unless_erased():
+                add_content(row, role, await self.read(seq, role))
+        return builder.build(await self._connection.retracted(builder.entries))
+
+    async def _change_hold(self, record: Record) -> HoldChange:
+        recorded = _single_result(await self._send([record], True, False))
+        return to_hold_change(recorded, await self._connection.describe_hold(recorded))
+
+    async def _send(
+        self, records: Sequence[Record], sealed: bool, deduplicate: bool
+    ) -> list[Recorded | CandorError]:
+        converted = [to_record(record, deduplicate) for record in records]
+        attempts = self._unconfirmed.attempts(converted)
+        outcomes = await self._connection.add(converted, attempts, sealed, deduplicate)
+        self._unconfirmed.update(converted, attempts, outcomes)
+        return cast("list[Recorded | CandorError]", outcomes)
+
+
+def _hold_record(subject: Identifier, action: str, approver: str, reason: str | None) -> Record:
+    return Record(subject, {"action": action, "approver": approver, "reason_code": reason}, "hold")
+
+
+def _to_required(value: Identifier, name: str) -> str:
+    """Converts an ID that must not be missing."""
+    converted = to_identifier(value, name)
     if converted is None:
-        raise invalid("person", "is a missing value")
+        raise invalid(name, "is a missing value")
     return converted
 
 

@@ -1,10 +1,12 @@
-"""The result of erasing a person."""
+"""The results of erasures and of legal holds."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from typing import Any
 
 from candor._candor import Recorded
+from candor._warnings import warn
 
 
 @dataclass(frozen=True)
@@ -19,7 +21,7 @@ class Remaining:
 
 @dataclass(frozen=True)
 class Erasure:
-    """What `Client.erase_person` erased, and what remains. Both are empty for an unknown person."""
+    """What was erased, and what remains. Both are empty for an unknown person or decision."""
 
     erased: list[Recorded]
     """One ledger entry for each content or cached output that this call erased."""
@@ -31,6 +33,49 @@ class Erasure:
     def is_blocked(self) -> bool:
         """Whether a legal hold has kept anything from being erased."""
         return any(item.reason == "legal_hold" for item in self.remaining)
+
+    def __repr__(self) -> str:
+        reasons = sorted({item.reason for item in self.remaining})
+        gaps = f", not_covered={self.not_covered}" if self.not_covered else ""
+        return (
+            f"Erasure({len(self.erased)} erased, {len(self.remaining)} remaining {reasons}{gaps})"
+        )
+
+
+@dataclass(frozen=True)
+class WaitingErasure:
+    """An erasure that was requested during a legal hold. It takes effect only if it is repeated."""
+
+    seq: int
+    """The entry of the request."""
+    time: str
+    person: str | None
+    """A pseudonym that `Client.erase_person` accepts, or `None` if the request named the case."""
+    roles: list[str]
+    """The roles of the contents to erase. It is empty for all of them."""
+    reason: str
+    approver: str
+    description: str = field(repr=False)
+
+
+@dataclass(frozen=True)
+class HoldChange:
+    """A legal hold that was set or lifted."""
+
+    recorded: Recorded
+    waiting: list[WaitingErasure]
+    """After a lift, the erasures that the hold has blocked, oldest first."""
+
+
+def to_hold_change(recorded: Recorded, notes: tuple[list[str], list[Any]]) -> HoldChange:
+    """Converts the result of the native module, and issues its warnings."""
+    messages, waiting = notes
+    change = HoldChange(recorded, [WaitingErasure(*item) for item in waiting])
+    for message in messages:
+        warn(message)
+    for erasure in change.waiting:
+        warn(f"`{recorded.subject}`: {erasure.description}")
+    return change
 
 
 def to_erasure(result: tuple[list[Recorded], list[tuple[str, str, str]], list[str]]) -> Erasure:

@@ -8,39 +8,55 @@ import hashlib
 import math
 import os
 import secrets
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from datetime import datetime, timezone
 from decimal import Decimal
-from typing import Any
+from typing import Any, TypeVar, overload
 
 from candor._aliases import keyword_alias
 from candor._buffered import BufferedClient
+from candor._candor import Recorded
 from candor._client import Client
-from candor._requests import Identifier, Record, format_time, to_json, to_utc
+from candor._decision import Content, Decision, Observation
+from candor._observe import Observer
+from candor._requests import Identifier, Record, format_time, to_json, to_time
 from candor._retries import Bounded, digest
-from candor._values import as_mapping, encode, encode_plain, invalid, simplify, to_identifier
+from candor._values import (
+    as_mapping,
+    encode,
+    encode_any,
+    encode_plain,
+    invalid,
+    simplify,
+    to_identifier,
+)
 from candor.errors import CandorError, FieldError, OutcomeUnknown
+
+F = TypeVar("F", bound=Callable[..., Any])
 
 _RISK_TIERS = ("low", "medium", "high", "critical")
 
 
 @dataclass
 class AuditEntry:
-    """A decision that `AIAuditLogger.log_decision` recorded."""
+    """A decision that an `AIAuditLogger` recorded."""
 
     decision_id: str
     trace_id: str
     model_id: str
     model_version: str
     input_hash: str
+    """The SHA-256 digest of the input as JSON with sorted keys, which anybody can compute."""
     prediction: Any
-    confidence: float
+    confidence: float | None
     risk_tier: str
     human_review_required: bool
     timestamp: float
-    latency_ms: float
+    latency_ms: float | None
     environment: str
+    recorded_input_hash: str | None = None
+    """The record's field `input_hash`. Under a tenant key it is keyed, and so differs."""
 
 
 class AIAuditLogger:
@@ -76,6 +92,13 @@ class AIAuditLogger:
         if spool is not None and not isinstance(spool, BufferedClient):
             self.buffer, self._owns_buffer = BufferedClient(spool, client=self.client), True
 
+    def __repr__(self) -> str:
+        spool = "" if self.buffer is None else f", spool={str(self.buffer.spool)!r}"
+        return (
+            f"AIAuditLogger({self.model_id!r}, {self.model_version!r}, "
+            f"risk_tier={self.risk_tier!r}, environment={self.environment!r}{spool})"
+        )
+
     def __enter__(self) -> AIAuditLogger:
         return self
 
@@ -88,8 +111,8 @@ class AIAuditLogger:
         trace_id: Identifier,
         input_data: Any,
         prediction: Any,
-        confidence: float,
-        latency_ms: float,
+        confidence: float | None = None,
+        latency_ms: float | None = None,
         human_review_required: bool = False,
         explanation_ref: str | None = None,
         *,
@@ -98,6 +121,7 @@ class AIAuditLogger:
         decision_id: Identifier | None = None,
         timestamp: datetime | float | None = None,
         deduplicate: bool = False,
+        score: float | None = None,
     ) -> AuditEntry:
         """Records one decision.
 
@@ -105,6 +129,9 @@ class AIAuditLogger:
         record is in the spool. The ledger holds the digest of `input_data`. The input itself is
         stored as encrypted, erasable content, unless `store_input` is false. `person` is one ID or
         a list of them. Each is recorded as a pseudonym, which `Client.find` can search for.
+
+        `confidence` is the probability that the prediction is right. Pass any other number that the
+        model returned, such as a probability of default, as `score`.
 
         `decision_id` defaults to a random ID. `timestamp` is an aware `datetime` or a Unix time,
         and defaults to now. `deduplicate` requires both, and works as in `Client.add_all`.
@@ -115,23 +142,15 @@ class AIAuditLogger:
             CandorError: Recording failed. The caller must then choose whether the decision may take
                 effect.
         """
-        decision, occurred = to_identifier(decision_id, "decision_id"), _to_time(timestamp)
+        decision, occurred = (
+            to_identifier(decision_id, "decision_id"),
+            to_time(timestamp, "timestamp"),
+        )
         if deduplicate and (decision is None or occurred is None):
             raise invalid("deduplicate", "requires `decision_id` and `timestamp`")
         data, input_hash = _encode_input(input_data)
-        fields: dict[str, Any] = {
-            "trace_id": to_identifier(trace_id, "trace_id"),
-            "model": to_identifier(self.model_id, "model_id"),
-            "model_version": self.model_version,
-            "input_hash": input_hash,
-            "prediction": prediction,
-            "review_required": _to_flag(human_review_required),
-            "environment": self.environment,
-            "explanation_ref": explanation_ref,
-            "person": person,
-            **_risk_field(self.risk_tier),
-            **_number_field("confidence", confidence, 0, 1),
-        }
+        fields = self._fields(trace_id, prediction, confidence, score, human_review_required)
+        fields.update(input_hash=input_hash, explanation_ref=explanation_ref, person=person)
         # The latency is left out, because a caller that retries often measures it again.
         call = (decision, occurred, store_input, dict(fields))
         earlier = self._unconfirmed.pop(_identify(call), None) if self._unconfirmed else None
@@ -142,7 +161,7 @@ class AIAuditLogger:
         fields.update(_number_field("latency_ms", latency_ms, -math.inf, math.inf))
         record = Record(decision, fields, contents={"input": data} if store_input else {})
         try:
-            self._add(record, deduplicate)
+            recorded_hash = self._add(record, deduplicate)
         except BaseException as error:
             if earlier or isinstance(error, OutcomeUnknown):
                 self._unconfirmed.remember(_identify(call), attempt)
@@ -160,7 +179,92 @@ class AIAuditLogger:
             timestamp=occurred.timestamp(),
             latency_ms=latency_ms,
             environment=self.environment,
+            recorded_input_hash=recorded_hash,
         )
+
+    def decision(
+        self,
+        input_data: Any = None,
+        *,
+        decision_id: Identifier | None = None,
+        trace_id: Identifier | None = None,
+        person: Identifier | Collection[Identifier] | None = None,
+        store_input: bool = True,
+        store_output: bool = True,
+    ) -> Decision:
+        """Returns a context manager that records a decision, with its latency and any exception.
+
+            with logger.decision(application, person=customer) as decision:
+                decision.prediction = model.predict(application)
+
+        It works with `async with` too. See `observe` for what is stored, and for errors.
+        """
+        content = None
+        if input_data is not None:
+            is_row = hasattr(input_data, "to_dict") and hasattr(input_data, "keys")
+            content = Content(encode_any(dict(input_data) if is_row else input_data))
+        decision = self._new_decision(store_input, store_output, content)
+        decision.trace_id, decision.person = to_identifier(trace_id, "trace_id"), person
+        decision.decision_id = to_identifier(decision_id, "decision_id") or decision.decision_id
+        return decision
+
+    @overload
+    def observe(self, function: F, /) -> F: ...
+
+    @overload
+    def observe(
+        self,
+        /,
+        *,
+        prediction: bool | Callable[[Any], Any] = False,
+        person_from: str | Callable[..., Any] | None = None,
+        decision_id_from: str | Callable[..., Any] | None = None,
+        trace_id_from: str | Callable[..., Any] | None = None,
+        ignore: Collection[str] = (),
+        store_input: bool = True,
+        store_output: bool = True,
+    ) -> Callable[[F], F]: ...
+
+    def observe(
+        self,
+        function: Callable[..., Any] | None = None,
+        /,
+        *,
+        prediction: bool | Callable[[Any], Any] = False,
+        person_from: str | Callable[..., Any] | None = None,
+        decision_id_from: str | Callable[..., Any] | None = None,
+        trace_id_from: str | Callable[..., Any] | None = None,
+        ignore: Collection[str] = (),
+        store_input: bool = True,
+        store_output: bool = True,
+    ) -> Any:
+        """Decorates a function, coroutine or generator so that each call is recorded as a decision.
+
+        The arguments, the result and an exception's message are erasable contents. Their digests,
+        the latency, the status and an exception's type are permanent. The function can set more
+        through `candor.current_decision()`.
+
+        If recording fails, the call raises a `CandorError` instead of returning. An exception of
+        the function itself is never replaced: the failure is then logged.
+
+        Args:
+            function: The function, if the decorator has no arguments.
+            prediction: `True` if the result is a label to record permanently, or a function that
+                derives the label from the result. For a generator, the result is its last item.
+            person_from: The name of the parameter that identifies the person concerned, or a
+                function that takes the same arguments and returns the ID.
+            decision_id_from: The same for the decision's ID, which is otherwise random.
+            trace_id_from: The same for the trace's ID.
+            ignore: The names of parameters to leave out, such as one with a credential.
+            store_input: Whether to store the arguments, or only their digest.
+            store_output: Whether to store the result, or only its digest.
+        """
+        given = {"person": person_from, "decision_id": decision_id_from, "trace_id": trace_id_from}
+        sources = {member: source for member, source in given.items() if source is not None}
+        new_decision = functools.partial(self._new_decision, store_input, store_output)
+        ignored = [ignore] if isinstance(ignore, str) else ignore
+        observer = Observer(new_decision, prediction, sources, ignored)
+        return observer.wrap if function is None else observer.wrap(function)
 
     def flush(self, timeout: float | None = 30.0) -> None:
         """In buffered mode, waits until the ledger has the decisions. See `BufferedClient`."""
@@ -173,19 +277,82 @@ class AIAuditLogger:
             self.buffer.close()
 
     @functools.cached_property
-    def _unconfirmed(self) -> Bounded[tuple[str, datetime, float]]:
+    def _unconfirmed(self) -> Bounded[tuple[str, datetime, float | None]]:
         """The ID, time and latency of each call whose outcome is unknown."""
         return Bounded()
 
-    def _add(self, record: Record, deduplicate: bool) -> None:
+    def _fields(
+        self, trace_id: Any, prediction: Any, confidence: Any, score: Any, review_required: Any
+    ) -> dict[str, Any]:
+        fields = {
+            "trace_id": to_identifier(trace_id, "trace_id"),
+            "model": to_identifier(self.model_id, "model_id"),
+            "model_version": self.model_version,
+            "prediction": prediction,
+            "review_required": _to_flag(review_required),
+            "environment": self.environment,
+            **_risk_field(self.risk_tier),
+            **_number_field("confidence", confidence, 0, 1),
+        }
+        # Even an empty member would change the digest by which `deduplicate` knows older records.
+        if score is not None:
+            fields.update(_number_field("score", score, -math.inf, math.inf))
+        return fields
+
+    def _new_decision(
+        self, store_input: bool, store_output: bool, data: Content | None
+    ) -> Decision:
+        stored = {"input": store_input, "output": store_output}
+        return Decision(functools.partial(self._record, stored), self.buffer is None, data)
+
+    def _record(self, stored: dict[str, bool], decision: Decision, seen: Observation) -> AuditEntry:
+        """Records a decision that has ended. `stored` says which contents to store."""
+        prediction, confidence = decision.prediction, decision.confidence
+        review_required = decision.human_review_required
+        own = self._fields(
+            decision.trace_id, prediction, confidence, decision.score, review_required
+        )
+        own.update(occurred=format_time(seen.started), latency_ms=seen.latency_ms)
+        own.update(status=seen.status, error_type=seen.error_type, person=decision.person)
+        contents: dict[str, str] = {"error": seen.error} if seen.error else {}
+        for role, content in (("input", seen.input), ("output", seen.output)):
+            if content is None:
+                continue
+            own[f"{role}_hash"] = content.digest
+            if stored[role] and (text := content.text) is not None:
+                contents[role] = text
+            elif stored[role]:
+                own["contents"] = "too-long"
+        fields = {**decision.fields, **{name: it for name, it in own.items() if it is not None}}
+        recorded_hash = self._add(Record(decision.decision_id, fields, contents=contents), False)
+        return AuditEntry(
+            decision_id=to_identifier(decision.decision_id, "decision_id") or "",
+            trace_id=own["trace_id"],
+            model_id=self.model_id,
+            model_version=self.model_version,
+            input_hash=own.get("input_hash", ""),
+            prediction=prediction,
+            confidence=confidence,
+            risk_tier=self.risk_tier,
+            human_review_required=review_required,
+            timestamp=seen.started.timestamp(),
+            latency_ms=seen.latency_ms,
+            environment=self.environment,
+            recorded_input_hash=recorded_hash,
+        )
+
+    def _add(self, record: Record, deduplicate: bool) -> str | None:
+        """Adds a record, and returns its `input_hash` as the ledger has it or will have it."""
         if self.buffer is not None:
             self.buffer.add_all([record], deduplicate=deduplicate)
-            return
+            plain = record.fields.get("input_hash")
+            return None if plain is None else self.client._connection.recorded_input_hash(plain)
         # Subclasses and test doubles that were written for earlier releases lack the keyword.
         options = {"deduplicate": True} if deduplicate else {}
         (outcome,) = self.client.add_all([record], sealed=False, **options)
         if isinstance(outcome, CandorError):
             raise outcome
+        return outcome.fields.get("input_hash") if isinstance(outcome, Recorded) else None
 
 
 def _identify(call: tuple[str | None, datetime | None, bool, dict[str, Any]]) -> bytes:
@@ -207,18 +374,6 @@ def _encode_input(value: Any) -> tuple[str, str]:
             with contextlib.suppress(FieldError):
                 hashed = to_json(mapping, sort_keys=True)
     return data, hashlib.sha256(hashed.encode()).hexdigest()
-
-
-def _to_time(value: Any) -> datetime | None:
-    if value is None:
-        return None
-    if (utc := to_utc(value, "timestamp")) is not None:
-        return utc
-    seconds = simplify(value, "timestamp")
-    if type(seconds) in (int, float):
-        with contextlib.suppress(OverflowError, OSError, ValueError):
-            return datetime.fromtimestamp(seconds, timezone.utc)
-    raise invalid("timestamp", "expected an aware datetime, or seconds since 1970")
 
 
 def _to_flag(value: Any) -> Any:

@@ -6,16 +6,16 @@ import contextlib
 import hashlib
 import json
 import os
-import warnings
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta, timezone
+from datetime import date, datetime, timedelta, timezone
 from typing import Any, TypeAlias
 from uuid import UUID
 
 from candor._aliases import keyword_alias
 from candor._candor import Fields
 from candor._values import as_mapping, encode, encode_plain, invalid, simplify, to_identifier
+from candor._warnings import check_names, check_subject, warn
 from candor.errors import FieldError
 
 FieldsLike: TypeAlias = Fields | Mapping[str, Any]
@@ -25,6 +25,9 @@ parameter that can change the output."""
 
 Identifier: TypeAlias = str | int | UUID
 """The ID of a decision, trace or person. It is recorded as text."""
+
+TimeBound: TypeAlias = datetime | date | timedelta | str | float
+"""An aware `datetime`, a date in UTC, a time ago, text in RFC 3339 format, or a Unix time."""
 
 RawRecord: TypeAlias = tuple[str, str, str, str, list[tuple[str, str, bytes]]]
 """A record's subject, kind, schema and JSON fields, and each content's role, type and bytes."""
@@ -111,6 +114,8 @@ def to_record(record: Record, deduplicate: bool, *, unique: bool = False) -> Raw
     schema = record.schema or f"candor.{record.kind}/1"
     contents = [to_content(role, value) for role, value in record.contents.items()]
     fields = _to_record_fields(record)
+    check_subject(subject)
+    check_names(record.kind, schema, fields)
     if (deduplicate or unique) and simplify(fields.get("source_id"), "source_id") is None:
         if deduplicate:
             identity = (subject, record.kind, encode(fields, "fields"), sorted(contents))
@@ -141,7 +146,7 @@ def _to_record_fields(record: Record) -> dict[Any, Any]:
             fields["occurred"] = _to_time_field(fields["occurred"])
         if _is_naive(fields.get("timestamp")):
             # Only a warning, because earlier releases stored this field as ordinary text.
-            warnings.warn(f"`timestamp`: {_NAIVE}", stacklevel=2)
+            warn(f"`timestamp`: {_NAIVE}")
     return fields
 
 
@@ -180,6 +185,33 @@ def to_utc(value: Any, path: str) -> datetime | None:
 def format_time(utc: datetime) -> str:
     """Formats a time in UTC as the schemas require."""
     return utc.isoformat(timespec="microseconds").replace("+00:00", "Z")
+
+
+def to_time(value: Any, path: str) -> datetime | None:
+    """Converts an aware `datetime` or a Unix time to UTC."""
+    if value is None:
+        return None
+    if (utc := to_utc(value, path)) is not None:
+        return utc
+    seconds = simplify(value, path)
+    if type(seconds) in (int, float):
+        with contextlib.suppress(OverflowError, OSError, ValueError):
+            return datetime.fromtimestamp(seconds, timezone.utc)
+    raise invalid(path, "expected an aware datetime, or seconds since 1970")
+
+
+def to_bound(value: TimeBound | None, path: str) -> str | None:
+    """Converts one end of a period to the text that the native module parses."""
+    if isinstance(value, timedelta):
+        if value < timedelta():
+            raise invalid(path, "is negative: a `timedelta` means that long ago")
+        value = datetime.now(timezone.utc) - value
+    if isinstance(value, str):
+        return value
+    if isinstance(value, date) and not isinstance(value, datetime):
+        return value.isoformat()
+    time = to_time(value, path)
+    return None if time is None else format_time(time)
 
 
 def _to_time_field(value: Any) -> Any:

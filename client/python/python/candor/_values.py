@@ -6,11 +6,12 @@ Neither library is imported: their types are recognized by name and by their met
 from __future__ import annotations
 
 import dataclasses
+import hashlib
 import json
 import math
 import numbers
 from collections import deque
-from collections.abc import Iterator, Mapping, MappingView, Set
+from collections.abc import Callable, Iterator, Mapping, MappingView, Set
 from datetime import timedelta
 from decimal import Decimal
 from enum import Enum
@@ -150,7 +151,10 @@ def encode_plain(value: Any) -> str | None:
         return None
 
 
-def encode(value: Any, path: str, depth: int = 0) -> str:
+Simplify = Callable[[Any, str], Any]
+
+
+def encode(value: Any, path: str, depth: int = 0, convert: Simplify = simplify) -> str:
     """Encodes any supported value like `json.dumps(value, sort_keys=True)`.
 
     Raises:
@@ -159,11 +163,13 @@ def encode(value: Any, path: str, depth: int = 0) -> str:
     if depth > _MAX_DEPTH:
         raise invalid(path, "contains itself, or is nested too deeply")
     try:
-        value = simplify(value, path)
+        value = convert(value, path)
         if isinstance(value, dict):
-            return _encode_dict(value, path, depth)
+            return _encode_dict(value, path, depth, convert)
         if isinstance(value, list):
-            items = (encode(item, f"{path}[{at}]", depth + 1) for at, item in enumerate(value))
+            items = (
+                encode(item, f"{path}[{at}]", depth + 1, convert) for at, item in enumerate(value)
+            )
             return f"[{', '.join(items)}]"
         if isinstance(value, Decimal):
             return str(value)
@@ -176,7 +182,7 @@ def encode(value: Any, path: str, depth: int = 0) -> str:
         raise invalid(path, f"cannot convert the value to JSON: {error}") from error
 
 
-def _encode_dict(value: dict[Any, Any], path: str, depth: int) -> str:
+def _encode_dict(value: dict[Any, Any], path: str, depth: int, convert: Simplify) -> str:
     names = {}
     for key in value:
         text = encode(key, path, depth + 1)
@@ -188,7 +194,32 @@ def _encode_dict(value: dict[Any, Any], path: str, depth: int) -> str:
     except TypeError:
         keys = sorted(names, key=names.__getitem__)
     members = (
-        f"{_encode_plain(names[key])}: {encode(value[key], f'{path}.{names[key]}', depth + 1)}"
+        f"{_encode_plain(names[key])}: "
+        + encode(value[key], f"{path}.{names[key]}", depth + 1, convert)
         for key in keys
     )
     return f"{{{', '.join(members)}}}"
+
+
+def encode_any(value: Any) -> str:
+    """Encodes like `encode`, with a placeholder for each value that is not supported.
+
+    A placeholder names only the type, because the `repr` of a connection may have its password.
+    """
+    try:
+        return encode_plain(value) or encode(value, "", convert=_simplify_or_describe)
+    except Exception:
+        return json.dumps(_describe(value))
+
+
+def _simplify_or_describe(value: Any, path: str) -> Any:
+    try:
+        return simplify(value, path)
+    except Exception:
+        return _describe(value)
+
+
+def _describe(value: Any) -> str:
+    if isinstance(value, (bytes, bytearray)):
+        return f"<{len(value)} bytes, sha256:{hashlib.sha256(value).hexdigest()}>"
+    return f"<{type(value).__qualname__}>"

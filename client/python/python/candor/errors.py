@@ -72,3 +72,7 @@ class Unproven(CandorError):
 
 class Misbehaviour(CandorError):
     """The cluster signed contradictory statements. They were saved to a file as evidence."""
+
+
+class CandorWarning(UserWarning):
+    """A call is valid, but probably not what was meant."""

@@ -1,0 +1,200 @@
+"""A decision in progress, which is recorded when its block or function ends."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import hashlib
+import logging
+import secrets
+import time
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, field
+from datetime import datetime, timezone
+from typing import Any
+
+from candor._requests import Identifier
+from candor._values import encode_any
+
+_log = logging.getLogger("candor")
+
+CONTENT_BYTES_MAX = 2 << 20
+"""The size up to which an input or output is stored. Both must fit into a record of a spool."""
+
+_ERROR_CHARS_MAX = 10_000
+
+current: contextvars.ContextVar[Decision | None] = contextvars.ContextVar("decision", default=None)
+
+
+def current_decision() -> Decision:
+    """Returns the decision that the calling code is a part of, so that it can set its members.
+
+    Raises:
+        LookupError: No function under `observe` and no `decision` block is running.
+    """
+    if (decision := current.get()) is None or decision._has_ended:
+        raise LookupError("no decision is in progress: use `AIAuditLogger.observe` or `.decision`")
+    return decision
+
+
+class Content:
+    """JSON text that is always hashed, and retained unless it gets too long."""
+
+    def __init__(self, text: str) -> None:
+        self._digest, self._size = hashlib.sha256(), 0
+        self._parts: list[str] = []
+        self.append(text)
+
+    def append(self, text: str) -> None:
+        self._digest.update(data := text.encode())
+        self._size += len(data)
+        if self._size <= CONTENT_BYTES_MAX:
+            self._parts.append(text)
+        else:
+            self._parts.clear()
+
+    @property
+    def digest(self) -> str:
+        return self._digest.hexdigest()
+
+    @property
+    def text(self) -> str | None:
+        return "".join(self._parts) if self._size <= CONTENT_BYTES_MAX else None
+
+
+@dataclass
+class Observation:
+    """What was measured about a decision."""
+
+    input: Content | None
+    output: Content | None = None
+    started: datetime = field(default_factory=lambda: datetime.now(timezone.utc))
+    clock: float = field(default_factory=time.perf_counter)
+    latency_ms: float = 0
+    status: str = "ok"
+    error_type: str | None = None
+    error: str | None = None
+
+    def end(self, error: BaseException | None) -> None:
+        self.latency_ms = round((time.perf_counter() - self.clock) * 1e3, 3)
+        if error is None:
+            return
+        self.error_type = type(error).__name__
+        if not isinstance(error, Exception):
+            self.status = "incomplete"
+            return
+        is_timeout = isinstance(error, (TimeoutError, asyncio.TimeoutError))
+        self.status = "timeout" if is_timeout else "error"
+        try:
+            self.error = str(error)[:_ERROR_CHARS_MAX].encode(errors="replace").decode()
+        except Exception:
+            self.error = None
+
+
+# It has slots, so that assigning to a misspelt name is an error.
+@dataclass(slots=True, repr=False, eq=False)
+class Decision:
+    """A decision that is recorded when its `with` or `async with` block ends, however it ends.
+
+    Get one from `AIAuditLogger.decision` or `current_decision`, and set its members.
+    """
+
+    _record: Callable[[Decision, Observation], Any]
+    _is_blocking: bool
+    _input: Content | None
+    decision_id: Identifier = field(default_factory=lambda: secrets.token_hex(12))
+    trace_id: Identifier | None = None
+    """Defaults to that of the enclosing decision, or else to a random ID."""
+    person: Identifier | Collection[Identifier] | None = None
+    """Defaults to that of the enclosing decision, so that erasing the person reaches both."""
+    prediction: Any = None
+    """A label or a number, which is permanent."""
+    output: Any = None
+    """The complete result, which is stored as erasable content."""
+    confidence: float | None = None
+    score: float | None = None
+    human_review_required: bool = False
+    fields: dict[str, Any] = field(default_factory=dict)
+    """Further fields of the record, as in `Client.add`."""
+    entry: Any = None
+    """The `AuditEntry`, once the decision is recorded."""
+    _parent: Decision | None = None
+    _observation: Observation | None = None
+    _has_ended: bool = False
+
+    def __repr__(self) -> str:
+        state = "recorded" if self.entry else "not recorded"
+        return f"Decision({self.decision_id!r}, prediction={self.prediction!r}, {state})"
+
+    def __enter__(self) -> Decision:
+        self._start()
+        current.set(self)
+        return self
+
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        self._leave()
+        self._finish(error)
+
+    async def __aenter__(self) -> Decision:
+        return self.__enter__()
+
+    async def __aexit__(self, _type: object, error: BaseException | None, _trace: object) -> None:
+        self._leave()
+        await self._finish_async(error)
+
+    def _start(self) -> Observation:
+        if self._observation is not None:
+            raise RuntimeError("a decision can be entered only once")
+        outer = current.get()
+        # A task keeps the context in which it was created, and may go on to serve other persons.
+        self._parent = None if outer is None or outer._has_ended else outer
+        if self.trace_id is None:
+            self.trace_id = secrets.token_hex(16) if self._parent is None else self._parent.trace_id
+        self._observation = Observation(self._input)
+        return self._observation
+
+    def _leave(self) -> None:
+        # A token would not do: a generator may leave a block in another context than it entered.
+        if current.get() is self:
+            current.set(self._parent)
+
+    def _encloses(self, other: Decision | None) -> bool:
+        while other is not None and other is not self:
+            other = other._parent
+        return other is self
+
+    def _finish(self, error: BaseException | None) -> None:
+        self._submit(self._end(error), has_failed=error is not None)
+
+    async def _finish_async(self, error: BaseException | None) -> None:
+        observation, has_failed = self._end(error), error is not None
+        job = None
+        if self._is_blocking:
+            # The loop may not be one of `asyncio`, or may be shutting down.
+            with contextlib.suppress(RuntimeError):
+                loop = asyncio.get_running_loop()
+                job = loop.run_in_executor(None, self._submit, observation, has_failed)
+        if job is None:
+            self._submit(observation, has_failed)
+        elif not isinstance(error, GeneratorExit):  # A coroutine that is closed must not wait.
+            await asyncio.shield(job)
+
+    def _end(self, error: BaseException | None) -> Observation:
+        observation, ancestor = self._observation or self._start(), self._parent
+        observation.end(error)
+        self._has_ended = True
+        if observation.output is None and self.output is not None:
+            observation.output = Content(encode_any(self.output))
+        while self.person is None and ancestor is not None:
+            self.person, ancestor = ancestor.person, ancestor._parent
+        return observation
+
+    def _submit(self, observation: Observation, has_failed: bool) -> None:
+        try:
+            self.entry = self._record(self, observation)
+        except Exception as problem:
+            if not has_failed:
+                raise
+            # The program's own exception must reach its handlers.
+            _log.error("the failed decision `%s` was not recorded: %s", self.decision_id, problem)
