@@ -25,7 +25,7 @@ pub(crate) struct Arguments {
     /// `audit` right.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) config: Option<PathBuf>,
-    /// The directory that holds the replica, `retention.toml` and `approvers`.
+    /// The directory that holds the replica and the console's settings, such as `alerts.toml`.
     #[arg(
         long,
         value_name = "DIR",
@@ -87,6 +87,9 @@ pub(crate) enum Command {
     },
     #[command(flatten)]
     Analysis(AnalysisCommand),
+    /// List what needs attention, and set up the webhooks of `alerts.toml`, to which `serve` sends it.
+    #[command(subcommand)]
+    Alerts(AlertsCommand),
     /// Apply retention rules to record contents, such as prompts and responses.
     #[command(subcommand)]
     Retention(RetentionCommand),
@@ -105,6 +108,10 @@ pub(crate) enum Command {
         /// `claim` (the claim that identifies a user; default `email`) and `assume_email_verified`.
         #[arg(long, value_name = "FILE")]
         oidc: Option<PathBuf>,
+        /// The path under which a reverse proxy serves the console, such as `/audit`. Default: the
+        /// header `X-Forwarded-Prefix` of each request, if it has one.
+        #[arg(long, value_name = "PATH", value_parser = crate::web::BasePath::parse)]
+        base_path: Option<crate::web::BasePath>,
         #[command(flatten)]
         outside: OutsideArgs,
     },
@@ -146,6 +153,23 @@ pub(crate) enum AnalysisCommand {
         #[arg(long, value_enum, default_value_t = Format::Table)]
         format: Format,
     },
+}
+
+#[derive(Subcommand)]
+pub(crate) enum AlertsCommand {
+    /// List the open findings of every kind, with their owners. This sends nothing.
+    List {
+        /// Also list those that are resolved, accepted or no longer found.
+        #[arg(long)]
+        all: bool,
+        /// The output format.
+        #[arg(long, value_enum, default_value_t = Format::Table)]
+        format: Format,
+    },
+    /// Print a new secret for signing a webhook's messages.
+    Secret,
+    /// Send a test message to each webhook.
+    Test,
 }
 
 #[derive(Subcommand)]

@@ -6,6 +6,7 @@
 //! - [`retention`] finds and erases record contents that have expired.
 //! - [`governance`] judges cases against their approvals, and [`monitoring`] measures fairness and
 //!   drift.
+//! - [`findings`] tracks what needs attention, and sends it to webhooks.
 //! - [`totals`] and [`numbering`] sum each segment for the overview and the dashboards.
 //! - [`reports`] and [`web`] present query results as HTML.
 #![forbid(unsafe_code)]
@@ -17,12 +18,14 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use candor_client::{Client, find_config};
 use candor_ledger::time::Micros;
+use candor_records::findings::Kind;
 use candor_records::mandate::{Answer, Finding};
 use clap::Parser as _;
 use datafusion::arrow::array::RecordBatch;
 
 mod args;
 mod bucket;
+mod findings;
 mod governance;
 mod listener;
 mod monitoring;
@@ -37,12 +40,13 @@ mod testing;
 mod totals;
 mod web;
 
-use args::{AnalysisCommand, Arguments, Command, QueryArgs, RetentionCommand};
+use args::{AlertsCommand, AnalysisCommand, Arguments, Command, QueryArgs, RetentionCommand};
 use bucket::Bucket;
 use bucket::recent::Uploader;
 use governance::{Judge, with_three_answers};
 use monitoring::{drift, fairness};
 use replica::derived::Key;
+use replica::store::Altered;
 use replica::{CheckResult, Replica};
 use reports::Sources;
 use retention::Rules;
@@ -110,6 +114,7 @@ fn static_output(command: &Command) -> Option<String> {
             Some(retention::EXAMPLE.trim_end().to_owned())
         }
         Command::Retention(RetentionCommand::Presets) => Some(retention::presets()),
+        Command::Alerts(AlertsCommand::Secret) => Some(findings::command::secret()),
         _ => None,
     }
 }
@@ -140,11 +145,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
             // Files are written atomically, so stopping at any point is safe.
             () = candor_runtime::stop_signal()? => Ok(()),
         },
-        Command::Check => {
-            replica.refresh().await?;
-            println!("{}", check(&replica).await?);
-            Ok(())
-        }
+        Command::Check => run_check(&replica, folder).await,
         Command::Report { args, out } => {
             replica.refresh().await?;
             let sources = Sources {
@@ -165,6 +166,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         }
         Command::ParquetToJson => unreachable!("it needs no replica, and has returned above"),
         Command::Analysis(command) => run_analysis(&replica, folder, command).await,
+        Command::Alerts(command) => run_alerts(&replica, folder, command).await,
         Command::Retention(command) => run_retention(&replica, folder, command).await,
         Command::Sql { sql, args } => run_query(&replica, &sql, None, args).await,
         Command::Query { name, args } => {
@@ -177,6 +179,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
             listen,
             link,
             oidc,
+            base_path,
             outside,
         } => {
             let provider = oidc.as_deref().map(Provider::read).transpose()?;
@@ -187,6 +190,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
                 config,
                 bucket,
                 provider,
+                base_path: base_path.unwrap_or_default(),
                 outside,
             };
             web::serve(options, listener, link).await
@@ -213,10 +217,21 @@ async fn follow(replica: &Replica, mut bucket: Option<&mut Uploader>) {
     }
 }
 
-/// Verifies the replica and returns a summary, or an error that describes the failure.
-async fn check(replica: &Replica) -> anyhow::Result<String> {
+/// A failed check becomes a finding. An unreachable cluster is only an error.
+async fn run_check(replica: &Replica, folder: &Path) -> anyhow::Result<()> {
+    let checked = match replica.refresh().await {
+        Err(error) if error.is::<Altered>() => Err(error),
+        Err(error) => return Err(error),
+        Ok(()) => summary_of(replica, [replica.check().await?, replica.audit().await?]),
+    };
+    println!("{}", findings::noted(folder, Kind::CheckFailed, checked)?);
+    Ok(())
+}
+
+/// Returns a summary of the checks, or an error that describes the failure.
+fn summary_of(replica: &Replica, results: [CheckResult; 2]) -> anyhow::Result<String> {
     let mut summary = Vec::new();
-    for checked in [replica.check().await?, replica.audit().await?] {
+    for checked in results {
         match checked {
             CheckResult::Valid(message) => summary.push(message),
             CheckResult::Invalid(error) => bail!(error),
@@ -234,7 +249,41 @@ async fn check(replica: &Replica) -> anyhow::Result<String> {
     Ok(summary)
 }
 
+async fn run_alerts(
+    replica: &Replica,
+    folder: &Path,
+    command: AlertsCommand,
+) -> anyhow::Result<()> {
+    match command {
+        AlertsCommand::List { all, format } => {
+            replica.refresh().await?;
+            output::write(
+                &[findings::command::list(replica, folder, all).await?],
+                format,
+            )?;
+            eprintln!("{}", replica.snapshot()?.as_of());
+            Ok(())
+        }
+        AlertsCommand::Test => findings::command::test(&replica.client, folder).await,
+        AlertsCommand::Secret => Ok(()),
+    }
+}
+
+/// A failed erasure becomes a finding.
 async fn run_retention(
+    replica: &Replica,
+    folder: &Path,
+    command: RetentionCommand,
+) -> anyhow::Result<()> {
+    let erases = matches!(command, RetentionCommand::Erase { .. });
+    let result = apply_rules(replica, folder, command).await;
+    if erases {
+        return findings::noted(folder, Kind::RetentionFailed, result);
+    }
+    result
+}
+
+async fn apply_rules(
     replica: &Replica,
     folder: &Path,
     command: RetentionCommand,

@@ -23,7 +23,7 @@ type Runs = Vec<(u64, u64)>;
 /// Runs by source, then by actor and by whether the outcome is unknown.
 type Sources = BTreeMap<String, BTreeMap<(String, bool), Runs>>;
 
-/// The sums over all sources.
+/// The sums over one source, or over all.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Numbering {
     pub(crate) numbered: u128,
@@ -35,6 +35,17 @@ pub(crate) struct Numbering {
 
 impl Numbering {
     pub(crate) fn of(snapshot: &Snapshot) -> anyhow::Result<Self> {
+        let mut sums = Self::default();
+        for own in Self::by_source(snapshot)?.into_values() {
+            sums.numbered += own.numbered;
+            sums.recorded += own.recorded;
+            sums.without_outcome += own.without_outcome;
+            sums.other_actors += own.other_actors;
+        }
+        Ok(sums)
+    }
+
+    pub(crate) fn by_source(snapshot: &Snapshot) -> anyhow::Result<BTreeMap<String, Self>> {
         let sealed = snapshot.checkpoint.sealed().0;
         let (cutoff, first) = (
             sealed.saturating_sub(SETTLED_AFTER_MICROS),
@@ -61,14 +72,16 @@ impl Numbering {
             }
             add(&mut all, own);
         }
-        let mut sums = Self::default();
+        let mut sums = BTreeMap::<_, Self>::new();
         for (source, runs) in &all {
             let Some((oldest, newest)) = bounds(&settled, source) else {
                 continue;
             };
             let skipped = bounds(&unordered, source).map(|(_, last)| last.saturating_add(1));
             let start = skipped.unwrap_or(if first == 0 { 1 } else { oldest });
-            sums.add(runs, (start, newest));
+            sums.entry(source.clone())
+                .or_default()
+                .add(runs, (start, newest));
         }
         Ok(sums)
     }

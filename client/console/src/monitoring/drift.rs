@@ -7,6 +7,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_records::mandate::{Histogram, Rating};
 use datafusion::arrow::array::RecordBatch;
+use serde_json::Value;
 use tokio::task::block_in_place;
 
 use super::names::Names;
@@ -26,13 +27,13 @@ type Bins = BTreeMap<Option<usize>, u32>;
 
 /// One field of one mandate in one month. Decisions without a reference have no field.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Series {
-    model: String,
-    version: String,
-    category: Option<String>,
-    field: Option<String>,
-    month: String,
-    approval: Seq,
+pub(crate) struct Series {
+    pub(crate) model: String,
+    pub(crate) version: String,
+    pub(crate) category: Option<String>,
+    pub(crate) field: Option<String>,
+    pub(crate) month: String,
+    pub(crate) approval: Seq,
 }
 
 /// The records of a series.
@@ -54,35 +55,50 @@ struct Observed {
     kinds: BTreeSet<bool>,
 }
 
-struct Row {
-    series: Series,
-    records: u32,
+pub(crate) struct Row {
+    pub(crate) series: Series,
+    pub(crate) records: u32,
     missing: u32,
-    psi: Option<f64>,
-    drifted: Rating,
-    reason: Option<&'static str>,
+    pub(crate) psi: Option<f64>,
+    pub(crate) drifted: Rating,
+    pub(crate) reason: Option<&'static str>,
+    pub(crate) shares: Vec<Share>,
+}
+
+/// The percentage of values in one bin, in the reference and in the month.
+pub(crate) struct Share {
+    pub(crate) name: String,
+    pub(crate) expected: f64,
+    pub(crate) found: f64,
 }
 
 pub(crate) fn measure(snapshot: &Snapshot, selection: &Selection) -> anyhow::Result<RecordBatch> {
+    to_table(&compare(snapshot, selection)?)
+}
+
+pub(crate) fn compare(snapshot: &Snapshot, selection: &Selection) -> anyhow::Result<Vec<Row>> {
     let (filter, models) = (selection.filter(snapshot)?, Models::load(snapshot)?);
-    let rows = block_in_place(|| rows(snapshot, &models, &filter))?;
+    block_in_place(|| rows(snapshot, &models, &filter))
+}
+
+pub(crate) fn to_table(rows: &[Row]) -> anyhow::Result<RecordBatch> {
     Ok(RecordBatch::try_from_iter([
-        ("model", texts(&rows, |row| Some(&row.series.model))),
+        ("model", texts(rows, |row| Some(&row.series.model))),
         (
             "model_version",
-            texts(&rows, |row| Some(&row.series.version)),
+            texts(rows, |row| Some(&row.series.version)),
         ),
         (
             "category",
-            texts(&rows, |row| row.series.category.as_deref()),
+            texts(rows, |row| row.series.category.as_deref()),
         ),
-        ("field", texts(&rows, |row| row.series.field.as_deref())),
-        ("month", texts(&rows, |row| Some(&row.series.month))),
-        ("records", counts(&rows, |row| Some(row.records))),
-        ("psi", numbers(&rows, |row| row.psi)),
-        ("drifted", texts(&rows, |row| Some(row.drifted.name()))),
-        ("missing", counts(&rows, |row| Some(row.missing))),
-        ("reason", texts(&rows, |row| row.reason)),
+        ("field", texts(rows, |row| row.series.field.as_deref())),
+        ("month", texts(rows, |row| Some(&row.series.month))),
+        ("records", counts(rows, |row| Some(row.records))),
+        ("psi", numbers(rows, |row| row.psi)),
+        ("drifted", texts(rows, |row| Some(row.drifted.name()))),
+        ("missing", counts(rows, |row| Some(row.missing))),
+        ("reason", texts(rows, |row| row.reason)),
     ])?)
 }
 
@@ -159,6 +175,7 @@ impl Row {
             psi: (records >= RECORDS_MIN).then(|| reference.psi(&sample.bins)),
             drifted,
             reason,
+            shares: shares(reference, &sample.bins),
         }
     }
 
@@ -170,8 +187,52 @@ impl Row {
             psi: None,
             drifted: Rating::NotEvidenced,
             reason: Some("no mandate with a reference applies to these decisions"),
+            shares: Vec::new(),
         }
     }
+}
+
+fn shares(reference: &Histogram, bins: &Bins) -> Vec<Share> {
+    let percent = |count: u32, total: f64| 100.0 * f64::from(count) / total.max(1.0);
+    let expected_total = reference.counts().iter().copied().map(f64::from).sum();
+    let total = bins.values().copied().map(f64::from).sum();
+    let known = names_of_bins(reference)
+        .into_iter()
+        .zip(reference.counts().iter().copied());
+    let other = bins
+        .contains_key(&None)
+        .then(|| (None, ("any other value".to_owned(), 0)));
+    let all = (0..).map(Some).zip(known).chain(other);
+    let all = all.map(|(bin, (name, expected))| Share {
+        name,
+        expected: percent(expected, expected_total),
+        found: percent(bins.get(&bin).copied().unwrap_or(0), total),
+    });
+    all.collect()
+}
+
+fn names_of_bins(reference: &Histogram) -> Vec<String> {
+    let stated = reference.to_json();
+    let member = |name: &str| {
+        stated
+            .get(name)
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten()
+    };
+    let edges: Vec<_> = member("edges").filter_map(Value::as_f64).collect();
+    let Some((first, last)) = edges.first().zip(edges.last()) else {
+        return member("labels")
+            .filter_map(Value::as_str)
+            .map(str::to_owned)
+            .collect();
+    };
+    let between = edges
+        .iter()
+        .zip(edges.iter().skip(1))
+        .map(|(low, high)| format!("{low} to {high}"));
+    let names = std::iter::once(format!("below {first}")).chain(between);
+    names.chain([format!("{last} or more")]).collect()
 }
 
 impl Observed {

@@ -9,12 +9,13 @@ use candor_client::Client;
 use candor_ledger::escape::escaped;
 use clap::Args;
 use datafusion::arrow::array::RecordBatch;
+use serde::{Deserialize, Serialize};
 
 use super::census::{Census, Grouping};
 use super::groups::READS_MAX;
 use super::names::Names;
-use super::parity::{ByGroup, GROUP_MIN, Parity, Results};
-use super::{PRUNED, Selection, counts, groups, numbers, texts};
+use super::parity::{ByGroup, Doubt, GROUP_MIN, Parity, Results};
+use super::{Selection, counts, groups, numbers, texts};
 use crate::sql::Tables;
 
 /// The true results that count as positive by default, besides the positive predictions.
@@ -53,7 +54,7 @@ struct Positives {
 }
 
 /// A model version, in one month or in all.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, Serialize)]
 pub(crate) struct Slice {
     pub(crate) model: String,
     pub(crate) version: String,
@@ -61,7 +62,7 @@ pub(crate) struct Slice {
 }
 
 /// A confusion matrix, with the decisions whose true result is unknown.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, Deserialize, Serialize)]
 pub(crate) struct Counts {
     /// The decisions with a prediction.
     pub(crate) decisions: u32,
@@ -76,6 +77,7 @@ pub(crate) struct Counts {
 }
 
 /// The figures of one group, or of all decisions, in a slice.
+#[derive(Deserialize, Serialize)]
 pub(crate) struct Row {
     pub(crate) slice: Slice,
     pub(crate) group: Option<String>,
@@ -103,7 +105,7 @@ impl Analysis {
         for (slice, groups) in &sums {
             let mut parity = Parity::of(&results(groups), &unplaced(slice, &sums, &unrecorded));
             if filter.is_pruned(slice.month.as_deref()) {
-                parity.is_met = Err(PRUNED);
+                parity.is_met = Err(Doubt::Pruned);
             }
             rows.extend(rows_of(slice, groups, parity));
         }
@@ -369,6 +371,9 @@ pub(crate) fn to_table(rows: &[Row]) -> anyhow::Result<RecordBatch> {
             "not_compared",
             counts(rows, |row| Some(row.parity?.not_compared)),
         ),
-        ("reason", texts(rows, |row| row.parity?.is_met.err())),
+        (
+            "reason",
+            texts(rows, |row| row.parity?.is_met.err().map(Doubt::text)),
+        ),
     ])?)
 }

@@ -18,6 +18,7 @@ pub(crate) mod fairness;
 mod groups;
 mod names;
 mod parity;
+pub(crate) mod saved;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -69,6 +70,21 @@ pub(crate) fn prepare(
 }
 
 impl Selection {
+    /// Returns whether a model's month, such as `2026-05`, or all its time, overlaps the selection.
+    pub(crate) fn covers(&self, model: &str, month: Option<&str>) -> anyhow::Result<bool> {
+        let bound = |name, text: &str| {
+            anyhow::Ok(
+                time_bound(name, text.trim())?
+                    .chars()
+                    .take(7)
+                    .collect::<String>(),
+            )
+        };
+        let (first, last) = (bound("since", &self.since)?, bound("until", &self.until)?);
+        let is_model = ["", model].contains(&self.model.trim());
+        Ok(is_model && month.is_none_or(|month| (first.as_str()..=last.as_str()).contains(&month)))
+    }
+
     fn filter(&self, snapshot: &Snapshot) -> anyhow::Result<Filter<'_>> {
         let time = |name, text: &str| anyhow::Ok(Micros::parse(&time_bound(name, text.trim())?)?.0);
         let oldest = snapshot.parts().find_map(|part| part.outline.recorded);

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 /// Smaller groups are hidden, as are rates over fewer decisions. They would be unreliable, and
 /// could identify people.
 pub(crate) const GROUP_MIN: u32 = 20;
@@ -25,14 +27,42 @@ pub(super) struct Results {
 pub(super) type ByGroup<'g> = BTreeMap<Option<&'g str>, Results>;
 
 /// A comparison of the groups' selection rates.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Deserialize, Serialize)]
 pub(crate) struct Parity {
     /// The lowest rate of a shown group over the highest.
     pub(crate) ratio: Option<f64>,
     /// The decisions in hidden groups or in none, and those without a prediction.
     pub(crate) not_compared: u32,
     /// Whether the four-fifths rule is met, or why that is not evidenced.
-    pub(crate) is_met: Result<bool, &'static str>,
+    pub(crate) is_met: Result<bool, Doubt>,
+}
+
+/// The reason why there is no verdict.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
+pub(crate) enum Doubt {
+    NoneSelected,
+    TooFewGroups,
+    HiddenGroup,
+    UnknownValues,
+    Unplaced,
+    Pruned,
+}
+
+impl Doubt {
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            Self::NoneSelected => "no shown group has a positive prediction",
+            Self::TooFewGroups => "fewer than two groups are large enough",
+            Self::HiddenGroup => "a group that is too small to be shown could change the answer",
+            Self::UnknownValues => {
+                "decisions without a group or a prediction could change the answer"
+            }
+            Self::Unplaced => {
+                "decisions that name no version, or that only the file has, could change the answer"
+            }
+            Self::Pruned => super::PRUNED,
+        }
+    }
 }
 
 /// The lowest and the highest selection rate that a group can have.
@@ -50,10 +80,8 @@ impl Parity {
             not_compared: all - shown(groups).map(|(_, it)| it.known()).sum::<u32>(),
             is_met: match ratio {
                 Some(_) => is_met(groups, unplaced),
-                None if highest <= 0.0 && rates().count() > 1 => {
-                    Err("no shown group has a positive prediction")
-                }
-                None => Err("fewer than two groups are large enough"),
+                None if highest <= 0.0 && rates().count() > 1 => Err(Doubt::NoneSelected),
+                None => Err(Doubt::TooFewGroups),
             },
         }
     }
@@ -68,7 +96,7 @@ impl Parity {
 }
 
 /// The answer never depends on a hidden group's results, so it cannot disclose them.
-fn is_met(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Result<bool, &'static str> {
+fn is_met(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Result<bool, Doubt> {
     let bounds = bounds(groups);
     let lowest = bounds.iter().map(|it| it.1).fold(1.0, f64::min);
     let highest = bounds.iter().map(|it| it.0).fold(0.0, f64::max);
@@ -80,11 +108,11 @@ fn is_met(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Result<bool, &'static
         with_unplaced.entry(*group).or_default().unknown += results.all();
     }
     if has_hidden(groups) {
-        Err("a group that is too small to be shown could change the answer")
+        Err(Doubt::HiddenGroup)
     } else if !is_always_met(groups) {
-        Err("decisions without a group or a prediction could change the answer")
+        Err(Doubt::UnknownValues)
     } else if has_hidden(&with_unplaced) || !is_always_met(&with_unplaced) {
-        Err("decisions that name no version, or that only the file has, could change the answer")
+        Err(Doubt::Unplaced)
     } else {
         Ok(true)
     }

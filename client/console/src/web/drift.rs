@@ -14,11 +14,12 @@ use super::Shared;
 use super::buckets::every_month;
 use super::chart::{COLOURS, Chart, Series, Shape};
 use super::error::{PageResult, render};
-use super::frame::Frame;
+use super::frame::{Frame, url};
 use super::listing::{Listing, ROWS_ALONE};
 use super::session::User;
 use super::unit::Unit;
-use crate::monitoring::drift::{self, THRESHOLD};
+use crate::findings::{Board, drift_id};
+use crate::monitoring::drift::{self, Row, THRESHOLD};
 use crate::reports::table::Table;
 use crate::sql::window::Source;
 
@@ -30,10 +31,36 @@ struct Page {
     stable: usize,
     as_stated: usize,
     open: usize,
+    moves: Vec<Move>,
     chart: Chart,
     table: Table,
     as_of: String,
 }
+
+/// One month's distribution of a field, beside the reference.
+struct Move {
+    model: String,
+    field: String,
+    month: String,
+    psi: String,
+    has_drifted: bool,
+    /// Names the bin that has grown most.
+    sentence: String,
+    /// The URL and the state of its finding.
+    finding: Option<(String, &'static str)>,
+    bins: Vec<Bin>,
+}
+
+struct Bin {
+    name: String,
+    expected: String,
+    found: String,
+    /// The lengths of the two bars, as percentages of the longest of all.
+    widths: (f64, f64),
+}
+
+/// The number of distributions that the page draws.
+const MOVES_MAX: usize = 4;
 
 /// The index by month, for each model version and field.
 type Indexes = BTreeMap<String, BTreeMap<String, f64>>;
@@ -41,7 +68,11 @@ type Indexes = BTreeMap<String, BTreeMap<String, f64>>;
 pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
     let (view, frame) = (console.view().await?, Frame::current());
     let selection = frame.range.selection(frame.param("model"));
-    let rows = drift::measure(&view.snapshot, &selection)?;
+    let compared = drift::compare(&view.snapshot, &selection)?;
+    let (moves, rows) = (
+        moves(&console.monitor.board(), &compared),
+        drift::to_table(&compared)?,
+    );
     let columns = indexes(&rows).zip(answers(&rows));
     let (indexes, [drifted, as_stated, open, stable]) =
         columns.context("the drift table lacks a column")?;
@@ -57,10 +88,85 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
         stable,
         as_stated,
         open,
+        moves,
         chart: chart(indexes),
         table: table.await?,
         as_of: view.snapshot.as_of(),
     })
+}
+
+/// Draws each field's latest month that drifted. If none did, it draws the latest with an index.
+fn moves(board: &Board, rows: &[Row]) -> Vec<Move> {
+    let has_drifted = |row: &Row| row.drifted == Rating::Yes;
+    let is_any = rows.iter().any(has_drifted);
+    let mut latest = BTreeMap::new();
+    for row in rows
+        .iter()
+        .filter(|row| row.psi.is_some() && has_drifted(row) == is_any)
+    {
+        let series = &row.series;
+        latest.insert(
+            (
+                &series.model,
+                &series.version,
+                &series.category,
+                &series.field,
+            ),
+            row,
+        );
+    }
+    let mut latest: Vec<_> = latest.into_values().collect();
+    latest.sort_by(|one, other| other.series.month.cmp(&one.series.month));
+    latest
+        .into_iter()
+        .take(MOVES_MAX)
+        .map(|row| Move::of(board, row))
+        .collect()
+}
+
+impl Move {
+    fn of(board: &Board, row: &Row) -> Self {
+        let (series, percent) = (&row.series, |share| Unit::Percent.format(share));
+        let longest = row
+            .shares
+            .iter()
+            .map(|it| it.expected.max(it.found))
+            .fold(1.0, f64::max);
+        let bins = row.shares.iter().map(|share| Bin {
+            name: escaped(&share.name).to_string(),
+            expected: percent(share.expected),
+            found: percent(share.found),
+            widths: (
+                100.0 * share.expected / longest,
+                100.0 * share.found / longest,
+            ),
+        });
+        let grown = row
+            .shares
+            .iter()
+            .max_by(|a, b| (a.found - a.expected).total_cmp(&(b.found - b.expected)));
+        let sentence = grown.map(|share| {
+            let (name, expected, found) = (
+                escaped(&share.name),
+                percent(share.expected),
+                percent(share.found),
+            );
+            format!("The largest rise is in “{name}”, from {expected} to {found} of the records.")
+        });
+        let id = drift_id(row);
+        Self {
+            model: escaped(&format!("{} {}", series.model, series.version)).to_string(),
+            field: escaped(series.field.as_deref().unwrap_or_default()).to_string(),
+            month: series.month.clone(),
+            psi: format!("{:.2}", row.psi.unwrap_or_default()),
+            has_drifted: row.drifted == Rating::Yes,
+            sentence: sentence.unwrap_or_default(),
+            finding: board
+                .find(&id)
+                .map(|one| (url("/finding", &[("id", &id)]), one.state().name())),
+            bins: bins.collect(),
+        }
+    }
 }
 
 /// Counts the rows with each of [`Rating::ALL`].
@@ -127,6 +233,7 @@ fn chart(indexes: Indexes) -> Chart {
         series: series.collect(),
         periods,
         unit: Unit::Index,
+        links: Vec::new(),
         shape: Shape::Lines,
         limit: Some((THRESHOLD, "Threshold")),
         empty: "No month in this time range has a reference and 500 records.",

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use askama::Template;
 use axum::Form;
-use axum::extract::State;
+use axum::extract::{Query, State};
 use axum::http::header;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use candor_ledger::escape::escaped;
@@ -28,15 +28,15 @@ use super::frame::{Frame, url};
 use super::listing::{Listing, ROWS_BESIDE};
 use super::range::Range;
 use super::session::{User, new_secret};
+use super::submission::{Done, Guard, Outcome};
 use super::unit::Unit;
 use super::view::View;
+use crate::findings::is_finding_of;
 use crate::monitoring::GROUP_MIN;
 use crate::monitoring::fairness::{Analysis, Counts, Row, Slice, to_table};
+use crate::monitoring::saved::{GROUPS_DIR, Saved, Stored};
 use crate::reports::table::Table;
 use crate::sql::window::Source;
-
-/// The subdirectory of the console's directory with the files that assign decisions to groups.
-const GROUPS_DIR: &str = "groups";
 
 const PREDICTIONS_SQL: &str = "SELECT model, prediction, COUNT(*) AS decisions FROM decisions
     WHERE prediction IS NOT NULL
@@ -84,10 +84,27 @@ struct Page {
     error: Option<String>,
     /// The time range of the result.
     covered: Option<String>,
+    saved: Vec<SavedItem>,
+    /// Whether the result is that of an analysis which can be saved.
+    may_save: bool,
+    guard: Option<Guard>,
+    outcome: Option<Outcome>,
+    /// For each model version: the class of its badge, its answer, and the reason.
+    conclusions: Vec<(&'static str, &'static str, String)>,
     comparisons: Vec<Comparison>,
     trend: Option<Chart>,
     tables: Vec<Table>,
     as_of: String,
+}
+
+/// A saved analysis, with its latest result in short.
+struct SavedItem {
+    name: String,
+    url: String,
+    class: &'static str,
+    verdict: &'static str,
+    text: String,
+    is_shown: bool,
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -105,10 +122,16 @@ pub(super) struct FairnessForm {
     until: String,
 }
 
-pub(super) async fn page(State(console): Shared, user: User) -> Result<Response, PageError> {
+pub(super) async fn page(
+    State(console): Shared,
+    user: User,
+    Query(done): Query<Done>,
+) -> Result<Response, PageError> {
     let (view, frame) = (console.view().await?, Frame::current());
     let mut page = Page {
         files: group_files(&console.folder)?,
+        guard: Some(Guard::new(&user)),
+        outcome: done.outcome(&console, &user),
         as_of: view.snapshot.as_of(),
         ..Page::default()
     };
@@ -123,6 +146,7 @@ pub(super) async fn page(State(console): Shared, user: User) -> Result<Response,
         page.form.token = user.form_token;
         let expired = "This analysis has expired or belongs to another session. Compute it again.";
         page.error = (!id.is_empty()).then(|| expired.to_owned());
+        page.show_saved(&console.folder, &view, &frame).await?;
     }
     if page.tables.is_empty() && page.progress.is_none() {
         let predictions = view.list(Listing {
@@ -199,6 +223,16 @@ impl Runs {
 }
 
 impl FairnessForm {
+    /// Suggests a name under which to save the analysis.
+    fn name(&self) -> String {
+        let name = format!("{} by {}", self.model, self.attribute);
+        let words = name.split(|char: char| !char.is_ascii_alphanumeric());
+        words
+            .filter(|word| !word.is_empty())
+            .collect::<Vec<_>>()
+            .join("-")
+    }
+
     fn analysis(&self, folder: &Path, range: &Range) -> Analysis {
         let given = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
         let list = |text: &str| text.split(',').map(str::to_owned).collect();
@@ -227,18 +261,166 @@ impl Page {
             }
             Some(Err(error)) => self.error = Some(error.clone()),
             Some(Ok(rows)) => {
-                let has_groups = run.analysis.attribute.is_some();
+                self.may_save = run.analysis.attribute.is_some();
+                self.show_rows(view, rows, self.may_save, &run.range.label)
+                    .await?;
                 self.covered = Some(run.range.label.clone());
-                self.comparisons = comparisons(rows);
-                self.trend = Some(trend(rows, has_groups));
-                self.tables = tables(view, rows, has_groups).await?;
-                for table in &mut self.tables {
-                    table.scope.clone_from(&self.covered);
-                }
             }
         }
         Ok(())
     }
+
+    /// Lists the saved analyses, and shows the one that the URL names, or else the worst.
+    async fn show_saved(
+        &mut self,
+        folder: &Path,
+        view: &View,
+        frame: &Frame,
+    ) -> anyhow::Result<()> {
+        let all = Saved::read_all(folder).unwrap_or_else(|error| {
+            self.error = Some(format!("{error:#}"));
+            Vec::new()
+        });
+        let all: Vec<_> = all
+            .into_iter()
+            .map(|saved| (saved.stored(&view.snapshot).unwrap_or_default(), saved))
+            .collect();
+        let chosen = all.iter().min_by_key(|(stored, saved)| {
+            let is_asked = saved.name == frame.param("saved")
+                || is_finding_of(saved, stored, frame.param("finding"));
+            (
+                !is_asked,
+                verdicts(&stored.rows).all(|it| it != Some(false)),
+            )
+        });
+        let is_shown = |saved: &Saved| chosen.is_some_and(|(_, it)| it.name == saved.name);
+        self.saved = all
+            .iter()
+            .map(|(stored, saved)| SavedItem::of(saved, stored, is_shown(saved)))
+            .collect();
+        let Some((stored, _)) = chosen else {
+            return Ok(());
+        };
+        if stored.rows.is_empty() {
+            return Ok(());
+        }
+        let label = match stored.since.as_str() {
+            "" => "All time".to_owned(),
+            since => format!("Since {since}"),
+        };
+        self.as_of.clone_from(&stored.as_of);
+        self.covered = (!frame.range.key.is_empty()).then(|| label.clone());
+        self.show_rows(view, &stored.rows, true, &label).await
+    }
+
+    async fn show_rows(
+        &mut self,
+        view: &View,
+        rows: &[Row],
+        has_groups: bool,
+        label: &str,
+    ) -> anyhow::Result<()> {
+        if has_groups {
+            self.conclusions = conclusions(rows);
+        }
+        self.comparisons = comparisons(rows);
+        self.trend = Some(trend(rows, has_groups));
+        self.tables = tables(view, rows, has_groups).await?;
+        for table in &mut self.tables {
+            table.scope = Some(label.to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether each model version met the rule, in each month and in all.
+fn verdicts(rows: &[Row]) -> impl Iterator<Item = Option<bool>> {
+    rows.iter().filter_map(|row| Some(row.parity?.is_met.ok()))
+}
+
+impl SavedItem {
+    fn of(saved: &Saved, stored: &Stored, is_shown: bool) -> Self {
+        let count = |verdict| verdicts(&stored.rows).filter(|it| *it == verdict).count();
+        let [failed, open, met] = [Some(false), None, Some(true)].map(count);
+        let (class, verdict) = match &stored.error {
+            _ if failed > 0 => ("bad", "Failed"),
+            None if open + met == 0 => ("neutral", "No result yet"),
+            None if open == 0 => ("ok", "Met"),
+            _ => ("warn", "Not evidenced"),
+        };
+        let model = saved.model.as_deref().unwrap_or("all models");
+        let mut parts = vec![format!("Groups by {}, for {model}.", saved.attribute)];
+        if !stored.rows.is_empty() {
+            parts.push(format!(
+                "Comparisons by model version and month that fail the four-fifths rule: {failed}. \
+                 Not evidenced: {open}. Met: {met}."
+            ));
+        }
+        parts.extend(
+            stored
+                .error
+                .iter()
+                .map(|error| format!("Its last run gave no result: {error}.")),
+        );
+        Self {
+            name: saved.name.clone(),
+            url: url("/fairness", &[("saved", &saved.name)]),
+            class,
+            verdict,
+            text: escaped(&parts.join(" ")).to_string(),
+            is_shown: is_shown && !stored.rows.is_empty(),
+        }
+    }
+}
+
+/// Answers for each model version, in a sentence that names the groups and the months.
+fn conclusions(rows: &[Row]) -> Vec<(&'static str, &'static str, String)> {
+    let conclude = |(name, rows): (String, Vec<&Row>)| {
+        let whole = || rows.iter().filter(|row| row.slice.month.is_none());
+        let is_met = whole().find_map(|row| row.parity)?.is_met;
+        let rates =
+            whole().filter_map(|row| Some((row.group.as_deref()?, row.counts.selection_rate()?)));
+        let mut rates: Vec<_> = rates.collect();
+        rates.sort_by(|one, other| one.1.total_cmp(&other.1));
+        let mut parts = vec![format!("{name}:")];
+        if let [(low, lowest), .., (high, highest)] = rates[..] {
+            let [lowest, highest] =
+                [lowest, highest].map(|rate| Unit::Percent.format(100.0 * rate));
+            parts.push(format!("“{low}” got a positive prediction in {lowest} of decisions, and “{high}” in {highest}."));
+        }
+        parts.extend(
+            is_met
+                .err()
+                .map(|doubt| format!("There is no verdict, because {}.", doubt.text())),
+        );
+        let failed = rows
+            .iter()
+            .filter(|row| row.parity.is_some_and(|it| it.is_met == Ok(false)));
+        let months: Vec<_> = failed
+            .filter_map(|row| row.slice.month.as_deref())
+            .collect();
+        parts.extend(
+            (!months.is_empty()).then(|| format!("Months that fail: {}.", months.join(", "))),
+        );
+        let is_open = |row: &&&Row| {
+            row.slice.month.is_some() && row.parity.is_some_and(|it| it.is_met.is_err())
+        };
+        let open = rows.iter().filter(is_open).count();
+        parts.extend((open > 0).then(|| format!("Months without a verdict of their own: {open}.")));
+        let (class, answer) = match is_met {
+            Ok(false) => ("bad", "No"),
+            _ if !months.is_empty() => ("bad", "Not in every month"),
+            Ok(true) => ("ok", "Yes, overall"),
+            Err(_) => ("warn", "Not evidenced"),
+        };
+        Some((class, answer, escaped(&parts.join(" ")).to_string()))
+    };
+    let mut all: Vec<_> = by_version(rows, |_| true)
+        .into_iter()
+        .filter_map(conclude)
+        .collect();
+    all.sort_by_key(|(class, ..)| *class != "bad");
+    all
 }
 
 fn group_files(folder: &Path) -> anyhow::Result<Vec<String>> {
@@ -363,6 +545,7 @@ fn trend(rows: &[Row], has_groups: bool) -> Chart {
         series: series.collect(),
         periods,
         unit,
+        links: Vec::new(),
         shape: Shape::Lines,
         limit: has_groups.then_some((0.8, "Four fifths")),
         empty: "No month has enough decisions.",

@@ -1,177 +1,123 @@
-//! The page that lists the findings behind the verdict "Governed?".
+//! The list of findings, with the number of cases behind each answer.
 
 use askama::Template;
-use axum::extract::{Query, State};
-use candor_records::mandate::{Finding, Question, Rating};
-use serde::Deserialize;
-use tokio::task::block_in_place;
+use axum::extract::Query;
+use candor_records::findings::Kind;
 
+use super::attention::{Item, Problems, sort};
 use super::error::{PageResult, render};
+use super::finding::StepForm;
 use super::frame::{Frame, url};
-use super::listing::{Listing, ROWS_ALONE};
+use super::listing::ROWS_ALONE;
 use super::session::User;
+use super::submission::{Done, Outcome};
 use super::unit::grouped;
-use super::view::View;
+use super::verdicts::{self, Counts};
 use super::{Console, Shared};
-use crate::governance::{Judge, Tally, Verdicts};
-use crate::replica::outline::Span;
-use crate::reports::table::Table;
-use crate::sql::window::Source;
-
-/// The number of cases whose findings are listed.
-const CASES_MAX: usize = 1_000;
+use crate::findings::{Progress, Standing, State};
 
 #[derive(Template)]
-#[template(path = "findings.html")]
+#[template(path = "findings/list.html")]
 struct Page {
-    questions: Vec<Answers>,
-    findings: Table,
-    /// The numbers of listed and of matching cases, if not all are listed.
-    cut: Option<(String, String)>,
-    /// The number of violations that the time range leaves out, if any.
-    hidden: Option<String>,
-    has_approvers: bool,
+    list: List,
+    form: StepForm,
+    outcome: Option<Outcome>,
+    problems: Problems,
+    webhooks: Vec<(String, Progress)>,
+    /// `None` while the replica is corrupt.
+    counts: Option<Counts>,
     as_of: String,
 }
 
-/// The number of cases with each answer to a question.
-pub(super) struct Answers {
-    pub(super) question: Question,
-    counts: [Count; Rating::ALL.len()],
+struct List {
+    state: State,
+    /// Each state with the number of its findings and its URL.
+    states: Vec<(State, String, String)>,
+    items: Vec<Item>,
+    position: String,
+    previous: Option<String>,
+    next: Option<String>,
 }
 
-pub(super) struct Count {
-    pub(super) answer: Rating,
-    pub(super) cases: String,
-    is_zero: bool,
-    /// The class of its badge.
-    pub(super) class: &'static str,
-    pub(super) url: String,
-}
-
-impl Answers {
-    pub(super) fn of(tally: &Tally) -> Vec<Self> {
-        let count = |question: Question, answer: Rating| {
-            let cases = tally.count(Some(question), answer);
-            let params = [("question", question.name()), ("answer", answer.name())];
-            Count {
-                answer,
-                cases: grouped(&cases.to_string()),
-                is_zero: cases == 0,
-                class: match answer {
-                    Rating::Yes => "ok",
-                    Rating::No if question.is_binding() => "bad",
-                    _ => "warn",
-                },
-                url: url("/findings", &params),
-            }
-        };
-        let answers = Question::ALL.map(|question| Self {
-            question,
-            counts: Rating::ALL.map(|answer| count(question, answer)),
-        });
-        answers.into()
+pub(super) async fn page(console: Shared, user: User, Query(done): Query<Done>) -> PageResult {
+    let frame = Frame::current();
+    if !frame.param("question").is_empty() || !frame.param("answer").is_empty() {
+        return verdicts::page(&console).await;
     }
-
-    /// Returns the answers that any case has.
-    pub(super) fn worst_first(&self) -> Vec<&Count> {
-        self.counts
-            .iter()
-            .rev()
-            .filter(|count| !count.is_zero)
-            .collect()
-    }
-}
-
-#[derive(Deserialize)]
-pub(super) struct Params {
-    #[serde(default)]
-    question: String,
-    #[serde(default)]
-    answer: String,
-}
-
-pub(super) async fn page(
-    State(console): Shared,
-    _: User,
-    Query(params): Query<Params>,
-) -> PageResult {
-    let question = Question::ALL
-        .into_iter()
-        .find(|one| one.name() == params.question);
-    let answer = Rating::ALL
-        .into_iter()
-        .find(|one| one.name() == params.answer);
-    let answer = answer.unwrap_or(Rating::No);
-    let range = Frame::current().range.clone();
-    let period = (!range.key.is_empty()).then(|| Span {
-        first: range.since.map_or(0, |since| since.0),
-        last: range.until.map_or(u64::MAX, |until| until.0),
-    });
-    let select = |all: &Verdicts<'_>| {
-        let tally = all.tally(period)?;
-        let hidden = all.tally(None)?.count(None, Rating::No) - tally.count(None, Rating::No);
-        Ok((
-            tally,
-            hidden,
-            all.newest(period, question, answer, CASES_MAX)?,
-        ))
-    };
-    let (view, judge, (tally, hidden, cases)) = console.judged(select).await?;
-    let accept = |finding: &Finding| {
-        let is_asked =
-            question.map_or(finding.question.is_binding(), |one| one == finding.question);
-        is_asked && finding.rating() == answer
-    };
-    let findings = judge.findings(&view.tables, (&cases, Vec::new()), accept);
-    let title = match question {
-        Some(question) => format!("{question} {answer}"),
-        None => format!("Governed? {answer}"),
-    };
-    let findings = view.list(Listing {
-        id: "rows",
-        title: &title,
-        source: Source::Rows(findings.await?),
-        rows: ROWS_ALONE,
-        empty: "No case in this time range has this answer. Select a count above to see others.",
-    });
-    let mut findings = findings.await?;
-    mark_unusual(&mut findings, question);
-    let total = tally.count(question, answer);
-    let cut = (total > CASES_MAX.try_into()?)
-        .then(|| (grouped(&CASES_MAX.to_string()), grouped(&total.to_string())));
+    console.update_findings().await;
+    let list = List::of(&console, &frame);
     render(&Page {
-        questions: Answers::of(&tally),
-        findings,
-        cut,
-        hidden: (hidden > 0).then(|| grouped(&hidden.to_string())),
-        has_approvers: !judge.approvers.is_empty(),
-        as_of: view.snapshot.as_of(),
+        form: StepForm::new(&console, &user, &list.items),
+        list,
+        outcome: done.outcome(&console, &user),
+        problems: console.problems(),
+        webhooks: console.monitor.webhooks(),
+        counts: Counts::load(&console).await.ok(),
+        as_of: console
+            .replica
+            .snapshot()
+            .map(|it| it.as_of())
+            .unwrap_or_default(),
     })
 }
 
-/// Keeps the badge of a violation for the questions whose "no" is one.
-fn mark_unusual(findings: &mut Table, question: Option<Question>) {
-    if question.is_some_and(|question| !question.is_binding()) {
-        let cells = findings.rows.iter_mut().flatten();
-        for cell in cells.filter(|cell| cell.badge == Some("bad")) {
-            cell.badge = Some("warn");
+impl List {
+    fn of(console: &Console, frame: &Frame) -> Self {
+        let named = |state: &State| state.name() == frame.param("state");
+        let state = State::ALL.into_iter().find(named).unwrap_or(State::Open);
+        let (kind, text) = (
+            Kind::named(frame.param("kind")),
+            frame.param("text").trim().to_lowercase(),
+        );
+        let board = console.monitor.board();
+        let is_asked = |one: &Standing<'_>| {
+            kind.is_none_or(|it| it == one.finding.facts.kind) && mentions(one, &text)
+        };
+        let mut all: Vec<_> = board.all().filter(is_asked).collect();
+        let link = |state: State, page: &str| {
+            let params = [
+                ("kind", frame.param("kind")),
+                ("text", &text),
+                ("state", state.name()),
+                ("page", page),
+            ];
+            frame.link(&url("/findings", &params))
+        };
+        let states = State::ALL.map(|state| {
+            let count = all.iter().filter(|one| one.state() == state).count();
+            (state, grouped(&count.to_string()), link(state, ""))
+        });
+        all.retain(|one| one.state() == state);
+        sort(&mut all);
+        let last = all.len().div_ceil(ROWS_ALONE).max(1);
+        let page = frame.param("page").parse().unwrap_or(1).clamp(1, last);
+        let shown = all.iter().skip((page - 1) * ROWS_ALONE).take(ROWS_ALONE);
+        Self {
+            state,
+            states: states.into(),
+            items: shown.copied().map(Item::of).collect(),
+            position: format!("Page {page} of {last}"),
+            previous: (page > 1).then(|| link(state, &(page - 1).to_string())),
+            next: (page < last).then(|| link(state, &(page + 1).to_string())),
         }
     }
 }
 
-impl Console {
-    /// Returns a view, and what `select` takes from the judgements of exactly that view.
-    pub(super) async fn judged<T>(
-        &self,
-        select: impl FnOnce(&Verdicts<'_>) -> anyhow::Result<T>,
-    ) -> anyhow::Result<(View, Judge, T)> {
-        // Taking the view under the lock keeps it from being older than the summaries.
-        let mut summaries = self.summaries.lock().await;
-        let view = self.view().await?;
-        let judge = Judge::load(&view.snapshot, &self.folder)?;
-        let verdicts = summaries.update(&judge, &view.snapshot).await?;
-        let selected = block_in_place(|| select(&verdicts))?;
-        Ok((view, judge, selected))
+/// Returns whether a finding's case, model, owner or reasons contain a text in lower case.
+fn mentions(one: &Standing<'_>, text: &str) -> bool {
+    if text.is_empty() {
+        return true;
     }
+    let (facts, model) = (&one.finding.facts, one.finding.facts.model_version());
+    let names = [
+        facts.case.as_deref(),
+        model.as_deref(),
+        one.life.owner,
+        Some(&facts.summary),
+    ];
+    let mut all = names
+        .into_iter()
+        .flatten()
+        .chain(facts.details.iter().map(String::as_str));
+    all.any(|own| own.to_lowercase().contains(text))
 }

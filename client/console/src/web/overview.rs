@@ -1,17 +1,18 @@
-//! The overview page: whether the audit trail is unaltered, complete and governed, and key figures.
+//! The overview page: what needs attention, the state of the audit trail, and key figures.
 
 use askama::Template;
 use axum::extract::State;
 use candor_ledger::escape::escaped;
 use tokio::task::block_in_place;
 
+use super::attention::Attention;
 use super::chart::Chart;
 use super::error::{PageResult, render};
 use super::figures::Figures;
-use super::findings::Answers;
 use super::frame::Frame;
 use super::panels::Tile;
 use super::session::User;
+use super::verdicts::Answers;
 use super::view::View;
 use super::{Console, Shared};
 use crate::numbering::Numbering;
@@ -21,6 +22,7 @@ use crate::reports::verdict::{Verdict, governed};
 #[derive(Default, Template)]
 #[template(path = "overview.html")]
 struct Page {
+    attention: Attention,
     verdicts: Vec<Verdict>,
     /// The answers behind the last verdict.
     questions: Vec<Answers>,
@@ -32,6 +34,7 @@ struct Page {
 }
 
 pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
+    let attention = console.attention().await;
     let mut unaltered = unaltered(&console);
     if let Err(error) = console.replica.snapshot() {
         // A corrupt segment yields no statistics, so show only the error.
@@ -39,6 +42,7 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
         "No.".clone_into(&mut unaltered.answer);
         unaltered.add_reason(format!("{error:#}."), None);
         return render(&Page {
+            attention,
             verdicts: vec![unaltered],
             ..Page::default()
         });
@@ -49,6 +53,7 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
     let mut questions = Answers::of(&tally);
     questions.retain(|row| !row.worst_first().is_empty());
     render(&Page {
+        attention,
         verdicts: vec![
             unaltered,
             completeness(&view)?,
@@ -80,19 +85,7 @@ pub(super) fn unaltered(console: &Console) -> Verdict {
     let health = console.health();
     let mut verdict = match health.checked {
         None => Verdict::new("Unaltered?", None, "Verification is in progress."),
-        Some((time, CheckResult::Valid(summary))) => {
-            let mut verdict = Verdict::new("Unaltered?", Some(true), "Yes.");
-            let verified =
-                "Every entry was verified against a signed checkpoint when it was replicated";
-            verdict.add_reason(
-                format!(
-                    "{verified}. Last check at {}: {summary}.",
-                    format_time(time)
-                ),
-                None,
-            );
-            verdict
-        }
+        Some((time, CheckResult::Valid(_))) => verified(console, time),
         Some((time, CheckResult::Invalid(error))) => {
             let mut verdict = Verdict::new("Unaltered?", Some(false), "No.");
             verdict.add_reason(
@@ -125,6 +118,35 @@ pub(super) fn unaltered(console: &Console) -> Verdict {
         );
         verdict.add_reason(text, None);
     }
+    verdict
+}
+
+/// Says how many entries have passed. A tenant without any has nothing to vouch for.
+fn verified(console: &Console, time: candor_ledger::time::Micros) -> Verdict {
+    let tenant = console.replica.client.tenant();
+    let (passed, answer, reason) = match console.replica.snapshot() {
+        Err(error) => (Some(false), "No.", format!("{error:#}.")),
+        Ok(all)
+            if !all
+                .parts()
+                .any(|it| it.outline.may_have("tenant", |own| own == tenant)) =>
+        {
+            let reason = "The replica has no entry of this tenant.".to_owned();
+            (None, "Nothing to check yet.", reason)
+        }
+        Ok(all) => {
+            let entries = all.checkpoint.size().0.saturating_sub(all.first.0);
+            let reason = format!(
+                "All {} entries of the replica were verified against a signed checkpoint when they \
+                 arrived. Last check at {}.",
+                super::unit::grouped(&entries.to_string()),
+                format_time(time)
+            );
+            (Some(true), "Yes.", reason)
+        }
+    };
+    let mut verdict = Verdict::new("Unaltered?", passed, answer);
+    verdict.add_reason(reason, None);
     verdict
 }
 

@@ -1,0 +1,80 @@
+//! Turns failed checks and retention runs into findings. Only a person closes one: that the next
+//! attempt succeeded does not explain the failure.
+
+use std::path::{Path, PathBuf};
+
+use candor_ledger::time::Micros;
+use candor_records::findings::Kind;
+use candor_storage::file;
+
+use super::DIRECTORY;
+use super::board::Facts;
+use crate::replica::{format_time, now};
+use crate::retention::{DAY_MICROS, schedule};
+
+/// An older failure is not raised, because the step that closed it may have been pruned.
+const AGE_MAX_MICROS: u64 = 30 * DAY_MICROS;
+
+/// Leaves word of a command's failure for `serve`, and passes its result on.
+pub(crate) fn noted<T>(folder: &Path, kind: Kind, result: anyhow::Result<T>) -> anyhow::Result<T> {
+    if let Err(error) = &result {
+        let path = note_of(folder, kind);
+        let written = std::fs::create_dir_all(file::parent(&path))
+            .and_then(|()| file::replace(&path, format!("{}\n{error:#}", now().0)));
+        if let Err(error) = written {
+            eprintln!("warning: cannot write `{}`: {error}", path.display());
+        }
+    }
+    result
+}
+
+fn note_of(folder: &Path, kind: Kind) -> PathBuf {
+    folder.join(DIRECTORY).join(kind.name())
+}
+
+/// Returns the recent failures that are on record in the console's directory. A run that is
+/// unfinished and older than `started` was interrupted.
+pub(super) fn stored(folder: &Path, started: Micros) -> Vec<Facts> {
+    let notes = [Kind::CheckFailed, Kind::RetentionFailed].map(|kind| {
+        let text = std::fs::read_to_string(note_of(folder, kind)).ok()?;
+        let (time, error) = text.split_once('\n')?;
+        Some((
+            kind,
+            "command",
+            Micros(time.parse().ok()?),
+            error.to_owned(),
+        ))
+    });
+    let run =
+        failed_run(folder, started).map(|(time, it)| (Kind::RetentionFailed, "serve", time, it));
+    let all = notes.into_iter().chain([run]).flatten();
+    let recent = all.filter(|(_, _, time, _)| now().0.saturating_sub(time.0) < AGE_MAX_MICROS);
+    recent
+        .map(|(kind, origin, time, error)| facts(kind, origin, time, &error))
+        .collect()
+}
+
+fn failed_run(folder: &Path, started: Micros) -> Option<(Micros, String)> {
+    let runs = match schedule::State::read(folder) {
+        Ok(state) => state.runs,
+        Err(error) => return Some((started, format!("{error:#}"))),
+    };
+    runs.into_iter().find_map(|run| {
+        let is_interrupted = !run.is_finished && run.started < started;
+        let interruption = is_interrupted.then(|| "the console stopped during the run".to_owned());
+        Some((run.started, run.error.or(interruption)?))
+    })
+}
+
+pub(super) fn facts(kind: Kind, origin: &str, time: Micros, error: &str) -> Facts {
+    let at = format_time(time);
+    let summary = match kind {
+        Kind::CheckFailed => format!("A check of the ledger or its replica failed at {at}."),
+        _ => format!("A retention run failed at {at}, so contents may be kept too long."),
+    };
+    Facts {
+        details: vec![error.chars().take(1_000).collect()],
+        basis: format!("t{}", time.0),
+        ..Facts::new(kind, &[origin], summary)
+    }
+}

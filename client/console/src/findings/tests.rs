@@ -1,0 +1,441 @@
+#![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "test")]
+
+use std::fmt::Write as _;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::{HeaderMap, StatusCode};
+use candor_ledger::ids::Seq;
+use candor_records::findings::Kind;
+use serde_json::{Value, json};
+
+use super::delivery::Courier;
+use super::message::Message;
+use super::settings::Settings;
+use super::{Facts, Monitor, cases, measured, noted};
+use crate::monitoring::Selection;
+use crate::testing::{Ledger, assert_contains, error_of, with_ledger};
+
+const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+
+fn approve(ledger: &Ledger) {
+    ledger.write("approvers", "risk");
+    let mandate = json!({
+        "bounds": [
+            {"field": "prediction", "one_of": ["yes", "no"]},
+            {"field": "risk", "one_of": ["low"], "review_within_hours": 24},
+        ],
+        "reference": {"data": "sha256:00", "bins": [{"field": "prediction", "labels": ["yes", "no"], "counts": [9, 1]}]},
+    });
+    ledger.add(json!({"id": "model:m/1", "kind": "model", "by": "risk", "event": "deployment_approved", "mandate": mandate}));
+    ledger.advance(Duration::from_mins(1));
+}
+
+fn decide(ledger: &Ledger, records: &Value) {
+    let common = json!({"model": "m", "model_version": "1", "prediction": "yes", "risk": "low"});
+    ledger.add_all(&common, records);
+}
+
+/// Starts a console's monitor on the ledger's directory, and runs each of its tasks once.
+async fn restart(ledger: &Ledger) -> Monitor {
+    let monitor = Monitor::open(&ledger.replica().await, ledger.folder()).unwrap();
+    update(ledger, &monitor).await;
+    monitor
+}
+
+async fn update(ledger: &Ledger, monitor: &Monitor) {
+    let replica = ledger.replica().await;
+    monitor.reload();
+    monitor
+        .judge_cases(&replica, &tokio::sync::Mutex::default())
+        .await;
+    monitor.note_failures(None);
+    monitor.measure(&replica);
+    monitor.analyse(&replica).await;
+    assert_eq!(Vec::from_iter(monitor.problems()), []);
+}
+
+/// Lists each finding's kind, case or month, and state.
+fn listed(monitor: &Monitor) -> Vec<String> {
+    let board = monitor.board();
+    let lines = board.all().map(|one| {
+        let facts = &one.finding.facts;
+        let name = facts
+            .case
+            .as_ref()
+            .or(facts.month.as_ref())
+            .map_or("-", String::as_str);
+        format!("{} {name} {}", facts.kind.name(), one.state().name())
+    });
+    let mut lines: Vec<_> = lines.collect();
+    lines.sort();
+    lines
+}
+
+fn violation(monitor: &Monitor, case: &str) -> Facts {
+    monitor
+        .board()
+        .of_case(Kind::Violation, case)
+        .unwrap()
+        .finding
+        .facts
+        .clone()
+}
+
+fn close(ledger: &Ledger, facts: &Facts, step: &str, by: &str) {
+    ledger.add(json!({
+        "id": facts.case, "kind": "finding_step", "by": by, "finding": facts.id,
+        "finding_kind": facts.kind.name(), "step": step, "basis": facts.basis,
+    }));
+}
+
+/// A receiver on loopback that keeps what it accepts, and refuses the bodies with a text.
+#[derive(Clone, Default)]
+struct Receiver {
+    accepted: Arc<Mutex<Vec<(String, String)>>>,
+    refuses: Arc<Mutex<Option<String>>>,
+}
+
+impl Receiver {
+    async fn start(ledger: &Ledger, settings: &str) -> Self {
+        let receiver = Self::default();
+        let own = receiver.clone();
+        let handle = async move |headers: HeaderMap, body: String| {
+            if own
+                .refuses
+                .lock()
+                .unwrap()
+                .as_ref()
+                .is_some_and(|text| body.contains(text))
+            {
+                return StatusCode::BAD_REQUEST;
+            }
+            own.accepted
+                .lock()
+                .unwrap()
+                .push((headers["webhook-id"].to_str().unwrap().to_owned(), body));
+            StatusCode::NO_CONTENT
+        };
+        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", socket.local_addr().unwrap());
+        tokio::spawn(axum::serve(socket, Router::new().fallback(handle)).into_future());
+        ledger.write("secret", SECRET);
+        let webhook =
+            format!("[[webhook]]\nname = 'w'\nurl = '{url}'\nsecret_file = 'secret'\n{settings}");
+        ledger.write("alerts.toml", &webhook);
+        receiver
+    }
+
+    /// Delivers what is due after a start, and returns the IDs and bodies that were accepted.
+    async fn deliver(&self, monitor: &Monitor) -> Vec<(String, String)> {
+        let webhook = monitor.settings().webhooks[0].clone();
+        let mut courier = Courier::new(monitor, webhook).unwrap();
+        while courier.attempt().await {}
+        courier.store().unwrap();
+        std::mem::take(&mut self.accepted.lock().unwrap())
+    }
+}
+
+#[test]
+fn the_signature_is_that_of_the_standards_own_test_vector() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(
+        folder.path().join("s"),
+        format!("\u{feff}{SECRET}\r\n{}\n", super::command::secret()),
+    )
+    .unwrap();
+    let webhook = "[[webhook]]\nname = 'w'\nurl = 'https://example.net'\nsecret_file = 's'";
+    std::fs::write(folder.path().join("alerts.toml"), webhook).unwrap();
+    let secrets = Settings::read(folder.path())
+        .unwrap()
+        .webhooks
+        .remove(0)
+        .secrets;
+    let message = Message {
+        id: "msg_p5jXN8AQM9LWM0D4loKWxJek".to_owned(),
+        body: r#"{"test": 2432232314}"#.to_owned(),
+    };
+    let signature = message.signature(&secrets, 1_614_265_330);
+    assert!(
+        signature.starts_with("v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE= v1,"),
+        "{signature}"
+    );
+}
+
+#[test]
+fn invalid_settings_are_refused_without_quoting_a_secret() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("short"), "whsec_TOPSECRET000").unwrap();
+    let slack = "format = 'slack'\nurl = 'https://example.net/TOPSECRET'";
+    for (table, expected) in [
+        (
+            "url = 'https://example.net/TOPSECRET'",
+            "needs a `secret_file`",
+        ),
+        (
+            "url = 'http://example.net/TOPSECRET'",
+            "must start with https://",
+        ),
+        ("url = 'https://example.net/TOPSECRET", "line 3"),
+        ("format = 'slack'", "either `url` or `url_file`"),
+        (&format!("{slack}\nsecret_file = 'short'"), "invalid secret"),
+        (
+            &format!("{slack}\nkinds = ['drfit']"),
+            "unknown kind `drfit`",
+        ),
+        (&format!("{slack}\nkind = 'drift'"), "unknown field `kind`"),
+        (
+            &format!("{slack}\n[[webhook]]\nname = 'w'\n{slack}"),
+            "two webhooks",
+        ),
+        (
+            &format!("{slack}\n[[webhook]]\nname = '../w'\n{slack}"),
+            "invalid name",
+        ),
+    ] {
+        std::fs::write(
+            folder.path().join("alerts.toml"),
+            format!("[[webhook]]\nname = 'w'\n{table}"),
+        )
+        .unwrap();
+        let error = error_of(Settings::read(folder.path()));
+        assert!(
+            error.contains(expected) && !error.contains("TOPSECRET"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn time_and_later_records_raise_and_clear_the_findings_on_cases() {
+    with_ledger(async |ledger| {
+        approve(&ledger);
+        decide(
+            &ledger,
+            &json!([
+                {"id": "good"}, {"id": "bad", "prediction": "maybe"},
+                {"id": "reviewed", "risk": "high"}, {"id": "forgotten", "risk": "high"},
+            ]),
+        );
+        ledger.fill_segment();
+        let monitor = restart(&ledger).await;
+        assert_eq!(listed(&monitor), ["violation bad open"]);
+
+        ledger.advance(Duration::from_hours(21));
+        update(&ledger, &monitor).await;
+        assert_eq!(
+            listed(&monitor),
+            [
+                "review_due forgotten open",
+                "review_due reviewed open",
+                "violation bad open"
+            ]
+        );
+
+        ledger.add(json!({"id": "reviewed", "kind": "review", "action": "confirm"}));
+        drop(monitor);
+        let monitor = restart(&ledger).await;
+        assert_eq!(
+            listed(&monitor)[..2],
+            ["review_due forgotten open", "review_due reviewed cleared"]
+        );
+        ledger.advance(Duration::from_hours(4));
+        update(&ledger, &monitor).await;
+        let expected = [
+            "review_due forgotten cleared",
+            "review_due reviewed cleared",
+            "violation bad open",
+            "violation forgotten open",
+        ];
+        assert_eq!(listed(&monitor), expected);
+
+        // A change that adds no entry to any case.
+        for (approvers, state) in [("somebody-else", "open"), ("risk", "cleared")] {
+            ledger.write("approvers", approvers);
+            update(&ledger, &monitor).await;
+            assert!(listed(&monitor).contains(&format!("violation good {state}")));
+        }
+        ledger.replica().await.remove(Seq(64)).unwrap();
+        update(&ledger, &monitor).await;
+        assert!(listed(&monitor).iter().all(|line| !line.contains(" bad ")));
+    });
+}
+
+#[test]
+fn a_resolution_covers_only_what_its_author_saw_and_each_opening_is_sent_once() {
+    with_ledger(async |ledger| {
+        let receiver = Receiver::start(&ledger, "").await;
+        approve(&ledger);
+        let case = "anna@example.com";
+        decide(
+            &ledger,
+            &json!([{"id": case, "prediction": "Anna is ill", "by": "bo@example.com"}]),
+        );
+        let monitor = restart(&ledger).await;
+        let [(id, body)] = receiver.deliver(&monitor).await.try_into().unwrap();
+        assert!(
+            body.contains("finding.opened") && !body.contains('@') && !body.contains("Anna"),
+            "{body}"
+        );
+
+        // Neither a restart nor a step sends anything, and a rebuilt directory repeats the ID.
+        drop(monitor);
+        assert_eq!(receiver.deliver(&restart(&ledger).await).await, []);
+        std::fs::remove_dir_all(ledger.folder().join("findings")).unwrap();
+        let monitor = restart(&ledger).await;
+        assert_eq!(receiver.deliver(&monitor).await[0].0, id);
+        close(&ledger, &violation(&monitor, case), "resolve", "officer");
+        update(&ledger, &monitor).await;
+        assert_eq!(listed(&monitor), [format!("violation {case} resolved")]);
+        assert_eq!(receiver.deliver(&monitor).await, []);
+
+        for messages in [1, 0] {
+            decide(&ledger, &json!([{"id": case, "prediction": "other"}]));
+            update(&ledger, &monitor).await;
+            assert_eq!(listed(&monitor), [format!("violation {case} open")]);
+            let sent = receiver.deliver(&monitor).await;
+            assert_eq!(sent.len(), messages);
+            assert!(
+                sent.iter()
+                    .all(|(other, body)| *other != id && body.contains("finding.reopened"))
+            );
+        }
+
+        ledger.write("alerts.toml", "resolvers = ['officer']");
+        for (by, state) in [("service", "open"), ("officer", "accepted")] {
+            close(&ledger, &violation(&monitor, case), "accept", by);
+            update(&ledger, &monitor).await;
+            assert_eq!(listed(&monitor), [format!("violation {case} {state}")]);
+        }
+    });
+}
+
+#[test]
+fn a_refused_message_waits_aside_and_closing_a_finding_does_not_silence_it() {
+    with_ledger(async |ledger| {
+        let receiver = Receiver::start(&ledger, "case_ids = true").await;
+        approve(&ledger);
+        let monitor = restart(&ledger).await;
+        assert_eq!(receiver.deliver(&monitor).await, []);
+        for id in ["first", "second"] {
+            decide(&ledger, &json!([{"id": id, "prediction": "maybe"}]));
+            update(&ledger, &monitor).await;
+        }
+        close(
+            &ledger,
+            &violation(&monitor, "second"),
+            "resolve",
+            "service",
+        );
+        update(&ledger, &monitor).await;
+        *receiver.refuses.lock().unwrap() = Some("first".to_owned());
+        let mut sent = receiver.deliver(&monitor).await;
+        sent.extend(receiver.deliver(&monitor).await);
+        assert!(
+            sent.len() == 1 && sent[0].1.contains(r#""case":"second""#),
+            "{sent:?}"
+        );
+        assert_contains(&monitor.metrics(), "webhook=\"w\"} 1\n");
+        *receiver.refuses.lock().unwrap() = None;
+        let sent = receiver.deliver(&monitor).await;
+        assert!(sent.len() == 1 && sent[0].1.contains("first"), "{sent:?}");
+        assert_eq!(monitor.webhooks()[0].1.pending, 0);
+    });
+}
+
+#[test]
+fn a_flood_is_bounded_and_is_one_message_for_slack() {
+    with_ledger(async |ledger| {
+        let receiver = Receiver::start(&ledger, "format = 'slack'").await;
+        for id in 0..cases::OPEN_MAX + 30 {
+            let failed = json!({"outcome": "failed"});
+            ledger.add(json!({"id": id.to_string(), "model": "`<!channel>&", "policy": failed}));
+        }
+        let monitor = restart(&ledger).await;
+        assert_eq!(listed(&monitor).len(), cases::OPEN_MAX + 1);
+        let [(_, body)] = receiver.deliver(&monitor).await.try_into().unwrap();
+        let body: Value = serde_json::from_str(&body).unwrap();
+        let text = body["text"].as_str().unwrap();
+        assert_contains(text, "model `'&lt;!channel&gt;&amp;`): A case ");
+        assert_contains(text, "\nAnd 31 more. <");
+    });
+}
+
+#[test]
+fn drift_unfairness_gaps_and_failures_become_findings() {
+    with_ledger(async |ledger| {
+        approve(&ledger);
+        let mut groups = "decision,sex\n".to_owned();
+        for id in 0..500 {
+            let prediction = if id % 4 == 0 { "no" } else { "yes" };
+            writeln!(groups, "{id},{}", ["female", "male"][id % 2]).unwrap();
+            decide(
+                &ledger,
+                &json!([{"id": id.to_string(), "prediction": prediction}]),
+            );
+        }
+        std::fs::create_dir(ledger.folder().join("groups")).unwrap();
+        ledger.write("groups/all.csv", &groups);
+        let analysis =
+            "[[analysis]]\nname = 'a'\npositive = ['yes']\nattribute = 'sex'\ngroups = 'all.csv'";
+        ledger.write("fairness.toml", analysis);
+        let call = |number: u64| json!({"id": "c", "kind": "outcome", "source": "annas-laptop", "source_seq": number});
+        ledger.add(call(1));
+        ledger.add(call(3));
+        ledger.advance(Duration::from_hours(1));
+        for kind in [Kind::CheckFailed, Kind::RetentionFailed] {
+            noted::<()>(ledger.folder(), kind, Err(anyhow::anyhow!("it broke"))).unwrap_err();
+        }
+        let monitor = restart(&ledger).await;
+        let expected = [
+            "check_failed - open",
+            "drift 2025-05 open",
+            "fairness 2025-05 open",
+            "gap - open",
+            "retention_failed - open",
+        ];
+        assert_eq!(listed(&monitor), expected);
+        let summaries: String = monitor
+            .board()
+            .all()
+            .map(|it| it.finding.facts.summary.clone())
+            .collect();
+        assert_contains(
+            &summaries,
+            "failed the four-fifths rule (selection ratio 0.50)",
+        );
+        assert!(
+            !summaries.contains("laptop") && !summaries.contains("male"),
+            "{summaries}"
+        );
+
+        let snapshot = ledger.replica().await.snapshot().unwrap();
+        for (since, failed) in [("2025-05-31", 2), ("2025-06-01", 1)] {
+            let selection = Selection {
+                since: since.to_owned(),
+                ..Selection::default()
+            };
+            let all = measured(&snapshot, ledger.folder(), &selection).unwrap();
+            let all = all
+                .iter()
+                .filter(|it| it.kind == Kind::Fairness && it.passed == Some(false));
+            assert_eq!(all.count(), failed);
+        }
+
+        // The record arrives late, and the console's own check fails.
+        ledger.add(call(2));
+        update(&ledger, &monitor).await;
+        monitor.note_failures(Some("a segment is corrupt"));
+        monitor.note_failures(None);
+        let all = listed(&monitor);
+        assert_eq!(
+            [&all[0], &all[1], &all[4]],
+            [
+                "check_failed - open",
+                "check_failed - open",
+                "gap - cleared"
+            ]
+        );
+    });
+}

@@ -1,0 +1,279 @@
+//! Saved analyses of fairness, which run by themselves.
+//!
+//! The definitions are in `fairness.toml`. The latest rates of each are a derived file. Like the
+//! page, it has no group of fewer than 20 decisions, and no decision's attribute.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Context as _, anyhow, ensure};
+use candor_client::Client;
+use candor_ledger::escape::escaped;
+use candor_ledger::text;
+use candor_ledger::time::Micros;
+use candor_storage::file;
+use serde::{Deserialize, Serialize};
+use tokio::task::block_in_place;
+
+use super::Selection;
+use super::fairness::{Analysis, Row};
+use crate::replica::{Snapshot, now};
+use crate::sql::{Engine, Limits};
+
+/// The name of the file in the console's directory.
+pub(crate) const FILE: &str = "fairness.toml";
+
+/// The subdirectory of the console's directory with the files that assign decisions to groups.
+pub(crate) const GROUPS_DIR: &str = "groups";
+
+const LIMITS: Limits = Limits {
+    memory_bytes: 1 << 30,
+    time: Duration::from_mins(10),
+};
+
+/// The default pause after a run that read contents, since each read adds entries to the ledger.
+const PAUSE_AFTER_READS: Duration = Duration::from_hours(24);
+
+/// After any other run, it is this many times as long as the run, and at least this long.
+const PAUSE: (u32, Duration) = (50, Duration::from_secs(20));
+
+#[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Saved {
+    pub(crate) name: String,
+    pub(crate) positive: Vec<String>,
+    pub(crate) positive_truth: Option<Vec<String>>,
+    pub(crate) attribute: String,
+    /// A file in [`GROUPS_DIR`].
+    pub(crate) groups: Option<String>,
+    pub(crate) id_column: Option<String>,
+    pub(crate) model: Option<String>,
+    /// Limits it to the calendar months that the last days touch.
+    pub(crate) days: Option<u32>,
+    /// The shortest time between two runs.
+    pub(crate) every: Option<String>,
+}
+
+#[derive(Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+struct SavedFile {
+    #[serde(default)]
+    analysis: Vec<Saved>,
+}
+
+/// The result of an analysis.
+#[derive(Default, Deserialize, Serialize)]
+pub(crate) struct Stored {
+    /// The rates of the last run that succeeded, with their checkpoint and their first day.
+    pub(crate) rows: Vec<Row>,
+    pub(crate) as_of: String,
+    pub(crate) since: String,
+    /// The error of the last run.
+    pub(crate) error: Option<String>,
+    ran: u64,
+    default_pause: Duration,
+    /// The first entry that the last run did not see.
+    end: u64,
+    groups_changed: Option<SystemTime>,
+}
+
+/// Checks a name that becomes part of a file's name and of metrics.
+pub(crate) fn check_name(name: &str) -> anyhow::Result<()> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    ensure!(
+        (1..=100).contains(&name.len()) && name.bytes().all(is_allowed),
+        "invalid name `{}`: use 1 to 100 letters, digits, `-` and `_`",
+        escaped(name)
+    );
+    Ok(())
+}
+
+impl Saved {
+    pub(crate) fn read_all(folder: &Path) -> anyhow::Result<Vec<Self>> {
+        let path = folder.join(FILE);
+        let read = || {
+            let all = match std::fs::read(&path) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+                bytes => toml::from_str::<SavedFile>(&text::read(&bytes?)?)?.analysis,
+            };
+            for saved in &all {
+                let name = &saved.name;
+                saved.check()?;
+                let count = all.iter().filter(|other| other.name == *name).count();
+                ensure!(count == 1, "{count} analyses have the name `{name}`");
+            }
+            anyhow::Ok(all)
+        };
+        read().with_context(|| format!("cannot use `{}`", path.display()))
+    }
+
+    pub(crate) fn write_all(folder: &Path, analysis: Vec<Self>) -> anyhow::Result<()> {
+        let path = folder.join(FILE);
+        file::replace(&path, toml::to_string(&SavedFile { analysis })?)
+            .with_context(|| format!("cannot write `{}`", path.display()))
+    }
+
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        let name = &self.name;
+        check_name(name)?;
+        ensure!(
+            !self.positive.is_empty(),
+            "the analysis `{name}` needs `positive`"
+        );
+        ensure!(
+            !self.attribute.is_empty(),
+            "the analysis `{name}` needs an `attribute`"
+        );
+        ensure!(
+            self.groups
+                .iter()
+                .all(|file| !file.contains('/') && !file.starts_with('.')),
+            "`groups` of the analysis `{name}` must name a file in the directory `{GROUPS_DIR}`"
+        );
+        self.every().map(drop)
+    }
+
+    fn every(&self) -> anyhow::Result<Option<Duration>> {
+        let every = self
+            .every
+            .as_deref()
+            .map(candor_runtime::duration::parse_positive);
+        every
+            .transpose()
+            .map_err(|error| anyhow!("invalid `every` of `{}`: {error}", self.name))
+    }
+
+    /// Returns the latest result of exactly this definition.
+    pub(crate) fn stored(&self, snapshot: &Snapshot) -> Option<Stored> {
+        snapshot
+            .derived
+            .read(&self.file_name(), &(env!("CARGO_PKG_VERSION"), self))
+    }
+
+    fn file_name(&self) -> String {
+        format!("fairness-{}", self.name)
+    }
+
+    /// Runs the analysis if it is due, and returns its latest result.
+    pub(crate) async fn update(
+        &self,
+        snapshot: &Snapshot,
+        client: &Client,
+        folder: &Path,
+    ) -> anyhow::Result<Stored> {
+        let groups = self
+            .groups
+            .as_ref()
+            .map(|name| folder.join(GROUPS_DIR).join(name));
+        let changed = groups
+            .as_ref()
+            .and_then(|path| path.metadata().ok()?.modified().ok());
+        let mut stored = match self.stored(snapshot) {
+            Some(stored)
+                if stored.groups_changed == changed && !self.is_due(&stored, snapshot)? =>
+            {
+                return Ok(stored);
+            }
+            stored => stored.unwrap_or_default(),
+        };
+        let analysis = Analysis {
+            positive: self.positive.clone(),
+            positive_truth: self.positive_truth.clone().unwrap_or_default(),
+            attribute: Some(self.attribute.clone()),
+            groups,
+            id_column: self.id_column.clone(),
+            selection: Selection {
+                model: self.model.clone().unwrap_or_default(),
+                since: self.first_day(snapshot),
+                until: String::new(),
+            },
+            progress: Arc::default(),
+        };
+        // If the result cannot be stored, or the console stops, the reads must not repeat at once.
+        let may_read = self.groups.is_none();
+        (stored.ran, stored.groups_changed) = (now().0, changed);
+        stored.default_pause = if may_read { PAUSE_AFTER_READS } else { PAUSE.1 };
+        if may_read {
+            stored.error = Some("the last run has not finished".to_owned());
+            self.store(snapshot, &stored)?;
+        }
+        let started = Instant::now();
+        let tables = Engine::new(LIMITS)?
+            .tables(snapshot, Some(client.tenant()), None)
+            .await?;
+        match analysis.run(&tables, client).await {
+            Ok(rows) => {
+                (stored.rows, stored.as_of, stored.error) = (rows, snapshot.as_of(), None);
+                stored.since = analysis.selection.since;
+            }
+            Err(error) => stored.error = Some(format!("{error:#}")),
+        }
+        if analysis.progress.read.load(Ordering::Relaxed) == 0 {
+            stored.default_pause = (started.elapsed() * PAUSE.0).max(PAUSE.1);
+        }
+        stored.end = snapshot.tail.seqs.end;
+        self.store(snapshot, &stored)?;
+        Ok(stored)
+    }
+
+    fn store(&self, snapshot: &Snapshot, stored: &Stored) -> anyhow::Result<()> {
+        snapshot.derived.write(
+            &self.file_name(),
+            &(env!("CARGO_PKG_VERSION"), self),
+            stored,
+        );
+        let is_stored = self
+            .stored(snapshot)
+            .is_some_and(|own| own.ran == stored.ran);
+        ensure!(
+            is_stored,
+            "its result cannot be stored in the directory `derived`"
+        );
+        Ok(())
+    }
+
+    fn is_due(&self, stored: &Stored, snapshot: &Snapshot) -> anyhow::Result<bool> {
+        let pause = self.every()?.unwrap_or(stored.default_pause);
+        if Duration::from_micros(now().0.abs_diff(stored.ran)) < pause {
+            return Ok(false);
+        }
+        if stored.error.is_some() || stored.since != self.first_day(snapshot) {
+            return Ok(true);
+        }
+        block_in_place(|| has_news(snapshot, stored.end))
+    }
+
+    /// A month that the period only cuts would change its verdict from day to day.
+    fn first_day(&self, snapshot: &Snapshot) -> String {
+        let start = self.days.map(|days| {
+            let micros = u64::from(days).saturating_mul(86_400_000_000);
+            Micros(snapshot.checkpoint.sealed().0.saturating_sub(micros)).to_string()
+        });
+        start.map_or_else(String::new, |time| {
+            time.chars().take(8).chain("01".chars()).collect()
+        })
+    }
+}
+
+/// Returns whether a record from the entry `first` on can change any rate.
+fn has_news(snapshot: &Snapshot, first: u64) -> anyhow::Result<bool> {
+    const KINDS: [&str; 3] = ["decision", "outcome", candor_records::retraction::KIND];
+    for part in snapshot
+        .parts()
+        .filter(|part| part.seqs.end > first && part.outline.may_have_kind(&KINDS))
+    {
+        let rows = part.read(&["kind"])?;
+        let kinds = rows.texts("kind");
+        let mut new = rows
+            .seqs()
+            .iter()
+            .enumerate()
+            .filter(|(_, seq)| **seq >= first);
+        if new.any(|(row, _)| kinds.get(row).is_some_and(|kind| KINDS.contains(&kind))) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

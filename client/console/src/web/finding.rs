@@ -1,0 +1,321 @@
+//! The page of one finding, and the form that gives findings an owner, a note or a resolution.
+
+use std::sync::Arc;
+
+use anyhow::anyhow;
+use askama::Template;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::response::Redirect;
+use candor_client::Client;
+use candor_ledger::time::Micros;
+use candor_records::findings::{Action, Kind, NOTE_ROLE, Remedy, Step};
+
+use super::attention::{Item, shown};
+use super::error::{PageError, PageResult, render};
+use super::form::{Fields, invalid};
+use super::frame::{Frame, url};
+use super::session::User;
+use super::status::Status;
+use super::submission::{Done, Guard, Outcome, Submission};
+use super::{Console, Shared};
+use crate::findings::steps::{self, Draft};
+use crate::findings::{Facts, Standing};
+use crate::replica::format_time;
+
+/// The most characters of an owner's name, and of a note.
+const OWNER_MAX: usize = 100;
+const NOTE_MAX: usize = 10_000;
+
+/// The most findings that one form changes, and the most steps that a page lists.
+const COUNT_MAX: usize = 100;
+
+#[derive(Template)]
+#[template(path = "findings/one.html")]
+struct Page {
+    item: Item,
+    /// The URL and the text of the link to what was found.
+    link: (String, &'static str),
+    remarks: Vec<String>,
+    history: Vec<Event>,
+    has_unread_notes: bool,
+    form: StepForm,
+    outcome: Option<Outcome>,
+    as_of: String,
+}
+
+struct Event {
+    step: Step,
+    time: String,
+    is_counted: bool,
+    note: Option<String>,
+}
+
+/// The fields that describe a step. The page around them selects the findings.
+#[derive(Template)]
+#[template(path = "findings/form.html")]
+pub(super) struct StepForm {
+    guard: Guard,
+    may_close: bool,
+    may_reopen: bool,
+}
+
+impl StepForm {
+    /// Offers what applies to findings that are closed, open, or both.
+    pub(super) fn new(console: &Console, user: &User, items: &[Item]) -> Self {
+        let closed = items.iter().filter(|item| item.closing.is_some()).count();
+        Self {
+            guard: Guard::new(user),
+            may_close: closed < items.len()
+                && console.monitor.board().may_close(Frame::current().actor()),
+            may_reopen: closed > 0,
+        }
+    }
+}
+
+pub(super) async fn page(
+    State(console): Shared,
+    user: User,
+    Query(done): Query<Done>,
+) -> PageResult {
+    console.update_findings_briefly().await;
+    let frame = Frame::current();
+    let (item, link, remarks, mut history) = {
+        let board = console.monitor.board();
+        let Some(one) = board.find(frame.param("id")) else {
+            let error =
+                "There is no such finding. Its cause may be long gone, or its entries were pruned.";
+            return Err(PageError::Status(StatusCode::NOT_FOUND, error.to_owned()));
+        };
+        let newest = one
+            .steps
+            .iter()
+            .skip(one.steps.len().saturating_sub(COUNT_MAX));
+        let history = newest.map(|step| Event {
+            step: step.clone(),
+            time: format_time(step.time),
+            is_counted: !step.action.closes() || board.may_close(&step.actor),
+            note: None,
+        });
+        (
+            Item::of(one),
+            link_of(&one.finding.facts),
+            remarks(one),
+            history.collect::<Vec<_>>(),
+        )
+    };
+    let is_asked = !frame.param("contents").is_empty();
+    for event in history
+        .iter_mut()
+        .filter(|event| is_asked && event.step.has_note)
+    {
+        event.note = Some(note_of(&user.client, &event.step).await?);
+    }
+    render(&Page {
+        form: StepForm::new(&console, &user, std::slice::from_ref(&item)),
+        has_unread_notes: !is_asked && history.iter().any(|event| event.step.has_note),
+        outcome: done.outcome(&console, &user),
+        as_of: console
+            .replica
+            .snapshot()
+            .map(|it| it.as_of())
+            .unwrap_or_default(),
+        item,
+        link,
+        remarks,
+        history,
+    })
+}
+
+fn link_of(facts: &Facts) -> (String, &'static str) {
+    let model = [("model", facts.model.as_deref().unwrap_or_default())];
+    match (&facts.case, facts.kind) {
+        (Some(case), _) => (url("/case", &[("id", case)]), "Open the case"),
+        (None, Kind::Drift) => (url("/drift", &model), "See what moved"),
+        (None, Kind::Fairness) => (url("/fairness", &[("finding", &facts.id)]), "See the rates"),
+        (None, Kind::Gap) => ("/queries/completeness".to_owned(), "See the sources"),
+        (None, Kind::CheckFailed) => ("/integrity".to_owned(), "See the checks"),
+        (None, Kind::RetentionFailed) => ("/retention".to_owned(), "See the runs"),
+        (None, Kind::ReviewDue) => ("/dashboards/reviews".to_owned(), "See the reviews"),
+        (None, _) => ("/findings?answer=no".to_owned(), "See the cases"),
+    }
+}
+
+/// Returns what a reader must know before believing the state.
+fn remarks(one: Standing<'_>) -> Vec<String> {
+    let outdated = one.life.outdated.map(|step| {
+        format!("It was closed in entry {}, but the facts have changed since, so that no longer counts.", step.seq)
+    });
+    let writer = one.finding.facts.entry.as_ref().map(|(_, actor)| actor);
+    let own = one
+        .life
+        .closed_by
+        .filter(|step| Some(&step.actor) == writer)
+        .map(|step| {
+            format!(
+                "{} both recorded what was found and closed the finding.",
+                shown(&step.actor)
+            )
+        });
+    let cleared = one.finding.cleared.map(|time| {
+        format!(
+            "The console has not found this since {}.",
+            format_time(Micros(time))
+        )
+    });
+    [outdated, own, cleared].into_iter().flatten().collect()
+}
+
+async fn note_of(client: &Client, step: &Step) -> anyhow::Result<String> {
+    match client.read_content(step.seq, NOTE_ROLE).await {
+        Err(error) if error.code() == "INVALID_FIELD" => Ok("The note was erased.".to_owned()),
+        content => {
+            let bytes = content?.value;
+            let text = String::from_utf8_lossy(&bytes);
+            Ok(text.lines().map(shown).collect::<Vec<_>>().join("\n"))
+        }
+    }
+}
+
+/// Records the form's steps for each selected finding, under the user's own actor.
+pub(super) async fn change(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Redirect, PageError> {
+    console.update_findings_briefly().await;
+    let (form, client) = (submission.fields.clone(), submission.user.client.clone());
+    let drafts = drafts(&form)?;
+    if drafts.iter().any(|it| it.action.closes())
+        && !console.monitor.board().may_close(Frame::current().actor())
+    {
+        let error = "Only the `resolvers` in `alerts.toml` may close a finding, and you are not one of them.";
+        return Err(PageError::Status(StatusCode::FORBIDDEN, error.to_owned()));
+    }
+    let page = match form.get("id") {
+        "" => "/findings".to_owned(),
+        id => url("/finding", &[("id", id)]),
+    };
+    let shared = Arc::clone(&console);
+    let change = async move {
+        let all = selected(&shared, &form)?;
+        let pairs = all.iter().flat_map(|facts| {
+            drafts
+                .iter()
+                .map(move |draft| (facts.clone(), draft.clone()))
+        });
+        let pairs: Vec<_> = pairs.collect();
+        outcome_of(steps::record(&client, &pairs).await?)
+    };
+    submission.once(&console, &page, change).await
+}
+
+/// Returns the findings that the form names, unless one has changed since its page was shown.
+fn selected(console: &Console, form: &Fields) -> anyhow::Result<Vec<Facts>> {
+    let board = console.monitor.board();
+    let all = board.all().map(|one| &one.finding.facts);
+    let all: Vec<_> = all.filter(|facts| form.has(&facts.id)).cloned().collect();
+    anyhow::ensure!(!all.is_empty(), "Select at least one finding.");
+    anyhow::ensure!(
+        all.len() <= COUNT_MAX,
+        "Select at most {COUNT_MAX} findings."
+    );
+    // The letter keeps the value from being empty.
+    let is_current = |facts: &Facts| form.get(&facts.id).strip_prefix('b') == Some(&facts.basis);
+    anyhow::ensure!(
+        all.iter().all(is_current),
+        "A finding has changed since you loaded the page, and nothing was recorded. Read it again."
+    );
+    Ok(all)
+}
+
+fn drafts(form: &Fields) -> anyhow::Result<Vec<Draft>> {
+    let (owner, note, choice) = (
+        form.optional("owner"),
+        form.optional("note"),
+        form.get("step"),
+    );
+    if owner
+        .as_ref()
+        .is_some_and(|it| it.chars().count() > OWNER_MAX || shown(it) != *it)
+    {
+        return Err(invalid(
+            "owner",
+            format!("Enter a name of at most {OWNER_MAX} ordinary characters."),
+        ));
+    }
+    if note
+        .as_ref()
+        .is_some_and(|it| it.chars().count() > NOTE_MAX)
+    {
+        return Err(invalid(
+            "note",
+            format!("Shorten the note to {NOTE_MAX} characters."),
+        ));
+    }
+    let remedy = Remedy::named(choice);
+    let action = match choice {
+        _ if remedy.is_some() => Some(Action::Resolve),
+        "accept" => Some(Action::Accept),
+        "reopen" => Some(Action::Reopen),
+        "" if note.is_some() => Some(Action::Note),
+        "" if owner.is_some() => None,
+        _ => {
+            return Err(invalid(
+                "step",
+                "Choose what to do, or enter an owner or a note.",
+            ));
+        }
+    };
+    if action.is_some() && note.is_none() {
+        return Err(invalid(
+            "note",
+            "Enter a note that says what was done, and why.",
+        ));
+    }
+    let assigned = owner.map(|owner| Draft {
+        action: Action::Assign,
+        owner: Some(owner),
+        remedy: None,
+        note: None,
+    });
+    let other = action.map(|action| Draft {
+        action,
+        owner: None,
+        remedy,
+        note,
+    });
+    Ok(assigned.into_iter().chain(other).collect())
+}
+
+/// Fails only if nothing was recorded, because the user would then submit everything again.
+fn outcome_of(
+    results: Vec<Result<candor_client::Recorded, candor_client::Error>>,
+) -> anyhow::Result<Outcome> {
+    let (mut recorded, mut errors) = (Vec::new(), Vec::new());
+    for result in results {
+        match result {
+            Ok(one) => recorded.push(one.entry),
+            Err(error) => errors.push(error),
+        }
+    }
+    let Some(last) = recorded.last() else {
+        return Err(errors
+            .pop()
+            .map_or_else(|| anyhow!("nothing was recorded"), anyhow::Error::from));
+    };
+    let place = match recorded.len() {
+        1 => format!("entry {}", last.seq),
+        count => format!("{count} entries, up to entry {}", last.seq),
+    };
+    let text = format!(
+        "Recorded in {place}, under the actor {}.",
+        shown(&last.actor)
+    );
+    Ok(match errors.first() {
+        None => Outcome::new(Status::Ok, text),
+        Some(error) => Outcome::new(
+            Status::Failed,
+            format!("{text} {} other steps failed: {error}.", errors.len()),
+        ),
+    })
+}

@@ -1,0 +1,191 @@
+//! The answers behind the verdict "Governed?", and the cases with each.
+
+use askama::Template;
+use candor_records::mandate::{Finding, Question, Rating};
+use tokio::task::block_in_place;
+
+use super::Console;
+use super::error::{PageResult, render};
+use super::frame::{Frame, url};
+use super::listing::{Listing, ROWS_ALONE};
+use super::unit::grouped;
+use super::view::View;
+use crate::governance::{Judge, Tally, Verdicts};
+use crate::replica::outline::Span;
+use crate::reports::table::Table;
+use crate::sql::window::Source;
+
+/// The number of cases whose findings are listed.
+const CASES_MAX: usize = 1_000;
+
+#[derive(Template)]
+#[template(path = "findings/answer.html")]
+struct Page {
+    counts: Counts,
+    findings: Table,
+    /// The numbers of listed and of matching cases, if not all are listed.
+    cut: Option<(String, String)>,
+    as_of: String,
+}
+
+/// The number of cases in the time range with each answer to each question.
+#[derive(Template)]
+#[template(path = "findings/counts.html")]
+pub(super) struct Counts {
+    questions: Vec<Answers>,
+    /// The number of violations that the time range leaves out, if any.
+    hidden: Option<String>,
+    has_approvers: bool,
+}
+
+/// The number of cases with each answer to a question.
+pub(super) struct Answers {
+    pub(super) question: Question,
+    counts: [Count; Rating::ALL.len()],
+}
+
+pub(super) struct Count {
+    pub(super) answer: Rating,
+    pub(super) cases: String,
+    is_zero: bool,
+    /// The class of its badge.
+    pub(super) class: &'static str,
+    pub(super) url: String,
+}
+
+impl Answers {
+    pub(super) fn of(tally: &Tally) -> Vec<Self> {
+        let count = |question: Question, answer: Rating| {
+            let cases = tally.count(Some(question), answer);
+            let params = [("question", question.name()), ("answer", answer.name())];
+            Count {
+                answer,
+                cases: grouped(&cases.to_string()),
+                is_zero: cases == 0,
+                class: match answer {
+                    Rating::Yes => "ok",
+                    Rating::No if question.is_binding() => "bad",
+                    _ => "warn",
+                },
+                url: url("/findings", &params),
+            }
+        };
+        let answers = Question::ALL.map(|question| Self {
+            question,
+            counts: Rating::ALL.map(|answer| count(question, answer)),
+        });
+        answers.into()
+    }
+
+    /// Returns the answers that any case has.
+    pub(super) fn worst_first(&self) -> Vec<&Count> {
+        self.counts
+            .iter()
+            .rev()
+            .filter(|count| !count.is_zero)
+            .collect()
+    }
+}
+
+impl Counts {
+    pub(super) async fn load(console: &Console) -> anyhow::Result<Self> {
+        let (_, judge, (tally, hidden)) = console.judged(tally_in_range).await?;
+        Ok(Self::of(&tally, hidden, &judge))
+    }
+
+    fn of(tally: &Tally, hidden: u64, judge: &Judge) -> Self {
+        Self {
+            questions: Answers::of(tally),
+            hidden: (hidden > 0).then(|| grouped(&hidden.to_string())),
+            has_approvers: !judge.approvers.is_empty(),
+        }
+    }
+}
+
+fn period() -> Option<Span> {
+    let range = &Frame::current().range;
+    (!range.key.is_empty()).then(|| Span {
+        first: range.since.map_or(0, |since| since.0),
+        last: range.until.map_or(u64::MAX, |until| until.0),
+    })
+}
+
+/// Counts the cases in the time range, and the violations outside it.
+fn tally_in_range(all: &Verdicts<'_>) -> anyhow::Result<(Tally, u64)> {
+    let tally = all.tally(period())?;
+    let hidden = all.tally(None)?.count(None, Rating::No) - tally.count(None, Rating::No);
+    Ok((tally, hidden))
+}
+
+/// Lists the cases with the answer that the URL names.
+pub(super) async fn page(console: &Console) -> PageResult {
+    let frame = Frame::current();
+    let question = Question::ALL
+        .into_iter()
+        .find(|one| one.name() == frame.param("question"));
+    let answer = Rating::ALL
+        .into_iter()
+        .find(|one| one.name() == frame.param("answer"));
+    let answer = answer.unwrap_or(Rating::No);
+    let select = |all: &Verdicts<'_>| {
+        Ok((
+            tally_in_range(all)?,
+            all.newest(period(), question, answer, CASES_MAX)?,
+        ))
+    };
+    let (view, judge, ((tally, hidden), cases)) = console.judged(select).await?;
+    let accept = |finding: &Finding| {
+        let is_asked =
+            question.map_or(finding.question.is_binding(), |one| one == finding.question);
+        is_asked && finding.rating() == answer
+    };
+    let findings = judge.findings(&view.tables, (&cases, Vec::new()), accept);
+    let title = match question {
+        Some(question) => format!("{question} {answer}"),
+        None => format!("Governed? {answer}"),
+    };
+    let findings = view.list(Listing {
+        id: "rows",
+        title: &title,
+        source: Source::Rows(findings.await?),
+        rows: ROWS_ALONE,
+        empty: "No case in this time range has this answer. Select a count above to see others.",
+    });
+    let mut findings = findings.await?;
+    mark_unusual(&mut findings, question);
+    let total = tally.count(question, answer);
+    let cut = (total > CASES_MAX.try_into()?)
+        .then(|| (grouped(&CASES_MAX.to_string()), grouped(&total.to_string())));
+    render(&Page {
+        counts: Counts::of(&tally, hidden, &judge),
+        findings,
+        cut,
+        as_of: view.snapshot.as_of(),
+    })
+}
+
+/// Keeps the badge of a violation for the questions whose "no" is one.
+fn mark_unusual(findings: &mut Table, question: Option<Question>) {
+    if question.is_some_and(|question| !question.is_binding()) {
+        let cells = findings.rows.iter_mut().flatten();
+        for cell in cells.filter(|cell| cell.badge == Some("bad")) {
+            cell.badge = Some("warn");
+        }
+    }
+}
+
+impl Console {
+    /// Returns a view, and what `select` takes from the judgements of exactly that view.
+    pub(super) async fn judged<T>(
+        &self,
+        select: impl FnOnce(&Verdicts<'_>) -> anyhow::Result<T>,
+    ) -> anyhow::Result<(View, Judge, T)> {
+        // Taking the view under the lock keeps it from being older than the summaries.
+        let mut summaries = self.summaries.lock().await;
+        let view = self.view().await?;
+        let judge = Judge::load(&view.snapshot, &self.folder)?;
+        let verdicts = summaries.update(&judge, &view.snapshot).await?;
+        let selected = block_in_place(|| select(&verdicts))?;
+        Ok((view, judge, selected))
+    }
+}

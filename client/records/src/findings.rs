@@ -1,0 +1,294 @@
+//! The life of a finding, as the ledger records it: its owner, its notes, and how it was closed.
+//!
+//! A finding itself is derived from the entries, like a verdict. Only what people do about it is
+//! recorded, in records of the kind [`KIND`]. They are stored under the finding's case or model
+//! version, or else under [`DECISION`]. No verdict depends on them.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use candor_ledger::digest::sha256_parts;
+use candor_ledger::entry::Entry;
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
+
+use crate::mandate::{Answer, Finding, Judgement};
+use crate::view::Record;
+
+/// The kind of the records.
+pub const KIND: &str = "finding_step";
+
+/// The decision id for steps on findings that concern neither a case nor a model version.
+pub const DECISION: &str = "console-findings";
+
+/// The role of the erasable content that holds a step's note.
+pub const NOTE_ROLE: &str = "note";
+
+/// The cause of a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Kind {
+    /// A check of the ledger or its replica failed.
+    CheckFailed,
+    /// A case is not governed.
+    Violation,
+    /// A model version failed the four-fifths rule.
+    Fairness,
+    /// Numbered records are missing.
+    Gap,
+    /// A retention run failed.
+    RetentionFailed,
+    /// A review, or another record that a mandate requires, is nearly due.
+    ReviewDue,
+    /// A month's results differ from the model's reference.
+    Drift,
+}
+
+/// A change that a person makes to a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Action {
+    /// Names an owner.
+    Assign,
+    /// Only adds a note.
+    Note,
+    /// Closes it, with a [`Remedy`].
+    Resolve,
+    /// Closes it as an accepted risk.
+    Accept,
+    /// Opens it again.
+    Reopen,
+}
+
+/// The way in which a finding was resolved. Unlike the note, it is permanent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Remedy {
+    /// The affected decisions were corrected.
+    Corrected,
+    /// The cause was fixed.
+    CauseFixed,
+    /// A review found that nothing has to change.
+    NoChange,
+}
+
+/// One recorded action. All but `seq`, `time` and `actor` is that actor's statement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Step {
+    /// The entry.
+    pub seq: Seq,
+    /// When the ledger recorded it.
+    pub time: Micros,
+    /// The authenticated actor.
+    pub actor: String,
+    /// The finding's id.
+    pub finding: String,
+    /// The finding's kind.
+    pub kind: Kind,
+    /// The action.
+    pub action: Action,
+    /// Identifies the facts that the actor saw. See [`basis_of`].
+    pub basis: String,
+    /// The new owner.
+    pub owner: Option<String>,
+    /// The remedy of a resolution.
+    pub remedy: Option<Remedy>,
+    /// The finding in one sentence, as the actor saw it.
+    pub summary: Option<String>,
+    /// The month of a finding on drift or fairness, such as `2026-05`.
+    pub month: Option<String>,
+    /// Whether the record has a content with the role [`NOTE_ROLE`].
+    pub has_note: bool,
+}
+
+/// Where a finding stands after its steps.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Life<'s> {
+    /// The owner.
+    pub owner: Option<&'s str>,
+    /// The step that resolved or accepted it. `None` while it is open.
+    pub closed_by: Option<&'s Step>,
+    /// The step that closed it on other facts than today's, so that it is open again.
+    pub outdated: Option<&'s Step>,
+}
+
+/// Returns the findings of a judgement that are violations.
+pub fn violations(judgement: &Judgement) -> impl Iterator<Item = &Finding> {
+    let all = judgement.findings.iter();
+    all.filter(|one| one.answer == Answer::No && one.question.is_binding())
+}
+
+/// Identifies a case's violations, if it has any. A resolution covers only the violations that it
+/// names in this way, so that it cannot hide a later one.
+pub fn basis_of(judgement: &Judgement) -> Option<String> {
+    let places =
+        violations(judgement).map(|one| format!("{} {}\n", one.question.name(), one.entry));
+    let text: String = places.collect::<BTreeSet<_>>().into_iter().collect();
+    let digest = sha256_parts(&[text.as_bytes()]).into_iter().take(8);
+    let digest = digest.fold(0, |all, byte| all << 8 | u64::from(byte));
+    (!text.is_empty()).then(|| format!("v{digest:016x}"))
+}
+
+impl Kind {
+    /// All kinds, the most urgent first.
+    pub const ALL: [Self; 7] = [
+        Self::CheckFailed,
+        Self::Violation,
+        Self::Fairness,
+        Self::Gap,
+        Self::RetentionFailed,
+        Self::ReviewDue,
+        Self::Drift,
+    ];
+
+    /// Returns the name in records, messages, metrics and URLs.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::CheckFailed => "check_failed",
+            Self::Violation => "violation",
+            Self::Fairness => "fairness",
+            Self::Gap => "gap",
+            Self::RetentionFailed => "retention_failed",
+            Self::ReviewDue => "review_due",
+            Self::Drift => "drift",
+        }
+    }
+
+    /// Returns the kind with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|one| one.name() == name)
+    }
+}
+
+impl Action {
+    /// Returns the name in records.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Assign => "assign",
+            Self::Note => "note",
+            Self::Resolve => "resolve",
+            Self::Accept => "accept",
+            Self::Reopen => "reopen",
+        }
+    }
+
+    /// Returns the action with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        let all = [
+            Self::Assign,
+            Self::Note,
+            Self::Resolve,
+            Self::Accept,
+            Self::Reopen,
+        ];
+        all.into_iter().find(|one| one.name() == name)
+    }
+
+    /// Returns whether it closes a finding.
+    pub fn closes(self) -> bool {
+        matches!(self, Self::Resolve | Self::Accept)
+    }
+}
+
+impl Remedy {
+    /// All remedies.
+    pub const ALL: [Self; 3] = [Self::Corrected, Self::CauseFixed, Self::NoChange];
+
+    /// Returns the name in records.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Corrected => "corrected",
+            Self::CauseFixed => "cause_fixed",
+            Self::NoChange => "no_change",
+        }
+    }
+
+    /// Returns the remedy with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|one| one.name() == name)
+    }
+}
+
+impl Step {
+    /// Reads the step that an entry records. Any other entry, or an invalid step, gives `None`.
+    pub fn of(entry: &Entry) -> Option<Self> {
+        let record = Record::of(entry).filter(|record| record.is(KIND))?;
+        let text = |name| record.text(name).map(str::to_owned);
+        Some(Self {
+            seq: entry.seq,
+            time: entry.time,
+            actor: entry.actor.clone(),
+            finding: text("finding")?,
+            kind: Kind::named(record.text("finding_kind")?)?,
+            action: Action::named(record.text("step")?)?,
+            basis: text("basis").unwrap_or_default(),
+            owner: text("assignee"),
+            remedy: record.text("remedy").and_then(Remedy::named),
+            summary: text("summary"),
+            month: text("month"),
+            has_note: record.body.content.contains_key(NOTE_ROLE),
+        })
+    }
+}
+
+impl<'s> Life<'s> {
+    /// Applies a finding's steps, in the ledger's order. `basis` identifies today's facts.
+    pub fn of(steps: impl IntoIterator<Item = &'s Step>, basis: &str) -> Self {
+        let mut life = Self::default();
+        for step in steps {
+            match step.action {
+                Action::Assign => life.owner = step.owner.as_deref(),
+                Action::Note => {}
+                Action::Reopen => (life.closed_by, life.outdated) = (None, None),
+                _ if step.basis == basis => (life.closed_by, life.outdated) = (Some(step), None),
+                _ => life.outdated = Some(step).filter(|_| life.closed_by.is_none()),
+            }
+        }
+        life
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::CheckFailed => "Failed check",
+            Self::Violation => "Violation",
+            Self::Fairness => "Failed fairness",
+            Self::Gap => "Gap in the records",
+            Self::RetentionFailed => "Failed retention run",
+            Self::ReviewDue => "Review nearly due",
+            Self::Drift => "Drift",
+        })
+    }
+}
+
+impl fmt::Display for Remedy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Corrected => "the decision was corrected",
+            Self::CauseFixed => "the cause was fixed",
+            Self::NoChange => "no change was needed",
+        })
+    }
+}
+
+/// Prints a sentence without its time and full stop. It is safe to print.
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ", escaped(&self.actor))?;
+        match (self.action, &self.owner, self.remedy) {
+            (Action::Assign, Some(owner), _) => {
+                write!(f, "assigned the finding to {}", escaped(owner))
+            }
+            (Action::Assign, None, _) => f.write_str("removed the finding's owner"),
+            (Action::Note, ..) => f.write_str("added a note to the finding"),
+            (Action::Resolve, _, Some(remedy)) => write!(f, "resolved the finding: {remedy}"),
+            (Action::Resolve, _, None) => f.write_str("resolved the finding"),
+            (Action::Accept, ..) => f.write_str("accepted the risk"),
+            (Action::Reopen, ..) => f.write_str("reopened the finding"),
+        }
+    }
+}
