@@ -1,4 +1,4 @@
-# Scrapes the nodes and the anchor of compose.yaml.
+# Scrapes the nodes, the anchor and the console of compose.yaml.
 global: {scrape_interval: 15s}
 rule_files: [/etc/prometheus/candor.rules.yml]
 scrape_configs:
@@ -14,3 +14,9 @@ scrape_configs:
     authorization: {credentials_file: /run/candor/prometheus.token}
     static_configs:
       - targets: ["anchor:7390"]
+  - job_name: candor-console
+    scheme: https
+    tls_config: {ca_file: /run/candor/ca.crt}
+    authorization: {credentials_file: /run/candor/prometheus.token}
+    static_configs:
+      - targets: ["console:7490"]

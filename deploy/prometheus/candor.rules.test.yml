@@ -283,3 +283,40 @@ tests:
               summary: The tenant acme has used its quota, so its writes are refused
               description: "Raise the quota: docs/operate/tenants.md, Quotas."
       - {alertname: CandorQuotaNearlyUsed, eval_time: 18m, exp_alerts: []}
+
+  - name: an open finding alerts until it is closed, and a webhook only while it fails
+    interval: 1m
+    input_series:
+      - {series: 'candor_console_findings{tenant="acme", kind="violation", state="open"}', values: "2x10 0x40"}
+      - {series: 'candor_console_findings{tenant="acme", kind="violation", state="resolved"}', values: "0x10 2x40"}
+      - {series: 'candor_console_webhook_delay_seconds{webhook="down"}', values: "0+60x50"}
+      - {series: 'candor_console_webhook_failures_total{webhook="down"}', values: "0+1x50"}
+      - {series: 'candor_console_webhook_delay_seconds{webhook="busy"}', values: "0+60x50"}
+      - {series: 'candor_console_webhook_failures_total{webhook="busy"}', values: "0x50"}
+      - {series: 'candor_console_checked_timestamp_seconds{tenant="acme"}', values: "0+60x50"}
+      - {series: 'candor_console_checked_timestamp_seconds{tenant="stuck"}', values: "0x50"}
+    alert_rule_test:
+      - alertname: CandorFindingOpen
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, tenant: acme, kind: violation, state: open}
+            exp_annotations:
+              summary: "Open findings of the kind violation for acme: 2"
+              description: "Give each an owner on the console's page Findings, and resolve it or accept its risk."
+      - {alertname: CandorFindingOpen, eval_time: 15m, exp_alerts: []}
+      - {alertname: CandorCheckFailed, eval_time: 5m, exp_alerts: []}
+      - {alertname: CandorWebhookFailing, eval_time: 10m, exp_alerts: []}
+      - alertname: CandorWebhookFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, webhook: down}
+            exp_annotations:
+              summary: The webhook down has not taken a finding for 15 minutes
+              description: "Run `candor-console alerts test`, which prints the error. No message is lost meanwhile."
+      - alertname: CandorFindingsStale
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: {severity: warning, tenant: stuck}
+            exp_annotations:
+              summary: The console of stuck may be missing findings
+              description: "Its overview and its log name the task that fails, or why the replica is behind."

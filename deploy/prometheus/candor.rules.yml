@@ -243,6 +243,58 @@ groups:
           summary: "The task {{ $labels.task }} of `candor anchor` keeps failing"
           description: "Read its log, which names the witness, authority or bucket and the cause."
 
+  # Findings stay open until a person closes them, or their cause is gone: docs/guides/findings.md.
+  - name: candor-console
+    rules:
+      - alert: CandorCheckFailed
+        expr: candor_console_findings{kind="check_failed", state="open"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A check of the ledger of {{ $labels.tenant }}, or of its replica, has failed"
+          description: "Read the error on the console's page Findings, and resolve the finding once you know its cause."
+
+      - alert: CandorFindingOpen
+        expr: candor_console_findings{kind!="check_failed", state="open"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Open findings of the kind {{ $labels.kind }} for {{ $labels.tenant }}: {{ $value }}"
+          description: "Give each an owner on the console's page Findings, and resolve it or accept its risk."
+
+      - alert: CandorFindingNeglected
+        expr: candor_console_oldest_open_finding_seconds > 14 * 86400
+        labels: {severity: critical}
+        annotations:
+          summary: "A finding of the kind {{ $labels.kind }} for {{ $labels.tenant }} has been open for two weeks"
+          description: "Ask its owner, whom the console's page Findings names, to resolve it or accept its risk."
+
+      - alert: CandorWebhookFailing
+        # A long queue that is moving is no failure.
+        expr: |
+          candor_console_webhook_delay_seconds > 900
+            and increase(candor_console_webhook_failures_total[65m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The webhook {{ $labels.webhook }} has not taken a finding for 15 minutes"
+          description: "Run `candor-console alerts test`, which prints the error. No message is lost meanwhile."
+
+      - alert: CandorFindingsStale
+        expr: |
+          abs(time() - candor_console_checked_timestamp_seconds) > 900
+            or candor_console_failing_tasks > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The console of {{ $labels.tenant }} may be missing findings"
+          description: "Its overview and its log name the task that fails, or why the replica is behind."
+
+      - alert: CandorConsoleDown
+        expr: up{job="candor-console"} == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The console {{ $labels.instance }} is down, so nobody is told of findings"
+          description: "Start it again. It then sends what it has missed."
+
   # Each run of `candor backup create` reports its times to the nodes. A node forgets them when it
   # restarts, so the rules look back by a day and more. 0 means never.
   - name: candor-backup
