@@ -5,5 +5,6 @@ SELECT LEAST(occurred, time) AS occurred, time, time > LEAST(occurred, time) + I
   kind, decision, model, confidence, latency_ms, status, error_type
 FROM entries
 WHERE kind IN ('decision', 'inference') AND (confidence < 0.6 OR latency_ms > 10000 OR status <> 'ok')
+  AND NOT retracted(seq)
   AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
 ORDER BY 1 DESC, seq DESC

@@ -5,7 +5,7 @@
 -- since: the earliest date or time (optional)
 -- until: the latest date or time (optional)
 SELECT LEAST(occurred, time) AS occurred, time, time > LEAST(occurred, time) + INTERVAL '1 day' AS late,
-  decision, kind, model, model_version, prediction, action
+  decision, kind, model, model_version, prediction, action, retracted(seq) AS retracted
 FROM entries
 WHERE decision IS NOT NULL AND kind <> 'candor.tenant'
   AND ($case = '' OR decision = $case) AND ($person = '' OR concerns(line, $person)) AND ($model = '' OR model = $model)

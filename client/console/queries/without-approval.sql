@@ -12,6 +12,6 @@ FROM (
 RIGHT JOIN entries AS d
   ON l.model = d.model AND l.model_version = d.model_version AND l.event = 'deployment_approved' AND l.seq < d.seq
     AND l.since <= LEAST(d.occurred, d.time) AND (l.next IS NULL OR l.next > LEAST(d.occurred, d.time))
-WHERE d.kind IN ('decision', 'inference')
+WHERE d.kind IN ('decision', 'inference') AND NOT retracted(d.seq)
   AND (l.seq IS NULL OR l.recorded > LEAST(d.occurred, d.time) OR l.withdrawn < d.seq)
 GROUP BY d.model, d.model_version ORDER BY decisions DESC, calls DESC, d.model, d.model_version

@@ -7,8 +7,11 @@ pub const COMMON: &str = include_str!("../json/common-1.json");
 /// because its fields mean nothing in a caller's records.
 pub const TENANT: (&str, &str) = ("candor.tenant", include_str!("../json/tenant-1.json"));
 
+/// The kind of the records that retract imported ones. Nodes require the right `write` for it.
+pub const IMPORT_RETRACTION: &str = "import_retraction";
+
 /// The schemas, by record kind.
-pub const SCHEMAS: [(&str, &str); 21] = [
+pub const SCHEMAS: [(&str, &str); 22] = [
     ("access", include_str!("../json/access-1.json")),
     ("agent", include_str!("../json/agent-1.json")),
     ("agent_step", include_str!("../json/agent_step-1.json")),
@@ -20,6 +23,10 @@ pub const SCHEMAS: [(&str, &str); 21] = [
     ("decision", include_str!("../json/decision-1.json")),
     ("guardrail", include_str!("../json/guardrail-1.json")),
     ("hold", include_str!("../json/hold-1.json")),
+    (
+        IMPORT_RETRACTION,
+        include_str!("../json/import_retraction-1.json"),
+    ),
     ("inference", include_str!("../json/inference-1.json")),
     ("model", include_str!("../json/model-1.json")),
     ("outcome", include_str!("../json/outcome-1.json")),

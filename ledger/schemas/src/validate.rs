@@ -18,11 +18,12 @@ static VALIDATORS: [OnceLock<Compiled>; SCHEMAS.len()] = [const { OnceLock::new(
 static TENANT_VALIDATOR: LazyLock<Compiled> = LazyLock::new(|| Compiled::new("tenant", TENANT.1));
 
 /// The kinds that had no schema in the first release with records.
-const LATER_KINDS: [&str; 11] = [
+const LATER_KINDS: [&str; 12] = [
     "agent_step",
     "api_call",
     "cluster_event",
     "guardrail",
+    "import_retraction",
     "prompt_template",
     "retrieval",
     "semantic_block",
@@ -33,7 +34,7 @@ const LATER_KINDS: [&str; 11] = [
 ];
 
 /// The fields that got a narrower type after that release, each with its kind, or `None` for all.
-const LATER_FIELDS: [(Option<&str>, &str); 28] = [
+const LATER_FIELDS: [(Option<&str>, &str); 32] = [
     (None, "gateway_caller"),
     (Some("inference"), "category"),
     (Some("inference"), "credential_pseudonym"),
@@ -54,6 +55,10 @@ const LATER_FIELDS: [(Option<&str>, &str); 28] = [
     (Some("inference"), "service_tier"),
     (Some("inference"), "similarity"),
     (Some("inference"), "user_pseudonym"),
+    (Some("model"), "document_digest"),
+    (Some("model"), "document_kind"),
+    (Some("model"), "document_title"),
+    (Some("model"), "document_url"),
     (Some("tool"), "http_status"),
     (Some("tool"), "mcp_client"),
     (Some("tool"), "mcp_server"),

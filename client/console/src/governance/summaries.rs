@@ -12,6 +12,7 @@ use std::ops::Range;
 use candor_ledger::entry::Entry;
 use candor_ledger::time::Micros;
 use candor_records::mandate::{Question, Rating};
+use candor_records::retraction;
 use candor_records::view::{Record, Revision};
 use serde::{Deserialize, Serialize};
 use tokio::task::{block_in_place, yield_now};
@@ -22,6 +23,10 @@ use crate::replica::derived::name_of;
 use crate::replica::outline::Span;
 use crate::replica::segment::Segment;
 use crate::replica::snapshot::each_judged;
+
+mod leads;
+
+pub(crate) use leads::{Leads, Marks};
 
 /// The state of each segment's answers, by its first entry.
 #[derive(Default)]
@@ -234,10 +239,14 @@ impl Head {
         let Some(last_entry) = case.last().map(|entry| entry.seq.0) else {
             return;
         };
+        let retracted = retraction::retracted(case);
         let records = case.iter().filter_map(|entry| Record::of(entry));
         let uses = records.filter(|record| record.is("decision") || record.is("inference"));
         let (mut occurred, mut is_approved) = (None, true);
-        for used in uses.clone() {
+        for used in uses
+            .clone()
+            .filter(|it| !retracted.contains_key(&it.entry.seq))
+        {
             Span::include(&mut occurred, used.occurred().0);
         }
         let mut next = Some(0);
@@ -266,7 +275,8 @@ impl Head {
             let version = used.text("model_version").map(str::to_owned);
             let latest = self.uses.entry((model.to_owned(), version)).or_default();
             // An approved use depends only on the events that occurred before it.
-            let second = is_approved.then(|| used.occurred().as_seconds());
+            let second =
+                (is_approved && retracted.is_empty()).then(|| used.occurred().as_seconds());
             *latest = second.unwrap_or(u64::MAX).max(*latest);
         }
     }

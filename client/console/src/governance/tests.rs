@@ -235,3 +235,49 @@ fn an_erasure_reaches_the_findings_of_a_stored_case() {
         assert!(reasons().await.contains("contents have since been erased"));
     });
 }
+
+#[test]
+fn retracted_records_leave_stored_verdicts_totals_and_views() {
+    with_ledger(async |ledger| {
+        ledger.write("approvers", "risk");
+        approve(&ledger, "model:m/1");
+        let first = ledger.end().0;
+        let decisions = json!([
+            {"id": "wrong", "model": "x", "source_id": "row-1"},
+            {"id": "again", "model": "x", "source_id": "row-2"},
+            {"id": "other", "model": "x", "source_id": "row-3"},
+            {"id": "live", "model": "x"},
+        ]);
+        decide(&ledger, &decisions);
+        ledger.fill_segment();
+        let state = async |replica: &Replica| {
+            let verdicts = verdicts(&ledger, replica, &mut Summaries::default()).await;
+            let tables = tables(replica).await;
+            let sql = "SELECT decision FROM decisions ORDER BY seq";
+            let listed = tables.query(sql, Vec::new(), None).await.unwrap();
+            let parts = tables.snapshot.parts();
+            let totals = parts.flat_map(|part| crate::totals::stored(part).unwrap());
+            let counted: u32 = totals.map(|total| total.decisions).sum();
+            let listed = rows(&listed, "decision").join(" ");
+            format!("{} | {listed} | {counted}", verdicts.join(","))
+        };
+        let replica = ledger.replica().await;
+        let all = "wrong again other live";
+        assert_eq!(state(&replica).await, format!(",,,{all} | {all} | 4"));
+
+        // Each lists entries that it has no say over.
+        for (id, at) in [("wrong", 0), ("again", 1), ("live", 3)] {
+            let listed = [first + at, first + 2, 1 << 40];
+            ledger.add(json!({"id": id, "kind": "import_retraction", "retracted_entries": listed}));
+        }
+        decide(&ledger, &json!([{"id": "again"}]));
+        ledger.seal();
+        replica.refresh().await.unwrap();
+        let expected = ",again,,other live | other live again | 3";
+        assert_eq!(state(&replica).await, expected);
+        ledger.fill_segment();
+        for _ in 0..2 {
+            assert_eq!(state(&ledger.replica().await).await, expected);
+        }
+    });
+}

@@ -20,6 +20,7 @@ mod files;
 pub(crate) mod filter;
 pub(crate) mod outline;
 pub(crate) mod partitions;
+mod retractions;
 pub(crate) mod rows;
 pub(crate) mod segment;
 pub(crate) mod snapshot;
@@ -29,6 +30,7 @@ mod tests;
 
 pub(crate) use checks::{CheckResult, Rechecker};
 use derived::Key;
+use retractions::Retractions;
 use rows::{Row, schema, table};
 use segment::Segment;
 pub(crate) use snapshot::Snapshot;
@@ -57,6 +59,7 @@ struct Progress {
     proved: Frontier,
     /// When the tail was last written to disk, and the first entry that was not included.
     written: Option<(Instant, u64)>,
+    retractions: Retractions,
 }
 
 impl Replica {
@@ -72,6 +75,7 @@ impl Replica {
             tail: empty_tail(&store, 0),
             proved: Frontier::new(),
             written: None,
+            retractions: Retractions::default(),
         };
         Ok(Self {
             follower: Follower::new(client.clone()),
@@ -118,14 +122,19 @@ impl Replica {
             progress.written = Some((Instant::now(), tail.seqs.end));
         }
         let first = progress.segments.first().unwrap_or(tail).seqs.start;
-        // Publish atomically, so that no result includes entries beyond the checkpoint it cites.
-        *self.published() = Some(Snapshot {
+        let mut snapshot = Snapshot {
             first: Seq(first),
             segments: progress.segments.as_slice().into(),
             tail: Arc::clone(tail),
+            retracted: Arc::default(),
             checkpoint,
             derived: Arc::clone(&self.store.derived),
-        });
+        };
+        block_in_place(|| progress.retractions.apply(&mut snapshot))?;
+        progress.segments = snapshot.segments.to_vec();
+        progress.tail = Arc::clone(&snapshot.tail);
+        // Publish atomically, so that no result includes entries beyond the checkpoint it cites.
+        *self.published() = Some(snapshot);
         Ok(())
     }
 

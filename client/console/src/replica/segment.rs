@@ -14,7 +14,7 @@ use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::{Entry, tenant};
 use candor_ledger::ids::TreeSize;
 use candor_ledger::tree::{Frontier, NodeHash};
-use datafusion::arrow::array::{RecordBatch, StringArray};
+use datafusion::arrow::array::{BooleanArray, RecordBatch, StringArray};
 use datafusion::arrow::compute::kernels::cmp::eq;
 use datafusion::arrow::compute::{concat_batches, filter_record_batch};
 use parquet::arrow::ProjectionMask;
@@ -39,11 +39,14 @@ pub(crate) struct Segment {
     pub(crate) seqs: Range<u64>,
     pub(crate) outline: Outline,
     rows: Rows,
+    /// The retracted records, in order. [`Self::read`] leaves them out.
+    pub(super) retracted: Vec<u64>,
     derived: Arc<Derived>,
 }
 
+#[derive(Clone)]
 enum Rows {
-    File(Box<SegmentFile>),
+    File(Arc<SegmentFile>),
     Tail(RecordBatch),
 }
 
@@ -94,7 +97,8 @@ impl Segment {
         Ok(Self {
             seqs,
             outline: verified.outline,
-            rows: Rows::File(Box::new(file)),
+            rows: Rows::File(Arc::new(file)),
+            retracted: Vec::new(),
             derived: Arc::clone(derived),
         })
     }
@@ -105,8 +109,27 @@ impl Segment {
             seqs: first..first + len,
             outline: Outline::of(&rows, &derived.tenant),
             rows: Rows::Tail(rows),
+            retracted: Vec::new(),
             derived: Arc::clone(derived),
         }
+    }
+
+    /// Returns the same entries, of which these records are retracted.
+    pub(super) fn with_retracted(&self, retracted: &[u64]) -> anyhow::Result<Self> {
+        let mut segment = Self {
+            seqs: self.seqs.clone(),
+            outline: self.outline.clone(),
+            rows: self.rows.clone(),
+            retracted: retracted.to_vec(),
+            derived: Arc::clone(&self.derived),
+        };
+        let (activity, unnumbered) = segment.derive("standing", &(), || {
+            let rows = segment.read(&["kind", "occurred", "source_seq", "time"])?;
+            let outline = Outline::of(&rows.0, &self.derived.tenant);
+            Ok((outline.activity, outline.unnumbered))
+        })?;
+        (segment.outline.activity, segment.outline.unnumbered) = (activity, unnumbered);
+        Ok(segment)
     }
 
     fn as_file(&self) -> Option<&SegmentFile> {
@@ -169,7 +192,7 @@ impl Segment {
     }
 
     /// Returns the stored value with this name and basis, or computes and stores it. For the tail,
-    /// it is always computed.
+    /// it is always computed. A retraction makes it outdated.
     pub(crate) fn derive<T: Serialize + DeserializeOwned>(
         &self,
         name: &str,
@@ -179,7 +202,8 @@ impl Segment {
         let Some(file) = self.as_file() else {
             return compute();
         };
-        let (name, basis) = (name_of(self.seqs.start, name), (file.digest, basis));
+        let name = name_of(self.seqs.start, name);
+        let basis = (file.digest, basis, &self.retracted);
         if let Some(value) = self.derived.read(&name, &basis) {
             return Ok(value);
         }
@@ -188,8 +212,19 @@ impl Segment {
         Ok(value)
     }
 
-    /// Returns `seq` and these columns, of the entries of the replica's tenant.
+    /// Returns `seq` and these columns, of the entries of the replica's tenant that are not retracted.
     pub(crate) fn read(&self, columns: &[&str]) -> anyhow::Result<Columns> {
+        let rows = self.read_with_retracted(columns)?;
+        if self.retracted.is_empty() {
+            return Ok(rows);
+        }
+        let stands = |seq| Some(self.retracted.binary_search(seq).is_err());
+        let standing: BooleanArray = rows.seqs().iter().map(stands).collect();
+        Ok(Columns(filter_record_batch(&rows.0, &standing)?))
+    }
+
+    /// Like [`Self::read`], with the retracted records.
+    pub(crate) fn read_with_retracted(&self, columns: &[&str]) -> anyhow::Result<Columns> {
         let rows = self.read_rows(&[columns, &["seq", "tenant"]].concat(), None)?;
         let own = StringArray::new_scalar(&self.derived.tenant);
         let is_own = eq(rows.column("tenant"), &own)?;
@@ -202,7 +237,8 @@ impl Segment {
         Ok(self.read_rows(&names, None)?.0)
     }
 
-    /// Calls `visit` with the line of each of the tenant's records of these kinds, in order.
+    /// Calls `visit` with the line of each of the tenant's records of these kinds that is not
+    /// retracted, in order.
     pub(crate) fn each_line(
         &self,
         kinds: &[&str],

@@ -19,6 +19,8 @@ pub(crate) struct Snapshot {
     /// The files, which all have the same number of entries.
     pub(crate) segments: Arc<[Arc<Segment>]>,
     pub(crate) tail: Arc<Segment>,
+    /// The retracted records, in order.
+    pub(crate) retracted: Arc<[u64]>,
     pub(crate) checkpoint: Arc<VerifiedCheckpoint>,
     pub(crate) derived: Arc<Derived>,
 }
@@ -74,7 +76,7 @@ impl Snapshot {
 /// Calls `visit` with the case and the sequence number of each entry that a judgement depends on.
 /// The tenant's register is no case.
 pub(crate) fn each_judged(part: &Segment, mut visit: impl FnMut(&str, u64)) -> anyhow::Result<()> {
-    let rows = part.read(&["decision", "kind", "op"])?;
+    let rows = part.read_with_retracted(&["decision", "kind", "op"])?;
     let [ids, kinds, operations] = ["decision", "kind", "op"].map(|name| rows.texts(name));
     for (row, seq) in rows.seqs().iter().enumerate() {
         let is_judged = kinds.get(row).is_some_and(|kind| kind != tenant::KIND)

@@ -26,6 +26,7 @@ pub(crate) mod persons;
 mod planner;
 #[cfg(test)]
 mod reference;
+mod retracted;
 pub(crate) mod saved;
 mod segments;
 #[cfg(test)]
@@ -36,7 +37,7 @@ use crate::replica::Snapshot;
 use crate::replica::rows::schema;
 use segments::Segments;
 
-/// The views of `entries`: name, record kind and description.
+/// The views of `entries`: name, record kind and description. They leave out retracted records.
 const VIEWS: [(&str, &str, &str); 8] = [
     ("agents", "agent", "Agent runs."),
     ("calls", "inference", "Model calls."),
@@ -107,6 +108,9 @@ impl Engine {
         let context = SessionContext::new_with_state(state.build());
         context.register_udf(field::function());
         context.register_udf(persons::function());
+        let retracted = retracted::function(Arc::clone(&snapshot.retracted));
+        let is_retracted = retracted.call(vec![col("seq")]);
+        context.register_udf(retracted);
         let mut entries = all_entries(&context, snapshot)?;
         if let Some(tenant) = tenant {
             entries = entries.filter(col("tenant").eq(lit(tenant)))?;
@@ -126,7 +130,10 @@ impl Engine {
         }
         for (name, kind, _) in VIEWS {
             let from = if name == "lifecycle" { &all } else { &entries };
-            let records = from.clone().filter(col("kind").eq(lit(kind)))?;
+            let mut records = from.clone().filter(col("kind").eq(lit(kind)))?;
+            if !snapshot.retracted.is_empty() {
+                records = records.filter(!is_retracted.clone())?;
+            }
             context.register_table(name, records.into_view())?;
         }
         // Queries need the first entry to tell pruned data from missing data, and the time of the

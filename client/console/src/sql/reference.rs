@@ -18,7 +18,7 @@ tenant, unless you pass `--all-tenants`.
 
 | Name | Rows |
 | --- | --- |
-| `entries` | One per ledger entry. |
+| `entries` | One per ledger entry. Unlike the views, it includes [retracted](../guides/import.md#retract-an-import) records. |
 {views}
 | `ledger` | All entries of the tenant. In the queries of a report, `entries` and every view except `lifecycle` are restricted to the report's cases, and `ledger` is not. |
 | `verdicts` | Only in a report: the number of `cases` for each `question` and `answer` of the [judgement](../guides/mandates.md#the-five-questions). An answer is `yes`, `as_stated`, `not_evidenced` or `no`. |
@@ -29,7 +29,7 @@ tenant, unless you pass `--all-tenants`.
 ## Columns
 
 `entries`, `ledger` and the views have these columns, as do the Parquet files. A column is null \
-if the entry has no such value. `field(line, 'policy.outcome')` returns any permanent field of a record as text, by its dotted path; a number selects an item of a list. `concerns(line, 'A,B')` is true if a record names one of these pseudonyms among its persons.
+if the entry has no such value. `field(line, 'policy.outcome')` returns any permanent field of a record as text, by its dotted path; a number selects an item of a list. `concerns(line, 'A,B')` is true if a record names one of these pseudonyms among its persons. `retracted(seq)` is true for a retracted record of the console's tenant.
 
 | Column | Type | Description |
 | --- | --- | --- |

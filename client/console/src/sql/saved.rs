@@ -17,9 +17,9 @@ macro_rules! saved_queries {
 }
 
 /// The saved queries, in listing order.
-pub(crate) const ALL: [SavedQuery; 22] = saved_queries! {
+pub(crate) const ALL: [SavedQuery; 23] = saved_queries! {
     "cases" "person" "model-decisions" "anomalies" "calls-by-hour" "latency" "cache" "savings" "completeness" "without-approval"
-    "without-policy" "waiting-for-review" "overrides" "approval-rates" "model-changes" "holds" "erased" "counts" "drill"
+    "without-policy" "waiting-for-review" "overrides" "approval-rates" "model-changes" "holds" "erased" "retractions" "counts" "drill"
     "semantic-savings" "semantic-checks" "semantic-blocks"
 };
 

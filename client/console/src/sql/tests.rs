@@ -43,6 +43,12 @@ fn add_cases(ledger: &Ledger) {
     let rates = (0..20).map(|at| json!({"prediction": if at < 5 { "yes" } else { "no" }}));
     let common = json!({"id": "many", "model": "rates", "policy": "p", "occurred": "2024-01-01"});
     ledger.add_all(&common, &rates.collect());
+    // No figure may count it.
+    let wrong = json!([
+        {"model": "x", "confidence": 0.1, "occurred": "2019-01-01", "source_id": "row"},
+        {"kind": "import_retraction", "retracted_entries": [ledger.end().0], "reason_code": "mistake"},
+    ]);
+    ledger.add_all(&json!({"id": "wrong"}), &wrong);
 }
 
 fn add_calls(ledger: &Ledger) {
@@ -100,6 +106,7 @@ const RESULTS: [(&str, &str, &str); saved::ALL.len()] = [
     ("model-changes", "event,stated_by,actor", "retired,,risk deployment_approved,board,risk"),
     ("holds", "decision", "waits"),
     ("erased", "decision,approver,reason", "early,dpo,gdpr-17"),
+    ("retractions", "decision,records,reason", "wrong,1,mistake"),
     ("counts until=2021-12-31", "kind,records,recorded_late", "decision,5,5 model,1,1 review,1,1"),
     ("drill until=2019-12-31", "decision,occurred,late", "early,2019-12-31T23:59:59Z,true"),
     ("semantic-savings", "route,searches,semantic_hits,checking_calls,net_saved,calls_without_a_price", "desk,4,1,3,2.5,1"),

@@ -15,9 +15,9 @@ use super::judgement::{Answer, Finding, Judgement, Question, Rating};
 use super::reading::Reading;
 use super::uses::{Use, guardrails, mandates, uses};
 use super::{Bound, Mandate, seconds, tools};
-use crate::fields;
 use crate::privacy::ERASABLE_FIELDS_ROLE;
 use crate::view::{Record, Revision, value_text};
+use crate::{fields, retraction};
 
 /// The guardrail verdicts and policy outcomes that need no mandate to count as a pass.
 const PASSED: [&str; 10] = [
@@ -54,7 +54,8 @@ const POLICY_OUTCOME: &str = "policy.outcome";
 ///
 /// `case` has the entries about one decision id, and `approvers` lists the actors whose approvals
 /// the verifier accepts. Deadlines are compared with `as_of`, the time up to which the entries are
-/// known.
+/// known. Retracted records are not judged. But if the case goes on without a record that was a
+/// violation, it is at best governed as stated afterwards.
 pub fn judge(
     case: &[&Entry],
     approvals: &Approvals,
@@ -67,6 +68,57 @@ pub fn judge(
 /// Like [`judge`], under the rules of a given revision. Only the verification of a report needs one
 /// that is not the current.
 pub fn judge_under(
+    revision: Revision,
+    case: &[&Entry],
+    approvals: &Approvals,
+    approvers: &[String],
+    as_of: Micros,
+) -> Judgement {
+    let standing = retraction::standing(case);
+    if revision == Revision::V1 || standing.len() == case.len() {
+        return judge_all(revision, case, approvals, approvers, as_of);
+    }
+    let mut findings = judge_all(revision, &standing, approvals, approvers, as_of).findings;
+    if !findings.is_empty() {
+        // A review that was still due counts as missed, or retracting in time would avoid it.
+        let mut doubts = retracted_violations(case, approvals, approvers, Micros(u64::MAX));
+        let retractions = retraction::retracted(case);
+        for doubt in &mut doubts {
+            doubt.reason.insert_str(0, "with the retracted records, ");
+            doubt.cites.extend(retractions.get(&doubt.entry));
+            doubt.set_as_stated();
+        }
+        findings.append(&mut doubts);
+        findings.sort_by(|one, other| key(one).cmp(&key(other)));
+    }
+    Judgement { findings }
+}
+
+/// Returns the violations that a case would have if none of its records were retracted, and that it
+/// does not have now. The arguments are those of [`judge`].
+pub fn retracted_violations(
+    case: &[&Entry],
+    approvals: &Approvals,
+    approvers: &[String],
+    as_of: Micros,
+) -> Vec<Finding> {
+    let standing = retraction::standing(case);
+    if standing.len() == case.len() {
+        return Vec::new();
+    }
+    let violations = |entries: &[&Entry]| {
+        let judgement = judge_all(Revision::default(), entries, approvals, approvers, as_of);
+        let findings = judgement.findings.into_iter();
+        findings.filter(|one| one.answer == No && one.question.is_binding())
+    };
+    let place = |one: &Finding| (one.question, one.entry);
+    let remaining: BTreeSet<_> = violations(&standing).map(|one| place(&one)).collect();
+    let removed = violations(case).filter(|one| !remaining.contains(&place(one)));
+    removed.collect()
+}
+
+/// Judges all of these entries, whether they are retracted or not.
+fn judge_all(
     revision: Revision,
     case: &[&Entry],
     approvals: &Approvals,
@@ -365,6 +417,7 @@ impl<'a> Judge<'a> {
                     "price_source",
                     "provider_region",
                     "provider_usage",
+                    "score",
                     "service_tier",
                 ]
                 .contains(&name);

@@ -8,26 +8,31 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
-use crate::timeline::seconds;
-use crate::view::{Revision, SHIPPING_ALLOWANCE};
+use crate::view::{Revision, SHIPPING_ALLOWANCE, seconds};
 
 mod approvals;
+mod documents;
 mod due;
 mod judge;
 mod judgement;
+mod phrases;
 mod reading;
 mod reference;
 #[cfg(test)]
 mod tests;
 mod tools;
 mod uses;
+mod words;
 
+pub use crate::lifecycle::DOCUMENT_EVENT;
 pub use approvals::Approvals;
-pub use judge::{judge, judge_under};
+pub use documents::{DOCUMENT_KINDS, DOCUMENT_ROLE, Document, document_title};
+pub use judge::{judge, judge_under, retracted_violations};
 pub use judgement::{Answer, Finding, Judgement, Question, Rating};
 pub use reference::{Histogram, Limit, Reference, Tail};
 use tools::Tools;
 pub use tools::is_alias_of;
+pub use words::Term;
 
 /// The terms on which a model version is approved for one category of decisions.
 #[derive(Clone, Debug, Deserialize)]
@@ -60,6 +65,9 @@ struct Requirements {
     fields: Vec<String>,
     contents: Vec<String>,
     records: Vec<RequiredRecord>,
+    /// The kinds of documents that the model version needs before a use. Read like `tools`.
+    #[serde(skip)]
+    documents: Vec<String>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -107,20 +115,31 @@ impl Mandate {
         Self::parse_under(Revision::default(), json)
     }
 
-    /// Like [`Mandate::parse`]. Under revision 1, `tools` is an unknown member.
+    /// Like [`Mandate::parse`]. Under revision 1, `tools` and `documents` are unknown members.
     fn parse_under(revision: Revision, json: &Value) -> Result<Self, String> {
         let mut members = json.as_object().ok_or("expected a JSON object")?.clone();
         let tools = (revision != Revision::V1).then(|| members.remove("tools"));
         let tools = tools.flatten();
+        let requires = members.get_mut("requires").and_then(Value::as_object_mut);
+        let requires = requires.filter(|_| revision != Revision::V1);
+        let documents = requires.and_then(|it| it.remove("documents"));
         let mandate = Self::deserialize(&Value::Object(members));
         let mut mandate = mandate.map_err(|error| error.to_string())?;
         mandate.tools = tools.as_ref().map(Tools::parse).transpose()?;
+        let documents = documents.as_ref().map(Vec::deserialize).transpose();
+        let documents = documents.map_err(|_| "`documents` must be a list of names")?;
+        mandate.requires.documents = documents.unwrap_or_default();
         for (number, bound) in (1..).zip(&mandate.bounds) {
             let checked = bound.check();
             checked.map_err(|problem| format!("bound {number} {problem}"))?;
         }
         mandate.reference.iter().try_for_each(Reference::check)?;
         Ok(mandate)
+    }
+
+    /// Returns the kinds of [`Document`]s that the model version needs before it is used.
+    pub fn required_documents(&self) -> &[String] {
+        &self.requires.documents
     }
 
     /// Returns the shortest deadline in hours.

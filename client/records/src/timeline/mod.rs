@@ -11,12 +11,16 @@ use candor_ledger::entry::{Body, Entry, Erase, RecordAdd, Subject, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 
+use crate::json;
+use crate::mandate::{Mandate, Term};
 use crate::privacy::ERASABLE_FIELDS_ROLE;
 use crate::view::{Record, Revision, SHIPPING_ALLOWANCE};
+use crate::{findings, retraction};
 
 mod capture;
 mod model_events;
 
+pub use crate::view::seconds;
 pub use capture::{Capture, capture};
 pub use model_events::irregular_model_events;
 
@@ -167,7 +171,10 @@ impl Timeline<'_> {
         let known =
             known.map(|(heading, kinds)| chapter(heading, &|it| kinds.contains(&it.listed_as())));
         let mut chapters: Vec<Chapter> = known.collect();
-        let is_other = |item: &RecordEntry<'_>| !is_known(item.listed_as()) && !item.is_register();
+        chapters.push(chapter("Retractions", &|item| item.is_retraction()));
+        let is_other = |item: &RecordEntry<'_>| {
+            !is_known(item.listed_as()) && !item.is_register() && !item.is_retraction()
+        };
         chapters.push(chapter("Other records", &is_other));
         chapters.push(chapter(REGISTER, &|item| item.is_register()));
         chapters.push(Chapter {
@@ -187,7 +194,21 @@ impl Timeline<'_> {
         });
         chapters.retain(|chapter| !chapter.steps.is_empty());
         self.flag_model_events(&mut chapters);
+        if self.revision != Revision::V1 {
+            self.mark_retracted(&mut chapters);
+        }
         chapters
+    }
+
+    fn mark_retracted(&self, chapters: &mut [Chapter]) {
+        let retracted = retraction::retracted(&self.entries);
+        for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
+            if let Some(seq) = retracted.get(&step.seq) {
+                step.headline.insert_str(0, "retracted: ");
+                let by = ("retracted by".to_owned(), format!("entry {seq}"));
+                step.details.insert(0, by);
+            }
+        }
     }
 
     fn flag_model_events(&self, chapters: &mut [Chapter]) {
@@ -248,6 +269,9 @@ impl Timeline<'_> {
             match name {
                 // They are listed together, at the place of the first.
                 "person" if self.revision != Revision::V1 => details.append(&mut persons),
+                "mandate" if self.revision != Revision::V1 => {
+                    details.extend(terms(value).unwrap_or_else(|| vec![labelled((name, value))]));
+                }
                 _ => details.push(labelled((name, value))),
             }
         }
@@ -305,6 +329,14 @@ impl Timeline<'_> {
     }
 }
 
+/// Returns a mandate in words, unless it is invalid.
+fn terms(mandate: &Value) -> Option<Vec<(String, String)>> {
+    let mandate = Mandate::parse(&json::from_canonical(mandate.as_object()?).into()).ok()?;
+    let terms = mandate.in_words().into_iter();
+    let describe = |it: Term| (it.heading.to_lowercase(), it.sentences.join("\n"));
+    Some(terms.map(describe).collect())
+}
+
 /// Earlier ledgers took any value for a person, so only a digest is called a pseudonym.
 fn describe_person(person: &Value) -> (String, String) {
     let label = match person.as_str().and_then(TaggedDigest::parse_tagged) {
@@ -344,12 +376,6 @@ pub fn missing_chapters(chapters: &[Chapter]) -> Vec<&'static str> {
         .into_iter()
         .filter(|(heading, _)| is_missing(*heading));
     missing.map(|(_, notice)| notice).collect()
-}
-
-/// Formats a time to the second.
-pub fn seconds(time: Micros) -> String {
-    let text = time.to_string();
-    format!("{}Z", text.get(..19).unwrap_or(&text))
 }
 
 /// Orders the steps depth-first by parent span, and returns each with its depth.
@@ -404,6 +430,10 @@ impl RecordEntry<'_> {
 
     fn is_register(&self) -> bool {
         self.revision != Revision::V1 && tenant::is_register(self.entry)
+    }
+
+    fn is_retraction(&self) -> bool {
+        self.revision != Revision::V1 && retraction::is_retraction(self.entry)
     }
 
     /// Returns the record, unless the revision takes its stated time as it is.
@@ -471,6 +501,9 @@ impl RecordEntry<'_> {
 
     /// Returns a one-sentence summary, and the fields that it covers.
     fn headline(&self) -> (String, &'static [&'static str]) {
+        if let Some(step) = self.checked().and_then(|_| findings::Step::of(self.entry)) {
+            return (step.to_string(), &[]);
+        }
         let fields = &self.record.record;
         let of = |name| fields.get(name).map(format_value).unwrap_or_default();
         let with = |before: &str, name| match of(name) {
@@ -537,6 +570,7 @@ impl RecordEntry<'_> {
             }
             "model" => (of("event").replace('_', " "), &["event"]),
             _ if self.is_later_step() => self.step_headline(),
+            _ if self.is_retraction() => ("retracted an import".to_owned(), &[]),
             _ if self.is_register() => ("changed the register".to_owned(), &[]),
             other => (other.to_owned(), &[]),
         }

@@ -89,7 +89,7 @@ impl<E: Env> Api<E> {
     }
 
     /// Requires `write` for a record that lifts a legal hold or requests an erasure, because both
-    /// lead to erasure.
+    /// lead to erasure, and for one that takes imported records out of the verdicts.
     fn authorize_record(&self, call: &Call, operation: &Operation) -> Result<(), ApiError> {
         let message = match operation {
             _ if call.principal.may(Right::Write) => return Ok(()),
@@ -101,6 +101,9 @@ impl<E: Env> Api<E> {
             }
             Operation::AddRecord(add) if erasure_request::is_request(&add.subject, &add.kind) => {
                 "requesting an erasure requires the right `write`"
+            }
+            Operation::AddRecord(add) if add.kind == candor_schemas::IMPORT_RETRACTION => {
+                "retracting an import requires the right `write`"
             }
             _ => return Ok(()),
         };

@@ -14,6 +14,8 @@ use crate::timeline::{Capture, Timeline, capture};
 use crate::view::Revision;
 
 mod added_records;
+mod documents;
+mod retractions;
 mod tools;
 
 /// A governed case: an evaluation, an approval, a decision, its review and its outcome.

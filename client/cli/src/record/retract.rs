@@ -1,0 +1,202 @@
+//! `candor record retract`.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, bail};
+use candor_client::{ChangeOptions, Client, Search};
+use candor_ledger::entry::Entry;
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::Seq;
+use candor_records::retraction::{is_imported, is_retractable};
+use candor_records::view::Record;
+use clap::Args;
+use serde_json::json;
+
+use crate::common::error::Usage;
+use crate::common::output::{Count, Lines, Output};
+use crate::common::session::{self, Connection};
+
+/// Retract a wrong import, by the entries that it printed.
+///
+/// Its records stay in the ledger, marked as retracted, and leave all figures and verdicts. Reports
+/// count them, and say if any was a violation. The file can then be imported again. Contents are not
+/// erased. Model events, legal holds and records that were not imported cannot be retracted.
+///
+/// It needs the right `write`. If it is interrupted, run it again.
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor record retract 120 4119 --dry-run
+  candor record retract 120 4119 --reason wrong-time-zone --approver anna")]
+pub(crate) struct Arguments {
+    /// The import's first entry.
+    first: u64,
+    /// Its last entry.
+    last: u64,
+    /// Reason as a single word, such as `wrong-time-zone`. It stays in the ledger permanently.
+    #[arg(long, required_unless_present = "dry_run")]
+    reason: Option<String>,
+    /// Approver as a single word. It stays in the ledger permanently.
+    #[arg(long, required_unless_present = "dry_run")]
+    approver: Option<String>,
+    /// Count what would be retracted, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// The imported records in the range.
+#[derive(Default)]
+struct Tally {
+    /// By kind.
+    retracted: BTreeMap<String, u64>,
+    already_retracted: u64,
+    /// Those that cannot be retracted, by kind.
+    remaining: BTreeMap<String, u64>,
+}
+
+pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
+    if args.first > args.last {
+        return Err(Usage("the first entry is after the last".to_owned()).into());
+    }
+    let (actor, tally) = session::block_on(async {
+        let client = args.connection.client()?;
+        let actor = args.importer(&client).await?;
+        let tally = args.retract(&client, &actor).await?;
+        Ok((actor, tally))
+    })?;
+    let fields = json!({
+        "dry_run": args.dry_run,
+        "imported_by": actor,
+        "retracted": tally.retracted,
+        "already_retracted": tally.already_retracted,
+        "remaining": tally.remaining,
+    });
+    output.print(fields, || tally.to_text(&actor, args.dry_run))?;
+    Ok(if tally.remaining.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
+}
+
+impl Arguments {
+    /// Returns the actor who imported both ends of the range. That catches most mistyped numbers.
+    async fn importer(&self, client: &Client) -> anyhow::Result<String> {
+        let actor_of = async |seq| {
+            let found = client.entry(Seq(seq)).await;
+            let entry = found
+                .with_context(|| format!("cannot read entry {seq}"))?
+                .entry;
+            if imported_kind(&entry).is_none() {
+                bail!(
+                    "entry {seq} is not an imported record: pass the entries that the import printed"
+                );
+            }
+            Ok(entry.actor)
+        };
+        let (first, last) = (actor_of(self.first).await?, actor_of(self.last).await?);
+        if first != last {
+            bail!(
+                "the entries are not those of one import: `{first}` added the first, and `{last}` the last"
+            );
+        }
+        Ok(first)
+    }
+
+    /// Goes through the actor's records from the newest, which needs no right to audit.
+    async fn retract(&self, client: &Client, actor: &str) -> anyhow::Result<Tally> {
+        let search = Search {
+            actor: Some(actor.to_owned()),
+            ..Search::default()
+        };
+        let (range, mut tally) = (Seq(self.first)..=Seq(self.last), Tally::default());
+        let mut page = client.find_records(&search).await?;
+        if page
+            .checkpoint
+            .as_ref()
+            .is_none_or(|it| !it.size().covers(*range.end()))
+        {
+            bail!(
+                "entry {} is not sealed yet: try again in a moment",
+                self.last
+            );
+        }
+        loop {
+            let entries = page.entries.iter().map(|item| &item.entry);
+            let mut entries: Vec<_> = entries.filter(|it| range.contains(&it.seq)).collect();
+            let retracted = client.retracted_among(&entries).await?;
+            entries.retain(|entry| tally.add(entry, retracted.contains(&entry.seq)));
+            if let (false, Some(reason), Some(approver)) =
+                (self.dry_run, &self.reason, &self.approver)
+            {
+                client
+                    .retract(&entries, reason, approver, ChangeOptions::default())
+                    .await?;
+            }
+            let is_done = page
+                .entries
+                .last()
+                .is_some_and(|it| it.seq() <= *range.start());
+            match page.next.filter(|_| !is_done) {
+                Some(next) => page = client.find_more(&next).await?,
+                None => return Ok(tally),
+            }
+        }
+    }
+}
+
+impl Tally {
+    /// Counts an entry, and returns whether it is to be retracted.
+    fn add(&mut self, entry: &Entry, is_retracted: bool) -> bool {
+        let Some(kind) = imported_kind(entry) else {
+            return false;
+        };
+        let is_due = is_retractable(entry) && !is_retracted;
+        *match (is_retracted, is_due) {
+            (true, _) => &mut self.already_retracted,
+            (_, true) => self.retracted.entry(kind.to_owned()).or_default(),
+            _ => self.remaining.entry(kind.to_owned()).or_default(),
+        } += 1;
+        is_due
+    }
+
+    fn to_text(&self, actor: &str, is_dry_run: bool) -> String {
+        let describe = |kinds: &BTreeMap<String, u64>, what: &str| {
+            let each = kinds.iter();
+            let each = each.map(|(kind, count)| format!("{} {}", Count(*count), escaped(kind)));
+            let (total, each) = (Count(kinds.values().sum()), each.collect::<Vec<_>>());
+            if each.is_empty() {
+                return format!("{total} {what}");
+            }
+            format!("{total} {what} ({})", each.join(", "))
+        };
+        let what = if is_dry_run {
+            "would be retracted"
+        } else {
+            "retracted"
+        };
+        let mut text = Lines::default();
+        text.push(format_args!(
+            "{}, {} already retracted; imported by {}",
+            describe(&self.retracted, what),
+            Count(self.already_retracted),
+            escaped(actor)
+        ));
+        if !self.remaining.is_empty() {
+            text.push(format_args!(
+                "{}: add a record that corrects each, such as a model's `rollback`",
+                describe(&self.remaining, "cannot be retracted")
+            ));
+        }
+        text.into_text()
+    }
+}
+
+/// Returns the kind of a record that an import has added.
+fn imported_kind(entry: &Entry) -> Option<&str> {
+    let record = Record::of(entry).filter(|record| is_imported(*record))?;
+    Some(&record.body.kind)
+}

@@ -1,0 +1,102 @@
+//! Follows the retractions in the replica, and marks the segments whose records they retract.
+
+use std::sync::Arc;
+
+use candor_ledger::entry::Entry;
+use candor_records::retraction::{KIND, Retraction};
+
+use super::segment::Segment;
+use super::snapshot::Snapshot;
+
+/// The number of listed entries that are in memory at once.
+const ROUND_ENTRIES: usize = 50_000;
+
+/// The retracted records that the entries up to some point name.
+#[derive(Default)]
+pub(super) struct Retractions {
+    /// In order.
+    seqs: Arc<[u64]>,
+    /// The first entry that was not examined.
+    next: u64,
+}
+
+impl Retractions {
+    /// Examines the snapshot's new entries, and replaces each part that lacks a mark.
+    pub(super) fn apply(&mut self, snapshot: &mut Snapshot) -> anyhow::Result<()> {
+        let mut found = Vec::new();
+        for part in snapshot.parts().filter(|part| part.seqs.end > self.next) {
+            if part.outline.may_have_kind(&[KIND]) {
+                // A file's value is stored, so it must not depend on what this process has seen.
+                let from = part.path().map_or(self.next, |_| 0);
+                let compute = || retracted_by(part, from, snapshot);
+                found.extend(part.derive("retractions", &snapshot.first.0, compute)?);
+            }
+        }
+        if !found.is_empty() {
+            found.extend(&*self.seqs);
+            found.sort_unstable();
+            found.dedup();
+            self.seqs = found.into();
+        }
+        self.next = snapshot.tail.seqs.end;
+        snapshot.retracted = Arc::clone(&self.seqs);
+        if !self.seqs.is_empty() {
+            let segments = snapshot.segments.iter().map(|part| self.marked(part));
+            snapshot.segments = segments.collect::<anyhow::Result<_>>()?;
+            snapshot.tail = self.marked(&snapshot.tail)?;
+        }
+        Ok(())
+    }
+
+    fn marked(&self, part: &Arc<Segment>) -> anyhow::Result<Arc<Segment>> {
+        let position = |seq| self.seqs.partition_point(|other| *other < seq);
+        let own = position(part.seqs.start)..position(part.seqs.end);
+        let own = self.seqs.get(own).unwrap_or_default();
+        // Nothing undoes a retraction, so the lists only grow.
+        if own.len() == part.retracted.len() {
+            return Ok(Arc::clone(part));
+        }
+        Ok(Arc::new(part.with_retracted(own)?))
+    }
+}
+
+/// Returns the records that a part's entries from `from` on retract.
+fn retracted_by(part: &Segment, from: u64, snapshot: &Snapshot) -> anyhow::Result<Vec<u64>> {
+    let rows = part.read(&["kind"])?;
+    let (kinds, seqs) = (rows.texts("kind"), rows.seqs().iter().copied().enumerate());
+    let seqs = seqs.filter(|(row, seq)| *seq >= from && kinds.get(*row) == Some(KIND));
+    let lines = part.lines_at(&seqs.map(|(_, seq)| seq).collect::<Vec<_>>())?;
+    let (mut retracted, mut round, mut listed) = (Vec::new(), Vec::new(), 0);
+    for line in lines.texts("line").values() {
+        let entry = Entry::parse(line.as_bytes())?;
+        listed += Retraction::of(&entry).map_or(0, |it| it.listed().count());
+        round.push(entry);
+        if listed >= ROUND_ENTRIES {
+            retracted.extend(covered(&std::mem::take(&mut round), snapshot)?);
+            listed = 0;
+        }
+    }
+    retracted.extend(covered(&round, snapshot)?);
+    Ok(retracted)
+}
+
+/// Reads the entries that retractions list, because a list may name anything.
+fn covered(entries: &[Entry], snapshot: &Snapshot) -> anyhow::Result<Vec<u64>> {
+    let listed = || {
+        let retractions = entries.iter().filter_map(Retraction::of);
+        let pairs = retractions.flat_map(|one| one.listed().map(move |seq| (one, seq.0)));
+        pairs.filter(|(_, seq)| *seq >= snapshot.first.0)
+    };
+    let mut seqs: Vec<_> = listed().map(|(_, seq)| seq).collect();
+    seqs.sort_unstable();
+    seqs.dedup();
+    let (lines, mut covered) = (snapshot.lines_at(seqs)?, Vec::new());
+    for (retraction, seq) in listed() {
+        if let Some(line) = lines.get(&seq)
+            && retraction.covers(&Entry::parse(line.as_bytes())?)
+        {
+            covered.push(seq);
+        }
+    }
+    Ok(covered)
+}

@@ -1,0 +1,105 @@
+//! Retractions take records that were imported by mistake out of figures and verdicts.
+//!
+//! A retraction is a record about the same decision, so every proof of a case includes it. Its list
+//! of entries is only its writer's statement: readers decide with [`Retraction::covers`].
+
+use std::collections::BTreeMap;
+
+use candor_ledger::canonical::Value;
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::ids::Seq;
+
+use crate::view::Record;
+
+/// The kind of a retraction's record.
+pub const KIND: &str = crate::schemas::IMPORT_RETRACTION;
+
+/// The field that lists the retracted entries.
+pub const ENTRIES_FIELD: &str = "retracted_entries";
+
+/// Kinds that have an effect beyond figures, or that account for what was done with a case.
+const BINDING_KINDS: [&str; 8] = [
+    "access",
+    "cluster_event",
+    "erasure",
+    "finding_step",
+    "hold",
+    "model",
+    "removal",
+    KIND,
+];
+
+/// A record that retracts others.
+#[derive(Clone, Copy, Debug)]
+pub struct Retraction<'e>(Record<'e>);
+
+impl<'e> Retraction<'e> {
+    /// Returns the entry's retraction. One with a `capture` counts for nothing: a gateway wrote it
+    /// with its own rights, for a caller who may not have them.
+    pub fn of(entry: &'e Entry) -> Option<Self> {
+        let record = Record::of(entry)?;
+        (record.is(KIND) && record.field("capture").is_none()).then_some(Self(record))
+    }
+
+    /// Returns the earlier entries that it lists.
+    pub fn listed(self) -> impl Iterator<Item = Seq> + 'e {
+        let items = self.0.field(ENTRIES_FIELD).and_then(Value::as_array);
+        let seqs = items.unwrap_or_default().iter().filter_map(Value::as_u64);
+        seqs.map(Seq).filter(move |seq| *seq < self.0.entry.seq)
+    }
+
+    /// Returns whether it retracts this entry.
+    pub fn covers(self, entry: &Entry) -> bool {
+        let own = self.0.entry;
+        (&own.tenant, &own.subject) == (&entry.tenant, &entry.subject)
+            && is_retractable(entry)
+            && self.listed().any(|seq| seq == entry.seq)
+    }
+}
+
+/// Returns whether an entry is a retraction.
+pub fn is_retraction(entry: &Entry) -> bool {
+    Retraction::of(entry).is_some()
+}
+
+/// Returns whether an import has added a record. A gateway marks those that it ingests.
+pub fn is_imported(record: Record<'_>) -> bool {
+    record.text("source_id").is_some() && record.field("capture").is_none()
+}
+
+/// Returns whether an entry is an imported record about a decision. Nothing else can be retracted:
+/// no record of a gateway or an SDK, no legal hold, and no event of a model.
+pub fn is_retractable(entry: &Entry) -> bool {
+    Record::of(entry).is_some_and(|record| {
+        let kind = record.body.kind.as_str();
+        matches!(entry.subject, Subject::Decision(_))
+            && is_imported(record)
+            && !BINDING_KINDS.contains(&kind)
+            && !kind.starts_with("candor.")
+    })
+}
+
+/// Returns the retracted records among these entries, each with its first retraction.
+pub fn retracted(entries: &[&Entry]) -> BTreeMap<Seq, Seq> {
+    let mut retracted = BTreeMap::new();
+    if !entries.iter().any(|entry| is_retraction(entry)) {
+        return retracted;
+    }
+    let by_seq: BTreeMap<_, _> = entries.iter().map(|entry| (entry.seq, *entry)).collect();
+    for retraction in by_seq.values().filter_map(|entry| Retraction::of(entry)) {
+        let listed = retraction.listed().filter_map(|seq| by_seq.get(&seq));
+        for entry in listed.filter(|entry| retraction.covers(entry)) {
+            retracted.entry(entry.seq).or_insert(retraction.0.entry.seq);
+        }
+    }
+    retracted
+}
+
+/// Returns the entries without the retracted records.
+pub fn standing<'e>(entries: &[&'e Entry]) -> Vec<&'e Entry> {
+    let retracted = retracted(entries);
+    let entries = entries.iter().copied();
+    entries
+        .filter(|entry| !retracted.contains_key(&entry.seq))
+        .collect()
+}

@@ -1,0 +1,84 @@
+//! Retracts imported records, and tells which records are retracted.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::fingerprint::{FieldError, name_problem};
+use candor_ledger::ids::Seq;
+use candor_records::retraction::{self, ENTRIES_FIELD, KIND};
+use candor_records::schema_of;
+use futures::future::try_join_all;
+use serde_json::json;
+
+use super::deduplicate::{SEARCHES_MAX, search_for};
+use crate::client::Client;
+use crate::error::Error;
+use crate::request::options::ChangeOptions;
+use crate::request::record::{NewRecord, Search};
+use crate::response::recorded::Recorded;
+
+/// Entries in one retraction. Each takes up to 17 of a record's 8,192 bytes.
+const LISTED_MAX: usize = 256;
+
+impl Client {
+    /// Returns which of these entries are retracted records. Only imported ones cause a search.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn retracted_among(&self, entries: &[&Entry]) -> Result<BTreeSet<Seq>, Error> {
+        let mut entries = entries.to_vec();
+        entries.retain(|entry| retraction::is_retractable(entry));
+        let subjects: BTreeSet<_> = entries.iter().map(|entry| &entry.subject).collect();
+        let search = |subject: &Subject| search_for(&(subject.clone(), KIND.to_owned()));
+        let searches: Vec<_> = subjects.into_iter().map(search).collect();
+        let found = self.find_each(&searches).await?;
+        entries.extend(found.iter().flatten().map(|item| &item.entry));
+        Ok(retraction::retracted(&entries).into_keys().collect())
+    }
+
+    /// Retracts imported records: they stay in the ledger, and leave figures and verdicts. It adds
+    /// one record to each of their decisions, and needs the right `write`. Entries that cannot be
+    /// retracted are ignored.
+    ///
+    /// # Errors
+    /// See [`Error`]. Some of the records may have been retracted before the error.
+    pub async fn retract(
+        &self,
+        entries: &[&Entry],
+        reason: &str,
+        approver: &str,
+        options: ChangeOptions,
+    ) -> Result<(), Error> {
+        for (field, name) in [("reason", reason), ("approver", approver)] {
+            if let Some(problem) = name_problem(name) {
+                return Err(FieldError { field, problem }.into());
+            }
+        }
+        let mut cases: BTreeMap<_, BTreeSet<u64>> = BTreeMap::new();
+        for entry in entries.iter().filter(|it| retraction::is_retractable(it)) {
+            cases.entry(&entry.subject).or_default().insert(entry.seq.0);
+        }
+        let mut records = Vec::new();
+        for (subject, seqs) in cases {
+            for seqs in Vec::from_iter(seqs).chunks(LISTED_MAX) {
+                let fields =
+                    json!({ "approver": approver, "reason_code": reason, ENTRIES_FIELD: seqs });
+                let (schema, fields) = (schema_of(KIND), fields.to_string());
+                records.push(NewRecord::new(subject.clone(), KIND, &schema, &fields)?);
+            }
+        }
+        let outcomes = self.add_records(records, options).await;
+        outcomes.into_iter().try_for_each(|it| it.map(drop))
+    }
+
+    /// Returns all results of each search, newest first, with few calls.
+    pub(super) async fn find_each(&self, searches: &[Search]) -> Result<Vec<Vec<Recorded>>, Error> {
+        let mut all = Vec::with_capacity(searches.len());
+        for searches in searches.chunks(SEARCHES_MAX) {
+            let pages = self.start_searches(searches).await?.into_iter();
+            let reads: Vec<_> = pages.map(|first| self.find_rest(first)).collect();
+            all.extend(try_join_all(reads).await?);
+        }
+        Ok(all)
+    }
+}
