@@ -57,7 +57,7 @@ const fn aliases(
 pub(crate) const ALIASES: [Aliases; 24] = [
     aliases("alternatives", &["alternativepredictions"], &[]),
     aliases("category", &["decisioncategory"], &[]),
-    aliases("confidence", &[], &["score", "probability"]),
+    aliases("confidence", &[], &["probability"]),
     aliases("consequence", &["consequencelevel"], &[]),
     aliases("context_data", &[], &[]),
     aliases("decision", &["decisionid"], &["id", "requestid"]),

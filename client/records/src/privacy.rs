@@ -176,6 +176,8 @@ impl PrivacyPolicy {
                 return Storage::Pseudonym;
             }
             ("explanation", _) => value.as_str().is_some_and(is_reference),
+            // It was a custom field in release 0.1.0, and could hold anything.
+            ("score", _) if !is_number(value) => self.is_permanent_custom_field(name, value),
             // The digest by which the gateway recognises a dead letter.
             ("original", _) if kind == "unfit" => all_texts(value, &is_identifier),
             // A mandate names accountable actors, who may be known by their e-mail addresses.
@@ -243,6 +245,12 @@ fn has_personal_member(value: &Value) -> bool {
         }),
         _ => false,
     }
+}
+
+/// The ledger stores a fraction as a decimal string.
+fn is_number(value: &Value) -> bool {
+    let is_decimal = |text| crate::number::normalize(text, 0).is_some();
+    value.is_number() || value.as_str().is_some_and(is_decimal)
 }
 
 fn all_texts(value: &Value, accept: &dyn Fn(&str) -> bool) -> bool {

@@ -4,18 +4,17 @@
 use std::io::Write as _;
 use std::ops::ControlFlow;
 
-use candor_records::file::RowReader;
+use candor_records::file::{Row, RowReader};
 use candor_records::privacy::{Fields, PrivacyPolicy};
 use candor_records::{Mapper, Mapping, PRESETS, apply_aliases};
 use serde_json::{Map, Value, json};
 
-/// Returns each record as its permanent fields, with `id` and `erasable`, and each error as text.
-fn import(bytes: impl AsRef<[u8]>, mapping: &str) -> Result<Vec<Value>, String> {
-    let mapping = Mapping::parse(mapping)?;
+/// Returns a file's rows, and a mapper that has observed them.
+fn scan(bytes: impl AsRef<[u8]>, mapping: &Mapping) -> Result<(Mapper, Vec<Row>), String> {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(bytes.as_ref()).unwrap();
     let reader = RowReader::open(file).map_err(|error| error.to_string())?;
-    let (mut mapper, mut rows, mut is_comma) = (Mapper::new(&mapping)?, Vec::new(), true);
+    let (mut mapper, mut rows, mut is_comma) = (Mapper::for_import(mapping)?, Vec::new(), true);
     let read = reader.read(&mapper, &mut |row, layout| {
         is_comma = layout.separator.is_none_or(|separator| separator == b',');
         rows.push(row);
@@ -25,14 +24,24 @@ fn import(bytes: impl AsRef<[u8]>, mapping: &str) -> Result<Vec<Value>, String> 
     if !is_comma {
         mapper.expect_either_decimal_mark();
     }
+    if rows.iter().any(|row| row.json.is_some()) {
+        mapper.expect_json();
+    }
     rows.iter()
         .flat_map(|row| &row.columns)
         .for_each(|columns| mapper.observe(columns));
     mapper.check()?;
+    Ok((mapper, rows))
+}
+
+/// Returns each record as its permanent fields, with `id` and `erasable`, and each error as text.
+fn import(bytes: impl AsRef<[u8]>, mapping: &str) -> Result<Vec<Value>, String> {
+    let mapping = Mapping::parse(mapping)?;
+    let (mapper, rows) = scan(bytes, &mapping)?;
     let policy = PrivacyPolicy::default().with_permanent(&mapping.permanent);
     let mut results = Vec::new();
-    for row in rows {
-        let map = |columns| mapper.map_as_typed(columns, row.as_typed.as_ref());
+    for (number, row) in (1..).zip(rows) {
+        let map = |columns| mapper.map_numbered(columns, row.as_typed.as_ref(), number);
         match row.columns.and_then(map) {
             Err(error) => results.push(json!(format!("line {}: {error}", row.line))),
             Ok(valid) => results.extend(valid.records.into_iter().map(|mut record| {
@@ -76,7 +85,7 @@ fn every_way_of_saving_a_table_gives_the_same_records() {
     let expected = import(plain, "").unwrap();
     assert_eq!(
         expected[0],
-        json!({"id": "a-1", "model": "m", "confidence": "0.915", "erasable": {"note": "très tard"}})
+        json!({"id": "a-1", "model": "m", "score": "0.915", "erasable": {"note": "très tard"}})
     );
     let objects = [
         r#"{"id": "a-1", "model": "m", "score": 0.915, "note": "très tard"}"#,
@@ -191,11 +200,10 @@ fn a_column_is_read_as_a_whole_and_ambiguity_names_its_option() {
 fn a_name_that_means_something_else_loses_no_value_and_changes_none() {
     let text = "decision_id,decision,score,status,reason,reason,user_id,customer_id\n\
                 l-1,manual review,712,success,income,arrears,7.0,C-9\nl-2,refusé,0,open,,,nan,\n";
-    let erasable =
-        json!({"score": "712", "reason": "income", "reason_2": "arrears", "customer_id": "C-9"});
+    let erasable = json!({"status": "success", "reason": "income", "reason_2": "arrears", "customer_id": "C-9"});
     let expected = [
-        json!({"id": "l-1", "prediction": "manual review", "status": "ok", "person": "7", "erasable": erasable}),
-        json!({"id": "l-2", "prediction": "refusé", "erasable": {"score": "0", "status": "open", "user_id": "nan"}}),
+        json!({"id": "l-1", "prediction": "manual review", "score": 712, "person": "7", "erasable": erasable}),
+        json!({"id": "l-2", "prediction": "refusé", "score": 0, "erasable": {"status": "open", "user_id": "nan"}}),
     ];
     assert_eq!(import(text, "").unwrap(), expected);
     assert_eq!(column("id;user_id\na;7,0\n", "", "person"), json!(["7"]));
@@ -203,6 +211,139 @@ fn a_name_that_means_something_else_loses_no_value_and_changes_none() {
     let expected =
         json!({"id": "20260301000000000000001", "erasable": {"amount": "1234567890123456.78"}});
     assert_eq!(import(long, "").unwrap(), [expected]);
+}
+
+#[test]
+fn a_name_with_several_meanings_is_permanent_only_by_choice() {
+    let names = "purpose source explanation probability category provider policy_id risk kind";
+    let values = "dentist cousin arrears/jobless 0.8 medical smith p-17 high mortgage";
+    let erasable: Map<_, _> = names
+        .split(' ')
+        .zip(values.split(' '))
+        .map(|(name, value)| (name.to_owned(), value.into()))
+        .collect();
+    let table = format!("id model {names}\n1 m {values}\n").replace(' ', ",");
+    let object = |id: &str| {
+        let mut object = Value::from(erasable.clone());
+        (object[id], object["model"]) = (json!(1), json!("m"));
+        object.to_string()
+    };
+    for rows in [&table, &object("id")] {
+        let expected = json!({"id": "1", "model": "m", "erasable": erasable});
+        assert_eq!(import(rows, "").unwrap(), [expected], "{rows}");
+    }
+    let chosen = "permanent = ['purpose']\nmap = {score = 'probability', policy = 'policy_id'}";
+    let record = import(&table, chosen).unwrap().remove(0);
+    let fields = ["purpose", "score", "policy"].map(|name| &record[name]);
+    assert_eq!(fields, ["dentist", "0.8", "p-17"]);
+
+    // A program that writes for Candor means the schema's fields.
+    let record = import(object("decisionId"), "").unwrap().remove(0);
+    assert_eq!([&record["category"], &record["risk"]], ["medical", "high"]);
+    assert_eq!(record["erasable"].as_object().unwrap().len(), 4, "{record}");
+}
+
+#[test]
+fn a_file_that_leaves_a_field_open_lists_the_options_that_settle_it() {
+    let options = |text: &str, mapping: &str| {
+        let (mapper, _) = scan(text, &Mapping::parse(mapping).unwrap()).unwrap();
+        let all = mapper.ambiguities().into_iter();
+        all.flat_map(|it| it.options)
+            .collect::<Vec<_>>()
+            .join(" | ")
+    };
+    for (text, expected, settled) in [
+        (
+            "Loan No,model\n7,m\n",
+            "--map 'decision=Loan No' | --generate-ids --id-prefix PREFIX",
+            "generate_ids = true\nid_prefix = 'a-'",
+        ),
+        (
+            "id,model_used\n7,m\n",
+            "--set model=NAME | --map model=model_used",
+            "map.model = 'model_used'",
+        ),
+        (
+            "id,model,created_at,closed,dob\n7,m,2026-01-02,2026-03-04,1984-02-29\n",
+            "--map occurred=created_at | --map occurred=closed | --set occurred=DATE | --without occurred",
+            "without = ['occurred']",
+        ),
+        (
+            "id,model,decision_date,decision_time\n7,m,2026-01-02,10:15\n",
+            "--map occurred=decision_date+decision_time | --map occurred=decision_date | --set occurred=DATE | --without occurred",
+            "map.occurred = 'decision_date+decision_time'",
+        ),
+        (
+            "id,model,activity_year\n7,m,2022\n",
+            "--set occurred=DATE | --without occurred",
+            "set.occurred = '2022-01-01'",
+        ),
+        (
+            "id,model,result,y_pred\n7,m,repaid,1\n",
+            "--map prediction=result | --map prediction=y_pred | --without prediction",
+            "map.prediction = 'y_pred'",
+        ),
+        (
+            "id,model,customer_id,user_id\n7,m,c-1,clerk\n",
+            "--map person=user_id | --map person=customer_id",
+            "map.person = 'customer_id'",
+        ),
+    ] {
+        assert_eq!(options(text, ""), expected);
+        assert_eq!(options(text, settled), "", "{text}");
+        assert!(import(text, settled).unwrap()[0].is_object(), "{text}");
+    }
+    let dated = "id,model,applied_on,Decision Date\n7,m,2025-12-30,2026-01-02\n";
+    assert_eq!(options(dated, ""), "");
+    let expected = json!(["2026-01-02T00:00:00.000000Z"]);
+    assert_eq!(column(dated, "", "occurred"), expected);
+}
+
+#[test]
+fn ids_get_a_prefix_or_are_generated() {
+    let text = "id,decision\n7,approved\n9,declined\n";
+    assert_eq!(
+        column(text, "id_prefix = 'a-'", "id"),
+        json!(["a-7", "a-9"])
+    );
+    let generated = import(text, "id_prefix = 'a-'\ngenerate_ids = true").unwrap();
+    let expected = json!({"id": "a-2", "prediction": "declined", "erasable": {"id": "9"}});
+    assert_eq!(generated[1], expected);
+    for wrong in [
+        "generate_ids = true",
+        "id_prefix = 't1'",
+        "id_prefix = 'model:'",
+    ] {
+        assert!(
+            import(text, wrong).unwrap_err().contains("prefix"),
+            "{wrong}"
+        );
+    }
+}
+
+#[test]
+fn a_filter_and_a_missing_person_are_explained() {
+    let rows = r#"{"type": "SPAN"} {"type": "GENERATION", "traceId": "t"} {"id": "s"}"#;
+    let (mapper, _) = scan(rows, &Mapping::parse("preset = 'langfuse'").unwrap()).unwrap();
+    let notes = mapper.notes().join("\n");
+    for part in [
+        "`type` is missing or `SPAN`",
+        "only `GENERATION` or `EMBEDDING`",
+        "--map person=",
+    ] {
+        assert!(notes.contains(part), "no `{part}` in {notes}");
+    }
+}
+
+#[test]
+fn a_row_is_recognised_by_the_hash_that_the_first_release_gave_it() {
+    let text = "id,model,probability,score,result,purpose,explanation,decision_date\n\
+                1,m,0.2,0.9,approved,car,a/b,2026-01-02\n";
+    let (mapper, mut rows) = scan(text, &Mapping::default()).unwrap();
+    let released = mapper.map_as_released(rows.remove(0).columns.unwrap());
+    // As a build of release 0.1.0 recorded it, without a tenant key.
+    let expected = "sha3-256:bce8aa9f67808d2605bae4056bc113c1c6ce1d7251c35bbbacdb3198a9ec52fd";
+    assert_eq!(released.unwrap().source_id(), expected);
 }
 
 #[test]
@@ -318,7 +459,7 @@ fn personal_data_that_a_caller_names_is_erasable_unless_it_is_listed() {
     );
     assert_eq!(
         Value::from(explicit(&strict, &permanent).erasable),
-        json!({"score": 712, "cache_age": 3})
+        json!({"cache_age": 3})
     );
 
     let seed = json!({"modelId": "m", "traceId": "t 7", "affectedUserId": 58, "userId": "u", "inputFeatures": {"a": 1}});

@@ -247,6 +247,8 @@ export interface AIDecisionLog {
   humanReviewerId?: string;
   /** Risk tier. */
   riskTier?: "low" | "medium" | "high" | "critical";
+  /** The model's score on its own scale, such as points or a probability of default. Unless it is a number, it is stored like a custom field. */
+  score?: Json;
   /** Whether the response was fresh or came from the cache. */
   servedFrom?: "fresh" | "exact" | "semantic";
   /** The system that reported the record. */
@@ -347,6 +349,47 @@ export interface HoldRecord {
   purpose?: string;
   /** Short code for the reason. */
   reasonCode?: string;
+  /** The system that reported the record. */
+  source?: string;
+  /** Id of this step within its trace. */
+  spanId?: string;
+  /** Step number, which orders records with the same time. */
+  step?: number;
+  /** Id of the trace that the record belongs to. */
+  traceId?: string;
+  /** Name of the workflow or gateway route. */
+  workflow?: string;
+}
+
+/** The retraction of records that were imported by mistake. */
+export interface ImportRetractionRecord {
+  kind: "import_retraction";
+  /** Name of the agent or workflow that acted. */
+  agent?: Json;
+  /** Person who approved the action. */
+  approver: string;
+  /** How the record was captured. */
+  capture?: "gateway" | "server" | "callback" | "telemetry" | "sdk" | "shipped";
+  /** Id of the conversation. */
+  conversation?: string;
+  /** Id of the decision. */
+  decisionId: string;
+  /** Deployment environment, such as `production`. */
+  environment?: string;
+  /** Actor whose token the gateway authenticated. */
+  gatewayCaller?: string;
+  /** Time of the event, as opposed to the time when it was recorded. */
+  timestamp?: string;
+  /** Span id of the step that caused this one. */
+  parentSpanId?: string;
+  /** The person concerned. Pass a name or an id: the SDK stores its digest. */
+  affectedUserId?: string;
+  /** Purpose of the processing. */
+  purpose?: string;
+  /** Short code for the reason. */
+  reasonCode: string;
+  /** Entries of the imported records, which have the same subject. */
+  retractedEntries: Array<number>;
   /** The system that reported the record. */
   source?: string;
   /** Id of this step within its trace. */
@@ -519,12 +562,20 @@ export interface ModelLifecycleEvent {
   conversation?: string;
   /** Stored as erasable content. */
   details?: Json;
+  /** Digest of the file of a `document_added` event. */
+  documentDigest?: string;
+  /** Kind of the document, such as `technical_documentation`, `impact_assessment` or `training_data_review`. */
+  documentKind?: string;
+  /** Title of the document. */
+  documentTitle?: string;
+  /** Where the document is retained. */
+  documentUrl?: string;
   /** Deployment environment, such as `production`. */
   environment?: string;
   /** Evaluation results. */
   evaluationResults?: Array<{ metric: string; passed?: boolean; threshold?: number; value: number }>;
   /** The lifecycle event. */
-  eventType: "training_started" | "training_completed" | "evaluation_completed" | "deployment_approved" | "deployed" | "rollback" | "deprecated" | "retired";
+  eventType: "training_started" | "training_completed" | "evaluation_completed" | "deployment_approved" | "deployed" | "rollback" | "deprecated" | "retired" | "document_added";
   /** Id of the event in the system that reported it. */
   eventId?: Json;
   /** Actor whose token the gateway authenticated. */

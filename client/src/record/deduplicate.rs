@@ -22,7 +22,7 @@ use crate::request::record::{NewRecord, Search};
 const KNOWN_MAX: usize = 100_000;
 
 /// Maximum searches at a time. Nodes of 0.1.0 get a call for each.
-const SEARCHES_MAX: usize = 256;
+pub(super) const SEARCHES_MAX: usize = 256;
 
 /// The kinds of the records that the gateway makes of telemetry.
 const TELEMETRY_KINDS: [&str; 9] = [
@@ -38,7 +38,7 @@ const TELEMETRY_KINDS: [&str; 9] = [
 ];
 
 /// Stands for a kind where the records of all kinds are compared.
-const ANY_KIND: &str = "";
+pub(super) const ANY_KIND: &str = "";
 
 /// Shorter response IDs, such as Ollama's `chatcmpl-17`, repeat.
 const UNIQUE_ID_LEN_MIN: usize = 16;
@@ -122,17 +122,7 @@ impl Deduplicator {
     ) -> Vec<bool> {
         let inner = &*self.client.inner;
         let (key, state) = (inner.tenant_key.as_deref(), inner.register.known());
-        let (folds, ever_folded) = (state.register.folds_case(), state.register.ever_folded());
-        let ring = inner.key_ring.as_ref().map(KeyRing::keys);
-        // Written by this release or an earlier one, under any key, or before there was one.
-        let keys = ring
-            .unwrap_or_default()
-            .iter()
-            .rev()
-            .map(|key| Some(&**key));
-        let keyings = keys
-            .flat_map(|key| [Keyed::All, Keyed::Contents, Keyed::None].map(|keyed| (key, keyed)));
-        let keyings: Vec<_> = keyings.chain([(None, Keyed::None)]).collect();
+        let folds = state.register.folds_case();
         let duplicates = records.iter().enumerate().map(|(at, record)| {
             let (kind, schema) = (&record.kind, &record.schema);
             // The other fields then make no difference, so they need no policy and no pseudonyms.
@@ -152,15 +142,8 @@ impl Deduplicator {
                 Keyed::All,
             ));
             let has_any = |fields: &Object, identity: &dyn Fn(Object) -> [u8; 32]| {
-                let spelled = [ever_folded, false].map(|fold| spell(kind, fields.clone(), fold));
-                let mut spellings = Vec::from(spelled);
-                spellings.push(fields.clone());
-                spellings.dedup();
-                spellings.iter().any(|fields| {
-                    keyings.iter().any(|(key, digests)| {
-                        known.contains(&identity(conceal(record, fields.clone(), *key, *digests)))
-                    })
-                })
+                let is_known = |stored| known.contains(&identity(stored));
+                self.client.any_stored_form(record, fields, &is_known)
             };
             let is_duplicate = !known.is_empty()
                 && (is_proxied
@@ -242,6 +225,29 @@ impl Client {
             && one.find_by(std::slice::from_ref(record), |_| false, |_| Vec::new()) == [true]
     }
 
+    /// Returns whether the test passes for a form that the ledger may have of a record's fields:
+    /// written by this release or an earlier one, under any key, or before there was one.
+    pub(super) fn any_stored_form(
+        &self,
+        record: &NewRecord,
+        fields: &Object,
+        test: &dyn Fn(Object) -> bool,
+    ) -> bool {
+        let ever_folded = self.inner.register.known().register.ever_folded();
+        let spelled = [ever_folded, false].map(|fold| spell(&record.kind, fields.clone(), fold));
+        let mut spellings = Vec::from(spelled);
+        spellings.push(fields.clone());
+        spellings.dedup();
+        let keys = self.key_ring().map(KeyRing::keys).unwrap_or_default();
+        let keyings = keys.iter().rev().flat_map(|key| {
+            [Keyed::All, Keyed::Contents, Keyed::None].map(|keyed| (Some(&**key), keyed))
+        });
+        keyings.chain([(None, Keyed::None)]).any(|(key, keyed)| {
+            let mut spellings = spellings.iter();
+            spellings.any(|fields| test(conceal(record, fields.clone(), key, keyed)))
+        })
+    }
+
     /// Read barrier: makes everything recorded before this call visible to this client's later
     /// searches, which then skip lagging nodes. Appends an entry and waits until it is sealed.
     pub(crate) async fn read_barrier(&self) -> Result<(), Error> {
@@ -298,7 +304,7 @@ fn group_of(record: &NewRecord) -> (Subject, String) {
 }
 
 /// Returns the search for the records of one kind about a decision or model.
-fn search_for((subject, kind): &(Subject, String)) -> Search {
+pub(super) fn search_for((subject, kind): &(Subject, String)) -> Search {
     let mut search = Search {
         kind: (kind != ANY_KIND).then(|| kind.clone()),
         ..Search::default()

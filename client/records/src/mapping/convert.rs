@@ -147,7 +147,7 @@ fn tokens(value: &Value) -> Result<Value, String> {
     Ok(counts.into())
 }
 
-fn choice(text: &str, words: &[String]) -> Result<String, String> {
+pub(crate) fn choice(text: &str, words: &[String]) -> Result<String, String> {
     let word = snake_case(text);
     let synonym = match word.as_str() {
         "success" | "succeeded" | "successful" | "completed" => "ok",

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::convert::choice;
 use super::path::text_of;
 use crate::fields::FieldType;
 use crate::number::{self, DecimalMark};
@@ -76,6 +77,10 @@ impl Evidence {
                 };
                 self.has_fitting_value = true;
                 self.has_foreign_value |= !fits(&text);
+            }
+            Some(FieldType::Choice(words)) => {
+                self.has_fitting_value = true;
+                self.has_foreign_value |= choice(&text, words).is_err();
             }
             _ => self.has_fitting_value = true,
         }

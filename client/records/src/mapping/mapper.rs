@@ -11,13 +11,19 @@ use super::convert::{Format, duration_shift, is_missing};
 use super::evidence::Evidence;
 use super::options::Mapping;
 use super::path::{self, resolve, text_of};
-use super::record::MappedRow;
+use super::record::{MappedRecord, MappedRow};
+use super::vocabulary::Vocabulary;
 use crate::fields::{self, FieldType, Match, squash};
 use crate::number::DecimalMark;
 use crate::time::{ALL_ORDERS, Clock, is_time_of_day, parse_zone};
 use crate::{names, typed};
 
 mod build;
+mod doubts;
+mod survey;
+
+pub use survey::Ambiguity;
+use survey::Survey;
 
 /// Spellings of known names are few, but a hostile file could have a new one in every row.
 const OBSERVED_COLUMNS_MAX: usize = 10_000;
@@ -32,6 +38,9 @@ pub struct Mapper {
     unresolved: BTreeSet<String>,
     /// The mark that the file's format implies, if its values show none.
     format_mark: Option<DecimalMark>,
+    vocabulary: Vocabulary,
+    is_json: bool,
+    survey: Survey,
 }
 
 /// A value on its way to a field.
@@ -46,7 +55,7 @@ struct Assignment {
 }
 
 impl Mapper {
-    /// Creates a mapper for one file.
+    /// Creates a mapper for rows that a program wrote for Candor, such as log lines.
     ///
     /// # Errors
     /// Names an unknown preset, time zone or unit.
@@ -62,6 +71,14 @@ impl Mapper {
         for (name, unit) in &mapping.units {
             check_unit(&mapping, name, unit)?;
         }
+        check_ids(&mapping)?;
+        let is_unknown = |field: &&String| fields::any_type_of(field).is_none();
+        if let Some(field) = mapping.without.iter().find(is_unknown) {
+            return Err(format!(
+                "unknown field `{}` in `--without`: expected one such as `occurred` or `person`",
+                escaped(field)
+            ));
+        }
         let format_mark = Some(DecimalMark::Point);
         Ok(Self {
             mapping,
@@ -69,6 +86,21 @@ impl Mapper {
             evidence: BTreeMap::new(),
             unresolved,
             format_mark,
+            vocabulary: Vocabulary::Logs,
+            is_json: false,
+            survey: Survey::default(),
+        })
+    }
+
+    /// Creates a mapper for one file of any origin. It takes a column by its name only if that is
+    /// unambiguous, and lists in [`Mapper::ambiguities`] what the user must settle.
+    ///
+    /// # Errors
+    /// As [`Mapper::new`].
+    pub fn for_import(mapping: &Mapping) -> Result<Self, String> {
+        Ok(Self {
+            vocabulary: Vocabulary::Import,
+            ..Self::new(mapping)?
         })
     }
 
@@ -92,6 +124,11 @@ impl Mapper {
         self.format_mark = None;
     }
 
+    /// States that the rows are JSON objects, which a program may have written for Candor.
+    pub fn expect_json(&mut self) {
+        self.is_json = true;
+    }
+
     /// Whether a header cell names a column that this mapper would use.
     pub fn knows_column(&self, name: &str) -> bool {
         let mut paths = self
@@ -105,10 +142,14 @@ impl Mapper {
 
     /// Learns from one row how its columns are formatted.
     pub fn observe(&mut self, columns: &Columns) {
+        let vocabulary = self.vocabulary;
         let recognised = columns
             .iter()
-            .filter_map(|(name, value)| Some((fields::lookup(name)?.field, name, value)));
+            .filter_map(|(name, value)| Some((vocabulary.lookup(name)?.field, name, value)));
         let mapped: Vec<_> = self.mapped(columns).collect();
+        if vocabulary == Vocabulary::Import {
+            self.survey_row(columns, &mapped);
+        }
         let mapped = mapped
             .iter()
             .filter_map(|one| Some((one.field.as_str(), one.column.as_ref()?, &one.value)));
@@ -168,12 +209,66 @@ impl Mapper {
     /// As [`Mapper::map`].
     pub fn map_as_typed(
         &self,
-        mut columns: Columns,
+        columns: Columns,
         as_typed: Option<&Columns>,
     ) -> Result<MappedRow, String> {
-        if !self.is_selected(&columns) {
+        self.map_row(columns, as_typed, None)
+    }
+
+    /// Like [`Mapper::map_as_typed`]. `number` counts the file's rows from 1, and is the id if the
+    /// mapping generates ids.
+    ///
+    /// # Errors
+    /// As [`Mapper::map`].
+    pub fn map_numbered(
+        &self,
+        columns: Columns,
+        as_typed: Option<&Columns>,
+        number: u64,
+    ) -> Result<MappedRow, String> {
+        self.map_row(columns, as_typed, Some(number))
+    }
+
+    /// Returns the row's own record as release 0.1.0 read it, whose `source_id` may be in the ledger.
+    pub fn map_as_released(&self, mut columns: Columns) -> Option<MappedRecord> {
+        let (vocabulary, notes) = (Vocabulary::Released, &mut Vec::new());
+        let assignments = self.assignments(vocabulary, &mut columns, None, notes);
+        let records = build::records(self, vocabulary, assignments, columns, notes);
+        records.ok()?.into_iter().next()
+    }
+
+    fn map_row(
+        &self,
+        mut columns: Columns,
+        as_typed: Option<&Columns>,
+        number: Option<u64>,
+    ) -> Result<MappedRow, String> {
+        if self.failed_filter(&columns).is_some() {
             return Ok(MappedRow::default());
         }
+        let mut notes = Vec::new();
+        let mut assignments = self.assignments(self.vocabulary, &mut columns, number, &mut notes);
+        for assignment in &mut assignments {
+            if let Some(text) = self.respelled(assignment, as_typed) {
+                assignment.value = text.into();
+            }
+        }
+        let has_time = assignments.iter().any(|one| one.field == "occurred");
+        if self.vocabulary == Vocabulary::Import && !has_time {
+            notes.extend(self.note_on_missing_time());
+        }
+        let records = build::records(self, self.vocabulary, assignments, columns, &mut notes)?;
+        Ok(MappedRow { records, notes })
+    }
+
+    /// Takes the values for the fields out of a row.
+    fn assignments(
+        &self,
+        vocabulary: Vocabulary,
+        columns: &mut Columns,
+        number: Option<u64>,
+        notes: &mut Vec<String>,
+    ) -> Vec<Assignment> {
         let constant = |(field, value): (&String, &String)| Assignment {
             field: field.clone(),
             column: None,
@@ -181,8 +276,11 @@ impl Mapper {
             is_automatic: false,
         };
         let mut assignments: Vec<_> = self.mapping.set.iter().map(constant).collect();
+        if let Some(number) = number.filter(|_| self.generates_ids()) {
+            assignments.push(constant((&"decision".to_owned(), &number.to_string())));
+        }
         assignments.extend(
-            self.mapped(&columns)
+            self.mapped(columns)
                 .filter(|one| !self.mapping.set.contains_key(&one.field)),
         );
         let used = assignments
@@ -192,32 +290,25 @@ impl Mapper {
             .filter_map(|one| one.column.as_ref())
             .chain(&self.mapping.ignore)
         {
-            path::remove(&mut columns, path);
+            path::remove(columns, path);
         }
-        let mut notes = Vec::new();
         if self.mapping.auto != Some(false) {
-            self.recognise(&mut columns, &mut assignments, &mut notes);
+            self.recognise(vocabulary, columns, &mut assignments, notes);
         }
         for default in self.mapping.default.iter().map(constant) {
             if !assignments.iter().any(|one| one.field == default.field) {
                 assignments.push(default);
             }
         }
-        let mut earlier = Vec::new();
-        let respelled = |one| self.respelled(one, as_typed);
-        let respelled: Vec<_> = assignments.iter().map(respelled).collect();
-        if respelled.iter().any(Option::is_some) {
-            earlier = build::records(self, assignments.clone(), columns.clone(), &mut Vec::new())?;
-        }
-        for (assignment, text) in assignments.iter_mut().zip(respelled) {
-            assignment.value = text.map_or_else(|| assignment.value.take(), Value::from);
-        }
-        let records = build::records(self, assignments, columns, &mut notes)?;
-        Ok(MappedRow {
-            records,
-            notes,
-            earlier,
-        })
+        assignments
+    }
+
+    fn generates_ids(&self) -> bool {
+        self.mapping.generate_ids == Some(true)
+    }
+
+    fn is_without(&self, field: &str) -> bool {
+        self.mapping.without.iter().any(|one| one == field)
     }
 
     /// Returns the spelling of a model or a version, if it is not that of the value. The two can
@@ -235,11 +326,13 @@ impl Mapper {
         Some(names::normalise(text.as_ref().unwrap_or(&read))).filter(|text| *text != read)
     }
 
-    fn is_selected(&self, columns: &Columns) -> bool {
-        self.mapping.only.iter().all(|(path, wanted)| {
+    /// Returns the path and the value because of which the mapping skips a row.
+    fn failed_filter(&self, columns: &Columns) -> Option<(String, String)> {
+        self.mapping.only.iter().find_map(|(path, wanted)| {
             let value = resolve(columns, path);
             let text = value.as_deref().and_then(text_of).unwrap_or_default();
-            wanted.as_slice().iter().any(|wanted| *wanted == text)
+            let is_wanted = wanted.as_slice().iter().any(|wanted| *wanted == text);
+            (!is_wanted).then(|| (path.clone(), text.into_owned()))
         })
     }
 
@@ -263,31 +356,41 @@ impl Mapper {
     /// Assigns columns by their names. Of several names for one field, the closest wins.
     fn recognise(
         &self,
+        vocabulary: Vocabulary,
         columns: &mut Columns,
         assignments: &mut Vec<Assignment>,
         notes: &mut Vec<String>,
     ) {
-        if let Some(path) = date_and_time(columns)
+        if let Some(path) = date_and_time(columns).filter(|_| !self.is_without("occurred"))
             && let Some(value) = resolve(columns, &path).map(std::borrow::Cow::into_owned)
         {
             path.split('+').for_each(|part| path::remove(columns, part));
             columns.push((path, value));
         }
         let has_other_id = self.mapping.map.contains_key("decision")
+            || self.generates_ids()
             || columns.iter().any(|(name, _)| squash(name) == "decisionid");
         let candidates = columns
             .iter()
             .enumerate()
             .filter_map(|(at, (name, value))| {
-                let found = self.field_of(name, has_other_id, columns, notes)?;
-                (!is_missing(type_of_target(found.field), value)).then_some((found, at))
+                let found = self.field_of(vocabulary, name, has_other_id, columns, notes)?;
+                let is_absent =
+                    self.is_without(found.field) || is_missing(type_of_target(found.field), value);
+                (!is_absent).then_some((found, at))
             });
         let mut candidates: Vec<_> = candidates.collect();
         candidates.sort_by_key(|(found, _)| found.rank);
+        let origin = (vocabulary == Vocabulary::Import).then(|| self.origin(columns, &candidates));
         for (Match { field, .. }, at) in candidates {
             let is_taken = self.mapping.map.contains_key(field)
                 || assignments.iter().any(|one| one.field == field);
             if let Some((name, value)) = columns.get_mut(at).filter(|_| !is_taken) {
+                let origin = origin.as_ref();
+                if let Some(note) = origin.and_then(|it| self.doubt(it, field, name, value)) {
+                    notes.push(note);
+                    continue;
+                }
                 let (field, column) = (field.to_owned(), Some(name.clone()));
                 assignments.push(Assignment {
                     field,
@@ -301,6 +404,7 @@ impl Mapper {
 
     fn field_of(
         &self,
+        vocabulary: Vocabulary,
         name: &str,
         has_other_id: bool,
         columns: &Columns,
@@ -316,7 +420,7 @@ impl Mapper {
                 is_loose: false,
             });
         }
-        let found = fields::lookup(name)?;
+        let found = vocabulary.lookup(name)?;
         let evidence = self.evidence.get(name)?;
         if found.field == "decision" && squash(name) == "decision" {
             let is_id = |name: &String| {
@@ -343,7 +447,7 @@ impl Mapper {
             ));
             return None;
         }
-        Some(found.clone())
+        Some(found)
     }
 
     fn unit(&self, field: &str, column: &str) -> Option<&str> {
@@ -398,6 +502,8 @@ fn type_of_target(target: &str) -> Option<&'static FieldType> {
         Some(("content", _)) => Some(&FieldType::Label),
         Some((kind, field)) => fields::type_of(kind, field),
         None if target == "ended" => Some(&FieldType::Time),
+        // It may be a percentage, and release 0.1.0 took the column by whether all values are shares.
+        None if target == "score" => Some(&FieldType::Share),
         None => fields::any_type_of(target),
     }
 }
@@ -413,6 +519,33 @@ fn date_and_time(columns: &Columns) -> Option<String> {
     is_time_of_day(value.as_str()?).then(|| format!("{date}+{time}"))
 }
 
+fn check_ids(mapping: &Mapping) -> Result<(), String> {
+    let prefix = mapping.id_prefix.as_deref().unwrap_or_default();
+    let is_valid = |char: char| char.is_ascii_alphanumeric() || "-_./".contains(char);
+    if !prefix.chars().all(is_valid) || prefix.ends_with(|char: char| char.is_ascii_digit()) {
+        // Otherwise the id 11 after `t1` would be the id 1 after `t11`.
+        return Err(format!(
+            "invalid id prefix `{}`: expected letters, digits and `-_./`, and no digit at the end, \
+             such as `loans-2026-`",
+            escaped(prefix)
+        ));
+    }
+    if mapping.generate_ids != Some(true) {
+        return Ok(());
+    }
+    if mapping.map.contains_key("decision") || mapping.set.contains_key("decision") {
+        return Err("`--generate-ids` cannot be combined with a mapping of `decision`".to_owned());
+    }
+    if prefix.is_empty() {
+        return Err(
+            "`--generate-ids` numbers the rows from 1, so it needs an `--id-prefix` that no \
+             other file has"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
 fn check_unit(mapping: &Mapping, name: &str, unit: &str) -> Result<(), String> {
     let mapped = mapping
         .map
@@ -420,7 +553,7 @@ fn check_unit(mapping: &Mapping, name: &str, unit: &str) -> Result<(), String> {
         .find(|(_, paths)| paths.as_slice().iter().any(|path| path == name));
     let field = mapped
         .map(|(field, _)| field.as_str())
-        .or_else(|| Some(fields::lookup(name)?.field));
+        .or_else(|| Some(Vocabulary::Import.lookup(name)?.field));
     let (is_valid, expected) = match type_of_target(field.unwrap_or(name)) {
         Some(FieldType::Time) => (
             ["s", "ms", "us", "ns", "excel"].contains(&unit),
@@ -432,7 +565,7 @@ fn check_unit(mapping: &Mapping, name: &str, unit: &str) -> Result<(), String> {
         Some(FieldType::Share) => (unit == "percent", "percent"),
         _ => {
             return Err(format!(
-                "`{name}` has no unit: only timestamps, durations and `confidence` do"
+                "`{name}` has no unit: only timestamps, durations, `confidence` and `score` do"
             ));
         }
     };

@@ -10,9 +10,10 @@ mod mapper;
 mod options;
 mod path;
 mod record;
+mod vocabulary;
 
 pub use explicit::apply_aliases;
-pub use mapper::Mapper;
+pub use mapper::{Ambiguity, Mapper};
 pub use options::{Alternatives, Mapping, PRESETS};
 pub use record::{MappedRecord, MappedRow, Source};
 

@@ -44,6 +44,13 @@ pub struct Mapping {
     pub sheet: Option<String>,
     /// The path to the list of rows inside a JSON object.
     pub rows: Option<Alternatives>,
+    /// The text that is put before every decision id.
+    pub id_prefix: Option<String>,
+    /// Whether a row's number is its decision id. It needs `id_prefix`. Default: `false`.
+    pub generate_ids: Option<bool>,
+    /// Fields that the file does not have, whatever its columns are called.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub without: Vec<String>,
     /// Columns outside the schema that are stored permanently.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub permanent: Vec<String>,
@@ -125,6 +132,9 @@ impl Mapping {
             encoding: self.encoding.or(base.encoding),
             sheet: self.sheet.or(base.sheet),
             rows: self.rows.or(base.rows),
+            id_prefix: self.id_prefix.or(base.id_prefix),
+            generate_ids: self.generate_ids.or(base.generate_ids),
+            without: [base.without, self.without].concat(),
             permanent: [base.permanent, self.permanent].concat(),
             ignore: [base.ignore, self.ignore].concat(),
             map: base.map.into_iter().chain(self.map).collect(),

@@ -20,8 +20,6 @@ pub struct MappedRow {
     pub records: Vec<MappedRecord>,
     /// Assumptions that the user should know about. Equal ones are worded identically.
     pub notes: Vec<String>,
-    /// The same records as release 0.1.0 read them, if it spelled a model or a version differently.
-    pub earlier: Vec<MappedRecord>,
 }
 
 /// A record before the privacy policy is applied.

@@ -2,11 +2,13 @@
 
 use std::mem;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use candor_client::NewRecord;
 use candor_records::file::Row;
 use candor_records::{MappedRecord, MappedRow};
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 
 use super::input::Input;
 use super::summary::Position;
@@ -43,9 +45,8 @@ pub(super) struct Origin {
     pub(super) position: Position,
     /// The row, if this is its own record and not its review or outcome.
     pub(super) row: Option<Row>,
-    pub(super) separator: Option<u8>,
-    /// The record that release 0.1.0 made of the row, if that was another.
-    pub(super) earlier: Option<NewRecord>,
+    /// Whether the record has lost contents that were erased.
+    pub(super) is_redacted: bool,
     /// Whether an attempt to add the record has an unknown outcome.
     pub(super) may_be_added: bool,
 }
@@ -57,15 +58,24 @@ struct Batcher<'s> {
     events: Batch,
 }
 
+/// Starts a pass over all files. The thread ends with the last batch, or when the receiver is dropped.
+pub(super) fn start(
+    inputs: &Arc<[Input]>,
+) -> (mpsc::Receiver<Batch>, JoinHandle<anyhow::Result<()>>) {
+    let ((sender, batches), inputs) = (mpsc::channel(2), Arc::clone(inputs));
+    let reader = tokio::task::spawn_blocking(move || read(&inputs, &sender));
+    (batches, reader)
+}
+
 /// Blocks while the channel is full, so only a few batches are in memory.
-pub(super) fn read(inputs: &[Input], sender: &mpsc::Sender<Batch>) -> anyhow::Result<()> {
+fn read(inputs: &[Input], sender: &mpsc::Sender<Batch>) -> anyhow::Result<()> {
     let mut batcher = Batcher {
         sender,
         batch: Batch::default(),
         events: Batch::default(),
     };
     for (file, input) in inputs.iter().enumerate() {
-        input.each_row(|row, mapped| batcher.add_row(file, input, row, mapped))?;
+        input.each_row(|row, mapped| batcher.add_row(file, row, mapped))?;
     }
     let _ = batcher.add_events();
     let _ = batcher.send();
@@ -76,19 +86,17 @@ impl Batcher<'_> {
     fn add_row(
         &mut self,
         file: usize,
-        input: &Input,
         row: Row,
         mapped: Result<MappedRow, String>,
     ) -> ControlFlow<()> {
         let line = row.line;
         let position = Position { file, line };
         let mut row = Some(row);
-        for (record, earlier) in self.batch.tally.count(position, mapped) {
+        for record in self.batch.tally.count(position, mapped) {
             let origin = Origin {
                 position,
                 row: row.take(),
-                separator: input.layout.separator,
-                earlier,
+                is_redacted: false,
                 may_be_added: false,
             };
             if record.kind == "model" {
@@ -135,20 +143,13 @@ impl Batcher<'_> {
 }
 
 impl Tally {
-    /// Counts a row, and returns its records, each with its earlier form.
-    fn count(
-        &mut self,
-        position: Position,
-        mapped: Result<MappedRow, String>,
-    ) -> Vec<(NewRecord, Option<NewRecord>)> {
+    /// Counts a row, and returns its records.
+    fn count(&mut self, position: Position, mapped: Result<MappedRow, String>) -> Vec<NewRecord> {
         self.rows += 1;
         let records = mapped.and_then(|mapped| {
             self.skipped += u64::from(mapped.records.is_empty());
             self.notes.extend(mapped.notes);
-            let earlier = new_records(&mapped.earlier)?.into_iter().map(Some);
-            let earlier = earlier.chain(std::iter::repeat(None));
-            let records = new_records(&mapped.records)?.into_iter();
-            Ok(records.zip(earlier).collect())
+            new_records(&mapped.records)
         });
         records
             .map_err(|error| self.rejected.push((position, error)))

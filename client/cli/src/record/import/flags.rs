@@ -32,6 +32,15 @@ pub(super) struct MappingFlags {
     /// Give a field the same value in every record, such as `model=credit-risk`. Repeatable.
     #[arg(long, value_name = "FIELD=VALUE", value_parser = parse_pair)]
     set: Vec<(String, String)>,
+    /// Put this text before every decision ID, such as `cards-`, to keep two tables apart.
+    #[arg(long, value_name = "PREFIX")]
+    id_prefix: Option<String>,
+    /// Use each row's number, from 1, as its decision ID. Needs --id-prefix.
+    #[arg(long)]
+    generate_ids: bool,
+    /// State that the file lacks these fields, such as `occurred`, whatever its columns are called.
+    #[arg(long, value_name = "FIELDS", value_delimiter = ',')]
+    without: Vec<String>,
     /// Store these columns permanently in the ledger, although no schema names them.
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
     permanent: Vec<String>,
@@ -97,6 +106,9 @@ impl MappingFlags {
         flags.kind.clone_from(&self.kind);
         flags.map = grouped(&self.map);
         flags.set = self.set.iter().cloned().collect();
+        flags.id_prefix.clone_from(&self.id_prefix);
+        flags.generate_ids = self.generate_ids.then_some(true);
+        flags.without.clone_from(&self.without);
         flags.permanent.clone_from(&self.permanent);
         flags.ignore.clone_from(&self.ignore);
         flags.only = grouped(&self.only);

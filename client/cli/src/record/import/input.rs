@@ -16,7 +16,7 @@ pub(super) struct Input {
     pub(super) name: String,
     pub(super) rows: u64,
     pub(super) layout: Layout,
-    mapper: Mapper,
+    pub(super) mapper: Mapper,
     path: PathBuf,
     /// The copy of a pipe, or of converted Parquet. Other files are reopened, because an import can
     /// have more files than a process may keep open.
@@ -34,11 +34,14 @@ impl Input {
     fn scan(path: &Path, mapping: &Mapping) -> anyhow::Result<Self> {
         let (reader, is_copy) = open(path)?;
         let header_finder = Mapper::new(mapping).map_err(|error| anyhow!(error))?;
-        let mut mapper = Mapper::new(mapping).map_err(|error| anyhow!(error))?;
+        let mut mapper = Mapper::for_import(mapping).map_err(|error| anyhow!(error))?;
         let (mut rows, mut layout) = (0, Layout::default());
         reader.read(&header_finder, &mut |row, detected| {
             rows += 1;
             layout = detected;
+            if row.json.is_some() {
+                mapper.expect_json();
+            }
             row.columns
                 .iter()
                 .for_each(|columns| mapper.observe(columns));
@@ -74,11 +77,11 @@ impl Input {
             reopened = open(&self.path).with_context(context)?.0;
             &reopened
         };
+        let mut number = 0;
         let read = reader.read(&self.mapper, &mut |row, _| {
-            let mapped = row
-                .columns
-                .clone()
-                .and_then(|columns| self.mapper.map_as_typed(columns, row.as_typed.as_ref()));
+            number += 1;
+            let (columns, as_typed) = (row.columns.clone(), row.as_typed.as_ref());
+            let mapped = columns.and_then(|it| self.mapper.map_numbered(it, as_typed, number));
             visit(row, mapped)
         });
         read.with_context(context)

@@ -10,14 +10,17 @@ use crate::common::output::{Output, write_file};
 use crate::common::session::{self, Connection};
 
 mod batch;
+mod check;
 mod flags;
 mod input;
 mod lock;
+mod preflight;
 mod preview;
 mod retry;
 mod summary;
 mod upload;
 
+use check::Choices;
 use input::Input;
 
 /// Import records from CSV, JSON, JSON Lines, xlsx or Parquet files.
@@ -27,12 +30,15 @@ use input::Input;
 /// with --dry-run first to see how each column is read.
 ///
 /// Invalid rows are reported and skipped. Rows that were imported before are not added again, so an
-/// interrupted import can be rerun.
+/// interrupted import can be rerun. If the meaning of a column is unclear, or an ID belongs to a
+/// decision of another model or person, nothing is imported, and the options that settle it are
+/// printed. `candor record retract` undoes an import.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
   candor record import decisions.csv --dry-run
   candor record import scores.xlsx --map decision=application_id --set model=credit-risk
+  candor record import loans.csv --generate-ids --id-prefix loans-2026-
   candor record import --preset langfuse observations/*.jsonl.gz")]
 pub(crate) struct Arguments {
     /// Files to import, or `-` for standard input. Text files can be compressed with gzip.
@@ -45,6 +51,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "FILE")]
     save_mapping: Option<PathBuf>,
     #[command(flatten)]
+    choices: Choices,
+    #[command(flatten)]
     flags: flags::MappingFlags,
     #[command(flatten)]
     connection: Connection,
@@ -53,6 +61,11 @@ pub(crate) struct Arguments {
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let mapping = args.flags.mapping()?;
     candor_records::Mapper::new(&mapping).map_err(Usage)?;
+    if mapping.generate_ids == Some(true) && args.files.len() > 1 {
+        let problem = "`--generate-ids` numbers the rows of one file: import each with an \
+                       `--id-prefix` of its own";
+        return Err(Usage(problem.to_owned()).into());
+    }
     // A broken file is found before anything becomes permanent.
     let inputs = Input::scan_all(&args.files, &mapping)?;
     if let Some(path) = &args.save_mapping {
@@ -66,6 +79,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         let builder = args.connection.builder(args.connection.settings()?)?;
         let client = builder.retries_max(u32::MAX).build()?;
         let client = client.with_permanent_fields(&mapping.permanent);
-        Box::pin(upload::run(&client, inputs)).await?.print(output)
+        let upload = upload::run(&client, inputs.into(), args.choices);
+        Box::pin(upload).await?.print(output)
     })
 }

@@ -58,6 +58,7 @@ pub(super) fn run(
     };
     let mut summary = Summary::new(inputs);
     for (file, input) in inputs.iter().enumerate() {
+        summary.ask(file, input.mapper.ambiguities());
         input.each_row(|row, mapped| {
             let position = Position {
                 file,

@@ -8,26 +8,31 @@
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::sync::Arc;
 
 use anyhow::Context as _;
-use candor_client::{
-    ChangeOptions, Client, Deduplicator, Error, NewRecord, PreparedRecords, WaitFor,
-};
-use candor_records::legacy;
+use candor_client::{ChangeOptions, Client, Error, NewRecord, PreparedRecords, WaitFor};
+use candor_ledger::ids::Seq;
 use indicatif::ProgressBar;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::batch::{self, Batch};
+use super::check::{Checker, Choices, Fate, OnChange};
 use super::input::Input;
 use super::lock::{ImportLock, Lease};
+use super::preflight;
 use super::retry::Retries;
 use super::summary::Summary;
 use crate::common::output;
 
 struct Upload<'c> {
     client: &'c Client,
+    inputs: Arc<[Input]>,
+    choices: Choices,
     lock: ImportLock,
+    /// The checker of the preflight, with the version of the lease under which it is up to date.
+    checked: Option<(u64, Checker)>,
     unread: mpsc::Receiver<Batch>,
     /// The batches that an interruption has left, by their number.
     postponed: BTreeMap<u64, Batch>,
@@ -44,7 +49,7 @@ struct Write {
     task: JoinHandle<(Vec<NewRecord>, Outcomes)>,
 }
 
-type Outcomes = Vec<Result<(), Error>>;
+type Outcomes = Vec<Result<Seq, Error>>;
 
 enum Interruption {
     LockLost,
@@ -57,43 +62,60 @@ impl From<Error> for Interruption {
     }
 }
 
-pub(super) async fn run(client: &Client, inputs: Vec<Input>) -> anyhow::Result<Summary> {
-    let (sender, unread) = mpsc::channel(2);
-    let summary = Summary::new(&inputs);
-    let reader = tokio::task::spawn_blocking(move || batch::read(&inputs, &sender));
-    let mut upload = Upload {
+pub(super) async fn run(
+    client: &Client,
+    inputs: Arc<[Input]>,
+    choices: Choices,
+) -> anyhow::Result<Summary> {
+    let (mut lock, mut retries) = (ImportLock::start(client), Retries::new());
+    let mut summary = Summary::new(&inputs);
+    summary.rejects_changes = choices.on_change == OnChange::Reject;
+    let version = loop {
+        match lock.lease().await {
+            Ok(lease) => break lease.version,
+            Err(error) => retries.pause(error).await?,
+        }
+    };
+    retries.note_progress();
+    summary.restart_clock();
+    let mut checker = Checker::new(client, &inputs, choices);
+    let outcome = preflight::run(&inputs, &mut checker, &mut retries, &mut summary).await;
+    if outcome.is_err() || summary.has_questions() {
+        // Otherwise it expires.
+        let _ = lock.release().await;
+        return outcome.map(|()| summary);
+    }
+    let (unread, reader) = batch::start(&inputs);
+    let upload = Upload {
         client,
-        lock: ImportLock::start(client),
+        inputs,
+        choices,
+        lock,
+        checked: Some((version, checker)),
         unread,
         postponed: BTreeMap::new(),
-        retries: Retries::new(),
+        retries,
         progress: output::progress_bar(summary.rows, "rows"),
         summary,
     };
-    upload.wait_for_lock().await?;
-    upload.summary.restart_clock();
-    let uploaded = upload.add_all().await;
-    upload.progress.finish_and_clear();
-    if let Err(error) = uploaded {
-        // Otherwise it expires.
-        let _ = upload.lock.release().await;
-        return Err(upload.stopped(error));
-    }
-    while let Err(error) = upload.lock.release().await {
-        let paused = upload.retries.pause(error).await;
-        paused.context("the records are committed, but not sealed yet")?;
-    }
+    let summary = upload.run().await?;
     reader.await??;
-    Ok(upload.summary)
+    Ok(summary)
 }
 
 impl Upload<'_> {
-    async fn wait_for_lock(&mut self) -> Result<(), Error> {
-        while let Err(error) = self.lock.lease().await {
-            self.retries.pause(error).await?;
+    async fn run(mut self) -> anyhow::Result<Summary> {
+        let uploaded = self.add_all().await;
+        self.progress.finish_and_clear();
+        if let Err(error) = uploaded {
+            let _ = self.lock.release().await;
+            return Err(self.stopped(error));
         }
-        self.retries.note_progress();
-        Ok(())
+        while let Err(error) = self.lock.release().await {
+            let paused = self.retries.pause(error).await;
+            paused.context("the records are committed, but not sealed yet")?;
+        }
+        Ok(self.summary)
     }
 
     async fn add_all(&mut self) -> Result<(), Error> {
@@ -112,19 +134,27 @@ impl Upload<'_> {
         let next = self.postponed.values().find_map(|it| it.origins.first());
         let place = next.map(|it| format!(" at {}", self.summary.describe(it.position)));
         let place = place.unwrap_or_default();
-        let context = format!("the import stopped{place}: run it again to resume");
+        let added = self
+            .summary
+            .entries
+            .map(|(first, last)| format!(", after adding entries {first} to {last}"));
+        let added = added.unwrap_or_default();
+        let context = format!("the import stopped{place}{added}: run it again to resume");
         anyhow::Error::from(error).context(context)
     }
 
     async fn add_under_one_lease(&mut self) -> Result<(), Interruption> {
         let version = self.lock.lease().await?.version;
-        let mut deduplicator = Deduplicator::new(self.client.clone());
+        let mut checker = match self.checked.take() {
+            Some((lease, checker)) if lease == version => checker,
+            _ => Checker::new(self.client, &self.inputs, self.choices),
+        };
         let mut write = None;
         while let Some(mut batch) = self.next_batch().await {
-            let checked = self.check(&mut batch, &mut deduplicator, &mut write).await;
+            let outcome = self.check(&mut batch, &mut checker, &mut write).await;
             let prepared = self.client.prepare_records(mem::take(&mut batch.records));
             let ready = async {
-                self.finish(write.take()).await.and(checked)?;
+                self.finish(write.take()).await.and(outcome)?;
                 let lease = self.lock.lease().await?;
                 let is_unbroken = lease.version == version;
                 is_unbroken.then_some(lease).ok_or(Interruption::LockLost)
@@ -156,31 +186,41 @@ impl Upload<'_> {
         Some(batch)
     }
 
-    /// Removes the records that are in the ledger, in flight, or earlier in the batch.
+    /// Leaves in the batch only what is to be added.
     async fn check(
         &mut self,
         batch: &mut Batch,
-        deduplicator: &mut Deduplicator,
+        checker: &mut Checker,
         write: &mut Option<Write>,
     ) -> Result<(), Error> {
-        if deduplicator.is_full() {
+        if checker.ledger.is_full() {
             // It is about to forget the records in flight, so they must be in the ledger first.
             self.finish(write.take()).await?;
         }
-        let duplicates = find_duplicates(self.client, deduplicator, batch).await?;
+        let fates = checker.check(batch, &self.summary.first_entries).await?;
         let all = mem::replace(batch, Batch::numbered(batch.number));
-        for ((record, origin), is_duplicate) in
-            all.records.into_iter().zip(all.origins).zip(duplicates)
-        {
-            match (is_duplicate, origin.may_be_added) {
-                (false, _) => {
+        for ((record, origin), fate) in all.records.into_iter().zip(all.origins).zip(fates) {
+            let position = origin.position;
+            match fate {
+                Fate::Add => {
                     batch.push(record, origin);
                     continue;
                 }
-                (true, false) => self.summary.existing += 1,
-                (true, true) => self.summary.added += 1,
+                Fate::Present(entry) if origin.may_be_added => {
+                    self.summary
+                        .count_added(position, entry, origin.is_redacted);
+                }
+                Fate::Present(_) => self.summary.existing += 1,
+                Fate::Changed(change) => self.summary.report_change(position, change),
+                // It has appeared since the preflight, or was too far from its rival to be seen.
+                Fate::Conflict(conflict) => self.summary.reject(position, conflict.problem),
+                Fate::Withheld => {}
             }
             self.retries.note_progress();
+        }
+        let redacted = checker.ledger.redact(&mut batch.records).await?;
+        for (origin, is_redacted) in batch.origins.iter_mut().zip(redacted) {
+            origin.is_redacted |= is_redacted;
         }
         Ok(())
     }
@@ -194,7 +234,9 @@ impl Upload<'_> {
                 timeout: Some(lease.remaining()),
             };
             let outcomes = client.add_prepared(&records, options).await;
-            let outcomes = outcomes.into_iter().map(|outcome| outcome.map(drop));
+            let outcomes = outcomes
+                .into_iter()
+                .map(|outcome| outcome.map(|added| added.seq()));
             (records.into_records(), outcomes.collect())
         });
         Write { lease, batch, task }
@@ -212,7 +254,9 @@ impl Upload<'_> {
         let sent = records.into_iter().zip(write.batch.origins);
         for ((record, mut origin), outcome) in sent.zip(outcomes) {
             match outcome {
-                Ok(()) => self.summary.added += 1,
+                Ok(seq) => self
+                    .summary
+                    .count_added(origin.position, Some(seq), origin.is_redacted),
                 Err(error) if matches!(error.code(), "INVALID_FIELD" | "TOO_LARGE") => {
                     self.summary.reject(origin.position, error.to_string());
                 }
@@ -235,39 +279,4 @@ impl Upload<'_> {
             Err(error)
         })
     }
-}
-
-/// Returns, for each record, whether this or an earlier release has imported it.
-async fn find_duplicates(
-    client: &Client,
-    deduplicator: &mut Deduplicator,
-    batch: &Batch,
-) -> Result<Vec<bool>, Error> {
-    let earlier_forms = |at: usize| {
-        let (origin, record) = batch.origins.get(at).zip(batch.records.get(at))?;
-        Some(legacy::imported_fields(
-            origin.row.as_ref()?,
-            origin.separator,
-            &record.kind,
-        ))
-    };
-    let mut duplicates = deduplicator
-        .find_imported(&batch.records, |at| earlier_forms(at).unwrap_or_default())
-        .await?;
-    let respelled = batch.origins.iter().zip(&duplicates).enumerate();
-    let (places, earlier): (Vec<_>, Vec<_>) = respelled
-        .filter(|(_, (_, is_duplicate))| !**is_duplicate)
-        .filter_map(|(at, (origin, _))| Some((at, origin.earlier.clone()?)))
-        .unzip();
-    // A separate one, because these records are only looked for, and never added.
-    let found = Deduplicator::new(client.clone())
-        .find_imported(&earlier, |at| {
-            let place = places.get(at).copied();
-            place.and_then(earlier_forms).unwrap_or_default()
-        })
-        .await?;
-    for (at, is_found) in places.into_iter().zip(found) {
-        duplicates.splice(at..=at, [is_found]);
-    }
-    Ok(duplicates)
 }

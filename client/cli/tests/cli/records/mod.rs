@@ -21,6 +21,7 @@ mod cached_results;
 mod completeness;
 mod interruptions;
 mod journal;
+mod later_imports;
 mod personal_data;
 mod tenant_keys;
 

@@ -12,6 +12,7 @@ use crate::mapping::convert::{convert, identifier, is_missing};
 use crate::mapping::explicit::move_explanation_reference;
 use crate::mapping::path::{embedded_json, text_of};
 use crate::mapping::record::{MappedRecord, Source};
+use crate::mapping::vocabulary::Vocabulary;
 use crate::number;
 use crate::personal::is_personal_text;
 use crate::privacy::{Fields, unique_name};
@@ -21,10 +22,11 @@ const COMPANIONS: [&str; 2] = ["review", "outcome"];
 
 /// Fields with names so common that another meaning is likely. A value that does not fit is stored
 /// as erasable content, where for other fields it is an error.
-const COMMON_NAMES: [&str; 7] = [
+const COMMON_NAMES: [&str; 8] = [
     "capture",
     "context",
     "risk",
+    "score",
     "served_from",
     "status",
     "step",
@@ -33,6 +35,7 @@ const COMMON_NAMES: [&str; 7] = [
 
 pub(super) fn records(
     mapper: &Mapper,
+    vocabulary: Vocabulary,
     mut assignments: Vec<Assignment>,
     rest: Columns,
     notes: &mut Vec<String>,
@@ -61,7 +64,7 @@ pub(super) fn records(
             }
             None => &mut main,
         };
-        assign(mapper, record, &assignment, notes)?;
+        assign(mapper, vocabulary, record, &assignment, notes)?;
     }
     for (column, value) in rest {
         if !value.is_null() {
@@ -148,7 +151,8 @@ fn empty_record(
             version: encode(&version),
         })
     } else {
-        decision(&take("decision").ok_or("no decision id: pass `--map decision=COLUMN`")?)?
+        let id = take("decision").ok_or("no decision id: pass `--map decision=COLUMN`")?;
+        decision(&id, mapper.mapping.id_prefix.as_deref())?
     };
     Ok(MappedRecord {
         subject,
@@ -159,7 +163,7 @@ fn empty_record(
     })
 }
 
-fn decision(assignment: &Assignment) -> Result<Subject, String> {
+fn decision(assignment: &Assignment, prefix: Option<&str>) -> Result<Subject, String> {
     let id = identifier(&assignment.value).map_err(|error| invalid(assignment, &error))?;
     if ["total", "totals", "sum", "summe", "gesamt"].contains(&id.to_lowercase().as_str()) {
         return Err(invalid(assignment, "is a row of totals, not a decision"));
@@ -170,11 +174,17 @@ fn decision(assignment: &Assignment) -> Result<Subject, String> {
             "is personal data, and a decision id is permanent: pass `--map decision=COLUMN`",
         ));
     }
-    crate::subject::parse_subject(&id)
+    match (crate::subject::parse_subject(&id)?, prefix) {
+        (Subject::Decision(id), Some(prefix)) => {
+            crate::subject::parse_subject(&format!("{prefix}{id}"))
+        }
+        (subject, _) => Ok(subject),
+    }
 }
 
 fn assign(
     mapper: &Mapper,
+    vocabulary: Vocabulary,
     record: &mut MappedRecord,
     assignment: &Assignment,
     notes: &mut Vec<String>,
@@ -195,10 +205,25 @@ fn assign(
         return Ok(());
     }
     let (outer, member) = field.split_once('.').unwrap_or((field, ""));
-    let field_type = match (fields::type_of(&record.kind, outer), member) {
+    let name = column.as_deref().unwrap_or_default();
+    let text = value.as_str().unwrap_or_default();
+    let field_type = match (vocabulary.type_of(&record.kind, outer), member) {
         _ if field == "ended" => type_of_target(field),
         // The importer computes this one.
         _ if field == "source_id" => None,
+        // A slash makes no path of `arrears/jobless`.
+        _ if field == "explanation"
+            && vocabulary != Vocabulary::Released
+            && !text.contains("://") =>
+        {
+            None
+        }
+        (Some(_), "") if field == "score" => {
+            let is_percentage = text.ends_with('%') || mapper.unit(field, name).is_some();
+            type_of_target(field)
+                .filter(|_| is_percentage)
+                .or(Some(&FieldType::Decimal))
+        }
         (field_type, "") => field_type,
         (field_type, _) => field_type
             .filter(|field_type| **field_type == FieldType::Tokens)
@@ -213,7 +238,6 @@ fn assign(
         keep_as_content(record, &snake_case(name), column.clone(), value.clone());
         return Ok(());
     };
-    let name = column.as_deref().unwrap_or_default();
     match convert(field_type, value, &mapper.format(field, name)) {
         Ok(converted) if field == "context" && !is_context(&converted.value) => {
             keep_as_content(record, field, column.clone(), value.clone());

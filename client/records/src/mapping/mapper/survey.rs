@@ -1,0 +1,427 @@
+//! Finds what a whole file leaves open: its ids, model, time, prediction and person.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
+
+use candor_ledger::escape::escaped;
+use serde_json::{Map, Value};
+
+use super::doubts::{known_kind, map_option};
+use super::{Assignment, Mapper, OBSERVED_COLUMNS_MAX};
+use crate::fields::{self, snake_case, squash};
+use crate::mapping::Columns;
+use crate::mapping::convert::is_missing;
+use crate::mapping::path::text_of;
+use crate::mapping::vocabulary::Vocabulary;
+use crate::number;
+use crate::personal::is_personal_name;
+use crate::privacy::is_label;
+use crate::time::{ALL_ORDERS, Clock, is_time_of_day};
+
+/// Whether a column holds dates is judged by this many of its values.
+const PROBES_MAX: u8 = 20;
+
+const SAMPLE_CHARS_MAX: usize = 100;
+
+/// Columns or values that one message lists.
+const LISTED_MAX: usize = 8;
+
+/// The last word of a name that suggests an id.
+const ID_WORDS: [&str; 9] = [
+    "id", "index", "key", "no", "nr", "number", "ref", "uid", "uuid",
+];
+
+/// Words of a name that suggest a model's prediction.
+const PREDICTION_WORDS: [&str; 6] = [
+    "answer",
+    "pred",
+    "predicted",
+    "prediction",
+    "result",
+    "verdict",
+];
+
+/// A choice that an import needs, because a guess would be permanent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Ambiguity {
+    /// What is unclear. It is safe to print.
+    pub problem: String,
+    /// The options of `candor record import`, each of which settles it.
+    pub options: Vec<String>,
+}
+
+/// What was seen in the rows of a file.
+#[derive(Default)]
+pub(super) struct Survey {
+    columns: BTreeMap<String, Column>,
+    /// The fields for which a column that the mapping names had a value.
+    mapped: BTreeSet<String>,
+    /// The kinds that rows state. `None` stands for a row that states none.
+    kinds: BTreeSet<Option<String>>,
+    /// The values because of which rows were skipped, by the filter's path.
+    filtered: BTreeMap<String, BTreeSet<String>>,
+    is_time_open: OnceLock<bool>,
+}
+
+struct Column {
+    position: usize,
+    /// The first value, shortened.
+    sample: Value,
+    probes: u8,
+    has_only_times: bool,
+}
+
+/// A row with a value in every column of the file, after the fields have taken theirs.
+struct Specimen<'m> {
+    mapper: &'m Mapper,
+    assignments: Vec<Assignment>,
+    rest: Columns,
+}
+
+impl Ambiguity {
+    /// Creates an ambiguity.
+    pub fn new(problem: impl Into<String>, options: Vec<String>) -> Self {
+        let problem = problem.into();
+        Self { problem, options }
+    }
+}
+
+impl Mapper {
+    pub(super) fn survey_row(&mut self, columns: &Columns, mapped: &[Assignment]) {
+        if let Some((path, value)) = self.failed_filter(columns) {
+            let values = self.survey.filtered.entry(path).or_default();
+            if values.len() < LISTED_MAX {
+                values.insert(shortened(&value));
+            }
+            return;
+        }
+        let survey = &mut self.survey;
+        survey
+            .mapped
+            .extend(mapped.iter().map(|it| it.field.clone()));
+        let kind = mapped.iter().find(|one| one.field == "kind");
+        let kind = kind.map(|one| &one.value).or_else(|| {
+            let is_kind = |(name, _): &&(String, Value)| name.eq_ignore_ascii_case("kind");
+            columns.iter().find(is_kind).map(|(_, value)| value)
+        });
+        survey.kinds.insert(kind.and_then(known_kind));
+        for (name, value) in columns.iter().filter(|(_, it)| !is_missing(None, it)) {
+            let position = survey.columns.len();
+            if position < OBSERVED_COLUMNS_MAX && !survey.columns.contains_key(name) {
+                let column = Column::new(position, value);
+                survey.columns.insert(name.clone(), column);
+            }
+            let column = survey.columns.get_mut(name);
+            if let Some(column) = column.filter(|it| it.has_only_times && it.probes < PROBES_MAX) {
+                column.probes += 1;
+                column.has_only_times = is_time(name, value, &self.clock);
+            }
+        }
+    }
+
+    /// Returns what the user must settle before any of the observed rows is imported.
+    pub fn ambiguities(&self) -> Vec<Ambiguity> {
+        let Some(row) = self.specimen() else {
+            return Vec::new();
+        };
+        let all = [
+            row.open_id(),
+            row.open_model(),
+            row.open_time(),
+            row.open_prediction(),
+            row.open_person(),
+        ];
+        all.into_iter().flatten().collect()
+    }
+
+    /// Returns what the user should know about the observed rows as a whole.
+    pub fn notes(&self) -> Vec<String> {
+        let filtered = self.survey.filtered.iter();
+        let mut notes: Vec<_> = filtered
+            .map(|(path, values)| self.explain_filter(path, values))
+            .collect();
+        if let Some(row) = self.specimen() {
+            notes.extend(row.notes());
+        }
+        notes
+    }
+
+    /// Returns the note about a row without a time, unless the user has said so, or is asked.
+    pub(super) fn note_on_missing_time(&self) -> Option<String> {
+        let is_open = || self.specimen().is_some_and(|row| row.open_time().is_some());
+        let is_known =
+            self.is_without("occurred") || *self.survey.is_time_open.get_or_init(is_open);
+        let note = "rows without a time are dated by their import; `--map occurred=COLUMN` or \
+                    `--set occurred=DATE` states when they occurred";
+        (!is_known).then(|| note.to_owned())
+    }
+
+    fn explain_filter(&self, path: &str, values: &BTreeSet<String>) -> String {
+        let list = |values: &mut dyn Iterator<Item = &String>| {
+            let quoted = values.map(|value| match value.as_str() {
+                "" => "missing".to_owned(),
+                value => format!("`{}`", escaped(value)),
+            });
+            quoted.collect::<Vec<_>>().join(" or ")
+        };
+        let wanted = self.mapping.only.get(path).into_iter();
+        let reader = self.mapping.preset.as_ref().map_or_else(
+            || "the mapping".to_owned(),
+            |preset| format!("this import with the preset `{preset}`"),
+        );
+        format!(
+            "rows whose `{}` is {} are filtered out: {reader} reads only {}; `--only` changes that",
+            escaped(path),
+            list(&mut values.iter()),
+            list(&mut wanted.flat_map(crate::Alternatives::as_slice)),
+        )
+    }
+
+    /// Returns `None` if no row was selected.
+    fn specimen(&self) -> Option<Specimen<'_>> {
+        self.survey.kinds.first()?;
+        let mut columns = Vec::from_iter(&self.survey.columns);
+        columns.sort_by_key(|(_, column)| column.position);
+        let samples = columns.into_iter();
+        let samples = samples.map(|(name, column)| (name.clone(), column.sample.clone()));
+        let mut rest: Columns = samples.collect();
+        let assignments = self.assignments(self.vocabulary, &mut rest, Some(1), &mut Vec::new());
+        rest.retain(|(_, value)| !value.is_null());
+        Some(Specimen {
+            mapper: self,
+            assignments,
+            rest,
+        })
+    }
+}
+
+impl Survey {
+    fn has_values_as_names(&self) -> bool {
+        let names = self.columns.keys();
+        let numbers = names.filter(|name| number::normalize(name, 0).is_some());
+        3 * numbers.count() > self.columns.len()
+    }
+}
+
+impl Column {
+    fn new(position: usize, value: &Value) -> Self {
+        let sample = match value {
+            Value::String(text) => shortened(text).into(),
+            Value::Array(_) | Value::Object(_) => Map::new().into(),
+            scalar => scalar.clone(),
+        };
+        Self {
+            position,
+            sample,
+            probes: 0,
+            has_only_times: true,
+        }
+    }
+}
+
+impl Specimen<'_> {
+    fn open_id(&self) -> Option<Ambiguity> {
+        if self.has("decision") || self.has("event") {
+            return None;
+        }
+        let is_id = |name: &str, _: &Value| {
+            let is_named = words(name)
+                .last()
+                .is_some_and(|it| ID_WORDS.contains(&&**it));
+            (is_named || name == "column_1") && !is_personal_name(name)
+        };
+        let mut options = options_or_any("decision", &self.columns(is_id));
+        options.push("--generate-ids --id-prefix PREFIX".to_owned());
+        Some(Ambiguity::new("no column is the decision id", options))
+    }
+
+    fn open_model(&self) -> Option<Ambiguity> {
+        if self.has("model") || !(self.has_kind("decision") || self.has_kind("inference")) {
+            return None;
+        }
+        let columns = self.columns(|name, _| squash(name).contains("model"));
+        let mut options = vec!["--set model=NAME".to_owned()];
+        options.extend(options_or_any("model", &columns));
+        Some(Ambiguity::new("no column names the model", options))
+    }
+
+    fn open_time(&self) -> Option<Ambiguity> {
+        let (mapper, taken) = (self.mapper, self.recognised("occurred"));
+        if !self.may_ask("occurred") || taken.is_some_and(|name| squash(name) == "occurred") {
+            return None;
+        }
+        let is_exact = |name: &str| {
+            let found = Vocabulary::Import.lookup(name);
+            found.is_some_and(|found| found.field == "occurred" && !found.is_loose)
+        };
+        let may_be_time = |name: &str| {
+            let is_named = has_word(name, &["date", "datetime", "datum", "timestamp"]);
+            let column = mapper.survey.columns.get(name);
+            (is_named || column.is_some_and(|it| it.has_only_times)) && !is_personal_name(name)
+        };
+        let has_exact = taken.is_some_and(is_exact);
+        let rivals = self.columns(|name, _| is_exact(name) || (!has_exact && may_be_time(name)));
+        let is_year = |name: &str, value: &Value| {
+            let year = text_of(value).and_then(|text| text.parse::<u16>().ok());
+            has_word(name, &["year"]) && year.is_some_and(|year| (1970..2100).contains(&year))
+        };
+        let years = self.columns(|name, value| is_year(name, value) && !is_personal_name(name));
+        if rivals.is_empty() && (taken.is_some() || years.is_empty()) {
+            return None;
+        }
+        let columns: Vec<_> = taken.into_iter().chain(rivals).collect();
+        let mut options = self.time_options(&columns);
+        options.extend(["--set occurred=DATE", "--without occurred"].map(str::to_owned));
+        let problem = match years.first().filter(|_| columns.is_empty()) {
+            Some(year) => format!("`{}` has only a year, and no column a date", escaped(year)),
+            None => "it is unclear which column has the time of the event".to_owned(),
+        };
+        Some(Ambiguity::new(problem, options))
+    }
+
+    /// Offers each date, and with it each time of day that the file has.
+    fn time_options(&self, columns: &[&str]) -> Vec<String> {
+        let is_clock = |name: &&str| {
+            let column = self.mapper.survey.columns.get(*name);
+            let sample = column.and_then(|column| column.sample.as_str());
+            sample.is_some_and(is_time_of_day)
+        };
+        let (clocks, dates): (Vec<_>, Vec<_>) = columns.iter().copied().partition(is_clock);
+        let paths = dates.into_iter().flat_map(|date| {
+            let joined = clocks.iter().map(move |clock| format!("{date}+{clock}"));
+            joined.chain([date.to_owned()])
+        });
+        let options = paths.map(|path| map_option("occurred", &path));
+        options.take(LISTED_MAX).collect()
+    }
+
+    fn open_prediction(&self) -> Option<Ambiguity> {
+        let columns = self.columns(|name, value| {
+            has_word(name, &PREDICTION_WORDS) && text_of(value).is_some_and(|it| is_label(&it))
+        });
+        let is_open = self.has_kind("decision") && self.lacks("prediction");
+        if !is_open || !self.may_ask("prediction") || columns.is_empty() {
+            return None;
+        }
+        let mut options = options_or_any("prediction", &columns);
+        options.push("--without prediction".to_owned());
+        let problem = "it is unclear which column has the model's prediction";
+        Some(Ambiguity::new(problem, options))
+    }
+
+    /// With the clerk's `user_id` in its place, a customer's erasure would find nothing.
+    fn open_person(&self) -> Option<Ambiguity> {
+        let taken = self.recognised("person");
+        let taken = taken.filter(|name| squash(name) != "person")?;
+        let mut columns = self.columns(|name, _| {
+            let is_person = fields::lookup(name).is_some_and(|found| found.field == "person");
+            is_person && squash(name) != squash(taken)
+        });
+        columns.first()?;
+        columns.insert(0, taken);
+        let problem = "several columns may name the person concerned";
+        Some(Ambiguity::new(problem, options_or_any("person", &columns)))
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        if self.mapper.survey.has_values_as_names() {
+            notes.push(
+                "the first row was taken as the header, but looks like data: if the file has no \
+                 header, add one"
+                    .to_owned(),
+            );
+        }
+        if self.lacks("person") && (self.has_kind("decision") || self.has_kind("inference")) {
+            let columns = self.columns(|name, _| has_word(name, &["email", "name", "username"]));
+            notes.push(format!(
+                "no column names the person concerned, so `erase --person` will not find these \
+                 records; `{}` names one",
+                map_option("person", columns.first().unwrap_or(&"COLUMN"))
+            ));
+        }
+        if self.lacks("prediction") && self.has_kind("decision") && self.open_prediction().is_none()
+        {
+            notes.push(
+                "no column has the model's prediction; `--map prediction=COLUMN` names one"
+                    .to_owned(),
+            );
+        }
+        let kind = self.mapper.default_kind(self.has_kind("model"));
+        for (name, _) in &self.rest {
+            let intended = crate::warnings::intended_field(kind, name);
+            notes.extend(intended.filter(|field| self.lacks(field)).map(|field| {
+                let (option, name) = (map_option(field, name), escaped(name));
+                format!("column `{name}` is erasable content; if it is `{field}`, pass `{option}`")
+            }));
+        }
+        notes
+    }
+
+    fn has(&self, field: &str) -> bool {
+        self.mapper.survey.mapped.contains(field)
+            || self.assignments.iter().any(|one| one.field == field)
+    }
+
+    /// Whether the file has no such field, and the user has not said so.
+    fn lacks(&self, field: &str) -> bool {
+        !self.has(field) && !self.mapper.is_without(field)
+    }
+
+    /// Whether the field is left to the names of the columns.
+    fn may_ask(&self, field: &str) -> bool {
+        self.mapper.mapping.auto != Some(false)
+            && (self.lacks(field) || self.recognised(field).is_some())
+    }
+
+    fn has_kind(&self, kind: &str) -> bool {
+        let is_event = self.has("event") && !self.has("decision");
+        let default = self.mapper.default_kind(is_event);
+        let mut kinds = self.mapper.survey.kinds.iter();
+        kinds.any(|stated| stated.as_deref().unwrap_or(default) == kind)
+    }
+
+    /// Returns the column that a field has taken by its name.
+    fn recognised(&self, field: &str) -> Option<&str> {
+        let mut all = self.assignments.iter();
+        let found = all.find(|one| one.field == field && one.is_automatic)?;
+        found.column.as_deref()
+    }
+
+    /// Returns the first columns that no field has taken, and that pass a test.
+    fn columns(&self, test: impl Fn(&str, &Value) -> bool) -> Vec<&str> {
+        let passing = self.rest.iter().filter(|(name, value)| test(name, value));
+        let names = passing.map(|(name, _)| name.as_str());
+        names.take(LISTED_MAX).collect()
+    }
+}
+
+fn options_or_any(field: &str, columns: &[&str]) -> Vec<String> {
+    let any = columns.is_empty().then_some(&"COLUMN");
+    let columns = columns.iter().chain(any);
+    columns.map(|column| map_option(field, column)).collect()
+}
+
+/// A number counts as a time only under a name that says so.
+fn is_time(name: &str, value: &Value, clock: &Clock) -> bool {
+    let Some(text) = text_of(value).filter(|text| text.len() <= SAMPLE_CHARS_MAX) else {
+        return false;
+    };
+    let is_number = number::normalize(&text, 0).is_some();
+    let mut orders = ALL_ORDERS.into_iter();
+    (!is_number || has_word(name, &["at", "dt", "epoch", "on", "time", "ts"]))
+        && orders.any(|order| clock.read(&text, &[order], None).is_ok())
+}
+
+fn words(name: &str) -> Vec<String> {
+    snake_case(name).split('_').map(str::to_owned).collect()
+}
+
+fn has_word(name: &str, wanted: &[&str]) -> bool {
+    words(name).iter().any(|word| wanted.contains(&&**word))
+}
+
+fn shortened(text: &str) -> String {
+    text.chars().take(SAMPLE_CHARS_MAX).collect()
+}

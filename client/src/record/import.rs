@@ -1,0 +1,378 @@
+//! Compares the rows of an import with what the ledger has under their ids.
+
+use std::collections::{BTreeSet, HashMap};
+
+use candor_ledger::canonical::{Object, Value};
+use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::tenant::{self, KEY_FIELD, PERSONS_FIELD};
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::ids::Seq;
+use candor_records::retraction;
+use candor_records::view::Record;
+
+use super::conceal::spell_subject;
+use super::deduplicate::{ANY_KIND, search_for};
+use super::person::stated;
+use crate::client::Client;
+use crate::error::Error;
+use crate::request::key_ring::KeyError;
+use crate::request::record::NewRecord;
+
+mod erased;
+
+/// Cached cases and records, at about a kilobyte each. Beyond this, the ledger is searched again.
+const KNOWN_MAX: usize = 60_000;
+
+/// The fields that tell the steps of one case apart.
+const STEP_FIELDS: [&str; 4] = ["call_id", "response_id", "span_id", "step"];
+
+/// The fields that are compared by other means than their value.
+const KEYED_FIELDS: [&str; 4] = [KEY_FIELD, PERSONS_FIELD, "person", "source_id"];
+
+/// The ledger's records under the ids of an import, and the rows that the import has accepted.
+///
+/// Call [`load`](Self::load) for a batch of [`NewRecord::imported`] records. Then ask for each, in
+/// order, whether it is [present](Self::find), in [conflict](Self::conflict) or a
+/// [change](Self::change), and [`accept`](Self::accept) those that will be added. If one of them then
+/// is not added, start over with a new check. Retracted records count as absent.
+pub struct ImportCheck {
+    client: Client,
+    cases: HashMap<Group, Vec<Known>>,
+    /// The position in its case of each record that is not retracted, by kind and `source_id`.
+    sources: HashMap<(Group, String, String), usize>,
+    len: usize,
+    /// Whether searches see everything that was added before.
+    is_current: bool,
+    erasures: erased::Erasures,
+}
+
+/// The file that a row comes from. Its own rows may repeat an id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ImportedFile {
+    /// Its position among the files of the import.
+    pub number: usize,
+    /// The first entry that this import has added for it.
+    pub first_entry: Option<Seq>,
+}
+
+/// The use of a row's id for another decision. Entries are `None` for a row of the same import.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RowConflict {
+    /// The other record.
+    pub entry: Option<Seq>,
+    /// Its model, or `None` if the conflict is that it names another person.
+    pub model: Option<String>,
+}
+
+/// The difference between a row and the record of the same event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RowChange {
+    /// That record, or `None` for a row of the same import.
+    pub entry: Option<Seq>,
+    /// The permanent fields that differ. Without any, only erasable contents do.
+    pub fields: Vec<String>,
+}
+
+/// A subject, and a kind unless the subject is a decision.
+type Group = (Subject, String);
+
+/// A record in the ledger, or a row that was accepted.
+struct Known {
+    seq: Option<Seq>,
+    kind: String,
+    fields: Object,
+    has_contents: bool,
+    is_retracted: bool,
+    /// The last file that had this very row.
+    file: Option<usize>,
+}
+
+impl ImportedFile {
+    /// Describes a file.
+    pub fn new(number: usize, first_entry: Option<Seq>) -> Self {
+        Self {
+            number,
+            first_entry,
+        }
+    }
+}
+
+impl ImportCheck {
+    /// Creates a check that knows nothing yet.
+    pub fn new(client: Client) -> Self {
+        Self {
+            client,
+            cases: HashMap::new(),
+            sources: HashMap::new(),
+            len: 0,
+            is_current: false,
+            erasures: erased::Erasures::default(),
+        }
+    }
+
+    /// Whether the next [`load`](Self::load) forgets the accepted rows. Add them before it.
+    pub fn is_full(&self) -> bool {
+        self.len > KNOWN_MAX
+    }
+
+    /// Forgets all rows, none of which may have been added, for another pass over the files.
+    pub fn rewind(&mut self) {
+        self.cases.clear();
+        self.sources.clear();
+        self.len = 0;
+    }
+
+    /// Fetches what the ledger has about the subjects of these records.
+    ///
+    /// # Errors
+    /// [`KeyError::Missing`] if the ledger may have the rows under a key that the client lacks,
+    /// unless that key is retired. See [`Error`] for the rest.
+    pub async fn load(&mut self, records: &[&NewRecord]) -> Result<(), Error> {
+        if self.is_full() {
+            self.rewind();
+            self.is_current = false;
+        }
+        let groups: BTreeSet<_> = records.iter().map(|record| group_of(record)).collect();
+        let mut groups = Vec::from_iter(groups);
+        groups.retain(|group| !self.cases.contains_key(group));
+        if !self.is_current && !groups.is_empty() {
+            self.client.read_barrier().await?;
+            self.client.inner.fetch_register(None).await?;
+            self.is_current = true;
+        }
+        let searches: Vec<_> = groups.iter().map(search_for).collect();
+        let found = self.client.find_each(&searches).await?;
+        for (group, found) in groups.into_iter().zip(found) {
+            let subjects = [&group.0, &spell_subject(&group.0)];
+            let entries = found.iter().rev().map(|item| &item.entry);
+            let entries: Vec<_> = entries
+                .filter(|it| subjects.contains(&&it.subject))
+                .collect();
+            self.ensure_keys(&entries)?;
+            let retracted = retraction::retracted(&entries);
+            self.cases.insert(group.clone(), Vec::new());
+            self.len += 1;
+            for record in entries.into_iter().filter_map(Record::of) {
+                let known = Known::of(record, retracted.contains_key(&record.entry.seq));
+                self.insert(group.clone(), known);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the ledger has any record about this one's subject.
+    pub fn has_records(&self, record: &NewRecord) -> bool {
+        self.case(record).iter().any(|known| known.seq.is_some())
+    }
+
+    /// Looks for this very row, by its `source_id`. Returns whether it is present, and its entry.
+    pub fn find(&mut self, record: &NewRecord, file: ImportedFile) -> (bool, Option<Seq>) {
+        let id = text(&record.record, "source_id").and_then(TaggedDigest::parse_tagged);
+        let ids = id.filter(|_| !self.case(record).is_empty());
+        let ids = ids.map(|id| self.client.under_each_key(id));
+        let position = ids.unwrap_or_default().iter().find_map(|id| {
+            let key = (group_of(record), record.kind.clone(), id.to_string());
+            self.sources.get(&key).copied()
+        });
+        (position.is_some(), self.claim(record, position, file))
+    }
+
+    /// Looks for a record with exactly these fields, as releases before 0.1.0 stored the row.
+    pub fn find_fields(&mut self, record: &NewRecord, fields: &Object, file: ImportedFile) -> bool {
+        let case = self.case(record);
+        let position = std::cell::Cell::new(None);
+        self.client.any_stored_form(record, fields, &|stored| {
+            let is_same = |known: &Known| {
+                let fields = known.fields.iter().filter(|(name, _)| *name != KEY_FIELD);
+                known.kind == record.kind && !known.is_retracted && fields.eq(stored.iter())
+            };
+            position.set(case.iter().position(is_same));
+            position.get().is_some()
+        });
+        self.claim(record, position.get(), file);
+        position.get().is_some()
+    }
+
+    /// Returns a record under the same id that is about another person, or that is a decision of
+    /// another model. Erasing the one decision would destroy the contents of the other.
+    pub fn conflict(&self, record: &NewRecord, file: ImportedFile) -> Option<RowConflict> {
+        let case = self.case(record);
+        if case.is_empty() || !matches!(record.subject, Subject::Decision(_)) {
+            return None;
+        }
+        let own = self.pseudonyms(record);
+        let named = case.iter().filter(|it| !it.is_retracted && it.has_person());
+        let is_about_same = |known: &Known| known.persons().any(|it| own.iter().any(|o| o == it));
+        if let Some(other) = named.clone().next().filter(|_| !own.is_empty())
+            && !named.clone().any(is_about_same)
+        {
+            let (entry, model) = (other.seq, None);
+            return Some(RowConflict { entry, model });
+        }
+        // The calls of one run may go to several models.
+        let is_call = record.kind == "inference" && step_of(&record.record).is_none();
+        let rivals = case.iter().filter(|known| {
+            // Erasing the person of a retracted record still reaches the records that name nobody.
+            let counts = !known.is_retracted || (known.has_person() && own.is_empty());
+            let is_rival = record.kind == "decision" || (is_call && !known.is_from(file));
+            counts && is_rival && known.kind == record.kind
+        });
+        let (other, fields) = (rivals.clone().next()?, self.client.ledger_fields(record));
+        let model = text(&fields, "model")?;
+        let mut models = rivals.map(|known| text(&known.fields, "model"));
+        (!models.any(|it| it == Some(model))).then(|| RowConflict {
+            entry: other.seq,
+            model: Some(text(&other.fields, "model").unwrap_or_default().to_owned()),
+        })
+    }
+
+    /// Returns how a row that is not present differs from the record of the same event, if there is
+    /// one: the decision of the same model, the step with the same id, or else a record that differs
+    /// only in its contents.
+    pub fn change(&self, record: &NewRecord, file: ImportedFile) -> Option<RowChange> {
+        let is_comparable = |known: &&Known| known.kind == record.kind && !known.is_retracted;
+        let mut others = self.case(record).iter().filter(is_comparable).peekable();
+        if others.peek().is_none() || !matches!(record.subject, Subject::Decision(_)) {
+            return None;
+        }
+        let (fields, own) = (self.client.ledger_fields(record), self.pseudonyms(record));
+        let (is_decision, step) = (record.kind == "decision", step_of(&fields));
+        let changes = others.filter_map(|known| {
+            let is_own = known.is_from(file);
+            let is_same_step = step_of(&known.fields) == step
+                && text(&known.fields, "model") == text(&fields, "model");
+            let is_about_same = known.persons().any(|it| own.iter().any(|o| o == it));
+            let is_about_other = known.has_person() && !own.is_empty() && !is_about_same;
+            if !is_same_step || is_about_other || (is_own && !is_decision) {
+                return None;
+            }
+            let mut differing = differences(&known.fields, &fields);
+            let is_identified = !is_own && (is_decision || step.is_some());
+            if !is_identified && differing.next().is_some() {
+                return None;
+            }
+            let mut fields: BTreeSet<_> = differing.map(str::to_owned).collect();
+            if known.has_person() == own.is_empty() {
+                fields.insert("person".to_owned());
+            }
+            let (entry, fields) = (known.seq, Vec::from_iter(fields));
+            Some(RowChange { entry, fields })
+        });
+        changes.min_by_key(|change| change.fields.len())
+    }
+
+    /// Notes that a row will be added.
+    pub fn accept(&mut self, record: &NewRecord, file: ImportedFile) {
+        let known = Known {
+            seq: None,
+            kind: record.kind.clone(),
+            fields: self.client.ledger_fields(record),
+            has_contents: false,
+            is_retracted: false,
+            file: Some(file.number),
+        };
+        self.insert(group_of(record), known);
+    }
+
+    fn insert(&mut self, group: Group, known: Known) {
+        let case = self.cases.entry(group.clone()).or_default();
+        if let Some(id) = text(&known.fields, "source_id").filter(|_| !known.is_retracted) {
+            let key = (group, known.kind.clone(), id.to_owned());
+            self.sources.insert(key, case.len());
+        }
+        case.push(known);
+        self.len += 1;
+    }
+
+    fn claim(&mut self, record: &NewRecord, at: Option<usize>, file: ImportedFile) -> Option<Seq> {
+        let at = at?;
+        let known = self.cases.get_mut(&group_of(record))?.get_mut(at)?;
+        known.file = Some(file.number);
+        known.seq
+    }
+
+    fn case(&self, record: &NewRecord) -> &[Known] {
+        self.cases.get(&group_of(record)).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns every pseudonym that the ledger may have of a row's persons.
+    fn pseudonyms(&self, record: &NewRecord) -> Vec<String> {
+        let state = self.client.inner.register.known();
+        let of_person = |person| self.client.pseudonyms_under(&state.register, person);
+        let persons = stated(&record.record).into_iter();
+        persons.flat_map(of_person).collect()
+    }
+
+    fn ensure_keys(&self, entries: &[&Entry]) -> Result<(), KeyError> {
+        let (ring, state) = (self.client.key_ring(), self.client.inner.register.known());
+        let is_missing =
+            |id: &&str| ring.is_none_or(|it| it.key(id).is_none()) && state.register.is_usable(id);
+        let records = entries.iter().filter(|entry| Record::of(entry).is_some());
+        let ids = records.filter_map(|entry| tenant::key_id(entry));
+        let missing: BTreeSet<_> = ids.filter(is_missing).map(str::to_owned).collect();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        Err(KeyError::Missing(Vec::from_iter(missing)))
+    }
+}
+
+impl Known {
+    fn of(record: Record<'_>, is_retracted: bool) -> Self {
+        Self {
+            seq: Some(record.entry.seq),
+            kind: record.body.kind.clone(),
+            fields: record.body.record.clone(),
+            has_contents: !record.body.content.is_empty(),
+            is_retracted,
+            file: None,
+        }
+    }
+
+    fn is_from(&self, file: ImportedFile) -> bool {
+        self.file == Some(file.number) || file.first_entry.is_some_and(|it| Some(it) <= self.seq)
+    }
+
+    fn persons(&self) -> impl Iterator<Item = &str> {
+        tenant::persons_of(&self.fields)
+    }
+
+    fn has_person(&self) -> bool {
+        self.persons().next().is_some()
+    }
+}
+
+/// A search for a model's records of all kinds would find all its decisions.
+fn group_of(record: &NewRecord) -> Group {
+    let kind = match record.subject {
+        Subject::Decision(_) => ANY_KIND,
+        _ => &record.kind,
+    };
+    (record.subject.clone(), kind.to_owned())
+}
+
+fn step_of(fields: &Object) -> Option<[Option<&Value>; STEP_FIELDS.len()]> {
+    let ids = STEP_FIELDS.map(|name| fields.get(name));
+    ids.iter().any(Option::is_some).then_some(ids)
+}
+
+/// Returns the names of the fields that differ, some of them twice. Hashes under two keys cannot be
+/// compared.
+fn differences<'f>(one: &'f Object, other: &'f Object) -> impl Iterator<Item = &'f str> {
+    let has_two_keys = one.get(KEY_FIELD) != other.get(KEY_FIELD);
+    let names = one.iter().chain(other.iter()).map(|(name, _)| name);
+    names.filter(move |name| {
+        let values = [one, other].map(|fields| fields.get(name));
+        let is_keyed = |value: &&Value| value.to_text().contains("hmac-");
+        !KEYED_FIELDS.contains(name)
+            && values.first() != values.last()
+            && !(has_two_keys && values.into_iter().flatten().any(|it| is_keyed(&it)))
+    })
+}
+
+fn text<'f>(fields: &'f Object, name: &str) -> Option<&'f str> {
+    fields.get(name)?.as_str()
+}
