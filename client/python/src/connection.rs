@@ -23,6 +23,7 @@ use crate::fields::Fields;
 use crate::process::{self, PerProcess};
 use crate::records::{self, RawRecord, parse_subject};
 use crate::results::{AuditTrail, Recorded, SearchPage, Value, raw_erasure, raw_hold};
+use crate::rows;
 
 /// A connection to a cluster, with a separate SDK client for each process.
 #[pyclass(frozen, module = "candor")]
@@ -225,6 +226,20 @@ impl Connection {
             };
             let outcomes = records::add(&client, records, unconfirmed, deduplicate, options).await;
             Ok(outcomes.into_iter().map(Outcome).collect::<Vec<_>>())
+        })
+    }
+
+    /// Adds the rows of a data frame. See [`rows::add`].
+    fn add_rows<'py>(
+        &self,
+        py: Python<'py>,
+        rows: Vec<RawRecord>,
+        merge: bool,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| {
+            let (outcomes, redacted) = rows::add(&client, rows, merge).await?;
+            let outcomes = outcomes.into_iter().map(|(at, it)| (at, Outcome(it)));
+            Ok((outcomes.collect::<Vec<_>>(), redacted))
         })
     }
 

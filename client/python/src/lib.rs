@@ -11,6 +11,7 @@ mod fields;
 mod process;
 mod records;
 mod results;
+mod rows;
 mod schema;
 mod termination;
 

@@ -140,7 +140,7 @@ class Frames(ClusterTest):
             with self.assertRaisesRegex(candor.FieldError, message):
                 self.client.add_dataframe(wrong, **options)
         first, again = (self.client.add_dataframe(frame, **options) for _ in range(2))
-        self.assertEqual([it.seq for it in first], [it.seq for it in again])
+        self.assertEqual((len(first), again), (3, []))
         self.assertNotIn("surgery", str(first[0].entry))
         self.assertTrue(self.client.erase_decision(f"{self.name}2", **ERASURE).erased)
 
@@ -159,6 +159,17 @@ class Frames(ClusterTest):
         self.assertIn(first[1].seq, [it.seq for it in self.client.find(since=noon, until=noon)])
         for period in ({"since": datetime(2026, 3, 2)}, {"since": noon, "until": "2026-01-01"}):
             self.assertRaises(candor.FieldError, list, self.client.find(**period))
+
+        changed = frame.iloc[1:2].assign(verdict="yes")
+        for wrong, message in [
+            (changed, "in prediction"),
+            (changed.assign(customer_id="x"), "another person"),
+        ]:
+            with self.assertRaisesRegex(candor.FieldError, message):
+                self.client.add_dataframe(wrong, **options)
+        with self.assertWarnsRegex(candor.CandorWarning, "an erasure covers them"):
+            (added,) = self.client.add_dataframe(changed, merge=True, **options)
+        self.assertFalse(added.entry["body"].get("content"))
 
 
 class Warnings(ClusterTest):

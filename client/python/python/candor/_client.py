@@ -270,12 +270,14 @@ class Client(_Base):
         columns: Mapping[str, str] | None = None,
         fields: Mapping[str, Any] | None = None,
         kind: str = "decision",
+        merge: bool = False,
     ) -> list[Recorded]:
         """Adds one record for each row of a pandas or Polars `DataFrame`.
 
         A column becomes a field if `columns` says so, or if its name can mean nothing else, such as
         `prediction` or `customer_id`. All others go into the erasable content `input`. Rows that
-        were added in this way before are skipped, so the call can be repeated.
+        were added in this way before are skipped, so the call can be repeated. It returns the
+        records that it added. Contents that an earlier erasure covers are left out.
 
         Args:
             frame: The rows.
@@ -284,15 +286,16 @@ class Client(_Base):
             columns: The column of each field, such as `{"prediction": "verdict"}`.
             fields: The fields that all rows share, such as `{"model": "credit-risk"}`.
             kind: The kind of the records.
+            merge: Whether to add a row that has changed, or whose ID has another person or model.
 
         Raises:
-            FieldError: A row is invalid. None was added.
+            FieldError: A row is invalid, or needs `merge`. None was added.
             CandorError: Some rows could not be added.
         """
         records = to_records(
             self._connection, frame, id_column, id_prefix, columns or {}, fields or {}, kind
         )
-        return all_recorded(self.add_all(records, deduplicate=True))
+        return all_recorded(self._connection.add_rows(records, merge))
 
     def find_dataframe(
         self, *, contents: Sequence[str] = (), limit: int | None = None, **filters: Any
@@ -457,12 +460,13 @@ class AsyncClient(_Base):
         columns: Mapping[str, str] | None = None,
         fields: Mapping[str, Any] | None = None,
         kind: str = "decision",
+        merge: bool = False,
     ) -> list[Recorded]:
         """See `Client.add_dataframe`."""
         records = to_records(
             self._connection, frame, id_column, id_prefix, columns or {}, fields or {}, kind
         )
-        return all_recorded(await self.add_all(records, deduplicate=True))
+        return all_recorded(await self._connection.add_rows(records, merge))
 
     async def find_dataframe(
         self, *, contents: Sequence[str] = (), limit: int | None = None, **filters: Any

@@ -10,9 +10,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from candor._candor import Connection, Recorded, field_of
-from candor._requests import Record, to_record
+from candor._requests import RawRecord, Record, to_record
 from candor._values import encode, encode_plain, invalid, to_identifier
-from candor._warnings import check_names
+from candor._warnings import check_names, warn
 from candor.errors import CandorError, FieldError, Rejected
 
 # A column that the caller did not map becomes one of these fields if its name says so. The names of
@@ -37,7 +37,7 @@ def to_records(
     columns: Mapping[str, str],
     fields: Mapping[str, Any],
     kind: str,
-) -> list[Record]:
+) -> list[RawRecord]:
     """Converts all rows, or raises `FieldError` for the first that is invalid."""
     names, rows = _rows_of(frame, [id_column, *columns.values()])
     mapping = _map_columns(names, columns, fields, kind)
@@ -53,8 +53,8 @@ def to_records(
                 contents["input"] = text = encode_plain(rest) or encode(rest, "row")
                 values.setdefault("input_hash", hashlib.sha256(text.encode()).hexdigest())
             subject = _to_subject(row[id_column], id_column, id_prefix)
-            records.append(Record(subject, values, kind, contents=contents))
-            if (problem := connection.find_problem(to_record(records[-1], False))) is not None:
+            records.append(to_record(Record(subject, values, kind, contents=contents), False))
+            if (problem := connection.find_problem(records[-1])) is not None:
                 raise FieldError(problem, "INVALID_FIELD")
         except FieldError as error:
             message = f"the row at position {position} is invalid, so none was added: {error}"
@@ -115,16 +115,19 @@ def _to_subject(value: Any, id_column: str, prefix: str) -> str:
     return prefix + text
 
 
-def all_recorded(outcomes: list[Recorded | CandorError]) -> list[Recorded]:
+def all_recorded(result: tuple[list[tuple[int, Recorded | CandorError]], int]) -> list[Recorded]:
     """Raises the first error, which a notebook would not show if it were only returned."""
-    recorded = [outcome for outcome in outcomes if not isinstance(outcome, CandorError)]
-    for position, error in enumerate(outcomes):
+    outcomes, redacted = result
+    recorded = [outcome for _, outcome in outcomes if not isinstance(outcome, CandorError)]
+    for position, error in outcomes:
         if isinstance(error, CandorError):
             message = (
-                f"{len(recorded)} of {len(outcomes)} rows are recorded, and repeating the call "
+                f"{len(recorded)} of {len(outcomes)} new rows are recorded, and repeating the call "
                 f"adds only the others. The first that failed is at position {position}: {error}"
             )
             raise type(error)(message, error.code, error.fault, error.request_id)
+    if redacted:
+        warn(f"rows recorded without contents, because an erasure covers them: {redacted}")
     return recorded
 
 
