@@ -27,6 +27,8 @@ CANDOR = os.environ.get("CANDOR", "candor")
 CONSOLE = os.environ.get("CANDOR_CONSOLE", "candor-console")
 TIMEOUT_S = 600
 """Generous: the machine may build and test other things at the same time."""
+AS_GIVEN = ("--merge", "--on-change=add", "--permanent=purpose")
+"""The options under which an import adds every record as it is."""
 
 
 def run(program: str, *arguments: str, code: int = 0) -> str:
@@ -48,7 +50,7 @@ def add(records: list[dict[str, Any]]) -> None:
     with tempfile.NamedTemporaryFile("w", suffix=".jsonl") as file:
         file.writelines(json.dumps(record) + "\n" for record in records)
         file.flush()
-        run(CANDOR, "record", "import", file.name)
+        run(CANDOR, "record", "import", file.name, *AS_GIVEN)
 
 
 def serve(

@@ -147,6 +147,17 @@ class Dashboards(BrowserTest):
         self.assertEqual([reviews["2019-03-02"], reviews["2019-03-03"]], [["1", "0"], ["1", "1"]])
         self.assertEqual(len(rows(self.open(f"/queries/overrides?range={MARCH}"), "#rows")), 2)
 
+        # A filter takes its figures from the records, and not from the stored totals.
+        filtered = self.open(f"/dashboards/calls?range={MARCH}&model={MODEL}")
+        for title in ("Error rate", "Cost", "Latency"):
+            self.assertEqual(chart(filtered, title), chart(page, title))
+        with filtered.expect_navigation():
+            filtered.locator("[aria-label^='Error rate per'] a").first.click()
+        failed = (one for day in days.values() for one in day if one["status"] == "timeout")
+        failed = [(one["occurred"][:10], one["decision"]) for one in failed]
+        expected = [case for day, case in failed if day == failed[0][0]]
+        self.assertCountEqual([row[0] for row in rows(filtered, "#rows")], expected)
+
     def test_weeks_start_on_monday_and_months_on_the_first(self) -> None:
         dates = [datetime.date.fromisoformat(one["occurred"][:10]) for one in CALLS]
         for bounds, periods in {
@@ -165,7 +176,7 @@ class Dashboards(BrowserTest):
         page.get_by_role("button", name="Apply range").click()
         page.get_by_text("All time, whatever range is selected").wait_for()
         self.assertIn("No.", page.locator(".verdicts .card").last.inner_text())
-        for name in ("Saved queries", "Findings"):
+        for name in ("Explore", "Findings"):
             page.get_by_role("navigation").get_by_role("link", name=name).click()
             page.locator("nav [aria-current=page]", has_text=name).wait_for()
         self.assertIn("2019-03-04 to 2019-03-04", page.locator(".range summary").inner_text())
@@ -182,16 +193,16 @@ class Dashboards(BrowserTest):
         def every_row(heading: str) -> list[str]:
             with page.expect_navigation():
                 page.get_by_role("link", name=heading, exact=True).click()
-            found = [row[3] for row in rows(page, "#rows")]
+            found = [row[0] for row in rows(page, "#rows")]
             while (link := page.get_by_role("link", name="Next")).count():
                 with page.expect_navigation():
                     link.click()
-                found += [row[3] for row in rows(page, "#rows")]
+                found += [row[0] for row in rows(page, "#rows")]
             return found
 
-        self.assertEqual(every_row("decision"), expected)
+        self.assertEqual(every_row("case"), expected)
         self.assertIn(f"Rows 101 to {len(expected)} of {len(expected)}", page.inner_text(".pager"))
-        self.assertEqual(every_row("decision"), expected[::-1])
+        self.assertEqual(every_row("case"), expected[::-1])
         for text, count in (("%_SURE", 1), ("' OR ''='", 0)):
             page.get_by_label("Filter rows").fill(text)
             with page.expect_navigation():
@@ -205,7 +216,7 @@ class Dashboards(BrowserTest):
         key = ["--request", str(request), "--model-version", "1", "--hardware-class", "cpu"]
         stored = run(CANDOR, "set", str(request), *key)
         fingerprint = re.search(r"sha3-256:([0-9a-f]{12})", stored)[1]
-        page, urls = self.open("/checks"), []
+        page, urls = self.open("/queries"), []
         page.on("request", lambda request: urls.append(request.url))
 
         def search(text: str) -> str:
@@ -243,10 +254,11 @@ class Dashboards(BrowserTest):
         page = self.open("/queries")
         page.set_viewport_size({"width": 390, "height": 700})
         self.assertIn("acme", page.get_by_role("banner").inner_text())
-        self.assertFalse(page.get_by_role("navigation").is_visible())
+        menu = page.get_by_role("navigation", name="Pages", exact=True)
+        self.assertFalse(menu.is_visible())
         page.get_by_role("button", name="Menu").click()
-        page.get_by_role("navigation").get_by_role("link", name="SQL").click()
-        page.get_by_role("heading", name="SQL query").wait_for()
+        menu.get_by_role("link", name="Reports").click()
+        page.get_by_role("heading", name="Reports", exact=True).wait_for()
 
 
 if __name__ == "__main__":

@@ -49,9 +49,9 @@ PAGES = [
     "/drift",
     "/dashboards/reviews",
     "/dashboards/calls",
-    "/dashboards/cache",
-    "/dashboards/semantic",
-    "/dashboards/models",
+    "/cache?range=30d",
+    "/models",
+    "/model?name=credit-risk&version=VERSION",
     "/entries?range=24h",
     "/entry?seq=0",
     "/queries",
@@ -60,9 +60,7 @@ PAGES = [
     "/reports",
     "/retention",
     "/sql?sql=SELECT+*+FROM+decisions+LIMIT+5",
-    "/storage",
-    "/checks",
-    "/drill?until=2200-01-01",
+    "/integrity?until=2200-01-01",
 ]
 
 HOSTILE = ["<script>document.title='obeyed'</script>", "=HYPERLINK(1)", "';DROP", "a&b%2F?c#d"]
@@ -170,6 +168,7 @@ class Pages(BrowserTest):
         page.keyboard.press("Enter")
         page.wait_for_url("**/case?id=**")
         tab_to("Reviewer")
+        page.keyboard.press("Control+A")
         page.keyboard.type("u-4")
         tab_to("Action")
         page.keyboard.type("Override")
@@ -179,7 +178,7 @@ class Pages(BrowserTest):
         page.keyboard.type("Her income was proved by letter.")
         tab_to("Record review")
         page.keyboard.press("Enter")
-        page.get_by_text("u-4 overrode the decision: approved").wait_for()
+        page.get_by_role("heading", name="“declined”, changed to “approved”").wait_for()
         output = run(CANDOR, "record", "show", self.case, "--contents")
         self.assertIn("u-4 overrode the decision: approved", output)
         self.assertIn("Her income was proved by letter.", output)
@@ -357,12 +356,12 @@ class Pages(BrowserTest):
 
     def test_a_hold_can_be_set_only_on_an_existing_case(self) -> None:
         page = self.page()
-        for case, found in (("mistyped", "The request failed"), (self.case, "Cases under a legal")):
+        for case, found in (("mistyped", "label .field-error"), (self.case, "[role=status]")):
             page.goto(f"{self.url}/retention")
             page.get_by_label("Case (decision ID)").fill(case)
             page.get_by_label("Approver").fill("legal")
             page.get_by_role("button", name="Submit").click()
-            page.get_by_role("heading", name=found).wait_for()
+            page.locator(found, has_text=case).wait_for()
         until = time.monotonic() + TIMEOUT_S
         while not page.get_by_role("link", name=self.case).count():
             self.assertLess(time.monotonic(), until)

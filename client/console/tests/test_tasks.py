@@ -6,6 +6,7 @@ synthetic.
 
 from __future__ import annotations
 
+import hashlib
 import http.server
 import json
 import os
@@ -21,7 +22,7 @@ from pathlib import Path
 from subprocess import DEVNULL
 
 from playwright.sync_api import Locator, Page
-from support import CANDOR, TIMEOUT_S, BrowserTest, run, serve
+from support import AS_GIVEN, CANDOR, TIMEOUT_S, BrowserTest, run, serve
 
 CLUSTER = Path(os.environ["CANDOR_CONFIG"]).parent
 RIGHTS = {"console": "audit,read,write", "dpo": "audit,read,write", "viewer": "audit,read"}
@@ -123,7 +124,7 @@ class Tasks(BrowserTest):
         )
         cls.replica = cls.folder / "replica"
         cls.console, cls.url, _ = cls.serve(cls.replica, "console")
-        cls.signed_in, cls.viewer = cls.sign_in(cls.url, "dpo"), cls.sign_in(cls.url, "viewer")
+        cls.signed_in, cls.viewer = (cls.sign_in(cls.url, "dpo"), cls.sign_in(cls.url, "viewer"))
 
     @classmethod
     def issue(cls, actor: str) -> None:
@@ -164,7 +165,7 @@ class Tasks(BrowserTest):
         """Imports records."""
         file = cls.folder / "records.jsonl"
         file.write_text("".join(json.dumps(record) + "\n" for record in records))
-        cls.candor("record", "import", str(file))
+        cls.candor("record", "import", str(file), *AS_GIVEN)
 
     def records(self, *search: str) -> list[dict]:
         """Returns the matching ledger entries, newest first."""
@@ -187,13 +188,17 @@ class Tasks(BrowserTest):
         return page
 
     def assert_guarded(self, form: Locator, right: str = "write", **more: str) -> None:
-        """Checks that a filled form fails for a user without the right."""
+        """Checks that a filled form fails for a user without the right, and is not offered."""
         url, sent = self.url + form.get_attribute("action"), fields(form) | more
         own = self.viewer.request.get(f"{self.url}/retention/rules").text()
         own = {"token": re.search(r'name="token" value="(\w+)"', own)[1]}
         response = self.viewer.request.post(url, form=sent | own)
         self.assertRegex(response.text(), f"may not do this.*`{right}`")
         self.assertEqual(response.status, 403)
+        offered = self.viewer.request.get(self.url + sent["page"]).text()
+        # Anybody may preview rules.
+        if "save" not in more:
+            self.assertNotIn(f'action="{form.get_attribute("action")}" method="post"', offered)
 
     def press_twice(self, form: Locator, button: str, **more: str) -> None:
         """Submits a form, and then its duplicate, which must get the same result."""
@@ -231,7 +236,7 @@ class Tasks(BrowserTest):
         self.assert_guarded(form)
         untrue = fields(form) | {"what": "nothing-held"}
         sent = self.signed_in.request.post(f"{self.url}/access-request/answered", form=untrue)
-        self.assertIn("Records name this person", sent.text())
+        self.assertIn('class="field-error">Records name this person', sent.text())
         self.press_twice(form, "Record the answer")
         self.assertIn("report with contents anna dpo", text(page))
         [entry] = self.records("--kind", "access", "--person", "Ada Example")
@@ -248,7 +253,11 @@ class Tasks(BrowserTest):
             form.get_by_label("I understand").check()
             return page, form
 
-        self.hold("bo-2", "set")
+        page = self.open("/case?id=bo-2")
+        page.get_by_text("Place a legal hold").click()
+        self.assert_guarded(page.get_by_role("form", name="Legal hold"))
+        press(page, "Set hold")
+        self.assertIn("Case bo-2 Under a legal hold", text(page))
         page, form = preview()
         self.assertIn("bo-2 Blocked Nothing", text(page))
         self.assertRegex(text(page), r"bo-1 Erase key of entry \d+, \w+ of entry")
@@ -351,7 +360,7 @@ class Tasks(BrowserTest):
         file = self.replica / "retention-schedule.json"
         file.write_text(re.sub('"next": ".*"', f'"next": "{OLD}"', file.read_text()))
         cls.console, cls.url, _ = self.serve(self.replica, actor)
-        cls.signed_in, cls.viewer = self.sign_in(cls.url, "dpo"), self.sign_in(cls.url, "viewer")
+        cls.signed_in, cls.viewer = (self.sign_in(cls.url, "dpo"), self.sign_in(cls.url, "viewer"))
         return self.open("/retention", expected)
 
     def test_a_cached_answer_lists_who_was_served_and_is_revoked(self) -> None:
@@ -368,14 +377,14 @@ class Tasks(BrowserTest):
             call += ["--field", field]
         self.candor("record", "add", "chat-7", *call, "--field", "gateway_caller=help-desk")
 
-        self.open("/cached-answers", fingerprint[:12])
+        self.open("/cache", fingerprint[:12])
         page = self.open(f"/cached-answers/{fingerprint}", "console help-desk chat-7")
         for query, matches in [("' OR TRUE --", 0), (fingerprint[:8], 1), ("chat-7", 1)]:
-            page.goto(f"{self.url}/cached-answers")
+            page.goto(f"{self.url}/cache")
             page.get_by_label("Case, person, trace or fingerprint", exact=True).fill(query)
             press(page, "Find")
             self.assertEqual(page.get_by_role("link", name=fingerprint[:12]).count(), matches)
-        self.assert_accessible(page, "cached-answers")
+        self.assert_accessible(page, "cache")
         page.get_by_role("link", name=fingerprint[:12]).click()
         with page.expect_download() as download:
             page.get_by_role("link", name=re.compile("CSV")).click()
@@ -393,7 +402,7 @@ class Tasks(BrowserTest):
         self.assertIn("miss: revoked", self.candor("get", *key, code=3))
 
     def test_savings_use_stored_prices_and_name_the_models_without_one(self) -> None:
-        page = self.open("/savings", "Saved Unknown")
+        page = self.open("/cache", "Saved Unknown")
         page.get_by_label("Input price of llm").fill("2.5")
         page.get_by_label("Output price of llm").fill("10")
         page.get_by_label("Currency").fill("eur")
@@ -404,10 +413,58 @@ class Tasks(BrowserTest):
         self.assertIn("llm 3 2 66.7% 5,000,000 10.00 EUR 20.00 EUR", text(page))
         self.assertRegex(text(page), r"they have no price: .*unpriced \(1 hit\)")
         self.assert_accessible(page, "savings")
-        self.assertIn("Saved 20.00 EUR", self.viewer_text("/savings"))
+        self.assertIn("Saved 20.00 EUR", self.viewer_text("/cache"))
         self.assertIn("No model call", self.viewer_text("/savings?until=2021-01-01"))
         saved = [one for one in self.records("--actor", "dpo") if "prices_saved" in str(one)]
         self.assertEqual(len(saved), 1)
+
+    def test_a_mandate_is_drafted_read_approved_and_gets_its_document(self) -> None:
+        page = self.open("/model?name=triage&version=2", "No approval of this version")
+        page.get_by_text("Draft a mandate").click()
+        page.get_by_label("Allowed results").fill("urgent, routine")
+        page.get_by_label("Lowest confidence").fill("70")
+        page.get_by_label("Impact assessment").check()
+        press(page, "Save the draft")
+        self.assertIn("from 0 to 1", text(page.locator("label:has([aria-invalid])")))
+        page.get_by_label("Lowest confidence").fill("0.7")
+        self.assert_guarded(page.get_by_role("form", name="Draft a mandate"))
+        press(page, "Save the draft")
+        self.assertRegex(text(page), "Drafted by dpo .*urgent.*routine.*0.7")
+        self.assertEqual(self.records("--model", "triage"), [])
+
+        form = page.get_by_role("form", name="Approve")
+        form.get_by_label("I approve").check()
+        approvers = self.replica / "approvers"
+        self.addCleanup(approvers.unlink)
+        approvers.write_text("board\n")
+        press(form, "Approve the mandate")
+        self.assertIn("`dpo` is not in the console's list of approvers", text(page))
+        self.assertEqual(form.count(), 0)
+        approvers.write_text("dpo\n")
+        page = self.open("/model?name=triage")
+        self.assertIn("No record names a valid version", text(page))
+        page = self.open("/model?name=triage&version=2")
+        page.get_by_label("I approve").check()
+        self.press_twice(page.get_by_role("form", name="Approve"), "Approve the mandate")
+        page = self.open("/model?name=triage", "triage version 2 document missing")
+
+        content = b"%PDF-1.7\r\n--\r\n" + os.urandom(100_000)
+        page.get_by_text("Add a document").click()
+        page.get_by_label("Kind").select_option("impact_assessment")
+        for buffer, expected in ((bytes(8 << 20), "exceeds 7 MiB"), (content, "is recorded in")):
+            file = {"name": "By Ada.PDF", "mimeType": "text/html", "buffer": buffer}
+            page.locator("[type=file]").set_input_files(file)
+            press(page, "Record the document")
+            self.assertIn(expected, text(page))
+        page = self.open("/model?name=triage", "triage version 2 approved")
+        with page.expect_download() as download:
+            page.get_by_role("link", name="Download").click()
+        self.assertEqual(download.value.path().read_bytes(), content)
+        self.assertRegex(download.value.suggested_filename, r"^impact-assessment-\d+\.pdf$")
+        document, approval = map(json.dumps, self.records("--model", "triage"))
+        self.assertIn(hashlib.sha256(content).hexdigest(), document)
+        self.assertNotIn("Ada", document)
+        self.assertRegex(approval, '"actor": "dpo".*"documents": ."impact_assessment"')
 
     def viewer_text(self, path: str) -> str:
         """Returns a page as another user sees it."""
@@ -446,7 +503,7 @@ class Tasks(BrowserTest):
         page = self.sign_in(url, "viewer").new_page()
 
         def wait_for(*expected: str) -> None:
-            wait_until(lambda: page.goto(f"{url}/witnesses") and expected[0] in text(page))
+            wait_until(lambda: page.goto(f"{url}/integrity") and expected[0] in text(page))
             for one in expected:
                 self.assertIn(one, text(page))
 
@@ -459,7 +516,7 @@ class Tasks(BrowserTest):
         origin, size, root, rest = file.read_text().split("\n", 3)
         file.write_text("\n".join([origin, size, "AB"[root[0] == "A"] + root[1:], rest]))
         wait_for("Daily anchors Failed", "is not part of this ledger's history")
-        self.assert_accessible(page, "witnesses")
+        self.assert_accessible(page, "integrity")
 
         # What the ledger claims counts for nothing without the parties' keys.
         policy.write_text((CLUSTER / "policy").read_text())

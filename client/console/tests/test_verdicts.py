@@ -24,7 +24,7 @@ import uuid
 from pathlib import Path
 
 import duckdb
-from support import CANDOR, CONSOLE, TIMEOUT_S, run, serve, stdout_of
+from support import AS_GIVEN, CANDOR, CONSOLE, TIMEOUT_S, run, serve, stdout_of
 
 MANDATE = {
     "category": "loan",
@@ -90,7 +90,7 @@ class Verdicts(unittest.TestCase):
         cls.add([{**approval, "model_version": "failed", "evaluations": failed}], cls.risk)
         cls.add([{**approval, "model_version": "unlisted", "approver": "board"}], anna)
         cls.add([{**approval, "model_version": "own"}], cls.service)
-        shared, significant = {**GOOD, "decision": "shared"}, {"consequence": "significant"}
+        shared, significant = ({**GOOD, "decision": "shared"}, {"consequence": "significant"})
         cls.add(
             [
                 {**GOOD, "decision": "good"},
@@ -150,7 +150,7 @@ class Verdicts(unittest.TestCase):
     def add(cls, records: list[dict], config: list[str]) -> None:
         """Imports records."""
         lines = "".join(json.dumps(record) + "\n" for record in records)
-        run(CANDOR, "record", "import", cls.write("records.jsonl", lines), *config)
+        run(CANDOR, "record", "import", cls.write("records.jsonl", lines), *AS_GIVEN, *config)
 
     @classmethod
     def get(cls, path: str, form: dict | None = None) -> str:
@@ -226,9 +226,9 @@ class Verdicts(unittest.TestCase):
         form = {"id": "reviewed", "reviewer": "anna", "action": "confirm", "form": "1"}
         page = self.get("/case", {**form, "prediction": "", "reason": "", "token": self.token()})
         self.assertRegex(
-            text(page), r"anna confirmed the decision \S+ entry \d+ recorded by service"
+            text(page), r"anna confirmed the decision .{23}, entry \d+ recorded by service"
         )
-        self.await_text("/findings", "`service` may not review")
+        self.await_text("/findings?answer=no", "`service` may not review")
 
     def test_periods_go_by_when_a_decision_occurred(self) -> None:
         report = self.report("--since", "2013-01-01", "--until", "2013-12-31", "--law", "soc-2")

@@ -55,7 +55,8 @@ pub(crate) struct Controls {
     /// The URL parameters that the filter's form passes on.
     pub(crate) kept: Vec<(String, String)>,
     pub(crate) filter: String,
-    pub(crate) sort_links: Vec<SortLink>,
+    /// One for each column that the table can be sorted by.
+    pub(crate) sort_links: Vec<Option<SortLink>>,
     pub(crate) position: Option<String>,
     pub(crate) previous: Option<String>,
     pub(crate) next: Option<String>,
@@ -157,13 +158,29 @@ impl Table {
         cell.is_some_and(|cell| cell.is_number)
     }
 
+    /// Adds a column that the query does not have, and that therefore cannot be sorted.
+    pub(crate) fn insert_column(
+        &mut self,
+        at: usize,
+        name: &str,
+        cells: impl Iterator<Item = Cell>,
+    ) {
+        self.heading.insert(at, name.to_owned());
+        for (row, cell) in self.rows.iter_mut().zip(cells) {
+            row.insert(at, cell);
+        }
+        if let Some(controls) = &mut self.controls {
+            controls.sort_links.insert(at, None);
+        }
+    }
+
     fn columns(&self) -> Vec<Column<'_>> {
         let links = self.controls.as_ref().map(|controls| &controls.sort_links);
         let names = self.heading.iter().enumerate();
         let columns = names.map(|(at, name)| Column {
             name,
             is_numeric: self.is_numeric(at),
-            sort: links.and_then(|links| links.get(at)),
+            sort: links.and_then(|links| links.get(at)?.as_ref()),
         });
         columns.collect()
     }

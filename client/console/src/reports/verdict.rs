@@ -1,7 +1,6 @@
 //! Summary verdicts on the records, with their reasons.
 
-use askama::Template;
-use candor_records::mandate::{Finding, Judgement, Question, Rating};
+use candor_records::mandate::Rating;
 
 use crate::governance::Tally;
 
@@ -17,35 +16,6 @@ pub(crate) struct Verdict {
 pub(crate) struct Reason {
     pub(crate) text: String,
     pub(crate) link: Option<String>,
-}
-
-/// The answers about one case, each with its findings.
-#[derive(Template)]
-#[template(path = "judgement.html")]
-pub(crate) struct CaseVerdict {
-    governed: Rating,
-    questions: Vec<(Question, Rating, Vec<Finding>)>,
-}
-
-impl CaseVerdict {
-    /// Returns `None` if the case has nothing to judge.
-    pub(crate) fn of(judgement: &Judgement) -> Option<Self> {
-        let answer = |question| {
-            let own = judgement
-                .findings
-                .iter()
-                .filter(|one| one.question == question);
-            (
-                question,
-                judgement.rating_of(question),
-                own.cloned().collect(),
-            )
-        };
-        (!judgement.findings.is_empty()).then(|| Self {
-            governed: judgement.rating(),
-            questions: Question::ALL.map(answer).into(),
-        })
-    }
 }
 
 /// Summarizes the judgements of many cases. It is "yes" only if it is for every case, and none

@@ -9,6 +9,7 @@ use clap::ValueEnum;
 use datafusion::arrow::array::{Array as _, ArrayRef, AsArray as _, RecordBatch, StringArray};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::csv::WriterBuilder;
+use datafusion::arrow::csv::writer::Terminator;
 use datafusion::arrow::datatypes::{DataType, Field, Schema};
 use datafusion::arrow::json::LineDelimitedWriter;
 use datafusion::arrow::util::pretty::pretty_format_batches;
@@ -62,6 +63,39 @@ pub(crate) fn csv(batches: &[RecordBatch]) -> anyhow::Result<Vec<u8>> {
     }
     drop(csv);
     Ok(bytes)
+}
+
+/// Encodes a query result as CSV that Excel reads correctly when the file is opened: it needs a byte
+/// order mark for UTF-8, and knows no time zones.
+pub(crate) fn spreadsheet(batches: &[RecordBatch]) -> anyhow::Result<Vec<u8>> {
+    const TIME: &str = "%Y-%m-%d %H:%M:%S";
+    let mut bytes = Vec::from("\u{feff}");
+    let mut csv = WriterBuilder::new()
+        .with_timestamp_format(TIME.to_owned())
+        .with_timestamp_tz_format(TIME.to_owned())
+        .with_line_terminator(Terminator::CRLF)
+        .build(&mut bytes);
+    for batch in batches {
+        csv.write(&map_strings(batch, keep_text)?)?;
+    }
+    drop(csv);
+    Ok(bytes)
+}
+
+/// Like [`escape_formula`], and also keeps a spreadsheet from changing a text such as `007`, `3.10`
+/// or `1-2` into a number or a date. Only digits and separators ever get inside the quotes.
+fn keep_text(text: &str) -> String {
+    let is_numeric = text.starts_with(|char: char| char.is_ascii_digit())
+        && text
+            .bytes()
+            .all(|it| it.is_ascii_digit() || b".-/:eE".contains(&it));
+    // Longer numbers are shown with an exponent.
+    let survives = text.len() <= 11 && text.parse().is_ok_and(|it: f64| it.to_string() == text);
+    if is_numeric && !survives {
+        format!("=\"{text}\"")
+    } else {
+        escape_formula(text)
+    }
 }
 
 /// Applies `change` to every string value, to escape text for a terminal or a spreadsheet.

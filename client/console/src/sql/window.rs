@@ -73,6 +73,17 @@ impl Tables {
         Ok((batches, total.and_then(|total| total.try_into().ok())))
     }
 
+    /// Returns all rows that match the window's filter, in its order.
+    pub(crate) async fn matching(
+        &self,
+        source: Source<'_>,
+        window: &Window<'_>,
+    ) -> anyhow::Result<Vec<RecordBatch>> {
+        let (plan, filter, sort) = (self.plan_of(&source), window.filter.to_owned(), window.sort);
+        self.collect(async move { sorted(filtered(plan.await?, &filter)?, sort) })
+            .await
+    }
+
     fn plan_of(&self, source: &Source<'_>) -> BoxFuture<'static, Result<DataFrame>> {
         match source {
             Source::Sql(sql, params) => self.statement(sql, params.clone(), None).boxed(),

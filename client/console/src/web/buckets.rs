@@ -53,6 +53,18 @@ impl Buckets {
         started.saturating_sub(1)
     }
 
+    /// Returns the start of each period, and that of the next unless it is the last.
+    pub(super) fn bounds(&self) -> impl Iterator<Item = (Micros, Option<Micros>)> {
+        let starts = || self.starts.iter().copied().map(Micros);
+        starts().zip(starts().skip(1).map(Some).chain([None]))
+    }
+
+    /// Returns a length of time whose multiples never cross from one period into the next.
+    pub(super) fn grain(&self) -> u64 {
+        let fits = |width: &u64| self.starts.iter().all(|start| start.is_multiple_of(*width));
+        [DAY, HOUR].into_iter().find(fits).unwrap_or(MINUTE)
+    }
+
     fn fixed(start: u64, width: u64, count: u64, name: &str) -> Self {
         let period = |at: u64| {
             let time = Micros(start + at * width);

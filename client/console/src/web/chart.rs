@@ -1,5 +1,7 @@
 //! Charts as SVG. Each has axes, a legend and its data as a table.
 
+use std::borrow::Borrow;
+
 use askama::Template;
 
 use super::unit::{Unit, float};
@@ -21,6 +23,8 @@ pub(super) struct Chart {
     /// The meaning of a period, such as "per day".
     pub(super) note: String,
     pub(super) periods: Vec<Period>,
+    /// The URL of each period's cases. A chart without links has none.
+    pub(super) links: Vec<String>,
     pub(super) series: Vec<Series>,
     pub(super) unit: Unit,
     pub(super) shape: Shape,
@@ -128,6 +132,14 @@ impl Chart {
         values
             .map(|value| (y(value, top), self.unit.tick(value, top)))
             .collect()
+    }
+
+    /// Returns the link of a period in which something happened.
+    fn link(&self, period: impl Borrow<usize>) -> Option<&str> {
+        let period = *period.borrow();
+        let mut values = self.series.iter().filter_map(|series| series.at(period));
+        let link = self.links.get(period)?;
+        values.any(|value| value > 0.0).then_some(link)
     }
 
     fn limit_y(&self) -> Option<f64> {

@@ -9,6 +9,7 @@ use super::Shared;
 use super::chart::Chart;
 use super::error::{PageError, PageResult, render};
 use super::figures::Figures;
+use super::filter::{Choices, Filter};
 use super::frame::Frame;
 use super::panels::Tile;
 use super::session::User;
@@ -20,11 +21,9 @@ struct Dashboard {
     tiles: &'static [fn(&Figures) -> Tile],
     charts: &'static [fn(&Figures) -> Chart],
     queries: &'static [&'static str],
-    /// A related link: URL and text.
-    related: Option<(&'static str, &'static str)>,
 }
 
-static DASHBOARDS: [Dashboard; 5] = [
+static DASHBOARDS: [Dashboard; 2] = [
     Dashboard {
         name: "reviews",
         title: "Reviews",
@@ -35,7 +34,6 @@ static DASHBOARDS: [Dashboard; 5] = [
         ],
         charts: &[Figures::overrides_chart, Figures::decisions_chart],
         queries: &["waiting-for-review", "overrides"],
-        related: None,
     },
     Dashboard {
         name: "calls",
@@ -53,39 +51,6 @@ static DASHBOARDS: [Dashboard; 5] = [
             Figures::cost_chart,
         ],
         queries: &["latency", "anomalies"],
-        related: None,
-    },
-    Dashboard {
-        name: "cache",
-        title: "Cache",
-        tiles: &[
-            Figures::calls_tile,
-            Figures::hit_rate_tile,
-            Figures::cost_tile,
-            Figures::saved_tile,
-        ],
-        charts: &[Figures::hit_rate_chart, Figures::cost_chart],
-        queries: &["cache"],
-        related: Some(("/savings", "Calculate savings at your own prices")),
-    },
-    Dashboard {
-        name: "semantic",
-        title: "Semantic cache",
-        tiles: &[],
-        charts: &[Figures::hits_chart],
-        queries: &["semantic-savings", "semantic-checks", "semantic-blocks"],
-        related: None,
-    },
-    Dashboard {
-        name: "models",
-        title: "Models",
-        tiles: &[],
-        charts: &[Figures::models_chart],
-        queries: &["without-approval", "model-changes", "approval-rates"],
-        related: Some((
-            "/findings",
-            "See expired approvals, failed evaluations and other findings",
-        )),
     },
 ];
 
@@ -93,10 +58,10 @@ static DASHBOARDS: [Dashboard; 5] = [
 #[template(path = "dashboard.html")]
 struct Page {
     title: &'static str,
+    choices: Choices,
     tiles: Vec<Tile>,
     charts: Vec<Chart>,
     tables: Vec<Table>,
-    related: Option<(&'static str, &'static str)>,
     as_of: String,
 }
 
@@ -105,24 +70,25 @@ pub(super) async fn page(State(console): Shared, _: User, Path(name): Path<Strin
         let error = "Page not found.".to_owned();
         return Err(PageError::Status(StatusCode::NOT_FOUND, error));
     };
-    let (view, frame) = (console.view().await?, Frame::current());
+    let frame = Frame::current();
+    let view = console.filtered_view(Filter::of(&frame)).await?;
     let tables: Vec<_> = dashboard
         .queries
         .iter()
         .map(|name| view.table(name))
         .collect();
-    let (figures, tables) =
-        tokio::try_join!(Figures::load(&view, &frame.range), try_join_all(tables),)?;
+    let (figures, tables, choices) = tokio::try_join!(
+        Figures::load(&view, &frame.range),
+        try_join_all(tables),
+        view.filter.choices(&view.tables),
+    )?;
+    let charts = dashboard.charts.iter().map(|chart| chart(&figures));
     render(&Page {
         title: dashboard.title,
+        choices,
         tiles: dashboard.tiles.iter().map(|tile| tile(&figures)).collect(),
-        charts: dashboard
-            .charts
-            .iter()
-            .map(|chart| chart(&figures))
-            .collect(),
+        charts: charts.collect(),
         tables,
-        related: dashboard.related,
         as_of: view.snapshot.as_of(),
     })
 }

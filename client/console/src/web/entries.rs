@@ -17,8 +17,9 @@ use crate::replica::format_time;
 use crate::reports::table::Table;
 use crate::sql::window::Source;
 
+/// `SHOWN` stands for a condition.
 const SQL: &str = "SELECT seq AS entry, LEAST(occurred, time) AS occurred, time, op AS operation, kind, subject, actor
-  FROM entries WHERE ($subject = '' OR subject = $subject)
+  FROM entries WHERE SHOWN AND ($subject = '' OR subject = $subject)
     AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
   ORDER BY seq DESC";
 
@@ -50,10 +51,13 @@ pub(super) async fn list(State(console): Shared, _: User) -> PageResult {
     let subject = frame.param("subject");
     let mut params = frame.range.bounds()?;
     params.push(("subject".to_owned(), subject.to_owned()));
+    let shows_all = !subject.is_empty() || !frame.param("internal").is_empty();
+    let shown = (!shows_all).then(super::internal::excluded);
+    let sql = SQL.replace("SHOWN", shown.as_deref().unwrap_or("TRUE"));
     let table = view.list(Listing {
         id: "rows",
         title: "Entries, newest first",
-        source: Source::Sql(SQL, params),
+        source: Source::Sql(&sql, params),
         rows: ROWS_ALONE,
         empty: "No entries in this time range.",
     });

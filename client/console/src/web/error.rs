@@ -1,13 +1,18 @@
 //! Error responses.
 
 use askama::Template;
+use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Redirect, Response};
+
+use super::form::Invalid;
 
 /// The reason why a request failed.
 pub(super) enum PageError {
     SignIn,
     Status(StatusCode, String),
+    /// The request could not be carried out. If it is a form, its page shows the error.
+    Invalid(Invalid),
 }
 
 #[derive(Template)]
@@ -18,8 +23,12 @@ struct Page {
 
 impl<E: Into<anyhow::Error>> From<E> for PageError {
     fn from(error: E) -> Self {
-        let error = format!("{:#}", error.into());
-        Self::Status(StatusCode::UNPROCESSABLE_ENTITY, error)
+        let error: anyhow::Error = error.into();
+        let field = error.downcast_ref().map(|it: &Invalid| it.field.clone());
+        Self::Invalid(Invalid {
+            field: field.unwrap_or_default(),
+            message: format!("{error:#}"),
+        })
     }
 }
 
@@ -31,6 +40,10 @@ impl IntoResponse for PageError {
                 Ok(page) => (status, Html(page)).into_response(),
                 Err(error) => (status, error.to_string()).into_response(),
             },
+            Self::Invalid(invalid) => {
+                let page = Self::Status(StatusCode::UNPROCESSABLE_ENTITY, invalid.message.clone());
+                (Extension(invalid), page).into_response()
+            }
         }
     }
 }

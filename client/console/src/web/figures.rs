@@ -7,6 +7,9 @@ use candor_ledger::time::Micros;
 use tokio::task::block_in_place;
 
 use super::buckets::Buckets;
+use super::filter::Filter;
+use super::filtered_totals;
+use super::frame::url;
 use super::range::Range;
 use super::view::View;
 use crate::replica::outline::Span;
@@ -26,17 +29,50 @@ pub(super) struct Figures {
     columns: BTreeMap<&'static str, Values>,
     /// The number of decisions and calls, by model version.
     pub(super) named: BTreeMap<String, Values>,
+    /// The figures of the period before, if the range has a start.
+    pub(super) previous: Option<Box<Self>>,
+    pub(super) currency: String,
+    filter: Filter,
+    range: Range,
+    /// The latencies of each period.
+    latencies: BTreeMap<usize, Latencies>,
+    overall: Latencies,
 }
 
 impl Figures {
     pub(super) async fn load(view: &View, range: &Range) -> anyhow::Result<Self> {
+        let mut figures = Self::within(view, range).await?;
+        if let Some(previous) = range.previous() {
+            figures.previous = Some(Box::new(Self::within(view, &previous).await?));
+        }
+        Ok(figures)
+    }
+
+    async fn within(view: &View, range: &Range) -> anyhow::Result<Self> {
         let span = extent(&view.snapshot, range);
         let mut figures = Self {
             buckets: Buckets::covering(Micros(span.first), Micros(span.last)),
             columns: BTreeMap::new(),
             named: BTreeMap::new(),
+            previous: None,
+            currency: view.currency.clone(),
+            filter: view.filter.clone(),
+            range: range.clone(),
+            latencies: BTreeMap::new(),
+            overall: Latencies::default(),
         };
-        block_in_place(|| figures.add_totals(&view.snapshot, span))?;
+        if view.filter.is_empty() {
+            block_in_place(|| figures.add_stored(&view.snapshot, span))?;
+        } else {
+            let grain = figures.buckets.grain();
+            let add = |total| figures.add_total(&total);
+            filtered_totals::each(&view.tables, span, grain, add).await?;
+        }
+        for (period, latencies) in std::mem::take(&mut figures.latencies) {
+            figures.add_percentiles(["p50", "p95"], period, &latencies);
+        }
+        let overall = std::mem::take(&mut figures.overall);
+        figures.add_percentiles(["overall_p50", "overall_p95"], 0, &overall);
         let mut outlines = view.snapshot.parts().map(|part| &part.outline);
         if outlines.any(|outline| outline.may_have("overridden", |flag| flag == "true")) {
             let add = |[time]: [Option<&str>; 1]| {
@@ -54,32 +90,38 @@ impl Figures {
         Ok(figures)
     }
 
-    fn add_totals(&mut self, snapshot: &Snapshot, span: Span) -> anyhow::Result<()> {
-        let (mut overall, mut latencies) = (Latencies::default(), BTreeMap::<_, Latencies>::new());
-        let mut uses = BTreeMap::new();
+    fn add_stored(&mut self, snapshot: &Snapshot, span: Span) -> anyhow::Result<()> {
         for part in snapshot.parts() {
             for total in totals::within(part, span, |time| self.buckets.position(time))? {
-                let time = total.occurred.map_or(0, |own| own.first);
-                let period = self.buckets.position(time);
-                self.add_total(period, &total);
-                overall.add(&total);
-                latencies.entry(period).or_default().add(&total);
-                let count = f64::from(total.decisions + total.calls);
-                *uses.entry((total.model, period)).or_insert(0.0) += count;
+                self.add_total(&total);
             }
         }
-        for ((model, period), count) in uses.into_iter().filter(|(_, count)| *count > 0.0) {
-            let values = self.named.entry(escaped(&model).to_string()).or_default();
-            add_to(values, &self.buckets, period, count);
-        }
-        for (period, latencies) in latencies {
-            self.add_percentiles(["p50", "p95"], period, &latencies);
-        }
-        self.add_percentiles(["overall_p50", "overall_p95"], 0, &overall);
         Ok(())
     }
 
-    fn add_total(&mut self, period: usize, total: &Total) {
+    /// Returns, for each period, the URL of a list that is restricted to it and to the filter.
+    pub(super) fn links(&self, path: &str, only: &str) -> Vec<String> {
+        let link = |(start, end)| {
+            let range = self.range.key_within(start, end);
+            let [model, environment] = self.filter.pairs();
+            url(
+                path,
+                &[("range", &range), model, environment, ("only", only)],
+            )
+        };
+        self.buckets.bounds().map(link).collect()
+    }
+
+    fn add_total(&mut self, total: &Total) {
+        let time = total.occurred.map_or(0, |own| own.first);
+        let period = self.buckets.position(time);
+        self.overall.add(total);
+        self.latencies.entry(period).or_default().add(total);
+        if let uses @ 1.. = total.decisions + total.calls {
+            let name = escaped(&total.model).to_string();
+            let values = self.named.entry(name).or_default();
+            add_to(values, &self.buckets, period, f64::from(uses));
+        }
         let counts = [
             ("decisions", total.decisions),
             ("reviews", total.reviews),

@@ -5,10 +5,13 @@
 use std::sync::Arc;
 
 use axum::extract::{Query, Request, State};
+use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use candor_client::Caller;
 
 use super::error::PageError;
+use super::form::{Invalid, Refused, Typed};
 use super::range::Range;
 use super::{Shared, navigation};
 use crate::sql::saved;
@@ -17,14 +20,15 @@ use crate::sql::saved;
 pub(super) const RANGE_PARAMS: [&str; 3] = ["range", "since", "until"];
 
 /// The pages to which the time range applies, besides the dashboards and most saved queries.
-const TIMED: [&str; 7] = [
+const TIMED: [&str; 8] = [
     "/",
+    "/cache",
     "/cases",
     "/drift",
     "/entries",
     "/fairness",
     "/findings",
-    "/savings",
+    "/models",
 ];
 
 tokio::task_local! {
@@ -40,36 +44,56 @@ pub(crate) struct Frame {
     params: Vec<(String, String)>,
     /// The selected range. Pages on which time has no meaning only pass it on in their links.
     pub(crate) range: Range,
+    /// The form that this page is shown again for.
+    refused: Option<Refused>,
 }
 
 pub(crate) struct Identity {
     pub(crate) tenant: String,
     pub(crate) user: String,
+    /// `None` if the nodes do not tell a token its rights.
+    caller: Option<Caller>,
 }
 
 /// The middleware that provides [`Frame::current`].
 pub(super) async fn provide(State(console): Shared, request: Request, next: Next) -> Response {
-    let identify = |user| Identity {
+    let identify = |(user, caller)| Identity {
         tenant: console.replica.client.tenant().to_owned(),
         user,
+        caller,
     };
     let params = Query::<Vec<(String, String)>>::try_from_uri(request.uri());
     let mut frame = Frame {
-        identity: console.sessions.name(request.headers()).map(identify),
+        identity: console.sessions.holder(request.headers()).map(identify),
         path: navigation::current_path(request.uri().path()),
         params: params.map(|params| params.0).unwrap_or_default(),
         range: Range::default(),
+        refused: request.extensions().get().cloned(),
     };
-    let mut refusal = None;
-    match frame.requested_range() {
-        Ok(range) => frame.range = range,
-        Err(error) => refusal = frame.has_range().then_some(error),
-    }
-    let respond = async move {
-        match refusal {
-            Some(error) => PageError::from(error).into_response(),
-            None => next.run(request).await,
+    let error = match frame.requested_range() {
+        Ok(range) => {
+            frame.range = range;
+            None
         }
+        Err(error) => frame.has_range().then(|| format!("{error:#}")),
+    };
+    let Some(message) = error else {
+        return FRAME.scope(Arc::new(frame), next.run(request)).await;
+    };
+    // Only a page can say that it shows all time instead.
+    let is_page = request.method().is_safe() && frame.param("format").is_empty();
+    let status = StatusCode::UNPROCESSABLE_ENTITY;
+    let error = PageError::Status(status, message.clone());
+    frame.refused = is_page.then(|| frame.refused_range(message));
+    let respond = async move {
+        if is_page {
+            let page = next.run(request).await;
+            if page.status() == StatusCode::OK {
+                return (status, page).into_response();
+            }
+            return page;
+        }
+        error.into_response()
     };
     FRAME.scope(Arc::new(frame), respond).await
 }
@@ -97,6 +121,79 @@ impl Frame {
 
     pub(crate) fn is_at(&self, item: &str) -> bool {
         navigation::item_of(&self.path) == item
+    }
+
+    pub(crate) fn tabs(&self) -> Vec<navigation::Tab> {
+        let mut tabs = navigation::tabs_of(&self.path).to_vec();
+        tabs.retain(|(path, _)| *path != "/erase" || self.may_write());
+        tabs
+    }
+
+    /// Returns the actor of the user's token, which is empty if it is unknown.
+    pub(crate) fn actor(&self) -> &str {
+        self.caller().map_or("", |caller| &caller.actor)
+    }
+
+    pub(crate) fn may_append(&self) -> bool {
+        self.may(&["append", "write"])
+    }
+
+    /// Returns whether the user may erase, revoke, and lift holds.
+    pub(crate) fn may_write(&self) -> bool {
+        self.may(&["write"])
+    }
+
+    pub(crate) fn may_read_contents(&self) -> bool {
+        self.may(&["audit", "audit-all", "read"])
+    }
+
+    /// Decides only what a page offers: the nodes enforce the rights. Unknown ones hide nothing.
+    fn may(&self, rights: &[&str]) -> bool {
+        let has_one = |caller: &Caller| rights.iter().any(|right| caller.may(right));
+        self.caller().is_none_or(has_one)
+    }
+
+    fn caller(&self) -> Option<&Caller> {
+        self.identity.as_ref()?.caller.as_ref()
+    }
+
+    /// Returns the state of the form that is sent to a path.
+    pub(crate) fn form(&self, action: &str) -> Typed<'_> {
+        Typed(self.refused.as_ref().filter(|own| own.action == action))
+    }
+
+    /// Returns the error of the form that was refused, if there is one.
+    pub(crate) fn refusal(&self) -> Option<&str> {
+        Some(&self.refused.as_ref()?.invalid.message)
+    }
+
+    fn refused_range(&mut self, message: String) -> Refused {
+        let fields = self.params.iter().cloned().collect();
+        self.params
+            .retain(|(name, _)| !RANGE_PARAMS.contains(&name.as_str()));
+        let field = if message.contains("`since`") {
+            "since"
+        } else {
+            "until"
+        };
+        Refused {
+            action: "range".to_owned(),
+            fields,
+            invalid: Invalid {
+                field: field.to_owned(),
+                message,
+            },
+        }
+    }
+
+    /// Returns the URL of this page, without the result of an earlier change.
+    pub(crate) fn here(&self) -> String {
+        self.without("done")
+    }
+
+    /// Returns the URL of this page without a parameter.
+    pub(crate) fn without(&self, param: &str) -> String {
+        url(&self.path, &self.params_except(|name| name == param))
     }
 
     /// Adds the time range to a URL of the console.

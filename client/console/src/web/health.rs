@@ -26,10 +26,10 @@ async fn live(State(console): Shared) -> (StatusCode, String) {
 async fn ready(State(console): Shared) -> (StatusCode, String) {
     let (mut problems, health) = (lasting_problems(&console), console.health());
     if health.refresh_error.is_some() && problems.is_empty() {
-        problems.push("the replica cannot be updated: see the log, or the page Checks");
+        problems.push("the replica cannot be updated: see the log, or the page Integrity");
     }
     if matches!(health.checked, Some((_, CheckResult::Invalid(_)))) {
-        problems.push("the replica failed verification: see the page Checks");
+        problems.push("the replica failed verification: see the page Integrity");
     }
     respond(&problems)
 }

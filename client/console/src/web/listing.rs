@@ -3,7 +3,7 @@
 use datafusion::arrow::array::RecordBatch;
 
 use super::frame::{Frame, url};
-use super::unit::{Unit, grouped};
+use super::unit::{Unit, grouped, money};
 use super::view::View;
 use crate::reports::table::{Cell, Controls, SortLink, Table};
 use crate::sql::window::{Source, Window};
@@ -30,14 +30,31 @@ impl View {
     pub(super) async fn list(&self, listing: Listing<'_>) -> anyhow::Result<Table> {
         let (mut table, names) = self.window(listing).await?;
         let frame = Frame::current();
+        let versions = names.iter().position(|name| name == "model_version");
         for row in &mut table.rows {
+            let version = versions.and_then(|at| row.get(at));
+            let version = version.map(|cell| cell.text.clone()).unwrap_or_default();
             for (cell, column) in row.iter_mut().zip(&names) {
-                cell.link = link(column, cell).map(|url| frame.link(&url));
+                cell.link = link(column, cell, &version).map(|url| frame.link(&url));
                 cell.badge = cell.badge.or_else(|| badge(column, &cell.text));
-                format(column, cell);
+                format(column, cell, &self.currency);
             }
         }
+        for heading in table.heading.iter_mut().filter(|it| *it == "decision") {
+            "case".clone_into(heading);
+        }
         Ok(table)
+    }
+
+    /// Returns the rows that a table has on all of its pages, filtered and sorted as it is.
+    pub(super) async fn matching(
+        &self,
+        source: Source<'_>,
+        id: &str,
+    ) -> anyhow::Result<Vec<RecordBatch>> {
+        let frame = Frame::current();
+        let state = State::of(&frame, id, 0);
+        self.tables.matching(source, &state.window).await
     }
 
     /// Lists a result as it is, and returns the names of its columns too.
@@ -131,7 +148,7 @@ impl<'s> State<'s> {
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 .collect(),
             filter: self.window.filter.to_owned(),
-            sort_links: (0..table.heading.len()).map(sort_link).collect(),
+            sort_links: (0..table.heading.len()).map(sort_link).map(Some).collect(),
             position: (end > offset).then(|| format!("Rows {first} to {last} of {total}")),
             previous: (self.page > 1).then(|| page_url(last_page.min(self.page - 1))),
             next: (self.page < last_page && table.rows.len() == rows)
@@ -140,12 +157,12 @@ impl<'s> State<'s> {
     }
 }
 
-fn link(column: &str, cell: &Cell) -> Option<String> {
+fn link(column: &str, cell: &Cell, version: &str) -> Option<String> {
     let (path, name) = match column {
         _ if cell.text.is_empty() => return None,
         "decision" => return Some(url("/case", &[("id", cell.case.as_deref()?)])),
         "entry" => ("/entry", "seq"),
-        "model" => ("/cases", "model"),
+        "model" => return Some(url("/model", &[("name", &cell.text), ("version", version)])),
         "subject" => ("/entries", "subject"),
         "trace_id" => ("/trace", "id"),
         _ => return None,
@@ -157,9 +174,15 @@ fn link(column: &str, cell: &Cell) -> Option<String> {
 pub(super) fn badge(column: &str, text: &str) -> Option<&'static str> {
     Some(match (column, text) {
         (_, "") => return None,
-        ("status", "ok") | ("event", "deployment_approved") | ("action", "confirm" | "use") => "ok",
-        ("status", "error" | "timeout") | ("risk", "critical") => "bad",
-        ("status", _)
+        ("status", "ok")
+        | ("event", "deployment_approved")
+        | ("action", "confirm" | "use")
+        | ("approval", "approved") => "ok",
+        ("status", "error" | "timeout") | ("risk", "critical") | ("approval", "not approved") => {
+            "bad"
+        }
+        ("approval", "retired") => return Some("neutral"),
+        ("status" | "approval", _)
         | ("risk", "high")
         | ("event", "rollback" | "retired")
         | ("action", "override" | "reverse" | "stop" | "not_use") => "warn",
@@ -168,11 +191,11 @@ pub(super) fn badge(column: &str, text: &str) -> Option<&'static str> {
     })
 }
 
-fn format(column: &str, cell: &mut Cell) {
+fn format(column: &str, cell: &mut Cell, currency: &str) {
     let is_rate = column.ends_with("_rate") || column == "accuracy";
     if column == "four_fifths" {
         *cell = Cell::answer(&cell.text, "no");
-    } else if column == "question" {
+    } else if ["event", "question"].contains(&column) {
         cell.text = cell.text.replace('_', " ");
     } else if cell.text.is_empty() && (is_rate || ["ratio", "psi"].contains(&column)) {
         "too few".clone_into(&mut cell.text);
@@ -181,7 +204,7 @@ fn format(column: &str, cell: &mut Cell) {
             _ if is_rate => Unit::Rate.format(value * 100.0),
             "entry" | "psi" => return,
             "ratio" => Unit::Ratio.format(value),
-            "cost" | "saved" | "paid" | "checking_cost" | "net_saved" => Unit::Money.format(value),
+            "cost" | "saved" | "paid" | "checking_cost" | "net_saved" => money(value, currency),
             "share" => Unit::Percent.format(value * 100.0),
             "confidence" | "latency_ms" => grouped(cell.text.trim_end_matches(".0")),
             _ => grouped(&cell.text),

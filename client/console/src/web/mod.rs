@@ -1,7 +1,6 @@
 //! The web console. Pages work without JavaScript, and each user acts with the rights of their own
 //! token.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,44 +15,65 @@ use candor_client::{Poller, Story};
 use candor_ledger::time::Micros;
 use tokio::task::JoinSet;
 
+mod alerts;
+mod analyses;
+mod attention;
+mod base_path;
 mod buckets;
 mod case;
+mod cases;
 mod chart;
-mod checks;
 mod dashboards;
 mod drift;
+mod drill;
 mod entries;
 mod error;
 mod fairness;
 mod figures;
+mod filter;
+mod filtered_totals;
+mod finding;
 mod findings;
+mod form;
 pub(crate) mod frame;
 mod health;
+mod internal;
 mod listing;
+mod models;
 pub(crate) mod navigation;
 mod oidc;
 mod origin;
 mod overview;
 mod panels;
 mod prepare;
+mod prices;
 mod queries;
 pub(crate) mod range;
+mod refusal;
 mod report;
+mod return_to;
 mod search;
 mod session;
+mod status;
 mod storage;
+mod submission;
 mod tasks;
 #[cfg(test)]
 mod tests;
 mod trace;
 mod unit;
+mod upload;
+mod verdicts;
 mod view;
 
 use crate::bucket::recent::Uploader;
+use crate::findings::Monitor;
 use crate::governance::Summaries;
 use crate::listener::Listener;
+use crate::replica::store::Altered;
 use crate::replica::{CheckResult, Rechecker, Replica, now};
 use crate::sql::{Engine, Limits};
+pub(crate) use base_path::BasePath;
 use error::PageError;
 pub(crate) use oidc::Provider;
 use session::{Sessions, User};
@@ -96,8 +116,12 @@ struct Console {
     health: Mutex<Health>,
     summaries: tokio::sync::Mutex<Summaries>,
     analyses: fairness::Runs,
-    /// The IDs of the submitted review forms, so that a duplicate records nothing.
-    submitted_forms: tokio::sync::Mutex<BTreeSet<String>>,
+    /// Serializes changes of the saved analyses.
+    analyses_file: tokio::sync::Mutex<()>,
+    monitor: Arc<Monitor>,
+    scrapers: alerts::Scrapers,
+    submissions: submission::Submissions,
+    base_path: BasePath,
     tasks: tasks::Tasks,
 }
 
@@ -110,6 +134,8 @@ struct Health {
     refresh_error: Option<String>,
     /// Whether that error is about the console's own token.
     is_token_refused: bool,
+    /// Whether it says that the replica is not the ledger's.
+    is_altered: bool,
     /// The error of the last upload, if it failed.
     upload_error: Option<String>,
 }
@@ -124,6 +150,7 @@ pub(crate) struct ServerOptions {
     pub(crate) bucket: Option<Uploader>,
     pub(crate) provider: Option<Provider>,
     pub(crate) outside: OutsideArgs,
+    pub(crate) base_path: BasePath,
 }
 
 /// Serves until SIGTERM or Ctrl-C, and then lets the requests in flight finish.
@@ -141,6 +168,7 @@ pub(crate) async fn serve(
         () = &mut stop => return Ok(()),
     }
     let url = listener.url()?;
+    console.monitor.listener.get_or_init(|| url.clone());
     match console.sessions.link() {
         Some(code) => eprintln!("console     open {url}/sign-in?code={code}"),
         None => eprintln!("console     open {url}/ and sign in with a token"),
@@ -162,10 +190,19 @@ fn start_background(console: &Arc<Console>, bucket: Option<Uploader>) -> JoinSet
     }
     background.spawn(async move { prepare.prepare().await });
     background.spawn(async move { check.check().await });
+    alerts::start(console, &mut background);
     background
 }
 
 fn app(console: &Arc<Console>) -> Router {
+    let base_path = console.base_path.clone();
+    Router::new()
+        .fallback_service(pages(console))
+        .layer(from_fn(refusal::show_on_page))
+        .layer(from_fn_with_state(base_path, base_path::apply))
+}
+
+fn pages(console: &Arc<Console>) -> Router {
     Router::new()
         .route("/", get(overview::overview))
         .route(
@@ -175,11 +212,13 @@ fn app(console: &Arc<Console>) -> Router {
         .route("/sign-in/provider", get(oidc::start))
         .route("/sign-in/back", get(oidc::callback))
         .route("/sign-out", post(session::sign_out))
-        .route("/cases", get(queries::cases).post(queries::submit))
-        .route("/case", get(case::timeline).post(case::review))
+        .route("/cases", get(cases::page).post(queries::submit))
+        .route("/case", get(case::timeline).post(case::review::record))
         .route("/case/evidence", get(case::evidence))
         .route("/case/page", get(case::page))
-        .route("/findings", get(findings::page))
+        .route("/findings", get(findings::page).post(finding::change))
+        .route("/finding", get(finding::page))
+        .route("/fairness/saved", post(analyses::change))
         .route("/fairness", get(fairness::page).post(fairness::start))
         .route("/drift", get(drift::page))
         .route("/search", get(search::help).post(search::search))
@@ -195,10 +234,9 @@ fn app(console: &Arc<Console>) -> Router {
         .route("/sql", get(queries::sql))
         .route("/reports", get(report::form_page))
         .route("/report", get(report::report).post(report::report))
-        .route("/storage", get(storage::page))
+        .merge(models::routes())
         .merge(tasks::routes())
-        .route("/checks", get(checks::checks))
-        .route("/drill", get(checks::drill))
+        .merge(navigation::redirects())
         .route("/style.css", get(style))
         // The former paths of three routes, kept for existing links and scripts.
         .route("/questions", get(queries::list))
@@ -206,9 +244,11 @@ fn app(console: &Arc<Console>) -> Router {
         .route("/sheets/{name}", get(dashboards::page))
         .fallback(not_found)
         .layer(from_fn(origin::refuse_foreign))
+        .layer(from_fn(return_to::remember))
         .layer(from_fn_with_state(Arc::clone(console), frame::provide))
         // Probes use any host name, and have no session.
         .merge(health::routes())
+        .route("/metrics", get(alerts::metrics))
         .layer(map_response(add_security_headers))
         .with_state(Arc::clone(console))
 }
@@ -240,6 +280,7 @@ impl Console {
     fn new(options: ServerOptions, link: bool) -> anyhow::Result<Self> {
         Ok(Self {
             tasks: tasks::Tasks::new(options.outside, &options.replica.client)?,
+            monitor: Arc::new(Monitor::open(&options.replica, &options.folder)?),
             replica: options.replica,
             engine: Engine::new(LIMITS)?,
             folder: options.folder,
@@ -249,7 +290,10 @@ impl Console {
             health: Mutex::default(),
             summaries: tokio::sync::Mutex::default(),
             analyses: fairness::Runs::default(),
-            submitted_forms: tokio::sync::Mutex::default(),
+            analyses_file: tokio::sync::Mutex::default(),
+            scrapers: alerts::Scrapers::default(),
+            submissions: submission::Submissions::default(),
+            base_path: options.base_path,
         })
     }
 
@@ -272,6 +316,7 @@ impl Console {
         let round = self.replica.refresh().await;
         if let Ok(mut health) = self.health.lock() {
             health.refresh_error = round.as_ref().err().map(|error| format!("{error:#}"));
+            health.is_altered = round.as_ref().is_err_and(anyhow::Error::is::<Altered>);
             health.is_token_refused = round.as_ref().is_err_and(health::is_token_refused);
         }
         round

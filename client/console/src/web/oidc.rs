@@ -7,7 +7,6 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use askama::Template;
 use askama::filters::urlencode_strict;
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, header};
@@ -24,9 +23,10 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::Shared;
-use super::error::{PageError, render};
-use super::origin::secure_attribute_at;
-use super::session::{client, cookie, new_secret};
+use super::error::PageError;
+use super::origin::{cookie, secure_attribute_at};
+use super::return_to;
+use super::session::{caller, client, new_secret};
 
 /// The cookie that binds the provider's callback to the browser that started the sign-in.
 const COOKIE: &str = "candor-console-asked";
@@ -108,10 +108,6 @@ pub(super) struct CallbackParams {
     error_description: Option<String>,
 }
 
-#[derive(Template)]
-#[template(path = "signed-in.html")]
-struct SignedIn {}
-
 fn email() -> String {
     "email".to_owned()
 }
@@ -181,15 +177,10 @@ pub(super) async fn callback(
     let person = provider.person(params, &pending).await?;
     let token = provider.token(&person)?;
     let secure = secure_attribute_at(&provider.settings.address);
-    let session = console
-        .sessions
-        .open(client(&console, token.trim()).await?, person, secure);
-    // A redirect would still count as cross-site, so the browser would omit the session cookie.
-    let cookies = session.headers().get(header::SET_COOKIE).cloned();
-    let mut page = render(&SignedIn {})?.into_response();
-    page.headers_mut()
-        .extend(cookies.map(|cookie| (header::SET_COOKIE, cookie)));
-    Ok(page)
+    let client = client(&console, token.trim()).await?;
+    let caller = caller(&client).await;
+    let session = console.sessions.open(client, caller, person, secure);
+    Ok((session, Redirect::to(&return_to::page(&headers))).into_response())
 }
 
 impl Provider {

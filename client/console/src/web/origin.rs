@@ -3,7 +3,7 @@
 //! `SameSite` cookies are not enough: another port or subdomain counts as the same site.
 
 use axum::extract::{Query, Request};
-use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
@@ -20,9 +20,12 @@ pub(super) async fn refuse_foreign(request: Request, next: Next) -> Response {
 
 /// Reading contents is recorded in the ledger under the user's name.
 fn has_effect(request: &Request) -> bool {
-    let query = Query::<Vec<(String, String)>>::try_from_uri(request.uri());
-    let reads_contents = query.is_ok_and(|query| query.iter().any(|(name, _)| name == "contents"));
-    reads_contents || !request.method().is_safe()
+    reads_contents(request.uri()) || !request.method().is_safe()
+}
+
+pub(super) fn reads_contents(uri: &Uri) -> bool {
+    let query = Query::<Vec<(String, String)>>::try_from_uri(uri);
+    query.is_ok_and(|query| query.iter().any(|(name, _)| name == "contents"))
 }
 
 fn is_foreign(headers: &HeaderMap) -> bool {
@@ -60,4 +63,14 @@ pub(super) fn secure_attribute_at(address: &str) -> &'static str {
 
 fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     Some(headers.get(name)?.to_str().unwrap_or_default())
+}
+
+pub(super) fn cookie(headers: &HeaderMap, cookie_name: &str) -> Option<String> {
+    let cookies = headers.get_all(header::COOKIE).iter();
+    let cookies = cookies.filter_map(|cookies| cookies.to_str().ok());
+    let mut cookies = cookies.flat_map(|cookies| cookies.split(';'));
+    cookies.find_map(|cookie| {
+        let (name, value) = cookie.trim().split_once('=')?;
+        (name == cookie_name).then(|| value.to_owned())
+    })
 }

@@ -2,26 +2,43 @@
 
 use super::chart::{COLOURS, Chart, Series, Shape};
 use super::figures::{Figures, Values};
-use super::unit::Unit;
+use super::unit::{Unit, money};
 
 const NO_CALLS: &str = "No model calls in this time range.";
+
+const CALLS: &str = "/dashboards/calls";
+const REVIEWS: &str = "/dashboards/reviews";
 
 /// A key figure.
 pub(super) struct Tile {
     pub(super) label: &'static str,
     pub(super) value: String,
     pub(super) note: String,
+    /// The comparison with the period before.
+    pub(super) change: Option<String>,
     /// The page with the details.
     pub(super) path: &'static str,
 }
 
-fn tile(label: &'static str, value: String, note: String, path: &'static str) -> Tile {
-    Tile {
-        label,
-        value,
-        note,
-        path,
+fn formatted(unit: Unit, currency: &str, value: Option<f64>) -> String {
+    match value {
+        Some(amount) if unit == Unit::Money => money(amount, currency),
+        value => unit.format_known(value),
     }
+}
+
+/// Compares a figure with that of the period before. Rates differ by points.
+pub(super) fn change(unit: Unit, currency: &str, now: Option<f64>, before: Option<f64>) -> String {
+    let Some(before) = before else {
+        return "Previous period: no data".to_owned();
+    };
+    let difference = match now {
+        Some(now) if unit == Unit::Percent => format!(" ({:+.1} points)", now - before),
+        Some(now) if before > 0.0 => format!(" ({:+.1}%)", 100.0 * (now - before) / before),
+        _ => String::new(),
+    };
+    let before = formatted(unit, currency, Some(before));
+    format!("Previous period: {before}{difference}")
 }
 
 impl Figures {
@@ -29,111 +46,107 @@ impl Figures {
         Unit::Count.format(self.count(name))
     }
 
+    fn tile(
+        &self,
+        (label, path): (&'static str, &'static str),
+        unit: Unit,
+        of: impl Fn(&Self) -> Option<f64>,
+        note: String,
+    ) -> Tile {
+        let compare = |before| change(unit, &self.currency, of(self), of(before));
+        Tile {
+            label,
+            value: formatted(unit, &self.currency, of(self)),
+            note,
+            change: self.previous.as_deref().map(compare),
+            path,
+        }
+    }
+
+    fn count_tile(&self, place: (&'static str, &'static str), name: &str, note: String) -> Tile {
+        self.tile(place, Unit::Count, |it| Some(it.count(name)), note)
+    }
+
     pub(super) fn decisions_tile(&self) -> Tile {
         let note = format!("{} overrides", self.counted("overrides"));
-        tile("Decisions", self.counted("decisions"), note, "/cases")
+        self.count_tile(("Decisions", "/cases"), "decisions", note)
     }
 
     pub(super) fn reviews_tile(&self) -> Tile {
         let note = "by people".to_owned();
-        tile(
-            "Reviews",
-            self.counted("reviews"),
-            note,
-            "/dashboards/reviews",
-        )
+        self.count_tile(("Reviews", REVIEWS), "reviews", note)
     }
 
     pub(super) fn overrides_tile(&self) -> Tile {
-        let rate = percent(self.count("overrides"), self.count("reviews"));
-        let note = format!(
-            "{} of {} reviews",
-            self.counted("overrides"),
-            self.counted("reviews")
-        );
-        tile(
-            "Override rate",
-            Unit::Percent.format_known(rate),
-            note,
-            "/dashboards/reviews",
-        )
+        let rate = |it: &Self| percent(it.count("overrides"), it.count("reviews"));
+        let [part, all] = ["overrides", "reviews"].map(|name| self.counted(name));
+        let note = format!("{part} of {all} reviews");
+        self.tile(("Override rate", REVIEWS), Unit::Percent, rate, note)
     }
 
     pub(super) fn calls_tile(&self) -> Tile {
         let note = format!("{} from the cache", Unit::Count.format(self.hits()));
-        tile(
-            "Model calls",
-            self.counted("calls"),
-            note,
-            "/dashboards/calls",
-        )
+        self.count_tile(("Model calls", CALLS), "calls", note)
     }
 
     pub(super) fn errors_tile(&self) -> Tile {
-        let rate = percent(self.count("failed"), self.count("with_status"));
-        let note = format!(
-            "{} of {} failed",
-            self.counted("failed"),
-            self.counted("with_status")
-        );
-        tile(
-            "Error rate",
-            Unit::Percent.format_known(rate),
-            note,
-            "/dashboards/calls",
-        )
+        let rate = |it: &Self| percent(it.count("failed"), it.count("with_status"));
+        let [part, all] = ["failed", "with_status"].map(|name| self.counted(name));
+        let note = format!("{part} of {all} failed");
+        self.tile(("Error rate", CALLS), Unit::Percent, rate, note)
     }
 
     pub(super) fn latency_tile(&self) -> Tile {
-        let [p50, p95] =
-            ["overall_p50", "overall_p95"].map(|name| Unit::Millis.format_known(self.total(name)));
-        tile(
-            "Latency p95",
-            p95,
-            format!("p50 {p50}"),
-            "/dashboards/calls",
-        )
+        let note = format!(
+            "p50 {}",
+            Unit::Millis.format_known(self.total("overall_p50"))
+        );
+        let p95 = |it: &Self| it.total("overall_p95");
+        self.tile(("Latency p95", CALLS), Unit::Millis, p95, note)
     }
 
     pub(super) fn cost_tile(&self) -> Tile {
-        let note = if self.count("unpriced") > 0.0 {
+        let mut note = if self.count("unpriced") > 0.0 {
             format!("{} calls have no price", self.counted("unpriced"))
         } else {
             "at the recorded prices".to_owned()
         };
-        let cost = Unit::Money.format_known(self.total("cost"));
-        tile("Cost", cost, note, "/dashboards/cache")
-    }
-
-    pub(super) fn saved_tile(&self) -> Tile {
-        let saved = Unit::Money.format_known(self.total("saved"));
-        tile(
-            "Saved",
-            saved,
-            "at the recorded prices".to_owned(),
-            "/savings",
-        )
+        if self.currency.is_empty() && self.total("cost").is_some() {
+            note.push_str("; no currency is set");
+        }
+        self.tile(("Cost", "/cache"), Unit::Money, |it| it.total("cost"), note)
     }
 
     pub(super) fn hit_rate_tile(&self) -> Tile {
-        let rate = Unit::Percent.format_known(percent(self.hits(), self.count("calls")));
-        let note = format!(
-            "{} exact, {} semantic",
-            self.counted("exact"),
-            self.counted("semantic")
-        );
-        tile("Cache hit rate", rate, note, "/dashboards/cache")
+        let rate = |it: &Self| percent(it.hits(), it.count("calls"));
+        let [exact, semantic] = ["exact", "semantic"].map(|name| self.counted(name));
+        let note = format!("{exact} exact, {semantic} semantic");
+        self.tile(("Cache hit rate", "/cache"), Unit::Percent, rate, note)
     }
 
     fn hits(&self) -> f64 {
         self.count("exact") + self.count("semantic")
     }
 
-    fn chart(&self, title: &str, unit: Unit, series: Vec<Series>, empty: &'static str) -> Chart {
+    /// `only` names the cases that a period links to.
+    fn chart(
+        &self,
+        (title, only): (&str, &str),
+        unit: Unit,
+        series: Vec<Series>,
+        empty: &'static str,
+    ) -> Chart {
+        let note = match (unit, self.currency.as_str()) {
+            (Unit::Money, currency) if !currency.is_empty() => {
+                format!("{}, in {currency}", self.buckets.note)
+            }
+            _ => self.buckets.note.clone(),
+        };
         let is_amount = matches!(unit, Unit::Count | Unit::Money);
         Chart {
             title: title.to_owned(),
-            note: self.buckets.note.clone(),
+            note,
+            links: self.links("/cases", only),
             periods: self.buckets.periods.clone(),
             series,
             unit,
@@ -159,7 +172,7 @@ impl Figures {
             Series::new("Model calls", "s1", self.counts("calls")),
         ];
         self.chart(
-            "Volume",
+            ("Volume", ""),
             Unit::Count,
             series,
             "No decisions or calls in this time range.",
@@ -169,7 +182,7 @@ impl Figures {
     pub(super) fn decisions_chart(&self) -> Chart {
         let series = vec![Series::new("Decisions", "s0", self.counts("decisions"))];
         self.chart(
-            "Decisions",
+            ("Decisions", "decisions"),
             Unit::Count,
             series,
             "No decisions in this time range.",
@@ -182,14 +195,14 @@ impl Figures {
             Series::new("Not failed", "s0", others),
             Series::new("Failed", "failed", self.counts("failed")),
         ];
-        self.chart("Model calls", Unit::Count, series, NO_CALLS)
+        self.chart(("Model calls", "calls"), Unit::Count, series, NO_CALLS)
     }
 
     pub(super) fn errors_chart(&self) -> Chart {
         let rates = self.combine("failed", "with_status", percent);
         let series = vec![Series::new("Failed calls", "failed", rates)];
         self.chart(
-            "Error rate",
+            ("Error rate", "failed"),
             Unit::Percent,
             series,
             "No call in this time range states its status.",
@@ -202,7 +215,7 @@ impl Figures {
             Series::new("p95", "s2", self.values("p95")),
         ];
         self.chart(
-            "Latency",
+            ("Latency", "calls"),
             Unit::Millis,
             series,
             "No call in this time range states its latency.",
@@ -216,7 +229,7 @@ impl Figures {
         ];
         let empty =
             "No call in this time range has a price. Set prices in the gateway's configuration.";
-        self.chart("Cost", Unit::Money, series, empty)
+        self.chart(("Cost", "calls"), Unit::Money, series, empty)
     }
 
     pub(super) fn hit_rate_chart(&self) -> Chart {
@@ -226,7 +239,12 @@ impl Figures {
         let rates = hits.into_iter().zip(self.counts("calls"));
         let rates = rates.map(|(hits, calls)| percent(hits?, calls?)).collect();
         let series = vec![Series::new("Hits among all calls", "s1", rates)];
-        self.chart("Cache hit rate", Unit::Percent, series, NO_CALLS)
+        self.chart(
+            ("Cache hit rate", "cached"),
+            Unit::Percent,
+            series,
+            NO_CALLS,
+        )
     }
 
     pub(super) fn hits_chart(&self) -> Chart {
@@ -235,7 +253,7 @@ impl Figures {
             Series::new("Semantic", "s3", self.counts("semantic")),
         ];
         self.chart(
-            "Cache hits",
+            ("Cache hits", "cached"),
             Unit::Count,
             series,
             "No cache hits in this time range.",
@@ -250,12 +268,12 @@ impl Figures {
             Series::new("Overrides", "s2", self.counts("overrides")),
             Series::new("Other reviews", "s0", upheld),
         ];
-        self.chart(
-            "Reviews and overrides",
-            Unit::Count,
-            series,
-            "No reviews in this time range.",
-        )
+        let empty = "No reviews in this time range.";
+        Chart {
+            // The list of cases goes by when they were decided, and not reviewed.
+            links: self.links("/queries/overrides", ""),
+            ..self.chart(("Reviews and overrides", ""), Unit::Count, series, empty)
+        }
     }
 
     /// Shows the most used model versions, and the rest as one.
@@ -277,7 +295,7 @@ impl Figures {
             }
         }
         self.chart(
-            "Use by model version",
+            ("Use by model version", ""),
             Unit::Count,
             series,
             "No decisions or calls in this time range.",

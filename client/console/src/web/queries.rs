@@ -9,13 +9,15 @@ use datafusion::arrow::array::RecordBatch;
 
 use super::Shared;
 use super::error::{PageError, PageResult, render};
+use super::filter::Filter;
+use super::form::InField as _;
 use super::frame::{Frame, RANGE_PARAMS, url};
 use super::listing::{Listing, ROWS_ALONE, ROWS_BESIDE};
 use super::range::Range;
 use super::session::User;
 use super::view::View;
 use crate::reports::table::Table;
-use crate::sql::output::csv;
+use crate::sql::output::{self, csv};
 use crate::sql::persons::pseudonyms;
 use crate::sql::saved::{self, Parameter, SavedQuery};
 use crate::sql::window::Source;
@@ -27,6 +29,7 @@ const RESULT: &str = "rows";
 #[template(path = "query.html")]
 struct QueryPage {
     title: &'static str,
+    filter: Filter,
     fields: Vec<Field>,
     sql: String,
     /// Whether the user can edit the SQL.
@@ -55,10 +58,6 @@ pub(super) async fn list(_: User) -> PageResult {
     })
 }
 
-pub(super) async fn cases(console: Shared, user: User) -> Result<Response, PageError> {
-    run_saved(console, user, Path("cases".to_owned())).await
-}
-
 /// Turns a query's form into its URL, in which a person appears only as pseudonyms.
 pub(super) async fn submit(
     State(console): Shared,
@@ -67,7 +66,8 @@ pub(super) async fn submit(
 ) -> Result<Redirect, PageError> {
     for (name, value) in &mut form {
         if name == "person" && !value.trim().is_empty() {
-            let all = pseudonyms(&user.client, value.trim()).await?;
+            let all = pseudonyms(&user.client, value.trim()).await;
+            let all = all.in_field("person")?;
             *value = match console.view().await?.tables.recorded(&all).await? {
                 (_, 0) => user.client.pseudonym(value.trim()),
                 (recorded, _) => recorded,
@@ -76,6 +76,7 @@ pub(super) async fn submit(
     }
     let params: Vec<_> = form
         .iter()
+        .filter(|(name, _)| name != "page")
         .map(|(name, value)| (name.as_str(), value.trim()))
         .collect();
     Ok(Redirect::to(&url(&Frame::current().path, &params)))
@@ -89,8 +90,17 @@ pub(super) async fn run_saved(
     let (query, frame) = (saved::find(&name)?, Frame::current());
     let is_range =
         |name: &str| name == "range" || (query.has_range() && RANGE_PARAMS.contains(&name));
-    let given =
-        frame.params_except(|name| is_range(name) || name == "format" || name.starts_with(RESULT));
+    // A dashboard's filter applies to any query that has no parameter of that name.
+    let is_filter = |name: &str| {
+        ["model", "environment"].contains(&name) && query.parameters().all(|it| it.name != name)
+    };
+    let mut filter = Filter::of(&frame);
+    if !is_filter("model") {
+        filter.model.clear();
+    }
+    let given = frame.params_except(|name| {
+        is_range(name) || is_filter(name) || name == "format" || name.starts_with(RESULT)
+    });
     let owned = given
         .iter()
         .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
@@ -98,15 +108,15 @@ pub(super) async fn run_saved(
     if query.has_range() {
         params.extend(frame.range.bounds()?);
     }
-    let view = console.view().await?;
+    let view = console.filtered_view(filter).await?;
     if !frame.param("format").is_empty() {
-        let batches = view.run(&query, &user, &params, None).await?;
-        let bytes = csv(&query.in_csv_order(&batches)?)?;
-        return Ok(file(
-            bytes,
-            "text/csv; charset=utf-8",
-            &format!("{name}.csv"),
-        ));
+        let source = Source::Sql(query.sql, query.bind(&user.client, &params).await?);
+        let rows = view.matching(source, RESULT).await?;
+        if frame.param("format") == "excel" {
+            return Ok(spreadsheet(&rows, &name)?);
+        }
+        let (bytes, name) = (csv(&query.in_csv_order(&rows)?)?, format!("{name}.csv"));
+        return Ok(file(bytes, "text/csv; charset=utf-8", &name));
     }
     let fields = query
         .parameters()
@@ -117,16 +127,12 @@ pub(super) async fn run_saved(
     let result = async {
         let listing = Listing {
             id: RESULT,
-            title: if name == "cases" {
-                "Records, newest first"
-            } else {
-                "Result"
-            },
+            title: "Result",
             source: Source::Sql(query.sql, query.bind(&user.client, &params).await?),
             rows: ROWS_ALONE,
             empty: empty_text(&name),
         };
-        let csv_url = Some(frame.link(&csv_url(&name, given.clone())));
+        let csv_url = Some(frame.link(&view.csv_url(&name, RESULT, given.clone())));
         anyhow::Ok(Table {
             csv_url,
             ..view.list(listing).await?
@@ -139,11 +145,8 @@ pub(super) async fn run_saved(
         Some(result.await)
     };
     let page = QueryPage {
-        title: if name == "cases" {
-            "Cases"
-        } else {
-            query.title()
-        },
+        title: query.title(),
+        filter: view.filter.clone(),
         fields,
         sql: query.sql.to_owned(),
         is_editable: false,
@@ -170,6 +173,7 @@ pub(super) async fn sql(State(console): Shared, _: User) -> PageResult {
     };
     render(&QueryPage {
         title: "SQL query",
+        filter: Filter::default(),
         fields: Vec::new(),
         sql: sql.to_owned(),
         is_editable: true,
@@ -195,9 +199,17 @@ impl Field {
     }
 }
 
-fn csv_url(name: &str, mut params: Vec<(&str, &str)>) -> String {
-    params.push(("format", "csv"));
-    url(&format!("/queries/{name}"), &params)
+impl QueryPage {
+    /// Returns the query's error, if it is about this field.
+    fn error_in(&self, field: &Field) -> Option<&str> {
+        let error = self.result.as_ref()?.as_ref().err()?;
+        let name = format!("`{}`", field.name);
+        error.contains(&name).then_some(error)
+    }
+
+    fn has_field_error(&self) -> bool {
+        self.is_editable || self.fields.iter().any(|it| self.error_in(it).is_some())
+    }
 }
 
 /// Explains why a saved query may have no rows.
@@ -249,7 +261,28 @@ pub(super) fn file(bytes: Vec<u8>, content_type: &'static str, name: &str) -> Re
     (headers, bytes).into_response()
 }
 
+/// Builds a response that downloads rows as CSV for Excel.
+pub(super) fn spreadsheet(rows: &[RecordBatch], name: &str) -> anyhow::Result<Response> {
+    let (bytes, name) = (output::spreadsheet(rows)?, format!("{name}.csv"));
+    Ok(file(bytes, "text/csv; charset=utf-8", &name))
+}
+
 impl View {
+    /// Returns the URL of a saved query's rows, filtered and sorted like those of a table.
+    fn csv_url(&self, name: &str, table: &str, params: Vec<(&str, &str)>) -> String {
+        let frame = Frame::current();
+        let state = ["filter", "sort"].map(|it| {
+            (
+                format!("{RESULT}-{it}"),
+                frame.param(&format!("{table}-{it}")),
+            )
+        });
+        let state = state.iter().map(|(name, value)| (name.as_str(), *value));
+        let all = params.into_iter().chain(self.filter.pairs()).chain(state);
+        let all = all.chain([("format", "excel")]).collect::<Vec<_>>();
+        url(&format!("/queries/{name}"), &all)
+    }
+
     /// Lists a saved query that needs no parameters, in the page's time range if both have one.
     pub(super) async fn table(&self, name: &str) -> anyhow::Result<Table> {
         let (query, frame) = (saved::find(name)?, Frame::current());
@@ -272,20 +305,9 @@ impl View {
             ""
         };
         Ok(Table {
-            csv_url: Some(csv_url(name, vec![("range", range)])),
+            csv_url: Some(self.csv_url(name, name, vec![("range", range)])),
             scope: (frame.has_range() && !is_ranged).then(|| Range::default().label),
             ..table.await?
         })
-    }
-
-    pub(super) async fn run(
-        &self,
-        saved_query: &SavedQuery,
-        user: &User,
-        params: &[(String, String)],
-        max_rows: Option<usize>,
-    ) -> anyhow::Result<Vec<RecordBatch>> {
-        let bound = saved_query.bind(&user.client, params).await?;
-        self.tables.query(saved_query.sql, bound, max_rows).await
     }
 }

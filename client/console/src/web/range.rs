@@ -102,6 +102,29 @@ impl Range {
         }
     }
 
+    /// Returns the period of the same length that ends where this one starts.
+    pub(super) fn previous(&self) -> Option<Self> {
+        let since = self.since?.0;
+        let length = (self.until.unwrap_or_else(now).0 + 1).checked_sub(since)?;
+        Some(Self {
+            since: Some(Micros(since.checked_sub(length.max(1))?)),
+            until: Some(Micros(since - 1)),
+            ..self.clone()
+        })
+    }
+
+    /// Returns the key of the part of this range from `start` up to, but not including, `end`.
+    pub(super) fn key_within(&self, start: Micros, end: Option<Micros>) -> String {
+        let first = self.since.map_or(start, |since| since.max(start));
+        let last = end.map(|end| Micros(end.0.saturating_sub(1)));
+        let last = last.into_iter().chain(self.until).min();
+        let bound = |time: Option<Micros>, next: u64| {
+            let is_midnight = time.is_some_and(|it| (it.0 + next).is_multiple_of(24 * HOUR_MICROS));
+            if is_midnight { day(time) } else { text(time) }
+        };
+        format!("{}..{}", bound(Some(first), 0), bound(last, 1))
+    }
+
     /// Returns the values of `$since` and `$until` for a query.
     pub(super) fn bounds(&self) -> anyhow::Result<Vec<(String, String)>> {
         let bound = |(name, time): (&str, _)| Ok((name.to_owned(), time_bound(name, &text(time))?));

@@ -19,7 +19,8 @@ const TEXT_BYTES_MAX: usize = 2_000;
 /// A shorter prefix of a fingerprint would match by chance.
 const FINGERPRINT_DIGITS_MIN: usize = 8;
 
-/// Finds exact matches first, then the cases whose ID contains the text.
+/// Finds exact matches first, then the cases whose ID contains the text. `SHOWN` stands for a
+/// condition.
 const SQL: &str = "SELECT what, CASE what WHEN 'Trace' THEN trace_id
     WHEN 'Model' THEN model WHEN 'Subject' THEN subject ELSE decision END AS name, COUNT(*) AS entries
   FROM (
@@ -29,7 +30,7 @@ const SQL: &str = "SELECT what, CASE what WHEN 'Trace' THEN trace_id
       WHEN model = $text THEN 'Model'
       WHEN subject = $text OR starts_with(subject, $fingerprint) THEN 'Subject'
       WHEN strpos(lower(decision), $lower) > 0 THEN 'Similar case' END AS what
-    FROM entries WHERE subject <> 'decision:candor.tenant'
+    FROM entries WHERE SHOWN
   ) AS matched
   WHERE what IS NOT NULL GROUP BY 1, 2 ORDER BY what = 'Similar case', what, name LIMIT 25";
 
@@ -99,7 +100,8 @@ pub(super) async fn search(
         matches.push(Match::of(what, name, entries));
         Ok(())
     };
-    view.tables.each_row(SQL, params.into(), add).await?;
+    let sql = SQL.replace("SHOWN", &super::internal::excluded());
+    view.tables.each_row(&sql, params.into(), add).await?;
     let exact: Vec<_> = matches
         .iter()
         .filter(|one| one.what != "Similar case")
@@ -136,7 +138,7 @@ impl Match {
             "Entry" => ranged("/entry", "seq"),
             "Trace" => ranged("/trace", "id"),
             "Person" => url("/cases", &[("person", name)]),
-            "Model" => url("/cases", &[("model", name)]),
+            "Model" => url("/model", &[("name", name)]),
             "Subject" => url("/entries", &[("subject", name)]),
             _ => ranged("/case", "id"),
         };

@@ -10,21 +10,24 @@ use askama::Template;
 use axum::Form;
 use axum::extract::{FromRequestParts, Query, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse as _, Redirect, Response};
-use candor_client::{Client, ClientBuilder, Config, Connection};
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
+use candor_client::{Caller, Client, ClientBuilder, Config, Connection};
 use candor_ledger::digest::{sha3_256_parts, sha256_parts};
 use serde::Deserialize;
 
 use super::error::{PageError, PageResult, render};
-use super::origin::secure_attribute;
-use super::{Console, Shared};
+use super::origin::{cookie, secure_attribute};
+use super::{Console, Shared, return_to};
 
 const COOKIE: &str = "candor-console";
 const SESSION_LIFETIME: Duration = Duration::from_hours(12);
 
 /// The interval at which a session's token is rechecked. A revoked token works until then.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The time to wait for a token's rights.
+const CALLER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The active sessions, by the secret in their cookie.
 pub(super) struct Sessions {
@@ -38,6 +41,8 @@ struct Session {
     client: Client,
     /// The user's name in the frame.
     name: String,
+    /// The token's actor and rights, as of the last access check.
+    caller: Option<Caller>,
     form_token: String,
     since: Instant,
     /// The time of the last access check.
@@ -77,9 +82,12 @@ pub(super) async fn sign_in_page(
     let is_valid = console.sessions.link.is_some() && params.code == console.sessions.link;
     if is_valid {
         let (client, name) = (console.replica.client.clone(), own_name(&console));
-        return Ok(console
-            .sessions
-            .open(client, name, secure_attribute(&headers)));
+        let (caller, secure) = (caller(&client).await, secure_attribute(&headers));
+        return Ok((
+            console.sessions.open(client, caller, name, secure),
+            Redirect::to(&return_to::page(&headers)),
+        )
+            .into_response());
     }
     let error = params
         .code
@@ -100,9 +108,14 @@ pub(super) async fn sign_in(
     let (token, secure) = (params.token.trim(), secure_attribute(&headers));
     match client(&console, token).await {
         Ok(client) => {
-            let caller = client.caller().await.ok().flatten();
-            let name = caller.map_or_else(|| token_name(token), |caller| caller.actor);
-            Ok(console.sessions.open(client, name, secure))
+            let caller = caller(&client).await;
+            let actor = caller.as_ref().map(|caller| caller.actor.clone());
+            let name = actor.unwrap_or_else(|| token_name(token));
+            Ok((
+                console.sessions.open(client, caller, name, secure),
+                Redirect::to(&return_to::page(&headers)),
+            )
+                .into_response())
         }
         Err(error) => {
             let page: PageResult = render(&Page {
@@ -119,6 +132,12 @@ pub(super) async fn sign_out(State(console): Shared, parts: HeaderMap) -> Redire
         open.remove(&secret);
     }
     Redirect::to("/sign-in")
+}
+
+/// Returns a token's actor and rights, if the nodes tell them.
+pub(super) async fn caller(client: &Client) -> Option<Caller> {
+    let caller = tokio::time::timeout(CALLER_TIMEOUT, client.caller()).await;
+    caller.ok()?.ok()?
 }
 
 /// Names a token by the start of its line in the token file. Nodes of 0.1.0 name no actor.
@@ -174,8 +193,14 @@ impl Sessions {
         self.link.as_deref()
     }
 
-    /// Starts a session. `secure` is the last attribute of its cookie.
-    pub(super) fn open(&self, client: Client, name: String, secure: &str) -> Response {
+    /// Starts a session, and returns its cookies. `secure` is their last attribute.
+    pub(super) fn open(
+        &self,
+        client: Client,
+        caller: Option<Caller>,
+        name: String,
+        secure: &str,
+    ) -> AppendHeaders<[(HeaderName, String); 2]> {
         let secret = new_secret();
         if let Ok(mut open) = self.open.lock() {
             open.retain(|_, session| session.since.elapsed() < SESSION_LIFETIME);
@@ -183,19 +208,22 @@ impl Sessions {
             let session = Session {
                 client,
                 name,
+                caller,
                 form_token: new_secret(),
                 since: now,
                 allowed: now,
             };
             open.insert(secret.clone(), session);
         }
-        let cookie = format!("{COOKIE}={secret}; HttpOnly; SameSite=Strict; Path=/{secure}");
-        ([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response()
+        // `Lax` lets an alert's link open a page. Requests with an effect must pass `origin` too.
+        let cookie = format!("{COOKIE}={secret}; HttpOnly; SameSite=Lax; Path=/{secure}");
+        AppendHeaders([cookie, return_to::forget(secure)].map(|it| (header::SET_COOKIE, it)))
     }
 
-    /// Returns the name of the user whose session cookie a request has.
-    pub(super) fn name(&self, headers: &HeaderMap) -> Option<String> {
-        Some(self.session(&secret(headers)?)?.name)
+    /// Returns the name and the rights of the user whose session cookie a request has.
+    pub(super) fn holder(&self, headers: &HeaderMap) -> Option<(String, Option<Caller>)> {
+        let session = self.session(&secret(headers)?)?;
+        Some((session.name, session.caller))
     }
 
     fn session(&self, secret: &str) -> Option<Session> {
@@ -213,7 +241,7 @@ impl Sessions {
         }
     }
 
-    fn set_allowed(&self, secret: &str, is_allowed: bool) {
+    fn set_allowed(&self, secret: &str, is_allowed: bool, caller: Option<Caller>) {
         let Ok(mut open) = self.open.lock() else {
             return;
         };
@@ -221,6 +249,7 @@ impl Sessions {
             open.remove(secret);
         } else if let Some(session) = open.get_mut(secret) {
             session.allowed = Instant::now();
+            session.caller = caller.or(session.caller.take());
         }
     }
 }
@@ -253,13 +282,13 @@ impl FromRequestParts<Arc<Console>> for User {
             ..
         } = sessions.session(&secret).ok_or(PageError::SignIn)?;
         if allowed.elapsed() > RECHECK_INTERVAL || !console.replica.has_own_entries() {
-            let is_allowed = match console.replica.is_readable_by(&client).await {
-                Ok(is_allowed) => is_allowed,
+            let (is_allowed, caller) = match console.replica.is_readable_by(&client).await {
+                Ok(is_allowed) => (is_allowed, caller(&client).await),
                 // If the cluster is unreachable, the last decision stands. The overview page
                 // reports the outage.
-                Err(error) => !is_access_denied(&error),
+                Err(error) => (!is_access_denied(&error), None),
             };
-            sessions.set_allowed(&secret, is_allowed);
+            sessions.set_allowed(&secret, is_allowed, caller);
             if !is_allowed {
                 return Err(PageError::SignIn);
             }
@@ -277,16 +306,6 @@ fn is_access_denied(error: &anyhow::Error) -> bool {
 
 fn secret(headers: &HeaderMap) -> Option<String> {
     cookie(headers, COOKIE)
-}
-
-pub(super) fn cookie(headers: &HeaderMap, cookie_name: &str) -> Option<String> {
-    let cookies = headers.get_all(header::COOKIE).iter();
-    let cookies = cookies.filter_map(|cookies| cookies.to_str().ok());
-    let mut cookies = cookies.flat_map(|cookies| cookies.split(';'));
-    cookies.find_map(|cookie| {
-        let (name, value) = cookie.trim().split_once('=')?;
-        (name == cookie_name).then(|| value.to_owned())
-    })
 }
 
 pub(super) fn new_secret() -> String {

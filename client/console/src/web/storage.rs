@@ -1,18 +1,21 @@
-//! The storage page: which entries are stored on the nodes, in this replica and in the archive.
+//! Which entries are stored on the nodes, in this replica and in the archive.
+
+use std::borrow::Borrow;
+use std::time::Duration;
 
 use askama::Template;
-use axum::extract::State;
+use candor_client::Client;
 use candor_client::operator::messages::{ArchiveStatus, StorageStatus};
 use candor_ledger::time::Micros;
 
-use super::Shared;
-use super::error::{PageResult, render};
-use super::session::User;
-use crate::replica::format_time;
+use crate::replica::{Snapshot, format_time};
+
+/// The page must also appear while the cluster is unreachable.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Template)]
 #[template(path = "storage.html")]
-struct Page {
+pub(super) struct Storage {
     /// The responding node's ID and its own report, or the reason why there is none.
     node: Result<(u64, StorageStatus), String>,
     /// The range of entries in the replica, and the size of its files.
@@ -21,31 +24,37 @@ struct Page {
     replica_bytes: u64,
 }
 
-pub(super) async fn page(State(console): Shared, user: User) -> PageResult {
-    let snapshot = console.replica.snapshot()?;
-    let mut replica_bytes = 0;
-    for path in snapshot.segments.iter().filter_map(|one| one.path()) {
-        // Retention may have removed the file since.
-        replica_bytes += tokio::fs::metadata(path).await.map_or(0, |file| file.len());
+impl Storage {
+    pub(super) async fn of(snapshot: &Snapshot, client: &Client) -> Self {
+        let mut replica_bytes = 0;
+        for path in snapshot.segments.iter().filter_map(|one| one.path()) {
+            // Retention may have removed the file since.
+            replica_bytes += tokio::fs::metadata(path).await.map_or(0, |file| file.len());
+        }
+        let node = match tokio::time::timeout(STATUS_TIMEOUT, client.node_status()).await {
+            Ok(Ok(status)) => status
+                .storage
+                .map(|storage| (status.node_id, storage))
+                .ok_or_else(|| "The node runs an earlier release.".to_owned()),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err("No node responded in time.".to_owned()),
+        };
+        let first = snapshot.first.0;
+        Self {
+            node,
+            replica_first: first,
+            replica_entries: snapshot.checkpoint.size().0.saturating_sub(first),
+            replica_bytes,
+        }
     }
-    let node = match user.client.node_status().await {
-        Ok(status) => status
-            .storage
-            .map(|storage| (status.node_id, storage))
-            .ok_or_else(|| "the node runs an earlier release".to_owned()),
-        Err(error) => Err(error.to_string()),
-    };
-    let first = snapshot.first.0;
-    render(&Page {
-        node,
-        replica_first: first,
-        replica_entries: snapshot.checkpoint.size().0.saturating_sub(first),
-        replica_bytes,
-    })
+}
+
+fn grouped(number: impl Borrow<u64>) -> String {
+    super::unit::grouped(&number.borrow().to_string())
 }
 
 /// Formats a size with a decimal unit.
-fn size(bytes: impl std::borrow::Borrow<u64>) -> String {
+fn size(bytes: impl Borrow<u64>) -> String {
     let bytes = *bytes.borrow();
     let units = [(12, "TB"), (9, "GB"), (6, "MB"), (3, "kB")];
     match units

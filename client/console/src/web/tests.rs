@@ -18,17 +18,18 @@ use crate::args::{Arguments, Command};
 use crate::testing::{Ledger, assert_contains, with_ledger};
 
 const PAGES: &str = "/ /cases /case?id=a /case/evidence?id=a /case/page?id=a /findings /fairness \
+    /finding?id=a /findings?answer=no \
     /drift /search /trace?id=a /entries /entry?seq=3 /queries /queries/holds \
-    /queries/holds?format=csv /dashboards/calls /sql /reports /report /storage /checks /drill \
+    /queries/holds?format=csv /dashboards/calls /sql /reports /report /integrity /cache \
     /questions /questions/holds /sheets/calls /access-request /erase /retention /retention/rules \
-    /cached-answers /cached-answers/ab /savings /witnesses /readiness /unknown";
+    /cached-answers/ab /models /model?name=m /model/document?contents=3 /readiness /unknown";
 
 /// The forms that change something, or whose effect is recorded.
 const CHANGES: &str = "/case /fairness /access-request/answered /erase/confirm /retention \
-    /retention/rules /retention/run /retention/schedule /cached-answers/revoke /savings";
+    /retention/rules /retention/run /retention/schedule /cached-answers/revoke /savings /case/hold \
+    /model/draft /model/approve /model/discard /model/document /findings /fairness/saved";
 
-const SEARCHES: &str =
-    "/cases /search /queries/person /report /access-request /erase /cached-answers";
+const SEARCHES: &str = "/cases /search /queries/person /report /access-request /erase /cache";
 
 /// Enough for every form to be read.
 const FIELDS: &str = "id=a&reviewer=r&action=confirm&prediction=&reason=&form=1&positive=yes";
@@ -56,6 +57,7 @@ impl Browser {
             config: ledger.folder().join("client.toml"),
             bucket: None,
             provider: None,
+            base_path: super::BasePath::default(),
             outside,
         };
         Self {
@@ -80,7 +82,7 @@ impl Browser {
 
     /// Returns a hidden field of the form for prices, as `name=value`.
     async fn hidden(&self, name: &str) -> String {
-        let html = self.get("/savings").await.html;
+        let html = self.get("/cache").await.html;
         let (_, rest) = html.split_once(&format!("\"{name}\" value=\"")).unwrap();
         format!("{name}={}", rest.split('"').next().unwrap())
     }
@@ -165,7 +167,7 @@ fn nothing_is_served_without_a_session_and_a_session_ends_with_its_token() {
         assert!(
             cookie(&stranger)
                 .await
-                .ends_with("HttpOnly; SameSite=Strict; Path=/")
+                .ends_with("HttpOnly; SameSite=Lax; Path=/")
         );
         assert!(
             cookie(&stranger.with("x-forwarded-proto", "https"))
@@ -258,6 +260,31 @@ fn an_invalid_form_or_address_is_refused_with_its_reason() {
                 "would stay in the ledger",
             ),
             (erase, "confirmed=yes&reason=", "Enter the reason"),
+            (
+                "/model/draft name=m&version=1",
+                "confidence=70",
+                "from 0 to 1",
+            ),
+            (
+                "/model/draft name=m&version=1",
+                "until=2001-01-01",
+                "in the past",
+            ),
+            (
+                "/model/draft name=m&version=1",
+                "other={\"bound\":[]}",
+                "unknown field",
+            ),
+            (
+                "/model/approve name=m&version=1",
+                "confirmed=yes&draft=0",
+                "changed the draft",
+            ),
+            (
+                "/model/document name=m&version=1",
+                "kind=a&url=javascript:1",
+                "starts with https",
+            ),
             (prices, "input-1=", "Enter both prices"),
             (prices, "input-1=-1", "is not a price"),
             (prices, "input-1=NaN", "is not a price"),
@@ -323,9 +350,15 @@ fn recorded_and_typed_text_is_never_markup() {
         let user = Browser::new(&ledger).await.signed_in().await;
         let mut pages = vec![("/search", user.post("/search", "q=%3Cxss%3E").await)];
         let paths = "/cases /findings /entries /entry?seq=3 /dashboards/reviews /dashboards/calls \
-            /dashboards/models /retention /savings /sql?sql=SELECT+prediction+FROM+decisions";
+            /models /retention /cache /sql?sql=SELECT+prediction+FROM+decisions";
         let typed = [
             url("/trace", &[("id", name)]),
+            url("/case", &[("id", name)]),
+            url("/model", &[("name", name)]),
+            url(
+                "/dashboards/calls",
+                &[("model", text), ("environment", text)],
+            ),
             url("/cases", &[("model", name), ("rows-filter", name)]),
             url(
                 "/sql",
@@ -421,10 +454,23 @@ fn former_routes_and_the_order_of_csv_columns_stay() {
                 "/questions/model-changes?format=csv",
                 "/queries/model-changes?format=csv",
             ),
-            ("/sheets/cache", "/dashboards/cache"),
+            ("/sheets/calls", "/dashboards/calls"),
         ] {
             let (former, current) = (user.get(former).await, user.get(current).await);
             assert_eq!((former.status, former.html), (200, current.html));
+        }
+        for (former, current) in [
+            ("/sheets/cache", "/cache"),
+            ("/savings?range=7d", "/cache?range=7d#savings"),
+            ("/dashboards/models", "/models"),
+            (
+                "/drill?until=2030-01-01",
+                "/integrity?until=2030-01-01#drill",
+            ),
+        ] {
+            assert_eq!(user.get(former).await.header("location"), current);
+            let page = user.get(current.split('#').next().unwrap()).await;
+            page.expect(200, "<h1>");
         }
         let csv = user.get("/queries/model-changes?format=csv").await;
         csv.expect(
@@ -494,5 +540,179 @@ fn a_refused_token_or_a_lost_directory_is_not_healthy() {
         std::fs::remove_dir_all(ledger.folder()).unwrap();
         assert_eq!(statuses().await, [503, 503]);
         assert_contains(&probe.get("/livez").await.html, "directory is gone");
+    });
+}
+
+#[test]
+fn a_refused_form_comes_back_with_what_was_typed_and_the_error_beside_its_field() {
+    with_ledger(async |ledger| {
+        ledger.add(json!({"id": "a"}));
+        let user = Browser::new(&ledger).await.signed_in().await;
+        let form = format!(
+            "id=a&reviewer=%22%3E%3Cxss%3E&action=override&reason=why&{}",
+            user.hidden("token").await
+        );
+        let page = user.post("/case", &format!("{form}&page=/case?id=a")).await;
+        for expected in [
+            r#"name="reviewer" value="&#34;&#62;&#60;xss&#62;""#,
+            r#"value="override" selected"#,
+            r#"aria-invalid="true" autofocus value=""><span class="field-error">An override"#,
+            ">why</textarea>",
+        ] {
+            page.expect(422, expected);
+        }
+        for other in ["//host/", "/case/evidence?id=a", "/unknown"] {
+            let page = user.post("/case", &format!("{form}&page={other}")).await;
+            page.expect(422, "The request failed");
+        }
+        let page = user.get("/cases?since=2026-02-01&until=2026-01-01").await;
+        page.expect(422, r#"value="2026-01-01"><span class="field-error">"#);
+        let page = user.get("/cases?range=soon&format=excel").await;
+        page.expect(422, "The request failed");
+    });
+}
+
+#[test]
+fn a_prefix_reaches_every_link_and_cookie_and_signing_in_returns_to_the_page() {
+    with_ledger(async |ledger| {
+        ledger.add(json!({"id": "a", "prediction": " href=\"/x"}));
+        let direct = Browser::new(&ledger).await;
+        let proxied = direct.with("x-forwarded-prefix", "/audit/");
+        let asked = proxied.with("accept", "text/html").get("/case?id=a").await;
+        assert_eq!(asked.header("location"), "/audit/sign-in");
+        let (cookie, attributes) = asked.header("set-cookie").split_once(';').unwrap();
+        assert!(attributes.ends_with("Path=/audit"), "{attributes}");
+        let away = format!("candor-console-page={}", hex::encode("//elsewhere/"));
+        for (cookie, page) in [(cookie, "/audit/case?id=a"), (&away, "/audit/")] {
+            let browser = proxied.with("cookie", cookie);
+            let signed_in = browser.post("/sign-in", "token=secret").await;
+            assert_eq!(signed_in.header("location"), page);
+        }
+        let user = proxied.signed_in().await;
+        for path in ["/", "/case?id=a", "/cases", "/cache", "/integrity"] {
+            let html = user.get(path).await.html;
+            let count = |start: &str| html.matches(start).count();
+            assert!(count("href=\"/audit/") > 12, "{path}");
+            assert_eq!(count("href=\"/"), count("href=\"/audit/"), "{path}");
+            assert_eq!(count("action=\"/"), count("action=\"/audit/"), "{path}");
+        }
+        user.get("/cases").await.expect(200, " href=&#34;/x");
+        let own = direct.signed_in().await.get("/case/page?id=a").await;
+        assert_eq!(user.get("/case/page?id=a").await.html, own.html);
+        for prefix in ["//host", "audit", "/a/../b", "/a\"b", "/a;b"] {
+            let page = direct.with("x-forwarded-prefix", prefix).get("/").await;
+            page.expect(400, "X-Forwarded-Prefix");
+        }
+    });
+}
+
+#[test]
+fn cases_are_listed_once_with_their_verdicts_and_download_as_they_are_filtered() {
+    with_ledger(async |ledger| {
+        ledger.add(json!({"id": "console-tasks", "kind": "console_task"}));
+        ledger.add_all(
+            &json!({"id": "007", "model": "m", "model_version": "3.10"}),
+            &json!([
+                {"prediction": "refusé"}, {"kind": "inference"},
+                {"kind": "review", "action": "override", "prediction": "=yes"},
+                {"id": "other", "model": null, "prediction": "approved"},
+            ]),
+        );
+        let user = Browser::new(&ledger).await.signed_in().await;
+        for (query, listed) in [
+            ("", [1, 1]),
+            ("verdict=no", [1, 0]),
+            ("verdict=not_evidenced", [0, 1]),
+            ("only=calls&rows-sort=1", [1, 0]),
+            ("model=m", [1, 0]),
+        ] {
+            let html = user.get(&format!("/cases?{query}")).await.html;
+            let count = |id| html.matches(&format!("/case?id={id}\"")).count();
+            assert_eq!(["007", "other"].map(count), listed, "{query}");
+            assert_eq!(count("console-tasks"), 0);
+        }
+        let page = user.get("/cases?rows-filter=REFUS").await;
+        page.expect(200, "/cases?rows-filter=REFUS&#38;format=excel");
+        assert_eq!(
+            user.get("/cases?rows-filter=REFUS&format=excel").await.html,
+            "\u{feff}decision,result,occurred,model,model_version,time,review,governed\r\n\
+             \"=\"\"007\"\"\",refusé,2025-05-14 10:00:00,m,\"=\"\"3.10\"\"\",2025-05-14 10:00:00,\
+             overridden: =yes,no\r\n"
+        );
+        let page = user.get("/case?id=007").await;
+        page.expect(200, "Decided: “refusé”, changed to “=yes” by a reviewer");
+        page.expect(200, "No approval of “m” version “3.10” is recorded.");
+        for (path, is_shown) in [("/entries", false), ("/entries?internal=1", true)] {
+            assert_eq!(
+                user.get(path).await.html.contains("console-tasks"),
+                is_shown
+            );
+        }
+    });
+}
+
+#[test]
+fn a_dashboard_filters_compares_names_the_currency_and_links_to_its_cases() {
+    with_ledger(async |ledger| {
+        ledger.write("prices.toml", "currency = 'EUR'");
+        ledger.add_all(
+            &json!({
+                "id": "a", "kind": "inference", "model": "m", "environment": "prod", "cost": 1,
+                "occurred": "2025-03-10T10:00:00Z", "latency_ms": 100,
+            }),
+            &json!([
+                {}, {"cost": 2, "latency_ms": 300}, {"occurred": "2025-02-28T23:59:59Z", "cost": 2},
+                {"id": "b", "environment": "test", "cost": 40}, {"id": "c", "model": "n", "cost": 500},
+                {"kind": "decision"}, {"id": "c", "kind": "decision", "model": "n"},
+                {"kind": "review", "model": null, "environment": null, "action": "override"},
+                {"id": "c", "kind": "review", "model": null, "action": "confirm"},
+            ]),
+        );
+        let user = Browser::new(&ledger).await.signed_in().await;
+        let march = "range=2025-03-01..2025-03-31";
+        let own = format!("{march}&model=m&environment=prod");
+        let link =
+            "/cases?range=2025-03-10..2025-03-10&#38;model=m&#38;environment=prod&#38;only=calls";
+        for (path, query, expected) in [
+            ("/dashboards/calls", march, ">543.00 EUR<"),
+            ("/dashboards/calls", &own, ">3.00 EUR<"),
+            ("/dashboards/calls", &own, ">290 ms<"),
+            (
+                "/dashboards/calls",
+                &own,
+                "Previous period: 2.00 EUR (+50.0%)",
+            ),
+            ("/dashboards/calls", &own, link),
+            ("/dashboards/reviews", march, "1 of 2 reviews"),
+            ("/dashboards/reviews", &own, "1 of 1 reviews"),
+            ("/cache", &own, "Previous period: 2.00 EUR (+50.0%)"),
+            (
+                "/queries/cache",
+                &format!("{own}&format=excel"),
+                "saved\r\nm,2,0,,,3.0,\r\n",
+            ),
+        ] {
+            user.get(&format!("{path}?{query}"))
+                .await
+                .expect(200, expected);
+        }
+    });
+}
+
+#[test]
+fn a_check_of_no_entries_is_not_a_yes() {
+    with_ledger(async |ledger| {
+        let browser = Browser::new(&ledger).await;
+        let checked = (
+            crate::replica::now(),
+            crate::replica::CheckResult::Valid(String::new()),
+        );
+        browser.console.health.lock().unwrap().checked = Some(checked);
+        let passed = || super::overview::unaltered(&browser.console).passed;
+        assert_eq!(passed(), None);
+        ledger.add(json!({"id": "a"}));
+        ledger.seal();
+        browser.console.refresh().await.unwrap();
+        assert_eq!(passed(), Some(true));
     });
 }

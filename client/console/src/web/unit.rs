@@ -1,5 +1,8 @@
 //! Formats figures for people. CSV and JSON keep the exact values.
 
+use candor_ledger::escape::escaped;
+use candor_ledger::time::Micros;
+
 /// The unit of a figure.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unit {
@@ -75,4 +78,46 @@ pub(super) fn grouped(number: &str) -> String {
 /// Converts a position or a length in a chart.
 pub(super) fn float(number: usize) -> f64 {
     u32::try_from(number).map_or(f64::MAX, f64::from)
+}
+
+/// Formats a number of things, such as `1 case` or `7,214 cases`.
+pub(super) fn counted(number: impl TryInto<u64>, noun: &str) -> String {
+    match number.try_into().unwrap_or(u64::MAX) {
+        1 => format!("1 {noun}"),
+        number => format!("{} {noun}s", grouped(&number.to_string())),
+    }
+}
+
+/// Formats an amount with its currency, if that is known.
+pub(super) fn money(amount: f64, currency: &str) -> String {
+    let text = format!("{} {currency}", Unit::Money.format(amount));
+    text.trim_end().to_owned()
+}
+
+/// Turns the reason of a verdict, which is written for a terminal, into a sentence.
+pub(super) fn sentence(reason: &str) -> String {
+    let mut text = String::new();
+    for (at, part) in escaped(reason).to_string().split('`').enumerate() {
+        if at % 2 == 1 {
+            text.extend(["“", part, "”"]);
+        } else {
+            text.push_str(&with_plain_times(part));
+        }
+    }
+    if let Some(initial) = text.get_mut(..1) {
+        initial.make_ascii_uppercase();
+    }
+    text + "."
+}
+
+/// Writes each time such as `2026-05-14T10:00:00Z` as all pages do.
+pub(super) fn with_plain_times(text: &str) -> String {
+    let plain = |word: &str| {
+        let (time, rest) = word.split_at_checked(20)?;
+        let (day, clock) = time.strip_suffix('Z')?.split_once('T')?;
+        Micros::parse_typed(time).ok()?;
+        Some(format!("{day} {clock} UTC{rest}"))
+    };
+    let word = |word: &str| plain(word).unwrap_or_else(|| word.to_owned());
+    text.split(' ').map(word).collect::<Vec<_>>().join(" ")
 }

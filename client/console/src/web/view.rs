@@ -1,6 +1,8 @@
 //! The data that one page reads.
 
 use super::Console;
+use super::filter::Filter;
+use super::prices::Prices;
 use crate::replica::Snapshot;
 use crate::sql::Tables;
 
@@ -8,14 +10,28 @@ use crate::sql::Tables;
 pub(super) struct View {
     pub(super) snapshot: Snapshot,
     pub(super) tables: Tables,
+    /// The restriction that `tables` has. It does not apply to `snapshot`.
+    pub(super) filter: Filter,
+    /// The code of the currency of all amounts. It is empty until somebody has set it.
+    pub(super) currency: String,
 }
 
 impl Console {
     /// Returns a view of the entries of the console's tenant.
     pub(super) async fn view(&self) -> anyhow::Result<View> {
+        self.filtered_view(Filter::default()).await
+    }
+
+    pub(super) async fn filtered_view(&self, filter: Filter) -> anyhow::Result<View> {
         let snapshot = self.replica.snapshot()?;
-        let tenant = self.replica.client.tenant();
-        let tables = self.engine.tables(&snapshot, Some(tenant), None).await?;
-        Ok(View { snapshot, tables })
+        let tenant = Some(self.replica.client.tenant());
+        let tables = self.engine.tables(&snapshot, tenant, filter.scope());
+        Ok(View {
+            tables: tables.await?,
+            snapshot,
+            filter,
+            // The cache's page reports a file that cannot be read.
+            currency: Prices::read(&self.folder).unwrap_or_default().currency,
+        })
     }
 }

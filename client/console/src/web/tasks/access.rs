@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{anyhow, ensure};
+use anyhow::ensure;
 use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
@@ -13,15 +13,17 @@ use candor_ledger::time::Micros;
 use candor_records::view::Record;
 use serde::Deserialize;
 
-use super::status::Status;
-use super::submission::{Done, Guard, Outcome, Submission};
 use super::{count, counted, grouped, shown, time};
 use crate::replica::{format_time, now};
 use crate::sql::Tables;
 use crate::sql::persons::pseudonyms;
 use crate::web::Shared;
 use crate::web::error::{PageError, PageResult, render};
+use crate::web::form::invalid;
+use crate::web::frame::Frame;
 use crate::web::session::User;
+use crate::web::status::Status;
+use crate::web::submission::{Done, Guard, Outcome, Submission};
 
 /// The reason code of a record of kind `access` that answers a request.
 const REASON: &str = "access-request";
@@ -89,7 +91,15 @@ struct ClosedRequest {
 #[derive(Deserialize)]
 pub(super) struct PersonForm {
     #[serde(default)]
-    pub(super) person: String,
+    person: String,
+}
+
+impl PersonForm {
+    /// Returns the person who was looked up, also if the form of the next step was refused.
+    pub(super) fn or_refused(&self, action: &str) -> String {
+        let frame = Frame::current();
+        frame.form(action).value_or("person", self.person.trim())
+    }
 }
 
 pub(super) async fn page(
@@ -98,7 +108,8 @@ pub(super) async fn page(
     Query(done): Query<Done>,
     Form(form): Form<PersonForm>,
 ) -> PageResult {
-    let person = Some(form.person.trim()).filter(|person| !person.is_empty());
+    let person = form.or_refused("/access-request/answered");
+    let person = Some(person.as_str()).filter(|person| !person.is_empty());
     let view = console.view().await?;
     let held = match person {
         Some(person) => Some(Held::of(&view.tables, &user.client, person).await?),
@@ -126,7 +137,7 @@ pub(super) async fn close_request(
         let held = Held::of(&console.view().await?.tables, &client, form.get("person")).await?;
         if held.has_data {
             let error = "Records name this person, so that answer is wrong. Nothing was changed.";
-            return Err(anyhow!(error).into());
+            return Err(invalid("what", error).into());
         }
     }
     let client = client.with_permanent_fields(&["received".to_owned()]);
@@ -143,17 +154,16 @@ fn record_of(submission: &Submission) -> anyhow::Result<NewRecord> {
     let form = &submission.fields;
     let (person, what) = (form.get("person"), form.get("what"));
     ensure!(!person.is_empty(), "Enter the person's identifier.");
-    ensure!(
-        ["report", "report-with-contents", "nothing-held", "refused"].contains(&what),
-        "Choose what the person was sent."
-    );
+    if !["report", "report-with-contents", "nothing-held", "refused"].contains(&what) {
+        return Err(invalid("what", "Choose what the person was sent."));
+    }
     let received = Micros::parse_typed(form.get("received"));
-    let received = received.map_err(|_| anyhow!("Enter a date such as 2026-05-14."))?;
+    let received = received.map_err(|_| invalid("received", "Enter a date such as 2026-05-14."))?;
     // The officer's day may be ahead of UTC.
-    ensure!(
-        received <= now().plus_millis(86_400_000),
-        "The request cannot have been received in the future."
-    );
+    if received > now().plus_millis(86_400_000) {
+        let message = "The request cannot have been received in the future.";
+        return Err(invalid("received", message));
+    }
     let fields = serde_json::json!({
         "approver": form.word_without("approver", person)?, "person": person, "reader": "data-subject",
         "reason_code": REASON, "received": day(received), "what": what,

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, anyhow, ensure};
 use askama::Template;
-use axum::Form;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
@@ -16,17 +15,18 @@ use candor_records::view::Record;
 use futures::future::try_join_all;
 use serde::Deserialize;
 
-use super::status::Status;
-use super::submission::{Done, Guard, Outcome, Submission};
 use super::{count, grouped, shown, time};
 use crate::replica::{format_time, now};
 use crate::reports::table::{COUNTED_MAX, Table};
 use crate::sql::Tables;
 use crate::sql::output::csv;
 use crate::web::Shared;
-use crate::web::error::{PageError, PageResult, render};
-use crate::web::queries::file;
+use crate::web::error::{PageError, render};
+use crate::web::form::invalid;
+use crate::web::queries::{file, spreadsheet};
 use crate::web::session::User;
+use crate::web::status::Status;
+use crate::web::submission::{Done, Guard, Outcome, Submission};
 
 /// The number of answers in a list, and of events in a history.
 const LISTED_MAX: usize = 25;
@@ -60,11 +60,11 @@ const SERVED_SQL: &str = "
 
 #[derive(Template)]
 #[template(path = "tasks/answers.html")]
-struct ListPage {
+pub(super) struct Answers {
     query: String,
-    answers: Vec<CachedOutput>,
+    outputs: Vec<CachedOutput>,
     has_more: bool,
-    as_of: String,
+    error: Option<String>,
 }
 
 #[derive(Template)]
@@ -103,29 +103,33 @@ struct Event {
 #[derive(Deserialize)]
 pub(super) struct Params {
     #[serde(default)]
-    q: String,
+    pub(super) q: String,
     format: Option<String>,
 }
 
-pub(super) async fn list(
-    State(console): Shared,
-    user: User,
-    Form(params): Form<Params>,
-) -> PageResult {
-    let (view, query) = (console.view().await?, params.q.trim());
-    let condition = match query {
-        "" => "TRUE".to_owned(),
-        query => search(&user.client, query).await?,
-    };
-    let mut answers = CachedOutput::find(&view.tables, &user.client, &condition).await?;
-    let has_more = answers.len() > LISTED_MAX;
-    answers.truncate(LISTED_MAX);
-    render(&ListPage {
-        query: query.to_owned(),
-        answers,
-        has_more,
-        as_of: view.snapshot.as_of(),
-    })
+impl Answers {
+    /// Lists the answers that a search finds, or the newest if it is empty. That needs the cluster,
+    /// and the rest of the page does not, so a failure stays in this section.
+    pub(super) async fn find(tables: &Tables, client: &Client, query: &str) -> Self {
+        let found = async {
+            let condition = match query {
+                "" => "TRUE".to_owned(),
+                query => search(client, query).await?,
+            };
+            CachedOutput::find(tables, client, &condition).await
+        };
+        let found = found.await;
+        let error = found.as_ref().err().map(|error| format!("{error:#}"));
+        let mut outputs = found.unwrap_or_default();
+        let has_more = outputs.len() > LISTED_MAX;
+        outputs.truncate(LISTED_MAX);
+        Self {
+            query: query.to_owned(),
+            outputs,
+            has_more,
+            error,
+        }
+    }
 }
 
 pub(super) async fn page(
@@ -146,10 +150,14 @@ pub(super) async fn page(
         ("subject".to_owned(), fingerprint.to_string()),
         ("pattern".to_owned(), format!("%{hex}%")),
     ];
-    if params.format.is_some() {
-        let served = csv(&tables.query(SERVED_SQL, bound, None).await?)?;
-        let name = format!("served-{hex:.12}.csv");
-        return Ok(file(served, "text/csv; charset=utf-8", &name));
+    if let Some(format) = params.format {
+        let served = tables.query(SERVED_SQL, bound, None).await?;
+        let name = format!("served-{hex:.12}");
+        if format == "excel" {
+            return Ok(spreadsheet(&served, &name)?);
+        }
+        let name = format!("{name}.csv");
+        return Ok(file(csv(&served)?, "text/csv; charset=utf-8", &name));
     }
     let condition = format!("subject = '{fingerprint}'");
     let (mut answers, history, served) = tokio::try_join!(
@@ -158,7 +166,7 @@ pub(super) async fn page(
         tables.query(SERVED_SQL, bound, Some(COUNTED_MAX)),
     )?;
     let mut served = Table::of("Who was served this answer", &served)?;
-    served.csv_url = Some(format!("/cached-answers/{hex}?format=csv"));
+    served.csv_url = Some(format!("/cached-answers/{hex}?format=excel"));
     let page = AnswerPage {
         outcome: done.outcome(&console, &user),
         answer: answers.pop().ok_or_else(not_found)?,
@@ -179,7 +187,7 @@ pub(super) async fn revoke(
     // The output that the user saw, and not one that has replaced it since.
     let output: [u8; 32] = hex::FromHex::from_hex(form.get("output"))?;
     let reason = REASONS.iter().find(|(code, _)| *code == form.get("reason"));
-    let (code, _) = reason.context("Choose a reason.")?;
+    let (code, _) = reason.ok_or_else(|| invalid("reason", "Choose a reason."))?;
     let reason = match form.optional("ticket") {
         Some(_) => format!("{code} ({})", form.word("ticket")?),
         None => (*code).to_owned(),

@@ -13,11 +13,11 @@ use candor_ledger::entry::Subject;
 
 use super::access::PersonForm;
 use super::counted;
-use super::status::Status;
-use super::submission::{Done, Guard, Outcome, Submission};
 use crate::web::Shared;
 use crate::web::error::{PageError, PageResult, render};
 use crate::web::session::User;
+use crate::web::status::Status;
+use crate::web::submission::{Done, Guard, Outcome, Submission};
 
 /// The number of rows or lines in one list.
 const LISTED_MAX: usize = 200;
@@ -61,7 +61,7 @@ pub(super) async fn page(
     Query(done): Query<Done>,
     Form(form): Form<PersonForm>,
 ) -> PageResult {
-    let person = form.person.trim();
+    let person = &form.or_refused("/erase/confirm");
     let mut preview = None;
     if !person.is_empty() {
         let found = user.client.preview_person_erasure(person);
@@ -71,7 +71,7 @@ pub(super) async fn page(
     }
     render(&Page {
         outcome: done.outcome(&console, &user),
-        person: person.to_owned(),
+        person: person.clone(),
         preview,
         permanent: permanent(&user.client),
         guard: Guard::new(&user),

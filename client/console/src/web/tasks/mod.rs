@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::response::Redirect;
 use axum::routing::{get, post};
 use candor_client::{ChangeOptions, Client, NewRecord, Recorded};
 use candor_ledger::entry::Subject;
@@ -15,35 +16,36 @@ use serde_json::Value;
 
 mod access;
 mod answers;
+mod cache;
 mod cached;
 mod erase;
-mod prices;
+mod integrity;
 pub(super) mod readiness;
 mod retention;
 mod rules;
 mod runs;
 mod savings;
-mod status;
-mod submission;
 mod witnesses;
 
 use super::Console;
+use super::status::Item;
+use super::submission::TASKS_CASE;
+use super::unit::counted;
 use crate::replica::{format_time, now};
 use cached::Cached;
 
-/// The decision ID and the kind under which changes of settings and retention runs are recorded.
-const CASE: &str = "console-tasks";
+/// The kind under which changes of settings and retention runs are recorded.
 const KIND: &str = "console_task";
 
 /// The options of `serve` that name evidence from outside the operator.
 #[derive(clap::Args)]
 pub(crate) struct OutsideArgs {
-    /// The trust policy that auditors use, as from `candor anchor policy`. The Witnesses page
+    /// The trust policy that auditors use, as from `candor anchor policy`. The Integrity page
     /// verifies cosignatures and time stamps against it. Default: the policy of `client.toml`.
     #[arg(long, value_name = "FILE")]
     auditor_policy: Option<PathBuf>,
     /// The directory or `s3://bucket/prefix` to which `candor anchor` writes daily anchors. The
-    /// Witnesses page checks them.
+    /// Integrity page checks them.
     #[arg(long, value_name = "DIR|BUCKET")]
     anchors: Option<PathBuf>,
 }
@@ -51,13 +53,12 @@ pub(crate) struct OutsideArgs {
 /// The state of the tasks.
 pub(super) struct Tasks {
     outside_args: OutsideArgs,
-    submissions: submission::Submissions,
     runs: runs::Runs,
-    /// Serializes changes of the rules, the schedule and the prices.
-    settings: tokio::sync::Mutex<()>,
+    /// Serializes changes of the rules, the schedule, the prices and the drafts.
+    pub(super) settings: tokio::sync::Mutex<()>,
     forecast: Cached<crate::retention::forecast::Forecast>,
     outside: Cached<witnesses::Outside>,
-    records: Cached<Vec<status::Item>>,
+    records: Cached<Vec<Item>>,
 }
 
 impl OutsideArgs {
@@ -78,7 +79,6 @@ impl Tasks {
         outside_args.policy(client)?;
         Ok(Self {
             outside_args,
-            submissions: submission::Submissions::default(),
             runs: runs::Runs::default(),
             settings: tokio::sync::Mutex::default(),
             forecast: Cached::new(),
@@ -99,11 +99,16 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/retention/rules", get(rules::page).post(rules::change))
         .route("/retention/run", post(runs::run_now))
         .route("/retention/schedule", post(runs::switch))
-        .route("/cached-answers", get(answers::list).post(answers::list))
+        .route("/case/hold", post(retention::hold_case))
+        .route("/cache", get(cache::page).post(cache::page))
+        .route(
+            "/cached-answers",
+            post(async || Redirect::permanent("/cache#answers")),
+        )
         .route("/cached-answers/revoke", post(answers::revoke))
         .route("/cached-answers/{fingerprint}", get(answers::page))
-        .route("/savings", get(savings::page).post(savings::save))
-        .route("/witnesses", get(witnesses::page))
+        .route("/savings", post(savings::save))
+        .route("/integrity", get(integrity::page))
         .route("/readiness", get(readiness::page))
 }
 
@@ -113,14 +118,18 @@ pub(super) async fn follow_schedule(console: Arc<Console>) {
 }
 
 /// Records a task under the client's actor. All fields are permanent.
-async fn record_task(client: &Client, task: &str, mut fields: Value) -> anyhow::Result<Recorded> {
+pub(super) async fn record_task(
+    client: &Client,
+    task: &str,
+    mut fields: Value,
+) -> anyhow::Result<Recorded> {
     let mut names = Vec::new();
     if let Some(fields) = fields.as_object_mut() {
         fields.insert("task".to_owned(), task.into());
         names.extend(fields.keys().cloned());
     }
     let (subject, schema) = (
-        Subject::Decision(CASE.to_owned()),
+        Subject::Decision(TASKS_CASE.to_owned()),
         candor_records::schema_of(KIND),
     );
     let record = NewRecord::new(subject, KIND, &schema, &fields.to_string())?;
@@ -145,23 +154,7 @@ fn time(text: Option<&str>) -> anyhow::Result<Micros> {
 
 /// Formats a number with separators, such as `7,214`.
 fn grouped(number: impl Borrow<u64>) -> String {
-    let digits = number.borrow().to_string();
-    let mut text = String::new();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
-
-/// Formats a number of things, such as `1 case` or `7,214 cases`.
-fn counted(number: impl TryInto<u64>, noun: &str) -> String {
-    match number.try_into().unwrap_or(u64::MAX) {
-        1 => format!("1 {noun}"),
-        number => format!("{} {noun}s", grouped(number)),
-    }
+    super::unit::grouped(&number.borrow().to_string())
 }
 
 /// Formats a past time with its age.

@@ -11,7 +11,6 @@ use candor_records::mandate::{Answer, Finding, Mandate, Question, Rating};
 use tokio::task::block_in_place;
 
 use super::cached::Dated;
-use super::status::{Item, Status};
 use super::{count, counted, grouped, retention, shown, time, with_age, witnesses};
 use crate::governance::{Judge, Tally, Verdicts, approvers};
 use crate::replica::{format_time, now};
@@ -20,6 +19,7 @@ use crate::retention::{DAY_MICROS, Rules, schedule};
 use crate::sql::{Tables, number, saved};
 use crate::web::error::{PageResult, render};
 use crate::web::session::User;
+use crate::web::status::{Item, Status};
 use crate::web::{Console, Shared, overview};
 
 /// The days after which a review is overdue, if no mandate sets a deadline.
@@ -101,22 +101,17 @@ async fn groups(console: &Arc<Console>) -> (Groups, Option<Micros>) {
         records.as_ref().ok().and_then(Dated::earlier),
         forecast.as_ref().ok().and_then(Dated::earlier),
     ];
-    let replica = Item::new(
-        "The replica matches the ledger",
-        of_verdict(&overview::unaltered(console)),
-    );
     let mut integrity = vec![
-        replica.link("/checks", "Verification"),
+        replica_item(console).link("/integrity", "Integrity"),
         pinned_policy(console),
     ];
     match outside {
-        Ok(outside) => integrity.extend(
-            outside
-                .value
-                .0
-                .iter()
-                .map(|section| section.summary.clone().link("/witnesses", "Witnesses")),
-        ),
+        Ok(outside) => integrity.extend(outside.value.0.iter().map(|section| {
+            section
+                .summary
+                .clone()
+                .link("/integrity#witnesses", "Details")
+        })),
         Err(error) => integrity.push(Item::of("Witnesses and anchors", Err(error))),
     }
     let records = match records {
@@ -162,8 +157,8 @@ pub(in crate::web) async fn record_items(console: Arc<Console>) -> anyhow::Resul
             "Deciding models have mandates",
             mandates(tables, &judge).await,
         )
-        .next_step("An approver runs `candor mandate approve`.")
-        .link("/dashboards/models", "Models"),
+        .next_step("Draft and approve one on the model's page.")
+        .link("/models", "Models"),
         Item::new(
             "Cases are within what was approved",
             findings(&tally, tables),
@@ -178,10 +173,15 @@ pub(in crate::web) async fn record_items(console: Arc<Console>) -> anyhow::Resul
             "An old case can be retrieved",
             drill(&console, tables).await,
         )
-        .link("/drill", "Retrieval drill"),
+        .link("/integrity#drill", "Retrieval drill"),
         Item::of("A backup was started recently", backup(&console).await)
             .next_step("Ask an operator for the result of the latest `candor backup verify`."),
     ])
+}
+
+pub(super) fn replica_item(console: &Console) -> Item {
+    let check = of_verdict(&overview::unaltered(console));
+    Item::new("The replica matches the ledger", check)
 }
 
 fn of_verdict(verdict: &Verdict) -> Check {

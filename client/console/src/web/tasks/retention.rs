@@ -2,16 +2,13 @@
 
 use std::sync::Arc;
 
-use anyhow::bail;
 use askama::Template;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
-use candor_client::{ChangeOptions, NewRecord};
+use candor_client::Client;
 
 use super::cached::Dated;
 use super::runs::RunRow;
-use super::status::Status;
-use super::submission::{Done, Guard, Outcome, Submission};
 use super::{counted, grouped, shown};
 use crate::replica::format_time;
 use crate::reports::table::Table;
@@ -19,7 +16,11 @@ use crate::retention::Rules;
 use crate::retention::forecast::Forecast;
 use crate::retention::schedule::{self, Schedule};
 use crate::web::error::{PageError, PageResult, render};
+use crate::web::form::{Fields, InField as _, invalid};
+use crate::web::frame::url;
 use crate::web::session::User;
+use crate::web::status::Status;
+use crate::web::submission::{Done, Guard, Outcome, Submission};
 use crate::web::{Console, Shared};
 
 #[derive(Template)]
@@ -80,38 +81,79 @@ pub(super) async fn page(
     })
 }
 
-/// Sets or lifts a legal hold.
+/// Sets or lifts a legal hold, from the retention page.
 pub(super) async fn hold(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let (form, client) = (&submission.fields, submission.user.client.clone());
-    let fields = serde_json::json!({
-        "action": form.get("action"), "approver": form.get("approver"), "reason_code": form.optional("reason"),
-    });
-    let (id, lifts) = (shown(Some(form.get("id"))), form.get("action") == "lift");
-    let subject = candor_records::parse_subject(form.get("id")).map_err(anyhow::Error::msg)?;
-    let schema = candor_records::schema_of("hold");
-    let record = NewRecord::new(subject, "hold", &schema, &fields.to_string())?;
-    let change = async move {
-        // This fails unless the case exists: a hold on a mistyped ID would protect nothing.
-        let trail = match client.auditlog(&record.subject.to_string()).await {
-            Err(error) if error.code() == "UNKNOWN_FINGERPRINT" => {
-                bail!("No case has the ID `{id}`. Nothing was changed.")
-            }
-            trail => trail?,
-        };
-        let entry = client.add_record(record, ChangeOptions::default()).await?;
-        let (status, text) = match (lifts, trail.hold()) {
-            (false, _) => (Status::Ok, format!("{id} is under a legal hold.")),
-            (true, Some(_)) => (Status::Ok, format!("The hold on {id} is lifted.")),
-            (true, None) => (Status::Attention, format!("{id} was not under a hold.")),
-        };
-        let (seq, actor) = (entry.seq(), &entry.entry.actor);
-        let text = format!("{text} Recorded in entry {seq}, under the actor {actor}.");
-        Ok(Outcome::new(status, text))
-    };
+    let change = change_hold(submission.user.client.clone(), submission.fields.clone());
     submission.once(&console, "/retention", change).await
+}
+
+/// Like [`hold`], from the page of the case.
+pub(super) async fn hold_case(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Redirect, PageError> {
+    let page = url("/case", &[("id", submission.fields.get("id"))]);
+    let change = change_hold(submission.user.client.clone(), submission.fields.clone());
+    submission.once(&console, &page, change).await
+}
+
+async fn change_hold(client: Client, form: Fields) -> anyhow::Result<Outcome> {
+    let subject = candor_records::parse_subject(form.get("id")).in_field("id")?;
+    let (id, approver) = (shown(Some(form.get("id"))), form.word("approver")?);
+    let reason = form.optional("reason").map(|_| form.word("reason"));
+    let reason = reason.transpose()?;
+    // This fails unless the case exists: a hold on a mistyped ID would protect nothing.
+    let trail = match client.auditlog(&subject.to_string()).await {
+        Err(error) if error.code() == "UNKNOWN_FINGERPRINT" => {
+            let message = format!("No case has the ID `{id}`. Nothing was changed.");
+            return Err(invalid("id", message));
+        }
+        trail => trail?,
+    };
+    let (change, status, text) = match form.get("action") {
+        "set" => {
+            let change = client.set_hold(&subject, &approver, reason.as_deref());
+            (
+                change.await?,
+                Status::Ok,
+                format!("{id} is under a legal hold."),
+            )
+        }
+        "lift" => {
+            let change = client.lift_hold(&subject, &approver, reason.as_deref());
+            match trail.hold() {
+                Some(_) => (
+                    change.await?,
+                    Status::Ok,
+                    format!("The hold on {id} is lifted."),
+                ),
+                None => (
+                    change.await?,
+                    Status::Attention,
+                    format!("{id} was not under a hold."),
+                ),
+            }
+        }
+        _ => {
+            return Err(invalid(
+                "action",
+                "Choose whether to set or to lift the hold.",
+            ));
+        }
+    };
+    let (seq, actor) = (change.recorded.seq(), &change.recorded.entry.actor);
+    let waiting = change.waiting.iter().map(ToString::to_string).collect();
+    Ok(Outcome {
+        status,
+        text: format!("{text} Recorded in entry {seq}, under the actor {actor}."),
+        details: vec![(
+            "Erasures that waited for this hold, and must be repeated",
+            waiting,
+        )],
+    })
 }
 
 pub(super) async fn forecast(

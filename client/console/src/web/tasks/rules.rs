@@ -15,11 +15,12 @@ use candor_storage::file;
 
 use super::record_task;
 use super::retention::Plan;
-use super::status::Status;
-use super::submission::{Fields, Guard, Outcome, Submission, require_erase_right};
 use crate::retention::{FILE, PRESETS, Rule, Rules, schedule};
 use crate::web::error::{PageError, PageResult, render};
+use crate::web::form::{Fields, InField as _, Invalid};
 use crate::web::session::User;
+use crate::web::status::Status;
+use crate::web::submission::{Guard, Outcome, Submission, require_erase_right};
 use crate::web::{Console, Shared};
 
 const RULES_MAX: usize = 50;
@@ -38,6 +39,8 @@ struct Page {
     /// The digest of the file that the user started from.
     base: String,
     error: Option<String>,
+    /// The part of the form that has the error, such as `rule-1`.
+    culprit: String,
     preview: Option<Plan>,
     is_scheduled: bool,
     guard: Guard,
@@ -85,7 +88,11 @@ pub(super) async fn change(
     let mut page = Page::new(&console, &submission.user, rows, days, base);
     match async { Plan::of(&console, &rules?).await }.await {
         Ok(plan) => page.preview = Some(plan),
-        Err(error) => page.error = Some(format!("{error:#}")),
+        Err(error) => {
+            let invalid = error.downcast_ref::<Invalid>();
+            page.culprit = invalid.map(|it| it.field.clone()).unwrap_or_default();
+            page.error = Some(format!("{error:#}"));
+        }
     }
     let status = match page.error {
         Some(_) => StatusCode::UNPROCESSABLE_ENTITY,
@@ -154,11 +161,13 @@ fn parse(rows: &[Row], replica_days: &str) -> anyhow::Result<Rules> {
         "The editor takes at most {RULES_MAX} rules."
     );
     let rules = (1..).zip(rows);
-    let rules =
-        rules.map(|(at, row): (usize, _)| row.parse().with_context(|| format!("Rule {at}")));
+    let rules = rules.map(|(at, row): (usize, _)| {
+        let rule = row.parse().with_context(|| format!("Rule {at}"));
+        rule.in_field(&format!("rule-{at}"))
+    });
     Ok(Rules {
         rule: rules.collect::<anyhow::Result<_>>()?,
-        replica_days: parse_days(replica_days)?,
+        replica_days: parse_days(replica_days).in_field("replica-days")?,
     })
 }
 
@@ -191,10 +200,15 @@ impl Page {
             replica_days,
             base,
             error: None,
+            culprit: String::new(),
             preview: None,
             is_scheduled: state.is_ok_and(|state| state.schedule.is_some()),
             guard: Guard::new(user),
         }
+    }
+
+    fn error_in(&self, part: &str) -> Option<&str> {
+        self.error.as_deref().filter(|_| self.culprit == part)
     }
 }
 

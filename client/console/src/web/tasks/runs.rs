@@ -10,14 +10,15 @@ use candor_client::Client;
 use serde_json::json;
 use tokio::sync::OwnedMutexGuard;
 
-use super::status::Status;
-use super::submission::{Fields, Outcome, Submission, replicate, require_erase_right};
 use super::{counted, record_task};
 use crate::replica::{CheckResult, format_time, now};
 use crate::retention::Rules;
 use crate::retention::schedule::{self, Run, Schedule, next_hour};
 use crate::sql::{Engine, Limits};
 use crate::web::error::PageError;
+use crate::web::form::Fields;
+use crate::web::status::Status;
+use crate::web::submission::{Outcome, Submission, replicate, require_erase_right};
 use crate::web::{Console, Shared};
 
 /// The interval at which the schedule is compared with the clock.

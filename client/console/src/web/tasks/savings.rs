@@ -1,23 +1,25 @@
-//! The cache's savings at the user's own prices.
+//! The cache's savings: at the user's own prices where there are any, and else as recorded.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::ensure;
 use askama::Template;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::response::Redirect;
-use candor_ledger::time::Micros;
 
-use super::prices::{Price, Prices};
-use super::status::Status;
-use super::submission::{Done, Guard, Outcome, Submission};
 use super::{count, counted, grouped, record_task, shown};
-use crate::sql::saved::time_bound;
-use crate::web::Shared;
-use crate::web::error::{PageError, PageResult, render};
+use crate::web::error::PageError;
 use crate::web::frame::Frame;
+use crate::web::panels::{Tile, change};
+use crate::web::prices::{Price, Prices};
+use crate::web::range::Range;
 use crate::web::session::User;
+use crate::web::status::Status;
+use crate::web::submission::{Guard, Outcome, Submission};
+use crate::web::unit::{Unit, money};
+use crate::web::view::View;
+use crate::web::{Console, Shared};
 
 /// The number of models that have a row. The totals cover all.
 const LISTED_MAX: usize = 200;
@@ -29,26 +31,29 @@ const USAGE_SQL: &str = "
       SUM(CASE WHEN NOT is_hit THEN CAST(tokens_input AS DOUBLE) END) AS bought_in,
       SUM(CASE WHEN NOT is_hit THEN CAST(tokens_output AS DOUBLE) END) AS bought_out,
       SUM(CASE WHEN is_hit THEN CAST(COALESCE(tokens_saved_input, tokens_input) AS DOUBLE) END) AS saved_in,
-      SUM(CASE WHEN is_hit THEN CAST(COALESCE(tokens_saved, tokens_output) AS DOUBLE) END) AS saved_out
+      SUM(CASE WHEN is_hit THEN CAST(COALESCE(tokens_saved, tokens_output) AS DOUBLE) END) AS saved_out,
+      SUM(cost) AS cost, SUM(cost_saved) AS cost_saved, COUNT(*) - COUNT(COALESCE(cost, cost_saved)) AS without_cost
     FROM (SELECT *, COALESCE(served_from IN ('exact', 'semantic'), FALSE) AS is_hit FROM calls) AS marked
     WHERE LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
     GROUP BY model ORDER BY hits DESC, calls DESC, model";
 
-const READS_SQL: &str = "SELECT COUNT(*) FROM entries WHERE op = 'cache.read_hit'
-    AND time BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)";
+/// Counts the cache's hits, and the calls that they served. A hit has only the time of its entry.
+const READS_SQL: &str = "SELECT COUNT(CASE WHEN op = 'cache.read_hit' THEN 1 END),
+      COUNT(CASE WHEN kind = 'inference' AND served_from IN ('exact', 'semantic') THEN 1 END)
+    FROM entries WHERE time BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)";
 
 #[derive(Template)]
 #[template(path = "tasks/savings.html")]
-struct Page {
-    outcome: Option<Outcome>,
+pub(super) struct Savings {
     currency: String,
     rows: Vec<Row>,
     total: Total,
+    /// The total of the period before, if the page has a time range.
+    previous: Option<Total>,
     /// The models of the price form, each with its two prices.
     prices: Vec<[String; 3]>,
     base: String,
     guard: Guard,
-    as_of: String,
 }
 
 struct Row {
@@ -59,83 +64,116 @@ struct Row {
     bought: [f64; 2],
     avoided: [f64; 2],
     price: Option<Price>,
+    /// The sums of the costs that the records state: paid, and saved.
+    recorded: [Option<f64>; 2],
+    /// The calls that cannot be valued.
+    uncounted: u64,
 }
 
 #[derive(Default)]
 struct Total {
-    calls: u64,
-    hits: u64,
     /// The amounts of the models that have a price, if any has.
     paid: Option<f64>,
     saved: Option<f64>,
     unpriced: Vec<String>,
-    /// The hits whose records have no token counts.
+    /// The calls of those models that cannot be valued.
     uncounted: u64,
     /// The cache's hits in excess of the recorded calls that it served.
     unrecorded: u64,
 }
 
-pub(super) async fn page(
-    State(console): Shared,
-    user: User,
-    Query(done): Query<Done>,
-) -> PageResult {
-    let (view, prices) = (console.view().await?, Prices::read(&console.folder)?);
-    let range = Frame::current().range.clone();
-    let bound = |name: &str, time: Option<Micros>| {
-        let time = time.map(|time| time.to_string()).unwrap_or_default();
-        time_bound(name, &time).map(|time| (name.to_owned(), time))
-    };
-    let period = vec![bound("since", range.since)?, bound("until", range.until)?];
-    let (mut rows, mut total, mut reads) = (Vec::new(), Total::default(), 0);
-    let add = |row: [Option<&str>; 8]| {
-        let [
-            model,
-            calls,
-            hits,
-            uncounted,
-            bought_in,
-            bought_out,
-            saved_in,
-            saved_out,
-        ] = row;
+impl Savings {
+    pub(super) async fn load(console: &Console, view: &View, user: &User) -> anyhow::Result<Self> {
+        let (prices, range) = (
+            Prices::read(&console.folder)?,
+            Frame::current().range.clone(),
+        );
+        let mut rows = usage(view, &range, &prices).await?;
+        let mut total = Total::of(&rows);
+        let set_reads = |[reads, calls]: [Option<&str>; 2]| {
+            total.unrecorded = count(reads)?.saturating_sub(count(calls)?);
+            Ok(())
+        };
+        let period = range.bounds()?;
+        view.tables.each_row(READS_SQL, period, set_reads).await?;
+        let mut previous = None;
+        if let Some(range) = range.previous() {
+            previous = Some(Total::of(&usage(view, &range, &prices).await?));
+        }
+        rows.truncate(LISTED_MAX);
+        let called = rows.iter().filter_map(|row| row.model.as_ref());
+        let models: BTreeSet<_> = called.chain(prices.model.keys()).collect();
+        let inputs = models.into_iter().map(|model| {
+            let price = prices.model.get(model);
+            let text =
+                |of: fn(&Price) -> f64| price.map(|it| of(it).to_string()).unwrap_or_default();
+            [model.clone(), text(|it| it.input), text(|it| it.output)]
+        });
+        Ok(Self {
+            currency: prices.currency.clone(),
+            prices: inputs.collect(),
+            rows,
+            total,
+            previous,
+            base: prices.digest()?,
+            guard: Guard::new(user),
+        })
+    }
+
+    /// Returns the sums of the table.
+    pub(super) fn tiles(&self) -> [Tile; 2] {
+        let note = if !self.total.unpriced.is_empty() {
+            "only models with a price"
+        } else if self.rows.iter().any(|row| row.price.is_some()) {
+            "at your own prices, where you have set any"
+        } else if self.currency.is_empty() {
+            "as recorded; no currency is set"
+        } else {
+            "at the recorded prices"
+        };
+        let tile = |label, of: fn(&Total) -> Option<f64>| {
+            let amount = of(&self.total);
+            let compare = |before| change(Unit::Money, &self.currency, amount, of(before));
+            Tile {
+                label,
+                value: amount.map_or_else(|| "Unknown".to_owned(), |it| self.money(it)),
+                note: note.to_owned(),
+                change: self.previous.as_ref().map(compare),
+                path: "/cache",
+            }
+        };
+        [tile("Paid", |it| it.paid), tile("Saved", |it| it.saved)]
+    }
+
+    fn money(&self, amount: f64) -> String {
+        money(amount, &self.currency)
+    }
+}
+
+async fn usage(view: &View, range: &Range, prices: &Prices) -> anyhow::Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    let add = |row: [Option<&str>; 11]| {
+        let [model, calls, hits, without_tokens, rest @ ..] = row;
+        let [bought_in, bought_out, saved_in, saved_out, rest @ ..] = rest;
+        let [cost, cost_saved, without_cost] = rest;
         let tokens = |text: Option<&str>| text.unwrap_or("0").parse::<f64>();
-        let row = Row {
+        let price = model.and_then(|model| prices.model.get(model).copied());
+        rows.push(Row {
             model: model.map(str::to_owned),
             calls: count(calls)?,
             hits: count(hits)?,
             bought: [tokens(bought_in)?, tokens(bought_out)?],
             avoided: [tokens(saved_in)?, tokens(saved_out)?],
-            price: model.and_then(|model| prices.model.get(model).copied()),
-        };
-        total.add(&row, count(uncounted)?);
-        rows.push(row);
+            price,
+            recorded: [cost, cost_saved].map(|sum| sum.and_then(|sum| sum.parse().ok())),
+            uncounted: count(price.map_or(without_cost, |_| without_tokens))?,
+        });
         Ok(())
     };
-    let set_reads = |[all]: [Option<&str>; 1]| count(all).map(|all| reads = all);
-    tokio::try_join!(
-        view.tables.each_row(USAGE_SQL, period.clone(), add),
-        view.tables.each_row(READS_SQL, period, set_reads),
-    )?;
-    total.unrecorded = reads.saturating_sub(total.hits);
-    rows.truncate(LISTED_MAX);
-    let called = rows.iter().filter_map(|row| row.model.as_ref());
-    let models: BTreeSet<_> = called.chain(prices.model.keys()).collect();
-    let inputs = models.into_iter().map(|model| {
-        let price = prices.model.get(model);
-        let text = |of: fn(&Price) -> f64| price.map(|it| of(it).to_string()).unwrap_or_default();
-        [model.clone(), text(|it| it.input), text(|it| it.output)]
-    });
-    render(&Page {
-        outcome: done.outcome(&console, &user),
-        currency: prices.currency.clone(),
-        prices: inputs.collect(),
-        rows,
-        total,
-        base: prices.digest()?,
-        guard: Guard::new(&user),
-        as_of: view.snapshot.as_of(),
-    })
+    view.tables
+        .each_row(USAGE_SQL, range.bounds()?, add)
+        .await?;
+    Ok(rows)
 }
 
 pub(super) async fn save(
@@ -164,21 +202,7 @@ pub(super) async fn save(
             format!("The prices are saved. Recorded in entry {seq}, under the actor {actor}.");
         Ok(Outcome::new(Status::Ok, text))
     };
-    submission.once(&console, "/savings", change).await
-}
-
-impl Page {
-    /// Formats an amount. Small ones get more digits, so that they do not look like zero.
-    fn money(&self, amount: Option<f64>) -> String {
-        let Some(amount) = amount else {
-            return "Unknown".to_owned();
-        };
-        let digits = if amount > 0.0 && amount < 0.1 { 6 } else { 2 };
-        let text = format!("{amount:.digits$}");
-        let (whole, fraction) = text.split_once('.').unwrap_or((&text, "00"));
-        let whole = whole.parse::<u64>().map_or(whole.to_owned(), grouped);
-        format!("{whole}.{fraction} {}", self.currency)
-    }
+    submission.once(&console, "/cache", change).await
 }
 
 impl Row {
@@ -186,12 +210,13 @@ impl Row {
         shown(Some(self.model.as_deref().unwrap_or("(no model named)")))
     }
 
-    fn paid(&self) -> Option<f64> {
-        self.price.map(|price| price.of(self.bought))
-    }
-
-    fn saved(&self) -> Option<f64> {
-        self.price.map(|price| price.of(self.avoided))
+    /// Returns what was paid and what was saved, unless the model has no price at all.
+    fn amounts(&self) -> Option<[f64; 2]> {
+        match (self.price, self.recorded) {
+            (Some(price), _) => Some([price.of(self.bought), price.of(self.avoided)]),
+            (None, [None, None]) => None,
+            (None, recorded) => Some(recorded.map(Option::unwrap_or_default)),
+        }
     }
 
     fn avoided_tokens(&self) -> String {
@@ -205,21 +230,19 @@ impl Row {
 }
 
 impl Total {
-    fn add(&mut self, row: &Row, uncounted: u64) {
-        self.calls += row.calls;
-        self.hits += row.hits;
-        self.uncounted += uncounted;
-        if let Some((paid, saved)) = row.paid().zip(row.saved()) {
-            *self.paid.get_or_insert(0.0) += paid;
-            *self.saved.get_or_insert(0.0) += saved;
-        } else {
-            let hits = counted(row.hits, "hit");
-            self.unpriced.push(format!("{} ({hits})", row.name()));
+    fn of(rows: &[Row]) -> Self {
+        let mut total = Self::default();
+        for row in rows {
+            if let Some([paid, saved]) = row.amounts() {
+                *total.paid.get_or_insert(0.0) += paid;
+                *total.saved.get_or_insert(0.0) += saved;
+                total.uncounted += row.uncounted;
+            } else {
+                let hits = counted(row.hits, "hit");
+                total.unpriced.push(format!("{} ({hits})", row.name()));
+            }
         }
-    }
-
-    fn hit_rate(&self) -> String {
-        percent(self.hits, self.calls)
+        total
     }
 }
 

@@ -6,8 +6,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use askama::Template;
-use axum::extract::State;
 use candor_audit::anchors::Anchors;
 use candor_client::{Client, StoredHead, StoredTimestamp};
 use candor_ledger::anchoring::{Observations, TimestampError};
@@ -20,12 +18,10 @@ use candor_ledger::verify::Fault;
 use futures::{StreamExt as _, TryStreamExt as _};
 
 use super::cached::Dated;
-use super::status::{Item, Status};
 use super::{counted, grouped, shown, time, with_age};
 use crate::replica::{format_time, now};
-use crate::web::error::{PageResult, render};
-use crate::web::session::User;
-use crate::web::{Console, Shared};
+use crate::web::Console;
+use crate::web::status::{Item, Status};
 
 /// Twice the default interval of heads on an idle ledger, and of time stamps.
 const AGE_MAX_MILLIS: u64 = 2 * 3_600_000;
@@ -43,22 +39,14 @@ const INVESTIGATE: &str = "Tell your auditor, and have them run `candor-audit le
 
 const FORKED: &str = "is not part of this ledger's history";
 
-#[derive(Template)]
-#[template(path = "tasks/witnesses.html")]
-struct Page {
-    outside: Arc<Outside>,
-    earlier: Option<String>,
-    as_of: String,
-}
-
 /// Witnesses, time stamps and daily anchors, in this order.
 pub(super) struct Outside(pub(super) [Section; 3]);
 
 pub(super) struct Section {
     pub(super) summary: Item,
-    purpose: &'static str,
+    pub(super) purpose: &'static str,
     /// One item for each party or problem.
-    items: Vec<Item>,
+    pub(super) items: Vec<Item>,
 }
 
 type Check = (Status, String);
@@ -67,15 +55,6 @@ struct Checker<'c> {
     console: &'c Console,
     client: &'c Client,
     policy: Policy,
-}
-
-pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
-    let outside = check(&console).await?;
-    render(&Page {
-        earlier: outside.earlier().map(format_time),
-        outside: outside.value,
-        as_of: console.replica.snapshot()?.as_of(),
-    })
 }
 
 pub(super) async fn check(console: &Arc<Console>) -> anyhow::Result<Dated<Outside>> {

@@ -32,6 +32,7 @@ use year::{Actor, Year};
 const STATE_FILE: &str = "sample.json";
 
 const RETENTION: &str = include_str!("retention.toml");
+const FAIRNESS: &str = include_str!("fairness.toml");
 
 /// The contents of `sample.json`.
 #[derive(Clone, Copy, Deserialize, Serialize)]
@@ -144,7 +145,9 @@ fn write_console_files(folder: &DevDirectory, groups: &str) -> anyhow::Result<()
     let approvers = format!("{}\n", Actor::Approver.name());
     for (name, text) in [
         ("console/approvers", approvers.as_str()),
+        ("console/prices.toml", "currency = \"USD\"\n"),
         ("console/retention.toml", RETENTION),
+        ("console/fairness.toml", FAIRNESS),
         ("console/groups/synthetic-applicants.csv", groups),
     ] {
         let path = folder.path(name);

@@ -11,10 +11,10 @@ pub(super) enum Status {
 
 /// A check with its evidence.
 #[derive(Clone)]
-pub(in crate::web) struct Item {
+pub(super) struct Item {
     pub(super) title: String,
     pub(super) status: Status,
-    pub(in crate::web) evidence: String,
+    pub(super) evidence: String,
     /// The next step, unless the status is `Ok`.
     pub(super) next_step: &'static str,
     /// The URL and the text of a link to the details.

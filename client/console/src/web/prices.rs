@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::escape::escaped;
 use candor_storage::file;
 use serde::{Deserialize, Serialize};
 
-use super::submission::Fields;
+use super::form::{Fields, InField as _, invalid};
 
 const FILE: &str = "prices.toml";
 
@@ -61,25 +61,22 @@ impl Prices {
     /// Applies a form. Models that it does not list keep their prices.
     pub(super) fn apply(&mut self, form: &Fields) -> anyhow::Result<()> {
         let currency = form.get("currency").to_ascii_uppercase();
-        ensure!(
-            currency.len() == 3 && currency.bytes().all(|byte| byte.is_ascii_uppercase()),
-            "Enter the currency as three letters, such as USD or EUR."
-        );
+        if currency.len() != 3 || !currency.bytes().all(|byte| byte.is_ascii_uppercase()) {
+            let message = "Enter the currency as three letters, such as USD or EUR.";
+            return Err(invalid("currency", message));
+        }
         self.currency = currency;
         for at in (1_usize..).take_while(|at| form.has(&format!("model-{at}"))) {
-            let field = |name| form.get(&format!("{name}-{at}"));
-            let model = field("model");
-            match (field("input"), field("output")) {
-                ("", "") => self.model.remove(model),
-                ("", _) | (_, "") => bail!(
-                    "Enter both prices of `{}`, or neither. A price can be 0.",
-                    escaped(model)
-                ),
-                (input, output) => {
-                    let (input, output) = (parse(input)?, parse(output)?);
-                    self.model.insert(model.to_owned(), Price { input, output })
-                }
-            };
+            let [model, input, output] =
+                ["model", "input", "output"].map(|it| format!("{it}-{at}"));
+            let model = form.get(&model);
+            if form.get(&input).is_empty() && form.get(&output).is_empty() {
+                self.model.remove(model);
+                continue;
+            }
+            let price = |field: &str| parse(form.get(field), model).in_field(field);
+            let (input, output) = (price(&input)?, price(&output)?);
+            self.model.insert(model.to_owned(), Price { input, output });
         }
         Ok(())
     }
@@ -91,7 +88,12 @@ impl Price {
     }
 }
 
-fn parse(text: &str) -> anyhow::Result<f64> {
+fn parse(text: &str, model: &str) -> anyhow::Result<f64> {
+    ensure!(
+        !text.is_empty(),
+        "Enter both prices of `{}`, or neither. A price can be 0.",
+        escaped(model)
+    );
     let price = text.parse().ok().filter(|price| is_valid(*price));
     price.ok_or_else(|| {
         anyhow!(

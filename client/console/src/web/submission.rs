@@ -13,16 +13,20 @@ use axum::response::Redirect;
 use candor_client::{ChangeOptions, Client};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
-use candor_ledger::escape::escaped;
-use candor_ledger::fingerprint::name_problem;
-use candor_records::privacy;
 use serde::Deserialize;
 use tokio::sync::OnceCell;
 
+use super::Console;
+use super::error::PageError;
+use super::form::Fields;
+use super::frame::Frame;
+use super::refusal::{Sent, is_upload};
+use super::session::{User, new_secret};
 use super::status::Status;
-use crate::web::Console;
-use crate::web::error::PageError;
-use crate::web::session::{User, new_secret};
+use super::upload::{self, Upload};
+
+/// The decision ID under which changes of settings and retention runs are recorded.
+pub(super) const TASKS_CASE: &str = "console-tasks";
 
 /// How long a result is remembered. No session lasts longer.
 const LIFETIME: Duration = Duration::from_hours(12);
@@ -34,22 +38,22 @@ const REPLICATION_WAIT: Duration = Duration::from_secs(3);
 pub(super) struct Submission {
     pub(super) user: User,
     pub(super) fields: Fields,
+    pub(super) upload: Option<Upload>,
     /// A digest of the session, the form's ID and its values. A duplicate has the same.
     pub(super) key: String,
 }
 
-#[derive(Clone, Default)]
-pub(super) struct Fields(BTreeMap<String, String>);
-
 /// The hidden inputs that every such form has.
 #[derive(Template)]
 #[template(
-    source = r#"<input type="hidden" name="token" value="{{ token }}"><input type="hidden" name="form" value="{{ id }}">"#,
+    source = r#"<input type="hidden" name="token" value="{{ token }}"><input type="hidden" name="form" value="{{ id }}"><input type="hidden" name="page" value="{{ page }}">"#,
     ext = "html"
 )]
 pub(super) struct Guard {
     token: String,
     id: String,
+    /// The page that is shown again if the form is refused.
+    page: String,
 }
 
 /// The result of a change, shown on the page that follows it.
@@ -86,15 +90,31 @@ impl FromRequest<Arc<Console>> for Submission {
     async fn from_request(request: Request, console: &Arc<Console>) -> Result<Self, PageError> {
         let (mut parts, body) = request.into_parts();
         let user = User::from_request_parts(&mut parts, console).await?;
-        let form = Form::from_request(Request::from_parts(parts, body), console).await;
-        let Form(mut fields): Form<BTreeMap<String, String>> =
-            form.map_err(|error| PageError::Status(error.status(), error.body_text()))?;
-        user.check_form(fields.get("token").map_or("", String::as_str))?;
+        let (mut fields, upload) = if is_upload(&parts) {
+            let (fields, upload) = upload::read(&parts, body).await?;
+            if let Some(Sent(sent)) = parts.extensions.get::<Sent>() {
+                sent.get_or_init(|| fields.clone());
+            }
+            (fields, upload)
+        } else {
+            let form = Form::from_request(Request::from_parts(parts, body), console).await;
+            let Form(pairs): Form<Vec<(String, String)>> =
+                form.map_err(|error| PageError::Status(error.status(), error.body_text()))?;
+            (Fields::from_iter(pairs), None)
+        };
+        user.check_form(fields.get("token"))?;
         // Scripts send no ID, and mean each of their requests.
-        fields.entry("form".to_owned()).or_insert_with(new_secret);
-        let key = hex::encode(sha256_parts(&[&serde_json::to_vec(&fields)?]));
-        let fields = Fields(fields);
-        Ok(Self { user, fields, key })
+        if !fields.has("form") {
+            fields.add("form".to_owned(), new_secret());
+        }
+        let file = upload.as_ref().and_then(|file| file.bytes.as_deref());
+        let texts = serde_json::to_vec(&fields)?;
+        Ok(Self {
+            key: hex::encode(sha256_parts(&[&texts, file.unwrap_or_default()])),
+            user,
+            fields,
+            upload,
+        })
     }
 }
 
@@ -107,7 +127,7 @@ impl Submission {
         page: &str,
         change: impl Future<Output = anyhow::Result<Outcome>> + Send + 'static,
     ) -> Result<Redirect, PageError> {
-        let submitted = console.tasks.submissions.open(self);
+        let submitted = console.submissions.open(self);
         let (console, client) = (Arc::clone(console), self.user.client.clone());
         let task = tokio::spawn(async move {
             submitted.outcome.get_or_try_init(|| change).await?;
@@ -116,7 +136,8 @@ impl Submission {
             anyhow::Ok(())
         });
         task.await?.map_err(explain)?;
-        Ok(Redirect::to(&format!("{page}?done={}", self.key)))
+        let (separator, key) = (if page.contains('?') { '&' } else { '?' }, &self.key);
+        Ok(Redirect::to(&format!("{page}{separator}done={key}")))
     }
 }
 
@@ -178,7 +199,7 @@ pub(super) async fn require_erase_right(client: &Client) -> anyhow::Result<()> {
 /// A node of release 0.1.0 tells no caller its rights, but checks them before the request. No valid
 /// erasure has an empty reason.
 async fn try_invalid_erasure(client: &Client) -> anyhow::Result<()> {
-    let subject = Subject::Decision(super::CASE.to_owned());
+    let subject = Subject::Decision(TASKS_CASE.to_owned());
     let options = ChangeOptions::default();
     match client.erase(&subject, [0; 32], "", "", options).await {
         Err(candor_client::Error::Rejected { code, .. }) if code == "INVALID_FIELD" => Ok(()),
@@ -187,54 +208,12 @@ async fn try_invalid_erasure(client: &Client) -> anyhow::Result<()> {
     }
 }
 
-impl Fields {
-    /// Returns a field without surrounding spaces. It is empty if it is absent.
-    pub(super) fn get(&self, name: &str) -> &str {
-        self.0.get(name).map_or("", |value| value.trim())
-    }
-
-    pub(super) fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name)
-    }
-
-    pub(super) fn optional(&self, name: &str) -> Option<String> {
-        Some(self.get(name).to_owned()).filter(|value| !value.is_empty())
-    }
-
-    /// Returns a field that becomes permanent as one word.
-    pub(super) fn word(&self, name: &str) -> anyhow::Result<String> {
-        let word = self.get(name);
-        anyhow::ensure!(!word.is_empty(), "Enter the {name}.");
-        match name_problem(word) {
-            Some(problem) => anyhow::bail!("The {name} `{}` {problem}.", escaped(word)),
-            None => Ok(word.to_owned()),
-        }
-    }
-
-    /// Like [`Self::word`], but also refuses a word that would make a person's name permanent.
-    pub(super) fn word_without(&self, name: &str, person: &str) -> anyhow::Result<String> {
-        anyhow::ensure!(
-            !privacy::mentions(self.get(name), person),
-            "The {name} contains the person's identifier, and would stay in the ledger \
-             permanently. Nothing was changed: use other words."
-        );
-        self.word(name)
-    }
-
-    pub(super) fn require_confirmation(&self) -> anyhow::Result<()> {
-        anyhow::ensure!(
-            self.get("confirmed") == "yes",
-            "Nothing was erased: confirm that the erasure cannot be undone."
-        );
-        Ok(())
-    }
-}
-
 impl Guard {
     pub(super) fn new(user: &User) -> Self {
         Self {
             token: user.form_token.clone(),
             id: new_secret(),
+            page: Frame::current().here(),
         }
     }
 }
@@ -251,7 +230,7 @@ impl Outcome {
 
 impl Done {
     pub(super) fn outcome(&self, console: &Console, user: &User) -> Option<Outcome> {
-        let all = console.tasks.submissions.0.lock().ok()?;
+        let all = console.submissions.0.lock().ok()?;
         let own = all.get(&self.done)?;
         let outcome = own.outcome.get().filter(|_| own.owner == user.form_token);
         outcome.cloned()

@@ -1,0 +1,148 @@
+//! The case page: what was decided, its verdict, its timeline, its downloads and its forms.
+
+use askama::Template;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Redirect, Response};
+use candor_client::{AnchorOptions, Client, Story};
+use candor_ledger::entry::{Subject, tenant};
+use candor_ledger::escape::escaped;
+use candor_ledger::evidence::EvidenceFile;
+use candor_ledger::ids::Seq;
+use candor_records::view::Record;
+use serde::Deserialize;
+
+mod lead;
+pub(super) mod review;
+mod timeline;
+
+use super::Shared;
+use super::attention::CaseFindings;
+use super::error::{PageError, render};
+use super::frame::url;
+use super::internal::is_internal;
+use super::queries::file;
+use super::session::User;
+use super::submission::{Done, Guard, Outcome};
+use super::trace::Tree;
+use crate::governance::approvers;
+use crate::replica::as_of;
+use lead::Lead;
+use timeline::Timeline;
+
+#[derive(Template)]
+#[template(path = "case.html")]
+struct CasePage {
+    id: String,
+    name: String,
+    outcome: Option<Outcome>,
+    lead: Lead,
+    findings: CaseFindings,
+    timeline: Timeline,
+    tree: Option<Tree>,
+    is_held: bool,
+    /// Whether the page has read the contents, and whether there are any.
+    shows_contents: bool,
+    has_contents: bool,
+    guard: Guard,
+    as_of: String,
+}
+
+#[derive(Deserialize)]
+pub(super) struct CaseParams {
+    id: String,
+    contents: Option<String>,
+}
+
+async fn story(client: &Client, params: &CaseParams) -> Result<Story, PageError> {
+    let subject = candor_records::parse_subject(&params.id).map_err(anyhow::Error::msg)?;
+    let error = if tenant::is_subject(&subject) {
+        "This is the tenant's register, not a case. Ledger entries lists its records.".to_owned()
+    } else {
+        match client.story(&subject, params.contents.is_some()).await {
+            Err(error) if error.code() == "UNKNOWN_FINGERPRINT" => {
+                format!("No case has the ID `{}`.", escaped(&params.id))
+            }
+            story => return Ok(story?),
+        }
+    };
+    Err(PageError::Status(StatusCode::NOT_FOUND, error))
+}
+
+pub(super) async fn timeline(
+    State(console): Shared,
+    user: User,
+    Query(params): Query<CaseParams>,
+    Query(done): Query<Done>,
+) -> Result<Response, PageError> {
+    let story = story(&user.client, &params).await?;
+    if let Some(page) = proper_page(&story) {
+        return Ok(Redirect::to(&page).into_response());
+    }
+    let trail = &story.trail;
+    let entries = || trail.entries.iter().map(|event| &event.entry);
+    let tree = Tree::of_case(entries());
+    let timeline = Timeline::of(&story, tree.is_some());
+    let judgement = story.judge(&approvers(&console.folder)?);
+    let mut records = entries().filter(|entry| Record::of(entry).is_some());
+    let checkpoint = trail.checkpoint.as_ref();
+    let as_of = checkpoint.map(|checkpoint| as_of(checkpoint, Seq(0)));
+    let findings = match &trail.subject {
+        Subject::Decision(id) => console.findings_of_case(id).await,
+        _ => CaseFindings::default(),
+    };
+    let page = CasePage {
+        findings,
+        name: escaped(&params.id).to_string(),
+        outcome: done.outcome(&console, &user),
+        lead: Lead::of(&story, &timeline, &judgement),
+        timeline,
+        tree,
+        is_held: trail.hold().is_some(),
+        shows_contents: params.contents.is_some(),
+        has_contents: records.any(|entry| !trail.remaining_contents(entry.seq).is_empty()),
+        guard: Guard::new(&user),
+        as_of: as_of.unwrap_or_default(),
+        id: params.id,
+    };
+    Ok(render(&page)?.into_response())
+}
+
+/// Returns the page of a subject that is no case.
+fn proper_page(story: &Story) -> Option<String> {
+    let subject = &story.trail.subject;
+    if let Subject::Model(model) = subject {
+        let params = [("name", &*model.name), ("version", &*model.version)];
+        return Some(url("/model", &params));
+    }
+    let entries = story.trail.entries.iter().map(|event| &event.entry);
+    let mut records = entries.filter(|entry| Record::of(entry).is_some());
+    let entries = url("/entries", &[("subject", &subject.to_string())]);
+    records.all(is_internal).then_some(entries)
+}
+
+/// Returns a case's evidence, with the heads and time stamps that the ledger has.
+async fn anchored(client: &Client, story: &Story) -> anyhow::Result<EvidenceFile> {
+    let (evidence, options) = (story.trail.evidence(&[])?, AnchorOptions::default());
+    Ok(client.anchor_evidence(evidence, &options).await?)
+}
+
+pub(super) async fn evidence(
+    user: User,
+    Query(params): Query<CaseParams>,
+) -> Result<Response, PageError> {
+    let story = story(&user.client, &params).await?;
+    let evidence = anchored(&user.client, &story).await?.render();
+    let name = format!("{}.json", params.id);
+    Ok(file(evidence.into(), "application/json", &name))
+}
+
+pub(super) async fn page(
+    user: User,
+    Query(params): Query<CaseParams>,
+) -> Result<Response, PageError> {
+    let story = story(&user.client, &params).await?;
+    let page = story.page_with(&anchored(&user.client, &story).await?)?;
+    let name = format!("{}.html", params.id);
+    Ok(file(page.into(), "text/html; charset=utf-8", &name))
+}

@@ -1,0 +1,64 @@
+//! Records a human review of a case.
+
+use axum::extract::State;
+use axum::response::Redirect;
+use candor_client::{ChangeOptions, NewRecord};
+
+use crate::web::Shared;
+use crate::web::error::PageError;
+use crate::web::form::{Fields, invalid};
+use crate::web::frame::url;
+use crate::web::status::Status;
+use crate::web::submission::{Outcome, Submission};
+
+/// The actions of a review, each with its label.
+pub(super) const ACTIONS: [(&str, &str); 6] = [
+    ("confirm", "Confirm"),
+    ("use", "Use"),
+    ("not_use", "Do not use"),
+    ("override", "Override"),
+    ("reverse", "Reverse"),
+    ("stop", "Stop"),
+];
+
+pub(in crate::web) async fn record(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Redirect, PageError> {
+    let (form, client) = (&submission.fields, submission.user.client.clone());
+    let record = record_of(form)?;
+    let change = async move {
+        let entry = client.add_record(record, ChangeOptions::default()).await?;
+        let (seq, actor) = (entry.seq(), &entry.entry.actor);
+        let text = format!("The review is recorded in entry {seq}, under the actor {actor}.");
+        Ok(Outcome::new(Status::Ok, text))
+    };
+    let page = url("/case", &[("id", form.get("id"))]);
+    submission.once(&console, &page, change).await
+}
+
+/// The reason is stored as erasable content.
+fn record_of(form: &Fields) -> anyhow::Result<NewRecord> {
+    let (action, reason) = (form.get("action"), form.optional("reason"));
+    if ACTIONS.iter().all(|(name, _)| *name != action) {
+        return Err(invalid("action", "Select an action."));
+    }
+    if reason.is_none() && !["confirm", "use"].contains(&action) {
+        return Err(invalid("reason", "A reason is required for this action."));
+    }
+    if form.get("prediction").is_empty() && action == "override" {
+        let message = "An override requires the new decision.";
+        return Err(invalid("prediction", message));
+    }
+    let fields = serde_json::json!({
+        "action": action, "reviewer": form.word("reviewer")?, "prediction": form.optional("prediction"),
+        "reason_code": form.has("contested").then_some("contested"),
+    });
+    let subject = candor_records::parse_subject(form.get("id")).map_err(anyhow::Error::msg)?;
+    let schema = candor_records::schema_of("review");
+    let record = NewRecord::new(subject, "review", &schema, &fields.to_string())?;
+    Ok(match reason {
+        Some(reason) => record.with("reason", "text/plain; charset=utf-8", reason),
+        None => record,
+    })
+}

@@ -1,0 +1,123 @@
+//! A case's records, with what only a program needs folded away.
+
+use askama::Template;
+use candor_client::{Chapter, Story};
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::Seq;
+use candor_records::timeline;
+
+use crate::web::internal::is_internal;
+use crate::web::unit::with_plain_times;
+
+/// The chapters that are about something else than the case.
+const BACKGROUND: [&str; 2] = ["Model lifecycle", "Cached model responses"];
+
+const STEPS: &str = "Processing steps";
+
+/// Words in the labels of technical details.
+const TECHNICAL: [&str; 6] = [
+    "captured",
+    "digest",
+    "fingerprint",
+    "latency",
+    "pseudonym",
+    "tokens",
+];
+
+/// A run of this many hex digits is a hash.
+const HASH_DIGITS_MIN: usize = 32;
+
+#[derive(Template)]
+#[template(path = "timeline.html")]
+pub(super) struct Timeline {
+    sections: Vec<Section>,
+    /// What the proofs of the entries show, and what they do not.
+    verification: String,
+}
+
+struct Section {
+    heading: &'static str,
+    is_folded: bool,
+    steps: Vec<Step>,
+}
+
+struct Step {
+    headline: String,
+    time: String,
+    seq: Seq,
+    depth: usize,
+    facts: Vec<(String, String)>,
+    technical: Vec<(String, String)>,
+}
+
+impl Timeline {
+    /// `has_tree` is whether the page also shows the processing steps as a tree.
+    pub(super) fn of(story: &Story, has_tree: bool) -> Self {
+        let mut all = timeline::Timeline::default();
+        let entries = story.trail.entries.iter().map(|one| &one.entry);
+        all.entries = entries.filter(|entry| !is_internal(entry)).collect();
+        all.models = story.models.iter().map(|one| &one.entry).collect();
+        all.results = story.results.iter().map(|one| &one.entry).collect();
+        for ((seq, role), content) in &story.contents {
+            let read = (content.media_type.as_str(), &*content.value);
+            all.contents.insert((*seq, role.as_str()), read);
+        }
+        let chapters = all.chapters_with_provenance();
+        // The steps are all that some cases have, and they hold the prompts.
+        let leads = chapters.first().is_some_and(|first| first.heading == STEPS);
+        let shows_steps = (leads && !has_tree) || !story.contents.is_empty();
+        let section = |Chapter { heading, steps }| Section {
+            heading,
+            is_folded: BACKGROUND.contains(&heading) || (heading == STEPS && !shows_steps),
+            steps: steps.iter().map(Step::of).collect(),
+        };
+        Self {
+            sections: chapters.into_iter().map(section).collect(),
+            verification: story.verdict().trim().to_owned(),
+        }
+    }
+
+    /// Returns the entry, the headline and the time of each step of a chapter.
+    pub(super) fn headlines(&self, heading: &str) -> Vec<(Seq, &str, &str)> {
+        let own = self.sections.iter().filter(|one| one.heading == heading);
+        let steps = own.flat_map(|section| &section.steps);
+        steps
+            .map(|step| (step.seq, &*step.headline, &*step.time))
+            .collect()
+    }
+}
+
+impl Step {
+    fn of(step: &candor_client::Step) -> Self {
+        let shown = |(label, value): &(String, String)| {
+            let lines: Vec<_> = value
+                .lines()
+                .map(|line| escaped(line).to_string())
+                .collect();
+            let value = match label.as_str() {
+                "recorded" | "recorded late" => with_plain_times(&lines.join("\n")),
+                _ => lines.join("\n"),
+            };
+            (escaped(label).to_string(), value)
+        };
+        let details = step.details.iter().map(shown);
+        let (technical, facts) = details.partition(|(label, value)| is_technical(label, value));
+        Self {
+            headline: escaped(&step.headline).to_string(),
+            time: with_plain_times(&step.time),
+            seq: step.seq,
+            depth: step.depth.min(5),
+            facts,
+            technical,
+        }
+    }
+}
+
+fn is_technical(label: &str, value: &str) -> bool {
+    let mut runs = value.split(|char: char| !char.is_ascii_hexdigit());
+    let is_hash = !value.contains(' ') && runs.any(|run| run.len() >= HASH_DIGITS_MIN);
+    is_hash
+        || value.starts_with(['{', '['])
+        || value.ends_with("stored encrypted outside the ledger")
+        || TECHNICAL.iter().any(|word| label.contains(word))
+}

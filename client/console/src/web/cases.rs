@@ -1,0 +1,321 @@
+//! The list of cases: one row for each, with its verdict.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use askama::Template;
+use axum::extract::{Path, State};
+use axum::response::{IntoResponse as _, Response};
+use candor_ledger::entry::Entry;
+use candor_records::mandate::{Judgement, Rating};
+use candor_records::retraction::standing;
+use candor_records::view::{Record, value_text};
+use datafusion::arrow::array::{ArrayRef, AsArray as _, RecordBatch, StringArray};
+use datafusion::arrow::compute::{cast, concat_batches};
+use datafusion::arrow::datatypes::DataType;
+
+use super::error::{PageError, render};
+use super::filter::{CONDITION, Choices, Filter};
+use super::frame::{Frame, url};
+use super::listing::{Listing, ROWS_ALONE};
+use super::queries::{run_saved, spreadsheet};
+use super::session::User;
+use super::unit::grouped;
+use super::view::View;
+use super::{Console, Shared, internal};
+use crate::governance::{Judge, Verdicts};
+use crate::replica::outline::Span;
+use crate::reports::table::{Cell, Table};
+use crate::sql::number;
+use crate::sql::persons::pseudonyms;
+use crate::sql::window::Source;
+
+/// The ID of the table.
+const TABLE: &str = "rows";
+
+/// The newest records from which the list is made, unless it is sorted, searched or downloaded.
+const RECORDS_MAX: i64 = 20_000;
+
+/// The newest cases that are listed for one verdict.
+const WITH_VERDICT_MAX: usize = 5_000;
+
+/// The kinds that date a case. A review or an outcome can come months later.
+const LEADING: &str =
+    "kind IN ('agent', 'agent_step', 'api_call', 'decision', 'inference', 'tool', 'user_prompt')";
+
+/// The values of the parameter `only`, which charts link to: a name, a description and a condition.
+const SUBSETS: [(&str, &str, &str); 4] = [
+    ("decisions", "a decision", "kind = 'decision'"),
+    ("calls", "a model call", "kind = 'inference'"),
+    (
+        "failed",
+        "a failed call",
+        "kind = 'inference' AND status <> 'ok'",
+    ),
+    (
+        "cached",
+        "a call that the cache answered",
+        "kind = 'inference' AND served_from IN ('exact', 'semantic')",
+    ),
+];
+
+#[derive(Template)]
+#[template(path = "cases.html")]
+struct Page {
+    choices: Choices,
+    subset: Option<&'static str>,
+    /// Says which cases are left out, if any are.
+    cut: Option<String>,
+    table: Result<Table, String>,
+    as_of: String,
+}
+
+/// The cases that the URL selects.
+struct Selection {
+    view: View,
+    judge: Judge,
+    condition: String,
+    params: Vec<(String, String)>,
+    cut: Option<String>,
+}
+
+/// What a case's entries add to its row.
+type Judged = HashMap<String, (Rating, String)>;
+
+pub(super) async fn page(State(console): Shared, user: User) -> Result<Response, PageError> {
+    let frame = Frame::current();
+    if !matches!(frame.param("format"), "" | "excel") {
+        // Programs get the records of the saved query, as they always have.
+        return run_saved(State(console), user, Path("cases".to_owned())).await;
+    }
+    let mut selection = Selection::of(&console, &user, &frame).await?;
+    if frame.param("format") == "excel" {
+        return Ok(spreadsheet(&[selection.all_rows().await?], "cases")?);
+    }
+    let table = selection.table(&frame).await;
+    let (view, filter) = (selection.view, Filter::of(&frame));
+    let table = table.map_err(|error| format!("{error:#}"));
+    // What fails the list usually fails this too, and the list says why.
+    let choices = filter.choices(&view.tables).await;
+    let page = Page {
+        choices: choices.unwrap_or_else(|_| filter.into()),
+        subset: subset(&frame).map(|(_, description, _)| description),
+        cut: selection.cut,
+        table,
+        as_of: view.snapshot.as_of(),
+    };
+    Ok(render(&page)?.into_response())
+}
+
+fn subset(frame: &Frame) -> Option<(&'static str, &'static str, &'static str)> {
+    let mut all = SUBSETS.into_iter();
+    all.find(|(name, _, _)| *name == frame.param("only"))
+}
+
+impl Selection {
+    async fn of(console: &Console, user: &User, frame: &Frame) -> anyhow::Result<Self> {
+        let mut ratings = Rating::ALL.into_iter();
+        let verdict = ratings.find(|one| one.name() == frame.param("verdict"));
+        let mut selection = if let Some(verdict) = verdict {
+            Self::with_verdict(console, frame, verdict).await?
+        } else {
+            let view = console.view().await?;
+            let judge = Judge::load(&view.snapshot, &console.folder)?;
+            Self::new(view, judge, "TRUE".to_owned())
+        };
+        let (case, person) = (frame.param("case").trim(), frame.param("person").trim());
+        let person = match person {
+            "" => String::new(),
+            person => pseudonyms(&user.client, person).await?,
+        };
+        let kinds = match subset(frame) {
+            Some((_, _, condition)) => condition.to_owned(),
+            None if case.is_empty() && person.is_empty() => LEADING.to_owned(),
+            None => format!("kind IS NOT NULL AND {}", internal::excluded()),
+        };
+        selection.condition = format!(
+            "{} AND {kinds} AND decision IS NOT NULL AND NOT retracted(seq) AND {CONDITION}
+             AND ($case = '' OR decision = $case) AND ($person = '' OR concerns(line, $person))
+             AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)",
+            selection.condition
+        );
+        let named = [("case", case.to_owned()), ("person", person)];
+        let named = named.map(|(name, value)| (name.to_owned(), value));
+        selection.params = [frame.range.bounds()?, Filter::of(frame).params()].concat();
+        selection.params.extend(named);
+        Ok(selection)
+    }
+
+    fn new(view: View, judge: Judge, condition: String) -> Self {
+        Self {
+            view,
+            judge,
+            condition,
+            params: Vec::new(),
+            cut: None,
+        }
+    }
+
+    async fn with_verdict(
+        console: &Console,
+        frame: &Frame,
+        verdict: Rating,
+    ) -> anyhow::Result<Self> {
+        let period = Some(Span {
+            first: frame.range.since.map_or(0, |since| since.0),
+            last: frame.range.until.map_or(u64::MAX, |until| until.0),
+        });
+        let select = |all: &Verdicts<'_>| {
+            let newest = all.newest(period, None, verdict, WITH_VERDICT_MAX)?;
+            Ok((all.tally(period)?.count(None, verdict), newest))
+        };
+        let (view, judge, (total, newest)) = console.judged(select).await?;
+        let cut = (total > WITH_VERDICT_MAX.try_into()?).then(|| {
+            let [max, total] = [WITH_VERDICT_MAX.to_string(), total.to_string()];
+            format!(
+                "Only the newest {} of the {} cases with this verdict are searched and downloaded. \
+                 Narrow the time range to see others.",
+                grouped(&max),
+                grouped(&total)
+            )
+        });
+        let condition = format!("decision IN ({newest})");
+        Ok(Self {
+            cut,
+            ..Self::new(view, judge, condition)
+        })
+    }
+
+    /// Returns a query for one row of each case: that of its latest decision, or else of a call.
+    fn sql(&self, is_limited: bool) -> String {
+        let (count, limit) = if is_limited {
+            let limit = format!("ORDER BY 2 DESC, seq DESC LIMIT {RECORDS_MAX}");
+            (", records", limit)
+        } else {
+            ("", String::new())
+        };
+        format!(
+            "SELECT decision, result, occurred, model, model_version, time{count} FROM (
+               SELECT *, COUNT(*) OVER () AS records,
+                 ROW_NUMBER() OVER (PARTITION BY decision ORDER BY weight DESC, seq DESC) AS place
+               FROM (
+                 SELECT decision, LEAST(occurred, time) AS occurred, time, seq, model, model_version,
+                   CASE WHEN kind = 'decision' THEN prediction END AS result,
+                   CASE kind WHEN 'decision' THEN 2 WHEN 'inference' THEN 1 ELSE 0 END AS weight
+                 FROM entries WHERE {} {limit}
+               ) AS matching
+             ) AS ranked WHERE place = 1 ORDER BY occurred DESC, seq DESC",
+            self.condition
+        )
+    }
+
+    /// Returns the newest cases, in a time that does not grow with their number.
+    async fn newest(&mut self) -> anyhow::Result<RecordBatch> {
+        let (tables, sql) = (&self.view.tables, self.sql(true));
+        let mut rows = joined(&tables.query(&sql, self.params.clone(), None).await?)?;
+        if rows.num_rows() > 0 && number(&[rows.slice(0, 1)], "records")? == Some(RECORDS_MAX) {
+            self.cut = Some(format!(
+                "These are the newest {} cases. Choose a time range or filter the rows to see \
+                 older ones. The download has all.",
+                grouped(&rows.num_rows().to_string())
+            ));
+        }
+        rows.remove_column(rows.num_columns() - 1);
+        Ok(rows)
+    }
+
+    async fn table(&mut self, frame: &Frame) -> anyhow::Result<Table> {
+        let state = ["sort", "filter"].map(|name| frame.param(&format!("{TABLE}-{name}")));
+        let sql = self.sql(false);
+        let source = if state == ["", ""] && self.cut.is_none() {
+            Source::Rows(self.newest().await?)
+        } else {
+            Source::Sql(&sql, self.params.clone())
+        };
+        let listing = Listing {
+            id: TABLE,
+            title: "Cases",
+            source,
+            rows: ROWS_ALONE,
+            empty: "No case matches in this time range. Part of a name finds nothing.",
+        };
+        let mut table = self.view.list(listing).await?;
+        let id_of = |row: &Vec<Cell>| row.first().and_then(|cell| cell.case.clone());
+        let ids: StringArray = table.rows.iter().map(id_of).collect();
+        let judged = self.judged(Arc::new(ids.clone())).await?;
+        let found = || ids.iter().map(|id| judged.get(id?));
+        let review = |own: Option<&(Rating, String)>| Cell::text(own.map_or("", |own| &own.1));
+        table.insert_column(2, "review", found().map(review));
+        let verdicts = found().map(|own| match own {
+            Some((verdict, _)) => Cell::answer(verdict.name(), "no"),
+            None => Cell::text("not judged"),
+        });
+        table.insert_column(1, "governed?", verdicts);
+        let mut params = frame.params_except(|name| name.ends_with("-page"));
+        params.push(("format", "excel"));
+        table.csv_url = Some(url("/cases", &params));
+        Ok(table)
+    }
+
+    /// Returns every row that the table has on any page.
+    async fn all_rows(&self) -> anyhow::Result<RecordBatch> {
+        let sql = self.sql(false);
+        let source = Source::Sql(&sql, self.params.clone());
+        let rows = joined(&self.view.matching(source, TABLE).await?)?;
+        let ids = cast(rows.column(0), &DataType::Utf8)?;
+        let judged = self.judged(Arc::clone(&ids)).await?;
+        let column = |of: fn(&(Rating, String)) -> &str| -> ArrayRef {
+            let found = ids.as_string::<i32>().iter().map(|id| judged.get(id?));
+            Arc::new(found.map(|own| own.map(of)).collect::<StringArray>())
+        };
+        let names = rows
+            .schema_ref()
+            .fields()
+            .iter()
+            .map(|it| it.name().as_str());
+        let added = [
+            ("review", column(|own| &own.1)),
+            ("governed", column(|own| own.0.name())),
+        ];
+        let columns = names.zip(rows.columns().iter().cloned()).chain(added);
+        Ok(RecordBatch::try_from_iter(columns)?)
+    }
+
+    async fn judged(&self, ids: ArrayRef) -> anyhow::Result<Judged> {
+        let (tables, mut judged) = (&self.view.tables, Judged::new());
+        tables.register("listed", RecordBatch::try_from_iter([("decision", ids)])?)?;
+        let add = |id: &str, entries: &[&Entry], judgement: Judgement| {
+            judged.insert(id.to_owned(), (judgement.rating(), last_review(entries)));
+        };
+        let cases = ("SELECT decision FROM listed", Vec::new());
+        self.judge.each_case(tables, cases, add).await?;
+        Ok(judged)
+    }
+}
+
+fn joined(batches: &[RecordBatch]) -> anyhow::Result<RecordBatch> {
+    let schema = batches.first().map(RecordBatch::schema);
+    let schema = schema.expect("invariant: a result has a batch, even if it has no rows");
+    Ok(concat_batches(&schema, batches)?)
+}
+
+/// Describes a case's latest review, which can have replaced its result.
+fn last_review(entries: &[&Entry]) -> String {
+    let mut records = standing(entries).into_iter().filter_map(Record::of);
+    let Some(review) = records.rfind(|record| record.is("review")) else {
+        return String::new();
+    };
+    let action = match review.text("action") {
+        Some("confirm") => "confirmed",
+        Some("use") => "used",
+        Some("not_use") => "not used",
+        Some("override") => "overridden",
+        Some("reverse") => "reversed",
+        Some("stop") => "stopped",
+        _ => "reviewed",
+    };
+    match review.field("prediction") {
+        Some(instead) => format!("{action}: {}", value_text(instead)),
+        None => action.to_owned(),
+    }
+}

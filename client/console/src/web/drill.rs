@@ -1,0 +1,67 @@
+//! The retrieval drill: fetches and verifies a random old case, and measures how long that takes.
+
+use std::time::Instant;
+
+use askama::Template;
+use candor_ledger::entry::Subject;
+use candor_ledger::time::Micros;
+
+use super::Console;
+use super::frame::Frame;
+use super::session::User;
+use crate::replica::now;
+use crate::reports::table::Table;
+use crate::sql::saved;
+
+/// The default minimum age of the cases in a drill.
+const HALF_A_YEAR_MICROS: u64 = 182 * 24 * 3_600 * 1_000_000;
+
+#[derive(Template)]
+#[template(path = "drill.html")]
+pub(super) struct Drill {
+    until: String,
+    /// `None` until the user has started it.
+    result: Option<Result<Retrieval, String>>,
+}
+
+/// The case that a drill retrieved.
+struct Retrieval {
+    id: String,
+    records: usize,
+    millis: u128,
+}
+
+impl Drill {
+    pub(super) async fn run(console: &Console, user: &User) -> Self {
+        let until = Frame::current().param("until").trim().to_owned();
+        if until.is_empty() {
+            let half_a_year_ago = Micros(now().0.saturating_sub(HALF_A_YEAR_MICROS));
+            return Self {
+                until: half_a_year_ago.to_string().chars().take(10).collect(),
+                result: None,
+            };
+        }
+        let result = retrieve(console, user, &until).await;
+        Self {
+            until,
+            result: Some(result.map_err(|error| format!("{error:#}"))),
+        }
+    }
+}
+
+async fn retrieve(console: &Console, user: &User, until: &str) -> anyhow::Result<Retrieval> {
+    let (started, view, query) = (Instant::now(), console.view().await?, saved::find("drill")?);
+    let params = vec![("until".to_owned(), until.to_owned())];
+    let params = query.bind(&user.client, &params).await?;
+    let cases = Table::of("", &view.tables.query(query.sql, params, None).await?)?;
+    let Some(id) = cases.rows.into_iter().flatten().find_map(|cell| cell.case) else {
+        anyhow::bail!("No decisions were made by that date. Choose a later one.");
+    };
+    let subject = Subject::Decision(id.clone());
+    let story = user.client.story(&subject, false).await?;
+    Ok(Retrieval {
+        id,
+        records: story.trail.entries.len(),
+        millis: started.elapsed().as_millis(),
+    })
+}

@@ -1,0 +1,96 @@
+//! Restricts a page to one model and one environment.
+
+use std::collections::BTreeSet;
+
+use askama::Template;
+use candor_ledger::escape::escaped;
+
+use super::frame::Frame;
+use crate::sql::{Scope, Tables};
+
+/// The condition on a record. It has the parameters of [`Filter::params`].
+pub(super) const CONDITION: &str =
+    "($model = '' OR model = $model) AND ($environment = '' OR environment = $environment)";
+
+/// It reads `ledger`, which no filter restricts.
+const CHOICES_SQL: &str = "SELECT DISTINCT model, environment FROM ledger
+    WHERE kind IN ('decision', 'inference') ORDER BY 1, 2 LIMIT 1000";
+
+/// A model and an environment. An empty one stands for all.
+#[derive(Clone, Default)]
+pub(super) struct Filter {
+    pub(super) model: String,
+    pub(super) environment: String,
+}
+
+/// The controls that choose a filter, for use inside a form.
+#[derive(Template)]
+#[template(path = "filter.html")]
+pub(super) struct Choices {
+    filter: Filter,
+    models: BTreeSet<String>,
+    environments: BTreeSet<String>,
+}
+
+impl Filter {
+    pub(super) fn of(frame: &Frame) -> Self {
+        Self {
+            model: frame.param("model").trim().to_owned(),
+            environment: frame.param("environment").trim().to_owned(),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.model.is_empty() && self.environment.is_empty()
+    }
+
+    /// Returns the parameters of a URL.
+    pub(super) fn pairs(&self) -> [(&str, &str); 2] {
+        [("model", &self.model), ("environment", &self.environment)]
+    }
+
+    /// Returns the parameters of a query.
+    pub(super) fn params(&self) -> Vec<(String, String)> {
+        let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        self.pairs().map(owned).into()
+    }
+
+    /// Selects the matching records. A review names no model, so it goes with its decision.
+    pub(super) fn scope(&self) -> Option<Scope> {
+        let condition = format!(
+            "seq IN (SELECT seq FROM ledger WHERE {CONDITION} UNION ALL
+               SELECT seq FROM ledger WHERE kind = 'review' AND decision IN
+                 (SELECT decision FROM ledger WHERE kind = 'decision' AND {CONDITION}))"
+        );
+        let params = self.params();
+        (!self.is_empty()).then_some(Scope { condition, params })
+    }
+
+    pub(super) async fn choices(&self, tables: &Tables) -> anyhow::Result<Choices> {
+        let mut choices = Choices::from(self.clone());
+        let add = |[model, environment]: [Option<&str>; 2]| {
+            let owned = |name: Option<&str>| name.filter(|it| !it.is_empty()).map(str::to_owned);
+            choices.models.extend(owned(model));
+            choices.environments.extend(owned(environment));
+            Ok(())
+        };
+        tables.each_row(CHOICES_SQL, Vec::new(), add).await?;
+        Ok(choices)
+    }
+}
+
+/// Offers what is chosen, because a link can name a model that no record has.
+impl From<Filter> for Choices {
+    fn from(filter: Filter) -> Self {
+        let chosen = |name: &str| (!name.is_empty()).then(|| name.to_owned());
+        Self {
+            models: BTreeSet::from_iter(chosen(&filter.model)),
+            environments: BTreeSet::from_iter(chosen(&filter.environment)),
+            filter,
+        }
+    }
+}
+
+fn shown(text: &str) -> String {
+    escaped(text).to_string()
+}

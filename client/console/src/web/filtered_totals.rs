@@ -1,0 +1,65 @@
+//! The totals of a filtered view. The stored ones know no environments, and no review's model.
+
+use crate::replica::outline::Span;
+use crate::sql::Tables;
+use crate::totals::Total;
+
+/// Sums the records within a span, in groups that each lie in one multiple of `grain`.
+pub(super) async fn each(
+    tables: &Tables,
+    span: Span,
+    grain: u64,
+    mut visit: impl FnMut(Total) + Send,
+) -> anyhow::Result<()> {
+    let columns = "CAST(LEAST(occurred, time) AS BIGINT) AS moment, kind, model, model_version,
+        action, status, served_from, ROUND(latency_ms, 1) AS latency, cost, cost_saved";
+    let (first, last) = (span.first, span.last);
+    let sql = format!(
+        "SELECT MIN(moment), kind, concat_ws(' ', model, model_version), action, status, served_from, latency,
+           COUNT(*), COUNT(COALESCE(cost, cost_saved)), SUM(cost), SUM(cost_saved)
+         FROM (SELECT {columns} FROM decisions UNION ALL SELECT {columns} FROM calls
+           UNION ALL SELECT {columns} FROM reviews) AS records
+         WHERE moment BETWEEN {first} AND {last}
+         GROUP BY moment / {grain}, kind, model, model_version, action, status, served_from, latency"
+    );
+    let add = |row: [Option<&str>; 11]| total_of(row).map(&mut visit);
+    tables.each_row(&sql, Vec::new(), add).await
+}
+
+fn total_of(row: [Option<&str>; 11]) -> anyhow::Result<Total> {
+    let [time, kind, model, action, status, origin, rest @ ..] = row;
+    let [latency, count, priced, cost, saved] = rest;
+    let count: u32 = count.unwrap_or_default().parse()?;
+    let count_if = |holds: bool| if holds { count } else { 0 };
+    let amount = |text: Option<&str>| text.and_then(|text| text.parse::<f64>().ok());
+    let total = Total {
+        model: model.unwrap_or_default().to_owned(),
+        occurred: Some(Span::at(time.unwrap_or_default().parse()?)),
+        ..Total::default()
+    };
+    let is_override = matches!(action, Some("override" | "reverse" | "stop" | "not_use"));
+    let latency = amount(latency).filter(|latency| latency.is_finite());
+    Ok(match kind {
+        Some("decision") => Total {
+            decisions: count,
+            ..total
+        },
+        Some("review") => Total {
+            reviews: count,
+            overrides: count_if(is_override),
+            ..total
+        },
+        _ => Total {
+            calls: count,
+            with_status: count_if(status.is_some()),
+            failed: count_if(status.is_some_and(|status| status != "ok")),
+            exact: count_if(origin == Some("exact")),
+            semantic: count_if(origin == Some("semantic")),
+            unpriced: count - priced.unwrap_or_default().parse::<u32>()?,
+            cost: amount(cost),
+            saved: amount(saved),
+            latencies: Vec::from_iter(latency.map(|latency| (latency.to_bits(), count))),
+            ..total
+        },
+    })
+}

@@ -1,0 +1,24 @@
+//! The records that Candor keeps about its own work. They are in the ledger, but they are no cases.
+
+use candor_ledger::entry::{Entry, tenant};
+use candor_records::view::Record;
+
+const KINDS: [&str; 8] = [
+    tenant::KIND,
+    "console_task",
+    "erasure",
+    "finding_step",
+    "removal",
+    "semantic_block",
+    "semantic_check",
+    "semantic_prompt",
+];
+
+pub(super) fn is_internal(entry: &Entry) -> bool {
+    Record::of(entry).is_some_and(|record| KINDS.iter().any(|kind| record.is(kind)))
+}
+
+/// Returns an SQL condition that holds for all other entries.
+pub(super) fn excluded() -> String {
+    format!("(kind IS NULL OR kind NOT IN ('{}'))", KINDS.join("', '"))
+}

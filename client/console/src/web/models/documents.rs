@@ -1,0 +1,186 @@
+//! The documents of a model version. The digest of each is permanent, and its file is erasable.
+
+use anyhow::Context as _;
+use axum::extract::{Query, State};
+use axum::response::{Redirect, Response};
+use candor_client::{ChangeOptions, NewRecord};
+use candor_ledger::digest::sha256_parts;
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::ids::Seq;
+use candor_records::mandate::{
+    DOCUMENT_EVENT, DOCUMENT_KINDS, DOCUMENT_ROLE, Document, document_title,
+};
+use serde::Deserialize;
+
+use super::{named_in, shown};
+use crate::replica::format_time;
+use crate::web::Shared;
+use crate::web::error::PageError;
+use crate::web::form::{Fields, invalid};
+use crate::web::queries::file;
+use crate::web::session::User;
+use crate::web::status::Status;
+use crate::web::submission::{Outcome, Submission};
+use crate::web::upload::{FIELD, FILE_MIB_MAX, Upload};
+
+const UNKNOWN_TYPE: &str = "application/octet-stream";
+
+/// File name extensions and their media types. A file's name is not recorded, because it could name
+/// a person.
+#[rustfmt::skip]
+const TYPES: [(&str, &str); 9] = [
+    ("csv", "text/csv"),
+    ("docx", "application/vnd.openxmlformats-officedocument.wordprocessingml.document"),
+    ("json", "application/json"),
+    ("md", "text/markdown"),
+    ("odt", "application/vnd.oasis.opendocument.text"),
+    ("pdf", "application/pdf"),
+    ("txt", "text/plain"),
+    ("xlsx", "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"),
+    ("zip", "application/zip"),
+];
+
+/// A kind of document, with what is recorded of it.
+pub(super) struct Shelf {
+    pub(super) kind: String,
+    pub(super) title: String,
+    pub(super) is_required: bool,
+    /// The editions, newest first.
+    pub(super) editions: Vec<Edition>,
+}
+
+pub(super) struct Edition {
+    pub(super) seq: Seq,
+    pub(super) title: String,
+    pub(super) recorded: String,
+    pub(super) actor: String,
+    pub(super) url: Option<String>,
+    pub(super) is_stored: bool,
+}
+
+#[derive(Deserialize)]
+pub(super) struct DownloadParams {
+    /// The entry. Requests with a parameter of this name must come from the console's own pages.
+    contents: u64,
+}
+
+/// Lists the usual kinds, and any other that is recorded or required.
+pub(super) fn shelves(lifecycle: &[Entry], required: &[&str]) -> Vec<Shelf> {
+    let documents: Vec<_> = lifecycle.iter().rev().filter_map(Document::of).collect();
+    let mut kinds = Vec::from(DOCUMENT_KINDS.map(|(kind, _)| kind));
+    let others = documents.iter().map(|document| document.kind);
+    for kind in others.chain(required.iter().copied()) {
+        if !kinds.contains(&kind) {
+            kinds.push(kind);
+        }
+    }
+    let shelf = |kind: &str| {
+        let own = documents.iter().filter(|document| document.kind == kind);
+        Shelf {
+            kind: shown(kind),
+            title: shown(&document_title(kind)),
+            is_required: required.contains(&kind),
+            editions: own.map(Edition::of).collect(),
+        }
+    };
+    kinds.into_iter().map(shelf).collect()
+}
+
+impl Edition {
+    fn of(document: &Document<'_>) -> Self {
+        let entry = document.record.entry;
+        Self {
+            seq: entry.seq,
+            title: shown(document.title.unwrap_or_default()),
+            recorded: format_time(entry.time),
+            actor: entry.actor.clone(),
+            url: document.url.filter(|url| is_web_address(url)).map(shown),
+            is_stored: document.is_stored,
+        }
+    }
+}
+
+/// Any other scheme could run a script when the link is followed.
+fn is_web_address(url: &str) -> bool {
+    url.starts_with("https://") || url.starts_with("http://")
+}
+
+pub(super) async fn add(
+    State(console): Shared,
+    mut submission: Submission,
+) -> Result<Redirect, PageError> {
+    let (subject, page) = named_in(&submission.fields)?;
+    let record = record_of(subject, &submission.fields, submission.upload.take())?;
+    let client = submission.user.client.clone();
+    let change = async move {
+        let entry = client.add_record(record, ChangeOptions::default()).await?;
+        let (seq, actor) = (entry.seq(), &entry.entry.actor);
+        let text = format!("The document is recorded in entry {seq}, under the actor {actor}.");
+        Ok(Outcome::new(Status::Ok, text))
+    };
+    submission.once(&console, &page, change).await
+}
+
+fn record_of(subject: Subject, form: &Fields, upload: Option<Upload>) -> anyhow::Result<NewRecord> {
+    let url = form.optional("url");
+    if url.as_deref().is_some_and(|url| !is_web_address(url)) {
+        return Err(invalid(
+            "url",
+            "Enter an address that starts with https://.",
+        ));
+    }
+    let file = upload.map(file_of).transpose()?;
+    let stated = form.optional("digest").map(|text| text.to_lowercase());
+    let digest = match (&file, stated) {
+        (Some((_, bytes)), stated) => {
+            let digest = hex::encode(sha256_parts(&[bytes]));
+            if stated.is_some_and(|stated| stated != digest) {
+                return Err(invalid("digest", "The file has another SHA-256."));
+            }
+            digest
+        }
+        (None, Some(stated)) if hex::decode(&stated).is_ok_and(|it| it.len() == 32) => stated,
+        (None, Some(_)) => return Err(invalid("digest", "Enter 64 hex digits.")),
+        (None, None) => return Err(invalid(FIELD, "Choose a file, or enter its SHA-256.")),
+    };
+    let fields = serde_json::json!({
+        "event": DOCUMENT_EVENT, "document_kind": form.word("kind")?, "document_title": form.optional("title"),
+        "document_digest": format!("sha-256:{digest}"), "document_url": url,
+    });
+    let schema = candor_records::schema_of("model");
+    let record = NewRecord::new(subject, "model", &schema, &fields.to_string())?;
+    Ok(match file {
+        Some((media_type, bytes)) => record.with(DOCUMENT_ROLE, media_type, bytes),
+        None => record,
+    })
+}
+
+/// Returns an upload's media type and bytes.
+fn file_of(upload: Upload) -> anyhow::Result<(&'static str, Vec<u8>)> {
+    let extension = upload.name.rsplit('.').next().unwrap_or_default();
+    let known = TYPES.iter().find(|it| it.0.eq_ignore_ascii_case(extension));
+    let message = match upload.bytes {
+        Some(bytes) if bytes.is_empty() => "The file is empty.".to_owned(),
+        Some(bytes) => return Ok((known.map_or(UNKNOWN_TYPE, |it| it.1), bytes)),
+        None => format!(
+            "The file exceeds {FILE_MIB_MAX} MiB. Keep it elsewhere, and enter its address and its \
+             SHA-256."
+        ),
+    };
+    Err(invalid(FIELD, message))
+}
+
+/// The file is always an attachment of an unknown type, so that no browser runs it.
+pub(super) async fn download(
+    user: User,
+    Query(params): Query<DownloadParams>,
+) -> Result<Response, PageError> {
+    let seq = Seq(params.contents);
+    let recorded = user.client.entry(seq).await?;
+    let document = Document::of(&recorded.entry);
+    let document = document.with_context(|| format!("entry {seq} is not a model's document"))?;
+    let content = user.client.read_content(seq, DOCUMENT_ROLE).await?;
+    let known = TYPES.iter().find(|it| content.media_type.starts_with(it.1));
+    let name = format!("{}-{seq}.{}", document.kind, known.map_or("bin", |it| it.0));
+    Ok(file(content.value.into(), UNKNOWN_TYPE, &name))
+}

@@ -1,0 +1,180 @@
+//! The draft of a mandate, and its approval. A draft is a file in the console's directory, so that
+//! one person can write it and another approve it, and only the approved terms become permanent.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use axum::extract::State;
+use axum::response::Redirect;
+use candor_client::{ChangeOptions, Client, NewRecord};
+use candor_ledger::digest::sha256_parts;
+use candor_ledger::entry::Subject;
+use candor_records::mandate::Mandate;
+use candor_storage::file;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::named_in;
+use super::terms::Proposal;
+use crate::governance::approvers;
+use crate::replica::{format_time, now};
+use crate::web::Shared;
+use crate::web::error::PageError;
+use crate::web::form::{Fields, invalid};
+use crate::web::status::Status;
+use crate::web::submission::{Outcome, Submission};
+use crate::web::tasks::record_task;
+
+const DIRECTORY: &str = "drafts";
+
+#[derive(Deserialize, Serialize)]
+pub(super) struct Draft {
+    /// The subject of the model version, for whoever reads the file.
+    model: String,
+    pub(super) proposal: Proposal,
+    pub(super) drafted_by: String,
+    pub(super) drafted_at: String,
+}
+
+impl Draft {
+    pub(super) fn read(folder: &Path, subject: &Subject) -> anyhow::Result<Option<Self>> {
+        let path = path(folder, subject);
+        let read = || match std::fs::read(&path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            bytes => anyhow::Ok(Some(serde_json::from_slice(&bytes?)?)),
+        };
+        read().with_context(|| format!("cannot read `{}`", path.display()))
+    }
+
+    /// Returns the draft that the form's page showed, and fails if it has changed since.
+    fn as_shown(folder: &Path, subject: &Subject, form: &Fields) -> anyhow::Result<Option<Self>> {
+        let draft = Self::read(folder, subject)?;
+        let digest = draft.as_ref().map(|draft| digest(&draft.proposal));
+        ensure!(
+            digest.unwrap_or_default() == form.get("draft"),
+            "Someone changed the draft since you opened this page, and nothing was recorded. Read \
+             it again."
+        );
+        Ok(draft)
+    }
+}
+
+fn path(folder: &Path, subject: &Subject) -> PathBuf {
+    let name = hex::encode(sha256_parts(&[subject.to_string().as_bytes()]));
+    folder.join(DIRECTORY).join(format!("{name:.32}.json"))
+}
+
+pub(super) fn digest(proposal: &Proposal) -> String {
+    hex::encode(sha256_parts(&[json!(proposal).to_string().as_bytes()]))
+}
+
+pub(super) async fn save(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Redirect, PageError> {
+    let (form, client) = (submission.fields.clone(), submission.user.client.clone());
+    let ((subject, page), proposal) = (named_in(&form)?, Proposal::of(&form)?);
+    approval(&client, &subject, &proposal)?;
+    let shared = Arc::clone(&console);
+    let change = async move {
+        let (folder, _changing) = (&shared.folder, shared.tasks.settings.lock().await);
+        Draft::as_shown(folder, &subject, &form)?;
+        // The nodes check the user's right, which they would not for a file alone.
+        let fields = json!({ "draft_sha256": digest(&proposal) });
+        let entry = record_task(&client, "mandate_drafted", fields).await?.entry;
+        let draft = Draft {
+            model: subject.to_string(),
+            proposal,
+            drafted_by: entry.actor,
+            drafted_at: format_time(entry.time),
+        };
+        let (path, bytes) = (path(folder, &subject), serde_json::to_vec_pretty(&draft)?);
+        let written = std::fs::create_dir_all(folder.join(DIRECTORY))
+            .and_then(|()| file::replace(&path, bytes));
+        written.with_context(|| format!("cannot write `{}`", path.display()))?;
+        let text = "The draft is saved. It has no effect until it is approved.";
+        Ok(Outcome::new(Status::Ok, text.to_owned()))
+    };
+    submission.once(&console, &page, change).await
+}
+
+pub(super) async fn approve(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Redirect, PageError> {
+    let (form, client) = (submission.fields.clone(), submission.user.client.clone());
+    let (subject, page) = named_in(&form)?;
+    if form.get("confirmed") != "yes" {
+        return Err(invalid("confirmed", "Confirm that you approve these terms.").into());
+    }
+    let shared = Arc::clone(&console);
+    let change = async move {
+        let (folder, _changing) = (&shared.folder, shared.tasks.settings.lock().await);
+        let draft = Draft::as_shown(folder, &subject, &form)?;
+        let draft = draft.context("This version has no draft.")?;
+        require_approver(&client, &approvers(folder)?).await?;
+        let record = approval(&client, &subject, &draft.proposal)?;
+        let entry = client.add_record(record, ChangeOptions::default()).await?;
+        let (seq, actor) = (entry.seq(), &entry.entry.actor);
+        let text = format!("The mandate is approved in entry {seq}, under the actor {actor}.");
+        Ok(match std::fs::remove_file(path(folder, &subject)) {
+            Ok(()) => Outcome::new(Status::Ok, text),
+            Err(error) => {
+                let text = format!("{text} Its draft could not be removed: {error}.");
+                Outcome::new(Status::Attention, text)
+            }
+        })
+    };
+    submission.once(&console, &page, change).await
+}
+
+pub(super) async fn discard(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Redirect, PageError> {
+    let (form, client) = (submission.fields.clone(), submission.user.client.clone());
+    let ((subject, page), shared) = (named_in(&form)?, Arc::clone(&console));
+    let change = async move {
+        let (folder, _changing) = (&shared.folder, shared.tasks.settings.lock().await);
+        let draft = Draft::as_shown(folder, &subject, &form)?;
+        let draft = draft.context("This version has no draft.")?;
+        let fields = json!({ "draft_sha256": digest(&draft.proposal) });
+        record_task(&client, "mandate_draft_discarded", fields).await?;
+        std::fs::remove_file(path(folder, &subject))?;
+        let text = "The draft is discarded.".to_owned();
+        Ok(Outcome::new(Status::Ok, text))
+    };
+    submission.once(&console, &page, change).await
+}
+
+/// Anybody else's approval would replace the one in force, and make each later decision a violation.
+async fn require_approver(client: &Client, accepted: &[String]) -> anyhow::Result<()> {
+    if let Some(caller) = client.caller().await? {
+        ensure!(
+            accepted.is_empty() || accepted.contains(&caller.actor),
+            "`{}` is not in the console's list of approvers, and nothing was recorded.",
+            caller.actor
+        );
+    }
+    Ok(())
+}
+
+/// Returns the record that approves a proposal, if the ledger would store all of its terms.
+fn approval(client: &Client, subject: &Subject, proposal: &Proposal) -> anyhow::Result<NewRecord> {
+    let terms = proposal.mandate.clone().into();
+    let mandate = Mandate::parse(&terms).map_err(anyhow::Error::msg)?;
+    if mandate.until.is_some_and(|until| until < now()) {
+        return Err(invalid("until", "The last day is in the past."));
+    }
+    let fields = json!({
+        "event": "deployment_approved", "artifact": proposal.artifact, "mandate": terms,
+    });
+    let schema = candor_records::schema_of("model");
+    let record = NewRecord::new(subject.clone(), "model", &schema, &fields.to_string())?;
+    ensure!(
+        client.ledger_fields(&record).get("mandate").is_some(),
+        "The mandate contains prose or personal data, which cannot be permanent. Use short labels."
+    );
+    Ok(record)
+}

@@ -1,0 +1,171 @@
+//! The list of models, and the page of each version with its mandate and its documents.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use askama::Template;
+use axum::Router;
+use axum::extract::State;
+use axum::routing::{get, post};
+use candor_ledger::entry::{Entry, Model, Subject};
+use candor_ledger::escape::escaped;
+use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
+
+mod approvals;
+mod documents;
+mod draft;
+mod terms;
+#[cfg(test)]
+mod tests;
+mod version;
+
+use super::chart::Chart;
+use super::error::{PageResult, render};
+use super::figures::Figures;
+use super::filter::{Choices, Filter};
+use super::form::{Fields, InField as _};
+use super::frame::{Frame, url};
+use super::listing::{Listing, ROWS_ALONE};
+use super::session::User;
+use super::view::View;
+use super::{Console, Shared};
+use crate::governance::approvers;
+use crate::reports::table::Table;
+use crate::sql::Tables;
+use crate::sql::window::Source;
+
+/// Counts the uses of each version in the time range. It lists the versions of any time.
+const USES_SQL: &str = "
+    SELECT model, model_version, COUNT(CASE WHEN is_within AND kind = 'decision' THEN 1 END),
+      COUNT(CASE WHEN is_within AND kind = 'inference' THEN 1 END)
+    FROM (
+      SELECT model, model_version, kind,
+        LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ) AS is_within
+      FROM (SELECT model, model_version, kind, occurred, time FROM decisions
+        UNION ALL SELECT model, model_version, kind, occurred, time FROM calls) AS records
+    ) AS uses WHERE model IS NOT NULL GROUP BY model, model_version";
+
+#[derive(Template)]
+#[template(path = "models/list.html")]
+struct Page {
+    choices: Choices,
+    versions: Table,
+    chart: Chart,
+    tables: Vec<Table>,
+    as_of: String,
+}
+
+/// The lifecycle records of each model version, in the ledger's order.
+type Lifecycles = BTreeMap<(String, String), Vec<Entry>>;
+
+pub(super) fn routes() -> Router<Arc<Console>> {
+    Router::new()
+        .route("/models", get(list))
+        .route("/model", get(version::page))
+        .route("/model/draft", post(draft::save))
+        .route("/model/approve", post(draft::approve))
+        .route("/model/discard", post(draft::discard))
+        .route(
+            "/model/document",
+            get(documents::download).post(documents::add),
+        )
+}
+
+async fn list(State(console): Shared, _: User) -> PageResult {
+    let frame = Frame::current();
+    let view = console.filtered_view(Filter::of(&frame)).await?;
+    let accepted = approvers(&console.folder)?;
+    let (versions, figures, choices, unapproved, changes) = tokio::try_join!(
+        versions(&view, &accepted),
+        Figures::load(&view, &frame.range),
+        view.filter.choices(&view.tables),
+        view.table("without-approval"),
+        view.table("model-changes"),
+    )?;
+    render(&Page {
+        choices,
+        versions,
+        chart: figures.models_chart(),
+        tables: vec![unapproved, changes],
+        as_of: view.snapshot.as_of(),
+    })
+}
+
+async fn versions(view: &View, accepted: &[String]) -> anyhow::Result<Table> {
+    let lifecycles = lifecycles(&view.tables, &view.filter.model).await?;
+    let mut uses = BTreeMap::<_, [u64; 2]>::new();
+    if view.filter.environment.is_empty() {
+        uses.extend(lifecycles.keys().map(|version| (version.clone(), [0, 0])));
+    }
+    let add = |row: [Option<&str>; 4]| {
+        let [model, version, decisions, calls] = row.map(Option::unwrap_or_default);
+        let counts = [decisions.parse()?, calls.parse()?];
+        uses.insert((model.to_owned(), version.to_owned()), counts);
+        Ok(())
+    };
+    let bounds = Frame::current().range.bounds()?;
+    view.tables.each_row(USES_SQL, bounds, add).await?;
+    let states = uses.keys().map(|version| {
+        let events = lifecycles.get(version).map(Vec::as_slice);
+        approvals::state(&approvals::current(events.unwrap_or_default(), accepted))
+    });
+    let texts = |values: Vec<&str>| -> ArrayRef { Arc::new(StringArray::from(values)) };
+    let counts = |values: Vec<u64>| -> ArrayRef { Arc::new(UInt64Array::from(values)) };
+    let rows = RecordBatch::try_from_iter([
+        ("model", texts(uses.keys().map(|it| &*it.0).collect())),
+        (
+            "model_version",
+            texts(uses.keys().map(|it| &*it.1).collect()),
+        ),
+        ("approval", texts(states.collect())),
+        ("decisions", counts(uses.values().map(|it| it[0]).collect())),
+        ("calls", counts(uses.values().map(|it| it[1]).collect())),
+    ])?;
+    let listing = Listing {
+        id: "versions",
+        title: "Model versions",
+        source: Source::Rows(rows),
+        rows: ROWS_ALONE,
+        empty: "No record names a model yet.",
+    };
+    view.list(listing).await
+}
+
+/// Reads the lifecycles of one model's versions, or of all if the name is empty.
+async fn lifecycles(tables: &Tables, name: &str) -> anyhow::Result<Lifecycles> {
+    let sql = "SELECT line FROM lifecycle WHERE $model = '' OR model = $model ORDER BY seq";
+    let (params, mut all) = (
+        vec![("model".to_owned(), name.to_owned())],
+        Lifecycles::new(),
+    );
+    let add = |entry: Entry| {
+        if let Subject::Model(model) = &entry.subject {
+            let version = (model.name.clone(), model.version.clone());
+            all.entry(version).or_default().push(entry);
+        }
+    };
+    tables.each_entry(sql, params, add).await?;
+    Ok(all)
+}
+
+/// Returns the subject of a model version, if the ledger can have it.
+fn subject_of(name: &str, version: &str) -> anyhow::Result<Subject> {
+    let (name, version) = (name.to_owned(), version.to_owned());
+    let subject = Subject::Model(Model { name, version });
+    Ok(Subject::parse(&subject.to_string())?)
+}
+
+/// Returns the model version that a form names, and the URL of its page.
+fn named_in(form: &Fields) -> anyhow::Result<(Subject, String)> {
+    let (name, version) = (form.get("name"), form.get("version"));
+    let subject = subject_of(name, version).in_field("version")?;
+    Ok((subject, page_of(name, version)))
+}
+
+fn page_of(name: &str, version: &str) -> String {
+    url("/model", &[("name", name), ("version", version)])
+}
+
+fn shown(text: &str) -> String {
+    escaped(text).to_string()
+}

@@ -1,0 +1,243 @@
+//! Converts between a mandate and the form that drafts it.
+//!
+//! The form has inputs for the usual terms. Whatever they cannot express stays JSON, so that a
+//! revision never drops a term.
+
+use candor_ledger::digest::TaggedDigest;
+use candor_ledger::escape::escaped;
+use candor_ledger::time::Micros;
+use candor_records::mandate::{DOCUMENT_KINDS, Mandate};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::web::form::{Fields, InField as _, invalid};
+
+type Object = Map<String, Value>;
+
+const JSON_BYTES_MAX: usize = 32 << 10;
+
+/// The name of the authority, if the form gives none.
+const AUTHORITY: &str = "default";
+
+/// What an approval states.
+#[derive(Clone, Default, Deserialize, Serialize)]
+pub(super) struct Proposal {
+    pub(super) mandate: Object,
+    /// The digest of the approved weights.
+    pub(super) artifact: Option<String>,
+}
+
+impl Proposal {
+    /// Reads and validates a form.
+    pub(super) fn of(form: &Fields) -> anyhow::Result<Self> {
+        let mut terms = other_terms(form.get("other")).in_field("other")?;
+        if let Some(category) = form.optional("category") {
+            terms.insert("category".to_owned(), category.into());
+        }
+        if let Some(until) = form.optional("until") {
+            let end = Micros::parse_typed_end(&until);
+            end.map_err(|_| invalid("until", "Enter a date such as 2027-12-31."))?;
+            terms.insert("until".to_owned(), until.into());
+        }
+        prepend(&mut terms, "bounds", bounds(form)?);
+        prepend(&mut terms, "authorities", authorities(form));
+        let outcome = hours(form, "outcome-hours")?;
+        let outcome = outcome.map(|hours| json!({"kind": "outcome", "within_hours": hours}));
+        let mut requires = take_object(&mut terms, "requires");
+        prepend(&mut requires, "fields", list(form.get("fields")));
+        prepend(&mut requires, "records", outcome);
+        prepend(&mut requires, "documents", form.all("document").to_vec());
+        put_object(&mut terms, "requires", requires);
+        Mandate::parse(&terms.clone().into()).in_field("other")?;
+        let artifact = form.optional("artifact");
+        if let Some(artifact) = &artifact {
+            let expected = "Enter a digest such as sha-256: and 64 hex digits.";
+            TaggedDigest::parse_tagged(artifact).ok_or_else(|| invalid("artifact", expected))?;
+        }
+        Ok(Self {
+            mandate: terms,
+            artifact,
+        })
+    }
+
+    /// Returns the form from which [`Self::of`] reads the same terms.
+    pub(super) fn to_form(&self) -> Fields {
+        let (mut terms, mut form) = (self.mandate.clone(), Fields::default());
+        let mut set = |name: &str, value: String| form.add(name.to_owned(), value);
+        set("artifact", self.artifact.clone().unwrap_or_default());
+        for name in ["category", "until"] {
+            if let Some(value) = terms.get(name).and_then(plain) {
+                terms.remove(name);
+                set(name, value);
+            }
+        }
+        let mut requires = take_object(&mut terms, "requires");
+        let taken = [
+            take(&mut terms, "bounds", results_of),
+            take(&mut terms, "bounds", confidence_of),
+            take(&mut terms, "authorities", authority_of),
+            take(&mut requires, "records", outcome_of),
+        ];
+        for (name, value) in taken.into_iter().flatten().flatten() {
+            set(name, value);
+        }
+        if let Some(fields) = requires.get("fields").and_then(joined) {
+            requires.remove("fields");
+            set("fields", fields);
+        }
+        for (kind, _) in DOCUMENT_KINDS {
+            if take(&mut requires, "documents", |it| (it == kind).then_some(())).is_some() {
+                set("document", kind.to_owned());
+            }
+        }
+        put_object(&mut terms, "requires", requires);
+        if !terms.is_empty() {
+            set("other", Value::from(terms).to_string());
+        }
+        form
+    }
+}
+
+fn other_terms(text: &str) -> Result<Object, String> {
+    if text.is_empty() {
+        return Ok(Object::new());
+    }
+    if text.len() > JSON_BYTES_MAX {
+        return Err(format!("The terms exceed {JSON_BYTES_MAX} bytes."));
+    }
+    let problem = |error: &str| format!("These terms are invalid: {}.", escaped(error));
+    let json = candor_records::json::parse(text).map_err(|error| problem(&error))?;
+    // It also shows that each member which the inputs add to has the expected type.
+    Mandate::parse(&json).map_err(|error| problem(&error))?;
+    Ok(json.as_object().cloned().unwrap_or_default())
+}
+
+fn bounds(form: &Fields) -> anyhow::Result<Vec<Value>> {
+    let (mut bounds, results) = (Vec::new(), list(form.get("results")));
+    if !results.is_empty() {
+        bounds.push(json!({"field": "prediction", "one_of": results}));
+    }
+    let review = hours(form, "review-hours")?;
+    let Some(confidence) = form.optional("confidence") else {
+        let message = "Enter the confidence below which a review is required.";
+        return review.map_or(Ok(bounds), |_| Err(invalid("confidence", message)));
+    };
+    let min = confidence.parse::<f64>().ok();
+    let min = min.filter(|min| (0.0..=1.0).contains(min));
+    let min =
+        min.ok_or_else(|| invalid("confidence", "Enter a number from 0 to 1, such as 0.7."))?;
+    bounds.push(match review {
+        Some(hours) => json!({"field": "confidence", "min": min, "review_within_hours": hours}),
+        None => json!({"field": "confidence", "min": min}),
+    });
+    Ok(bounds)
+}
+
+fn authorities(form: &Fields) -> Option<Value> {
+    let (decide, review) = (list(form.get("decide")), list(form.get("review")));
+    let name = form.optional("authority");
+    let is_stated = name.is_some() || !decide.is_empty() || !review.is_empty();
+    let name = name.as_deref().unwrap_or(AUTHORITY);
+    is_stated.then(|| json!({"name": name, "decide": decide, "review": review}))
+}
+
+fn hours(form: &Fields, name: &str) -> anyhow::Result<Option<u32>> {
+    let hours = form.optional(name).map(|text| text.parse()).transpose();
+    hours.map_err(|_| invalid(name, "Enter a whole number of hours, such as 48."))
+}
+
+fn list(text: &str) -> Vec<String> {
+    let items = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+    items.map(str::to_owned).collect()
+}
+
+/// Inputs and their values.
+type Inputs = Vec<(&'static str, String)>;
+
+fn results_of(bound: &Value) -> Option<Inputs> {
+    let results = joined(bound.get("one_of")?).filter(|it| !it.is_empty())?;
+    let is_exact = has_only(bound, &["field", "one_of"]) && bound.get("field")? == "prediction";
+    is_exact.then(|| vec![("results", results)])
+}
+
+fn confidence_of(bound: &Value) -> Option<Inputs> {
+    // The ledger stores a fraction as a string.
+    let min = bound.get("min")?;
+    let min = plain(min).unwrap_or_else(|| min.to_string());
+    let hours = bound.get("review_within_hours").and_then(Value::as_u64);
+    let is_exact = has_only(bound, &["field", "min", "review_within_hours"])
+        && bound.get("field")? == "confidence"
+        && min
+            .parse::<f64>()
+            .is_ok_and(|min| (0.0..=1.0).contains(&min));
+    let hours = hours.map(|hours| hours.to_string()).unwrap_or_default();
+    is_exact.then(|| vec![("confidence", min), ("review-hours", hours)])
+}
+
+fn authority_of(authority: &Value) -> Option<Inputs> {
+    let actors = |name: &str| authority.get(name).map_or(Some(String::new()), joined);
+    Some(vec![
+        ("authority", plain(authority.get("name")?)?),
+        ("decide", actors("decide")?),
+        ("review", actors("review")?),
+    ])
+}
+
+fn outcome_of(record: &Value) -> Option<Inputs> {
+    let hours = record.get("within_hours")?.as_u64()?;
+    (record.get("kind")? == "outcome").then(|| vec![("outcome-hours", hours.to_string())])
+}
+
+fn has_only(value: &Value, members: &[&str]) -> bool {
+    let mut names = value.as_object().into_iter().flat_map(Map::keys);
+    names.all(|name| members.contains(&name.as_str()))
+}
+
+/// Returns a string that an input gives back unchanged.
+fn plain(value: &Value) -> Option<String> {
+    let text = value.as_str()?;
+    let is_plain = !text.is_empty() && text.trim() == text && !text.contains(char::is_control);
+    is_plain.then(|| text.to_owned())
+}
+
+/// Joins a list with commas, if [`list`] gives it back unchanged.
+fn joined(value: &Value) -> Option<String> {
+    let item = |item| plain(item).filter(|text| !text.contains(','));
+    let items: Option<Vec<_>> = value.as_array()?.iter().map(item).collect();
+    Some(items?.join(", "))
+}
+
+/// Removes the first item of a list that `read` accepts, and the list if it is then empty.
+fn take<T>(object: &mut Object, name: &str, read: impl Fn(&Value) -> Option<T>) -> Option<T> {
+    let items = object.get_mut(name)?.as_array_mut()?;
+    let mut found = items.iter().enumerate();
+    let (at, value) = found.find_map(|(at, item)| Some((at, read(item)?)))?;
+    items.remove(at);
+    if items.is_empty() {
+        object.remove(name);
+    }
+    Some(value)
+}
+
+fn prepend(object: &mut Object, name: &str, items: impl IntoIterator<Item = impl Into<Value>>) {
+    let mut items: Vec<Value> = items.into_iter().map(Into::into).collect();
+    if let Some(Value::Array(others)) = object.remove(name) {
+        items.extend(others);
+    }
+    if !items.is_empty() {
+        object.insert(name.to_owned(), items.into());
+    }
+}
+
+fn take_object(object: &mut Object, name: &str) -> Object {
+    match object.remove(name) {
+        Some(Value::Object(members)) => members,
+        _ => Object::new(),
+    }
+}
+
+fn put_object(object: &mut Object, name: &str, members: Object) {
+    if !members.is_empty() {
+        object.insert(name.to_owned(), members.into());
+    }
+}

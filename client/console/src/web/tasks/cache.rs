@@ -1,0 +1,82 @@
+//! The cache's page: how often it answered, what that saved, and the answers that it holds.
+
+use askama::Template;
+use axum::Form;
+use axum::extract::{Query, State};
+use futures::FutureExt as _;
+use futures::future::try_join_all;
+
+use super::answers::{Answers, Params};
+use super::savings::Savings;
+use crate::reports::table::Table;
+use crate::web::Shared;
+use crate::web::chart::Chart;
+use crate::web::error::{PageResult, render};
+use crate::web::figures::Figures;
+use crate::web::filter::{Choices, Filter};
+use crate::web::frame::Frame;
+use crate::web::panels::Tile;
+use crate::web::session::User;
+use crate::web::submission::{Done, Outcome};
+use crate::web::view::View;
+
+const SEMANTIC_QUERIES: [&str; 3] = ["semantic-savings", "semantic-checks", "semantic-blocks"];
+
+#[derive(Template)]
+#[template(path = "tasks/cache.html")]
+struct Page {
+    outcome: Option<Outcome>,
+    choices: Choices,
+    tiles: Vec<Tile>,
+    charts: Vec<Chart>,
+    savings: Savings,
+    semantic: Vec<Table>,
+    answers: Answers,
+    as_of: String,
+}
+
+/// The search for an answer is posted, because it can name a person.
+pub(super) async fn page(
+    State(console): Shared,
+    user: User,
+    Query(done): Query<Done>,
+    Form(search): Form<Params>,
+) -> PageResult {
+    let frame = Frame::current();
+    let view = console.filtered_view(Filter::of(&frame)).await?;
+    // An answer can be revoked whatever its model, and whenever it was stored.
+    let all = console.view().await?;
+    let answers = Answers::find(&all.tables, &user.client, search.q.trim());
+    let (figures, choices, savings, answers) = tokio::try_join!(
+        Figures::load(&view, &frame.range),
+        view.filter.choices(&view.tables),
+        Savings::load(&console, &view, &user),
+        answers.map(anyhow::Ok),
+    )?;
+    let mut tiles = vec![figures.calls_tile(), figures.hit_rate_tile()];
+    tiles.extend(savings.tiles());
+    render(&Page {
+        outcome: done.outcome(&console, &user),
+        choices,
+        tiles,
+        charts: vec![figures.hit_rate_chart(), figures.hits_chart()],
+        savings,
+        semantic: semantic_tables(&view, &figures).await?,
+        answers,
+        as_of: view.snapshot.as_of(),
+    })
+}
+
+/// Returns the tables that have rows. Their queries are slow, so they run only if there can be any.
+async fn semantic_tables(view: &View, figures: &Figures) -> anyhow::Result<Vec<Table>> {
+    let kinds = ["semantic_block", "semantic_check", "semantic_prompt"];
+    let mut parts = view.snapshot.parts();
+    let is_used = parts.any(|part| part.outline.may_have_kind(&kinds));
+    if !is_used && figures.total("semantic").is_none() {
+        return Ok(Vec::new());
+    }
+    let mut tables = try_join_all(SEMANTIC_QUERIES.map(|name| view.table(name))).await?;
+    let is_filtered = |table: &Table| table.controls.iter().any(|it| !it.filter.is_empty());
+    tables.retain(|table| !table.rows.is_empty() || is_filtered(table));
+    Ok(tables)
+}

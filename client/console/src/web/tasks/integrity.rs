@@ -1,0 +1,83 @@
+//! The integrity page: the console's own check, the evidence from outside, storage and the drill.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::extract::State;
+
+use super::readiness::replica_item;
+use super::witnesses::{self, Outside};
+use crate::replica::{Snapshot, format_time};
+use crate::web::Shared;
+use crate::web::drill::Drill;
+use crate::web::error::{PageResult, render};
+use crate::web::session::User;
+use crate::web::status::Item;
+use crate::web::storage::Storage;
+use crate::web::unit::grouped;
+
+#[derive(Template)]
+#[template(path = "tasks/integrity.html")]
+struct Page {
+    replica: Item,
+    origin: String,
+    /// `None` if the replica is damaged, which `replica` then says.
+    checkpoint: Option<Checkpoint>,
+    outside: Result<Arc<Outside>, String>,
+    earlier: Option<String>,
+    storage: Option<Storage>,
+    drill: Drill,
+    as_of: String,
+}
+
+/// The checkpoint that the replica was verified against, which every page cites.
+struct Checkpoint {
+    size: String,
+    sealed: String,
+    root: String,
+    nodes: String,
+    note: String,
+}
+
+pub(super) async fn page(State(console): Shared, user: User) -> PageResult {
+    let snapshot = console.replica.snapshot().ok();
+    let storage = async { Some(Storage::of(snapshot.as_ref()?, &user.client).await) };
+    let (outside, storage, drill) = tokio::join!(
+        witnesses::check(&console),
+        storage,
+        Drill::run(&console, &user)
+    );
+    let earlier = outside
+        .as_ref()
+        .ok()
+        .and_then(super::cached::Dated::earlier);
+    let outside = outside.map(|outside| outside.value);
+    render(&Page {
+        replica: replica_item(&console),
+        origin: user.client.origin().to_owned(),
+        checkpoint: snapshot.as_ref().map(Checkpoint::of),
+        outside: outside.map_err(|error| format!("{error:#}")),
+        earlier: earlier.map(format_time),
+        storage,
+        drill,
+        as_of: snapshot.as_ref().map(Snapshot::as_of).unwrap_or_default(),
+    })
+}
+
+impl Checkpoint {
+    fn of(snapshot: &Snapshot) -> Self {
+        let checkpoint = &snapshot.checkpoint;
+        let nodes: Vec<_> = checkpoint
+            .vouched()
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        Self {
+            size: grouped(&checkpoint.size().to_string()),
+            sealed: format_time(checkpoint.sealed()),
+            root: hex::encode(checkpoint.checkpoint().root.0),
+            nodes: nodes.join(", "),
+            note: checkpoint.note().encode(),
+        }
+    }
+}
