@@ -127,7 +127,7 @@ pub(crate) struct ApiError {
     /// The API whose error format the caller expects.
     api: Api,
     pub(crate) code: ErrorCode,
-    message: String,
+    pub(crate) message: String,
 }
 
 impl ApiError {

@@ -48,7 +48,7 @@ pub(crate) struct Authenticator {
 #[derive(Default)]
 struct TokenState {
     /// The last verdict and its time.
-    verdict: Option<(Instant, Result<String, Rejection>)>,
+    verdict: Option<(Instant, Result<Caller, Rejection>)>,
     next_check: Option<Instant>,
     /// The client of a valid token, retained for its connection.
     client: Option<Client>,
@@ -81,28 +81,34 @@ impl Authenticator {
         }
     }
 
-    /// Returns the actor of the request's token, if one of the `allowed` patterns matches it.
+    /// Returns the actor of the request's token, if it may use the gateway and is listed.
     pub(crate) async fn authorize(
         &self,
         api: Api,
         request: &Parts,
         allowed: &[String],
     ) -> Result<String, ApiError> {
-        let reject = |(code, message): Rejection| ApiError::new(api, code, message);
-        let token = token_of(request).map_err(reject)?;
-        let actor = self.actor_of(&token).await.map_err(reject)?;
-        let matches = |pattern: &String| match pattern.strip_suffix('*') {
-            Some(prefix) => actor.starts_with(prefix),
-            None => *pattern == actor,
-        };
-        if allowed.iter().any(matches) {
-            return Ok(actor);
+        let (caller, _) = self.identify(api, request).await?;
+        // The right `read` admitted callers before there was a right `gateway`, and still does.
+        if !caller.may("gateway") && !caller.may("read") {
+            return Err(ApiError::new(api, NO_RIGHT.0, NO_RIGHT.1));
         }
-        let message = format!("actor `{actor}` is not permitted to use this route or endpoint");
-        Err(ApiError::new(api, ErrorCode::Forbidden, message))
+        require_listed(api, &caller.actor, allowed)?;
+        Ok(caller.actor)
     }
 
-    async fn actor_of(&self, token: &str) -> Result<String, Rejection> {
+    /// Returns the holder of the request's token, and a client that acts with it.
+    pub(crate) async fn identify(
+        &self,
+        api: Api,
+        request: &Parts,
+    ) -> Result<(Caller, Client), ApiError> {
+        let reject = |(code, message): Rejection| ApiError::new(api, code, message);
+        let token = token_of(request).map_err(reject)?;
+        self.holder_of(&token).await.map_err(reject)
+    }
+
+    async fn holder_of(&self, token: &str) -> Result<(Caller, Client), Rejection> {
         let state = self.state_of(token);
         let mut state = state.lock().await;
         if state.next_check.is_none_or(|time| time <= Instant::now()) {
@@ -114,10 +120,12 @@ impl Authenticator {
                 state.verdict = Some((now, verdict));
             }
         }
-        match &state.verdict {
-            Some((_, Err(rejection))) => Err(*rejection),
-            Some((time, Ok(actor))) if time.elapsed() <= self.grace.max(VERDICT_TTL) => {
-                Ok(actor.clone())
+        match (&state.verdict, &state.client) {
+            (Some((_, Err(rejection))), _) => Err(*rejection),
+            (Some((time, Ok(caller))), Some(client))
+                if time.elapsed() <= self.grace.max(VERDICT_TTL) =>
+            {
+                Ok((caller.clone(), client.clone()))
             }
             _ => Err(UNAVAILABLE),
         }
@@ -137,7 +145,7 @@ impl Authenticator {
         &self,
         token: &str,
         state: &mut TokenState,
-    ) -> Option<Result<String, Rejection>> {
+    ) -> Option<Result<Caller, Rejection>> {
         let (client, _turn) = if let Some(client) = &state.client {
             (client.clone(), None)
         } else {
@@ -145,8 +153,9 @@ impl Authenticator {
             (self.builder.clone().token(token).build().ok()?, Some(turn))
         };
         let verdict = match client.caller().await {
-            Ok(Some(caller)) => admit(caller, client.tenant()),
-            Ok(None) => actor_by_lookup(&client).await?,
+            Ok(Some(caller)) if caller.tenant == client.tenant() => Ok(caller),
+            Ok(Some(_)) => Err(OTHER_TENANT),
+            Ok(None) => caller_by_lookup(&client).await?,
             Err(error) => Err(rejection(&error)?),
         };
         state.client = verdict.is_ok().then_some(client);
@@ -154,20 +163,28 @@ impl Authenticator {
     }
 }
 
-/// The right `read` admitted callers before there was a right `gateway`, and still does.
-fn admit(caller: Caller, tenant: &str) -> Result<String, Rejection> {
-    if caller.tenant != tenant {
-        return Err(OTHER_TENANT);
+/// Fails unless one of the `allowed` patterns matches the actor.
+pub(crate) fn require_listed(api: Api, actor: &str, allowed: &[String]) -> Result<(), ApiError> {
+    let matches = |pattern: &String| match pattern.strip_suffix('*') {
+        Some(prefix) => actor.starts_with(prefix),
+        None => pattern == actor,
+    };
+    if allowed.iter().any(matches) {
+        return Ok(());
     }
-    let is_allowed = caller.may("gateway") || caller.may("read");
-    is_allowed.then_some(caller.actor).ok_or(NO_RIGHT)
+    let message = format!("actor `{actor}` is not permitted to use this route or endpoint");
+    Err(ApiError::new(api, ErrorCode::Forbidden, message))
 }
 
 /// A node of release 0.1.0 names a caller only in the entry of a lookup.
-async fn actor_by_lookup(client: &Client) -> Option<Result<String, Rejection>> {
+async fn caller_by_lookup(client: &Client) -> Option<Result<Caller, Rejection>> {
     let probe = Fingerprint(sha3_256(b"candor.gateway.sign-in"));
     match client.look_up(probe, None, GetOptions::default()).await {
-        Ok(Lookup::Miss(miss)) => Some(Ok(miss.entry.actor)),
+        Ok(Lookup::Miss(miss)) => {
+            let mut caller = Caller::default();
+            (caller.actor, caller.rights) = (miss.entry.actor, vec!["read".to_owned()]);
+            Some(Ok(caller))
+        }
         Ok(Lookup::Hit(_)) => None,
         Err(error) => rejection(&error).map(Err),
     }

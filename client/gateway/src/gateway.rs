@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::request::Parts;
-use candor_client::{Client, ClientBuilder, ConfigError, Connection, Error, find_config};
+use candor_client::{Caller, Client, ClientBuilder, ConfigError, Connection, Error, find_config};
 use candor_journal::JournalOptions;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::api_error::{ApiError, ErrorCode};
-use crate::auth::Authenticator;
+use crate::auth::{Authenticator, require_listed};
 use crate::cache::Cache;
-use crate::config::{AuthSettings, Settings};
+use crate::config::{AuthSettings, Settings, grace_s};
 use crate::followup::FollowUp;
-use crate::journal::{Journal, Recorder};
+use crate::journal::{Journal, PendingRecord, Recorder};
 use crate::metrics::Metrics;
 use crate::providers::Api;
 use crate::route::Route;
@@ -59,7 +59,7 @@ impl GatewayError {
 pub(crate) struct Gateway {
     pub(crate) config: Settings,
     pub(crate) routes: Vec<Arc<Route>>,
-    authenticator: Option<Authenticator>,
+    authenticator: Authenticator,
     pub(crate) client: Client,
     pub(crate) http: reqwest::Client,
     pub(crate) journal: Arc<Journal>,
@@ -88,10 +88,7 @@ impl Gateway {
             .map_err(GatewayError::Settings)?;
         let client_file = find_config(config.client.as_deref())?;
         let client = Client::from_config(&client_file)?;
-        let authenticator = config
-            .auth
-            .as_ref()
-            .map(|auth| authenticator(&client_file, auth));
+        let authenticator = authenticator(&client_file, &client, config.auth.as_ref())?;
         let folder = config.folder.display();
         let options = JournalOptions::default().max_bytes(config.max_journal_bytes);
         let journal =
@@ -102,7 +99,7 @@ impl Gateway {
         let buffer = config.max_buffered_bytes.max(config.max_body_bytes);
         Ok(Self {
             routes,
-            authenticator: authenticator.transpose()?,
+            authenticator,
             http: http.map_err(|error| GatewayError::Settings(error.to_string()))?,
             recorder: Arc::new(Recorder::new(client.clone(), Arc::clone(&journal))),
             cache: Cache::new(client.clone()),
@@ -155,15 +152,51 @@ impl Gateway {
         request: &Parts,
         allowed: impl FnOnce(&'a AuthSettings) -> &'a [String],
     ) -> Result<Option<String>, ApiError> {
-        let Some((authenticator, auth)) =
-            self.authenticator.as_ref().zip(self.config.auth.as_ref())
-        else {
+        let Some(auth) = &self.config.auth else {
             return Ok(None);
         };
-        authenticator
-            .authorize(api, request, allowed(auth))
-            .await
-            .map(Some)
+        let actor = self.authenticator.authorize(api, request, allowed(auth));
+        actor.await.map(Some)
+    }
+
+    /// Returns the caller of the JSON API, and a client with its token. It needs a token even without
+    /// `[auth]`, because any process or web page that reaches the port could otherwise read and erase.
+    pub(crate) async fn api_caller(&self, request: &Parts) -> Result<(Caller, Client), ApiError> {
+        let (caller, client) = self.authenticator.identify(Api::Other, request).await?;
+        if let Some(auth) = &self.config.auth {
+            require_listed(Api::Other, &caller.actor, &auth.api_callers)?;
+        }
+        Ok((caller, client))
+    }
+
+    /// Counts a call as in flight, unless too many are.
+    pub(crate) fn take_permit(&self, api: Api) -> Result<OwnedSemaphorePermit, ApiError> {
+        Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
+            let limit = self.config.max_in_flight;
+            let message = format!(
+                "the limit of {limit} concurrent calls (`max_in_flight`) is reached: retry later"
+            );
+            ApiError::new(api, ErrorCode::TooManyCalls, message)
+        })
+    }
+
+    /// Flushes the records of other programs to the journal, and counts them under `source`.
+    pub(crate) async fn ingest(
+        &self,
+        source: &'static str,
+        records: Vec<PendingRecord>,
+    ) -> Result<(), ApiError> {
+        let count = u64::try_from(records.len()).unwrap_or(0);
+        if !records.is_empty() {
+            self.journal.ingest(records).await.map_err(|error| {
+                tracing::error!(problem = %error, door = source, "rejected ingested records because the journal is not writable");
+                let message = "the gateway's journal is full or not writable: retry later";
+                ApiError::new(Api::Other, ErrorCode::AuditUnavailable, message)
+            })?;
+        }
+        let labels = [("door", source.to_owned())];
+        self.metrics.ingested.get_or_create(&labels).inc_by(count);
+        Ok(())
     }
 
     /// Counts a request that is rejected without a record.
@@ -173,16 +206,18 @@ impl Gateway {
     }
 }
 
-fn authenticator(client_file: &Path, auth: &AuthSettings) -> Result<Authenticator, GatewayError> {
+fn authenticator(
+    client_file: &Path,
+    own: &Client,
+    auth: Option<&AuthSettings>,
+) -> Result<Authenticator, GatewayError> {
     let mut config = candor_client::Config::read(client_file)?;
     // Only one client at a time can use this file, and that is the gateway's own.
     config.checkpoint_file = None;
-    let mut builder = ClientBuilder::from(config);
+    let mut builder = ClientBuilder::from(config).privacy_policy(own.privacy_policy().clone());
     if let Some(files) = Connection::read(client_file)?.tls {
         builder = builder.tls(files);
     }
-    Ok(Authenticator::new(
-        builder,
-        Duration::from_secs(auth.grace_s),
-    ))
+    let grace = Duration::from_secs(auth.map_or_else(grace_s, |auth| auth.grace_s));
+    Ok(Authenticator::new(builder, grace))
 }

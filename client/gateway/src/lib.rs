@@ -13,6 +13,7 @@
 //! | `cache` | looks up and stores responses, and coalesces identical calls |
 //! | `semantic` | matches similar prompts, and measures how often that is wrong |
 //! | `ingest` | turns telemetry and logs from other programs into records |
+//! | `json_api` | adds, finds, proves and erases records for programs in any language |
 //! | `mcp` | records tool calls over the Model Context Protocol |
 //! | `journal` | keeps records on disk and sends them to the ledger |
 //! | `trace` | links calls into agent runs |
@@ -33,6 +34,7 @@ mod identity;
 mod ingest;
 mod journal;
 mod json;
+mod json_api;
 mod mcp;
 mod metrics;
 mod price;
@@ -45,6 +47,7 @@ mod semantic;
 mod server;
 mod tool_requests;
 mod trace;
+mod validation;
 
 #[doc(hidden)]
 pub use aliases::Left;

@@ -58,7 +58,7 @@ impl Default for Metrics {
                     `kind` (bought from the provider, or saved by the cache)";
         registry.register("tokens", help, tokens.clone());
         let help = "Ingested records, including duplicates, by endpoint in the label `door` \
-                    (traces, logs, metrics, litellm, records)";
+                    (traces, logs, metrics, litellm, records, api)";
         registry.register("told_records", help, ingested.clone());
         registry.register("open_calls", "Calls in flight", in_flight.clone());
         let help = "Finished calls and ingested batches that are in the journal but not yet in \

@@ -19,6 +19,7 @@ use crate::config::{AuthSettings, Settings};
 use crate::followup::QUEUE_LEN;
 use crate::gateway::{Gateway, GatewayError};
 use crate::ingest::{self, Sender, Signal};
+use crate::json_api;
 use crate::mcp::McpRoutes;
 use crate::providers::Api;
 use crate::proxy::body::reject;
@@ -110,8 +111,17 @@ fn app(gateway: &Arc<Gateway>) -> Router {
             get(metrics).route_layer(only(|auth| &auth.monitors)),
         )
         .route("/livez", get(async || "ok\n"))
-        .fallback(handle)
+        .fallback(forward)
         .with_state(Arc::clone(gateway))
+        .merge(json_api::router(gateway))
+}
+
+/// Passes a request to the proxy, unless it is meant for the JSON API.
+async fn forward(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
+    if json_api::claims(gateway.route(request.uri().path()).1) {
+        return json_api::unknown_path(request).await;
+    }
+    handle(State(gateway), request).await
 }
 
 /// Guards the gateway's own endpoints.

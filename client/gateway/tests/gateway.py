@@ -16,6 +16,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import tomllib
+
 PROGRAM = os.environ.get("CANDOR", "candor")
 
 TIMEOUT_S = 600
@@ -83,6 +85,15 @@ def run(*arguments: str) -> str:
     result = subprocess.run([PROGRAM, *arguments], capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stderr
     return result.stdout
+
+
+def new_token(actor: str, tenant: str | None = None, rights: str = "gateway") -> str:
+    """Adds a token to the cluster's token file, by default for the tests' own tenant."""
+    config, out = Path(os.environ["CANDOR_CONFIG"]), Path(tempfile.mkdtemp()) / "token"
+    tenant = tenant or tomllib.loads(config.read_text())["tenant"]
+    options = ["--tenant", tenant, "--actor", actor, "--rights", rights, "--out", str(out)]
+    run("keys", "token", "--file", str(config.with_name("tokens")), *options)
+    return out.read_text().strip()
 
 
 def records(*search: str) -> list[Any]:

@@ -14,20 +14,11 @@ from pathlib import Path
 import anthropic
 import httpx
 import openai
-import tomllib
-from gateway import TIMEOUT_S, Gateway, records, route, run, wait_for
+from gateway import TIMEOUT_S, Gateway, new_token, records, route, run, wait_for
 from scripted import Scripted
 
 CLUSTER = Path(os.environ["CANDOR_CONFIG"]).parent
-TENANT = tomllib.loads((CLUSTER / "client.toml").read_text())["tenant"]
 BODY = {"model": "m", "messages": [{"role": "user", "content": "hello"}]}
-
-
-def new_token(actor, tenant=TENANT, rights="gateway"):
-    out = Path(tempfile.mkdtemp()) / "token"
-    options = ["--tenant", tenant, "--actor", actor, "--rights", rights, "--out", str(out)]
-    run("keys", "token", "--file", str(CLUSTER / "tokens"), *options)
-    return out.read_text().strip()
 
 
 def new_certificate(folder):

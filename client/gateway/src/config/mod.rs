@@ -88,6 +88,9 @@ pub struct AuthSettings {
     /// The actors that may use the ingestion endpoints.
     #[serde(default)]
     pub ingesters: Vec<String>,
+    /// The actors that may use the JSON API, each with the rights of its own token.
+    #[serde(default)]
+    pub api_callers: Vec<String>,
     /// The actors that may read `/metrics`.
     #[serde(default)]
     pub monitors: Vec<String>,
@@ -161,11 +164,6 @@ impl Settings {
             ));
         }
         mcp::validate(&self.mcp, self.auth.is_some())?;
-        if self.routes.is_empty() && self.mcp.is_empty() {
-            let message =
-                "`routes` is empty: add at least one route with a `name` and an `upstream`";
-            return Err(message.to_owned());
-        }
         for (index, route) in self.routes.iter().enumerate() {
             route.validate()?;
             let name = &route.name;
@@ -249,7 +247,7 @@ fn max_journal_bytes() -> u64 {
     candor_journal::JournalOptions::DEFAULT_MAX_BYTES
 }
 
-fn grace_s() -> u64 {
+pub(crate) fn grace_s() -> u64 {
     900
 }
 

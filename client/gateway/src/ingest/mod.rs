@@ -22,6 +22,7 @@ use crate::journal::PendingRecord;
 use crate::providers::Api;
 use crate::proxy::body::read_body;
 
+mod dead_letters;
 mod litellm;
 mod otlp;
 pub(crate) mod records;
@@ -31,6 +32,9 @@ use otlp::grpc;
 pub(crate) use otlp::grpc::error_as_status;
 use otlp::{Context, Encoding};
 
+/// The most rejected items that a response describes.
+const MAX_DESCRIBED: usize = 100;
+
 /// The authenticated actor of an ingestion request, as a request extension.
 #[derive(Clone)]
 pub(crate) struct Sender(pub(crate) Option<String>);
@@ -38,7 +42,7 @@ pub(crate) struct Sender(pub(crate) Option<String>);
 /// The result of parsing one ingestion request.
 pub(crate) struct Ingested {
     pub(crate) records: Vec<PendingRecord>,
-    /// The reason for each item that is permanently rejected.
+    /// The reason for each item that is permanently rejected, or becomes a dead letter.
     rejected: Vec<String>,
 }
 
@@ -113,19 +117,9 @@ async fn ingest(
     for record in &mut records {
         name_sender(record, sender);
     }
-    let count = u64::try_from(records.len()).unwrap_or(0);
-    if !records.is_empty() {
-        gateway.journal.ingest(records).await.map_err(|error| {
-            tracing::error!(problem = %error, door = source, "rejected ingested records because the journal is not writable");
-            let message = "the gateway's journal is full or not writable: retry later";
-            ApiError::new(Api::Other, ErrorCode::AuditUnavailable, message)
-        })?;
-    }
-    let counter = gateway
-        .metrics
-        .ingested
-        .get_or_create(&[("door", source.to_owned())]);
-    counter.inc_by(count);
+    let invalid = dead_letters::describe(&gateway.client, &records);
+    ingested.rejected.extend(invalid);
+    gateway.ingest(source, records).await?;
     Ok(ingested)
 }
 
@@ -193,11 +187,19 @@ async fn read_decompressed(
 fn reply(result: Result<Ingested, ApiError>) -> Response {
     match result {
         Ok(ingested) => {
-            let body = json!({ "refused": ingested.rejected }).to_string();
+            let body = json!({ "refused": shortened(&ingested.rejected) }).to_string();
             ([(header::CONTENT_TYPE, "application/json")], body).into_response()
         }
         Err(api_error) => api_error.into_response(),
     }
+}
+
+/// Returns the first reasons, and the number of the others.
+fn shortened(reasons: &[String]) -> Vec<String> {
+    let others = reasons.len().saturating_sub(MAX_DESCRIBED);
+    let others = (others > 0).then(|| format!("and {others} more"));
+    let first = reasons.iter().take(MAX_DESCRIBED).cloned();
+    first.chain(others).collect()
 }
 
 /// Parses JSON objects given as a single object, an array or JSON Lines.

@@ -10,7 +10,7 @@ use candor_records::{
 };
 use serde_json::{Map, Value, json};
 
-use super::{Ingested, content, digest, objects_in, subject_of};
+use super::{Ingested, content, dead_letters, digest, objects_in, subject_of};
 use crate::journal::PendingRecord;
 
 /// The field in which Fluent Bit puts the time at which it read a line.
@@ -83,7 +83,7 @@ fn dead_letter(text: &str, id: &str, error: &str) -> PendingRecord {
     PendingRecord {
         record: fields.to_string(),
         subject: subject.unwrap_or_else(|_| subject_of(id)),
-        kind: "unfit".to_owned(),
+        kind: dead_letters::KIND.to_owned(),
         contents: vec![content("original", text)],
     }
 }

@@ -79,7 +79,7 @@ pub(crate) async fn reject(
 
 /// Most clients send the whole body before they read the response. If the connection closed
 /// earlier, they would report a broken pipe instead of the error, and retry.
-async fn discard(headers: &HeaderMap, body: Body) {
+pub(crate) async fn discard(headers: &HeaderMap, body: Body) {
     // This client waits for permission to send the body.
     if headers.contains_key(header::EXPECT) {
         return;

@@ -68,14 +68,7 @@ async fn admit(gateway: &Gateway, parts: &Parts) -> Result<Admission, ApiError> 
     })?;
     check_path(api, route, &parts.method, path)?;
     check_headers(api, &parts.headers)?;
-    let permit = Arc::clone(&gateway.permits).try_acquire_owned();
-    let permit = permit.map_err(|_| {
-        let limit = gateway.config.max_in_flight;
-        let message = format!(
-            "the limit of {limit} concurrent calls (`max_in_flight`) is reached: retry later"
-        );
-        ApiError::new(api, ErrorCode::TooManyCalls, message)
-    })?;
+    let permit = gateway.take_permit(api)?;
     Ok(Admission {
         route: Arc::clone(route),
         path: path.to_owned(),

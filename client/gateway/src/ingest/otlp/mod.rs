@@ -12,7 +12,7 @@ use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::Ingested;
+use super::{Ingested, shortened};
 use crate::price::PriceRule;
 use crate::trace::Reports;
 
@@ -99,7 +99,7 @@ impl Signal {
     /// sender not to retry them.
     pub(super) fn reply(self, rejected: &[String], encoding: Encoding) -> Vec<u8> {
         let count = i64::try_from(rejected.len()).unwrap_or(i64::MAX);
-        let error = rejected.first().cloned();
+        let error = (count > 0).then(|| shortened(rejected).join("\n"));
         match self {
             // Without a partial success, the responses of all signals are the same.
             Self::Logs | Self::Metrics => encoding.encode(&ExportLogsServiceResponse {

@@ -1,0 +1,333 @@
+//! `POST /records`.
+
+use std::collections::BTreeMap;
+
+use axum::http::{Method, StatusCode};
+use candor_client::{Client, Error, NewRecord, Recorded};
+use candor_ledger::entry::CONTENTS_MAX;
+use candor_records::privacy::ERASABLE_FIELDS_ROLE;
+use candor_records::{Violation, warnings};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use schemars::JsonSchema;
+use schemars::r#gen::SchemaGenerator;
+use schemars::schema::Schema;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use serde_json::{Map, Value, json};
+
+use super::call::Call;
+use super::evidence;
+use super::operation::{About, Operation, Output};
+use super::problem::{Code, Problem};
+use super::record::{KEY_ROLE, Record};
+use super::text::{Base64, MediaType, NAME_PATTERN, Name, schema};
+use super::write::{self, CONCURRENCY, RESERVED_FIELDS};
+use crate::validation::{one, validated};
+
+/// With evidence of about 35 KB for each record, the response stays below 4 MB.
+const MAX_RECORDS: u32 = 100;
+
+/// The record's key and its erasable fields are contents too.
+const MAX_CONTENTS: usize = CONTENTS_MAX - 2;
+const RESERVED_ROLES: [&str; 2] = [KEY_ROLE, ERASABLE_FIELDS_ROLE];
+
+const MAX_WARNINGS: usize = 100;
+
+pub(super) fn operation() -> Operation {
+    let about = About {
+        id: "addRecords",
+        method: Method::POST,
+        path: "/records",
+        summary: "Add records",
+        description: "Needs the right `append` or `write`. If any record is invalid, none is added.",
+        example: r#"{"records": [{"subject": "loan-17", "kind": "decision",
+            "fields": {"model": "credit-risk", "prediction": "declined", "person": "customer-58213"},
+            "contents": {"prompt": {"text": "Assess this application."}}}], "wait": true}"#,
+        takes_key: true,
+        statuses: &[
+            (201, "The ledger has the records, under the caller's actor."),
+            (
+                202,
+                "The gateway's journal has the records, and will add them.",
+            ),
+        ],
+        problems: &[Code::IdempotencyKeyReused, Code::QuotaExceeded],
+    };
+    about.handled_by(add)
+}
+
+/// Records to add.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct AddRequest {
+    /// The records, in order.
+    #[schemars(length(min = 1, max = "MAX_RECORDS"))]
+    records: Vec<RecordInput>,
+    /// Whether to wait until the ledger has sealed them. Otherwise the journal may take them.
+    #[serde(default)]
+    wait: bool,
+    /// Whether to wait, and to return the evidence of each.
+    #[serde(default)]
+    evidence: bool,
+}
+
+/// A statement about a decision or a model.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct RecordInput {
+    /// A decision's ID, `decision:ID` or `model:NAME/VERSION`.
+    subject: Name,
+    /// `decision`, `review`, `outcome`, `inference`, `tool`, `model`, another standard kind, or your
+    /// own.
+    kind: Name,
+    /// The fields. Those of a standard kind must match its schema, `candor.KIND/1`. The privacy policy
+    /// decides which become permanent, which pseudonyms, and which erasable.
+    #[schemars(with = "Map<String, Value>")]
+    fields: Box<RawValue>,
+    /// Erasable contents by role, such as `prompt`. They are stored encrypted.
+    #[serde(default)]
+    contents: Contents,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(transparent)]
+struct Contents(BTreeMap<Name, ContentInput>);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ContentInput {
+    #[serde(default, deserialize_with = "present")]
+    text: Option<String>,
+    #[serde(default, deserialize_with = "present")]
+    base64: Option<Base64>,
+    #[serde(default, deserialize_with = "present")]
+    media_type: Option<MediaType>,
+}
+
+/// Unlike `Option`'s own deserializer, rejects `null`.
+fn present<'de, D, T>(source: D) -> Result<Option<T>, D::Error>
+where
+    D: serde::Deserializer<'de>,
+    T: Deserialize<'de>,
+{
+    T::deserialize(source).map(Some)
+}
+
+impl JsonSchema for Contents {
+    fn schema_name() -> String {
+        "Contents".to_owned()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let media_type = MediaType::json_schema(generator);
+        let form = |name: &str, value: Schema| {
+            json!({
+                "type": "object", "required": [name], "additionalProperties": false,
+                "properties": { name: value, "media_type": media_type },
+            })
+        };
+        let text = form("text", String::json_schema(generator));
+        let bytes = form("base64", Base64::json_schema(generator));
+        schema(json!({
+            "type": "object", "maxProperties": MAX_CONTENTS,
+            "propertyNames": { "pattern": NAME_PATTERN, "not": { "enum": RESERVED_ROLES } },
+            "additionalProperties": { "oneOf": [text, bytes] },
+        }))
+    }
+}
+
+/// The outcome of adding records.
+#[derive(JsonSchema, Serialize)]
+struct AddResponse {
+    status: AddStatus,
+    /// One item for each record, in order.
+    records: Vec<Added>,
+    /// Up to 100 likely mistakes, such as a typo in a field's name.
+    warnings: Vec<String>,
+}
+
+/// Where the records are: in the gateway's journal, or in the ledger.
+#[derive(JsonSchema, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum AddStatus {
+    Journaled,
+    Recorded,
+}
+
+/// The outcome for one record.
+#[derive(JsonSchema, Serialize)]
+struct Added {
+    /// `decision:ID` or `model:NAME/VERSION`.
+    subject: String,
+    /// The record in the ledger. Absent while it is in the journal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    record: Option<Record>,
+    /// The text of an evidence file that proves this record, if it was requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    evidence: Option<String>,
+}
+
+impl Output for AddResponse {
+    fn status(&self) -> StatusCode {
+        match self.status {
+            AddStatus::Journaled => StatusCode::ACCEPTED,
+            AddStatus::Recorded => StatusCode::CREATED,
+        }
+    }
+}
+
+async fn add(call: Call, request: AddRequest) -> Result<AddResponse, Problem> {
+    let count = u32::try_from(request.records.len()).unwrap_or(u32::MAX);
+    if !(1..=MAX_RECORDS).contains(&count) {
+        let problem = format!("has {count} records: expected 1 to {MAX_RECORDS}");
+        return Err(Problem::field("records", problem));
+    }
+    let (records, warnings) = build_all(&call.client, request.records)?;
+    let (status, records) =
+        if request.wait || request.evidence || !write::may_journal(&call, &records) {
+            let recorded = all_recorded(write::directly(&call, records).await?)?;
+            let added = describe(&call, &recorded, request.evidence).await?;
+            (AddStatus::Recorded, added)
+        } else {
+            let waiting = |record: &NewRecord| Added {
+                subject: record.subject.to_string(),
+                record: None,
+                evidence: None,
+            };
+            let added = records.iter().map(waiting).collect();
+            write::journal(&call, records).await?;
+            (AddStatus::Journaled, added)
+        };
+    Ok(AddResponse {
+        status,
+        records,
+        warnings,
+    })
+}
+
+/// Returns the records and the warnings about them, unless any is invalid.
+fn build_all(
+    client: &Client,
+    inputs: Vec<RecordInput>,
+) -> Result<(Vec<NewRecord>, Vec<String>), Problem> {
+    let (mut records, mut all_warnings, mut violations) = (Vec::new(), Vec::new(), Vec::new());
+    for (position, input) in inputs.into_iter().enumerate() {
+        let names: BTreeMap<String, &RawValue> =
+            serde_json::from_str(input.fields.get()).unwrap_or_default();
+        let names: Vec<_> = names.into_keys().collect();
+        match build(client, input) {
+            Ok(record) => {
+                let at = |warning| format!("records[{position}]: {warning}");
+                all_warnings.extend(warnings_about(&record, &names).into_iter().map(at));
+                records.push(record);
+            }
+            Err(own) => violations.extend(own.into_iter().map(|it| Violation {
+                field: format!("records[{position}].{}", it.field),
+                problem: it.problem,
+            })),
+        }
+    }
+    if !violations.is_empty() {
+        return Err(Problem::invalid(violations));
+    }
+    all_warnings.truncate(MAX_WARNINGS);
+    Ok((records, all_warnings))
+}
+
+fn build(client: &Client, input: RecordInput) -> Result<NewRecord, Vec<Violation>> {
+    if input.contents.0.len() > MAX_CONTENTS {
+        return Err(one("contents", format!("expected at most {MAX_CONTENTS}")));
+    }
+    let contents = input.contents.0.into_iter().map(decode);
+    let contents: Vec<_> = contents.collect::<Result<_, _>>()?;
+    let content_bytes = contents.iter().map(|(_, _, value)| value.len()).sum();
+    let names = (input.subject.0.as_str(), input.kind.0.as_str());
+    let record = validated(client, names, input.fields.get(), content_bytes)?;
+    let mut reserved = RESERVED_FIELDS.into_iter();
+    if let Some(name) = reserved.find(|name| record.record.get(name).is_some()) {
+        let problem = "only the gateway sets this field: remove it";
+        return Err(one(format!("fields.{name}"), problem));
+    }
+    let contents = contents.into_iter();
+    Ok(contents.fold(record, |record, (role, media_type, value)| {
+        record.with(&role, &media_type, value)
+    }))
+}
+
+/// Returns a content's role, media type and bytes.
+fn decode(
+    (Name(role), content): (Name, ContentInput),
+) -> Result<(String, String, Vec<u8>), Vec<Violation>> {
+    let invalid = |problem| Err(one(format!("contents.{role}"), problem));
+    let (default_type, value) = match (content.text, content.base64) {
+        _ if RESERVED_ROLES.contains(&role.as_str()) => return invalid("this role is reserved"),
+        (Some(text), None) => ("text/plain; charset=utf-8", text.into_bytes()),
+        (None, Some(Base64(bytes))) => ("application/octet-stream", bytes),
+        _ => return invalid("expected either `text` or `base64`"),
+    };
+    let media_type = content.media_type.map(|MediaType(text)| text);
+    let media_type = media_type.unwrap_or_else(|| default_type.to_owned());
+    Ok((role, media_type, value))
+}
+
+fn warnings_about(record: &NewRecord, names: &[String]) -> Vec<String> {
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    let mut all = warnings::about_fields(&record.kind, &record.schema, &names);
+    all.extend(warnings::about_subject(&record.subject));
+    if !candor_records::is_known_kind(&record.kind) {
+        all.push(candor_records::unknown_kind_warning(&record.kind));
+    }
+    all
+}
+
+/// Fails with the first error, and says which records were added in spite of it.
+fn all_recorded(outcomes: Vec<Result<Recorded, Error>>) -> Result<Vec<Recorded>, Problem> {
+    let positions = outcomes.iter().enumerate();
+    let added: Vec<_> = positions
+        .filter_map(|(at, it)| it.is_ok().then_some(at))
+        .collect();
+    let outcomes = outcomes.into_iter().enumerate();
+    let outcomes = outcomes.map(|(position, outcome)| {
+        outcome.map_err(|error| {
+            let mut problem = Problem::from(error);
+            for violation in &mut problem.violations {
+                violation.field = format!("records[{position}].{}", own_name(&violation.field));
+            }
+            problem.detail = match problem.violations.first() {
+                Some(violation) => violation.to_string(),
+                None => format!("`records[{position}]`: {}", problem.detail),
+            };
+            problem.added.clone_from(&added);
+            problem
+        })
+    });
+    outcomes.collect()
+}
+
+/// Translates a field of the nodes' API, such as `items[3].record.person`.
+fn own_name(field: &str) -> String {
+    let field = field.split_once("].").map_or(field, |(_, rest)| rest);
+    let path = field.strip_prefix("record");
+    path.map_or_else(|| field.to_owned(), |path| format!("fields{path}"))
+}
+
+async fn describe(
+    call: &Call,
+    all: &[Recorded],
+    with_evidence: bool,
+) -> Result<Vec<Added>, Problem> {
+    let wanted = all.iter().filter(|_| with_evidence);
+    let files = wanted.map(|recorded| evidence::of_record(call.reader(), recorded));
+    let files = stream::iter(files.collect::<Vec<_>>()).buffered(CONCURRENCY);
+    let files: Vec<_> = files.try_collect().await.map_err(|mut problem: Problem| {
+        problem.added = (0..all.len()).collect();
+        problem
+    })?;
+    let mut files = files.into_iter();
+    let added = all.iter().map(|recorded| Added {
+        subject: recorded.entry.subject.to_string(),
+        record: Record::of(recorded),
+        evidence: files.next(),
+    });
+    Ok(added.collect())
+}

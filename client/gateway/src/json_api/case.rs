@@ -1,0 +1,293 @@
+//! Reads a case, its evidence and its contents.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use axum::http::Method;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use candor_client::{AnchorOptions, AuditTrail, Client, Error};
+use candor_ledger::entry::{Body, Subject};
+use candor_ledger::fingerprint::name_problem;
+use candor_ledger::ids::Seq;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::call::Call;
+use super::evidence;
+use super::operation::{About, NoParameters, Operation, Output};
+use super::problem::{Code, Problem};
+use super::record::{KEY_ROLE, Record};
+use super::write::search_for;
+
+/// The most entries of a case that the gateway holds in memory for one request.
+const MAX_ENTRIES: u64 = 10_000;
+
+/// Load balancers commonly give up after a minute.
+const MAX_WAIT_S: u32 = 50;
+
+pub(super) fn show_operation() -> Operation {
+    let about = About {
+        id: "showCase",
+        method: Method::GET,
+        path: "/cases/{subject}",
+        summary: "Show a case",
+        description: "Returns everything that is recorded about a decision or a model, without the \
+            contents, if that is at most 10,000 entries. Needs the right `read`, `audit` or \
+            `entries`.",
+        example: "",
+        takes_key: false,
+        statuses: &[(200, "The case.")],
+        problems: &[Code::NotFound, Code::CaseTooLarge],
+    };
+    about.handled_by(show)
+}
+
+pub(super) fn evidence_operation() -> Operation {
+    let about = About {
+        id: "getEvidence",
+        method: Method::GET,
+        path: "/cases/{subject}/evidence",
+        summary: "Get the evidence of a case",
+        description: "Returns a file that proves the case's entries, at most 10,000, to anyone with \
+            the trust policy. Needs the right `read`, `audit` or `entries`.",
+        example: "",
+        takes_key: false,
+        statuses: &[(200, "The evidence file. Save its bytes unchanged.")],
+        problems: &[Code::NotFound, Code::CaseTooLarge, Code::NotWitnessed],
+    };
+    about.handled_by(get_evidence)
+}
+
+pub(super) fn read_content_operation() -> Operation {
+    let about = About {
+        id: "readContent",
+        method: Method::GET,
+        path: "/records/{entry}/contents/{role}",
+        summary: "Read a content",
+        description: "Decrypts one content of a record. The ledger records the access under the \
+            caller's actor first. Needs the right `read` or `audit`.",
+        example: "",
+        takes_key: false,
+        statuses: &[(200, "The content.")],
+        problems: &[Code::NotFound, Code::Erased],
+    };
+    about.handled_by(read_content)
+}
+
+/// Everything that is recorded about a decision or a model.
+#[derive(JsonSchema, Serialize)]
+struct Case {
+    /// `decision:ID` or `model:NAME/VERSION`.
+    subject: String,
+    /// Whether a legal hold protects its contents.
+    on_hold: bool,
+    /// Its records, oldest first.
+    records: Vec<Record>,
+    /// The contents that were erased.
+    erased: Vec<ContentName>,
+    /// The events of the models that its records name, such as approvals.
+    models: Vec<Record>,
+    /// The case in plain language. The wording may change between releases.
+    timeline: Vec<Step>,
+    /// What the gateway has verified, and what it has not, in plain language.
+    verification: String,
+}
+
+/// Names a content.
+#[derive(JsonSchema, Serialize)]
+struct ContentName {
+    /// The entry of its record.
+    entry: u64,
+    /// Its role.
+    role: String,
+}
+
+/// One event of a case.
+#[derive(JsonSchema, Serialize)]
+struct Step {
+    /// The heading under which it belongs.
+    chapter: &'static str,
+    /// Its entry in the ledger.
+    entry: u64,
+    /// Its time.
+    time: String,
+    /// How far it is nested below the step that caused it.
+    depth: usize,
+    /// One sentence.
+    headline: String,
+}
+
+impl Output for Case {}
+
+async fn show(call: Call, _: NoParameters) -> Result<Case, Problem> {
+    let subject = call.subject()?;
+    check_size(&call.client, &subject).await?;
+    let story = call.client.story(&subject, false).await;
+    let story = story.map_err(|error| unknown_case(&subject, error))?;
+    let timeline = story.chapters().into_iter().flat_map(|chapter| {
+        let heading = chapter.heading;
+        chapter.steps.into_iter().map(move |step| Step {
+            chapter: heading,
+            entry: step.seq.0,
+            time: step.time,
+            depth: step.depth,
+            headline: step.headline,
+        })
+    });
+    let timeline = timeline.collect();
+    let entries = story.trail.entries.iter();
+    let entries: Vec<_> = entries.map(|it| (&it.entry, it.path.is_some())).collect();
+    let models = story.models.iter();
+    let models: Vec<_> = models.map(|it| (&it.entry, it.sealed.is_some())).collect();
+    Ok(Case {
+        subject: subject.to_string(),
+        on_hold: story.trail.hold().is_some(),
+        records: Record::all(&call.client, &entries).await?,
+        erased: erased_contents(&story.trail),
+        models: Record::all(&call.client, &models).await?,
+        timeline,
+        verification: story.verdict().trim().to_owned(),
+    })
+}
+
+/// A content also counts as erased once its record's key is.
+fn erased_contents(trail: &AuditTrail) -> Vec<ContentName> {
+    let bodies = trail.entries.iter().map(|it| &it.entry.body);
+    let digests = bodies.filter_map(|body| match body {
+        Body::Erase(erase) => Some(erase.digest),
+        _ => None,
+    });
+    let (digests, mut erased): (BTreeSet<_>, _) = (digests.collect(), Vec::new());
+    for event in &trail.entries {
+        let Body::RecordAdd(record) = &event.entry.body else {
+            continue;
+        };
+        let is_erased = |role: &str| {
+            let content = record.content.get(role);
+            content.is_some_and(|content| digests.contains(&content.digest))
+        };
+        let roles = record.content.keys().filter(|role| *role != KEY_ROLE);
+        let roles = roles.filter(|role| is_erased(role) || is_erased(KEY_ROLE));
+        erased.extend(roles.map(|role| ContentName {
+            entry: event.entry.seq.0,
+            role: role.clone(),
+        }));
+    }
+    erased
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct EvidenceQuery {
+    /// The seconds to wait until witnesses have cosigned the entries, which a trust policy may
+    /// require. By default the file has the cosignatures that exist.
+    #[schemars(range(min = 1, max = "MAX_WAIT_S"))]
+    wait_for_witness: Option<u32>,
+}
+
+/// An evidence file, as `ledger/FORMAT.md` specifies it.
+#[derive(JsonSchema, Serialize)]
+struct Evidence(#[schemars(with = "Map<String, Value>")] String);
+
+impl Output for Evidence {
+    fn into_json(self) -> String {
+        self.0
+    }
+}
+
+async fn get_evidence(call: Call, query: EvidenceQuery) -> Result<Evidence, Problem> {
+    let mut options = AnchorOptions::default();
+    if let Some(seconds) = query.wait_for_witness {
+        if !(1..=MAX_WAIT_S).contains(&seconds) {
+            let problem = format!("expected 1 to {MAX_WAIT_S}");
+            return Err(Problem::field("wait_for_witness", problem));
+        }
+        options = options.wait(Duration::from_secs(seconds.into()));
+    }
+    let (client, subject) = (&call.client, call.subject()?);
+    check_size(client, &subject).await?;
+    let name = subject.to_string();
+    let trail = client.auditlog(&name).await;
+    let mut trail = trail.map_err(|error| unknown_case(&subject, error))?;
+    // The caller has probably just seen the newest entry, and expects it in the file.
+    if let Some(newest) = trail.entries.last().filter(|it| it.path.is_none()) {
+        client.receipt(newest.entry.seq).await?;
+        trail = client.auditlog(&name).await?;
+    }
+    evidence::of_case(client, &trail, &options)
+        .await
+        .map(Evidence)
+}
+
+/// Refuses a large case before it is fetched, by the ordinal of its newest record.
+async fn check_size(client: &Client, subject: &Subject) -> Result<(), Problem> {
+    let mut search = search_for(subject);
+    search.kind = matches!(subject, Subject::Model(_)).then(|| "model".to_owned());
+    let newest = client.find_before(&search, None, 16).await?.entries;
+    let mut own = newest.iter().filter(|it| it.entry.subject == *subject);
+    if own.any(|it| it.entry.n > MAX_ENTRIES) {
+        let detail = format!(
+            "`{subject}` has more than {MAX_ENTRIES} entries: list its records in pages, or use \
+             `candor record show`"
+        );
+        return Err(Problem::new(Code::CaseTooLarge, detail));
+    }
+    Ok(())
+}
+
+fn unknown_case(subject: &Subject, error: Error) -> Problem {
+    let mut problem = Problem::from(error);
+    if problem.code == Code::NotFound {
+        problem.detail = format!(
+            "the ledger has no records about `{subject}`; those in the journal arrive about a \
+             second after they were added"
+        );
+    }
+    problem
+}
+
+/// A decrypted content.
+#[derive(JsonSchema, Serialize)]
+struct Content {
+    /// The media type that its writer stated.
+    media_type: String,
+    /// The content, if it is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    text: Option<String>,
+    /// The content, if it is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    base64: Option<String>,
+}
+
+impl Output for Content {}
+
+async fn read_content(call: Call, _: NoParameters) -> Result<Content, Problem> {
+    let role = call.path("role");
+    let is_role = role != KEY_ROLE && name_problem(role).is_none();
+    let Some(entry) = call.path("entry").parse().ok().filter(|_| is_role) else {
+        let detail = "expected a record's `entry`, and one of the roles in its `contents`";
+        return Err(Problem::new(Code::NotFound, detail));
+    };
+    let content = match call.client.read_content(Seq(entry), role).await {
+        // The nodes have no code of their own for an erased content.
+        Err(Error::Rejected { code, message, .. }) if code == "INVALID_FIELD" => {
+            return Err(if message.ends_with("was erased") {
+                Problem::new(
+                    Code::Erased,
+                    format!("`{role}` of entry {entry} was erased"),
+                )
+            } else {
+                Problem::new(Code::NotFound, message)
+            });
+        }
+        read => read?,
+    };
+    let text = str::from_utf8(&content.value).ok().map(str::to_owned);
+    Ok(Content {
+        base64: text.is_none().then(|| STANDARD.encode(&content.value)),
+        media_type: content.media_type,
+        text,
+    })
+}

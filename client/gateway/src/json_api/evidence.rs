@@ -1,0 +1,50 @@
+//! Builds evidence files, which anyone can verify offline with a trust policy.
+
+use candor_client::{AnchorOptions, AuditTrail, Client, Recorded};
+use candor_ledger::evidence::{Claim, Evidence, EvidenceBuilder, EvidenceError};
+
+use super::problem::{Code, Problem};
+
+/// Proves one record, and discloses no other record of its case.
+pub(super) async fn of_record(client: &Client, recorded: &Recorded) -> Result<String, Problem> {
+    let (entry, Some(sealed)) = (&recorded.entry, &recorded.sealed) else {
+        let detail = format!("entry {} is committed, but not sealed yet", recorded.seq());
+        return Err(Problem::new(Code::Unavailable, detail));
+    };
+    let (note, size) = (sealed.checkpoint.note().encode(), sealed.checkpoint.size());
+    let (line, from_n, to_n) = (String::from_utf8_lossy(&recorded.line), entry.n, entry.n);
+    let mut builder =
+        EvidenceBuilder::new(client.origin(), &entry.tenant, &entry.subject.to_string())
+            .entry(&line, entry.seq, &sealed.path, (&note, size))
+            .claim(Claim::SubjectLifecycle { from_n, to_n });
+    // With these, a policy from before a change of members or keys verifies the file too.
+    for change in client.membership_changes(&sealed.checkpoint).await? {
+        let (line, proof) = (String::from_utf8_lossy(&change.entry), &change.proof);
+        builder = builder.entry(
+            &line,
+            proof.index,
+            &proof.path,
+            (&proof.note.encode(), size),
+        );
+    }
+    render(client, builder.finish(), &AnchorOptions::default()).await
+}
+
+/// Proves the sealed entries of a case.
+pub(super) async fn of_case(
+    client: &Client,
+    trail: &AuditTrail,
+    options: &AnchorOptions,
+) -> Result<String, Problem> {
+    render(client, trail.evidence(&[]), options).await
+}
+
+async fn render(
+    client: &Client,
+    evidence: Result<Evidence, EvidenceError>,
+    options: &AnchorOptions,
+) -> Result<String, Problem> {
+    let unbuilt = |error| Problem::new(Code::Unavailable, format!("no evidence yet: {error}"));
+    let file = client.anchor_evidence(evidence.map_err(unbuilt)?, options);
+    Ok(file.await?.render())
+}

@@ -1,0 +1,140 @@
+//! The JSON API under `/candor/v1`: records, cases, contents, evidence, holds and erasures.
+//!
+//! One table of operations gives both the routes and the `OpenAPI` description. A request reaches
+//! the cluster with the caller's own token, except for the records that go through the journal.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{MethodFilter, get, on};
+use percent_encoding::percent_decode_str;
+
+use self::call::Call;
+use self::idempotency::Keys;
+use self::operation::Operation;
+use self::problem::{Code, Problem};
+use crate::gateway::Gateway;
+use crate::proxy::body::discard;
+
+mod add;
+mod call;
+mod case;
+mod erase;
+mod evidence;
+mod find;
+mod idempotency;
+mod openapi;
+mod operation;
+mod problem;
+mod record;
+mod text;
+mod write;
+
+/// No provider's API has this prefix.
+const PREFIX: &str = "/candor/v1";
+
+fn operations() -> [Operation; 8] {
+    [
+        add::operation(),
+        find::operation(),
+        case::read_content_operation(),
+        case::show_operation(),
+        case::evidence_operation(),
+        erase::hold_operation(),
+        erase::case_operation(),
+        erase::person_operation(),
+    ]
+}
+
+/// Returns the routes of all operations and of their description.
+pub(crate) fn router(gateway: &Arc<Gateway>) -> Router {
+    let (operations, keys) = (operations(), Arc::new(Keys::default()));
+    let description = openapi::describe(PREFIX, &operations);
+    let description = ([(header::CONTENT_TYPE, "application/json")], description);
+    let description = get(move || std::future::ready(description.clone()));
+    let mut router = Router::new().route(&format!("{PREFIX}/openapi.json"), description);
+    for operation in operations {
+        let path = format!("{PREFIX}{}", operation.about.path);
+        let method = MethodFilter::try_from(operation.about.method.clone());
+        let method = method.expect("invariant: the operations use GET and POST");
+        let state = (Arc::clone(gateway), Arc::clone(&keys), Arc::new(operation));
+        let handler = move |request: Request| {
+            let (gateway, keys, operation) = state.clone();
+            serve(gateway, keys, operation, request)
+        };
+        router = router.route(&path, on(method, handler));
+    }
+    router.method_not_allowed_fallback(|headers: HeaderMap, body: Body| async move {
+        discard(&headers, body).await;
+        let detail = "this path has other methods, which the header `Allow` lists";
+        Problem::new(Code::MethodNotAllowed, detail).into_response()
+    })
+}
+
+/// Checks whether a request is meant for this API, however its sender has joined the path to a base
+/// URL. Such a request holds records and names that are not for a provider.
+pub(crate) fn claims(path: &str) -> bool {
+    let decoded = percent_decode_str(path).decode_utf8_lossy().to_lowercase();
+    let segments: Vec<_> = decoded.split('/').filter(|it| !it.is_empty()).collect();
+    matches!(segments.as_slice(), ["candor", ..] | ["v1", "candor", ..])
+        || segments.windows(2).any(|pair| pair == ["candor", "v1"])
+}
+
+/// Responds to a request that this API [`claims`], but has no operation for.
+pub(crate) async fn unknown_path(request: Request) -> Response {
+    let (parts, body) = request.into_parts();
+    discard(&parts.headers, body).await;
+    let detail = format!(
+        "no operation has this path: see `{PREFIX}/openapi.json` at the gateway's own address, \
+         and percent-encode a `/` in a subject"
+    );
+    Problem::new(Code::NotFound, detail).into_response()
+}
+
+async fn serve(
+    gateway: Arc<Gateway>,
+    keys: Arc<Keys>,
+    operation: Arc<Operation>,
+    request: Request,
+) -> Response {
+    let call = match Call::admit(gateway, keys, request).await {
+        Ok(call) => call,
+        Err(problem) => return problem.into_response(),
+    };
+    // A caller that disconnects must not interrupt an erasure, or release a key during its write.
+    match tokio::spawn((operation.handle)(call)).await {
+        Ok(result) => result.into_response(),
+        Err(_) => Problem::internal().into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_openapi_reference_is_up_to_date() {
+        let description = openapi::describe(PREFIX, &operations());
+        expect_test::expect_file!["../../openapi.json"].assert_eq(&description);
+    }
+
+    #[test]
+    fn a_misplaced_path_is_claimed_and_a_providers_is_not() {
+        for path in [
+            "/candor",
+            "/candor/v2/records",
+            "//Candor/v1/records/",
+            "/v1/candor/records",
+            "/openai/v1/%63andor/v1/records",
+        ] {
+            assert!(claims(path), "{path}");
+        }
+        for path in ["/v1/models/candor", "/v1/projects/candor/locations/eu", ""] {
+            assert!(!claims(path), "{path}");
+        }
+    }
+}

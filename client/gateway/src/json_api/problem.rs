@@ -1,0 +1,245 @@
+//! The API's errors, as the problem details of RFC 9457.
+
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use candor_client::{Error, Fault};
+use candor_records::Violation;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::api_error::{ApiError, ErrorCode};
+use crate::validation::one;
+
+pub(super) const MEDIA_TYPE: &str = "application/problem+json";
+
+/// The most errors that a problem lists.
+const MAX_ERRORS: usize = 100;
+
+/// The longest text in a problem, which may quote the request.
+const MAX_CHARS: usize = 1_000;
+
+/// A stable name for the cause. Handle an unknown one by the status.
+#[derive(Clone, Copy, Debug, JsonSchema, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "ProblemCode")]
+pub(super) enum Code {
+    CaseTooLarge,
+    Erased,
+    Forbidden,
+    HeadersTooLarge,
+    IdempotencyKeyReused,
+    Internal,
+    InvalidField,
+    InvalidJson,
+    LegalHold,
+    MethodNotAllowed,
+    NotFound,
+    NotWitnessed,
+    OutcomeUnknown,
+    PersonalData,
+    QuotaExceeded,
+    RateLimit,
+    TenantKey,
+    TooLarge,
+    Unauthenticated,
+    Unavailable,
+    Unproven,
+}
+
+impl Code {
+    /// Returns the status and the title.
+    pub(super) fn describe(self) -> (u16, &'static str) {
+        match self {
+            Self::InvalidJson => (400, "The body is not valid JSON"),
+            Self::Unauthenticated => (401, "The token is missing or invalid"),
+            Self::Forbidden => (403, "The token may not do this"),
+            Self::PersonalData => (403, "Personal data would become permanent"),
+            Self::QuotaExceeded => (403, "The tenant's quota is used up"),
+            Self::NotFound => (404, "Not found"),
+            Self::MethodNotAllowed => (405, "The path does not have this method"),
+            Self::CaseTooLarge => (409, "The case has too many entries"),
+            Self::IdempotencyKeyReused => (409, "The key was used for another request"),
+            Self::LegalHold => (409, "A legal hold protects contents"),
+            Self::NotWitnessed => (409, "Witnesses have not cosigned the entries yet"),
+            Self::TenantKey => (409, "The gateway lacks a key of the tenant"),
+            Self::Erased => (410, "The content was erased"),
+            Self::TooLarge => (413, "The request is too large"),
+            Self::InvalidField => (422, "A field is invalid"),
+            Self::RateLimit => (429, "The token's limit is reached"),
+            Self::HeadersTooLarge => (431, "The headers are too large"),
+            Self::Internal => (500, "The gateway has a bug"),
+            Self::Unproven => (502, "The cluster's response failed verification"),
+            Self::OutcomeUnknown => (503, "The write may have taken effect"),
+            Self::Unavailable => (503, "The cluster or the journal is unavailable"),
+        }
+    }
+
+    pub(super) fn name(self) -> String {
+        let name = serde_json::to_value(self).unwrap_or_default();
+        name.as_str().unwrap_or_default().to_owned()
+    }
+}
+
+/// A request that failed.
+#[derive(Debug)]
+pub(super) struct Problem {
+    pub(super) code: Code,
+    pub(super) detail: String,
+    pub(super) violations: Vec<Violation>,
+    /// The positions of the request's records that are in the ledger nevertheless.
+    pub(super) added: Vec<usize>,
+}
+
+/// The problem details of RFC 9457.
+#[derive(JsonSchema, Serialize)]
+#[schemars(rename = "Problem")]
+pub(super) struct Details {
+    /// `urn:candor:problem:` and the code.
+    #[serde(rename = "type")]
+    type_uri: String,
+    /// A summary that depends only on the code.
+    title: &'static str,
+    /// The HTTP status.
+    status: u16,
+    /// What failed, and what to do.
+    detail: String,
+    code: Code,
+    /// The first 100 fields that caused the problem.
+    errors: Vec<FieldProblem>,
+    /// The positions, from 0, of the request's records that are in the ledger nevertheless.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    added: Option<Vec<usize>>,
+}
+
+/// The problem with one field of a request.
+#[derive(JsonSchema, Serialize)]
+struct FieldProblem {
+    /// A parameter, a header or a path in the body, such as `records[0].fields.confidence`.
+    field: String,
+    /// What is wrong with it.
+    detail: String,
+}
+
+impl Problem {
+    pub(super) fn new(code: Code, detail: impl Into<String>) -> Self {
+        Self {
+            code,
+            detail: detail.into(),
+            violations: Vec::new(),
+            added: Vec::new(),
+        }
+    }
+
+    pub(super) fn invalid(violations: Vec<Violation>) -> Self {
+        let first = violations.first().map(ToString::to_string);
+        let mut problem = Self::new(Code::InvalidField, first.unwrap_or_default());
+        problem.violations = violations;
+        problem
+    }
+
+    pub(super) fn field(field: impl Into<String>, problem: impl Into<String>) -> Self {
+        Self::invalid(one(field, problem))
+    }
+
+    pub(super) fn internal() -> Self {
+        Self::new(Code::Internal, "internal error in the gateway: see its log")
+    }
+
+    /// Describes a node's rejection, without the node's address.
+    fn rejected(code: &str, message: String, field: Option<String>) -> Self {
+        let code = match code {
+            "INVALID_FIELD" | "TOO_LARGE" if field.is_some() => {
+                let field = field.unwrap_or_default();
+                let problem = message.trim_start_matches(&format!("`{field}`: "));
+                return Self::field(field, problem);
+            }
+            "INVALID_FIELD" => Code::InvalidField,
+            "ENTRY_NOT_FOUND" | "UNKNOWN_FINGERPRINT" => Code::NotFound,
+            "LEGAL_HOLD" => Code::LegalHold,
+            "NOT_SEALED" | "OUTCOME_UNKNOWN" => Code::OutcomeUnknown,
+            "OUT_OF_RANGE" | "TOO_LARGE" => Code::TooLarge,
+            "PERMISSION_DENIED" => Code::Forbidden,
+            "QUOTA_EXCEEDED" => Code::QuotaExceeded,
+            "RATE_LIMIT" | "SUBJECT_LIMIT" => Code::RateLimit,
+            "UNAUTHENTICATED" => Code::Unauthenticated,
+            _ => Code::Unavailable,
+        };
+        Self::new(code, message)
+    }
+}
+
+impl From<Error> for Problem {
+    fn from(error: Error) -> Self {
+        let (code, detail) = match error {
+            Error::Field(error) => return Self::field(error.field, error.problem),
+            Error::Rejected {
+                code,
+                message,
+                field,
+                ..
+            } => return Self::rejected(&code, message, field),
+            Error::Key(_) | Error::NotOpened { .. } => {
+                return Self::new(Code::TenantKey, error.to_string());
+            }
+            Error::NotWitnessed { .. } => return Self::new(Code::NotWitnessed, error.to_string()),
+            Error::OutcomeUnknown { .. } => (
+                Code::OutcomeUnknown,
+                "the cluster did not confirm the write: retry with the same `Idempotency-Key`",
+            ),
+            _ if matches!(error, Error::Unproven { .. }) || error.fault() == Fault::Log => (
+                Code::Unproven,
+                "the cluster's response has no valid proof: see the gateway's log",
+            ),
+            _ => (Code::Unavailable, "the cluster is unavailable: retry later"),
+        };
+        // These messages name nodes, so they are for the operator.
+        tracing::warn!(problem = %error, "a request to the JSON API failed");
+        Self::new(code, detail)
+    }
+}
+
+impl From<ApiError> for Problem {
+    fn from(error: ApiError) -> Self {
+        let code = match error.code {
+            ErrorCode::Forbidden => Code::Forbidden,
+            ErrorCode::HeadersTooLarge => Code::HeadersTooLarge,
+            ErrorCode::RequestInterrupted => Code::InvalidJson,
+            ErrorCode::RequestTooLarge => Code::TooLarge,
+            ErrorCode::Unauthenticated => Code::Unauthenticated,
+            _ => Code::Unavailable,
+        };
+        Self::new(code, error.message)
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let shorten = |text: &str| text.chars().take(MAX_CHARS).collect();
+        let errors = self.violations.iter().take(MAX_ERRORS);
+        let errors = errors.map(|violation| FieldProblem {
+            field: shorten(&violation.field),
+            detail: shorten(&violation.problem),
+        });
+        let (status, title) = self.code.describe();
+        let details = Details {
+            type_uri: format!("urn:candor:problem:{}", self.code.name()),
+            title,
+            status,
+            detail: shorten(&self.detail),
+            code: self.code,
+            errors: errors.collect(),
+            added: Some(self.added).filter(|added| !added.is_empty()),
+        };
+        let body = serde_json::to_string(&details).unwrap_or_default();
+        let mut response = ([(header::CONTENT_TYPE, MEDIA_TYPE)], body).into_response();
+        *response.status_mut() = StatusCode::from_u16(status).unwrap_or_default();
+        let (name, value) = match status {
+            401 => (header::WWW_AUTHENTICATE, "Bearer"),
+            429 | 503 => (header::RETRY_AFTER, "1"),
+            _ => return response,
+        };
+        let headers = response.headers_mut();
+        headers.insert(name, HeaderValue::from_static(value));
+        response
+    }
+}

@@ -1,0 +1,211 @@
+//! Writes valid records once: through the journal, or directly with the caller's token.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use candor_client::{
+    ChangeOptions, Client, Error, GetOptions, NewRecord, Recorded, Search, WaitFor,
+};
+use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_ledger::entry::{Subject, tenant};
+use candor_ledger::fingerprint::Fingerprint;
+use candor_ledger::rules::erasure_request;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use serde_json::json;
+
+use super::call::Call;
+use super::idempotency::Turn;
+use super::problem::{Code, Problem};
+use super::record::field;
+use super::text::Name;
+use crate::journal::PendingRecord;
+
+pub(super) const KEY_HEADER: &str = "Idempotency-Key";
+
+/// The fields that only the gateway sets, because readers take them for its own statement.
+pub(super) const RESERVED_FIELDS: [&str; 4] = [CALLER, "capture", SOURCE_ID, "source_seq"];
+
+/// The most calls to the cluster that one request makes at a time.
+pub(super) const CONCURRENCY: usize = 8;
+
+const CALLER: &str = "gateway_caller";
+const SOURCE_ID: &str = "source_id";
+
+/// The kinds that only report what a system did. The journal writes with the gateway's token, so it
+/// must take no record that needs a right, or whose author matters: a hold, a review, an approval.
+const JOURNALED_KINDS: [&str; 12] = [
+    "agent",
+    "agent_step",
+    "api_call",
+    "decision",
+    "guardrail",
+    "inference",
+    "outcome",
+    "prompt_template",
+    "retrieval",
+    "tool",
+    "tool_permission",
+    "user_prompt",
+];
+
+/// Checks whether the nodes would take these records from the caller as they do from the gateway.
+pub(super) fn may_journal(call: &Call, records: &[NewRecord]) -> bool {
+    let is_plain = |record: &NewRecord| {
+        let reserved = [tenant::DECISION, erasure_request::DECISION];
+        JOURNALED_KINDS.contains(&record.kind.as_str())
+            && matches!(&record.subject, Subject::Decision(id) if !reserved.contains(&id.as_str()))
+    };
+    let caller = &call.caller;
+    (caller.may("append") || caller.may("write"))
+        && (caller.rate, caller.max_bytes) == (None, None)
+        && records.iter().all(is_plain)
+}
+
+/// Flushes records to the journal, whose recorder skips those that the ledger has.
+pub(super) async fn journal(call: &Call, mut records: Vec<NewRecord>) -> Result<(), Problem> {
+    // Without a key of their own, two equal requests would count as one.
+    let (key, random) = (key_of(call)?, hex::encode(rand::random::<[u8; 16]>()));
+    let sources = mark(call, key.as_ref().unwrap_or(&random), &mut records);
+    let _turn = match &key {
+        Some(key) => Some(take_turn(call, key, &sources, "journal").await?),
+        None => None,
+    };
+    let pending = records.into_iter().map(|mut record| {
+        let actor = call.caller.actor.as_str();
+        record.record.insert(CALLER.to_owned(), actor.into());
+        let contents = record.contents.into_iter();
+        let contents = contents.map(|it| (it.role, it.media_type, STANDARD.encode(it.value)));
+        PendingRecord {
+            subject: record.subject.to_string(),
+            kind: record.kind,
+            record: record.record.to_text(),
+            contents: contents.collect(),
+        }
+    });
+    Ok(call.gateway.ingest("api", pending.collect()).await?)
+}
+
+/// Adds records with the caller's token, and waits until they are sealed. Each outcome is its own.
+pub(super) async fn directly(
+    call: &Call,
+    mut records: Vec<NewRecord>,
+) -> Result<Vec<Result<Recorded, Error>>, Problem> {
+    let options = ChangeOptions::default();
+    let Some(key) = key_of(call)? else {
+        return Ok(call.client.add_records(records, options).await);
+    };
+    let sources = mark(call, &key, &mut records);
+    let turn = take_turn(call, &key, &sources, "directly").await?;
+    if turn.is_repeat {
+        catch_up(call.reader()).await?;
+    }
+    let searches = records.iter().zip(sources);
+    let searches = searches.map(|(record, source)| find_earlier(call, record, source));
+    let searches = stream::iter(searches.collect::<Vec<_>>()).buffered(CONCURRENCY);
+    let earlier: Vec<_> = searches.try_collect().await?;
+    let new = records.into_iter().zip(&earlier);
+    let new = new.filter_map(|(record, earlier)| earlier.is_none().then_some(record));
+    let new: Vec<_> = new.collect();
+    let mut added = call.client.add_records(new, options).await.into_iter();
+    let outcomes = earlier.into_iter();
+    Ok(outcomes
+        .filter_map(|earlier| earlier.map(Ok).or_else(|| added.next()))
+        .collect())
+}
+
+fn key_of(call: &Call) -> Result<Option<String>, Problem> {
+    let Some(value) = call.parts.headers.get(KEY_HEADER) else {
+        return Ok(None);
+    };
+    let key = Name::try_from(String::from_utf8_lossy(value.as_bytes()).into_owned());
+    let Name(key) = key.map_err(|problem| Problem::field(KEY_HEADER, problem))?;
+    Ok(Some(key))
+}
+
+/// Gives each record the `source_id` by which a repeat is recognised. It covers the whole record, so
+/// a key that is reused after the gateway has forgotten it cannot suppress another record.
+fn mark(call: &Call, key: &str, records: &mut [NewRecord]) -> Vec<TaggedDigest> {
+    let mark = |(position, record): (usize, &mut NewRecord)| {
+        let contents = record.contents.iter();
+        let contents = contents.map(|it| (&it.role, &it.media_type, sha3_256(&it.value)));
+        let identity = json!([
+            ["candor.api.v1", &call.caller.actor, key],
+            position,
+            [
+                record.subject.to_string(),
+                record.kind,
+                record.record.to_text()
+            ],
+            contents.collect::<Vec<_>>(),
+        ]);
+        let digest = TaggedDigest::sha3(sha3_256(identity.to_string().as_bytes()));
+        let source_id = digest.to_string().into();
+        record.record.insert(SOURCE_ID.to_owned(), source_id);
+        digest
+    };
+    records.iter_mut().enumerate().map(mark).collect()
+}
+
+/// The way of writing is part of a request, because a direct write cannot see into the journal.
+async fn take_turn(
+    call: &Call,
+    key: &str,
+    sources: &[TaggedDigest],
+    way: &str,
+) -> Result<Turn, Problem> {
+    let digest = |value: serde_json::Value| sha3_256(value.to_string().as_bytes());
+    let sources: Vec<_> = sources.iter().map(ToString::to_string).collect();
+    let (key, request) = (json!([call.caller.actor, key]), json!([way, sources]));
+    let turn = call.keys.turn(digest(key), digest(request)).await;
+    turn.ok_or_else(|| {
+        let detail = format!("this `{KEY_HEADER}` was used for another request: use a new one");
+        Problem::new(Code::IdempotencyKeyReused, detail)
+    })
+}
+
+/// Makes the client's searches see everything that is committed, on whichever node they run.
+async fn catch_up(client: &Client) -> Result<(), Error> {
+    let options = GetOptions {
+        wait_for: Some(WaitFor::Sealed),
+        ..GetOptions::default()
+    };
+    let sentinel = Fingerprint(sha3_256(b"candor.catch-up"));
+    client.look_up(sentinel, None, options).await.map(drop)
+}
+
+/// Looks for an earlier attempt in one page of the subject's newest records of the same kind.
+async fn find_earlier(
+    call: &Call,
+    record: &NewRecord,
+    source: TaggedDigest,
+) -> Result<Option<Recorded>, Error> {
+    let search = Search {
+        kind: Some(record.kind.clone()),
+        ..search_for(&record.subject)
+    };
+    let ids = call.client.under_each_key(source);
+    let ids: Vec<_> = ids.iter().map(ToString::to_string).collect();
+    let page = call.reader().find_records(&search).await?;
+    let earlier = page.entries.into_iter().find(|item| {
+        let id = field(&item.entry, SOURCE_ID);
+        let writers = [Some(&*item.entry.actor), field(&item.entry, CALLER)];
+        ids.iter().any(|own| Some(&**own) == id) && writers.contains(&Some(&*call.caller.actor))
+    });
+    match earlier {
+        Some(item) if item.sealed.is_none() => call.reader().receipt(item.seq()).await.map(Some),
+        earlier => Ok(earlier),
+    }
+}
+
+/// Returns the search for the records about a decision or a model.
+pub(super) fn search_for(subject: &Subject) -> Search {
+    let mut search = Search::default();
+    match subject {
+        Subject::Model(model) => {
+            search.model = Some(model.name.clone());
+            search.model_version = Some(model.version.clone());
+        }
+        Subject::Decision(id) => search.decision = Some(id.clone()),
+        _ => {}
+    }
+    search
+}
