@@ -1,0 +1,47 @@
+// The types of requests and responses. They come from the OpenAPI description and the record schemas.
+
+import type { FieldsByKind, Json } from "./fields.js";
+import type { components, operations } from "./openapi.js";
+
+type Schemas = components["schemas"];
+
+export type AddResponse = Schemas["AddResponse"];
+export type Case = Schemas["Case"];
+export type CaseErasureRequest = Schemas["CaseErasureRequest"];
+export type Erasure = Schemas["Erasure"];
+export type HoldRequest = Omit<Schemas["HoldRequest"], "action">;
+export type HoldResponse = Schemas["HoldResponse"];
+export type LedgerRecord = Schemas["LedgerRecord"];
+export type PersonErasureRequest = Schemas["PersonErasureRequest"];
+export type Problem = Schemas["Problem"];
+export type ProblemCode = Schemas["ProblemCode"];
+export type RecordPage = Schemas["RecordPage"];
+
+type Parameters = NonNullable<operations["findRecords"]["parameters"]["query"]>;
+
+/** The criteria of a search. A record must match all of them. */
+export type Query = Omit<Parameters, "from" | "to"> & { from?: Date | string; to?: Date | string };
+
+/** The fields of a kind: those that its schema names, and any of your own. */
+export type Fields<Kind extends string> = (Kind extends keyof FieldsByKind ? FieldsByKind[Kind] : unknown) & {
+  [name: string]: Json | Date | undefined;
+};
+
+/** A record to add. */
+export interface NewRecord<Kind extends string = string> {
+  /** A decision's ID, `decision:ID` or `model:NAME/VERSION`. */
+  subject: string;
+  /** `decision`, `review`, `outcome`, another standard kind, or your own. */
+  kind: Kind;
+  fields: Fields<Kind>;
+  /** Erasable contents by role, such as `prompt`. */
+  contents?: Record<string, string | Uint8Array | { value: string | Uint8Array; mediaType: string }>;
+}
+
+/** A decrypted content. */
+export interface Content {
+  mediaType: string;
+  bytes: Uint8Array;
+  /** The same bytes as text, if they are UTF-8. */
+  text?: string;
+}
