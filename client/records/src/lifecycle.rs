@@ -1,5 +1,8 @@
 //! The allowed order of a model's lifecycle events.
 
+/// The event that adds a document to a model version. It is no step of the lifecycle.
+pub const DOCUMENT_EVENT: &str = "document_added";
+
 /// Each event, with the events that may precede it. Evaluations are not listed, because a model may
 /// be evaluated at any time.
 const TRANSITIONS: [(&str, &[&str]); 7] = [
@@ -32,7 +35,11 @@ pub fn check_model_event<'s>(
     before: impl IntoIterator<Item = &'s str>,
     event: &str,
 ) -> Result<(), String> {
-    let before: Vec<&str> = before.into_iter().collect();
+    if event == DOCUMENT_EVENT {
+        return Ok(());
+    }
+    let steps = before.into_iter().filter(|event| *event != DOCUMENT_EVENT);
+    let before: Vec<&str> = steps.collect();
     let last = before
         .iter()
         .rfind(|event| **event != "evaluation_completed");
@@ -95,6 +102,8 @@ mod tests {
         assert!(check_model_event(lifecycle, "evaluation_completed").is_err());
         assert!(check_model_event(lifecycle, "deployed").is_err());
         assert!(check_model_event([], "deployed").is_err());
+        assert_eq!(check_model_event(lifecycle, DOCUMENT_EVENT), Ok(()));
+        assert!(check_model_event([DOCUMENT_EVENT], "deployment_approved").is_err());
         assert!(check_model_event([], "deployment_approved").is_err());
         assert_eq!(
             check_model_event(["evaluation_completed"], "deployment_approved"),

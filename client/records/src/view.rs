@@ -99,3 +99,9 @@ pub fn value_text(value: &Value) -> Cow<'_, str> {
         .as_str()
         .map_or_else(|| value.to_text().into(), Cow::Borrowed)
 }
+
+/// Formats a time to the second.
+pub fn seconds(time: Micros) -> String {
+    let text = time.to_string();
+    format!("{}Z", text.get(..19).unwrap_or(&text))
+}

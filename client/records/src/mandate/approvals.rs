@@ -7,6 +7,7 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 
+use super::documents::Document;
 use super::judgement::Answer;
 use super::reading::Reading;
 use super::{Mandate, is_not_after, seconds};
@@ -40,6 +41,8 @@ pub(super) struct Event {
     name: String,
     /// Each metric that states whether it passed.
     evaluations: Vec<(String, bool)>,
+    /// The kind of the document that it adds.
+    document: Option<String>,
 }
 
 /// A reason why a use of a model was not approved, or is not known to be.
@@ -138,8 +141,8 @@ impl Approvals {
         })
     }
 
-    /// Returns the reasons why an earlier approval was not in force: its end, a withdrawal, or a
-    /// failed evaluation.
+    /// Returns the reasons why an earlier approval was not in force: its end, a withdrawal, a
+    /// failed evaluation, or a missing document.
     pub(super) fn objections(
         &self,
         record: Record<'_>,
@@ -182,7 +185,37 @@ impl Approvals {
             let reason = format!("the latest evaluation of `{metric}` had failed");
             objections.push(event.objection(Answer::No, reason));
         }
+        let required = approval.terms().map(Mandate::required_documents);
+        let required = required.unwrap_or_default().iter();
+        let missing = |kind: &String| self.missing_document(record, approval, kind, reading);
+        objections.extend(required.filter_map(missing));
         objections
+    }
+
+    /// Objects unless the model version had a document of this kind before the use.
+    fn missing_document(
+        &self,
+        record: Record<'_>,
+        approval: &Event,
+        kind: &str,
+        reading: Reading,
+    ) -> Option<Objection> {
+        let events = self.events(record).iter();
+        let mut documents = events.filter(|it| it.document.as_deref() == Some(kind));
+        let is_in_time = |event: &Event| match reading {
+            _ if reading.believes(record) => event.precedes(record),
+            Reading::Recorded => event.seq < record.entry.seq,
+            _ => event.is_recorded_before(record),
+        };
+        if documents.clone().any(is_in_time) {
+            return None;
+        }
+        let later = documents.next();
+        let state = later.map_or("none is recorded", |_| "it was recorded afterwards");
+        let reason = format!("the mandate requires the document `{kind}`, and {state}");
+        let mut objection = approval.objection(self.answer_if_absent(), reason);
+        objection.cites.extend(later.map(|it| it.seq));
+        Some(objection)
     }
 
     fn without_approval(&self, record: Record<'_>, reading: Reading) -> Objection {
@@ -248,6 +281,7 @@ impl Event {
             time: record.occurred(),
             name: record.text("event")?.to_owned(),
             evaluations: evaluations.filter_map(evaluation).collect(),
+            document: Document::of(entry).map(|it| it.kind.to_owned()),
         })
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::phrases::{listed, plain, range};
 use super::{Decimal, is_between, number};
 use crate::personal::{is_personal_name, is_personal_text};
 use crate::privacy::is_label;
@@ -68,6 +69,17 @@ pub enum Tail {
 }
 
 impl Reference {
+    pub(super) fn in_words(&self) -> Vec<String> {
+        let limits = self.limits.iter().filter_map(|limit| {
+            let range = range(limit.min, limit.max)?;
+            Some(format!("The {} is usually {range}.", plain(&limit.field)))
+        });
+        let fields = listed(self.bins.iter().map(|one| plain(&one.field)), "and");
+        let drift = format!("Drift from the evaluation data is measured for: {fields}.");
+        let drift = (!self.bins.is_empty()).then_some(drift);
+        limits.chain(drift).collect()
+    }
+
     pub(super) fn check(&self) -> Result<(), String> {
         if let Some(Histogram { field, .. }) = self.bins.iter().find(|one| !one.is_valid()) {
             return Err(format!(

@@ -11,6 +11,7 @@ use super::deadline;
 use super::judgement::Answer::{No, NotEvidenced, Yes};
 use super::judgement::Question::WithinBounds;
 use super::judgement::{Answer, Finding};
+use super::phrases::listed;
 use super::uses::Use;
 use crate::names;
 use crate::view::{LATE_HOURS, Record};
@@ -35,6 +36,21 @@ impl Tools {
         };
         let all = (1..).zip(all).map(parse);
         all.collect::<Result<_, _>>().map(Self)
+    }
+
+    pub(super) fn in_words(&self) -> String {
+        if self.0.is_empty() {
+            return "No tool may be called.".to_owned();
+        }
+        let tools = self.0.iter().map(|one| {
+            let name = one.name.as_ref().map(|name| format!("\"{name}\""));
+            let of = one
+                .server
+                .as_ref()
+                .map(|it| format!(" of the server \"{it}\""));
+            name.unwrap_or_else(|| "any tool".to_owned()) + &of.unwrap_or_default()
+        });
+        format!("Only these may be called: {}.", listed(tools, "and"))
     }
 
     fn allows(&self, name: Option<&str>, server: Option<&str>) -> Answer {

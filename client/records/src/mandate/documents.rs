@@ -1,0 +1,60 @@
+//! The documents of a model version, which a mandate can require.
+
+use candor_ledger::entry::Entry;
+
+use crate::lifecycle::DOCUMENT_EVENT;
+use crate::view::Record;
+
+/// The role of the content that is the document itself.
+pub const DOCUMENT_ROLE: &str = "document";
+
+/// The usual kinds of documents, with their titles. Any other label is a kind too.
+pub const DOCUMENT_KINDS: [(&str, &str); 5] = [
+    ("technical_documentation", "Technical documentation"),
+    ("impact_assessment", "Impact assessment"),
+    ("training_data_review", "Review of the training data"),
+    ("validation_report", "Validation report"),
+    ("quality_management", "Quality management records"),
+];
+
+/// A record that commits to a document. Its texts are as recorded, so escape them for display.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Document<'e> {
+    /// The record.
+    pub record: Record<'e>,
+    /// The kind, by which a mandate requires it.
+    pub kind: &'e str,
+    /// The title.
+    pub title: Option<&'e str>,
+    /// The digest of the file.
+    pub digest: Option<&'e str>,
+    /// Where the file is retained.
+    pub url: Option<&'e str>,
+    /// Whether the file was stored as a content. It may have been erased since.
+    pub is_stored: bool,
+}
+
+impl<'e> Document<'e> {
+    /// Returns the entry's document. A record with neither the file nor its digest has none, because
+    /// any file could be presented for it later.
+    pub fn of(entry: &'e Entry) -> Option<Self> {
+        let is_added = |it: &Record<'_>| it.is("model") && it.text("event") == Some(DOCUMENT_EVENT);
+        let record = Record::of(entry).filter(is_added)?;
+        let document = Self {
+            record,
+            kind: record.text("document_kind")?,
+            title: record.text("document_title"),
+            digest: record.text("document_digest"),
+            url: record.text("document_url"),
+            is_stored: record.body.content.contains_key(DOCUMENT_ROLE),
+        };
+        (document.is_stored || document.digest.is_some()).then_some(document)
+    }
+}
+
+/// Returns the title of a kind of document.
+pub fn document_title(kind: &str) -> String {
+    let known = DOCUMENT_KINDS.iter().find(|(name, _)| *name == kind);
+    known.map_or_else(|| kind.replace('_', " "), |(_, title)| (*title).to_owned())
+}

@@ -1,0 +1,117 @@
+//! A mandate in words. Reports show them, so a change after a release needs a new revision.
+
+use super::documents::document_title;
+use super::phrases::{listed, plain, range};
+use super::{Authority, Bound, Mandate, RequiredRecord, json_text, seconds};
+
+/// One part of a mandate. Its sentences quote recorded text, so escape them for display.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Term {
+    /// The name of the part.
+    pub heading: &'static str,
+    /// At least one sentence. It says so if the mandate leaves the part open.
+    pub sentences: Vec<String>,
+}
+
+impl Mandate {
+    /// Returns every term in plain language.
+    pub fn in_words(&self) -> Vec<Term> {
+        let term = |heading, mut sentences: Vec<String>, otherwise: &str| {
+            if sentences.is_empty() {
+                sentences.push(otherwise.to_owned());
+            }
+            Term { heading, sentences }
+        };
+        let category = self.category.iter();
+        let category = category.map(|it| format!("Decisions of the category \"{it}\"."));
+        let until = self.until.iter().map(|it| format!("{}.", seconds(*it)));
+        let authorities = self.authorities.iter().map(Authority::in_words).collect();
+        let bounds = self.limits_in_words();
+        let tools = self.tools.iter().map(super::Tools::in_words).collect();
+        let documents = self.required_documents().iter();
+        let documents = documents.map(|kind| format!("{}.", document_title(kind)));
+        let usual = self.reference.as_ref().map(super::Reference::in_words);
+        vec![
+            term("Applies to", category.collect(), "All decisions."),
+            term("Valid until", until.collect(), "No end is stated."),
+            term("Who may act", authorities, "Nobody is named."),
+            term("Limits on results", bounds, "No limit is stated."),
+            term("Tools", tools, "No limit is stated."),
+            term("To be recorded", self.recording(), "Nothing is required."),
+            term(
+                "Documents before use",
+                documents.collect(),
+                "None is required.",
+            ),
+            term(
+                "Usual results",
+                usual.unwrap_or_default(),
+                "No reference is stated.",
+            ),
+        ]
+    }
+
+    /// Returns the limits on results, one sentence for each.
+    pub fn limits_in_words(&self) -> Vec<String> {
+        self.bounds.iter().map(Bound::in_words).collect()
+    }
+
+    fn recording(&self) -> Vec<String> {
+        let requires = &self.requires;
+        let mut sentences = Vec::new();
+        for (verb, names) in [("states", &requires.fields), ("stores", &requires.contents)] {
+            if !names.is_empty() {
+                let names = listed(names.iter().map(|name| plain(name)), "and");
+                sentences.push(format!("Each decision {verb} its {names}."));
+            }
+        }
+        sentences.extend(requires.records.iter().map(RequiredRecord::in_words));
+        sentences
+    }
+}
+
+impl RequiredRecord {
+    fn in_words(&self) -> String {
+        let within = self.within_hours.map(within).unwrap_or_default();
+        format!("Each case has its {} recorded{within}.", plain(&self.kind))
+    }
+}
+
+impl Bound {
+    fn in_words(&self) -> String {
+        let subject = match &self.guardrail {
+            Some(name) => format!("verdict of the guardrail \"{name}\""),
+            None => plain(self.field.as_deref().unwrap_or_default()),
+        };
+        let allowed = self.one_of.iter().map(|values| match values.as_slice() {
+            [] => "in an empty list".to_owned(),
+            _ => listed(
+                values.iter().map(|it| format!("\"{}\"", json_text(it))),
+                "or",
+            ),
+        });
+        let allowed = listed(allowed.chain(range(self.min, self.max)), "and");
+        let otherwise = self.review_within_hours.map(within);
+        let otherwise = otherwise.map(|it| format!(", or a person reviews the decision{it}"));
+        format!(
+            "The {subject} is {allowed}{}.",
+            otherwise.unwrap_or_default()
+        )
+    }
+}
+
+impl Authority {
+    fn in_words(&self) -> String {
+        let [decide, review] = [&self.decide, &self.review].map(|actors| match actors.as_slice() {
+            [] => "nobody".to_owned(),
+            _ => listed(actors.iter().cloned(), "and"),
+        });
+        let name = &self.name;
+        format!("Under the authority \"{name}\", {decide} may decide, and {review} may review.")
+    }
+}
+
+fn within(hours: u32) -> String {
+    format!(" within {hours} hour{}", if hours == 1 { "" } else { "s" })
+}
