@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
 use super::query::IndexOptions;
-use super::wire::{PROVE, ProveRequest, ProveResponse};
+use super::wire::{PROVE, ProveRequest, ProveResponse, WireEvents};
 use crate::client::Client;
 use crate::config::ConfigError;
 use crate::error::Error;
@@ -56,6 +56,30 @@ impl Client {
         entries: &RangeInclusive<Seq>,
         options: &IndexOptions,
     ) -> Result<IndexProofs, Error> {
+        self.prove((names, groups, None), entries, options).await
+    }
+
+    /// Like [`Client::request_proofs`], for all names of some kinds and then some events.
+    ///
+    /// # Errors
+    /// See [`Client::index_evidence`].
+    #[doc(hidden)]
+    pub async fn request_event_proofs(
+        &self,
+        (groups, events): (&[By], WireEvents),
+        options: &IndexOptions,
+    ) -> Result<IndexProofs, Error> {
+        let entries = Seq(0)..=Seq(u64::MAX);
+        self.prove((&[], groups, Some(events)), &entries, options)
+            .await
+    }
+
+    async fn prove(
+        &self,
+        (names, groups, events): (&[Name], &[By], Option<WireEvents>),
+        entries: &RangeInclusive<Seq>,
+        options: &IndexOptions,
+    ) -> Result<IndexProofs, Error> {
         let channel = self.index_channel(options)?;
         let (from, to) = (entries.start().0, entries.end().0);
         let request = channel.request(ProveRequest {
@@ -63,6 +87,7 @@ impl Client {
             names: names.iter().map(Into::into).collect(),
             groups: groups.iter().map(|by| by.as_str().to_owned()).collect(),
             register: names.iter().any(Name::is_person),
+            events,
             from,
             to: (to != u64::MAX).then_some(to),
             min_size: self.checkpoint(None).await?.size().0,

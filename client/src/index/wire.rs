@@ -1,8 +1,11 @@
 //! The one gRPC method of the index service, which `candor anchor` serves. It is private to this
 //! SDK and that program; what it returns is specified as part of index evidence.
 
+use std::ops::RangeInclusive;
+
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{LEAF_LEN, Leaf, Name, RunProof, Slice};
+use candor_ledger::index::{LEAF_LEN, Leaf, Name, RunProof, Selector, Slice};
+use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
 
 /// The method's path.
@@ -35,6 +38,38 @@ pub struct ProveRequest {
     /// Whether to prove the tenant's register too.
     #[prost(bool, tag = "7")]
     pub register: bool,
+    /// Events to list after `groups`. A service of 0.1.0 ignores this.
+    #[prost(message, optional, tag = "8")]
+    pub events: Option<WireEvents>,
+}
+
+/// The events of a period that a [`Selector`] matches.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct WireEvents {
+    /// The model.
+    #[prost(string, optional, tag = "1")]
+    pub model: Option<String>,
+    /// Its version.
+    #[prost(string, optional, tag = "2")]
+    pub version: Option<String>,
+    /// The category.
+    #[prost(string, optional, tag = "3")]
+    pub category: Option<String>,
+    /// The start of the period, in microseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub since: u64,
+    /// Its last microsecond.
+    #[prost(uint64, tag = "5")]
+    pub until: u64,
+}
+
+impl WireEvents {
+    /// Returns the bounds of their leaves.
+    pub fn bounds(&self, tenant: &str) -> RangeInclusive<Leaf> {
+        let (model, version) = (self.model.as_deref(), self.version.as_deref());
+        let selector = Selector::new(model, version, self.category.as_deref());
+        selector.bounds(tenant, &(Micros(self.since)..=Micros(self.until)))
+    }
 }
 
 /// A [`Name`].

@@ -10,9 +10,11 @@ use std::sync::Arc;
 
 use candor_verify::digest::{ChainHash, sha256_parts};
 use candor_verify::entry::tenant::{self, Change};
-use candor_verify::entry::{Body, Entry};
+use candor_verify::entry::{Body, Entry, Model, Subject};
 use candor_verify::ids::{Seq, TreeSize};
-use candor_verify::index::{By, Group, Leaf, MalformedRun, Name, Run, is_indexed, names};
+use candor_verify::index::{
+    By, Event, Group, Leaf, MalformedRun, Name, Run, is_indexed, names, starts_rules_4,
+};
 use candor_verify::time::Micros;
 use candor_verify::tree::{Frontier, NodeHash};
 
@@ -36,6 +38,9 @@ pub(super) struct Item<'a> {
     names: Vec<Name>,
     /// The parts that count only under rules 4.
     identity: Identity<'a>,
+    event: Option<Event<'a>>,
+    /// The model that the entry is about.
+    model: Option<&'a Model>,
     /// Whether the entry starts rules 4 or later ones.
     starts_rules_4: bool,
     /// The time and hash of a seal.
@@ -82,11 +87,12 @@ impl<'a> Item<'a> {
             tenant: &entry.tenant,
             identity: Identity::of(entry, &mut names),
             names,
-            starts_rules_4: match &entry.body {
-                Body::Genesis(genesis) => genesis.rules >= 4,
-                Body::Rules(change) => change.rules >= 4,
-                _ => false,
+            event: Event::of(entry),
+            model: match &entry.subject {
+                Subject::Model(model) if is_indexed(&entry.tenant) => Some(model),
+                _ => None,
             },
+            starts_rules_4: starts_rules_4(entry),
             seal: is_seal.then(|| (entry.time, ChainHash::of(&entry.encode()))),
         }
     }
@@ -109,6 +115,8 @@ impl<'a> Item<'a> {
             tenant,
             names: name.into_iter().collect(),
             identity: Identity::default(),
+            event: None,
+            model: None,
             starts_rules_4: false,
             seal: None,
         })
@@ -266,6 +274,7 @@ impl LeafLog {
         self.now.has_rules_4 |= item.starts_rules_4;
         if self.now.has_rules_4 {
             self.append_identity(item)?;
+            self.append_for_reports(item)?;
         }
         self.now.size += 1;
         if let Some(seal) = item.seal {
@@ -277,6 +286,19 @@ impl LeafLog {
             }
         }
         Ok(())
+    }
+
+    /// Appends the leaves with which a report is proved without the entries outside its scope.
+    fn append_for_reports(&mut self, item: &Item<'_>) -> Result<(), IndexError> {
+        if let Some(Model { name, version }) = item.model {
+            self.append_leaf(item, &Name::lifecycle(name, None))?;
+            self.append_leaf(item, &Name::lifecycle(name, Some(version)))?;
+        }
+        let leaves = item.event.map(|it| it.leaves(item.tenant, item.seq));
+        leaves
+            .into_iter()
+            .flatten()
+            .try_for_each(|it| self.store(it))
     }
 
     fn append_identity(&mut self, item: &Item<'_>) -> Result<(), IndexError> {
@@ -305,7 +327,10 @@ impl LeafLog {
 
     fn append_leaf(&mut self, item: &Item<'_>, name: &Name) -> Result<(), IndexError> {
         let group = self.group(item.tenant, name.by());
-        let leaf = Leaf::in_group(group, item.tenant, name, item.seq);
+        self.store(Leaf::in_group(group, item.tenant, name, item.seq))
+    }
+
+    fn store(&mut self, leaf: Leaf) -> Result<(), IndexError> {
         self.write(|log| log.leaves.append(&leaf.to_bytes()))?;
         self.now.leaves += 1;
         self.now.sum = self.now.sum.wrapping_add(checksum(leaf));

@@ -166,10 +166,10 @@ fn parse_names(request: &ProveRequest) -> Result<Vec<Name>, Status> {
     names.ok_or_else(|| Status::invalid_argument(invalid()))
 }
 
-/// Returns the bounds of the requested groups. Reports on periods need these two, and nobody needs
-/// a list of all persons.
+/// Returns the bounds of the requested groups, and then of the events. Reports on periods need these
+/// groups, and nobody needs a list of all persons.
 fn parse_groups(request: &ProveRequest) -> Result<Vec<RangeInclusive<Leaf>>, Status> {
-    const LISTABLE: [By; 2] = [By::Decision, By::Model];
+    const LISTABLE: [By; 3] = [By::Decision, By::Lifecycle, By::Model];
     let parse = |text: &String| {
         let by = LISTABLE.into_iter().find(|by| by.as_str() == text)?;
         let group = Group::of(&request.tenant, by);
@@ -177,7 +177,13 @@ fn parse_groups(request: &ProveRequest) -> Result<Vec<RangeInclusive<Leaf>>, Sta
     };
     let groups: Option<Vec<_>> = request.groups.iter().map(parse).collect();
     let groups = groups.filter(|groups| groups.len() <= LISTABLE.len());
-    groups.ok_or_else(|| Status::invalid_argument("expected the groups `decision` and `model`"))
+    let invalid =
+        || Status::invalid_argument("expected the groups `decision`, `lifecycle` or `model`");
+    let mut bounds = groups.ok_or_else(invalid)?;
+    if let Some(events) = request.events.as_ref().filter(|_| !bounds.is_empty()) {
+        bounds.push(events.bounds(&request.tenant));
+    }
+    Ok(bounds)
 }
 
 /// Brings the index up to date for a caller who may read the tenant's entries. Only such a caller

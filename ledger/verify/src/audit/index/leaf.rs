@@ -15,6 +15,7 @@ use super::name::{By, Name};
 use crate::format::digest::sha256_parts;
 use crate::format::ids::Seq;
 use crate::format::text::parse_hex;
+use crate::format::time::Micros;
 use crate::tree::{NodeHash, leaf_hash};
 
 /// The length of a leaf in bytes.
@@ -35,6 +36,15 @@ impl Group {
             By::ClearPerson => By::Person.as_str(),
             _ => by.as_str(),
         };
+        Self::named(tenant, by)
+    }
+
+    /// Returns the group of a tenant's [events](super::Event).
+    pub fn of_events(tenant: &str) -> Self {
+        Self::named(tenant, "event")
+    }
+
+    fn named(tenant: &str, by: &str) -> Self {
         let [first, ..] = words::<4>(&sha256_parts(&[
             b"candor.index.group.v1",
             &length(tenant),
@@ -66,6 +76,12 @@ impl Leaf {
     pub fn in_group(group: Group, tenant: &str, name: &Name, seq: Seq) -> Self {
         let key: [u64; 4] = words(&key(tenant, name));
         Self([group.0, key[0], key[1], key[2], key[3], seq.0])
+    }
+
+    /// Returns the leaf of an event. Its time takes the place of the key's end.
+    pub(super) fn dated(group: Group, key: &[u8; 32], time: Micros, seq: Seq) -> Self {
+        let key: [u64; 3] = words(key);
+        Self([group.0, key[0], key[1], key[2], time.0, seq.0])
     }
 
     /// Returns a name with the same leaves that does not spell out a [`By::Person`]. Any other name
@@ -142,7 +158,7 @@ fn key(tenant: &str, name: &Name) -> [u8; 32] {
     ])
 }
 
-fn length(text: &str) -> [u8; 4] {
+pub(super) fn length(text: &str) -> [u8; 4] {
     // A longer text is no name, so it matches no entry whatever its prefix.
     u32::try_from(text.len()).unwrap_or(u32::MAX).to_be_bytes()
 }

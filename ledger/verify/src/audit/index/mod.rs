@@ -12,6 +12,7 @@
 //! [`verify_index_evidence`].
 
 mod coverage;
+mod event;
 mod file;
 mod leaf;
 mod listing;
@@ -22,6 +23,7 @@ mod run;
 mod verdict;
 
 pub use coverage::{Coverage, Shown};
+pub use event::{Event, Selector, starts_rules_4};
 pub use file::{
     INDEX_FORMAT, INDEX_FORMAT_V2, IndexEntry, IndexEvidence, MATCHES_MAX, NAMES_MAX, NAMES_MAX_V2,
     is_index_evidence,

@@ -30,6 +30,8 @@ pub enum By {
     Fingerprint,
     /// A pseudonym that was made with a tenant key.
     KeyedPerson,
+    /// A [`By::Model`] of an entry whose subject is that model. These are only listed in full.
+    Lifecycle,
     /// A model's name, or name and version as in a subject.
     Model,
     /// A keyed pseudonym in an entry that names a registered key. These are only counted.
@@ -47,6 +49,7 @@ impl By {
         Self::Decision,
         Self::Fingerprint,
         Self::KeyedPerson,
+        Self::Lifecycle,
         Self::Model,
         Self::NamedKey,
         Self::Person,
@@ -60,6 +63,7 @@ impl By {
             Self::Decision => "decision",
             Self::Fingerprint => "fingerprint",
             Self::KeyedPerson => "keyed-person",
+            Self::Lifecycle => "lifecycle",
             Self::Model => "model",
             Self::NamedKey => "named-key",
             Self::Person => "person",
@@ -93,6 +97,11 @@ impl Name {
             None => escape(name),
         };
         Self::new(By::Model, text)
+    }
+
+    /// Like [`Name::model`], for the entries about the model itself. Only rules 4 have this name.
+    pub fn lifecycle(name: &str, version: Option<&str>) -> Self {
+        Self::new(By::Lifecycle, Self::model(name, version).text)
     }
 
     /// Names a person by a pseudonym, exactly as entries state it.
@@ -132,7 +141,7 @@ impl Name {
             By::Decision | By::Trace => is_name,
             By::Fingerprint => Fingerprint::parse(text).is_ok_and(|it| it.to_hex() == text),
             By::KeyedPerson => text == ANY || (is_name && text.starts_with(KEYED_TAG)),
-            By::NamedKey => false,
+            By::Lifecycle | By::NamedKey => false,
             By::Person => is_name && !text.starts_with(KEYED_TAG),
             By::Model if text.contains('/') => Model::parse(text).is_some(),
             By::Model => Model::parse(&format!("{text}/1")).is_some(),
