@@ -423,7 +423,7 @@ class Tasks(BrowserTest):
         page.get_by_text("Draft a mandate").click()
         page.get_by_label("Allowed results").fill("urgent, routine")
         page.get_by_label("Lowest confidence").fill("70")
-        page.get_by_label("Impact assessment").check()
+        page.get_by_role("checkbox", name="Impact assessment").check()
         press(page, "Save the draft")
         self.assertIn("from 0 to 1", text(page.locator("label:has([aria-invalid])")))
         page.get_by_label("Lowest confidence").fill("0.7")
