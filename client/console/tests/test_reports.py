@@ -8,9 +8,12 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import html
 import json
 import os
 import re
+import shlex
+import struct
 import subprocess
 import unittest
 import uuid
@@ -48,6 +51,11 @@ def hidden(line):
     return f'{{"leaf":"sha-256:{digest}"}}'
 
 
+def digest(label, *texts):
+    parts = (struct.pack(">I", len(text.encode())) + text.encode() for text in texts)
+    return hashlib.sha256(label + b"".join(parts)).digest()
+
+
 class Reports(BrowserTest):
     @classmethod
     def setUpClass(cls):
@@ -55,23 +63,32 @@ class Reports(BrowserTest):
         tag = uuid.uuid4().hex[:8]
         cls.ann, cls.bob, cls.model = f"ann-{tag}", f"bob-{tag}", f"risk-{tag}"
         cls.first, cls.shared, cls.bobs, cls.later = (f"{it}-{tag}" for it in "abcd")
+        cls.other_model, cls.other_category = f"e-{tag}", f"f-{tag}"
         model = {"model": cls.model, "model_version": "1"}
         mandate = {"authorities": [{"name": "desk", "review": ["clerk@example.com"]}]}
         loan = {**model, "prediction": "declined", "timestamp": "2001-03-01T12:00:00Z"}
+        loan["category"] = "loan"
+        usage = {"tokens": {"input": 7, "output": 3}, "input_hash": "ab" * 32}
+        elsewhen = {"timestamp": "2003-03-01T12:00:00Z"}
         event = {**model, "event": "deployment_approved", "timestamp": "2000-06-01T00:00:00Z"}
         add([{**event, "mandate": mandate}])
         add(
             [
-                {**loan, "decision": cls.first, "person": cls.ann, "explanation": HOSTILE},
+                {**loan, "decision": cls.first, "person": cls.ann, "explanation": HOSTILE, **usage},
                 {**loan, "decision": cls.shared, "person": cls.ann, "purpose": HOSTILE},
                 {**loan, "decision": cls.shared, "person": cls.bob, "prediction": "of-bob"},
                 {"decision": cls.shared, "kind": "outcome", "action": "of-bob"},
                 {**loan, "decision": cls.bobs, "person": cls.bob, "prediction": "of-bob"},
                 {**loan, "decision": cls.bobs, "model": "never-registered"},
                 {**loan, "decision": cls.later, "timestamp": "2002-01-01T00:00:00Z"},
+                {**loan, **elsewhen, "decision": cls.other_model, "model": f"other-{tag}"},
+                {**loan, **elsewhen, "decision": cls.other_category, "category": "card"},
+                {**loan, **elsewhen, "decision": f"g-{tag}"},
+                {"decision": cls.later, "kind": "outcome", "action": "paid", **elsewhen},
                 {**event, "event": "retired", "timestamp": "2001-12-01T00:00:00Z"},
             ]
         )
+        cls.narrow_case = f"g-{tag}"
         cls.replica = cls.folder / "replica"
         cls.start_console(cls.replica)
         cls.period = cls.report(*YEAR, "--law", "eu-ai-act")
@@ -100,6 +117,7 @@ class Reports(BrowserTest):
         row = re.search(f'<tr><td><a href="#case-\\d+">{self.bobs}<.*\n', period)[0]
         covered = period.replace("</style>", "tr:last-child { display: none }\n</style>")
         narrower = edit(period, lambda data: data["scope"].update(case=self.first))
+        by_model = edit(period, lambda data: data["scope"].update(model="never-registered"))
         renamed = edit(person, lambda data: data["scope"].update(person=self.bob))
         unproved = edit(case, lambda data: data.update(completeness={"missing": "no_index"}))
         year, tab = "period:2001-01-01..2001-12-31", self.page()
@@ -114,6 +132,7 @@ class Reports(BrowserTest):
             ("dropped own case", "entry-hidden", edit(person, without(self.shared))),
             ("dropped withdrawal", "entry-hidden", edit(period, without("retired"))),
             ("dropped approval", "entries-missing", edit(case, without("deployment_approved"))),
+            ("narrowed scope", "index-not-enclosed", by_model),
             ("changed scope", "entry-unrelated", narrower),
             ("changed name", "text-changed", renamed),
             ("dropped proof", "not-complete", unproved),
@@ -147,10 +166,50 @@ class Reports(BrowserTest):
                 shown = tab.locator("section:has(h2:text('Not covered')) li").all_inner_texts()
                 self.assertEqual(shown, verdict.get("not_proved", []))
 
-    def test_a_period_lists_the_cases_that_occurred_in_it_and_admits_what_else_it_holds(self):
+    def test_a_proved_report_has_no_case_of_another_model_category_or_period(self):
+        scope = ["--model", self.model, "--model-version", "1", "--category", "loan"]
+        report = self.report(*scope, "--since", "2003-01-01", "--until", "2003-03-31")
+        # The reader runs the command that the page prints.
+        command = shlex.split(html.unescape(re.search(r'"command"><code>(.*?)<', report)[1]))
+        verdict = self.audit(report, *command[5:])
+        self.assertEqual(verdict["outcome"], "proved", verdict["findings"])
+        self.assertEqual([case["decision"] for case in verdict["cases"]], [self.narrow_case])
+        others = (self.first, self.bobs, self.later, self.other_model, self.other_category)
+        for other in others:
+            self.assertNotIn(other, report)
+        wider = self.audit(report, "--subject", "period:2003-01-01..2003-03-31")
+        self.assertEqual(wider["findings"][0]["code"], "other-scope")
+        hiding = self.audit(edit(report, without(self.narrow_case)))
+        self.assertIn("entry-hidden", [finding["code"] for finding in hiding["findings"]])
+
+        # The event's leaf, as FORMAT.md defines it.
+        data = json.loads(DATA.search(report)[2])
+        group = digest(b"candor.index.group.v1", "acme", "event")[:8]
+        key = digest(b"candor.index.event.v1", "acme", self.model, "1", "loan")[:24]
+        position = struct.pack(">QQ", 1_046_520_000 * 10**6, verdict["cases"][0]["entries"][0])
+        runs = data["completeness"]["index"]["runs"]
+        leaves = b"".join(base64.b64decode(run["slices"][2]["leaves"]) for run in runs)
+        self.assertIn(group + key + position, leaves)
+
+    def test_a_retraction_is_counted_and_cannot_hide_a_violation(self):
+        model, file = f"wrong-{self.model}", self.folder / "wrong.jsonl"
+        file.write_text(json.dumps({"decision": model, "model": model, "model_version": "1"}))
+        imported = run(CANDOR, "record", "import", str(file))
+        entries = re.search(r"entries (\d+) to (\d+)", imported).groups()
+        self.assertIn("1 of 1 case broke", self.report("--model", model))
+        run(CANDOR, "record", "retract", *entries, "--approver", "anna", "--reason", "wrong-file")
+        for options in ([], ["--no-proof"]):
+            report = self.report("--model", model, *options)
+            front, _ = report.split("Exceptions</h2>")
+            self.assertIn("showed a violation were retracted in 1 case", front)
+            self.assertIn("retracted 1 record of 1 case", front)
+            self.assertNotIn("headline yes", front)
+            claims = [claim["statement"] for claim in self.audit(report)["claims"]]
+            self.assertIn("of which 1 had a violation", " ".join(claims))
+
+    def test_a_period_lists_the_cases_that_occurred_in_it(self):
         listed = {case["decision"] for case in self.audit(self.period)["cases"]}
         self.assertEqual(listed, {self.first, self.shared, self.bobs})
-        self.assertIn("also contains the ledger entries of", self.period)
         report = self.report(*YEAR, "--no-proof")
         self.assertNotIn(self.later, report)
         verdict = self.audit(report)
@@ -186,6 +245,16 @@ class Reports(BrowserTest):
         for name, report in (("report-period", self.period), ("report-person", self.person)):
             (self.folder / "open.html").write_text(report)
             tab.goto((self.folder / "open.html").as_uri())
+            if name == "report-period":
+                # What is printed before the exceptions fits on two sheets of A4.
+                tab.evaluate("document.querySelectorAll('.front ~ *').forEach(it => it.hidden = 1)")
+                sheets = re.findall(rb"/Type\s*/Page\b", tab.pdf(prefer_css_page_size=True))
+                self.assertLessEqual(len(sheets), 2)
+                tab.reload()
+            tab.evaluate("document.querySelectorAll('details').forEach(it => it.open = true)")
+            if name == "report-person":
+                self.assertIn(": declined", tab.locator("h2").first.inner_text())
+                self.assertNotRegex(tab.inner_text("main"), "[0-9a-f]{32}|tokens")
             self.assertIn("</script><img src=x", tab.inner_text("main"))
             self.assertNotIn("\u202e", tab.inner_text("main"))
             self.assertEqual(tab.locator("img").count(), 0)

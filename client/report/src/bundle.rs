@@ -48,6 +48,9 @@ pub struct Bundle {
     pub spans: Vec<Span>,
     /// The proof that no case is missing, or the reason why there is none.
     pub completeness: Completeness,
+    /// For a period, the entry that started rules 4. Each run of the proof then has a slice of events.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub events_after: Option<u64>,
     /// In a report on a person, the proof of the tenant's register.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) register: Vec<RunSlices>,
@@ -100,6 +103,8 @@ pub enum Gap {
     Neighbours,
     /// The report was requested without it.
     NotRequested,
+    /// The proof would disclose the entries of cases outside the scope.
+    OtherCases,
 }
 
 /// A [`RunProof`].
@@ -151,6 +156,56 @@ pub struct Unverified {
     pub laws: Vec<Table>,
     /// Evidence files by decision ID. Each can be verified by itself.
     pub attachments: BTreeMap<String, String>,
+    /// The producer's sentences for the first two pages.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remarks: Vec<Remark>,
+}
+
+/// A result that the producer states in plain words.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Remark {
+    /// The part of the page that shows it.
+    pub topic: Topic,
+    /// The law, the model version that was measured, or the case.
+    pub title: String,
+    /// The result.
+    pub text: String,
+    /// Whether the requirement is met. `None` if the records do not settle it.
+    pub is_met: Option<bool>,
+    /// The id of the finding whose steps say what was done about it; may be empty.
+    pub finding: String,
+}
+
+/// The subject of a [`Remark`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Topic {
+    /// Whether groups of people were treated alike.
+    Fairness,
+    /// Whether results moved away from those of the evaluation.
+    Drift,
+    /// The evidence for one law.
+    Law,
+    /// Something that the report leaves out.
+    Omission,
+    /// A violation that the file cannot show, because an approval is withheld.
+    Violation,
+}
+
+impl Remark {
+    /// Creates a remark without a finding.
+    pub fn new(topic: Topic, title: String, text: String, is_met: Option<bool>) -> Self {
+        Self {
+            topic,
+            title,
+            text,
+            is_met,
+            finding: String::new(),
+        }
+    }
 }
 
 /// A decrypted content of a record.
@@ -196,6 +251,7 @@ impl Bundle {
             outside: candor_ledger::anchoring::OutsideProofs::default().render(),
             spans: Vec::new(),
             completeness: Completeness::Missing(Gap::NotRequested),
+            events_after: None,
             register: Vec::new(),
             approvers: None,
             withheld: Withheld::default(),

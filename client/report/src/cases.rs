@@ -6,14 +6,16 @@ use std::ops::RangeInclusive;
 
 use candor_ledger::entry::{Body, Entry, Model, Subject, tenant};
 use candor_ledger::ids::Seq;
+use candor_ledger::index::Event;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, quoted};
-use candor_records::mandate::{Judgement, Rating};
+use candor_records::mandate::{self, Approvals, Judgement, Rating};
 use candor_records::view::{Record, Revision};
+use candor_records::{findings, retraction};
 
-use crate::Failure;
 use crate::bundle::Bundle;
 use crate::entries::Entries;
+use crate::{Failure, unreadable};
 
 /// The number of cases whose timelines a report shows. It lists and proves all.
 pub const DETAILED_MAX: usize = 50;
@@ -38,6 +40,12 @@ pub(crate) struct Case<'b> {
     /// `None` if the case has nothing to judge, or an approval is withheld.
     pub(crate) judgement: Option<Judgement>,
     pub(crate) has_withheld_approval: bool,
+    /// The records that were retracted as a wrong import.
+    pub(crate) retracted: BTreeSet<Seq>,
+    /// Whether only retracted records put the case in scope. It then counts in no figure.
+    pub(crate) is_retracted: bool,
+    /// The violations that the case would have without the retraction.
+    pub(crate) retracted_violations: Vec<mandate::Finding>,
 }
 
 /// A bundle's entries, sorted into cases.
@@ -47,7 +55,7 @@ pub(crate) struct Selection<'b> {
     pub(crate) period: RangeInclusive<Micros>,
     /// The time of the last entry that the report accounts for.
     pub(crate) as_of: Micros,
-    /// The cases in scope. The newest decision is first.
+    /// The cases in scope, the newest decision first. Judging may move violations before them.
     pub(crate) cases: Vec<Case<'b>>,
     /// The cases that are in the file for the proof only.
     pub(crate) other_cases: Vec<Case<'b>>,
@@ -56,6 +64,13 @@ pub(crate) struct Selection<'b> {
 }
 
 impl ModelName {
+    pub(crate) fn of(record: Record<'_>) -> Option<Self> {
+        Some(Self {
+            name: record.text("model")?.to_owned(),
+            version: record.text("model_version").map(str::to_owned),
+        })
+    }
+
     /// Returns whether the events of a model version bear on records with this name.
     pub fn covers(&self, model: &Model) -> bool {
         self.name == model.name && self.version.iter().all(|it| *it == model.version)
@@ -65,6 +80,10 @@ impl ModelName {
 impl<'b> Selection<'b> {
     /// Sorts the entries into cases, without judging them.
     pub(crate) fn of(bundle: &'b Bundle, entries: &'b Entries) -> Result<Self, Failure> {
+        let is_layout_1 = bundle.revision() == Revision::V1;
+        if is_layout_1 && (bundle.scope.is_narrowed() || bundle.events_after.is_some()) {
+            return Err(unreadable("layout 1 has no such scope or proof"));
+        }
         let mut selection = Self {
             bundle,
             entries,
@@ -88,11 +107,51 @@ impl<'b> Selection<'b> {
         }
         let cases = cases.into_iter().map(|(id, case)| Case { id, ..case });
         (selection.cases, selection.other_cases) = cases.partition(|it| selection.is_in_scope(it));
+        if !is_layout_1 {
+            selection.mark_retracted();
+        }
         selection.cases.sort_by_cached_key(Case::order);
         let used = selection.models();
         let is_used = |model: &Model| used.iter().any(|name| name.covers(model));
         selection.lifecycles.retain(|model, _| is_used(model));
         Ok(selection)
+    }
+
+    fn mark_retracted(&mut self) {
+        let mut cases = std::mem::take(&mut self.cases);
+        for case in &mut cases {
+            case.retracted = retraction::retracted(&case.entries).into_keys().collect();
+            let is_standing = |it: Record<'_>| self.selects(it.entry);
+            case.is_retracted = !case.retracted.is_empty() && !case.standing().any(is_standing);
+        }
+        self.cases = cases;
+    }
+
+    /// Returns the cases that count in the figures.
+    pub(crate) fn standing(&self) -> impl Iterator<Item = &Case<'b>> + Clone {
+        self.cases.iter().filter(|case| !case.is_retracted)
+    }
+
+    /// Describes what was retracted, if anything was.
+    pub(crate) fn retractions(&self) -> Option<String> {
+        let cases = || self.cases.iter().filter(|it| !it.retracted.is_empty());
+        let records: usize = cases().map(|case| case.retracted.len()).sum();
+        let violating = cases().filter(|case| !case.retracted_violations.is_empty());
+        let (cases, violating) = (cases().count(), violating.count());
+        (records > 0).then(|| {
+            format!(
+                "records retracted as wrong imports: {records}; cases that they belong to: \
+                 {cases}, of which {violating} had a violation"
+            )
+        })
+    }
+
+    pub(crate) fn approvals(&self, revision: Revision) -> Approvals {
+        let mut approvals = Approvals::under(revision);
+        for entry in self.lifecycles.values().flatten() {
+            approvals.add(entry);
+        }
+        approvals
     }
 
     /// Returns the tenant's entries that the report accounts for.
@@ -123,18 +182,6 @@ impl<'b> Selection<'b> {
     pub(crate) fn count(&self, rating: Rating) -> usize {
         let answers = self.cases.iter().filter_map(Case::governed);
         answers.filter(|it| *it == rating).count()
-    }
-
-    /// Returns the number of cases with a decision or call that was recorded in the period, and
-    /// that only a stated time keeps out of the report.
-    pub(crate) fn dated_elsewhere(&self) -> usize {
-        let is_within = |record: Record<'_>| {
-            (record.is("decision") || record.is("inference"))
-                && self.period.contains(&record.entry.time)
-        };
-        let others = self.other_cases.iter();
-        let others = others.filter(|_| self.bundle.scope.is_period());
-        others.filter(|case| case.records().any(is_within)).count()
     }
 
     /// Returns a finding for each case or model with a gap in its entries that is not accounted for.
@@ -178,11 +225,24 @@ impl<'b> Selection<'b> {
         entries.any(|entry| self.bundle.scope.is_own(entry) == Some(true))
     }
 
+    /// Returns whether an entry is an event of the scope's period, model and category.
+    fn selects(&self, entry: &Entry) -> bool {
+        Event::of(entry).is_some_and(|event| {
+            self.period.contains(&event.time) && event.matches(self.bundle.scope.selector())
+        })
+    }
+
     /// Applies the rule of the console's `cases.sql`.
     fn is_in_scope(&self, case: &Case<'_>) -> bool {
-        let scope = &self.bundle.scope;
-        let is_housekeeping = |record: &Record<'_>| record.is("erasure") || record.is("removal");
-        let has_decision = case.decisions().next().is_some();
+        let (scope, is_layout_1) = (&self.bundle.scope, self.bundle.revision() == Revision::V1);
+        if !is_layout_1 && (scope.is_period() || scope.is_narrowed()) {
+            return case.entries.iter().any(|entry| self.selects(entry)) && self.names(case);
+        }
+        let is_housekeeping = |record: &Record<'_>| {
+            let is_later = record.is(findings::KIND) || record.is(retraction::KIND);
+            record.is("erasure") || record.is("removal") || (is_later && !is_layout_1)
+        };
+        let has_decision = case.records().any(|record| record.is("decision"));
         // A case without a decision record is dated by its other records.
         let dates_case = |record: &Record<'_>| {
             if has_decision {
@@ -191,8 +251,13 @@ impl<'b> Selection<'b> {
             scope.case.is_some() || !is_housekeeping(record)
         };
         let mut times = case.records().filter(dates_case).map(Record::occurred);
+        times.any(|time| self.period.contains(&time)) && self.names(case)
+    }
+
+    /// Returns whether a case has the scope's id and person.
+    fn names(&self, case: &Case<'_>) -> bool {
+        let scope = &self.bundle.scope;
         scope.case.iter().all(|id| id == case.id)
-            && times.any(|time| self.period.contains(&time))
             && (scope.person.is_none() || self.is_about_the_person(case))
     }
 }
@@ -202,14 +267,20 @@ impl<'b> Case<'b> {
         self.entries.iter().filter_map(|entry| Record::of(entry))
     }
 
-    fn decisions(&self) -> impl Iterator<Item = Record<'b>> {
-        self.records().filter(|record| record.is("decision"))
+    /// Returns the records that were not retracted.
+    pub(crate) fn standing(&self) -> impl Iterator<Item = Record<'b>> {
+        let is_standing = |record: &Record<'_>| !self.retracted.contains(&record.entry.seq);
+        self.records().filter(is_standing)
+    }
+
+    pub(crate) fn decisions(&self) -> impl Iterator<Item = Record<'b>> {
+        self.standing().filter(|record| record.is("decision"))
     }
 
     /// Returns the newest decision, or else the first record.
     pub(crate) fn main_record(&self) -> Option<Record<'b>> {
         let newest = self.decisions().max_by_key(|record| record.occurred());
-        newest.or_else(|| self.records().next())
+        newest.or_else(|| self.standing().chain(self.records()).next())
     }
 
     /// Returns `None` if the case has nothing to judge.
@@ -224,12 +295,7 @@ impl<'b> Case<'b> {
     }
 
     pub(crate) fn models(&self) -> impl Iterator<Item = ModelName> {
-        self.records().filter_map(|record| {
-            Some(ModelName {
-                name: record.text("model")?.to_owned(),
-                version: record.text("model_version").map(str::to_owned),
-            })
-        })
+        self.records().filter_map(ModelName::of)
     }
 }
 

@@ -1,15 +1,18 @@
 //! Derives from the index which entries a complete report must have.
 //!
-//! For a case or a person, those are the entries under its names. The index has no name for a time,
-//! so a period is proved from the list of all decision entries. A decision counts as having occurred
-//! no later than it was recorded. A case with no entry since the period began is therefore outside
-//! it, and every other case must be in the file, so that the verifier can date it.
+//! For a case or a person, those are the entries under its names. For a period, the index lists the
+//! matching events, and all of the tenant's decision entries by a hash of their case. Together they
+//! give the entries of the cases in scope, and no other.
+//!
+//! Entries from before rules 4 have no leaves for events. Nothing occurs after it was recorded, so
+//! those older than the period are outside it. The case of every other one must be in the file, so
+//! that the verifier can date it.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{By, Group, LEAF_LEN, Leaf, Name, Run, SliceError};
+use candor_ledger::index::{By, Group, LEAF_LEN, Leaf, Name, Run, SliceError, starts_rules_4};
 use candor_ledger::verify::Finding;
 
 use crate::bundle::{Completeness, RunSlices};
@@ -33,21 +36,42 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
         let problem = "the proof starts after this entry, which is not older than the period";
         return Err(Box::new(Finding::tampered("index-gap", seq, problem)));
     }
-    let group = Group::of(&bundle.tenant, By::Decision);
+    let events_after = bundle.events_after.map(Seq);
+    if let Some(seq) = events_after
+        && !starts_rules_4(selection.entries.require(seq)?)
+    {
+        let problem = "the proof relies on rules 4, which this entry does not start";
+        return Err(Box::new(Finding::tampered("index-gap", seq, problem)));
+    }
+    let of_group = |group| leaves.iter().filter(move |leaf| leaf.group() == group);
+    let listed_under = |name: &Name| {
+        let bounds = Leaf::bounds(&bundle.tenant, name, &(Seq(0)..=Seq(bundle.last)));
+        within(&leaves, &bounds).collect::<BTreeSet<_>>()
+    };
+    let events = of_group(Group::of_events(&bundle.tenant));
+    let events: BTreeSet<_> = events.map(|leaf| leaf.seq()).collect();
+    let of_model = bundle.scope.model_name().map(|name| listed_under(&name));
+    let may_match = |seq: Seq| {
+        let is_undated = Some(seq) > before && events_after.is_none_or(|start| seq < start);
+        events.contains(&seq) || (is_undated && of_model.iter().all(|it| it.contains(&seq)))
+    };
+    let decisions = of_group(Group::of(&bundle.tenant, By::Decision));
+    let decisions: Vec<_> = decisions.copied().collect();
     let (mut required, mut of_decisions) = (BTreeSet::new(), BTreeSet::new());
-    let cases = leaves.chunk_by(|one, next| key(*one) == key(*next));
-    for case in cases.filter(|case| case.iter().all(|leaf| leaf.group() == group)) {
+    for case in decisions.chunk_by(|one, next| key(*one) == key(*next)) {
         let seqs = case.iter().map(|leaf| leaf.seq());
-        if seqs.clone().max() > before {
+        if seqs.clone().any(may_match) {
             required.extend(seqs.clone());
         }
         of_decisions.extend(seqs);
     }
     // A model's own events are among those that name it and no decision.
     for model in selection.models() {
-        let name = Name::model(&model.name, model.version.as_deref());
-        let bounds = Leaf::bounds(&bundle.tenant, &name, &(Seq(0)..=Seq(bundle.last)));
-        required.extend(within(&leaves, &bounds).filter(|seq| !of_decisions.contains(seq)));
+        let name = match events_after {
+            Some(Seq(0)) => Name::lifecycle(&model.name, model.version.as_deref()),
+            _ => Name::model(&model.name, model.version.as_deref()),
+        };
+        required.extend(listed_under(&name).difference(&of_decisions));
     }
     Ok(required)
 }
@@ -55,7 +79,8 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
 /// Verifies the runs, and returns their leaves for the entries up to the report's last, in order.
 fn listed(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<Leaf>, Failure> {
     let (bundle, last) = (selection.bundle, Seq(selection.bundle.last));
-    let bounds = bundle.scope.bounds(&bundle.tenant, last);
+    let ends = (last, bundle.events_after.map(Seq));
+    let bounds = bundle.scope.bounds(&bundle.tenant, ends, &selection.period);
     let names = bundle.scope.names();
     let (mut listed, mut next) = (Vec::new(), Seq(0));
     for proof in runs {

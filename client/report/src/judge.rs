@@ -1,17 +1,14 @@
 //! Judges the cases of a report.
 
 use candor_ledger::entry::Subject;
-use candor_records::mandate::{Approvals, Question, judge_under};
+use candor_records::mandate::{Question, Rating, judge_under, retracted_violations};
 use candor_records::view::Revision;
 
-use crate::cases::{ModelName, Selection};
+use crate::cases::{Case, ModelName, Selection};
 
 /// Judges every case, with the same function as the console and `candor-audit mandates`.
 pub(crate) fn judged(mut selection: Selection<'_>, revision: Revision) -> Selection<'_> {
-    let mut approvals = Approvals::under(revision);
-    for entry in selection.lifecycles.values().flatten() {
-        approvals.add(entry);
-    }
+    let approvals = selection.approvals(revision);
     // A list from which no actor is left must not read as no list. No actor has the name "".
     let approvers = selection.bundle.approvers.iter();
     let approvers = approvers.flat_map(|all| all.iter().cloned().chain([String::new()]));
@@ -35,7 +32,18 @@ pub(crate) fn judged(mut selection: Selection<'_>, revision: Revision) -> Select
             findings.retain(|one| one.question == Question::Approved);
         }
         let is_judged = !has_withheld_approval && !judgement.findings.is_empty();
-        case.judgement = is_judged.then_some(judgement);
+        case.judgement = (is_judged && !case.is_retracted).then_some(judgement);
+        if !case.retracted.is_empty() && !has_withheld_approval {
+            case.retracted_violations =
+                retracted_violations(entries, &approvals, &approvers, as_of);
+        }
+    }
+    if selection.bundle.revision() != Revision::V1 && selection.bundle.scope.is_period() {
+        // Only the first cases are shown in detail.
+        let is_exception = |case: &Case<'_>| {
+            case.governed() == Some(Rating::No) || !case.retracted_violations.is_empty()
+        };
+        selection.cases.sort_by_key(|case| !is_exception(case));
     }
     selection
 }

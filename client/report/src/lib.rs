@@ -27,8 +27,8 @@ mod verdict;
 use candor_ledger::verify::{Fault, Finding};
 
 pub use bundle::{
-    Bundle, Completeness, Content, ENTRIES_MAX, Gap, REPORT_LEN_MAX, Span, Table, Unverified,
-    Withheld, is_html,
+    Bundle, Completeness, Content, ENTRIES_MAX, Gap, REPORT_LEN_MAX, Remark, Span, Table, Topic,
+    Unverified, Withheld, is_html,
 };
 pub use cases::{DETAILED_MAX, ModelName};
 pub use coverage::coverage_json;

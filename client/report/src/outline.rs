@@ -9,6 +9,7 @@ use crate::bundle::Bundle;
 use crate::cases::{ModelName, Selection};
 use crate::completeness;
 use crate::entries::Entries;
+use crate::judge::judged;
 
 /// The state of a bundle that is being assembled.
 #[derive(Clone, Debug)]
@@ -31,7 +32,7 @@ impl Bundle {
     /// The first proof that does not hold.
     pub fn outline(&self) -> Result<Outline, Box<Finding>> {
         let entries = Entries::of(self)?;
-        let selection = Selection::of(self, &entries)?;
+        let selection = judged(Selection::of(self, &entries)?, self.revision());
         let mut lacking = completeness::required(&selection)?;
         lacking.retain(|seq| !entries.by_seq.contains_key(seq));
         Ok(Outline {

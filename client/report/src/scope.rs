@@ -3,9 +3,9 @@
 use std::ops::RangeInclusive;
 
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::entry::{Entry, Model, Subject, escape};
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{By, ExpectedIndex, Group, Leaf, NAMES_MAX_V2, Name, names};
+use candor_ledger::index::{By, ExpectedIndex, Group, Leaf, NAMES_MAX_V2, Name, Selector, names};
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, quoted};
 use candor_records::names::{self as spelled, person_spellings};
@@ -35,6 +35,15 @@ pub struct Scope {
     pub since: Option<String>,
     /// The last day or time of a decision.
     pub until: Option<String>,
+    /// A model's name as recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<String>,
+    /// A version of that model.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// A category of decisions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub category: Option<String>,
 }
 
 /// The report that the auditor asked for. Any other one is rejected, even if it is genuine.
@@ -45,6 +54,8 @@ pub struct Expected {
     pub index: ExpectedIndex,
     /// The period.
     pub period: Option<RangeInclusive<Micros>>,
+    /// The category of decisions.
+    pub category: Option<String>,
     /// The actors whose approvals the auditor accepts. If empty, the report's list is used.
     pub approvers: Vec<String>,
     /// Whether every case and model must be proved to have no further entries.
@@ -71,20 +82,79 @@ impl Scope {
         names
     }
 
+    /// Returns the kinds of names that the proof of a period lists in full, given the entry that
+    /// started rules 4. Only a ledger that began under them lists all events of models by themselves.
+    pub fn groups(events_after: Option<Seq>) -> [By; 2] {
+        match events_after {
+            Some(Seq(0)) => [By::Decision, By::Lifecycle],
+            _ => Self::GROUPS,
+        }
+    }
+
     /// Returns the bounds of each slice in a run's proof.
-    pub(crate) fn bounds(&self, tenant: &str, last: Seq) -> Vec<RangeInclusive<Leaf>> {
+    pub(crate) fn bounds(
+        &self,
+        tenant: &str,
+        (last, events_after): (Seq, Option<Seq>),
+        period: &RangeInclusive<Micros>,
+    ) -> Vec<RangeInclusive<Leaf>> {
         let names = self.names();
         if names.is_empty() {
-            let groups = Self::GROUPS.map(|by| Group::of(tenant, by));
-            return groups.map(|it| it.first_guard()..=it.last_guard()).into();
+            let groups = Self::groups(events_after).map(|by| Group::of(tenant, by));
+            let groups = groups.map(|it| it.first_guard()..=it.last_guard());
+            let events = events_after.map(|_| self.selector().bounds(tenant, period));
+            return groups.into_iter().chain(events).collect();
         }
         let bounds = |name| Leaf::bounds(tenant, name, &(Seq(0)..=last));
         names.iter().map(bounds).collect()
     }
 
-    /// Returns whether the scope is limited by time alone.
+    /// Returns whether the scope names neither a case nor a person.
     pub fn is_period(&self) -> bool {
         self.case.is_none() && self.person.is_none()
+    }
+
+    /// Returns the first and the last microsecond of the period, unless a bound is invalid.
+    pub fn period(&self) -> Option<RangeInclusive<Micros>> {
+        parse_period(self.since.as_deref(), self.until.as_deref())
+    }
+
+    pub(crate) fn selector(&self) -> Selector<'_> {
+        let (model, version) = (self.model.as_deref(), self.version.as_deref());
+        Selector::new(model, version, self.category.as_deref())
+    }
+
+    /// Returns whether the scope has a model, a version or a category.
+    pub(crate) fn is_narrowed(&self) -> bool {
+        self.model.is_some() || self.version.is_some() || self.category.is_some()
+    }
+
+    pub(crate) fn model_name(&self) -> Option<Name> {
+        Some(Name::model(self.model.as_ref()?, self.version.as_deref()))
+    }
+
+    /// Returns the text that [`Expected::add_subject`] reads as this scope, without its person.
+    pub(crate) fn to_subject(&self) -> String {
+        let bounds = [&self.since, &self.until].map(|it| it.as_deref().unwrap_or_default());
+        // A time may have a space after its date and before its offset.
+        let joined = bounds.map(|it| {
+            it.trim()
+                .replace(" +", "+")
+                .replace(" -", "-")
+                .replace(' ', "T")
+        });
+        let period = format!("period:{}", joined.join(".."));
+        let category = self.category.as_ref();
+        let category = category.map(|it| it.replace('%', "%25").replace(' ', "%20"));
+        let terms = [
+            self.case
+                .as_ref()
+                .map(|id| format!("decision:{}", escape(id))),
+            self.model_name().map(|it| format!("model:{}", it.text())),
+            category.map(|it| format!("category:{it}")),
+            (self.is_period() || bounds != ["", ""]).then_some(period),
+        ];
+        terms.into_iter().flatten().collect::<Vec<_>>().join(" ")
     }
 
     /// Returns whether an entry names the scope's person, or `None` if it names nobody.
@@ -109,11 +179,14 @@ impl Scope {
     pub(crate) fn check(&self) -> Result<RangeInclusive<Micros>, Failure> {
         let is_valid = self.case.iter().all(|id| Name::decision(id).is_possible())
             && self.pseudonym.as_deref().is_none_or(is_keyed)
+            && self
+                .model_name()
+                .map_or(self.version.is_none(), |it| it.is_possible())
+            && self.category.as_deref() != Some("")
             && self.aliases.len() <= NAMES_MAX_V2
             && (self.person.is_some() || self.pseudonym.is_none());
-        let period = parse_period(self.since.as_deref(), self.until.as_deref());
-        let period = period.filter(|_| is_valid);
-        period.ok_or_else(|| unreadable("the scope has an invalid ID, pseudonym or period"))
+        let invalid = || unreadable("the scope has an invalid ID, pseudonym, model or period");
+        self.period().filter(|_| is_valid).ok_or_else(invalid)
     }
 }
 
@@ -121,13 +194,14 @@ impl Expected {
     /// Adds the conditions in a text, which are separated by spaces.
     ///
     /// # Errors
-    /// Names the first one that is not `decision:ID`, `person:PSEUDONYM` or `period:FROM..TO`.
+    /// Names the first one that is not `decision:ID`, `person:PSEUDONYM`, `model:NAME`,
+    /// `model:NAME/VERSION`, `category:NAME` or `period:FROM..TO`.
     pub fn add_subject(&mut self, text: &str) -> Result<(), String> {
         for term in text.split_whitespace() {
             self.add_term(term).ok_or_else(|| {
                 format!(
-                    "invalid subject {} for a report: expected decision:ID, person:PSEUDONYM or \
-                     period:FROM..TO",
+                    "invalid subject {} for a report: expected decision:ID, person:PSEUDONYM, \
+                     model:NAME[/VERSION], category:NAME or period:FROM..TO",
                     quoted(term)
                 )
             })?;
@@ -139,6 +213,13 @@ impl Expected {
         let names = &mut self.index.names;
         match (Subject::parse(term), term.split_once(':')?) {
             (Ok(Subject::Decision(id)), _) => names.push(Name::decision(&id)),
+            (Ok(Subject::Model(Model { name, version })), _) => {
+                names.push(Name::model(&name, Some(&version)));
+            }
+            (_, ("model", text)) => names.push(Name::parse(By::Model.as_str(), text)?),
+            (_, ("category", text)) => {
+                self.category = Some(text.replace("%20", " ").replace("%25", "%"));
+            }
             (_, ("person", text)) => {
                 names.push(Name::person(
                     &TaggedDigest::parse_tagged(&spelled::digest(text))?.to_string(),
@@ -155,7 +236,7 @@ impl Expected {
     }
 
     pub(crate) fn has_scope(&self) -> bool {
-        self.index.has_name() || self.period.is_some()
+        self.index.has_name() || self.period.is_some() || self.category.is_some()
     }
 
     /// Returns a finding unless the scope is the requested one. A further condition in the report
@@ -163,13 +244,19 @@ impl Expected {
     pub(crate) fn compare(&self, scope: &Scope, is_same_person: bool) -> Option<Finding> {
         let (asked, mut own) = (&self.index.names, scope.names());
         own.extend(scope.case.as_deref().map(Name::decision));
+        own.extend(scope.model_name());
         let period = self.period.clone().unwrap_or(ALL_TIME);
-        let mut respelled = self.index.other_spellings.iter();
-        let is_respelled = respelled.any(|it| it.by() == By::Decision && own.contains(it));
-        let is_met = |it: &Name| own.contains(it) || (is_respelled && it.by() == By::Decision);
+        let is_met = |it: &Name| {
+            let mut respelled = self.index.other_spellings.iter();
+            let can_respell = [By::Decision, By::Model].contains(&it.by());
+            let is_respelled = respelled.any(|other| other.by() == it.by() && own.contains(other));
+            own.contains(it) || (can_respell && is_respelled)
+        };
         let is_same = asked.iter().all(|it| is_met(it) || it.is_wildcard())
             && is_same_person
             && scope.case.is_some() == asked.iter().any(|it| it.by() == By::Decision)
+            && scope.model.is_some() == asked.iter().any(|it| it.by() == By::Model)
+            && scope.category == self.category
             && scope.person.is_some()
                 == (self.index.person.is_some() || asked.iter().any(Name::is_person))
             && scope.check().is_ok_and(|own| own == period);

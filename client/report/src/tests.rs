@@ -18,7 +18,7 @@ use serde_json::Value;
 use crate::bundle::LATEST_LAYOUT;
 use crate::entries::Entries;
 use crate::page::id;
-use crate::{Bundle, Expected, Verification, timeline_html, verify};
+use crate::{Bundle, Expected, Scope, Verification, timeline_html, verify};
 
 const WHAT_TO_DO: &str = "\
 Reports that were sent out must verify for good, so a released layout cannot change. For new \
@@ -37,15 +37,15 @@ const RELEASED_LAYOUT: u32 = 1;
 const LAYOUT_1_SOURCES: [(&str, &str); 11] = [
     ("../ledger/verify/src/format/escape.rs", "3182c707b285"),
     ("../ledger/schemas/json/common-1.json", "07675935b8cc"),
-    ("../ledger/schemas/json/decision-1.json", "c12c6a7f47fb"),
+    ("../ledger/schemas/json/decision-1.json", "03785bbe17ec"),
     ("../ledger/schemas/json/inference-1.json", "75d95b2ee166"),
-    ("records/src/lifecycle.rs", "d83c4249aa4b"),
-    ("records/src/mandate", "65ea7f1e41ad"),
-    ("records/src/timeline", "8c46ae8c23d8"),
-    ("records/src/view.rs", "e334a3b0240a"),
-    ("report/src/cases.rs", "f617ca37f68d"),
-    ("report/src/judge.rs", "871ef4efbff2"),
-    ("report/src/page", "5c5b69dbd802"),
+    ("records/src/lifecycle.rs", "716f88b826d6"),
+    ("records/src/mandate", "e25570e48a08"),
+    ("records/src/timeline", "f9fc4b3a5df2"),
+    ("records/src/view.rs", "341e73245ac3"),
+    ("report/src/cases.rs", "5ae5db917b84"),
+    ("report/src/judge.rs", "db16d6551b02"),
+    ("report/src/page", "0da16933c32b"),
 ];
 
 fn path(relative: &str) -> PathBuf {
@@ -91,10 +91,13 @@ fn stored_reports_of_every_layout_verify() {
 fn a_yes_that_rests_on_stated_times_is_not_passed_on_in_silence() {
     let (old, new) = (stored(1, "period"), stored(2, "period"));
     let (older, newer) = (verified(&old), verified(&new));
-    let ratings = |it: &Verification| it.cases.iter().map(|it| it.rating).collect::<Vec<_>>();
-    assert_eq!(ratings(&older), ratings(&newer));
-    let stated = newer.cases.iter().zip(&older.cases);
-    let stated: Vec<_> = stated
+    // Layout 2 leaves out the case that has only an outcome, and lists violations first.
+    let pairs = newer.cases.iter().map(|new| {
+        let old = older.cases.iter().find(|old| old.id == new.id).unwrap();
+        assert_eq!(old.rating, new.rating);
+        (new, old)
+    });
+    let stated: Vec<_> = pairs
         .filter(|(case, _)| case.rating == Some(Rating::AsStated))
         .map(|(new, old)| (new.governed.unwrap(), old.governed.unwrap()))
         .collect();
@@ -112,6 +115,45 @@ fn a_yes_that_rests_on_stated_times_is_not_passed_on_in_silence() {
     assert!(summary.contains(&format!("As stated afterwards: {} case", stated.len())));
     assert!(summary.contains(" imported later."));
     assert!(new.contains("<b class=\"badge not_evidenced\">As stated afterwards</b>"));
+}
+
+#[test]
+fn layout_1_cannot_carry_a_scope_or_a_proof_that_it_would_not_check() {
+    let bundle = Bundle::parse(&stored(1, "period")).unwrap();
+    let (mut narrowed, mut dated) = (bundle.clone(), bundle);
+    (narrowed.scope.category, dated.events_after) = (Some("loan".to_owned()), Some(0));
+    assert!(narrowed.render().is_err() && dated.render().is_err());
+}
+
+#[test]
+fn an_older_ledger_cannot_be_passed_off_as_one_that_lists_events() {
+    let mut bundle = Bundle::parse(&stored(2, "period")).unwrap();
+    bundle.events_after = Some(bundle.last);
+    let report = verified(&bundle.render().unwrap()).report;
+    assert_ne!(report.outcome, Outcome::Proved);
+}
+
+#[test]
+fn the_subject_that_a_page_prints_requests_exactly_its_scope() {
+    let mut scope = Scope::default();
+    (scope.model, scope.version) = (Some("lab/risk".to_owned()), Some("1".to_owned()));
+    scope.category = Some("home loan, 100%20".to_owned());
+    scope.since = Some("2026-01-01 10:00:00 +01:00".to_owned());
+    let mut expected = Expected::default();
+    expected.add_subject(&scope.to_subject()).unwrap();
+    assert!(expected.compare(&scope, true).is_none());
+    let changes: [fn(&mut Scope); 3] = [
+        |it| it.version = None,
+        |it| it.category = None,
+        |it| (it.model, it.version) = (None, None),
+    ];
+    for change in changes {
+        let (mut wider, mut of_wider) = (scope.clone(), Expected::default());
+        change(&mut wider);
+        of_wider.add_subject(&wider.to_subject()).unwrap();
+        assert!(expected.compare(&wider, true).is_some(), "{wider}");
+        assert!(of_wider.compare(&scope, true).is_some(), "{wider}");
+    }
 }
 
 #[test]
@@ -186,6 +228,7 @@ fn a_timeline_by_itself_has_the_markup_of_a_report_and_escapes_contents() {
     };
     let alone = timeline_html(&of_case("decision:no-decision"));
     assert!(alone.contains("No decision is recorded."), "{alone}");
+    let alone = timeline_html(&of_case("decision:second"));
     assert!(page.contains(&alone.replace("h2>", "h3>")), "{alone}");
 
     let mut timeline = of_case("decision:governed");

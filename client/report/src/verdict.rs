@@ -347,7 +347,9 @@ fn complete(findings: &[Finding], vouched: Option<String>) -> Judgement {
 fn tally(selection: &Selection<'_>) -> String {
     let counts = Rating::ALL.map(|rating| (selection.count(rating), rating.to_string()));
     let counts = counts.map(|(count, name)| format!("{count} {}", name.to_lowercase()));
-    format!("{} ({})", selection.governed(), counts.join(", "))
+    let retracted = selection.retractions().map(|it| format!("; {it}"));
+    let (answer, retracted) = (selection.governed(), retracted.unwrap_or_default());
+    format!("{answer} ({}){retracted}", counts.join(", "))
 }
 
 /// Compares a report's answers with those of the current rules.
@@ -398,6 +400,8 @@ fn statements(
             verdict(&tests.tamper_evident, &answer),
         ),
     ];
+    let counted = verdict(&tests.complete, "each retraction is an entry of its case");
+    statements.extend(selection.retractions().map(|it| (it, counted)));
     if bundle.scope.is_period() {
         statements.push((
             "no approval, withdrawal or evaluation of the models is missing".into(),

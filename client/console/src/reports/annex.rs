@@ -6,7 +6,7 @@ use std::sync::Arc;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_records::mandate::{Answer, Finding, Judgement, Question};
-use candor_report::Bundle;
+use candor_report::{Bundle, Remark, Topic};
 use datafusion::arrow::array::{ArrayRef, RecordBatch, UInt64Array};
 
 use super::interventions::Machines;
@@ -42,6 +42,9 @@ impl Annexes<'_> {
             if is_partial {
                 all.push(Table::of("Answers for all cases", &[tally.to_table()?])?);
                 all.push(Table::of("Findings", &[findings_table(&findings)?])?);
+                if bundle.scope.person.is_some() {
+                    bundle.unverified.remarks.extend(violations(&findings));
+                }
             }
         }
         for name in ["counts", "overrides", "waiting-for-review"] {
@@ -50,8 +53,9 @@ impl Annexes<'_> {
         let filled = all.into_iter().filter(|table| !table.rows.is_empty());
         bundle.unverified.tables = filled.map(plain).collect();
         for law in &self.laws {
-            let duties = law.evaluate(self.tables).await?;
+            let (duties, summary) = law.evaluate(self.tables).await?;
             bundle.unverified.laws.push(duties);
+            bundle.unverified.remarks.push(summary);
         }
         Ok(())
     }
@@ -85,6 +89,14 @@ impl Annexes<'_> {
         self.tables.register("verdicts", tally.to_table()?)?;
         Ok((tally, listed))
     }
+}
+
+/// Repeats the violations for the opening of a report on a person.
+fn violations(findings: &[(String, Finding)]) -> impl Iterator<Item = Remark> {
+    let all = findings.iter();
+    let violations = all.filter(|(_, it)| it.answer == Answer::No && it.question.is_binding());
+    violations
+        .map(|(id, it)| Remark::new(Topic::Violation, id.clone(), it.reason.clone(), Some(false)))
 }
 
 fn seq_table(seqs: impl IntoIterator<Item = Seq>) -> anyhow::Result<RecordBatch> {

@@ -39,6 +39,7 @@ impl Assembler<'_> {
         let note = basis.checkpoint.note().encode();
         let mut bundle = Bundle::new(self.client.tenant(), self.scope.clone(), basis.last, note);
         bundle.completeness = basis.completeness.clone();
+        bundle.events_after = basis.events_after.map(|seq| seq.0);
         bundle.set_register(&basis.register);
         let mut wanted = self.replicated(basis.last).await?;
         wanted.extend(&basis.entries);

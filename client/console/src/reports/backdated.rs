@@ -19,6 +19,8 @@ impl CaseFilter {
         let sql = format!(
             "SELECT decision FROM ledger
              WHERE kind IN ('decision', 'inference') AND time >= CAST($since AS TIMESTAMPTZ)
+               AND ($model = '' OR model = $model) AND ($version = '' OR model_version = $version)
+               AND ($category = '' OR category = $category)
              GROUP BY decision
              HAVING MIN(time) <= CAST($until AS TIMESTAMPTZ) AND MIN(occurred) < CAST($since AS TIMESTAMPTZ)
              EXCEPT (\n{selected}\n)"

@@ -5,18 +5,24 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use candor_ledger::text;
-use candor_report::Table;
+use candor_report::{Remark, Table, Topic};
 use serde::Deserialize;
 
 use crate::sql::{Tables, number};
 
 /// The built-in laws, by the name that selects them.
-const LAWS: [(&str, &str); 4] = [
+const LAWS: [(&str, &str); 7] = [
     ("eu-ai-act", include_str!("../../laws/eu-ai-act.toml")),
     ("gdpr", include_str!("../../laws/gdpr.toml")),
+    ("colorado", include_str!("../../laws/colorado.toml")),
+    ("california", include_str!("../../laws/california.toml")),
+    ("iso-42001", include_str!("../../laws/iso-42001.toml")),
     ("pci-dss", include_str!("../../laws/pci-dss.toml")),
     ("soc-2", include_str!("../../laws/soc-2.toml")),
 ];
+
+/// The number of duties that a summary names for each answer.
+const NAMED_MAX: usize = 8;
 
 /// A law, a standard or an internal policy.
 #[derive(Deserialize)]
@@ -38,6 +44,8 @@ struct Duty {
     section: String,
     /// The date from which the duty applies, if it is in the future.
     since: Option<String>,
+    /// The duty in a few words, for a report's first pages.
+    topic: Option<String>,
     /// A summary of the duty.
     #[serde(alias = "asks")]
     requirement: String,
@@ -54,6 +62,14 @@ struct Duty {
     none: Option<String>,
     /// The part of the duty that no record can evidence.
     limit: Option<String>,
+}
+
+/// How far the records evidence a duty.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Coverage {
+    Full,
+    Partial,
+    Absent,
 }
 
 impl Law {
@@ -76,30 +92,57 @@ impl Law {
         parse().with_context(|| format!("`{}`", name.display()))
     }
 
-    /// Runs the query of each duty.
-    pub(crate) async fn evaluate(&self, tables: &Tables) -> anyhow::Result<Table> {
+    /// Runs the query of each duty. Returns the table, and its summary.
+    pub(crate) async fn evaluate(&self, tables: &Tables) -> anyhow::Result<(Table, Remark)> {
         let mut table = Table::default();
         table.title.clone_from(&self.name);
-        table.remark = format!("{}. Mapping version {}.", self.source, self.version);
+        table.remark = format!(
+            "This table covers logging alone. {}. Mapping version {}.",
+            self.source, self.version
+        );
         if tables.is_pruned() {
             table.remark += " The counts lack the entries that were pruned from the replica.";
         }
         table.columns = ["Section", "Requirement", "Evidence"]
             .map(str::to_owned)
             .into();
+        let mut answers = Vec::new();
         for duty in &self.duty {
             let result = duty.evaluate(tables).await;
-            table
-                .rows
-                .push(result.with_context(|| format!("{}, {}", self.name, duty.section))?);
+            let (row, coverage) =
+                result.with_context(|| format!("{}, {}", self.name, duty.section))?;
+            table.rows.push(row);
+            answers.push((duty.topic.as_deref().unwrap_or(&duty.section), coverage));
         }
-        Ok(table)
+        Ok((table, self.summary(&answers)))
+    }
+
+    fn summary(&self, answers: &[(&str, Coverage)]) -> Remark {
+        let labels = [
+            (Coverage::Absent, "Not evidenced"),
+            (
+                Coverage::Partial,
+                "Evidenced in part, or only as stated afterwards",
+            ),
+            (Coverage::Full, "Evidenced"),
+        ];
+        let lines = labels.into_iter().filter_map(|(coverage, label)| {
+            let own = answers.iter().filter(|(_, it)| *it == coverage);
+            let topics: Vec<_> = own.map(|(topic, _)| *topic).collect();
+            let named = topics.chunks(NAMED_MAX).next()?.join("; ");
+            let more = topics.len().checked_sub(NAMED_MAX).filter(|more| *more > 0);
+            let more = more.map(|it| format!("; and {it} more"));
+            Some(format!("{label}: {named}{}.", more.unwrap_or_default()))
+        });
+        let text = lines.collect::<Vec<_>>().join("\n");
+        let is_met = answers.iter().all(|(_, it)| *it == Coverage::Full);
+        Remark::new(Topic::Law, self.name.clone(), text, is_met.then_some(true))
     }
 }
 
 impl Duty {
     /// Returns the duty's row in the report.
-    async fn evaluate(&self, tables: &Tables) -> anyhow::Result<Vec<String>> {
+    async fn evaluate(&self, tables: &Tables) -> anyhow::Result<(Vec<String>, Coverage)> {
         let batches = tables.query(&self.sql, Vec::new(), None).await?;
         let number = |name| anyhow::Ok(number(&batches, name)?.unwrap_or(0));
         let stated = self.stated.as_ref().map(|_| number("stated"));
@@ -125,6 +168,12 @@ impl Duty {
             Some(since) => format!("{}, applicable from {since}", self.section),
             None => self.section.clone(),
         };
-        Ok(vec![section, self.requirement.clone(), evidence.join(" ")])
+        let coverage = match answer {
+            None => Coverage::Full,
+            Some(_) if found > 0 || stated > 0 => Coverage::Partial,
+            Some(_) => Coverage::Absent,
+        };
+        let row = vec![section, self.requirement.clone(), evidence.join(" ")];
+        Ok((row, coverage))
     }
 }

@@ -12,6 +12,7 @@ use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_ledger::verify::Fault;
+use candor_records::names;
 use candor_report::{
     Bundle, Completeness, DETAILED_MAX, ENTRIES_MAX, Expected, Gap, Outline, REPORT_LEN_MAX,
 };
@@ -27,6 +28,7 @@ mod interventions;
 pub(crate) mod law;
 mod person;
 mod proof;
+mod remarks;
 pub(crate) mod table;
 #[cfg(test)]
 mod tests;
@@ -77,6 +79,15 @@ pub(crate) struct CaseFilter {
     /// Select only cases decided on or before this day.
     #[arg(long, value_name = "DATE")]
     pub(crate) until: Option<String>,
+    /// Select only the cases of this model.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) model: Option<String>,
+    /// Select only the cases of this version of the model.
+    #[arg(long, value_name = "VERSION", requires = "model")]
+    pub(crate) model_version: Option<String>,
+    /// Select only the cases of this category of decisions.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) category: Option<String>,
     #[arg(skip)]
     resolved: OnceLock<Person>,
 }
@@ -89,19 +100,18 @@ pub(crate) struct ReportArgs {
     /// Include contents such as prompts and review reasons. The access is recorded in the ledger.
     #[arg(long)]
     pub(crate) contents: bool,
-    /// List the evidence for a law (repeatable): `eu-ai-act`, `gdpr`, `pci-dss`, `soc-2`, or a TOML
-    /// file like those in `client/console/laws`.
+    /// List the evidence for a law (repeatable): `eu-ai-act`, `gdpr`, `colorado`, `california`,
+    /// `iso-42001`, `pci-dss`, `soc-2`, or a TOML file like those in `client/console/laws`.
     #[arg(long, value_name = "NAME|FILE")]
     pub(crate) law: Vec<PathBuf>,
     /// Also write each case's evidence to this directory, for `candor-audit verify`.
     #[arg(long, value_name = "DIR")]
     evidence: Option<PathBuf>,
-    /// Leave out the proof of completeness. For a period, that proof puts the entries of all cases
-    /// that were recorded since it began into the file.
+    /// Leave out the proof of completeness.
     #[arg(long)]
     pub(crate) no_proof: bool,
-    /// Include something that a report on a person leaves out by default (repeatable).
-    #[arg(long, value_enum, value_name = "WHAT", requires = "person")]
+    /// Include something that a report leaves out by default (repeatable).
+    #[arg(long, value_enum, value_name = "WHAT")]
     pub(crate) disclose: Vec<Disclosure>,
     /// How long to wait for a checker to cosign the proof of completeness. The default is `3m`. A
     /// bare number is in seconds.
@@ -109,7 +119,7 @@ pub(crate) struct ReportArgs {
     wait: Option<Duration>,
 }
 
-/// A part of a report on a person that tells something about other people.
+/// A part of a report that tells something about other people or cases.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Disclosure {
     /// Approvals whose mandates name the staff who may decide and review.
@@ -117,6 +127,9 @@ pub(crate) enum Disclosure {
     /// A proof of completeness with hashes of other people's unkeyed pseudonyms, from which a reader
     /// can confirm a guessed name.
     Neighbours,
+    /// A proof of completeness that needs the entries of cases outside the scope: those recorded
+    /// before the ledger had rules 4, or the person's other cases.
+    OtherCases,
 }
 
 /// The places that a report is made from.
@@ -149,11 +162,15 @@ impl CaseFilter {
 
     /// Returns a query for the IDs of the selected cases, and its parameters.
     pub(crate) fn query(&self) -> anyhow::Result<(&'static str, Vec<(String, String)>)> {
+        let scope = self.report_scope();
         let params = [
             ("case", &self.case),
             ("person", &self.person),
             ("since", &self.since),
             ("until", &self.until),
+            ("model", &scope.model),
+            ("version", &scope.version),
+            ("category", &scope.category),
         ];
         let params = params.into_iter();
         let params = params.filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)));
@@ -164,7 +181,7 @@ impl CaseFilter {
         Ok((CASES.sql, params))
     }
 
-    fn check_period(&self) -> anyhow::Result<()> {
+    pub(crate) fn check_period(&self) -> anyhow::Result<()> {
         let bound = |name, time: &Option<String>| {
             time_bound(name, time.as_deref().unwrap_or_default().trim())
         };
@@ -208,6 +225,9 @@ impl CaseFilter {
         let mut scope = candor_report::Scope::default();
         scope.case = text(&self.case);
         (scope.since, scope.until) = (text(&self.since), text(&self.until));
+        let name = |value| text(value).map(|text| names::name(&text));
+        (scope.model, scope.version) = (name(&self.model), name(&self.model_version));
+        scope.category = text(&self.category);
         if let Some(person) = self.person() {
             person.select(&mut scope);
         }
@@ -219,11 +239,17 @@ impl ReportArgs {
     /// Makes the report, and verifies it before anybody can send it.
     pub(crate) async fn report(&self, sources: &Sources<'_>) -> anyhow::Result<Report> {
         let (client, snapshot) = (sources.client, sources.snapshot);
-        let person = self.filter.person.as_deref();
-        ensure!(
-            person.is_none_or(|name| !name.trim().is_empty()),
-            "`--person` is empty"
-        );
+        let filter = &self.filter;
+        // An unset variable in a script must not widen the scope.
+        for (flag, value) in [
+            ("person", &filter.person),
+            ("model", &filter.model),
+            ("model-version", &filter.model_version),
+            ("category", &filter.category),
+        ] {
+            let is_empty = value.as_ref().is_some_and(|it| it.trim().is_empty());
+            ensure!(!is_empty, "`--{flag}` is empty");
+        }
         self.filter.check_period()?;
         self.filter.resolve(client).await?;
         let laws = self.law.iter().map(|name| Law::load(name));
@@ -257,7 +283,14 @@ impl ReportArgs {
         };
         let backdated = self.filter.backdated(&tables, &judge).await?;
         annexes.add_to(&mut bundle, &backdated).await?;
+        let remarks = &mut bundle.unverified.remarks;
+        remarks.extend(remarks::tests(sources, &scope, &outline.models)?);
+        remarks.extend(remarks::backdated(&backdated));
         let mut warnings = warnings(&bundle, &outline);
+        if scope.person.is_some() && !self.contents {
+            warnings
+                .push("the report has no stored reasons; `--contents` includes them".to_owned());
+        }
         warnings.extend(backdated::warning(&backdated));
         Ok(Report {
             html: tokio::task::block_in_place(|| render(&bundle, client))?,
@@ -277,10 +310,12 @@ impl ReportArgs {
     ) -> anyhow::Result<(Bundle, Outline)> {
         let (snapshot, ids) = (sources.snapshot, assembler.ids);
         let request = (assembler.scope, self);
-        let basis = Basis::request(sources.client, (snapshot, sources.config), request).await?;
+        let basis = Basis::request(sources, request).await?;
+        let may_disclose = self.disclose.contains(&Disclosure::OtherCases);
         let gap = match basis.completeness {
             Completeness::Missing(gap) => gap,
             _ => match assembler.bundle(basis).await? {
+                Some((_, outline)) if outline.other_cases > 0 && !may_disclose => Gap::OtherCases,
                 Some(complete) => return Ok(complete),
                 None => Gap::TooLarge,
             },
@@ -367,6 +402,7 @@ fn warnings(bundle: &Bundle, outline: &Outline) -> Vec<String> {
         let remedy = match gap {
             Gap::NoIndex => "; set `index` in the client configuration",
             Gap::Neighbours => "; pass `--disclose neighbours` to accept that",
+            Gap::OtherCases => "; pass `--disclose other-cases` to accept that",
             _ => "",
         };
         let reason = gap.reason();
@@ -381,8 +417,7 @@ fn warnings(bundle: &Bundle, outline: &Outline) -> Vec<String> {
     }
     if let others @ 1.. = outline.other_cases {
         warnings.push(format!(
-            "cases outside the scope whose entries are in the file for its proof: {others}; \
-             `--no-proof` leaves them out"
+            "cases outside the scope whose entries are in the file for its proof: {others}"
         ));
     }
     warnings

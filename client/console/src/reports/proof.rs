@@ -1,18 +1,19 @@
 //! Requests the proof that a report lists every case.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use candor_client::index_wire::WireEvents;
 use candor_client::{Client, Connection, Error, IndexOptions, IndexProofs, VerifiedCheckpoint};
 use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{By, Group, Leaf, Name, ProvedRegister, RunProof};
-use candor_ledger::time::Micros;
+use candor_ledger::index::{By, Group, Leaf, Name, ProvedRegister, RunProof, starts_rules_4};
 use candor_report::{Completeness, Gap, Scope};
 
-use super::{Disclosure, ReportArgs};
+use super::{Disclosure, ReportArgs, Sources};
 use crate::replica::Snapshot;
+use crate::sql::saved::time_bound;
 
 const INDEX_VARIABLE: &str = "CANDOR_INDEX";
 
@@ -21,6 +22,8 @@ pub(super) struct Basis {
     pub(super) checkpoint: Arc<VerifiedCheckpoint>,
     pub(super) last: Seq,
     pub(super) completeness: Completeness,
+    /// For a period, the entry after which the index lists events by time.
+    pub(super) events_after: Option<Seq>,
     /// For a person, the proof of the tenant's register.
     pub(super) register: Vec<RunProof>,
     /// The entries that the proof itself refers to.
@@ -34,6 +37,7 @@ impl Basis {
             checkpoint: Arc::clone(&snapshot.checkpoint),
             last,
             completeness: Completeness::Missing(gap),
+            events_after: None,
             register: Vec::new(),
             entries: vec![last],
         }
@@ -42,10 +46,10 @@ impl Basis {
     /// Asks the index, which may be ahead of the snapshot. A report is still worth having if there
     /// is no answer, and says what it lacks.
     pub(super) async fn request(
-        client: &Client,
-        (snapshot, config): (&Snapshot, &Path),
+        sources: &Sources<'_>,
         (scope, args): (&Scope, &ReportArgs),
     ) -> anyhow::Result<Self> {
+        let (client, snapshot, config) = (sources.client, sources.snapshot, sources.config);
         let without = |gap| Ok(Self::without_proof(snapshot, gap));
         if args.no_proof {
             return without(Gap::NotRequested);
@@ -56,12 +60,13 @@ impl Basis {
             return without(Gap::NoIndex);
         };
         let options = IndexOptions::new(address);
+        let (events_after, before) = landmarks(sources, scope).await?;
         let IndexProofs {
             to: last,
             runs,
             register,
             ..
-        } = match request_proofs(client, scope, &options).await {
+        } = match request_proofs(client, (scope, events_after), &options).await {
             Ok(proofs) => proofs,
             Err(error) => {
                 eprintln!("warning: cannot get a proof from the index: {error}");
@@ -78,12 +83,13 @@ impl Basis {
         let newest = records.clone().max().context("the index has no run")?;
         let sealed = client.receipt(newest).await?.sealed;
         let checkpoint = sealed.context("the index is not sealed")?.checkpoint;
-        let before = entry_before(client, &checkpoint, scope).await?;
+        let landmarks = [before, events_after, Some(last)].into_iter().flatten();
         Ok(Self {
             checkpoint,
             last,
             completeness: Completeness::index(before, &runs),
-            entries: records.chain(before).chain([last]).collect(),
+            events_after,
+            entries: records.chain(landmarks).collect(),
             register,
         })
     }
@@ -91,9 +97,20 @@ impl Basis {
 
 async fn request_proofs(
     client: &Client,
-    scope: &Scope,
+    (scope, events_after): (&Scope, Option<Seq>),
     options: &IndexOptions,
 ) -> Result<IndexProofs, Error> {
+    if let (Some(_), Some(period)) = (events_after, scope.period()) {
+        let events = WireEvents {
+            model: scope.model.clone(),
+            version: scope.version.clone(),
+            category: scope.category.clone(),
+            since: period.start().0,
+            until: period.end().0,
+        };
+        let request = (&Scope::groups(events_after)[..], events);
+        return client.request_event_proofs(request, options).await;
+    }
     let groups: &[By] = if scope.is_period() {
         &Scope::GROUPS
     } else {
@@ -119,18 +136,30 @@ async fn request_proofs(
     }
 }
 
-/// Returns the last entry that was recorded before a period began.
-async fn entry_before(
-    client: &Client,
-    checkpoint: &Arc<VerifiedCheckpoint>,
+/// For a period, finds the entry that started rules 4. Unless that is the first one, also finds the
+/// last seal before the period: unlike any other entry, it discloses nothing.
+async fn landmarks(
+    sources: &Sources<'_>,
     scope: &Scope,
-) -> Result<Option<Seq>, Error> {
-    let since = scope.since.as_deref().filter(|_| scope.is_period());
-    let Some(since) = since.and_then(|since| Micros::parse_typed(since).ok()) else {
-        return Ok(None);
-    };
-    let boundary = client.locate(checkpoint, move |time| time >= since);
-    Ok(boundary.await?.before)
+) -> anyhow::Result<(Option<Seq>, Option<Seq>)> {
+    if !scope.is_period() {
+        return Ok((None, None));
+    }
+    if starts_rules_4(&sources.client.receipt(Seq(0)).await?.entry) {
+        return Ok((Some(Seq(0)), None));
+    }
+    let tables = sources.engine.tables(sources.snapshot, None, None).await?;
+    let (mut start, mut before) = (None, None);
+    let sql = "SELECT line FROM ledger WHERE op = 'ledger.rules' ORDER BY seq";
+    let add = |entry: Entry| start = start.or(starts_rules_4(&entry).then_some(entry.seq));
+    tables.each_entry(sql, Vec::new(), add).await?;
+    let sql = "SELECT line FROM ledger
+        WHERE op = 'ledger.seal' AND time < CAST($since AS TIMESTAMPTZ) ORDER BY seq DESC LIMIT 1";
+    let since = time_bound("since", scope.since.as_deref().unwrap_or_default())?;
+    let add = |entry: Entry| before = Some(entry.seq);
+    let params = vec![("since".to_owned(), since)];
+    tables.each_entry(sql, params, add).await?;
+    Ok((start, before))
 }
 
 /// Returns whether a slice has another person's unkeyed pseudonym as a neighbour. It is hashed, but

@@ -36,7 +36,7 @@ async fn evidence(ledger: &Ledger, case: &str, laws: &[&str]) -> BTreeMap<String
     let mut evidence = BTreeMap::new();
     for law in laws {
         let law = Law::load(Path::new(law)).unwrap();
-        for row in law.evaluate(&tables).await.unwrap().rows {
+        for row in law.evaluate(&tables).await.unwrap().0.rows {
             let section = row.first().unwrap().split(", applicable").next().unwrap();
             evidence.insert(section.to_owned(), row.last().unwrap().clone());
         }
@@ -134,6 +134,49 @@ fn a_law_table_counts_nothing_foreign_missing_or_stated_afterwards_as_evidence()
 }
 
 #[test]
+fn the_added_laws_find_their_evidence_and_a_late_report_of_an_incident_is_a_gap() {
+    with_ledger(async |ledger| {
+        let decision = json!({
+            "model": "m", "model_version": "1", "prediction": "match", "purpose": "entry", "explanation_ref": "x",
+            "latency_ms": "9", "context": [{"source": "gallery"}], "input_hash": "00",
+        });
+        let review = json!({"kind": "review", "by": "anna", "reviewer": "anna", "action": "confirm", "reason_code": "contested"});
+        let harm = json!({"kind": "outcome", "action": "refused", "harm": true});
+        for (id, days) in [("timely", 14), ("late", 16)] {
+            for record in [&decision, &review, &harm] {
+                ledger.add_all(record, &json!([{"id": id}]));
+            }
+            ledger.advance(Duration::from_hours(24 * days));
+            ledger.add(json!({"id": id, "kind": "access", "reader": "authority", "reason_code": "serious_incident"}));
+        }
+        let laws = ["eu-ai-act", "colorado", "california", "iso-42001"];
+        let rows = evidence(&ledger, "timely", &laws).await;
+        let is_added = |section: &&String| {
+            ["12(3)", "73", "6-1-1704", "6-1-1705", "7222", "A.6.2.8"]
+                .iter()
+                .any(|it| section.contains(it))
+        };
+        assert_eq!(rows.keys().filter(is_added).count(), 8);
+        for (section, text) in rows.iter().filter(|(section, _)| is_added(section)) {
+            assert!(
+                text.split(". ")
+                    .next()
+                    .unwrap()
+                    .trim_end_matches('.')
+                    .ends_with(": 1"),
+                "{section}: {text}"
+            );
+        }
+        let rows = evidence(&ledger, "late", &laws).await;
+        assert!(
+            rows.get("Article 73")
+                .unwrap()
+                .starts_with("Not evidenced. ")
+        );
+    });
+}
+
+#[test]
 fn a_period_counts_the_cases_that_a_stated_time_moves_out_of_it() {
     with_ledger(async |ledger| {
         ledger.add(json!({"id": "earlier", "model": "m"}));
@@ -142,6 +185,7 @@ fn a_period_counts_the_cases_that_a_stated_time_moves_out_of_it() {
             {"id": "inside"},
             {"id": "postdated", "occurred": "2100-01-01"},
             {"id": "backdated", "occurred": "2001-01-01"},
+            // Its call puts this one into the period.
             {"id": "moved", "kind": "inference"},
             {"id": "moved", "occurred": "2001-01-01"},
         ]);
@@ -155,6 +199,6 @@ fn a_period_counts_the_cases_that_a_stated_time_moves_out_of_it() {
         };
         let tally = filter.backdated(&tables, &judge).await;
         let warning = backdated::warning(&tally.unwrap()).unwrap();
-        assert_contains(&warning, ": 2, of which 2 with a violation");
+        assert_contains(&warning, ": 1, of which 1 with a violation");
     });
 }

@@ -3,26 +3,57 @@
 use anyhow::anyhow;
 use askama::Template;
 use axum::Form;
-use axum::extract::State;
+use axum::extract::{Query, State};
 use axum::response::Response;
 use clap::ValueEnum as _;
+use serde::Deserialize;
 
 use super::Shared;
 use super::error::{PageError, PageResult, render};
+use super::form::{InField as _, invalid};
 use super::queries::file;
 use super::session::User;
 use crate::reports::law::Law;
 use crate::reports::{Disclosure, ReportArgs, Sources};
+use crate::sql::saved::time_bound;
 
 #[derive(Template)]
 #[template(path = "reports.html")]
 struct Page {
     laws: Vec<(&'static str, String)>,
+    models: Vec<String>,
+    chosen: Chosen,
 }
 
-pub(super) async fn form_page(_: User) -> PageResult {
+/// The fields that a link to the form fills in.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Chosen {
+    model: String,
+    version: String,
+    category: String,
+    since: String,
+    until: String,
+}
+
+pub(super) async fn form_page(
+    State(console): Shared,
+    user: User,
+    Query(chosen): Query<Chosen>,
+) -> PageResult {
+    let (snapshot, tenant) = (console.replica.snapshot()?, Some(user.client.tenant()));
+    let tables = console.engine.tables(&snapshot, tenant, None).await?;
+    let mut models = Vec::new();
+    let add = |[model]: [Option<&str>; 1]| {
+        models.extend(model.map(str::to_owned));
+        Ok(())
+    };
+    let sql = "SELECT DISTINCT model FROM lifecycle ORDER BY model LIMIT 200";
+    tables.each_row(sql, Vec::new(), add).await?;
     render(&Page {
         laws: Law::built_in()?,
+        models,
+        chosen,
     })
 }
 
@@ -40,6 +71,9 @@ pub(super) async fn report(
             "person" => args.filter.person = text,
             "since" => args.filter.since = text,
             "until" => args.filter.until = text,
+            "model" => args.filter.model = text,
+            "version" | "model_version" => args.filter.model_version = text,
+            "category" => args.filter.category = text,
             "contents" => args.contents = true,
             "no_proof" => args.no_proof = true,
             "disclose" => {
@@ -53,6 +87,12 @@ pub(super) async fn report(
             _ => {}
         }
     }
+    let filter = &args.filter;
+    if filter.model_version.is_some() && filter.model.is_none() {
+        return Err(invalid("model", "Enter the model that this version belongs to.").into());
+    }
+    time_bound("since", filter.since.as_deref().unwrap_or_default()).in_field("since")?;
+    filter.check_period().in_field("until")?;
     let sources = Sources {
         client: &user.client,
         engine: &console.engine,

@@ -11,7 +11,11 @@ pub(super) const NOT_VERIFIED: &str = "<b class=\"badge\">Not verified</b>";
 
 /// A page that is being written.
 #[derive(Default)]
-pub(super) struct Html(pub(super) String);
+pub(super) struct Html {
+    pub(super) markup: String,
+    /// Whether to leave out the digests and token counts of records, which tell a person nothing.
+    pub(super) is_plain: bool,
+}
 
 /// Displays untrusted text so that it is neither markup nor invisible. Backslashes stay, so text
 /// that is already [`escaped`] looks the same.
@@ -23,7 +27,7 @@ pub(super) struct Badge(pub(super) Rating);
 impl Html {
     /// Adds a line of trusted markup.
     pub(super) fn line(&mut self, markup: impl fmt::Display) {
-        writeln!(self.0, "{markup}").expect("invariant: writing to a string cannot fail");
+        writeln!(self.markup, "{markup}").expect("invariant: writing to a string cannot fail");
     }
 
     /// Adds an element with untrusted text. `tag` may have attributes.
@@ -41,6 +45,26 @@ impl Html {
             self.line(format_args!("<dt>{label}</dt><dd>{value}</dd>"));
         }
         self.line("</dl>");
+    }
+
+    /// Adds a list of untrusted texts.
+    pub(super) fn list(&mut self, items: &[String]) {
+        self.line("<ul>");
+        for item in items {
+            self.text("li", item);
+        }
+        self.line("</ul>");
+    }
+
+    /// Adds a part that is folded under a label, or else open.
+    pub(super) fn folded(&mut self, label: Option<&str>, add: impl FnOnce(&mut Self)) {
+        let Some(label) = label else {
+            return add(self);
+        };
+        self.line("<details>");
+        self.text("summary", label);
+        add(self);
+        self.line("</details>");
     }
 
     /// Adds a table whose cells are markup.

@@ -12,11 +12,18 @@ use crate::cases::Selection;
 use crate::entries::Entries;
 use crate::judge::judged;
 
+mod exceptions;
+mod front;
+mod gaps;
 mod html;
+mod layouts;
+mod person;
 mod sections;
 mod timelines;
+mod words;
 
-pub(crate) use sections::{count, id, limits, render};
+pub(crate) use layouts::render;
+pub(crate) use sections::{count, id, limits};
 pub use timelines::evidence_file_name;
 
 impl Bundle {

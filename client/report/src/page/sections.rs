@@ -1,5 +1,5 @@
-//! The sections of a report. A verifier compares every byte, so each difference between the layouts
-//! depends on the bundle's revision.
+//! The sections of layout 1, most of which are the annex of layout 2. A verifier compares
+//! every byte, so each difference between the layouts depends on the bundle's revision.
 
 use std::fmt;
 
@@ -9,50 +9,11 @@ use candor_records::timeline::{Capture, capture, seconds};
 use candor_records::view::{Revision, value_text};
 
 use super::html::{Badge, Html, NOT_VERIFIED, Text, cell};
-use super::timelines;
-use crate::bundle::{Bundle, Completeness, DATA_END, DATA_START, Gap, Table};
+use crate::bundle::{Bundle, Completeness, Gap, Table};
 use crate::cases::{Case, DETAILED_MAX, Selection};
 use crate::scope::Scope;
 
-const HEAD: &str = "<!doctype html>
-<html lang=\"en\">
-<head>
-<meta charset=\"utf-8\">
-<meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; \
-style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'\">
-<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">";
-
 const VIOLATIONS_MAX: usize = 200;
-
-/// Renders the page. `data` is its bundle as JSON.
-pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
-    let (mut page, scope) = (Html::default(), &selection.bundle.scope);
-    let title = format!("Report: {scope}");
-    page.line(HEAD);
-    page.text("title", &title);
-    // A checkout may have other line endings.
-    let style: Vec<_> = include_str!("style.css").lines().collect();
-    page.line(format_args!("<style>\n{}\n</style>", style.join("\n")));
-    page.line("</head>\n<body>\n<main>");
-    page.text("h1", &title);
-    source(&mut page, selection);
-    if scope.is_period() {
-        summary(&mut page, selection);
-        timelines::approvals(&mut page, selection);
-        timelines::cases(&mut page, selection);
-    } else {
-        timelines::cases(&mut page, selection);
-        timelines::other_entries(&mut page, selection);
-        summary(&mut page, selection);
-        timelines::approvals(&mut page, selection);
-    }
-    annexes(&mut page, selection.bundle);
-    list(&mut page, selection);
-    verification(&mut page, selection, &id(data));
-    page.line(format_args!("</main>\n{DATA_START}{data}{DATA_END}"));
-    page.line("</body>\n</html>");
-    page.0
-}
 
 /// Identifies a report by its data.
 pub(crate) fn id(data: &str) -> String {
@@ -65,7 +26,7 @@ fn is_layout_1(selection: &Selection<'_>) -> bool {
 
 /// Returns the number of records in the cases that were captured in this way.
 fn captured(selection: &Selection<'_>, kind: Capture) -> usize {
-    let records = selection.cases.iter().flat_map(Case::records);
+    let records = selection.cases.iter().flat_map(Case::standing);
     records.filter(|it| capture(it.entry) == kind).count()
 }
 
@@ -107,7 +68,9 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
             "the contents, such as prompts and explanations, which the console decrypted",
         ),
         (
-            !unverified.tables.is_empty() || !unverified.laws.is_empty(),
+            !unverified.tables.is_empty()
+                || !unverified.laws.is_empty()
+                || (!unverified.remarks.is_empty() && !is_layout_1(selection)),
             "the sections marked \"Not verified\", which the console computed with its queries",
         ),
         (
@@ -119,7 +82,7 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
     applying.map(|(_, limit)| limit.to_owned()).collect()
 }
 
-fn source(page: &mut Html, selection: &Selection<'_>) {
+pub(super) fn source(page: &mut Html, selection: &Selection<'_>) {
     let bundle = selection.bundle;
     let (origin, tenant) = (&selection.entries.checkpoint.origin, &bundle.tenant);
     let as_of = seconds(selection.as_of);
@@ -137,14 +100,6 @@ fn source(page: &mut Html, selection: &Selection<'_>) {
         let notice = format!("It leaves out {older}. Request shorter periods to get them.");
         page.text("p class=\"notice\"", &notice);
     }
-    if let (moved @ 1.., false) = (selection.dated_elsewhere(), is_layout_1(selection)) {
-        let moved = count(moved, "case");
-        let notice = format!(
-            "A period goes by the times that records state. That leaves out {moved} with a \
-             decision or call that was recorded in this period."
-        );
-        page.text("p class=\"notice\"", &notice);
-    }
     if let others @ 1.. = selection.other_cases.len() {
         let others = count(others, "case");
         let notice = format!(
@@ -155,13 +110,23 @@ fn source(page: &mut Html, selection: &Selection<'_>) {
     }
 }
 
-fn summary(page: &mut Html, selection: &Selection<'_>) {
+pub(super) fn summary(page: &mut Html, selection: &Selection<'_>) {
     let (cases, governed) = (&selection.cases, selection.governed());
     page.line("<section>\n<h2>Summary</h2>");
-    page.text(
-        &format!("p class=\"answer {}\"", governed.answer().name()),
-        &format!("{}. Governed? {governed}.", count(cases.len(), "case")),
-    );
+    // In layout 2 only the headline has a colour, because it accounts for more than this answer.
+    let tag = if is_layout_1(selection) {
+        format!("p class=\"answer {}\"", governed.answer().name())
+    } else {
+        "p class=\"answer\"".to_owned()
+    };
+    let standing = count(selection.standing().count(), "case");
+    page.text(&tag, &format!("{standing}. Governed? {governed}."));
+    if let Some(retracted) = selection.retractions() {
+        page.text(
+            "p class=\"notice\"",
+            &format!("Not counted are {retracted}."),
+        );
+    }
     let mut ratings = Rating::ALL.to_vec();
     ratings.retain(|it| !(it.is_as_stated() && is_layout_1(selection)));
     let row = |question: &str, answers: Vec<Rating>| {
@@ -185,10 +150,11 @@ fn summary(page: &mut Html, selection: &Selection<'_>) {
         "<p class=\"quiet\">A case is governed if it was approved, authorised, reconstructable \
          and within bounds. An unusual result is not a violation.</p>",
     );
-    if !is_layout_1(selection) {
+    if is_layout_1(selection) {
+        violations(page, cases);
+    } else {
         provenance(page, selection);
     }
-    violations(page, cases);
     page.line("</section>");
 }
 
@@ -233,30 +199,27 @@ fn violations(page: &mut Html, cases: &[Case<'_>]) {
     }
 }
 
-fn list(page: &mut Html, selection: &Selection<'_>) {
+pub(super) fn list(page: &mut Html, selection: &Selection<'_>) {
     let rows = selection.cases.iter().zip(1..).map(|(case, number)| {
         let record = case.main_record();
         let field = |name| record.and_then(|it| it.field(name)).map(value_text);
         let [model, version, result] = ["model", "model_version", "prediction"]
             .map(|name| cell(&field(name).unwrap_or_default()));
         let id = Text(case.id);
-        let how = record.map(|record| match capture(record.entry) {
-            kind if !is_layout_1(selection) => format!("<br>{kind}"),
-            Capture::ImportedLater => ", late".to_owned(),
-            _ => String::new(),
-        });
+        let is_late = record.is_some_and(|it| capture(it.entry) == Capture::ImportedLater);
+        let answer = case.governed().map(|it| Badge(it).to_string());
+        let retracted = case.is_retracted.then(|| "Retracted".to_owned());
         vec![
             match number {
                 ..=DETAILED_MAX => format!("<a href=\"#case-{number}\">{id}</a>"),
                 _ => id.to_string(),
             },
             record.map(|it| seconds(it.occurred())).unwrap_or_default(),
-            record.map(|it| seconds(it.entry.time)).unwrap_or_default() + &how.unwrap_or_default(),
+            record.map(|it| seconds(it.entry.time)).unwrap_or_default()
+                + if is_late { ", late" } else { "" },
             format!("{model} {version}"),
             result,
-            case.governed()
-                .map(|it| Badge(it).to_string())
-                .unwrap_or_default(),
+            retracted.or(answer).unwrap_or_default(),
         ]
     });
     page.line("<section class=\"list\">\n<h2>List of cases</h2>");
@@ -268,11 +231,13 @@ fn list(page: &mut Html, selection: &Selection<'_>) {
         "Result",
         "Governed?",
     ];
-    page.table("List of cases", &columns, rows);
+    let label = format!("Show {}", count(selection.cases.len(), "case"));
+    let label = (!is_layout_1(selection)).then_some(&*label);
+    page.folded(label, |page| page.table("List of cases", &columns, rows));
     page.line("</section>");
 }
 
-fn annexes(page: &mut Html, bundle: &Bundle) {
+pub(super) fn annexes(page: &mut Html, bundle: &Bundle) {
     let laws = (
         "unverified laws",
         "Regulatory requirements and supporting evidence",
@@ -294,9 +259,12 @@ fn annexes(page: &mut Html, bundle: &Bundle) {
             "<section class=\"{class}\">\n<h2>{title} {NOT_VERIFIED}</h2>"
         ));
         page.text("p class=\"quiet\"", remark);
-        for table in tables {
-            annex(page, table);
-        }
+        let is_folded = bundle.revision() != Revision::V1 && class == "unverified";
+        page.folded(is_folded.then_some("Show the tables"), |page| {
+            for table in tables {
+                annex(page, table);
+            }
+        });
         page.line("</section>");
     }
 }
@@ -314,7 +282,7 @@ fn annex(page: &mut Html, table: &Table) {
     page.table(&table.title, &table.columns, rows);
 }
 
-fn verification(page: &mut Html, selection: &Selection<'_>, id: &str) {
+pub(super) fn verification(page: &mut Html, selection: &Selection<'_>, id: &str) {
     page.line(
         "<section>\n<h2>Verify this report</h2>
 <p>Anyone can write a page like this one, so reading it proves nothing. Get the ledger's trust \
@@ -328,6 +296,10 @@ follows from ledger entries that nobody has changed. It does not cover:</p>\n<ul
         page.text("li", &limit);
     }
     page.line("</ul>");
+    if !is_layout_1(selection) && selection.bundle.scope.person.is_some() {
+        // A person is shown no hashes, but the page must still depend on all of its data.
+        return page.line(format_args!("<div data-report=\"{id}\"></div>\n</section>"));
+    }
     let checkpoint = &selection.entries.checkpoint;
     let sealed = format!(
         "{} entries, sealed {}",
@@ -349,6 +321,7 @@ impl Gap {
             Self::TooLarge => "the proof would be too large for one report",
             Self::Neighbours => "the proof would let its reader test guesses about other people",
             Self::NotRequested => "the report was requested without it",
+            Self::OtherCases => "the proof would disclose cases outside the report's scope",
         }
     }
 }
@@ -361,6 +334,9 @@ impl fmt::Display for Scope {
         }
         let conditions = [
             ("about", &self.person),
+            ("by model", &self.model),
+            ("version", &self.version),
+            ("in category", &self.category),
             ("from", &self.since),
             ("through", &self.until),
         ];

@@ -5,9 +5,10 @@ use candor_ledger::ids::Seq;
 use candor_ledger::text::base64;
 use candor_records::mandate::{Judgement, Question};
 use candor_records::timeline::{Step, Timeline, describe_content, missing_chapters, seconds};
-use candor_records::view::Record;
+use candor_records::view::{Record, Revision};
 
 use super::html::{Badge, Html, NOT_VERIFIED, Text, cell};
+use super::words::without_digests;
 use crate::bundle::Content;
 use crate::cases::{Case, DETAILED_MAX, Selection};
 
@@ -31,12 +32,34 @@ pub(super) fn cases(page: &mut Html, selection: &Selection<'_>) {
         ));
     }
     for (one, number) in selection.cases.iter().zip(1..=DETAILED_MAX) {
-        page.line(format_args!(
-            "<section class=\"case\" id=\"case-{number}\">"
-        ));
-        case(page, selection, one);
-        page.line("</section>");
+        case_section(page, selection, one, number);
     }
+}
+
+/// Like [`cases`], with each timeline folded away.
+pub(super) fn folded_cases(page: &mut Html, selection: &Selection<'_>) {
+    page.line("<section class=\"timelines\">\n<h2>Cases in detail</h2>");
+    let more = (selection.cases.len() > DETAILED_MAX).then(|| {
+        format!(
+            " It has those of {DETAILED_MAX} cases, beginning with any violations. The list at the \
+             end has the others too, and the file has their entries."
+        )
+    });
+    let more = more.unwrap_or_default();
+    let remark = format!("The timelines are in the file, and are not printed.{more}");
+    page.text("p class=\"quiet\"", &remark);
+    for (one, number) in selection.cases.iter().zip(1..=DETAILED_MAX) {
+        page.folded(Some(one.id), |it| case_section(it, selection, one, number));
+    }
+    page.line("</section>");
+}
+
+fn case_section(page: &mut Html, selection: &Selection<'_>, one: &Case<'_>, number: usize) {
+    page.line(format_args!(
+        "<section class=\"case\" id=\"case-{number}\">"
+    ));
+    case(page, selection, one);
+    page.line("</section>");
 }
 
 fn case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
@@ -53,13 +76,7 @@ fn case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     timeline.revision = bundle.revision();
     timeline.entries.clone_from(&case.entries);
     timeline.results.clone_from(&case.results);
-    let contents = |seq| {
-        let entry = selection.entries.by_seq.get(&seq);
-        let contents = bundle.unverified.contents.iter();
-        let own = contents.filter(|content| entry.is_some_and(|it| has(it, content)));
-        own.collect()
-    };
-    let missing = chapters(page, &timeline, "h3", contents);
+    let missing = chapters(page, &timeline, "h3", |seq| contents(selection, seq));
     if !is_shared {
         not_evidenced(page, &missing, "h3");
     }
@@ -74,7 +91,21 @@ fn case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
              answer. The console's own answer is under &quot;Further figures&quot;.</p>",
         );
     }
-    if let Some(evidence) = bundle.unverified.attachments.get(case.id) {
+    if !page.is_plain {
+        download(page, selection, case);
+    }
+}
+
+/// Returns the contents of a record that the producer decrypted.
+pub(super) fn contents<'b>(selection: &Selection<'b>, seq: Seq) -> Vec<&'b Content> {
+    let entry = selection.entries.by_seq.get(&seq);
+    let contents = selection.bundle.unverified.contents.iter();
+    let own = contents.filter(|content| entry.is_some_and(|it| has(it, content)));
+    own.collect()
+}
+
+pub(super) fn download(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
+    if let Some(evidence) = selection.bundle.unverified.attachments.get(case.id) {
         let file = evidence_file_name(case.id, case.entries.first().map(|entry| entry.seq));
         page.line(format_args!(
             "<p class=\"download\"><a download=\"{file}\" href=\"data:application/json;base64,{}\">\
@@ -89,7 +120,7 @@ pub(super) fn fragment(timeline: &Timeline<'_>) -> String {
     let mut page = Html::default();
     let missing = chapters(&mut page, timeline, "h2", |_| Vec::new());
     not_evidenced(&mut page, &missing, "h2");
-    page.0
+    page.markup
 }
 
 /// Adds the chapters of a timeline, and returns a notice for each that is missing.
@@ -124,28 +155,48 @@ fn has(entry: &Entry, content: &Content) -> bool {
 fn step(page: &mut Html, step: &Step, contents: &[&Content]) {
     let depth = step.depth.min(5);
     page.line(format_args!("<div class=\"step\" data-depth=\"{depth}\">"));
-    page.text("p class=\"what\"", &step.headline);
+    let headline = shown(page, &step.headline);
+    page.text("p class=\"what\"", &headline);
     page.text(
         "p class=\"quiet\"",
         &format!("{}, entry {}", step.time, step.seq),
     );
     if !step.details.is_empty() {
-        page.facts(
-            step.details
-                .iter()
-                .map(|(label, value)| (&**label, &**value)),
-        );
+        details(page, &step.details);
     }
     if !contents.is_empty() {
         page.line(format_args!(
             "<div class=\"unverified\"><p>Contents {NOT_VERIFIED}</p>"
         ));
         let describe = |it: &&Content| describe_content(&it.role, &it.media_type, &it.value.0);
-        let details: Vec<_> = contents.iter().flat_map(describe).collect();
-        page.facts(details.iter().map(|(label, value)| (&**label, &**value)));
+        let described: Vec<_> = contents.iter().flat_map(describe).collect();
+        details(page, &described);
         page.line("</div>");
     }
     page.line("</div>");
+}
+
+/// Adds the labels and values of a record.
+pub(super) fn details(page: &mut Html, details: &[(String, String)]) {
+    let is_count = |label: &str| label.contains("tokens") || label == "provider usage";
+    let is_technical = |(label, value): &&(String, String)| {
+        is_count(label) || (!value.contains(' ') && without_digests(value) != *value)
+    };
+    let kept = details
+        .iter()
+        .filter(|it| !(page.is_plain && is_technical(it)));
+    let kept: Vec<_> = kept
+        .map(|(label, value)| (label, shown(page, value)))
+        .collect();
+    page.facts(kept.iter().map(|(label, value)| (&***label, &**value)));
+}
+
+fn shown(page: &Html, text: &str) -> String {
+    if page.is_plain {
+        without_digests(text)
+    } else {
+        text.to_owned()
+    }
 }
 
 fn judgement(page: &mut Html, judgement: &Judgement) {
@@ -197,9 +248,15 @@ pub(super) fn approvals(page: &mut Html, selection: &Selection<'_>) {
     if !selection.bundle.scope.is_period() {
         page.line("<p class=\"quiet\">This file cannot rule out later events of these models.</p>");
     }
-    for one in chapters.iter().flat_map(|chapter| &chapter.steps) {
-        step(page, one, &[]);
-    }
+    let is_folded = selection.bundle.revision() != Revision::V1;
+    page.folded(
+        is_folded.then_some("Show the history of the models"),
+        |page| {
+            for one in chapters.iter().flat_map(|chapter| &chapter.steps) {
+                step(page, one, &[]);
+            }
+        },
+    );
     page.line("</section>");
 }
 
@@ -215,7 +272,7 @@ pub(super) fn other_entries(page: &mut Html, selection: &Selection<'_>) {
             seq,
             seconds(entry.time),
             entry.op().to_string(),
-            cell(&subject),
+            cell(&shown(page, &subject)),
         ]
     });
     let rows: Vec<_> = rows.collect();

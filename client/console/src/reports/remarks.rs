@@ -1,0 +1,57 @@
+//! The console's own sentences for a report's first two pages.
+
+use std::collections::BTreeSet;
+
+use candor_ledger::entry::Model;
+use candor_records::findings::Kind;
+use candor_records::mandate::Rating;
+use candor_report::{ModelName, Remark, Scope, Topic};
+
+use super::Sources;
+use crate::findings::measured;
+use crate::governance::Tally;
+use crate::monitoring::Selection;
+
+/// Returns the results on fairness and drift for the model versions that a period's cases use.
+pub(super) fn tests(
+    sources: &Sources<'_>,
+    scope: &Scope,
+    used: &BTreeSet<ModelName>,
+) -> anyhow::Result<Vec<Remark>> {
+    if !scope.is_period() {
+        return Ok(Vec::new());
+    }
+    let selection = Selection {
+        model: scope.model.clone().unwrap_or_default(),
+        since: scope.since.clone().unwrap_or_default(),
+        until: scope.until.clone().unwrap_or_default(),
+    };
+    let results = measured(sources.snapshot, sources.folder, &selection)?;
+    let remarks = results.into_iter().filter_map(|result| {
+        let (name, version) = (result.model, result.version);
+        let model = Model { name, version };
+        let is_selected = scope.version.iter().all(|it| *it == model.version);
+        (is_selected && used.iter().any(|it| it.covers(&model))).then_some(())?;
+        let topic = match result.kind {
+            Kind::Fairness => Topic::Fairness,
+            _ => Topic::Drift,
+        };
+        let month = result.month.map(|it| format!(", {it}")).unwrap_or_default();
+        let title = format!("{}, version {}{month}", model.name, model.version);
+        let mut remark = Remark::new(topic, title, result.text, result.passed);
+        remark.finding = result.finding;
+        Some(remark)
+    });
+    Ok(remarks.collect())
+}
+
+/// Counts the cases that only a stated time keeps out of a period, if there are any.
+pub(super) fn backdated(tally: &Tally) -> Option<Remark> {
+    let cases: u64 = Rating::ALL.map(|it| tally.count(None, it)).iter().sum();
+    let text = format!(
+        "Cases that were logged in this period, but state an earlier date and are therefore not in \
+         this report: {cases}, of which {} with a violation.",
+        tally.count(None, Rating::No)
+    );
+    (cases > 0).then(|| Remark::new(Topic::Omission, String::new(), text, None))
+}

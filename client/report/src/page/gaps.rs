@@ -1,0 +1,83 @@
+//! Lists, in plain words, what a report's records do not show.
+
+use candor_records::mandate::{Question, Rating};
+
+use super::words::{claim, clipped, counted, ranked, readable, reason};
+use crate::bundle::{Completeness, Topic};
+use crate::cases::{Case, Selection};
+
+/// The characters of a reason that the first pages show.
+pub(super) const REASON_CHARS_MAX: usize = 160;
+
+/// Returns the gaps in the report as a whole.
+pub(super) fn of_report(selection: &Selection<'_>) -> Vec<String> {
+    let (bundle, mut gaps) = (selection.bundle, Vec::new());
+    if let Completeness::Missing(gap) = bundle.completeness {
+        let reason = gap.reason();
+        gaps.push(format!(
+            "This report has no proof that it lists every case: {reason}."
+        ));
+    }
+    if let older @ 1.. = bundle.withheld.older_cases {
+        let older = counted(older, "older case");
+        gaps.push(format!(
+            "It leaves out {older} for lack of room. No figure counts them."
+        ));
+    }
+    let omissions = bundle.unverified.remarks.iter();
+    let omissions = omissions.filter(|it| it.topic == Topic::Omission);
+    gaps.extend(omissions.map(|it| format!("{} (Not verified.)", it.text)));
+    gaps
+}
+
+/// Returns the gaps in the cases, each with its most frequent reason.
+pub(super) fn of_cases(selection: &Selection<'_>) -> Vec<String> {
+    let mut gaps = Vec::new();
+    for question in Question::ALL.into_iter().filter(|it| it.is_binding()) {
+        let reasons = selection
+            .standing()
+            .filter_map(|it| open_reason(it, question));
+        let reasons = ranked(reasons);
+        let cases: usize = reasons.iter().map(|(_, count)| count).sum();
+        let Some((usual, _)) = reasons.first() else {
+            continue;
+        };
+        let (cases, claim) = (counted(cases, "case"), claim(question));
+        let lead = if reasons.len() > 1 {
+            "Most often"
+        } else {
+            "Reason"
+        };
+        let usual = clipped(&readable(usual), REASON_CHARS_MAX);
+        gaps.push(format!(
+            "In {cases}, the records do not show that {claim}. {lead}: {usual}."
+        ));
+    }
+    if let stated @ 1.. = selection.count(Rating::AsStated) {
+        gaps.push(format!(
+            "{} kept to the terms only as stated afterwards. Their records or approvals were \
+             logged later than the events, so the dates and the order rest on the operator's word.",
+            counted(stated, "case")
+        ));
+    }
+    let unjudged = selection.standing().filter(|it| it.governed().is_none());
+    if let unjudged @ 1.. = unjudged.count() {
+        let cases = counted(unjudged, "case");
+        gaps.push(format!(
+            "{cases} had no decision or model call that could be checked."
+        ));
+    }
+    gaps
+}
+
+/// Returns why the records do not settle a question, if they do not.
+pub(super) fn open_reason(case: &Case<'_>, question: Question) -> Option<String> {
+    let judgement = case.judgement.as_ref();
+    let judgement = judgement.filter(|it| it.rating_of(question) == Rating::NotEvidenced)?;
+    let mut own = judgement
+        .findings
+        .iter()
+        .filter(|it| it.question == question);
+    let open = own.find(|it| it.rating() == Rating::NotEvidenced);
+    Some(open.map_or_else(|| "the records are left out".to_owned(), reason))
+}

@@ -1,0 +1,85 @@
+//! The order of a report's parts in each layout.
+
+use candor_records::view::Revision;
+
+use super::exceptions::{self, Violation};
+use super::html::Html;
+use super::{front, person, sections, timelines};
+use crate::bundle::{DATA_END, DATA_START};
+use crate::cases::Selection;
+
+const HEAD: &str = "<!doctype html>
+<html lang=\"en\">
+<head>
+<meta charset=\"utf-8\">
+<meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; \
+style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'\">
+<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">";
+
+const STYLE: &str = include_str!("style.css");
+
+/// The rules that layout 2 adds.
+const STYLE_2: &str = include_str!("style-2.css");
+
+/// Renders the page. `data` is its bundle as JSON.
+pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
+    let (mut page, bundle) = (Html::default(), selection.bundle);
+    let is_layout_1 = bundle.revision() == Revision::V1;
+    let title = format!("Report: {}", bundle.scope);
+    page.line(HEAD);
+    page.text("title", &title);
+    // A checkout may have other line endings.
+    let added = STYLE_2.lines().filter(|_| !is_layout_1);
+    let style: Vec<_> = STYLE.lines().chain(added).collect();
+    page.line(format_args!("<style>\n{}\n</style>", style.join("\n")));
+    page.line("</head>\n<body>\n<main>");
+    page.text("h1", &title);
+    if is_layout_1 {
+        layout_1(&mut page, selection);
+    } else {
+        layout_2(&mut page, selection);
+    }
+    sections::list(&mut page, selection);
+    sections::verification(&mut page, selection, &sections::id(data));
+    page.line(format_args!("</main>\n{DATA_START}{data}{DATA_END}"));
+    page.line("</body>\n</html>");
+    page.markup
+}
+
+fn layout_1(page: &mut Html, selection: &Selection<'_>) {
+    sections::source(page, selection);
+    if selection.bundle.scope.is_period() {
+        sections::summary(page, selection);
+        timelines::approvals(page, selection);
+        timelines::cases(page, selection);
+    } else {
+        timelines::cases(page, selection);
+        timelines::other_entries(page, selection);
+        sections::summary(page, selection);
+        timelines::approvals(page, selection);
+    }
+    sections::annexes(page, selection.bundle);
+}
+
+fn layout_2(page: &mut Html, selection: &Selection<'_>) {
+    let scope = &selection.bundle.scope;
+    page.is_plain = scope.person.is_some();
+    if page.is_plain {
+        person::write(page, selection);
+    } else {
+        let violations = Violation::all(selection);
+        front::write(page, selection, &violations);
+        exceptions::write(page, selection, &violations);
+    }
+    page.line("<h2 class=\"part\">Annex</h2>");
+    sections::source(page, selection);
+    sections::summary(page, selection);
+    if scope.is_period() || page.is_plain {
+        timelines::folded_cases(page, selection);
+    } else {
+        timelines::cases(page, selection);
+    }
+    timelines::other_entries(page, selection);
+    timelines::approvals(page, selection);
+    sections::annexes(page, selection.bundle);
+}

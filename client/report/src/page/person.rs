@@ -1,0 +1,192 @@
+//! The opening of a report on a person: each decision with its reasons, in plain words.
+
+use candor_ledger::entry::Body;
+use candor_records::mandate::{Question, Rating};
+use candor_records::timeline::describe_content;
+use candor_records::view::{Record, value_text};
+
+use super::exceptions::{Violation, described};
+use super::html::{Html, NOT_VERIFIED};
+use super::words::{claim, counted, day, readable, without_digests};
+use super::{front, gaps, timelines};
+use crate::bundle::Topic;
+use crate::cases::{Case, DETAILED_MAX, Selection};
+
+/// The labels of the contents and erasable fields that give reasons.
+const REASONS: [&str; 4] = ["explanation", "reason", "reasons", "rationale"];
+
+pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
+    page.line("<div class=\"front\">");
+    for case in selection.cases.iter().take(DETAILED_MAX) {
+        page.line("<article>");
+        decision(page, selection, case);
+        page.line("</article>");
+    }
+    page.line("<section>\n<h2>About this report</h2>");
+    let about = format!(
+        "It is drawn from a tamper-evident log of automated decisions, as it stood on {}, and has \
+         {} about you. The annex has all of their records.",
+        day(selection.as_of),
+        counted(selection.cases.len(), "case")
+    );
+    page.text("p", &about);
+    for gap in gaps::of_report(selection) {
+        page.text("p class=\"notice\"", &gap);
+    }
+    page.line("</section>");
+    front::how_to_check(page, selection);
+    page.line("</div>");
+}
+
+fn decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
+    let Some(record) = case.main_record() else {
+        return;
+    };
+    let when = day(record.occurred());
+    let heading = match result(record) {
+        _ if case.is_retracted => format!("A record of {when}, since retracted"),
+        Some(result) if record.is("decision") => {
+            format!("The model's decision of {when}: {result}")
+        }
+        _ => format!("Records of {when}"),
+    };
+    page.text("h2", &heading);
+    let contents = timelines::contents(selection, record.entry.seq).into_iter();
+    let contents = contents.flat_map(|it| describe_content(&it.role, &it.media_type, &it.value.0));
+    let is_reason = |(label, _): &(String, String)| REASONS.contains(&label.as_str());
+    let (reasons, inputs): (Vec<_>, Vec<_>) = contents.partition(is_reason);
+    let reasons: Vec<_> = reasons.into_iter().map(|(_, text)| text).collect();
+    let why = match reasons.as_slice() {
+        [] => without_reasons(case, record, !inputs.is_empty()),
+        _ => reasons.join("\n"),
+    };
+    let facts = [
+        ("Reasons", why),
+        ("How it was made", without_digests(&origin(record))),
+        ("Human review", later(case, "review", review)),
+        ("What followed", later(case, "outcome", outcome)),
+        ("Was it in order?", verdict(selection, case)),
+        ("Reference", case.id.to_owned()),
+    ];
+    page.facts(facts.iter().map(|(label, value)| (*label, &**value)));
+    if selection.bundle.withheld.cases.contains(case.id) {
+        let notice =
+            "This case also concerns other people. Only the records that name you are shown.";
+        page.text("p class=\"notice\"", notice);
+    }
+    if !inputs.is_empty() {
+        page.line(format_args!(
+            "<h3>The information that was stored with it {NOT_VERIFIED}</h3>"
+        ));
+        timelines::details(page, &inputs);
+    }
+    if !reasons.is_empty() {
+        let remark =
+            "The reasons are stored outside the log, so the check below does not cover them.";
+        page.text("p class=\"quiet\"", remark);
+    }
+    timelines::download(page, selection, case);
+}
+
+fn result(record: Record<'_>) -> Option<String> {
+    Some(value_text(record.field("prediction")?).into_owned())
+}
+
+/// Says why the report has no reasons for a decision.
+fn without_reasons(case: &Case<'_>, record: Record<'_>, was_read: bool) -> String {
+    let contents = &record.body.content;
+    let is_erased = case.entries.iter().any(|entry| match &entry.body {
+        Body::Erase(erase) => contents.values().any(|it| it.digest == erase.digest),
+        _ => false,
+    });
+    let place = ["explanation", "explanation_ref"].into_iter();
+    match place
+        .filter_map(|name| record.field(name))
+        .map(value_text)
+        .next()
+    {
+        Some(place) => format!("The record gives: {}", without_digests(&place)),
+        None if is_erased => {
+            "The details of this decision were erased, with any reasons.".to_owned()
+        }
+        None if contents.is_empty() || was_read => "No reasons are recorded.".to_owned(),
+        None => "The stored details of this decision, with any reasons, were not included in this \
+                 report. You can ask for them."
+            .to_owned(),
+    }
+}
+
+fn origin(record: Record<'_>) -> String {
+    let parts = [
+        ("Model", "model"),
+        ("Version", "model_version"),
+        ("Purpose", "purpose"),
+        ("Policy applied", "policy.id"),
+        ("Policy applied", "policy"),
+        ("The model's confidence, from 0 to 1", "confidence"),
+    ];
+    let parts = parts.into_iter();
+    let parts = parts.filter_map(|(label, path)| Some(format!("{label}: {}.", record.text(path)?)));
+    match parts.collect::<Vec<_>>().join(" ") {
+        text if text.is_empty() => "The record does not say.".to_owned(),
+        text => text,
+    }
+}
+
+/// Describes each record of a kind in one line.
+fn later(case: &Case<'_>, kind: &str, describe: fn(Record<'_>) -> String) -> String {
+    let records = case.standing().filter(|record| record.is(kind));
+    let lines = records.map(|it| format!("On {}: {}.", day(it.occurred()), describe(it)));
+    match lines.collect::<Vec<_>>().join("\n") {
+        text if text.is_empty() => "Nothing is recorded in this report.".to_owned(),
+        text => text,
+    }
+}
+
+fn review(record: Record<'_>) -> String {
+    let did = match record.text("action").unwrap_or_default() {
+        "confirm" | "use" => "upheld the decision",
+        "not_use" => "did not use the decision",
+        "override" | "reverse" => "changed the decision",
+        "stop" => "stopped the process",
+        _ => "looked at the decision",
+    };
+    let instead = result(record).map(|it| format!("; their result: {it}"));
+    format!("a reviewer {did}{}", instead.unwrap_or_default())
+}
+
+fn outcome(record: Record<'_>) -> String {
+    record
+        .text("action")
+        .unwrap_or("an outcome")
+        .replace('_', " ")
+}
+
+fn verdict(selection: &Selection<'_>, case: &Case<'_>) -> String {
+    if let Some(violation) = Violation::of(case) {
+        let wrong = readable(&described(violation.findings).join(" "));
+        return format!("No. {wrong} {}", violation.response.text);
+    }
+    let open = Question::ALL.into_iter().filter(|it| it.is_binding());
+    let open = open.filter(|it| gaps::open_reason(case, *it).is_some());
+    let open: Vec<_> = open.map(claim).collect();
+    let terms = "the terms on which the model was approved";
+    let mut answer = match case.governed() {
+        _ if case.is_retracted => "The operator retracted it as wrongly imported.".to_owned(),
+        Some(Rating::Yes) => format!("It kept to {terms}."),
+        Some(Rating::AsStated) => format!("It kept to {terms}, but only as stated afterwards."),
+        _ if case.has_withheld_approval => {
+            "This file cannot show that, because the model's approval names staff and is left out."
+                .to_owned()
+        }
+        _ if open.is_empty() => "There is no decision to check.".to_owned(),
+        _ => format!("The records do not show that {}.", open.join(", or that ")),
+    };
+    let stated = selection.bundle.unverified.remarks.iter();
+    let stated = stated.filter(|it| it.topic == Topic::Violation && it.title == case.id);
+    let stated = stated.map(|it| readable(&it.text));
+    answer.extend(stated.map(|it| format!("\nThe operator's own check found a violation: {it}.")));
+    let retracted = described(&case.retracted_violations).into_iter();
+    answer.extend(retracted.map(|it| format!("\nIn the retracted records: {it}")));
+    answer
+}
