@@ -23,7 +23,7 @@ mod summaries;
 mod tests;
 
 pub(crate) use models::Models;
-pub(crate) use summaries::{Summaries, Verdicts};
+pub(crate) use summaries::{Leads, Marks, Summaries, Verdicts};
 
 /// The file in the console's directory that lists the accepted approvers, one actor per line.
 const APPROVERS_FILE: &str = "approvers";
