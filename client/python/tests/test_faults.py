@@ -82,7 +82,7 @@ class Buffered(ClusterTest):
         proxy.is_down = True
         script = f"""if True:
             import os, sys, candor
-            buffer = candor.BufferedClient({str(self.spool)!r})
+            buffer = candor.BufferedClient({str(self.spool)!r}, exit_hooks=False)
             buffer.add("{self.name}", {{"model": "m"}})
             if os.fork() == 0:
                 print(flush=True)
