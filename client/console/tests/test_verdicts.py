@@ -212,6 +212,9 @@ class Verdicts(unittest.TestCase):
                 self.assertIn(verdict, text(self.get(f"/case?id={case}")))
                 if question:
                     self.assertIn(f"id={case}", self.get(f"/findings?question={question}"))
+        lead = text(self.get("/case?id=unapproved")).split("The five questions")[0]
+        self.assertIn("Decided: “approved”", lead)
+        self.assertIn("No approval of “credit” version “unapproved” is recorded.", lead)
         self.assertIn("Governed? No.", text(self.get("/")))
         self.assertIn("1 case. Governed? Yes.", self.report("--case", "good"))
 

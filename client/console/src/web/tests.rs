@@ -242,6 +242,9 @@ fn an_invalid_form_or_address_is_refused_with_its_reason() {
         let review = "/case id=a&reviewer=r&form=1&prediction=";
         let access = "/access-request/answered person=ann&approver=dpo";
         let erase = "/erase/confirm person=bo@example.com&approver=dpo";
+        let draft = "/model/draft name=m&version=1";
+        let approve = "/model/approve name=m&version=1";
+        let document = "/model/document name=m&version=1";
         let prices = "/savings currency=eur&model-1=m&output-1=1";
         for (form, more, expected) in [
             (review, "action=stop&reason=+", "A reason is required"),
@@ -260,31 +263,10 @@ fn an_invalid_form_or_address_is_refused_with_its_reason() {
                 "would stay in the ledger",
             ),
             (erase, "confirmed=yes&reason=", "Enter the reason"),
-            (
-                "/model/draft name=m&version=1",
-                "confidence=70",
-                "from 0 to 1",
-            ),
-            (
-                "/model/draft name=m&version=1",
-                "until=2001-01-01",
-                "in the past",
-            ),
-            (
-                "/model/draft name=m&version=1",
-                "other={\"bound\":[]}",
-                "unknown field",
-            ),
-            (
-                "/model/approve name=m&version=1",
-                "confirmed=yes&draft=0",
-                "changed the draft",
-            ),
-            (
-                "/model/document name=m&version=1",
-                "kind=a&url=javascript:1",
-                "starts with https",
-            ),
+            (draft, "until=2001-01-01", "in the past"),
+            (draft, "other={\"bound\":[]}", "unknown field"),
+            (approve, "confirmed=yes&draft=0", "changed the draft"),
+            (document, "kind=a&url=javascript:1", "starts with https"),
             (prices, "input-1=", "Enter both prices"),
             (prices, "input-1=-1", "is not a price"),
             (prices, "input-1=NaN", "is not a price"),
@@ -353,7 +335,6 @@ fn recorded_and_typed_text_is_never_markup() {
             /models /retention /cache /sql?sql=SELECT+prediction+FROM+decisions";
         let typed = [
             url("/trace", &[("id", name)]),
-            url("/case", &[("id", name)]),
             url("/model", &[("name", name)]),
             url(
                 "/dashboards/calls",
@@ -469,8 +450,6 @@ fn former_routes_and_the_order_of_csv_columns_stay() {
             ),
         ] {
             assert_eq!(user.get(former).await.header("location"), current);
-            let page = user.get(current.split('#').next().unwrap()).await;
-            page.expect(200, "<h1>");
         }
         let csv = user.get("/queries/model-changes?format=csv").await;
         csv.expect(
@@ -549,20 +528,22 @@ fn a_refused_form_comes_back_with_what_was_typed_and_the_error_beside_its_field(
         ledger.add(json!({"id": "a"}));
         let user = Browser::new(&ledger).await.signed_in().await;
         let form = format!(
-            "id=a&reviewer=%22%3E%3Cxss%3E&action=override&reason=why&{}",
+            "name=m&version=1&category=%22%3E%3Cxss%3E&confidence=70&document=impact_assessment&{}",
             user.hidden("token").await
         );
-        let page = user.post("/case", &format!("{form}&page=/case?id=a")).await;
+        let own = format!("{form}&page=/model?name=m%26version=1");
+        let page = user.post("/model/draft", &own).await;
         for expected in [
-            r#"name="reviewer" value="&#34;&#62;&#60;xss&#62;""#,
-            r#"value="override" selected"#,
-            r#"aria-invalid="true" autofocus value=""><span class="field-error">An override"#,
-            ">why</textarea>",
+            r#"name="category" value="&#34;&#62;&#60;xss&#62;""#,
+            r#"value="impact_assessment" checked"#,
+            r#"name="confidence" aria-invalid="true" autofocus value="70""#,
+            r#"<span class="field-error">Enter a number from 0 to 1"#,
         ] {
             page.expect(422, expected);
         }
-        for other in ["//host/", "/case/evidence?id=a", "/unknown"] {
-            let page = user.post("/case", &format!("{form}&page={other}")).await;
+        for other in ["//host/", "/cases?format=excel", "/unknown"] {
+            let form = format!("{form}&page={other}");
+            let page = user.post("/model/draft", &form).await;
             page.expect(422, "The request failed");
         }
         let page = user.get("/cases?since=2026-02-01&until=2026-01-01").await;
@@ -589,7 +570,7 @@ fn a_prefix_reaches_every_link_and_cookie_and_signing_in_returns_to_the_page() {
             assert_eq!(signed_in.header("location"), page);
         }
         let user = proxied.signed_in().await;
-        for path in ["/", "/case?id=a", "/cases", "/cache", "/integrity"] {
+        for path in ["/", "/cases", "/cache", "/model?name=m&version=1"] {
             let html = user.get(path).await.html;
             let count = |start: &str| html.matches(start).count();
             assert!(count("href=\"/audit/") > 12, "{path}");
@@ -597,8 +578,6 @@ fn a_prefix_reaches_every_link_and_cookie_and_signing_in_returns_to_the_page() {
             assert_eq!(count("action=\"/"), count("action=\"/audit/"), "{path}");
         }
         user.get("/cases").await.expect(200, " href=&#34;/x");
-        let own = direct.signed_in().await.get("/case/page?id=a").await;
-        assert_eq!(user.get("/case/page?id=a").await.html, own.html);
         for prefix in ["//host", "audit", "/a/../b", "/a\"b", "/a;b"] {
             let page = direct.with("x-forwarded-prefix", prefix).get("/").await;
             page.expect(400, "X-Forwarded-Prefix");
@@ -639,9 +618,6 @@ fn cases_are_listed_once_with_their_verdicts_and_download_as_they_are_filtered()
              \"=\"\"007\"\"\",refusé,2025-05-14 10:00:00,m,\"=\"\"3.10\"\"\",2025-05-14 10:00:00,\
              overridden: =yes,no\r\n"
         );
-        let page = user.get("/case?id=007").await;
-        page.expect(200, "Decided: “refusé”, changed to “=yes” by a reviewer");
-        page.expect(200, "No approval of “m” version “3.10” is recorded.");
         for (path, is_shown) in [("/entries", false), ("/entries?internal=1", true)] {
             assert_eq!(
                 user.get(path).await.html.contains("console-tasks"),

@@ -25,7 +25,7 @@ fn a_revision_keeps_every_term_whether_or_not_the_form_has_an_input_for_it() {
             {"field": "prediction", "one_of": []},
             {"field": "prediction", "one_of": ["yes, but", 1]},
             {"field": "prediction", "one_of": ["no"], "review_within_hours": 1},
-            {"field": "confidence", "min": 0.2, "max": 0.9},
+            {"field": "confidence", "min": "0.2", "max": "0.9"},
             {"field": "confidence", "min": 70},
         ],
         "authorities": [{"name": "desk", "decide": ["a, b"]}],
