@@ -2,7 +2,6 @@
 
 use serde_json::{Map, Value};
 
-use super::evidence::is_share_value;
 use super::path::{embedded_json, text_of};
 use crate::fields::{self, FieldType, snake_case};
 use crate::number::{self, DecimalMark, is_digits};
@@ -198,6 +197,10 @@ fn share(text: &str, format: &Format<'_>) -> Result<Value, String> {
             "is not between 0 and 1: for percentages, pass `--unit confidence=percent`".to_owned(),
         ),
     }
+}
+
+pub(crate) fn is_share_value(number: &str) -> bool {
+    matches!(number, "0" | "1") || number.starts_with("0.")
 }
 
 /// Reads a number. A duration, whose unit is in the text or the options, becomes milliseconds.

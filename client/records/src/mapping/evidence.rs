@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::convert::choice;
+use super::convert::{choice, is_share_value};
 use super::path::text_of;
 use crate::fields::FieldType;
 use crate::number::{self, DecimalMark};
@@ -151,8 +151,4 @@ fn refuted(valid: Vec<DateOrder>) -> impl Iterator<Item = DateOrder> {
     ALL_ORDERS
         .into_iter()
         .filter(move |order| !valid.contains(order))
-}
-
-pub(crate) fn is_share_value(number: &str) -> bool {
-    matches!(number, "0" | "1") || number.starts_with("0.")
 }
