@@ -338,7 +338,7 @@ fn recorded_and_typed_text_is_never_markup() {
             url("/model", &[("name", name)]),
             url(
                 "/dashboards/calls",
-                &[("model", text), ("environment", text)],
+                &[("model", name), ("environment", name)],
             ),
             url("/cases", &[("model", name), ("rows-filter", name)]),
             url(
