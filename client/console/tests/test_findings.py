@@ -82,7 +82,7 @@ class Findings(BrowserTest):
             cls.issue("service", "append"),
             cls.issue("risk", "write"),
         )
-        cls.issue("olga@example.com", "audit,append")
+        cls.issue("olga@example.com", "audit,write")
         cls.own = cls.issue("console", "audit")
         cls.await_token(Path(cls.own[1]).read_text())
         (cls.folder / "mandate.json").write_text(json.dumps(MANDATE))

@@ -17,7 +17,7 @@ use crate::mandate::{Answer, Finding, Judgement};
 use crate::view::Record;
 
 /// The kind of the records.
-pub const KIND: &str = "finding_step";
+pub const KIND: &str = candor_ledger::rules::privileged::FINDING_KIND;
 
 /// The decision id for steps on findings that concern neither a case nor a model version.
 pub const DECISION: &str = "console-findings";

@@ -12,7 +12,7 @@ use candor_ledger::ids::Seq;
 use crate::view::Record;
 
 /// The kind of a retraction's record.
-pub const KIND: &str = crate::schemas::IMPORT_RETRACTION;
+pub const KIND: &str = candor_ledger::rules::privileged::RETRACTION_KIND;
 
 /// The field that lists the retracted entries.
 pub const ENTRIES_FIELD: &str = "retracted_entries";

@@ -7,9 +7,6 @@ pub const COMMON: &str = include_str!("../json/common-1.json");
 /// because its fields mean nothing in a caller's records.
 pub const TENANT: (&str, &str) = ("candor.tenant", include_str!("../json/tenant-1.json"));
 
-/// The kind of the records that retract imported ones. Nodes require the right `write` for it.
-pub const IMPORT_RETRACTION: &str = "import_retraction";
-
 /// The schemas, by record kind.
 pub const SCHEMAS: [(&str, &str); 22] = [
     ("access", include_str!("../json/access-1.json")),
@@ -24,7 +21,7 @@ pub const SCHEMAS: [(&str, &str); 22] = [
     ("guardrail", include_str!("../json/guardrail-1.json")),
     ("hold", include_str!("../json/hold-1.json")),
     (
-        IMPORT_RETRACTION,
+        "import_retraction",
         include_str!("../json/import_retraction-1.json"),
     ),
     ("inference", include_str!("../json/inference-1.json")),

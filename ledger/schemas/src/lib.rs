@@ -10,7 +10,7 @@ pub mod personal;
 #[cfg(feature = "check")]
 mod validate;
 
-pub use files::{COMMON, IMPORT_RETRACTION, SCHEMAS, TENANT};
+pub use files::{COMMON, SCHEMAS, TENANT};
 #[cfg(feature = "check")]
 pub use validate::{check, check_as_first_released, check_text, compile_schemas};
 

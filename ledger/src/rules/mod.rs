@@ -22,6 +22,7 @@ mod operation;
 mod outcome;
 mod overlay;
 mod past;
+pub mod privileged;
 pub mod register;
 mod state;
 

@@ -67,6 +67,7 @@ impl StepForm {
         Self {
             guard: Guard::new(user),
             may_close: closed < items.len()
+                && Frame::current().may_write()
                 && console.monitor.board().may_close(Frame::current().actor()),
             may_reopen: closed > 0,
         }

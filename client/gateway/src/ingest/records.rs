@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use candor_ledger::rules::privileged;
 use candor_records::json::quote_respelled_numbers;
 use candor_records::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy};
 use candor_records::{
@@ -110,6 +111,11 @@ fn map(
         .next()
         .ok_or("the line has no record")?;
     record.normalise();
+    // The gateway writes the record with its own token, which may have more rights than the sender.
+    let text = |name: &str| record.fields.permanent.get(name).and_then(Value::as_str);
+    if let Some(action) = privileged::action(&record.subject, &record.kind, text) {
+        return Err(format!("{action} is not possible by ingestion"));
+    }
     PrivacyPolicy::default().apply(&record.kind, &mut record.fields);
     let (mut fields, erasable) = (record.fields.permanent, record.fields.erasable);
     fields.insert("capture".to_owned(), "shipped".into());
@@ -170,6 +176,23 @@ mod tests {
             let fields: Value = serde_json::from_str(&records(&line)[0].record).unwrap();
             let found = ["model", "model_version", "person"].map(|name| fields[name].clone());
             assert_eq!(found, [json!("m"), json!("3.10"), json!(["7", "Ann"])]);
+        }
+    }
+
+    #[test]
+    fn a_sender_cannot_borrow_the_gateways_right_to_write() {
+        for line in [
+            json!({"decision": "1", "kind": "hold", "action": "lift", "reason": "none"}),
+            json!({"decision": "1", "kind": "finding_step", "step": "accept"}),
+            json!({"decision": "1", "kind": "import_retraction"}),
+            json!({"decision": "erasure-requests", "kind": "erasure"}),
+        ] {
+            let record = &records(&line.to_string())[0];
+            assert_eq!(record.kind, "unfit", "{line}");
+            assert!(
+                record.record.contains("not possible by ingestion"),
+                "{line}"
+            );
         }
     }
 

@@ -7,9 +7,7 @@ use candor_ledger::canonical::{self, Value};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{self, Body, Entry};
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::rules::{
-    AddRecord, EraseValue, HoldAction, Operation, ReadContent, erasure_request,
-};
+use candor_ledger::rules::{AddRecord, EraseValue, Operation, ReadContent, privileged};
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::error_metadata;
 use candor_proto::record_v1::record_service_server::RecordService;
@@ -88,25 +86,17 @@ impl<E: Env> Api<E> {
         })
     }
 
-    /// Requires `write` for a record that lifts a legal hold or requests an erasure, because both
-    /// lead to erasure, and for one that takes imported records out of the verdicts.
+    /// Requires `write` for a [`privileged`] record.
     fn authorize_record(&self, call: &Call, operation: &Operation) -> Result<(), ApiError> {
-        let message = match operation {
-            _ if call.principal.may(Right::Write) => return Ok(()),
-            Operation::AddRecord(add)
-                if HoldAction::of(&add.kind, add.record.get("action"))
-                    == Some(HoldAction::Lift) =>
-            {
-                "lifting a legal hold requires the right `write`"
-            }
-            Operation::AddRecord(add) if erasure_request::is_request(&add.subject, &add.kind) => {
-                "requesting an erasure requires the right `write`"
-            }
-            Operation::AddRecord(add) if add.kind == candor_schemas::IMPORT_RETRACTION => {
-                "retracting an import requires the right `write`"
-            }
-            _ => return Ok(()),
+        let Operation::AddRecord(add) = operation else {
+            return Ok(());
         };
+        let text = |name: &str| add.record.get(name).and_then(Value::as_str);
+        let action = privileged::action(&add.subject, &add.kind, text);
+        let Some(action) = action.filter(|_| !call.principal.may(Right::Write)) else {
+            return Ok(());
+        };
+        let message = format!("{action} requires the right `write`");
         let error = ApiError::new(ErrorCode::PermissionDenied, message);
         self.record_denial(BATCH_ADD, Some(&call.principal), &error);
         Err(error)

@@ -86,6 +86,8 @@ async fn an_import_is_retracted_once_by_a_writer_and_can_then_be_repeated() {
 
     let denied = run_failing(root, &format!("{retract} --config appender.toml"));
     assert_contains(&denied, &["requires the right `write`"]);
+    let close = "record add 1 --kind finding_step --field step=accept --config appender.toml";
+    assert_contains(&run_failing(root, close), &["closing a finding requires"]);
     run_failing(root, &format!("record retract 1 {last} {why}"));
     let planned = run(root, &format!("{retract} --dry-run"));
     assert_contains(&planned, &["4 would be retracted"]);
