@@ -103,15 +103,9 @@ class Findings(BrowserTest):
         options = ["--tenant", cls.tenant, "--actor", actor, "--rights", rights]
         tokens = str(cls.cluster / "tokens")
         run(CANDOR, "keys", "token", "--file", tokens, *options, "--out", str(token))
-        config = (
-            (cls.cluster / "client.toml")
-            .read_text()
-            .replace('"acme"', f'"{cls.tenant}"')
-        )
+        config = (cls.cluster / "client.toml").read_text().replace('"acme"', f'"{cls.tenant}"')
         config = re.sub("token_file.*", f'token_file = "{token}"', config)
-        config = re.sub(
-            "(checkpoint_file|misbehaviour_dir|tenant_key_file).*", "", config
-        )
+        config = re.sub("(checkpoint_file|misbehaviour_dir|tenant_key_file).*", "", config)
         path = cls.folder / f"{actor}.toml"
         path.write_text(config.replace('"policy"', f'"{cls.cluster}/policy"'))
         return ["--config", str(path)]
@@ -120,12 +114,8 @@ class Findings(BrowserTest):
     def await_token(cls, config: str) -> None:
         """Waits until every node has loaded a configuration's token."""
         until, single = time.monotonic() + TIMEOUT_S, cls.folder / "one.toml"
-        for endpoint in re.findall(
-            r'"http://[^"]*"', re.search("endpoints = .*", config)[0]
-        ):
-            single.write_text(
-                re.sub("endpoints = .*", f"endpoints = [{endpoint}]", config)
-            )
+        for endpoint in re.findall(r'"http://[^"]*"', re.search("endpoints = .*", config)[0]):
+            single.write_text(re.sub("endpoints = .*", f"endpoints = [{endpoint}]", config))
             find = [
                 CANDOR,
                 "record",
@@ -135,9 +125,7 @@ class Findings(BrowserTest):
                 "--config",
                 str(single),
             ]
-            while (
-                done := subprocess.run(find, capture_output=True, check=False)
-            ).returncode:
+            while (done := subprocess.run(find, capture_output=True, check=False)).returncode:
                 assert time.monotonic() < until, done.stderr
                 time.sleep(0.2)
 
@@ -150,9 +138,7 @@ class Findings(BrowserTest):
             "person=Ada Byron",
         ]
         options = [part for field in fields for part in ("--field", field)]
-        run(
-            CANDOR, "record", "add", case, "--kind", "decision", *options, *self.service
-        )
+        run(CANDOR, "record", "add", case, "--kind", "decision", *options, *self.service)
 
     def start(self, replica: Path) -> tuple[subprocess.Popen[bytes], str]:
         """Starts a console, and returns it with its URL."""
@@ -235,9 +221,7 @@ class Findings(BrowserTest):
         self.addCleanup(page.close)
         expect.set_options(timeout=60_000)
         page.goto(link)
-        page.locator("[name=token]").fill(
-            (self.folder / "olga@example.com.token").read_text()
-        )
+        page.locator("[name=token]").fill((self.folder / "olga@example.com.token").read_text())
         page.get_by_role("button", name="Sign in").click()
         expect(page.locator("h1")).to_have_text("Violation Open")
         page.get_by_role("link", name="Open the case").click()
