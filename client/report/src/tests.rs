@@ -40,7 +40,7 @@ const LAYOUT_1_SOURCES: [(&str, &str); 11] = [
     ("../ledger/schemas/json/decision-1.json", "03785bbe17ec"),
     ("../ledger/schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/lifecycle.rs", "716f88b826d6"),
-    ("records/src/mandate", "e25570e48a08"),
+    ("records/src/mandate", "eb9913a25228"),
     ("records/src/timeline", "f9fc4b3a5df2"),
     ("records/src/view.rs", "341e73245ac3"),
     ("report/src/cases.rs", "5ae5db917b84"),

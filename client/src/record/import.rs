@@ -37,7 +37,7 @@ const KEYED_FIELDS: [&str; 4] = [KEY_FIELD, PERSONS_FIELD, "person", "source_id"
 /// is not added, start over with a new check. Retracted records count as absent.
 pub struct ImportCheck {
     client: Client,
-    cases: HashMap<Group, Vec<Known>>,
+    cases: HashMap<Group, Vec<SeenRecord>>,
     /// The position in its case of each record that is not retracted, by kind and `source_id`.
     sources: HashMap<(Group, String, String), usize>,
     len: usize,
@@ -80,7 +80,7 @@ pub struct RowChange {
 type Group = (Subject, String);
 
 /// A record in the ledger, or a row that was accepted.
-struct Known {
+struct SeenRecord {
     seq: Option<Seq>,
     kind: String,
     fields: Object,
@@ -156,8 +156,8 @@ impl ImportCheck {
             self.cases.insert(group.clone(), Vec::new());
             self.len += 1;
             for record in entries.into_iter().filter_map(Record::of) {
-                let known = Known::of(record, retracted.contains_key(&record.entry.seq));
-                self.insert(group.clone(), known);
+                let seen = SeenRecord::of(record, retracted.contains_key(&record.entry.seq));
+                self.insert(group.clone(), seen);
             }
         }
         Ok(())
@@ -165,7 +165,7 @@ impl ImportCheck {
 
     /// Whether the ledger has any record about this one's subject.
     pub fn has_records(&self, record: &NewRecord) -> bool {
-        self.case(record).iter().any(|known| known.seq.is_some())
+        self.case(record).iter().any(|seen| seen.seq.is_some())
     }
 
     /// Looks for this very row, by its `source_id`. Returns whether it is present, and its entry.
@@ -185,9 +185,9 @@ impl ImportCheck {
         let case = self.case(record);
         let position = std::cell::Cell::new(None);
         self.client.any_stored_form(record, fields, &|stored| {
-            let is_same = |known: &Known| {
-                let fields = known.fields.iter().filter(|(name, _)| *name != KEY_FIELD);
-                known.kind == record.kind && !known.is_retracted && fields.eq(stored.iter())
+            let is_same = |seen: &SeenRecord| {
+                let fields = seen.fields.iter().filter(|(name, _)| *name != KEY_FIELD);
+                seen.kind == record.kind && !seen.is_retracted && fields.eq(stored.iter())
             };
             position.set(case.iter().position(is_same));
             position.get().is_some()
@@ -205,7 +205,8 @@ impl ImportCheck {
         }
         let own = self.pseudonyms(record);
         let named = case.iter().filter(|it| !it.is_retracted && it.has_person());
-        let is_about_same = |known: &Known| known.persons().any(|it| own.iter().any(|o| o == it));
+        let is_about_same =
+            |seen: &SeenRecord| seen.persons().any(|it| own.iter().any(|o| o == it));
         if let Some(other) = named.clone().next().filter(|_| !own.is_empty())
             && !named.clone().any(is_about_same)
         {
@@ -214,15 +215,15 @@ impl ImportCheck {
         }
         // The calls of one run may go to several models.
         let is_call = record.kind == "inference" && step_of(&record.record).is_none();
-        let rivals = case.iter().filter(|known| {
+        let rivals = case.iter().filter(|seen| {
             // Erasing the person of a retracted record still reaches the records that name nobody.
-            let counts = !known.is_retracted || (known.has_person() && own.is_empty());
-            let is_rival = record.kind == "decision" || (is_call && !known.is_from(file));
-            counts && is_rival && known.kind == record.kind
+            let counts = !seen.is_retracted || (seen.has_person() && own.is_empty());
+            let is_rival = record.kind == "decision" || (is_call && !seen.is_from(file));
+            counts && is_rival && seen.kind == record.kind
         });
         let (other, fields) = (rivals.clone().next()?, self.client.ledger_fields(record));
         let model = text(&fields, "model")?;
-        let mut models = rivals.map(|known| text(&known.fields, "model"));
+        let mut models = rivals.map(|seen| text(&seen.fields, "model"));
         (!models.any(|it| it == Some(model))).then(|| RowConflict {
             entry: other.seq,
             model: Some(text(&other.fields, "model").unwrap_or_default().to_owned()),
@@ -233,32 +234,32 @@ impl ImportCheck {
     /// one: the decision of the same model, the step with the same id, or else a record that differs
     /// only in its contents.
     pub fn change(&self, record: &NewRecord, file: ImportedFile) -> Option<RowChange> {
-        let is_comparable = |known: &&Known| known.kind == record.kind && !known.is_retracted;
+        let is_comparable = |seen: &&SeenRecord| seen.kind == record.kind && !seen.is_retracted;
         let mut others = self.case(record).iter().filter(is_comparable).peekable();
         if others.peek().is_none() || !matches!(record.subject, Subject::Decision(_)) {
             return None;
         }
         let (fields, own) = (self.client.ledger_fields(record), self.pseudonyms(record));
         let (is_decision, step) = (record.kind == "decision", step_of(&fields));
-        let changes = others.filter_map(|known| {
-            let is_own = known.is_from(file);
-            let is_same_step = step_of(&known.fields) == step
-                && text(&known.fields, "model") == text(&fields, "model");
-            let is_about_same = known.persons().any(|it| own.iter().any(|o| o == it));
-            let is_about_other = known.has_person() && !own.is_empty() && !is_about_same;
+        let changes = others.filter_map(|seen| {
+            let is_own = seen.is_from(file);
+            let is_same_step = step_of(&seen.fields) == step
+                && text(&seen.fields, "model") == text(&fields, "model");
+            let is_about_same = seen.persons().any(|it| own.iter().any(|o| o == it));
+            let is_about_other = seen.has_person() && !own.is_empty() && !is_about_same;
             if !is_same_step || is_about_other || (is_own && !is_decision) {
                 return None;
             }
-            let mut differing = differences(&known.fields, &fields);
+            let mut differing = differences(&seen.fields, &fields);
             let is_identified = !is_own && (is_decision || step.is_some());
             if !is_identified && differing.next().is_some() {
                 return None;
             }
             let mut fields: BTreeSet<_> = differing.map(str::to_owned).collect();
-            if known.has_person() == own.is_empty() {
+            if seen.has_person() == own.is_empty() {
                 fields.insert("person".to_owned());
             }
-            let (entry, fields) = (known.seq, Vec::from_iter(fields));
+            let (entry, fields) = (seen.seq, Vec::from_iter(fields));
             Some(RowChange { entry, fields })
         });
         changes.min_by_key(|change| change.fields.len())
@@ -266,7 +267,7 @@ impl ImportCheck {
 
     /// Notes that a row will be added.
     pub fn accept(&mut self, record: &NewRecord, file: ImportedFile) {
-        let known = Known {
+        let seen = SeenRecord {
             seq: None,
             kind: record.kind.clone(),
             fields: self.client.ledger_fields(record),
@@ -274,27 +275,27 @@ impl ImportCheck {
             is_retracted: false,
             file: Some(file.number),
         };
-        self.insert(group_of(record), known);
+        self.insert(group_of(record), seen);
     }
 
-    fn insert(&mut self, group: Group, known: Known) {
+    fn insert(&mut self, group: Group, seen: SeenRecord) {
         let case = self.cases.entry(group.clone()).or_default();
-        if let Some(id) = text(&known.fields, "source_id").filter(|_| !known.is_retracted) {
-            let key = (group, known.kind.clone(), id.to_owned());
+        if let Some(id) = text(&seen.fields, "source_id").filter(|_| !seen.is_retracted) {
+            let key = (group, seen.kind.clone(), id.to_owned());
             self.sources.insert(key, case.len());
         }
-        case.push(known);
+        case.push(seen);
         self.len += 1;
     }
 
     fn claim(&mut self, record: &NewRecord, at: Option<usize>, file: ImportedFile) -> Option<Seq> {
         let at = at?;
-        let known = self.cases.get_mut(&group_of(record))?.get_mut(at)?;
-        known.file = Some(file.number);
-        known.seq
+        let seen = self.cases.get_mut(&group_of(record))?.get_mut(at)?;
+        seen.file = Some(file.number);
+        seen.seq
     }
 
-    fn case(&self, record: &NewRecord) -> &[Known] {
+    fn case(&self, record: &NewRecord) -> &[SeenRecord] {
         self.cases.get(&group_of(record)).map_or(&[], Vec::as_slice)
     }
 
@@ -320,7 +321,7 @@ impl ImportCheck {
     }
 }
 
-impl Known {
+impl SeenRecord {
     fn of(record: Record<'_>, is_retracted: bool) -> Self {
         Self {
             seq: Some(record.entry.seq),

@@ -46,7 +46,7 @@ impl Monitor {
             horizon: Micros(snapshot.checkpoint.sealed().0.saturating_add(notice)),
             open: BTreeMap::new(),
         };
-        let mut doubtful = Vec::new();
+        let mut renewed = Vec::new();
         for one in self.board().all() {
             let (facts, position) = (&one.finding.facts, one.finding.position.unwrap_or(0));
             if let Some(case) = facts
@@ -56,14 +56,14 @@ impl Monitor {
             {
                 *pass.open.entry(facts.kind).or_default() += usize::from(one.is_open());
                 let is_renewed = leads.renewed.iter().any(|seqs| seqs.contains(&position));
-                doubtful.extend(is_renewed.then(|| case.clone()));
+                renewed.extend(is_renewed.then(|| case.clone()));
             }
         }
         let batches = leads
             .entries
             .chunks(BATCH)
             .map(|seqs| Leads::cases_at(snapshot, seqs));
-        for ids in std::iter::once(Ok(doubtful)).chain(batches) {
+        for ids in std::iter::once(Ok(renewed)).chain(batches) {
             judge.each_of(snapshot, ids?, |id, entries, judgement| {
                 pass.apply(&mut self.board(), id, entries, judgement);
             })?;

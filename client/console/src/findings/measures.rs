@@ -149,7 +149,7 @@ pub(super) fn fairness(saved: &Saved, stored: &Stored) -> Vec<Tested> {
                 "{when}, the groups by {attribute} {} the four-fifths rule (selection ratio {ratio:.2}).",
                 if is_met { "met" } else { "failed" }
             ),
-            Err(doubt) => format!("{when}, fairness by {attribute} is not evidenced: {}.", doubt.text()),
+            Err(reason) => format!("{when}, fairness by {attribute} is not evidenced: {}.", reason.text()),
         };
         let names = [&saved.name, &slice.model, &slice.version, month];
         let facts = Facts {

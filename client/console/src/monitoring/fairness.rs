@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::census::{Census, Grouping};
 use super::groups::READS_MAX;
 use super::names::Names;
-use super::parity::{ByGroup, Doubt, GROUP_MIN, Parity, Results};
+use super::parity::{ByGroup, GROUP_MIN, NoVerdict, Parity, Results};
 use super::{Selection, counts, groups, numbers, texts};
 use crate::sql::Tables;
 
@@ -105,7 +105,7 @@ impl Analysis {
         for (slice, groups) in &sums {
             let mut parity = Parity::of(&results(groups), &unplaced(slice, &sums, &unrecorded));
             if filter.is_pruned(slice.month.as_deref()) {
-                parity.is_met = Err(Doubt::Pruned);
+                parity.is_met = Err(NoVerdict::Pruned);
             }
             rows.extend(rows_of(slice, groups, parity));
         }
@@ -373,7 +373,7 @@ pub(crate) fn to_table(rows: &[Row]) -> anyhow::Result<RecordBatch> {
         ),
         (
             "reason",
-            texts(rows, |row| row.parity?.is_met.err().map(Doubt::text)),
+            texts(rows, |row| row.parity?.is_met.err().map(NoVerdict::text)),
         ),
     ])?)
 }

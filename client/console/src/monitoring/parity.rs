@@ -34,12 +34,12 @@ pub(crate) struct Parity {
     /// The decisions in hidden groups or in none, and those without a prediction.
     pub(crate) not_compared: u32,
     /// Whether the four-fifths rule is met, or why that is not evidenced.
-    pub(crate) is_met: Result<bool, Doubt>,
+    pub(crate) is_met: Result<bool, NoVerdict>,
 }
 
 /// The reason why there is no verdict.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
-pub(crate) enum Doubt {
+pub(crate) enum NoVerdict {
     NoneSelected,
     TooFewGroups,
     HiddenGroup,
@@ -48,7 +48,7 @@ pub(crate) enum Doubt {
     Pruned,
 }
 
-impl Doubt {
+impl NoVerdict {
     pub(crate) fn text(self) -> &'static str {
         match self {
             Self::NoneSelected => "no shown group has a positive prediction",
@@ -80,8 +80,8 @@ impl Parity {
             not_compared: all - shown(groups).map(|(_, it)| it.known()).sum::<u32>(),
             is_met: match ratio {
                 Some(_) => is_met(groups, unplaced),
-                None if highest <= 0.0 && rates().count() > 1 => Err(Doubt::NoneSelected),
-                None => Err(Doubt::TooFewGroups),
+                None if highest <= 0.0 && rates().count() > 1 => Err(NoVerdict::NoneSelected),
+                None => Err(NoVerdict::TooFewGroups),
             },
         }
     }
@@ -96,7 +96,7 @@ impl Parity {
 }
 
 /// The answer never depends on a hidden group's results, so it cannot disclose them.
-fn is_met(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Result<bool, Doubt> {
+fn is_met(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Result<bool, NoVerdict> {
     let bounds = bounds(groups);
     let lowest = bounds.iter().map(|it| it.1).fold(1.0, f64::min);
     let highest = bounds.iter().map(|it| it.0).fold(0.0, f64::max);
@@ -108,11 +108,11 @@ fn is_met(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Result<bool, Doubt> {
         with_unplaced.entry(*group).or_default().unknown += results.all();
     }
     if has_hidden(groups) {
-        Err(Doubt::HiddenGroup)
+        Err(NoVerdict::HiddenGroup)
     } else if !is_always_met(groups) {
-        Err(Doubt::UnknownValues)
+        Err(NoVerdict::UnknownValues)
     } else if has_hidden(&with_unplaced) || !is_always_met(&with_unplaced) {
-        Err(Doubt::Unplaced)
+        Err(NoVerdict::Unplaced)
     } else {
         Ok(true)
     }

@@ -391,7 +391,7 @@ fn conclusions(rows: &[Row]) -> Vec<(&'static str, &'static str, String)> {
         parts.extend(
             is_met
                 .err()
-                .map(|doubt| format!("There is no verdict, because {}.", doubt.text())),
+                .map(|reason| format!("There is no verdict, because {}.", reason.text())),
         );
         let failed = rows
             .iter()

@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 
 use super::call::Call;
 use super::evidence;
-use super::operation::{About, Operation, Output};
+use super::operation::{Declaration, Operation, Output};
 use super::problem::{Code, Problem};
 use super::record::{KEY_ROLE, Record};
 use super::text::{Base64, MediaType, NAME_PATTERN, Name, schema};
@@ -34,7 +34,7 @@ const RESERVED_ROLES: [&str; 2] = [KEY_ROLE, ERASABLE_FIELDS_ROLE];
 const MAX_WARNINGS: usize = 100;
 
 pub(super) fn operation() -> Operation {
-    let about = About {
+    let declaration = Declaration {
         id: "addRecords",
         method: Method::POST,
         path: "/records",
@@ -53,7 +53,7 @@ pub(super) fn operation() -> Operation {
         ],
         problems: &[Code::IdempotencyKeyReused, Code::QuotaExceeded],
     };
-    about.handled_by(add)
+    declaration.handled_by(add)
 }
 
 /// Records to add.

@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 
 use super::call::Call;
 use super::evidence;
-use super::operation::{About, NoParameters, Operation, Output};
+use super::operation::{Declaration, NoParameters, Operation, Output};
 use super::problem::{Code, Problem};
 use super::record::{KEY_ROLE, Record};
 use super::write::search_for;
@@ -28,7 +28,7 @@ const MAX_ENTRIES: u64 = 10_000;
 const MAX_WAIT_S: u32 = 50;
 
 pub(super) fn show_operation() -> Operation {
-    let about = About {
+    let declaration = Declaration {
         id: "showCase",
         method: Method::GET,
         path: "/cases/{subject}",
@@ -41,11 +41,11 @@ pub(super) fn show_operation() -> Operation {
         statuses: &[(200, "The case.")],
         problems: &[Code::NotFound, Code::CaseTooLarge],
     };
-    about.handled_by(show)
+    declaration.handled_by(show)
 }
 
 pub(super) fn evidence_operation() -> Operation {
-    let about = About {
+    let declaration = Declaration {
         id: "getEvidence",
         method: Method::GET,
         path: "/cases/{subject}/evidence",
@@ -57,11 +57,11 @@ pub(super) fn evidence_operation() -> Operation {
         statuses: &[(200, "The evidence file. Save its bytes unchanged.")],
         problems: &[Code::NotFound, Code::CaseTooLarge, Code::NotWitnessed],
     };
-    about.handled_by(get_evidence)
+    declaration.handled_by(get_evidence)
 }
 
 pub(super) fn read_content_operation() -> Operation {
-    let about = About {
+    let declaration = Declaration {
         id: "readContent",
         method: Method::GET,
         path: "/records/{entry}/contents/{role}",
@@ -73,7 +73,7 @@ pub(super) fn read_content_operation() -> Operation {
         statuses: &[(200, "The content.")],
         problems: &[Code::NotFound, Code::Erased],
     };
-    about.handled_by(read_content)
+    declaration.handled_by(read_content)
 }
 
 /// Everything that is recorded about a decision or a model.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::call::Call;
-use super::operation::{About, Operation, Output};
+use super::operation::{Declaration, Operation, Output};
 use super::problem::{Code, Problem};
 use super::record::Record;
 use super::text::{Name, Typed};
@@ -22,7 +22,7 @@ const MAX_ITEMS: usize = 1_000;
 const ERASURE_STATUSES: &[(u16, &str)] = &[(200, "Everything that can be erased is erased.")];
 
 pub(super) fn hold_operation() -> Operation {
-    let about = About {
+    let declaration = Declaration {
         id: "changeHold",
         method: Method::POST,
         path: "/cases/{subject}/holds",
@@ -38,11 +38,11 @@ pub(super) fn hold_operation() -> Operation {
             Code::QuotaExceeded,
         ],
     };
-    about.handled_by(change_hold)
+    declaration.handled_by(change_hold)
 }
 
 pub(super) fn case_operation() -> Operation {
-    let about = About {
+    let declaration = Declaration {
         id: "eraseCase",
         method: Method::POST,
         path: "/cases/{subject}/erasures",
@@ -54,11 +54,11 @@ pub(super) fn case_operation() -> Operation {
         statuses: ERASURE_STATUSES,
         problems: &[Code::NotFound, Code::LegalHold],
     };
-    about.handled_by(erase_case)
+    declaration.handled_by(erase_case)
 }
 
 pub(super) fn person_operation() -> Operation {
-    let about = About {
+    let declaration = Declaration {
         id: "erasePerson",
         method: Method::POST,
         path: "/persons/erasures",
@@ -71,7 +71,7 @@ pub(super) fn person_operation() -> Operation {
         statuses: ERASURE_STATUSES,
         problems: &[Code::NotFound, Code::LegalHold, Code::PersonalData],
     };
-    about.handled_by(erase_person)
+    declaration.handled_by(erase_person)
 }
 
 /// A change of a legal hold.

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::call::Call;
-use super::operation::{About, Operation, Output};
+use super::operation::{Declaration, Operation, Output};
 use super::problem::Problem;
 use super::record::{Record, field};
 use super::text::{Cursor, Name, Time, Typed};
@@ -27,7 +27,7 @@ const SEARCH_TIME: Duration = Duration::from_secs(2);
 const MAX_LEAD_US: u64 = 24 * 60 * 60 * 1_000_000;
 
 pub(super) fn operation() -> Operation {
-    let about = About {
+    let declaration = Declaration {
         id: "findRecords",
         method: Method::GET,
         path: "/records",
@@ -40,7 +40,7 @@ pub(super) fn operation() -> Operation {
         statuses: &[(200, "One page.")],
         problems: &[],
     };
-    about.handled_by(find)
+    declaration.handled_by(find)
 }
 
 #[derive(Deserialize, JsonSchema)]

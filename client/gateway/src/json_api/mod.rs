@@ -58,8 +58,8 @@ pub(crate) fn router(gateway: &Arc<Gateway>) -> Router {
     let description = get(move || std::future::ready(description.clone()));
     let mut router = Router::new().route(&format!("{PREFIX}/openapi.json"), description);
     for operation in operations {
-        let path = format!("{PREFIX}{}", operation.about.path);
-        let method = MethodFilter::try_from(operation.about.method.clone());
+        let path = format!("{PREFIX}{}", operation.declaration.path);
+        let method = MethodFilter::try_from(operation.declaration.method.clone());
         let method = method.expect("invariant: the operations use GET and POST");
         let state = (Arc::clone(gateway), Arc::clone(&keys), Arc::new(operation));
         let handler = move |request: Request| {

@@ -33,8 +33,8 @@ pub(super) fn describe(prefix: &str, operations: &[Operation]) -> String {
     let mut generator = generator(true);
     let mut paths: BTreeMap<String, Map<String, Value>> = BTreeMap::new();
     for operation in operations {
-        let methods = paths.entry(format!("{prefix}{}", operation.about.path));
-        let method = operation.about.method.as_str().to_lowercase();
+        let methods = paths.entry(format!("{prefix}{}", operation.declaration.path));
+        let method = operation.declaration.method.as_str().to_lowercase();
         let description = describe_operation(operation, &mut generator);
         methods.or_default().insert(method, description);
     }
@@ -67,17 +67,21 @@ fn generator(allows_null: bool) -> SchemaGenerator {
 }
 
 fn describe_operation(operation: &Operation, generator: &mut SchemaGenerator) -> Value {
-    let about = &operation.about;
-    let mut parameters: Vec<_> = about.path.split('/').filter_map(path_parameter).collect();
+    let declaration = &operation.declaration;
+    let mut parameters: Vec<_> = declaration
+        .path
+        .split('/')
+        .filter_map(path_parameter)
+        .collect();
     let mut body = None;
-    if about.method == Method::GET {
+    if declaration.method == Method::GET {
         parameters.extend(query_parameters(operation));
     } else {
-        let example: Value = serde_json::from_str(about.example).unwrap_or_default();
+        let example: Value = serde_json::from_str(declaration.example).unwrap_or_default();
         let content = json!({ "schema": (operation.input)(generator), "example": example });
         body = Some(json!({ "required": true, "content": { "application/json": content } }));
     }
-    if about.takes_key {
+    if declaration.takes_key {
         parameters.push(json!({
             "name": KEY_HEADER, "in": "header",
             "description": "A unique text, such as a UUID. Repeating the request with it adds \
@@ -86,7 +90,8 @@ fn describe_operation(operation: &Operation, generator: &mut SchemaGenerator) ->
         }));
     }
     let mut description = json!({
-        "operationId": about.id, "summary": about.summary, "description": about.description,
+        "operationId": declaration.id, "summary": declaration.summary,
+        "description": declaration.description,
         "parameters": parameters, "responses": responses(operation, generator),
     });
     if let (Some(members), Some(body)) = (description.as_object_mut(), body) {
@@ -129,9 +134,9 @@ fn query_parameters(operation: &Operation) -> Vec<Value> {
 }
 
 fn responses(operation: &Operation, generator: &mut SchemaGenerator) -> Map<String, Value> {
-    let about = &operation.about;
-    let has_body = about.method != Method::GET;
-    let codes = COMMON_PROBLEMS.iter().chain(about.problems);
+    let declaration = &operation.declaration;
+    let has_body = declaration.method != Method::GET;
+    let codes = COMMON_PROBLEMS.iter().chain(declaration.problems);
     let mut problems: BTreeMap<u16, Vec<String>> = BTreeMap::new();
     for code in codes.chain(BODY_PROBLEMS.iter().filter(|_| has_body)) {
         let (status, title) = code.describe();
@@ -145,7 +150,7 @@ fn responses(operation: &Operation, generator: &mut SchemaGenerator) -> Map<Stri
         let response = json!({ "description": description, "content": content });
         (status.to_string(), response)
     };
-    let successes = about.statuses.iter();
+    let successes = declaration.statuses.iter();
     let successes = successes.map(|(status, description)| response(*status, description, &output));
     let problems = problems.iter();
     let problems = problems.map(|(status, lines)| response(*status, &lines.join(" "), &details));

@@ -18,7 +18,7 @@ type Handle = dyn Fn(Call) -> BoxFuture<'static, Result<Response, Problem>> + Se
 
 /// One method on one path.
 pub(super) struct Operation {
-    pub(super) about: About,
+    pub(super) declaration: Declaration,
     /// The schema of the query of a `GET`, or else of the body.
     pub(super) input: SchemaOf,
     pub(super) output: SchemaOf,
@@ -26,7 +26,7 @@ pub(super) struct Operation {
 }
 
 /// The parts of an operation's description that its types do not give.
-pub(super) struct About {
+pub(super) struct Declaration {
     pub(super) id: &'static str,
     pub(super) method: Method,
     /// The path after the API's prefix.
@@ -57,7 +57,7 @@ pub(super) trait Output: JsonSchema + Serialize + Sized {
 #[serde(deny_unknown_fields)]
 pub(super) struct NoParameters {}
 
-impl About {
+impl Declaration {
     pub(super) fn handled_by<I, O, F>(self, handler: fn(Call, I) -> F) -> Operation
     where
         I: DeserializeOwned + JsonSchema + Send + 'static,
@@ -83,7 +83,7 @@ impl About {
             response.boxed()
         };
         Operation {
-            about: self,
+            declaration: self,
             input: if has_body {
                 SchemaGenerator::subschema_for::<I>
             } else {

@@ -81,14 +81,14 @@ pub fn judge_under(
     let mut findings = judge_all(revision, &standing, approvals, approvers, as_of).findings;
     if !findings.is_empty() {
         // A review that was still due counts as missed, or retracting in time would avoid it.
-        let mut doubts = retracted_violations(case, approvals, approvers, Micros(u64::MAX));
+        let mut retracted = retracted_violations(case, approvals, approvers, Micros(u64::MAX));
         let retractions = retraction::retracted(case);
-        for doubt in &mut doubts {
-            doubt.reason.insert_str(0, "with the retracted records, ");
-            doubt.cites.extend(retractions.get(&doubt.entry));
-            doubt.set_as_stated();
+        for finding in &mut retracted {
+            finding.reason.insert_str(0, "with the retracted records, ");
+            finding.cites.extend(retractions.get(&finding.entry));
+            finding.set_as_stated();
         }
-        findings.append(&mut doubts);
+        findings.append(&mut retracted);
         findings.sort_by(|one, other| key(one).cmp(&key(other)));
     }
     Judgement { findings }
@@ -143,9 +143,9 @@ fn judge_all(
             let mut findings = read(Reading::Stated);
             // Without a late record, that reading has believed nothing.
             if records.iter().any(|record| record.is_late()) {
-                add_doubts(&mut findings, read(Reading::Timely), false);
+                apply_stricter(&mut findings, read(Reading::Timely), false);
             }
-            add_doubts(&mut findings, read(Reading::Recorded), true);
+            apply_stricter(&mut findings, read(Reading::Recorded), true);
             findings
         }
     };
@@ -156,31 +156,31 @@ fn judge_all(
 
 /// Replaces each "yes" that a stricter reading does not confirm with "as stated afterwards". With
 /// `note_violations`, an open answer also gets the violations of that reading as a remark.
-fn add_doubts(findings: &mut Vec<Finding>, stricter: Vec<Finding>, note_violations: bool) {
+fn apply_stricter(findings: &mut Vec<Finding>, stricter: Vec<Finding>, note_violations: bool) {
     let place = |one: &Finding| (one.question, one.entry);
     let mut worst = BTreeMap::new();
     for one in &*findings {
         let rating = worst.entry(place(one)).or_insert(Rating::Yes);
         *rating = one.rating().max(*rating);
     }
-    let mut doubted = BTreeSet::new();
-    for mut doubt in stricter.into_iter().filter(|one| one.answer != Yes) {
-        let stated = worst.get(&place(&doubt)).copied().unwrap_or(Rating::Yes);
-        let is_remark = note_violations && stated == Rating::NotEvidenced && doubt.answer == No;
-        if (stated != Rating::Yes && !is_remark) || !doubted.insert(place(&doubt)) {
+    let mut unconfirmed = BTreeSet::new();
+    for mut strict in stricter.into_iter().filter(|one| one.answer != Yes) {
+        let stated = worst.get(&place(&strict)).copied().unwrap_or(Rating::Yes);
+        let is_remark = note_violations && stated == Rating::NotEvidenced && strict.answer == No;
+        if (stated != Rating::Yes && !is_remark) || !unconfirmed.insert(place(&strict)) {
             continue;
         }
-        if !doubt.is_as_stated() {
-            doubt.answer = NotEvidenced;
-            doubt.reason.insert_str(0, "by the ledger alone, ");
-            doubt.deadline = None;
+        if !strict.is_as_stated() {
+            strict.answer = NotEvidenced;
+            strict.reason.insert_str(0, "by the ledger alone, ");
+            strict.deadline = None;
             if !is_remark {
-                doubt.set_as_stated();
+                strict.set_as_stated();
             }
         }
-        findings.push(doubt);
+        findings.push(strict);
     }
-    findings.retain(|one| one.answer != Yes || !doubted.contains(&place(one)));
+    findings.retain(|one| one.answer != Yes || !unconfirmed.contains(&place(one)));
 }
 
 fn key(finding: &Finding) -> (Question, Seq, &str) {

@@ -117,9 +117,9 @@ pub(super) fn objections(records: &[Record<'_>], uses: &[Use<'_>]) -> Vec<Findin
     }
     for used in uses {
         if let Some((approval, tools)) = list_of(used) {
-            let doubt =
+            let not_evidenced =
                 |reason| Finding::new(WithinBounds, NotEvidenced, used.record, &[approval], reason);
-            findings.extend(gaps(used, tools, &calls).into_iter().map(doubt));
+            findings.extend(gaps(used, tools, &calls).into_iter().map(not_evidenced));
         }
     }
     findings

@@ -18,8 +18,8 @@ use crate::number::DecimalMark;
 use crate::time::{ALL_ORDERS, Clock, is_time_of_day, parse_zone};
 use crate::{names, typed};
 
+mod ambiguous;
 mod build;
-mod doubts;
 mod survey;
 
 pub use survey::Ambiguity;
@@ -387,7 +387,7 @@ impl Mapper {
                 || assignments.iter().any(|one| one.field == field);
             if let Some((name, value)) = columns.get_mut(at).filter(|_| !is_taken) {
                 let origin = origin.as_ref();
-                if let Some(note) = origin.and_then(|it| self.doubt(it, field, name, value)) {
+                if let Some(note) = origin.and_then(|it| self.ambiguity(it, field, name, value)) {
                     notes.push(note);
                     continue;
                 }

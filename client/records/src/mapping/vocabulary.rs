@@ -47,7 +47,7 @@ const TIME_ENDINGS: [&str; 7] = ["at", "date", "datetime", "on", "time", "timest
 /// The rules by which a column's name stands for a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Vocabulary {
-    /// For files. It doubts ambiguous names, because the user is there to settle them.
+    /// For files. It leaves ambiguous names unmapped, because the user is there to settle them.
     Import,
     /// For the log lines that programs write for Candor.
     Logs,

@@ -10,7 +10,7 @@ use candor_ledger::rules::erasure_request::{DECISION, KIND};
 use candor_ledger::time::Micros;
 use futures::future::try_join_all;
 
-use super::{ImportCheck, Known, text};
+use super::{ImportCheck, SeenRecord, text};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::conceal::spell_subject;
@@ -62,8 +62,8 @@ impl Erasures {
                     if roles.is_empty() {
                         roles.push(KEY_ROLE.to_owned());
                     }
-                    let known = self.by_target.entry(request.target).or_default();
-                    known.push(Erased { seq, time, roles });
+                    let erasures = self.by_target.entry(request.target).or_default();
+                    erasures.push(Erased { seq, time, roles });
                 }
             }
         }
@@ -110,7 +110,7 @@ impl ImportCheck {
 
     async fn erased_roles(&self, record: &NewRecord) -> Result<BTreeSet<String>, Error> {
         let mut roles = self.requested_roles(record);
-        let is_twin = |known: &Known| known.kind == record.kind && known.has_contents;
+        let is_twin = |seen: &SeenRecord| seen.kind == record.kind && seen.has_contents;
         if roles.contains(KEY_ROLE) || !self.case(record).iter().any(is_twin) {
             return Ok(roles);
         }
@@ -140,10 +140,10 @@ impl ImportCheck {
         let (case, mut persons) = (self.case(record), self.pseudonyms(record));
         if persons.is_empty() {
             // Erasing a person also erases those records of their decisions that name nobody.
-            persons.extend(case.iter().flat_map(Known::persons).map(str::to_owned));
+            persons.extend(case.iter().flat_map(SeenRecord::persons).map(str::to_owned));
         }
         let occurred = text(&record.record, "occurred").and_then(|it| Micros::parse(it).ok());
-        let began = case.iter().find_map(|known| known.seq);
+        let began = case.iter().find_map(|seen| seen.seq);
         let is_covered = |erased: &&Erased| {
             occurred.is_none_or(|time| time <= erased.time)
                 || began.is_some_and(|seq| seq < erased.seq)

@@ -389,8 +389,8 @@ async fn reviews(
         Ok(())
     };
     tables.each_row(&sql, Vec::new(), set).await?;
-    let doubts = review_doubts(tables, tally).await?;
-    let status = match (old > 0 || missed > 0, doubts.is_empty()) {
+    let caveats = review_caveats(tables, tally).await?;
+    let status = match (old > 0 || missed > 0, caveats.is_empty()) {
         (true, _) => Status::Failed,
         (false, false) => Status::Unknown,
         (false, true) => Status::Ok,
@@ -399,44 +399,44 @@ async fn reviews(
         "Waiting for review: {}, of which {old} for more than {REVIEW_DAYS_MAX} days. Past the \
          deadline of a mandate: {missed}. {}",
         counted(waiting, "decision"),
-        doubts.join(" ")
+        caveats.join(" ")
     );
     Ok((status, text.trim_end().to_owned()))
 }
 
 /// Returns the reasons why a review could be overdue although none was found to be.
-async fn review_doubts(tables: &Tables, tally: &Tally) -> anyhow::Result<Vec<String>> {
+async fn review_caveats(tables: &Tables, tally: &Tally) -> anyhow::Result<Vec<String>> {
     let result = tables.query(SELF_REVIEWED_SQL, Vec::new(), None).await?;
     let own = number(&result, "own")?;
     let cases = |answer| tally.count(Some(Question::WithinBounds), answer);
-    let mut doubts = Vec::new();
+    let mut caveats = Vec::new();
     if first_decision(tables)?.is_none() {
-        doubts.push("No decision is recorded.".to_owned());
+        caveats.push("No decision is recorded.".to_owned());
     }
     if let Some(own @ 1..) = own {
-        doubts.push(format!(
+        caveats.push(format!(
             "Reviewed only according to the actor that decided: {own}."
         ));
     }
     if let stated @ 1.. = cases(Rating::AsStated) {
-        doubts.push(format!(
+        caveats.push(format!(
             "Within bounds only as stated afterwards: {stated}."
         ));
     }
     if let open @ 1.. = cases(Rating::NotEvidenced) {
-        doubts.push(format!(
+        caveats.push(format!(
             "Not known to be within bounds, so a review may be needed: {open}."
         ));
     }
     if cases(Rating::No) > CASES_MAX.try_into()? {
-        doubts.push(format!(
+        caveats.push(format!(
             "Only the newest {CASES_MAX} cases beyond their bounds were searched."
         ));
     }
     if tables.is_pruned() {
-        doubts.push("Pruned entries were not searched.".to_owned());
+        caveats.push("Pruned entries were not searched.".to_owned());
     }
-    Ok(doubts)
+    Ok(caveats)
 }
 
 /// Returns the case of the decision that was recorded first, and the time of that.

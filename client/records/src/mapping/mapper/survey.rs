@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use candor_ledger::escape::escaped;
 use serde_json::{Map, Value};
 
-use super::doubts::{known_kind, map_option};
+use super::ambiguous::{known_kind, map_option};
 use super::{Assignment, Mapper, OBSERVED_COLUMNS_MAX};
 use crate::fields::{self, snake_case, squash};
 use crate::mapping::Columns;

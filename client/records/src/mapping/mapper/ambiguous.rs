@@ -1,6 +1,6 @@
 //! Decides whether a column that has a field's name also has its meaning.
 //!
-//! A loan's `purpose` is not the purpose of the processing. A column in doubt becomes erasable
+//! A loan's `purpose` is not the purpose of the processing. An ambiguous column becomes erasable
 //! content, which loses nothing and makes nothing permanent.
 
 use candor_ledger::escape::escaped;
@@ -11,7 +11,7 @@ use crate::fields::{self, Match, squash};
 use crate::mapping::Columns;
 
 /// Names that say something about a person as often as about a model's decision.
-const ALWAYS_IN_DOUBT: [&str; 3] = ["probability", "purpose", "source"];
+const ALWAYS_AMBIGUOUS: [&str; 3] = ["probability", "purpose", "source"];
 
 /// Names that any business has a meaning of its own for.
 const COMMON_WORDS: [&str; 25] = [
@@ -77,7 +77,7 @@ impl Mapper {
     }
 
     /// Returns a note if the column must not become the field that its name suggests.
-    pub(super) fn doubt(
+    pub(super) fn ambiguity(
         &self,
         origin: &Origin,
         field: &str,
@@ -85,18 +85,18 @@ impl Mapper {
         value: &Value,
     ) -> Option<String> {
         let name = squash(column);
-        let is_in_doubt = match name.as_str() {
+        let is_ambiguous = match name.as_str() {
             "kind" if known_kind(value).is_some() => false,
             "policy" if value.get("id").is_some() => false,
             "source" if origin.is_numbered => false,
             // A loan's status can be `refused` too, but its other values give it away.
             "status" => !origin.is_native && self.evidence.get(column).is_some_and(|it| !it.fits()),
-            name if ALWAYS_IN_DOUBT.contains(&name) => true,
+            name if ALWAYS_AMBIGUOUS.contains(&name) => true,
             name => !origin.is_native && COMMON_WORDS.contains(&name),
         };
         let is_field = || field == "kind" || fields::type_of(&origin.kind, field).is_some();
         let is_listed = |listed: &String| squash(listed) == name && squash(field) == name;
-        if !is_in_doubt || !is_field() || self.mapping.permanent.iter().any(is_listed) {
+        if !is_ambiguous || !is_field() || self.mapping.permanent.iter().any(is_listed) {
             return None;
         }
         let mut options = format!("`{}`", map_option(field, column));
