@@ -39,7 +39,7 @@ pub enum RestoreError {
     /// The target directory is not empty.
     #[error("the data directory is not empty: it contains `{0}`")]
     NotEmpty(String),
-    /// The disk failed, or another process has locked the directory.
+    /// The disk failed, another process has locked the directory, or it has an incomplete restore.
     #[error("cannot use the data directory: {0}")]
     Folder(#[from] std::io::Error),
     /// The ledger's files cannot be written.
@@ -70,6 +70,9 @@ impl<E: Env> Restore<E> {
     pub fn begin(env: E) -> Result<Self, RestoreError> {
         let disk = env.disk();
         let lock = disk.lock("lock")?;
+        if disk.stat(IN_PROGRESS_FILE)?.is_some() {
+            return Err(std::io::Error::other(UnfinishedRestore::HalfMade).into());
+        }
         let names = disk.list("")?.into_iter().map(|entry| entry.name);
         let mut unexpected = names.filter(|name| !ALLOWED_NAMES.contains(&name.as_str()));
         if let Some(name) = unexpected.next() {

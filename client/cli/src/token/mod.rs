@@ -85,11 +85,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         match &args.command {
             Command::Create(args) => create::run(args, output).await,
             Command::List { tenant, all, flags } => {
-                let mut tokens = flags.client()?.admin().tokens().await?;
-                tokens
-                    .retain(|token| is_of(token, tenant.as_deref()) && (*all || is_active(token)));
-                let listed: Vec<_> = tokens.iter().map(describe::token_json).collect();
-                output.print(json!({ "tokens": listed }), || describe::list(&tokens))
+                list(tenant.as_deref(), *all, flags, output).await
             }
             Command::Expire { id, after, flags } => expire(id, *after, flags, output).await,
             Command::Revoke {
@@ -161,6 +157,26 @@ fn ids_of(
             tenants.join("`, `")
         ),
     }
+}
+
+async fn list(
+    tenant: Option<&str>,
+    all: bool,
+    flags: &AdminFlags,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    let mut tokens = flags.client()?.admin().tokens().await?;
+    // Otherwise a mistyped name would look like a tenant whose tokens are all revoked.
+    if let Some(name) = tenant.filter(|_| !tokens.iter().any(|token| is_of(token, tenant))) {
+        eprintln!(
+            "warning: no token, not even a revoked one, is of the tenant `{}`: check the name \
+             with `candor tenant list`",
+            escaped(name)
+        );
+    }
+    tokens.retain(|token| is_of(token, tenant) && (all || is_active(token)));
+    let listed: Vec<_> = tokens.iter().map(describe::token_json).collect();
+    output.print(json!({ "tokens": listed }), || describe::list(&tokens))
 }
 
 fn is_of(token: &Token, tenant: Option<&str>) -> bool {

@@ -143,6 +143,8 @@ async fn a_refused_command_grants_nothing_and_leaves_no_file() {
     );
     assert!(!shell.0.join("acme.key").exists());
     assert_eq!(shell.admin("token list --all"), before);
+    let mistyped = shell.candor(&format!("token list --tenant acne {ADMIN}"));
+    assert!(String::from_utf8_lossy(&mistyped.stderr).contains("check the name"));
 }
 
 /// A node that has not joined yet must send an application on, and not turn it away.

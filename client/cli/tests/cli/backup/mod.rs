@@ -205,6 +205,12 @@ async fn a_restored_node_serves_old_results_accepts_writes_and_adds_a_member() {
     run(&root, &restore);
     let early = refused(&root, &format!("node --config node-{node}.toml"));
     assert!(early.contains("candor node recover"), "{early}");
+    // Only the marker's name tells an interrupted restore from this one.
+    let marker = |name: &str| root.join(format!("node-{node}/{name}"));
+    std::fs::rename(marker("restored"), marker("restoring")).unwrap();
+    let again = refused(&root, &restore);
+    assert!(again.contains("delete it and restore again"), "{again}");
+    std::fs::rename(marker("restoring"), marker("restored")).unwrap();
     let recover = format!("node recover --config node-{node}.toml");
     let text = run(&root, &recover);
     assert!(
