@@ -207,10 +207,10 @@ async fn a_restored_node_serves_old_results_accepts_writes_and_adds_a_member() {
     assert!(early.contains("candor node recover"), "{early}");
     // Only the marker's name tells an interrupted restore from this one.
     let marker = |name: &str| root.join(format!("node-{node}/{name}"));
-    std::fs::rename(marker("restored"), marker("restoring")).unwrap();
+    fs::rename(marker("restored"), marker("restoring")).unwrap();
     let again = refused(&root, &restore);
     assert!(again.contains("delete it and restore again"), "{again}");
-    std::fs::rename(marker("restoring"), marker("restored")).unwrap();
+    fs::rename(marker("restoring"), marker("restored")).unwrap();
     let recover = format!("node recover --config node-{node}.toml");
     let text = run(&root, &recover);
     assert!(
