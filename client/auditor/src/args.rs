@@ -73,7 +73,8 @@ pub struct VerifyArgs {
 
     /// Reject evidence about any other subject: `fingerprint:sha3-256:<hex>`, `decision:<id>`,
     /// `model:<name>/<version>` or `ledger`. A bare digest is treated as a fingerprint. For a report:
-    /// `decision:<id>`, `person:<pseudonym>` or `period:<from>..<to>`, separated by spaces.
+    /// `decision:<id>`, `person:<pseudonym>`, `model:<name>[/<version>]`, `category:<name>` or
+    /// `period:<from>..<to>`, separated by spaces.
     #[arg(long)]
     pub(crate) subject: Option<String>,
 

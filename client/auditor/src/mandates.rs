@@ -6,7 +6,10 @@ use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::export::check::ExportReport;
 use candor_ledger::ids::Seq;
-use candor_records::mandate::{Answer, Approvals, Finding, Judgement, Rating, judge};
+use candor_ledger::time::Micros;
+use candor_records::mandate::{
+    Answer, Approvals, Finding, Judgement, Rating, judge, retracted_violations,
+};
 use serde_json::{Value, json};
 
 use crate::args::{MandatesArgs, Output};
@@ -32,6 +35,14 @@ struct Case {
     judgement: Judgement,
 }
 
+/// The verdicts on an export.
+#[derive(Default)]
+struct Verdicts {
+    cases: Vec<Case>,
+    /// The cases of which nothing is left to judge, and whose retracted records were a violation.
+    retracted: Vec<Case>,
+}
+
 pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
     let mut tenants = BTreeMap::new();
     let checked = export::check(&args.export, &mut |line| add(&mut tenants, line))?;
@@ -42,8 +53,10 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
     if !is_proved {
         tenants.clear();
     }
-    let cases = judge_all(tenants, &export, &args.approvers);
+    let Verdicts { cases, retracted } = judge_all(tenants, &export, &args.approvers);
     let worst = cases.iter().map(|case| case.judgement.rating()).max();
+    // A retraction is its writer's statement, so it cannot turn a violation into a yes.
+    let worst = worst.max((!retracted.is_empty()).then_some(Rating::AsStated));
     // Any entry that the export leaves out could be a withdrawal or a violation.
     let is_partial = export.from != Seq(0) || export.hidden > 0;
     let governed = match worst {
@@ -60,10 +73,11 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
                 "cases_as_stated": count_of(&cases, Rating::AsStated),
                 "partial": is_partial,
                 "cases": cases.iter().map(Case::to_json).collect::<Vec<_>>(),
+                "retracted_violations": retracted.iter().map(Case::to_json).collect::<Vec<_>>(),
             });
             format!("{report:#}\n")
         }
-        Output::Text if is_proved => verdict + &text(&cases, governed, is_partial),
+        Output::Text if is_proved => verdict + &text(&cases, &retracted, governed, is_partial),
         Output::Text => verdict,
     });
     Ok(match governed {
@@ -93,18 +107,26 @@ fn judge_all(
     tenants: BTreeMap<String, Tenant>,
     export: &ExportReport,
     approvers: &[String],
-) -> Vec<Case> {
-    let (mut cases, as_of) = (Vec::new(), export.last.unwrap_or_default());
+) -> Verdicts {
+    let (mut verdicts, as_of) = (Verdicts::default(), export.last.unwrap_or_default());
     for (name, mut tenant) in tenants {
         if export.from != Seq(0) {
             tenant.approvals.set_partial();
         }
         for (id, entries) in tenant.cases {
             let entries: Vec<_> = entries.iter().collect();
-            let judgement = judge(&entries, &tenant.approvals, approvers, as_of);
+            let mut judgement = judge(&entries, &tenant.approvals, approvers, as_of);
+            let mut list = &mut verdicts.cases;
+            if judgement.findings.is_empty() {
+                // As in `judge`, a review that was still due counts as missed.
+                let end = Micros(u64::MAX);
+                judgement.findings =
+                    retracted_violations(&entries, &tenant.approvals, approvers, end);
+                list = &mut verdicts.retracted;
+            }
             if !judgement.findings.is_empty() {
                 let tenant = name.clone();
-                cases.push(Case {
+                list.push(Case {
                     tenant,
                     id,
                     judgement,
@@ -112,7 +134,7 @@ fn judge_all(
             }
         }
     }
-    cases
+    verdicts
 }
 
 fn count_of(cases: &[Case], rating: Rating) -> usize {
@@ -120,7 +142,7 @@ fn count_of(cases: &[Case], rating: Rating) -> usize {
     ratings.filter(|one| *one == rating).count()
 }
 
-fn text(cases: &[Case], governed: Rating, is_partial: bool) -> String {
+fn text(cases: &[Case], retracted: &[Case], governed: Rating, is_partial: bool) -> String {
     let mut page = TextReport::default();
     page.gap();
     let mut open: Vec<(&Case, &Finding)> = Vec::new();
@@ -139,6 +161,14 @@ fn text(cases: &[Case], governed: Rating, is_partial: bool) -> String {
             "",
             format_args!("and {more} more (use --output json to list all)"),
         );
+    }
+    if let Some(first) = retracted.first() {
+        let all = count(retracted.len().try_into().unwrap_or(u64::MAX), "case");
+        let first = escaped(&first.id);
+        let caveat = format_args!(
+            "the records of {all} with a violation were retracted, such as {first} (use --output json to list all)"
+        );
+        page.line("caveat", caveat);
     }
     if is_partial {
         let caveat = "the export leaves out entries, which could withdraw an approval";
