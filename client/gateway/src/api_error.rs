@@ -55,8 +55,9 @@ error_codes! {
     Unauthenticated = "unauthenticated", UNAUTHORIZED,
         "Pass a valid Candor token as the API key.";
     /// The token lacks the right `gateway`, or its actor is not listed for this route or endpoint.
+    /// Without `[auth]`, the request comes from a web page that is not on loopback.
     Forbidden = "forbidden", FORBIDDEN,
-        "Add the actor to the gateway's configuration, or use another token.";
+        "Add the actor to the gateway's configuration, or use another token. A web page needs `[auth]`.";
     /// No route has the name that follows `/r/` in the path.
     UnknownRoute = "unknown_route", NOT_FOUND,
         "Correct the base URL, or add the route.";

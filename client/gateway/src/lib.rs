@@ -30,6 +30,7 @@ mod followup;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gateway;
+mod headers;
 mod identity;
 mod ingest;
 mod journal;
@@ -48,6 +49,7 @@ mod server;
 mod tool_requests;
 mod trace;
 mod validation;
+mod web_page;
 
 #[doc(hidden)]
 pub use aliases::Left;

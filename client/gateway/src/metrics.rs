@@ -49,7 +49,7 @@ impl Default for Metrics {
         let (in_flight, pending): (Gauge, Gauge) = Default::default();
         let mut registry = Registry::with_prefix("candor_gateway");
         let help = "Finished calls, by `route`, `operation` (such as chat, embeddings or \
-                    other), `cache` (hit, miss, bypass, off) and `status` (ok, error, refused, incomplete)";
+                    other), `cache` (hit, miss, bypass, off) and `status` (ok, error, refused, incomplete, unknown)";
         registry.register("calls", help, calls.clone());
         let help = "Seconds from receiving a request to the end of its response, by `route` and \
                     `cache`";

@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::config::{AuthSettings, Settings};
+use crate::config::{AuthSettings, CacheMode, Settings};
 use crate::followup::QUEUE_LEN;
 use crate::gateway::{Gateway, GatewayError};
 use crate::ingest::{self, Sender, Signal};
@@ -25,7 +25,7 @@ use crate::providers::Api;
 use crate::proxy::body::reject;
 use crate::proxy::handler::handle;
 use crate::proxy::worker::work;
-use crate::semantic;
+use crate::{semantic, web_page};
 
 /// The time allowed at shutdown, after the calls have finished, for their records to reach the
 /// ledger.
@@ -60,6 +60,7 @@ pub async fn serve(
         async move { gateway.recorder.run().await }
     });
     background.spawn(work(Arc::clone(&gateway), queue));
+    background.spawn(warn_of_missing_right(Arc::clone(&gateway)));
     for matcher in gateway
         .routes
         .iter()
@@ -81,6 +82,20 @@ pub async fn serve(
     // The next start sends any records that remain.
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
     Ok(())
+}
+
+/// The token of `candor init` cannot erase, which matters only once a route caches.
+async fn warn_of_missing_right(gateway: Arc<Gateway>) {
+    let mut modes = gateway.routes.iter().map(|route| route.settings.cache);
+    if modes.any(|mode| mode != CacheMode::Off)
+        && let Ok(Some(own)) = gateway.client.caller().await
+        && !own.may("write")
+    {
+        tracing::warn!(
+            "a route caches, but the gateway's token lacks the right `write`: a response stays \
+             cached if its person or decision is erased during the call"
+        );
+    }
 }
 
 /// Selects the actors that may use an endpoint.
@@ -131,7 +146,12 @@ async fn authorize(
     next: Next,
 ) -> Response {
     let (mut parts, body) = request.into_parts();
-    match gateway.authorize(Api::Other, &parts, allowed).await {
+    let actor = gateway.authorize(Api::Other, &parts, allowed).await;
+    let actor = actor.and_then(|actor| {
+        let action = "send records or read metrics";
+        web_page::refuse(Api::Other, actor.as_deref(), &parts.headers, action).map(|()| actor)
+    });
+    match actor {
         Ok(actor) => {
             parts.extensions.insert(Sender(actor));
             next.run(Request::from_parts(parts, body)).await

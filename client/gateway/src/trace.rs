@@ -11,6 +11,7 @@ use axum::http::HeaderMap;
 use candor_ledger::digest::{TaggedDigest, sha3_256, sha3_256_parts};
 use serde_json::Value;
 
+use crate::headers::header_text;
 use crate::providers::{ParsedResponse, Reference, ToolCall};
 
 mod reports;
@@ -86,9 +87,8 @@ impl TraceIndex {
         headers: &HeaderMap,
         references: &[Reference],
     ) -> TraceContext {
-        let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
-        let decision = header("x-candor-decision").or_else(|| codex_run(headers));
-        let decision = decision.map(str::to_owned);
+        let decision = header_text(headers, "x-candor-decision");
+        let decision = decision.or_else(|| codex_run(headers).map(str::to_owned));
         let parent = traceparent(headers).or_else(|| self.find_parent(caller, references));
         let (inherited, trace_id, parent_span_id) = match parent {
             Some((decision, trace_id, parent)) => (decision, trace_id, Some(parent)),

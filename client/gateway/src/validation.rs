@@ -27,6 +27,7 @@ pub(crate) fn validated(
     let record = record.map_err(|error| in_fields(&error))?;
     let stored = client.ledger_fields(&record);
     if let Verdict::Differs(mut violations) = check_text(kind, &record.schema, &stored.to_text()) {
+        record.explain_missing(&mut violations);
         for violation in &mut violations {
             violation.field = match violation.field.as_str() {
                 "record" => "fields".to_owned(),

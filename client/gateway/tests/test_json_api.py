@@ -139,8 +139,14 @@ class JsonApi(unittest.TestCase):
         self.assertEqual([len(case["records"]) for case in cases], [2, 1, 4])
         fields = cases[1]["records"][0]["fields"]
         self.assertEqual(fields["gateway_caller"], "api-all")
+        # Without a capture, they would count as imports, which can be retracted.
+        self.assertEqual({case["records"][0]["fields"]["capture"] for case in cases}, {"sdk"})
         self.assertEqual(fields["person"], cases[0]["records"][0]["fields"]["person"])
         self.assertNotIn("Ann", json.dumps(cases))
+
+    def test_a_required_field_that_looks_personal_is_not_called_missing(self):
+        record = {"subject": new_id(), "kind": "outcome", "fields": {"action": "ann@example.com"}}
+        self.assertIn("looks like personal data", self.add(record, status=422)["detail"])
 
     def test_an_invalid_record_is_named_and_stops_its_whole_request(self):
         case = new_id()

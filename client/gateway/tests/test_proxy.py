@@ -8,6 +8,7 @@ import json
 import os
 import tempfile
 import unittest
+import urllib.parse
 import uuid
 from pathlib import Path
 
@@ -151,6 +152,26 @@ class Proxy(unittest.TestCase):
             self.assertEqual(
                 {name: seen.headers[name] for name in names if seen.headers[name]}, own
             )
+
+    def test_a_web_page_can_neither_use_a_routes_key_nor_ingest(self):
+        for origin, status in (
+            ("https://page.example", 403),
+            ("null", 403),
+            ("http://localhost:3000", 200),
+            ("app://notes", 200),
+        ):
+            headers = {"origin": origin}
+            line = {"decision": self.prompt, "model": "m"}
+            ingested = self.http.post("/v1/ingest/records", json=line, headers=headers)
+            statuses = [self.send(name, headers).status_code for name in ("keyed", "main")]
+            self.assertEqual([ingested.status_code, *statuses], [status, status, 200], origin)
+
+    def test_a_decision_header_is_read_in_each_encoding(self):
+        self.prompt += "-J\u00f6rg"
+        quoted = "UTF-8''" + urllib.parse.quote(self.prompt)
+        for value in (self.prompt.encode(), self.prompt.encode("latin-1"), quoted):
+            self.assertEqual(self.send("stored", {"x-candor-decision": value}).status_code, 200)
+        self.assertEqual(len(self.recorded()), 3)
 
     def test_rejections_reach_a_client_that_sends_its_whole_body_first(self):
         before = len(self.upstream.requests)

@@ -15,7 +15,8 @@ pub(crate) fn check(record: &NewRecord, text: &str) -> Result<(), FieldError> {
 
     match candor_records::check_text(&record.kind, &record.schema, text) {
         Verdict::Fits | Verdict::NotChecked => Ok(()),
-        Verdict::Differs(problems) => {
+        Verdict::Differs(mut problems) => {
+            record.explain_missing(&mut problems);
             let problems: Vec<_> = problems.iter().map(ToString::to_string).collect();
             let (schema, problems) = (&record.schema, problems.join("; "));
             Err(invalid(format!(
@@ -55,6 +56,24 @@ impl NewRecord {
             self,
             &candor_ledger::canonical::Value::Object(fields).to_text(),
         )
+    }
+
+    /// Gives the true cause where a required field is missing only because it became erasable.
+    #[doc(hidden)]
+    pub fn explain_missing(&self, violations: &mut [candor_records::Violation]) {
+        let role = candor_records::privacy::ERASABLE_FIELDS_ROLE;
+        let content = self.contents.iter().find(|content| content.role == role);
+        let erasable = content.and_then(|it| serde_json::from_slice(&it.value).ok());
+        let erasable: serde_json::Value = erasable.unwrap_or_default();
+        for one in violations
+            .iter_mut()
+            .filter(|it| it.problem == "is missing")
+        {
+            if self.record.get(&one.field).is_some() || erasable.get(&one.field).is_some() {
+                "is permanent, but its value looks like personal data or prose: use a code or an ID"
+                    .clone_into(&mut one.problem);
+            }
+        }
     }
 }
 

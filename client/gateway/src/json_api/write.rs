@@ -9,6 +9,7 @@ use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Subject, tenant};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::rules::erasure_request;
+use candor_records::retraction;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::json;
 
@@ -22,12 +23,13 @@ use crate::journal::PendingRecord;
 pub(super) const KEY_HEADER: &str = "Idempotency-Key";
 
 /// The fields that only the gateway sets, because readers take them for its own statement.
-pub(super) const RESERVED_FIELDS: [&str; 4] = [CALLER, "capture", SOURCE_ID, "source_seq"];
+pub(super) const RESERVED_FIELDS: [&str; 4] = [CALLER, CAPTURE, SOURCE_ID, "source_seq"];
 
 /// The most calls to the cluster that one request makes at a time.
 pub(super) const CONCURRENCY: usize = 8;
 
 const CALLER: &str = "gateway_caller";
+const CAPTURE: &str = "capture";
 const SOURCE_ID: &str = "source_id";
 
 /// The kinds that only report what a system did. The journal writes with the gateway's token, so it
@@ -140,6 +142,11 @@ fn mark(call: &Call, key: &str, records: &mut [NewRecord]) -> Vec<TaggedDigest> 
         let digest = TaggedDigest::sha3(sha3_256(identity.to_string().as_bytes()));
         let source_id = digest.to_string().into();
         record.record.insert(SOURCE_ID.to_owned(), source_id);
+        // A `source_id` alone marks an import, which can be retracted. A retraction must have no
+        // `capture`, and has the caller's own rights.
+        if record.kind != retraction::KIND {
+            record.record.insert(CAPTURE.to_owned(), "sdk".into());
+        }
         digest
     };
     records.iter_mut().enumerate().map(mark).collect()

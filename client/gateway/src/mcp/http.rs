@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, Method, header};
+use axum::http::{HeaderValue, Method, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::any;
 use candor_ledger::digest::sha3_256;
-use candor_runtime::client::{builder_for, is_loopback};
+use candor_runtime::client::builder_for;
 use reqwest::Url;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -28,12 +28,13 @@ use crate::api_error::{ApiError, ErrorCode};
 use crate::config::McpSettings;
 use crate::credentials::{credentials, is_candor_token};
 use crate::gateway::Gateway;
+use crate::headers::{header_text, persons_of};
 use crate::providers::{Api, CREDENTIAL_HEADERS};
 use crate::proxy::body::{read_body, reject};
 use crate::proxy::handler::check_headers;
-use crate::proxy::headers::{header_text, persons_of};
 use crate::proxy::upstream::end_to_end_headers;
 use crate::route::read_key;
+use crate::web_page;
 
 const SESSION_HEADER: &str = "mcp-session-id";
 
@@ -157,10 +158,7 @@ async fn admit(
         let message = "an MCP route takes no query: put it into the server's `upstream`";
         return Err(error(ErrorCode::InvalidPath, message));
     }
-    if actor.is_none() && has_foreign_origin(&parts.headers) {
-        let message = "a web page cannot call tools through a gateway without `[auth]`";
-        return Err(error(ErrorCode::Forbidden, message));
-    }
+    web_page::refuse(Api::Other, actor.as_deref(), &parts.headers, "call tools")?;
     check_headers(Api::Other, &parts.headers)?;
     let permit = Arc::clone(&gateway.permits).try_acquire_owned();
     let permit = permit.map_err(|_| {
@@ -168,12 +166,6 @@ async fn admit(
         error(ErrorCode::TooManyCalls, message)
     })?;
     Ok((Arc::clone(route), actor, permit))
-}
-
-/// Servers check `Host` against DNS rebinding, but they get their own from the gateway.
-fn has_foreign_origin(headers: &HeaderMap) -> bool {
-    let origin = header_text(headers, "origin");
-    origin.is_some_and(|origin| !Url::parse(&origin).is_ok_and(|url| is_loopback(&url)))
 }
 
 impl Admitted {
@@ -237,11 +229,10 @@ impl Admitted {
     fn context<'a>(&self, gateway: &'a Gateway) -> Context<'a> {
         let headers = &self.parts.headers;
         let persons = persons_of(headers, None).into_iter();
-        let decision = headers.get("x-candor-decision");
         Context {
             exchange: rand::random(),
             actor: self.actor.clone(),
-            decision: decision.and_then(|value| Some(value.to_str().ok()?.to_owned())),
+            decision: header_text(headers, "x-candor-decision"),
             parent: parent_in(headers),
             persons: persons
                 .map(|name| gateway.client.deferred_pseudonym(&name))

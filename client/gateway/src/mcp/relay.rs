@@ -19,8 +19,8 @@ use super::message::{Messages, Refusal};
 use super::session::Session;
 use crate::api_error::{ApiError, ErrorCode};
 use crate::events::{self, Events};
+use crate::headers::header_text;
 use crate::providers::Api;
-use crate::proxy::headers::header_text;
 use crate::proxy::upstream::{describe, end_to_end_headers};
 
 /// The longest silence of either side. Clients set their own timeouts, so this only frees the

@@ -9,11 +9,11 @@ use candor_records::privacy::{USER_FIELD, encode_name};
 use serde_json::{Map, Value, json};
 
 use crate::gateway::Gateway;
+use crate::headers::header_text;
 use crate::json::non_null_fields;
 use crate::price::{PriceRule, TokenUsage, Usage};
 use crate::providers::{Billing, record_name};
 use crate::proxy::call::{Call, Outcome};
-use crate::proxy::headers::header_text;
 
 /// The most tool names in one record, and the longest, so that it stays within the ledger's limit.
 const TOOLS_MAX: usize = 32;

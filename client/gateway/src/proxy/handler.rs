@@ -13,12 +13,14 @@ use tokio_util::sync::CancellationToken;
 use crate::api_error::{ApiError, ErrorCode};
 use crate::config::Recording;
 use crate::gateway::Gateway;
+use crate::headers::header_text;
 use crate::providers::Api;
 use crate::proxy::body::{read_body, reject};
 use crate::proxy::call::{Admission, Call};
 use crate::proxy::lookup::look_up;
 use crate::proxy::respond::{forward, serve_cached};
 use crate::route::{Route, is_own_path, stays_below_base};
+use crate::web_page;
 
 /// Handles one call. The work runs in its own task, so that the outcome is recorded even if the
 /// caller disconnects, which drops this future.
@@ -66,6 +68,9 @@ async fn admit(gateway: &Gateway, parts: &Parts) -> Result<Admission, ApiError> 
                        gateway's configuration";
         ApiError::new(api, ErrorCode::UnknownRoute, message)
     })?;
+    if route.key.is_some() || route.identity.is_some() {
+        web_page::refuse(api, actor.as_deref(), &parts.headers, "use a route's key")?;
+    }
     check_path(api, route, &parts.method, path)?;
     check_headers(api, &parts.headers)?;
     let permit = gateway.take_permit(api)?;
@@ -109,11 +114,11 @@ pub(crate) fn check_headers(api: Api, headers: &HeaderMap) -> Result<(), ApiErro
                        messages: use the provider's HTTP API";
         return Err(ApiError::new(api, ErrorCode::WebSocket, message));
     }
-    let Some(decision) = headers.get("x-candor-decision") else {
+    if !headers.contains_key("x-candor-decision") {
         return Ok(());
-    };
-    let subject = decision.to_str().map_err(|error| error.to_string());
-    let error = match subject.and_then(candor_records::subject) {
+    }
+    let decision = header_text(headers, "x-candor-decision").unwrap_or_default();
+    let error = match candor_records::parse_subject(&decision) {
         Ok(Subject::Decision(_)) => return Ok(()),
         Ok(_) => "expected a decision ID".to_owned(),
         Err(error) => error,

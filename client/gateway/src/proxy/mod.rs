@@ -7,7 +7,6 @@ pub(crate) mod contents;
 mod fields;
 mod finish;
 pub(crate) mod handler;
-pub(crate) mod headers;
 mod jobs;
 mod lookup;
 mod respond;

@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use crate::api_error::{ApiError, ErrorCode};
 use crate::credentials::{is_candor_token, parameter_credential, parameters};
+use crate::headers::header_text;
 use crate::providers::CREDENTIAL_HEADERS;
 use crate::proxy::call::Call;
-use crate::proxy::headers::header_text;
 
 /// Headers that are not forwarded: hop-by-hop headers, and those that the gateway handles itself.
 const UNFORWARDED_HEADERS: [&str; 12] = [

@@ -12,11 +12,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::followup::{FollowUp, ModelResponse};
 use crate::gateway::Gateway;
+use crate::headers::set_persons;
 use crate::providers::{Api, Ending, ParsedResponse};
 use crate::proxy::call::{Admission, Call, SemanticRole};
 use crate::proxy::capture::MAX_CAPTURE_BYTES;
 use crate::proxy::handler::serve;
-use crate::proxy::headers::set_persons;
 use crate::route::Route;
 use crate::semantic::{Chat, Lesson, Origin};
 

@@ -24,7 +24,7 @@ pub(crate) fn persons_of(headers: &HeaderMap, user: Option<&str>) -> Vec<String>
 }
 
 /// Makes the headers name exactly these persons.
-pub(super) fn set_persons(headers: &mut HeaderMap, persons: &[String]) {
+pub(crate) fn set_persons(headers: &mut HeaderMap, persons: &[String]) {
     headers.remove(PERSONS_HEADER);
     headers.remove(PERSON_HEADER);
     for person in persons {
