@@ -177,7 +177,8 @@ impl Tokens {
                 ))
             }
             (None, _) => {
-                reject("unknown token: it was revoked, or belongs to another cluster".to_owned())
+                let causes = "it was revoked, belongs to another cluster, or is only seconds old";
+                reject(format!("unknown token: {causes}"))
             }
         }
     }

@@ -157,6 +157,9 @@ impl<E: Env> Api<E> {
     }
 }
 
+/// The kinds that the console records before a retention run erases anything.
+const RETENTION_KINDS: [&str; 2] = ["console_task", "removal"];
+
 /// A full tenant must still be able to meet its legal duties: to read, hold, revoke and erase, and
 /// to replace a key. A lookup counts, because its entry is permanent, except for the one by which
 /// the SDK waits for the ledger before an erasure.
@@ -164,6 +167,7 @@ fn adds_data(operation: &Operation) -> bool {
     match operation {
         Operation::AddRecord(add) => {
             let is_duty = [HOLD_KIND, tenant::KIND].contains(&add.kind.as_str())
+                || RETENTION_KINDS.contains(&add.kind.as_str())
                 || erasure_request::is_request(&add.subject, &add.kind);
             !is_duty
         }

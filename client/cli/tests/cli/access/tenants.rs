@@ -50,6 +50,10 @@ async fn a_full_tenant_adds_nothing_but_can_erase_and_a_removed_one_keeps_only_w
     shell.run(&format!(
         "erase erased --reason gdpr-17 --approver dpo --config {GLOBEX}"
     ));
+    // The console records this before it erases by a retention rule.
+    shell.run(&format!(
+        "record add retention --kind removal --field approver=dpo --field entries=1 --config {GLOBEX}"
+    ));
     let gauge = format!(
         "candor_tenant_quota_bytes{{tenant=\"globex\"}} {}",
         usage["used_bytes"]
