@@ -2,6 +2,7 @@
 
 mod crashes;
 mod disk;
+mod event_times;
 mod lies;
 mod persons;
 mod vectors;
