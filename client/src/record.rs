@@ -470,6 +470,9 @@ impl Client {
             };
             models.extend(self.find_all(&search).await?.into_iter().rev());
         }
+        // A record without a version has found the events of all versions.
+        let mut seen = std::collections::BTreeSet::new();
+        models.retain(|event| seen.insert(event.seq()));
         let results = match subject {
             Subject::Decision(id) => {
                 let search = Search {

@@ -24,7 +24,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 ///
 /// Each entry is verified against a signed checkpoint, and then sent as the exact line of the
 /// ledger. Checkpoints are sent too, so the receiver's copy can be verified. Contents and cached
-/// outputs are never sent. The token needs the right `audit-all`, or `audit` with --allow-hidden.
+/// outputs are never sent. The token needs the right `audit-all`, or `audit` or `entries` with --allow-hidden.
 ///
 /// The cursor advances only after the destination has acknowledged the entries. After a crash an
 /// entry may arrive twice, but none is lost. The feed refuses a ledger that does not extend what

@@ -65,7 +65,7 @@ enum Command {
 enum Cache {
     /// No calls.
     Off,
-    /// Calls with temperature 0 or a seed.
+    /// Calls with temperature 0 or a seed, and embeddings.
     Deterministic,
     /// All calls that depend only on the request.
     All,

@@ -118,6 +118,9 @@ fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<ExitCode> {
     }
     Mandate::parse(&mandate)
         .map_err(|error| Usage(format!("invalid mandate: {}", escaped(&error))))?;
+    if has_confidence_above_one(&mandate) {
+        eprintln!("warning: a bound on `confidence` is above 1, but a confidence is from 0 to 1");
+    }
     let name = args.model.strip_prefix("model:").unwrap_or(&args.model);
     let subject = Subject::parse(&format!("model:{name}")).map_err(|_| {
         Usage(format!(
@@ -142,6 +145,18 @@ fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<ExitCode> {
         let subject = &recorded.entry.subject;
         format!("approved   {subject}\n{}", recorded_text(&recorded))
     })
+}
+
+/// A percentage is the likely cause. It is no error, because a mandate can ask for a review of every
+/// decision in this way.
+fn has_confidence_above_one(mandate: &Value) -> bool {
+    let bounds = mandate.get("bounds").and_then(Value::as_array);
+    let bounds = bounds.into_iter().flatten();
+    let number = |it: &Value| it.as_f64().or_else(|| it.as_str()?.parse().ok());
+    bounds
+        .filter(|bound| bound.get("field").is_some_and(|it| it == "confidence"))
+        .flat_map(|bound| ["min", "max"].map(|end| bound.get(end).and_then(number)))
+        .any(|limit| limit.is_some_and(|limit| limit > 1.0))
 }
 
 fn read_json(path: &Path) -> anyhow::Result<Value> {

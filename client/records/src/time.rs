@@ -64,6 +64,9 @@ impl Clock {
                 "is a number of unknown unit: pass `--unit occurred=s`, `ms`, `us`, `ns` or `excel`"
                     .to_owned()
             }
+            None if self.parts(text, &ALL_ORDERS).is_some() => {
+                "is not a timestamp in the order that `--dates` or the other rows give".to_owned()
+            }
             None => {
                 "is not a timestamp: expected RFC 3339, such as 2026-05-14T10:00:00Z".to_owned()
             }

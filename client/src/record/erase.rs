@@ -10,6 +10,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::{FieldError, name_problem};
 use candor_ledger::ids::Seq;
 use candor_records::privacy::{self, PrivacyPolicy, Storage};
+use candor_records::retraction::Retraction;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -362,7 +363,7 @@ impl<'e> Eraser<'e> {
         for event in &trail.entries {
             match &event.entry.body {
                 Body::RecordAdd(record) if self.is_about_another(record) => {
-                    let description = self.describe_other(&event.entry);
+                    let description = self.describe_other(&event.entry, &trail);
                     self.remains(subject, RemainingReason::OtherPerson, description);
                 }
                 Body::RecordAdd(record) => {
@@ -389,10 +390,21 @@ impl<'e> Eraser<'e> {
         })
     }
 
-    fn describe_other(&self, entry: &Entry) -> String {
+    fn describe_other(&self, entry: &Entry, trail: &AuditTrail) -> String {
+        let case = trail.entries.iter().map(|event| &event.entry);
+        let mut retractions = case.filter_map(Retraction::of);
         let (ring, seq) = (self.client.key_ring(), entry.seq);
         match tenant::key_id(entry).filter(|id| ring.is_none_or(|it| it.check(id).is_none())) {
             Some(id) => format!("entry {seq} names its person under the missing key `{id}`"),
+            // A wrong column for the person is a likely reason for the retraction.
+            None if retractions.any(|it| it.covers(entry))
+                && !trail.remaining_contents(seq).is_empty() =>
+            {
+                format!(
+                    "entry {seq} is retracted and names another person, but its contents may be \
+                     about this one: if so, erase the case by its ID"
+                )
+            }
             None => format!("entry {seq} is about another person"),
         }
     }

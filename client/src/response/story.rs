@@ -94,8 +94,13 @@ impl fmt::Display for Story {
                     "  {}  {indent}{headline}   (entry {})",
                     step.time, step.seq
                 )?;
+                // A mandate has one line for each sentence. Other texts stay on one line.
+                let is_model = matches!(self.trail.subject, Subject::Model(_))
+                    || self.models.iter().any(|event| event.seq() == step.seq);
                 for (name, value) in &step.details {
-                    writeln!(f, "{:24}{indent}{}: {}", "", escaped(name), escaped(value))?;
+                    for line in value.split(|char| is_model && char == '\n') {
+                        writeln!(f, "{:24}{indent}{}: {}", "", escaped(name), escaped(line))?;
+                    }
                 }
             }
         }

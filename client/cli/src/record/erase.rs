@@ -136,6 +136,11 @@ async fn erase_subject(client: &Client, text: &str, args: &Arguments) -> anyhow:
             "{hold}, so nothing was erased; to lift a hold, run \
              `candor record add DECISION --kind hold --field action=lift --field approver=NAME`"
         ),
+        None if !args.role.is_empty() => bail!(
+            "`{subject}` has nothing left to erase under the role `{}`, but other contents may \
+             remain. Erasable fields are in the role `texts`; omit --role to erase everything",
+            escaped(&args.role.join("` or `"))
+        ),
         None if matches!(subject, Subject::Decision(_)) => {
             bail!("`{subject}` has nothing left to erase. {WAITING}")
         }

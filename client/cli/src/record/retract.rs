@@ -7,6 +7,7 @@ use anyhow::{Context as _, bail};
 use candor_client::{ChangeOptions, Client, Search};
 use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
+use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
 use candor_records::retraction::{is_imported, is_retractable};
 use candor_records::view::Record;
@@ -60,6 +61,11 @@ struct Tally {
 pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     if args.first > args.last {
         return Err(Usage("the first entry is after the last".to_owned()).into());
+    }
+    for (flag, name) in [("reason", &args.reason), ("approver", &args.approver)] {
+        if let Some(problem) = name.as_deref().and_then(name_problem) {
+            return Err(Usage(format!("--{flag} {problem}")).into());
+        }
     }
     let (actor, tally) = session::block_on(async {
         let client = args.connection.client()?;

@@ -21,7 +21,16 @@ pub(super) fn find(reporter: &dyn Reporter) -> anyhow::Result<PathBuf> {
 }
 
 /// Runs the console until the future is dropped. The console prints its sign-in link.
-pub(super) async fn run(program: &Path, folder: &DevDirectory) -> anyhow::Result<()> {
+pub(super) async fn run(
+    program: &Path,
+    folder: &DevDirectory,
+    reporter: &dyn Reporter,
+) -> anyhow::Result<()> {
+    let own = folder.path("console");
+    reporter.notice(&format!(
+        "the console's settings, such as `alerts.toml`, go into {}",
+        own.display()
+    ));
     let listen = format!(
         "127.0.0.1:{}",
         folder.base_port().saturating_add(PORT_OFFSET)
@@ -32,7 +41,7 @@ pub(super) async fn run(program: &Path, folder: &DevDirectory) -> anyhow::Result
         .args(["serve", "--link", "--listen", &listen, "--config"])
         .arg(folder.path("client.toml"))
         .arg("--folder")
-        .arg(folder.path("console"))
+        .arg(own)
         .args(
             policy
                 .iter()

@@ -234,7 +234,7 @@ impl<'a> Dev<'a> {
         });
         let console = async {
             match &self.console {
-                Some(program) => console::run(program, folder).await,
+                Some(program) => console::run(program, folder, reporter).await,
                 None => std::future::pending().await,
             }
         };

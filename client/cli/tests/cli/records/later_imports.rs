@@ -89,6 +89,8 @@ async fn an_import_is_retracted_once_by_a_writer_and_can_then_be_repeated() {
     let close = "record add 1 --kind finding_step --field step=accept --config appender.toml";
     assert_contains(&run_failing(root, close), &["closing a finding requires"]);
     run_failing(root, &format!("record retract 1 {last} {why}"));
+    let unnamed = format!("record retract {first} {last} --dry-run --reason a\tb");
+    assert_contains(&run_failing(root, &unnamed), &["--reason"]);
     let planned = run(root, &format!("{retract} --dry-run"));
     assert_contains(&planned, &["4 would be retracted"]);
     assert_contains(
@@ -96,6 +98,14 @@ async fn an_import_is_retracted_once_by_a_writer_and_can_then_be_repeated() {
         &["4 retracted (2 decision, 2 outcome)"],
     );
     assert_contains(&run(root, &retract), &["0 retracted, 4 already"]);
+    run(root, "export --out export");
+    let audited = command(root, "audit mandates export --trust policy");
+    let parts = [
+        "2 cases with a violation were retracted",
+        "As stated afterwards",
+    ];
+    assert_contains(&String::from_utf8_lossy(&audited.stdout), &parts);
+    assert_eq!(audited.status.code(), Some(3));
 
     assert_contains(&run(root, &format!("{import}right")), &["4 added"]);
     let parts = [
@@ -106,4 +116,33 @@ async fn an_import_is_retracted_once_by_a_writer_and_can_then_be_repeated() {
     assert_contains(&run(root, "record show 1"), &parts);
     let found = run(root, "record find --kind decision");
     assert_eq!(found.matches("retracted").count(), 2, "{found}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_corrected_import_shows_its_model_once_and_an_erasure_names_the_retracted_contents() {
+    let cluster = Setup::new(env!("CARGO_BIN_EXE_candor"));
+    let cluster = cluster.bootstrap().await.unwrap();
+    let root = cluster.root();
+    let bounds = r#"[{"field": "confidence", "min": 80}, {"field": "risk", "one_of": ["low"]}]"#;
+    fs::write(
+        root.join("mandate.json"),
+        format!(r#"{{"bounds": {bounds}}}"#),
+    )
+    .unwrap();
+    let approved = command(root, "mandate approve m/1 mandate.json").stderr;
+    assert_contains(&String::from_utf8_lossy(&approved), &["from 0 to 1"]);
+    fs::write(root.join("rows.csv"), "id,holder,broker\n1,p-7,b-2\n").unwrap();
+    let import = "record import rows.csv --set model=m --map person=";
+    let output = command(root, &format!("{import}broker --output json")).stdout;
+    let output: Value = serde_json::from_slice(&output).unwrap();
+    let entry = output.pointer("/entries/first").unwrap();
+    let why = "--reason wrong --approver anna";
+    run(root, &format!("record retract {entry} {entry} {why}"));
+    run(root, &format!("{import}holder --set model_version=1"));
+
+    let shown = run(root, "record show 1");
+    assert_eq!(shown.matches("limits on results: ").count(), 2, "{shown}");
+    assert!(!shown.contains("\\n"), "{shown}");
+    let erased = run(root, &format!("erase --person p-7 {why}"));
+    assert_contains(&erased, &["is retracted and names another person"]);
 }

@@ -386,6 +386,8 @@ async fn erased_values_are_on_no_node_and_in_no_backup_and_old_proofs_stay_valid
             run(&root, &format!("{hold}set"));
             assert_contains(&run_failing(&root, &erase), &["under a legal hold"]);
             run(&root, &format!("{hold}lift"));
+            let other = run_failing(&root, &format!("{erase} --role other"));
+            assert_contains(&other, &["other contents may remain"]);
         }
         run(&root, &erase);
         assert_contains(&run_failing(&root, &erase), &["has nothing left to erase"]);
