@@ -23,6 +23,12 @@ pub(crate) fn persons_of(headers: &HeaderMap, user: Option<&str>) -> Vec<String>
     persons
 }
 
+/// Returns the decision that a request names. An ID is ASCII, so it gets the spelling of an import.
+pub(crate) fn decision_of(headers: &HeaderMap) -> Option<String> {
+    let value = headers.get("x-candor-decision")?;
+    Some(names::name(&decode(value.as_bytes()).unwrap_or_default()))
+}
+
 /// Makes the headers name exactly these persons.
 pub(crate) fn set_persons(headers: &mut HeaderMap, persons: &[String]) {
     headers.remove(PERSONS_HEADER);

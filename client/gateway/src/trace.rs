@@ -11,7 +11,7 @@ use axum::http::HeaderMap;
 use candor_ledger::digest::{TaggedDigest, sha3_256, sha3_256_parts};
 use serde_json::Value;
 
-use crate::headers::header_text;
+use crate::headers::decision_of;
 use crate::providers::{ParsedResponse, Reference, ToolCall};
 
 mod reports;
@@ -87,8 +87,7 @@ impl TraceIndex {
         headers: &HeaderMap,
         references: &[Reference],
     ) -> TraceContext {
-        let decision = header_text(headers, "x-candor-decision");
-        let decision = decision.or_else(|| codex_run(headers).map(str::to_owned));
+        let decision = decision_of(headers).or_else(|| codex_run(headers).map(str::to_owned));
         let parent = traceparent(headers).or_else(|| self.find_parent(caller, references));
         let (inherited, trace_id, parent_span_id) = match parent {
             Some((decision, trace_id, parent)) => (decision, trace_id, Some(parent)),

@@ -28,7 +28,7 @@ use crate::api_error::{ApiError, ErrorCode};
 use crate::config::McpSettings;
 use crate::credentials::{credentials, is_candor_token};
 use crate::gateway::Gateway;
-use crate::headers::{header_text, persons_of};
+use crate::headers::{decision_of, header_text, persons_of};
 use crate::providers::{Api, CREDENTIAL_HEADERS};
 use crate::proxy::body::{read_body, reject};
 use crate::proxy::handler::check_headers;
@@ -232,7 +232,7 @@ impl Admitted {
         Context {
             exchange: rand::random(),
             actor: self.actor.clone(),
-            decision: header_text(headers, "x-candor-decision"),
+            decision: decision_of(headers),
             parent: parent_in(headers),
             persons: persons
                 .map(|name| gateway.client.deferred_pseudonym(&name))

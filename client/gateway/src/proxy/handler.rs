@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::api_error::{ApiError, ErrorCode};
 use crate::config::Recording;
 use crate::gateway::Gateway;
-use crate::headers::header_text;
+use crate::headers::decision_of;
 use crate::providers::Api;
 use crate::proxy::body::{read_body, reject};
 use crate::proxy::call::{Admission, Call};
@@ -114,10 +114,9 @@ pub(crate) fn check_headers(api: Api, headers: &HeaderMap) -> Result<(), ApiErro
                        messages: use the provider's HTTP API";
         return Err(ApiError::new(api, ErrorCode::WebSocket, message));
     }
-    if !headers.contains_key("x-candor-decision") {
+    let Some(decision) = decision_of(headers) else {
         return Ok(());
-    }
-    let decision = header_text(headers, "x-candor-decision").unwrap_or_default();
+    };
     let error = match candor_records::parse_subject(&decision) {
         Ok(Subject::Decision(_)) => return Ok(()),
         Ok(_) => "expected a decision ID".to_owned(),
