@@ -270,6 +270,8 @@ def kill_at_each_step(objects: list[str]) -> None:
         ("fsync,fdatasync", index[0]),
         ("rename,renameat,renameat2", index[0]),
         ("fsync,fdatasync", ledger / "archived"),
+        ("unlink,unlinkat", entries[0].with_suffix(".offsets")),
+        # The index exists now, so the next start does the rest, in another order.
         ("rename,renameat,renameat2", f"{entries[0]}.tmp"),
         ("unlink,unlinkat", entries[0].with_suffix(".offsets")),
         ("unlink,unlinkat", entries[1].with_suffix(".offsets")),
@@ -278,7 +280,8 @@ def kill_at_each_step(objects: list[str]) -> None:
     configure("killed", str(shelf))
     start = ["candor", "node", "--config", str(Path("killed.toml").resolve())]
     for calls, path in steps:
-        trace = ["strace", "-f", "-o", "strace.log", "-P", str(path)]
+        # With `-o`, strace ignores SIGTERM by default, so a step that is never reached would hang.
+        trace = ["strace", "-f", "-I", "1", "-o", "strace.log", "-P", str(path)]
         trace += ["-e", f"trace={calls}", "-e", f"inject={calls}:signal=KILL"]
         with running("killed", [*trace, *start]) as process:
             was_killed = process.wait(TIMEOUT_SECONDS) in (-signal.SIGKILL, 128 + signal.SIGKILL)
