@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,8 +26,8 @@ const REACHED: &str = "mutant reached: ";
 const STATES: &str = "100000";
 /// The timeout for one seed, in seconds.
 const SEED_TIMEOUT_S: &str = "300";
-/// The exit status of `timeout` when it kills the seed.
-const KILLED: i32 = 137;
+/// SIGKILL. `timeout` sends it to its whole process group, and so ends by it too.
+const KILLED: i32 = 9;
 /// The maximum length of a finding in the table.
 const CELL_CHARS_MAX: usize = 110;
 
@@ -327,7 +328,7 @@ impl SeedSearch<'_> {
             stdout,
             stderr,
         } = command.output()?;
-        if status.code() == Some(KILLED) {
+        if status.signal() == Some(KILLED) || status.code() == Some(128 + KILLED) {
             // A timeout is inconclusive on a busy machine.
             println!("seed {seed} of `{name}` timed out after {SEED_TIMEOUT_S} s");
             return Ok((0, None));
