@@ -104,7 +104,8 @@ async fn a_backup_under_load_is_complete() {
         }
     });
     let create = "backup create copy --config backup.toml";
-    for seed in 100..105 {
+    // Five of these fill a file.
+    for seed in 100..106 {
         let (fields, long) = (fields(seed), output(seed).repeat(7_000));
         client.set_attested(&fields, &long, HOUR).await.unwrap();
     }
@@ -120,7 +121,11 @@ async fn a_backup_under_load_is_complete() {
 
     // Large outputs are split across files, which bounds memory use.
     let outputs = files(&root.join("copy/values"));
-    assert!(outputs.len() > 2, "{outputs:?}");
+    let sizes = outputs.iter().map(|file| file.metadata().unwrap().len());
+    let sizes: Vec<_> = sizes.collect();
+    let all_long = 6 * 7_000 * u64::try_from(output(100).len()).unwrap();
+    assert!(sizes.iter().sum::<u64>() > all_long, "{sizes:?}");
+    assert!(sizes.iter().all(|size| *size < all_long), "{sizes:?}");
 
     run(
         root,
