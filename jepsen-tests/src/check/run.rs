@@ -149,11 +149,8 @@ impl Run {
         })?;
         let history = folder.history()?;
         let ledgers = |prefix: &str, nodes: &[u64]| {
-            let ledger = |node: &u64| {
-                let name = format!("{prefix}-{node}.jsonl");
-                let read = |text: &str| Ok(lines(text).map(Record::read).collect());
-                Ok((*node, folder.parse(&name, read)?))
-            };
+            let ledger =
+                |node: &u64| Ok((*node, folder.ledger(&format!("{prefix}-{node}.jsonl"))?));
             nodes.iter().map(ledger).collect::<Result<_, RunError>>()
         };
         let operations = history.operations();
@@ -223,10 +220,27 @@ impl Folder<'_> {
         parsed.map_err(|message| self.invalid("history.edn", message))
     }
 
-    /// Reads a file. Returns `None` if it does not exist.
+    /// Reads a node's ledger. A node that never recovered from a torn write leaves arbitrary bytes,
+    /// which are a finding for the checkers and no reason to skip them.
+    fn ledger(&self, name: &str) -> Result<Vec<Record>, RunError> {
+        let bytes = self.optional(name, fs::read)?;
+        let bytes = bytes.ok_or_else(|| self.invalid(name, "is missing".to_owned()))?;
+        let text = String::from_utf8_lossy(&bytes);
+        Ok(lines(&text).map(Record::read).collect())
+    }
+
     fn text(&self, name: &str) -> Result<Option<String>, RunError> {
-        match fs::read_to_string(self.0.join(name)) {
-            Ok(text) => Ok(Some(text)),
+        self.optional(name, fs::read_to_string)
+    }
+
+    /// Reads a file. Returns `None` if it does not exist.
+    fn optional<T>(
+        &self,
+        name: &str,
+        read: impl Fn(PathBuf) -> std::io::Result<T>,
+    ) -> Result<Option<T>, RunError> {
+        match read(self.0.join(name)) {
+            Ok(contents) => Ok(Some(contents)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(self.invalid(name, error.to_string())),
         }

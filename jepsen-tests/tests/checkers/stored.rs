@@ -116,11 +116,7 @@ fn a_stored_run_is_valid_and_each_damaged_copy_fails_for_its_own_reason() {
         orders,
     } in DAMAGES
     {
-        let folder = tempfile::tempdir().unwrap();
-        for entry in std::fs::read_dir(stored()).unwrap() {
-            let entry = entry.unwrap();
-            std::fs::copy(entry.path(), folder.path().join(entry.file_name())).unwrap();
-        }
+        let folder = copy_of_stored();
         apply(folder.path());
         let run = Run::read(folder.path()).unwrap();
         let check_results = check::check_all(&run);
@@ -145,6 +141,20 @@ fn a_stored_run_is_valid_and_each_damaged_copy_fails_for_its_own_reason() {
     }
 }
 
+#[test]
+fn a_ledger_with_the_bytes_of_a_torn_write_is_a_finding() {
+    let folder = copy_of_stored();
+    let chain = folder.path().join("chain-2.jsonl");
+    let mut bytes = std::fs::read(&chain).unwrap();
+    let in_last_entry = bytes.len() - 10;
+    bytes[in_last_entry] = 0xf8;
+    std::fs::write(chain, bytes).unwrap();
+
+    let results = check::check_all(&Run::read(folder.path()).unwrap());
+    let chain = results.iter().find(|result| result.checker == "chain");
+    assert_eq!(chain.unwrap().verdict, Verdict::False);
+}
+
 /// To check other runs too: `CANDOR_RUNS=DIR:DIR cargo test -p candor-jepsen --test checkers
 /// order`.
 #[test]
@@ -159,6 +169,15 @@ fn both_searches_find_an_order_for_the_stored_run() {
 
 fn stored() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("stored/sim-2")
+}
+
+fn copy_of_stored() -> tempfile::TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    for entry in std::fs::read_dir(stored()).unwrap() {
+        let entry = entry.unwrap();
+        std::fs::copy(entry.path(), folder.path().join(entry.file_name())).unwrap();
+    }
+    folder
 }
 
 /// Rewrites a file line by line.
