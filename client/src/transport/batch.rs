@@ -92,7 +92,7 @@ impl Inner {
                             unconfirmed.insert(index, id);
                         }
                         last.clone_from(&error.message);
-                        match self.next_id(&error, id, unknown || !is_first) {
+                        match self.next_id(&result.endpoint, &error, id, unknown || !is_first) {
                             Ok(id) => retries.push((index, id)),
                             Err(error) => {
                                 done.insert(index, Err(error));
@@ -128,6 +128,7 @@ impl Inner {
     /// Fails if the item must not be resent.
     fn next_id(
         &self,
+        endpoint: &str,
         error: &ItemError,
         id: RequestId,
         tried_before: bool,
@@ -150,7 +151,7 @@ impl Inner {
                 code: error.code.clone(),
                 message: error.message.clone(),
                 field: Some(error.field.clone()).filter(|field| !field.is_empty()),
-                endpoint: "the batch".to_owned(),
+                endpoint: endpoint.to_owned(),
             }),
         }
     }

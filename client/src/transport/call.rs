@@ -45,6 +45,8 @@ pub(crate) enum CallKind {
 #[derive(Debug)]
 pub(crate) struct CallResult<A> {
     pub(crate) value: A,
+    /// The endpoint that responded.
+    pub(crate) endpoint: String,
     /// Whether an earlier attempt with the same id has an unknown outcome.
     pub(crate) tried_before: bool,
 }
@@ -84,6 +86,7 @@ impl Inner {
                             let tried_before = attempts.unknown;
                             return Ok(CallResult {
                                 value,
+                                endpoint: channel.uri,
                                 tried_before,
                             });
                         }

@@ -36,6 +36,8 @@ async fn a_full_tenant_adds_nothing_but_can_erase_and_a_removed_one_keeps_only_w
 
     shell.admin(&format!("tenant quota globex {}", usage["used_bytes"]));
     shell.refused(&shell.decision("more", GLOBEX), "QUOTA_EXCEEDED");
+    // The refusal of one record in a batch names the node too.
+    shell.refused(&shell.decision("more", GLOBEX), "://127.0.0.1:");
     shell.refused(
         &format!("set --param seed=2 {KEY} four --config {GLOBEX}"),
         "QUOTA_EXCEEDED",
