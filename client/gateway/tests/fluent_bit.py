@@ -29,7 +29,7 @@ class FluentBit(SenderTest):
         restart = self.restart_soon()
         with lines.open("w") as out:
             for number in range(COUNT):
-                line = {"decisionId": self.run_id, "modelId": "small", "n": number}
+                line = {"decisionId": self.run_id, "modelId": "small", "score": number}
                 print(json.dumps(line), file=out, flush=True)
                 time.sleep(0.003)
         restart.join()
@@ -41,7 +41,7 @@ class FluentBit(SenderTest):
         wait_for(has_all_records, lambda: len(self.recorded()))
         shipper.terminate()
         shipper.wait()
-        self.assert_each_recorded_once("n")
+        self.assert_each_recorded_once("score")
 
 
 if __name__ == "__main__":
