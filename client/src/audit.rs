@@ -5,7 +5,7 @@ use std::sync::Arc;
 use candor_ledger::entry::{Attestation, Entry, Op, Subject, Verdict};
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
-use candor_ledger::ids::{RequestId, Seq};
+use candor_ledger::ids::{RequestId, Seq, TreeSize};
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1 as wire;
@@ -109,17 +109,18 @@ impl Client {
         &self,
         checkpoint: &VerifiedCheckpoint,
     ) -> Result<Vec<Receipt>, Error> {
-        let trust = &self.inner.trust;
+        let (trust, known) = (&self.inner.trust, checkpoint.size());
+        // Ask for the node's newest checkpoint: it may have pruned this one, or not have it yet.
         let send = |channel: NodeChannel, _| {
-            let request = channel.request(wire::GetCheckpointRequest {
-                size: checkpoint.size().0,
-                min_sealed: None,
-                known_size: checkpoint.size().0,
-            });
+            let request = channel.request(wire::GetCheckpointRequest::default());
             async move { channel.audit().get_checkpoint(request).await }
         };
-        // A node that has the checkpoint also has every change that the checkpoint covers.
-        let verify = |channel: NodeChannel, _, _: wire::GetCheckpointResponse| async move {
+        // A node that has reached the checkpoint also has every change that the checkpoint covers.
+        let verify = |channel: NodeChannel, _, response: wire::GetCheckpointResponse| async move {
+            let received = TreeSize(response.checkpoint.map_or(0, |newest| newest.size));
+            if received < known {
+                return Err(VerificationError::Behind { received, known });
+            }
             trust
                 .changes
                 .refresh(&channel, checkpoint, &trust.current())

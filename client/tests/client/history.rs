@@ -59,6 +59,30 @@ async fn a_lagging_node_is_skipped_and_is_stale_if_it_is_the_only_one() {
     assert_eq!(value.as_deref(), Some("Paris"));
 }
 
+#[tokio::test]
+async fn membership_changes_come_from_a_node_that_has_reached_the_checkpoint() {
+    let (cluster, writer) = with_paris().await;
+    let old = lock(&cluster).fork().shared();
+    let add = async |text| writer.set_attested(&fields(text), text, HOUR).await;
+    add("more").await.unwrap();
+    let checkpoint = writer.checkpoint(None).await.unwrap();
+    // The reader has not seen the writer's checkpoint, as in the gateway.
+    let read_from = async |endpoints: &[String]| {
+        let dir = tempfile::tempdir().unwrap();
+        let reader = client_in(&cluster, endpoints, dir.path());
+        reader.membership_changes(&checkpoint).await
+    };
+
+    let endpoints = [mock::serve(&old).await, mock::serve(&cluster).await];
+    read_from(&endpoints).await.unwrap();
+    assert_code(read_from(&endpoints[..1]).await, "STALE");
+
+    // A long report can outlast its checkpoint, which the nodes then prune.
+    add("later").await.unwrap();
+    lock(&cluster).notes.remove(&checkpoint.size().0);
+    read_from(&endpoints[1..]).await.unwrap();
+}
+
 /// Writes this note to a client's checkpoint file.
 fn store_checkpoint(cluster: &Shared, dir: &Path, note: &str) -> Policy {
     std::fs::write(dir.join("checkpoint.note"), note).unwrap();

@@ -759,7 +759,12 @@ impl AuditService for Node {
         rpc: Rpc<audit::GetCheckpointRequest>,
     ) -> Result<Response<audit::GetCheckpointResponse>, Status> {
         let mut cluster = lock(&self.0);
-        let mut checkpoint = cluster.checkpoint(cluster.sealed_size(), 0);
+        let size = match rpc.get_ref().size {
+            0 => cluster.sealed_size(),
+            size if cluster.notes.contains_key(&size) => size,
+            _ => return Err(cluster.refused(ErrorCode::UnknownCheckpoint)),
+        };
+        let mut checkpoint = cluster.checkpoint(size, 0);
         checkpoint.consistency = cluster.consistency(checkpoint.size, rpc.get_ref().known_size);
         if let Some(mut lie) = cluster.lie_checkpoint.take() {
             lie(&mut cluster, &mut checkpoint);
