@@ -1,12 +1,21 @@
 //! Connections to nodes, in plain text or over TLS.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use candor_proto::coalesce::CoalescingStream;
 use candor_proto::tls::{News, Tls, host_of};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint, Uri};
+
+/// Timeout for connecting, because a machine that is down sends nothing at all.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Timeout for connecting and the handshake together. The kernel accepts a connection at once, but
+/// the handshake waits for a node that may be busy. It ends before an attempt does, so that the
+/// caller knows that nothing was sent.
+const TLS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Creates a plain-text channel that connects on first use.
 pub(crate) fn dial_plain(endpoint: &Endpoint) -> Channel {
@@ -19,6 +28,7 @@ pub(crate) fn dial_plain(endpoint: &Endpoint) -> Channel {
 /// Creates a TLS channel that connects on first use. Each connection reloads the certificate files.
 pub(crate) fn dial_tls(tls: &Arc<Tls>, endpoint: &Endpoint) -> Channel {
     let tls = Arc::clone(tls);
+    let endpoint = endpoint.clone().connect_timeout(TLS_TIMEOUT);
     endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
         let tls = Arc::clone(&tls);
         async move {
@@ -26,7 +36,7 @@ pub(crate) fn dial_tls(tls: &Arc<Tls>, endpoint: &Endpoint) -> Channel {
                 tracing::warn!(%problem, "rejected the new certificates; still using the previous ones");
             }
             let address = address_of(&uri);
-            let stream = connect(address).await?;
+            let stream = tokio::time::timeout(CONNECT_TIMEOUT, connect(address)).await??;
             let secured = tls.connect(host_of(address), stream).await?;
             std::io::Result::Ok(TokioIo::new(CoalescingStream::client(secured)))
         }

@@ -22,6 +22,7 @@ use tonic::{Request, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
 use crate::config::ConfigError;
+use crate::dial::CONNECT_TIMEOUT;
 use crate::environment::{Environment, tls_from_environment};
 use crate::error::Error;
 use crate::proof::checkpoint::VerifiedCheckpoint;
@@ -37,9 +38,6 @@ const FRAME_LEN_MAX: u32 = 256 * 1024;
 
 /// Limit on the number of endpoints, beyond which no more leader addresses are learned.
 const ENDPOINTS_MAX: usize = 16;
-
-/// Timeout for connecting, because a machine that is down sends nothing at all.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// All known nodes. Clones share them.
 #[derive(Clone)]
