@@ -93,6 +93,8 @@ fn identical(key: &FieldsWithParameters) -> SemanticFields {
 /// The cache key of a call, with the state needed to store its response.
 pub(crate) struct CacheSlot {
     key: CacheKey,
+    /// What identical calls have in common.
+    flight: Fingerprint,
     /// Identical calls wait until this guard is dropped.
     leader: Option<Leader>,
     /// True if the new response replaces the cached one.
@@ -137,16 +139,17 @@ impl Cache {
         key: CacheKey,
         max_age: Option<u64>,
     ) -> Result<CacheLookup, Error> {
+        // Computed before the version is filled in, which the first call may be about to learn.
+        let flight = self.client.fingerprint(&key)?;
         let mut slot = CacheSlot {
             key,
+            flight,
             leader: None,
             is_refresh: max_age == Some(0),
         };
         if slot.is_refresh {
             return Ok(CacheLookup::Miss(Box::new(slot)));
         }
-        // Computed before the version is filled in, which the first call may be about to learn.
-        let flight = self.client.fingerprint(&slot.key)?;
         let mut has_waited = self.in_flight.wait(flight).await;
         loop {
             let key = slot.key.fields_mut();
@@ -212,6 +215,10 @@ impl Cache {
         let Ok(_budget) = self.store_budget.try_acquire_many(kib.unwrap_or(u32::MAX)) else {
             return Ok(None);
         };
+        // A refresh leaves the key empty for a moment, in which an identical call must not fill it.
+        if slot.is_refresh && slot.leader.is_none() {
+            slot.leader = self.in_flight.lead(slot.flight);
+        }
         let observed = response
             .observed
             .as_deref()
