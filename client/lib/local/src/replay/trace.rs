@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 /// The built-in trace: 517 real inferences of SmolLM2-135M-Instruct.
-const EMBEDDED: &str = include_str!("../../../examples/data/trace.jsonl");
+const EMBEDDED: &str = include_str!("../../../../examples/data/trace.jsonl");
 
 /// A request and the model's output. Other keys in the file are ignored.
 #[derive(Clone, Debug, Deserialize)]

@@ -32,13 +32,13 @@ wording, markup or judging rules:
 /// The last layout that a release has produced.
 const RELEASED_LAYOUT: u32 = 1;
 
-/// The code that decides the bytes of layout 1, below `client/`, with the digests of [`code_of`].
+/// The code that decides the bytes of layout 1, below `client/lib/`, with the digests of [`code_of`].
 /// The stored reports have nearly every sentence, but no report can have every rule.
 const LAYOUT_1_SOURCES: [(&str, &str); 11] = [
-    ("../ledger/verify/src/format/escape.rs", "3182c707b285"),
-    ("../ledger/schemas/json/common-1.json", "07675935b8cc"),
-    ("../ledger/schemas/json/decision-1.json", "03785bbe17ec"),
-    ("../ledger/schemas/json/inference-1.json", "75d95b2ee166"),
+    ("../../ledger/verify/src/format/escape.rs", "3182c707b285"),
+    ("../../ledger/schemas/json/common-1.json", "07675935b8cc"),
+    ("../../ledger/schemas/json/decision-1.json", "03785bbe17ec"),
+    ("../../ledger/schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/lifecycle.rs", "716f88b826d6"),
     ("records/src/mandate", "eb9913a25228"),
     ("records/src/timeline", "f9fc4b3a5df2"),
