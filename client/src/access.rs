@@ -59,7 +59,8 @@ impl Caller {
 
     fn of_grant(token_id: String, grant: wire::Grant) -> Self {
         let micros = |time| Micros(candor_proto::unix_us(&time).unwrap_or_default());
-        let (from, to) = (grant.records_from.map(micros), grant.records_to.map(micros));
+        let from = grant.records_from.map(micros);
+        let to = grant.records_to.map(micros);
         Self {
             token_id,
             tenant: grant.tenant,

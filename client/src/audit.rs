@@ -82,6 +82,7 @@ impl Client {
                 break;
             }
         }
+
         let (entries, mut checkpoint) = reader.finish().map_err(|problem| Error::Unproven {
             endpoint: "the pages of the lifecycle".to_owned(),
             problem,
@@ -90,6 +91,7 @@ impl Client {
             let genesis = self.inner.genesis(checkpoint).await?;
             Arc::make_mut(checkpoint).genesis = genesis;
         }
+
         Ok(AuditTrail {
             origin: self.origin().to_owned(),
             tenant: tenant.to_owned(),
@@ -109,12 +111,14 @@ impl Client {
         &self,
         checkpoint: &VerifiedCheckpoint,
     ) -> Result<Vec<Receipt>, Error> {
-        let (trust, known) = (&self.inner.trust, checkpoint.size());
+        let trust = &self.inner.trust;
+        let known = checkpoint.size();
         // Ask for the node's newest checkpoint: it may have pruned this one, or not have it yet.
         let send = |channel: NodeChannel, _| {
             let request = channel.request(wire::GetCheckpointRequest::default());
             async move { channel.audit().get_checkpoint(request).await }
         };
+
         // A node that has reached the checkpoint also has every change that the checkpoint covers.
         let verify = |channel: NodeChannel, _, response: wire::GetCheckpointResponse| async move {
             let received = TreeSize(response.checkpoint.map_or(0, |newest| newest.size));
@@ -161,6 +165,7 @@ impl Client {
                 Err(_) => self.resolve_digits(text, &digits).await,
             };
         }
+
         let invalid = |problem| FieldError {
             field: "subject",
             problem,
@@ -188,6 +193,7 @@ impl Client {
                 if !self.lifecycle(decision.clone()).await?.entries.is_empty() {
                     return Ok(decision);
                 }
+
                 let message =
                     format!("no decision has the id `{text}`, and no fingerprint begins with it");
                 Err(Error::Rejected {
@@ -233,6 +239,7 @@ impl Client {
             {
                 return Err(Unproven::differs("a candidate", prefix, mismatch).into());
             }
+
             match candidates.as_slice() {
                 [] => Err(VerificationError::Final(Error::Rejected {
                     code: ErrorCode::UnknownFingerprint.as_str().to_owned(),
@@ -257,7 +264,8 @@ impl Client {
     pub async fn entry(&self, seq: Seq) -> Result<Recorded, Error> {
         let inner = &*self.inner;
         let send = |channel: NodeChannel, _| {
-            let (seq, known_size) = (seq.0, channel.known_size());
+            let seq = seq.0;
+            let known_size = channel.known_size();
             let request = channel.request(wire::GetEntryRequest { seq, known_size });
             async move { channel.audit().get_entry(request).await }
         };
@@ -314,7 +322,8 @@ impl Client {
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
                 .await?;
             let latest = latest.ok_or(Unproven::Missing("a checkpoint"))?;
-            let (size, sealed) = (latest.size(), latest.sealed());
+            let size = latest.size();
+            let sealed = latest.sealed();
             if min_sealed.is_some_and(|min| sealed < min) {
                 return Err(VerificationError::TooOld {
                     received: size,
@@ -343,13 +352,15 @@ impl Client {
         if inner.trust.names_unknown_keys(old_note.as_bytes()) {
             self.checkpoint(None).await?;
         }
+
         let accepted = inner.trust.accept_saved(old_note.as_bytes());
         let old = accepted.map_err(|problem| Error::Unproven {
             endpoint: "the old checkpoint".to_owned(),
             problem,
         })?;
         let newest = self.checkpoint(None).await?;
-        let (from, to) = (&old, &newest);
+        let from = &old;
+        let to = &newest;
         let send = |channel: NodeChannel, _| {
             let request = channel.request(wire::GetConsistencyRequest {
                 old_size: from.size().0.min(to.size().0),
@@ -393,6 +404,7 @@ impl Client {
             field: "signature",
             problem: "could not be created with this key".to_owned(),
         })?;
+
         let attestation = &attestation;
         let send = |channel: NodeChannel, id: RequestId| {
             let request = channel.request(wire::AttestRequest {
@@ -423,7 +435,9 @@ impl Client {
         subject: &Subject,
         deadline: Instant,
     ) -> Result<(LifecycleReader, String), Error> {
-        let (inner, reader, token) = (&*self.inner, &reader, &token);
+        let inner = &*self.inner;
+        let reader = &reader;
+        let token = &token;
         let send = |channel: NodeChannel, _| {
             // Later pages are verified against the first page's checkpoint.
             let channel = channel.announcing(reader.checkpoint());
@@ -502,6 +516,7 @@ mod tests {
         ] {
             assert_eq!(hex_digits(&text).as_ref(), Some(&full), "{text}");
         }
+
         for text in ["fc1cba77...", "fc1cba77…", "FC1CBA77", "sha3-256:fc1cba77"] {
             assert_eq!(hex_digits(text).as_deref(), Some("fc1cba77"), "{text}");
         }

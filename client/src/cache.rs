@@ -108,6 +108,7 @@ impl Client {
         if !options.is_default() {
             return self.look_up_unbatched(&pending, options, deadline).await;
         }
+
         let outcome = match inner.lookup_queue.enter(&pending) {
             Some(outcome) => outcome,
             None => match InFlightCall(self.clone()).try_batch(&pending).await {
@@ -244,7 +245,8 @@ impl Client {
             async move { channel.cache().supersede(channel.request(message)).await }
         };
         let check = |entry: &Entry| change::superseded(entry, successor, reason);
-        let (op, subject) = (Op::CacheSupersede, Subject::Fingerprint(fingerprint));
+        let op = Op::CacheSupersede;
+        let subject = Subject::Fingerprint(fingerprint);
         let change = self.inner.change(op, &subject, options, send, check);
         Ok(change.await?.0)
     }
@@ -323,7 +325,8 @@ impl Client {
             name: encode_name(&model.name),
             version: encode_name(&model.version),
         };
-        let (from, to) = (&encode(from), &encode(to));
+        let from = &encode(from);
+        let to = &encode(to);
         let model = |model: &Model| wire::ModelVersion {
             name: model.name.clone(),
             version: model.version.clone(),
@@ -345,7 +348,8 @@ impl Client {
             }
         };
         let check = |entry: &Entry| change::model_superseded(entry, from, to, reason);
-        let (op, subject) = (Op::ModelSupersede, Subject::Model(from.clone()));
+        let op = Op::ModelSupersede;
+        let subject = Subject::Model(from.clone());
         let change = self.inner.change(op, &subject, options, send, check);
         Ok(change.await?.0)
     }
@@ -400,7 +404,8 @@ fn finish_lookup(
         inner.writes.insert(fingerprint, &write);
     }
     if let Lookup::Hit(hit) = &mut outcome {
-        let (provenance, value) = (&mut hit.provenance, std::mem::take(&mut hit.value));
+        let provenance = &mut hit.provenance;
+        let value = std::mem::take(&mut hit.value);
         (provenance.media_type, hit.value) =
             inner.open(provenance.write_seq, &provenance.media_type, value)?;
     }

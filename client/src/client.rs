@@ -262,6 +262,7 @@ impl ClientBuilder {
             )
             .into());
         }
+
         let tenant = self.tenant.filter(|tenant| !tenant.is_empty());
         let tenant = tenant.ok_or_else(|| {
             ConfigError::setting("tenant", "is missing: responses are verified against it")
@@ -277,6 +278,7 @@ impl ClientBuilder {
             );
             return Err(ConfigError::setting("tenant_key_file", problem).into());
         }
+
         let policy = parse_policy(self.policy.as_deref())?;
         let origin = select_origin(&policy, self.origin)?;
         let env = self.environment.unwrap_or_else(Environment::real);
@@ -341,7 +343,8 @@ impl From<Config> for ClientBuilder {
 
 impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (origin, tenant) = (&self.inner.origin, &self.inner.tenant);
+        let origin = &self.inner.origin;
+        let tenant = &self.inner.tenant;
         f.debug_struct("Client")
             .field("origin", origin)
             .field("tenant", tenant)

@@ -84,7 +84,8 @@ impl ConfigError {
 
 impl From<TlsError> for ConfigError {
     fn from(error: TlsError) -> Self {
-        let (path, problem) = (error.path, error.problem);
+        let path = error.path;
+        let problem = error.problem;
         Self::Certificate { path, problem }
     }
 }
@@ -272,7 +273,8 @@ pub fn read_privacy_policy(path: &Path) -> Result<PrivacyPolicy, ConfigError> {
 impl ConfigFile {
     fn read(path: &Path) -> Result<Self, ConfigError> {
         toml::from_str(&read_text(path)?).map_err(|error| {
-            let (path, problem) = (path.to_owned(), error.to_string());
+            let path = path.to_owned();
+            let problem = error.to_string();
             ConfigError::Malformed { path, problem }
         })
     }
@@ -325,6 +327,7 @@ pub fn find_config(given: Option<&Path>) -> Result<PathBuf, ConfigError> {
     if let Some(path) = environment::variable(CONFIG_VARIABLE) {
         return Ok(path.into());
     }
+
     let dev = PathBuf::from(DEV_CONFIG);
     if dev.is_file() {
         Ok(dev)
@@ -360,6 +363,7 @@ fn unwrap_once(path: &Path, command: &KeyCommand) -> Result<Zeroizing<String>, C
     if let Some((_, text)) = known().iter().find(|(other, _)| *other == source) {
         return Ok(text.clone());
     }
+
     let text = command.unwrap_key(&source.1).map_err(|error| {
         let problem = format!("cannot unwrap `{}`: {error}", path.display());
         ConfigError::setting(UNWRAP_SETTING, problem)
@@ -387,6 +391,7 @@ fn check_secret_permissions(path: &Path) -> Result<(), ConfigError> {
             )));
         }
     }
+
     #[cfg(not(unix))]
     let _ = path;
     Ok(())
@@ -426,6 +431,7 @@ mod tests {
         assert_eq!(config.token.as_deref(), Some("secret"));
         assert_eq!(config.policy, "candor-policy v1\n");
         assert_eq!(config.max_age, Some(Duration::from_millis(500)));
+
         let error_of = |toml: &str| read(toml).err().unwrap().to_string();
         assert!(error_of(&format!("{MINIMAL}tokn = \"a\"\n")).contains("tokn"));
         assert!(error_of("endpoints = []\n").contains("tenant"));
@@ -484,6 +490,7 @@ mod tests {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
         let toml = format!("{MINIMAL}tenant_key_file = \"{}\"\n", path.display());
         assert_eq!(read(&toml).unwrap().tenant_key.unwrap().id(), key.id());
+
         let is_roots = fs::metadata(&path).unwrap().uid() == 0;
         for (mode, is_accepted) in [
             (0o660, false),
@@ -494,6 +501,7 @@ mod tests {
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
             assert_eq!(read(&toml).is_ok(), is_accepted, "{mode:o}");
         }
+
         fs::write(&path, "candor-tenant-key v1\n").unwrap();
         let error = read(&toml).err().unwrap().to_string();
         assert!(error.contains("tenant_key_file"), "{error}");

@@ -101,10 +101,12 @@ impl Follower {
                 latest = self.client.checkpoint(None).await?;
             }
         }
+
         let sealed = latest.size();
         if passed <= sealed {
             return Ok(Ok(latest));
         }
+
         // A node that merely lags forwards this request to the leader.
         match self.client.consistency_path(sealed, passed).await {
             Err(Error::Rejected { field: Some(_), .. }) => Ok(Err(Diverged { sealed })),
@@ -159,6 +161,7 @@ impl Follower {
         if sealed.plus_millis(STALE_AFTER_MS) >= self.client.inner.env.now() || !self.may_probe() {
             return Ok(latest);
         }
+
         match self.client.checkpoint(Some(sealed.plus_millis(1))).await {
             Err(error) if Self::is_transient(&error) => {
                 warn(format!(

@@ -138,6 +138,7 @@ impl Operator {
         let Some(current) = current.filter(|current| current.members().is_some()) else {
             return Ok(None);
         };
+
         let is_current = |policy: &Policy| {
             let in_force = current.keysets().last();
             policy.members() == current.members()
@@ -146,6 +147,7 @@ impl Operator {
         if is_current(trusted) {
             return Ok(Some(trusted.clone()));
         }
+
         let channel = self.endpoints.channel(0, self.timeout);
         let followed = follow(&channel, trusted).await.as_ref().map(policy_of);
         Ok(followed.filter(is_current))

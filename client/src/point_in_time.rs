@@ -43,20 +43,24 @@ impl Client {
         let response = self.request_as_of(fingerprint, moment, deadline).await?;
         let read = self.inner.settle(response.own, None, deadline).await?;
         let trail = self.auditlog(&fingerprint.to_string()).await?;
-        let (size, time) = (response.size, response.time);
+        let size = response.size;
+        let time = response.time;
         let named_by_time = matches!(moment, Moment::At(_));
         if named_by_time {
             check_size(&trail, size, time).map_err(unproven)?;
         }
+
         let past = self.past_trail(trail, size, time).await?;
         let state = past.past.as_ref().map(|past| &past.state);
         let state = state.ok_or_else(|| unproven(Unproven::Missing("the state at the moment")))?;
         let mut outcome =
             outcome(state, &past.trail.entries, response.claimed).map_err(unproven)?;
         if let PastOutcome::Value(value) = &mut outcome {
-            let (seq, sealed) = (value.held.write_seq, std::mem::take(&mut value.bytes));
+            let seq = value.held.write_seq;
+            let sealed = std::mem::take(&mut value.bytes);
             (value.media_type, value.bytes) = self.inner.open(seq, &value.media_type, sealed)?;
         }
+
         Ok(PastLookup {
             fingerprint,
             size,
@@ -133,6 +137,7 @@ impl Client {
         let later = trail.entries.split_off(count.count());
         let next = later.first().filter(|event| event.path.is_some());
         let next = next.map(|event| event.entry.seq);
+
         // All writes of a fingerprint name the same model.
         let model = trail.newest_write();
         let model = model.and_then(|(_, write)| rules::model_of(&write.fields));
@@ -229,7 +234,8 @@ fn derive_state(
 /// Checks that `size` and `time` divide the events at the same point.
 fn check_size(trail: &AuditTrail, size: TreeSize, time: Micros) -> Result<(), Unproven> {
     for event in &trail.entries {
-        let (seq, at) = (event.entry.seq, event.entry.time);
+        let seq = event.entry.seq;
+        let at = event.entry.time;
         if size.covers(seq) != (at <= time) {
             let got = format!("{size}, with entry {seq} at {at}");
             let want = "a size consistent with the events";

@@ -109,7 +109,8 @@ impl Client {
         checkpoint: &Arc<VerifiedCheckpoint>,
         is_late: impl Fn(Micros) -> bool + Send,
     ) -> Result<RangeBoundary, Error> {
-        let (mut low, mut high) = (0, checkpoint.size().0);
+        let mut low = 0;
+        let mut high = checkpoint.size().0;
         let mut located = RangeBoundary::default();
         while low < high {
             let middle = low + (high - low) / 2;
@@ -196,8 +197,11 @@ impl RangeReader<'_> {
         if start >= self.end.0 {
             return Ok(None);
         }
+
         let inner = &*self.client.inner;
-        let (end, checkpoint, current) = (self.end, &self.checkpoint, &self.current);
+        let end = self.end;
+        let checkpoint = &self.checkpoint;
+        let current = &self.current;
         let message = wire::ListRangeRequest {
             start,
             end: end.0,
@@ -250,11 +254,13 @@ impl Page {
             after.push(leaf);
             items.push(item);
         }
+
         if items.is_empty() {
             return Err(Unproven::Missing("a position").into());
         }
         let path = hashes(&response.path)?;
-        let (known, received) = (checkpoint.size(), after.size());
+        let known = checkpoint.size();
+        let received = after.size();
         let signed = &checkpoint.checkpoint().root;
         verify_consistency(received, &after.root(), known, signed, &path).map_err(|_| {
             Unproven::Consistency {

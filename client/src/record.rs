@@ -151,6 +151,7 @@ impl Client {
         if let Err(error) = self.inner.ensure_writer() {
             return vec![Err(error.into()); batch.records.len()];
         }
+
         let (state, mut outcomes) = self.add_admitted(batch, options).await;
         let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         if self.changed_since(&state, errors).await.is_some() {
@@ -162,6 +163,7 @@ impl Client {
                 .unzip();
             let mut again = self.prepare_records(records);
             again.not_after = batch.not_after;
+
             let (_, repeated) = self.add_admitted(&again, options).await;
             for (outcome, repeated) in rejected.into_iter().zip(repeated) {
                 *outcome = repeated;
@@ -212,11 +214,15 @@ impl Client {
         options: ChangeOptions,
         not_after: Option<Micros>,
     ) -> Vec<Result<Recorded, Error>> {
-        let (mut errors, mut valid) = (Vec::new(), Vec::new());
+        let mut errors = Vec::new();
+        let mut valid = Vec::new();
         for record in records {
             errors.push(record.map(|record| valid.push(record)).err());
         }
-        let (mut outcomes, mut chunk, mut bytes) = (Vec::new(), Vec::new(), 0);
+
+        let mut outcomes = Vec::new();
+        let mut chunk = Vec::new();
+        let mut bytes = 0;
         for record in valid {
             let len = record.len;
             if !chunk.is_empty() && (chunk.len() == ITEMS_MAX || bytes + len > BYTES_MAX) {
@@ -226,6 +232,7 @@ impl Client {
             bytes += len;
             chunk.push(record);
         }
+
         outcomes.extend(self.add_chunk(&chunk, options, not_after).await);
         let mut outcomes = outcomes.into_iter();
         errors
@@ -256,10 +263,8 @@ impl Client {
 
     /// Spells and conceals the permanent fields of a record, and names their key.
     fn stored_fields(&self, record: &NewRecord, state: &TenantState, needs: &Needs) -> Object {
-        let (key, fold_case) = (
-            self.inner.writing_key(state, needs),
-            state.register.folds_case(),
-        );
+        let key = self.inner.writing_key(state, needs);
+        let fold_case = state.register.folds_case();
         let fields = spell(&record.kind, record.record.clone(), fold_case);
         let mut fields = conceal(record, fields, key, Keyed::All);
         if let Some(key) = key.filter(|_| needs.is_protected && state.can_register()) {
@@ -282,11 +287,13 @@ impl Client {
             let problem = format!("cannot have the field `{name}`, which the SDK sets");
             return Err(FieldError::new("record", problem));
         }
+
         let needs = needs_of(&record);
         let key = self.inner.writing_key(state, &needs);
         if !record.contents.is_empty() {
             self.encrypt(&mut record.contents, key)?;
         }
+
         record.subject = spell_subject(&record.subject);
         record.record = self.stored_fields(&record, state, &needs);
         let text = Value::Object(record.record.clone()).to_text();
@@ -313,6 +320,7 @@ impl Client {
             let problem = format!("total {bytes} bytes, more than the limit of {BYTES_MAX}");
             return Err(FieldError::new("contents", problem));
         }
+
         let key = TenantKey::generate(&inner.tenant, &mut |bytes| inner.env.fill(bytes));
         let key = key.map_err(|error| FieldError::new("tenant", error.to_string()))?;
         for content in contents.iter_mut() {
@@ -322,6 +330,7 @@ impl Client {
             }
             (content.media_type, content.value) = key.seal(&content.media_type, &content.value)?;
         }
+
         let secret = key.to_secret_text();
         let (media_type, value) = match tenant_key {
             Some(tenant_key) => tenant_key.seal(KEY_MEDIA_TYPE, secret.as_bytes())?,
@@ -396,6 +405,7 @@ impl Client {
                     outcomes.push(ItemOutcome::NotAdmitted(error));
                     continue;
                 }
+
                 inner.observe_time(result.recorded.as_ref());
                 let context = inner.request_context(&pending.record.subject, request_id);
                 let own = own_entry(&context, result.recorded.as_ref(), checkpoint.as_ref());
@@ -430,6 +440,7 @@ impl Client {
         if role == KEY_ROLE {
             return Ok(content);
         }
+
         let not_opened = |problem| Error::NotOpened {
             seq: record,
             problem,
@@ -470,6 +481,7 @@ impl Client {
             };
             models.extend(self.find_all(&search).await?.into_iter().rev());
         }
+
         // A record without a version has found the events of all versions.
         let mut seen = std::collections::BTreeSet::new();
         models.retain(|event| seen.insert(event.seq()));
@@ -514,6 +526,7 @@ impl Client {
             let Body::RecordAdd(record) = &event.entry.body else {
                 continue;
             };
+
             let text = record.content.get(ANSWER_TEXT_ROLE);
             let has_answer_text = text.is_some_and(|text| !erased.contains(&text.digest));
             for (role, content) in &record.content {
@@ -521,6 +534,7 @@ impl Client {
                 if role == KEY_ROLE || is_raw_stream || erased.contains(&content.digest) {
                     continue;
                 }
+
                 let read = match self.read_content(event.entry.seq, role).await {
                     // The content key was erased or belongs to another tenant key. The rest of the
                     // timeline is still useful.
@@ -563,6 +577,7 @@ impl Client {
                 .ok_or(Unproven::Missing("the record's checkpoint"))?;
             let entry = proved("the record", response.record.as_ref(), verified)?;
             same("the record's seq", record, entry.seq)?;
+
             let content = content_of(&entry, role)?;
             let own = own_entry(
                 &inner.request_context(&entry.subject, request_id),
@@ -572,9 +587,11 @@ impl Client {
             let Body::RecordRead(read) = &own.entry.body else {
                 return Err(operation("record.read", &own.entry).into());
             };
+
             same("the record that was read", record, read.seq)?;
             same("the role", role, &read.role)?;
-            let (expected, actual) = (content.digest, sha3_256(&response.value));
+            let expected = content.digest;
+            let actual = sha3_256(&response.value);
             same("the digest", tagged(&expected), tagged(&read.digest))?;
             same("the content", tagged(&expected), tagged(&actual))?;
             Ok::<_, VerificationError>(RecordContent {
@@ -648,6 +665,7 @@ impl PreparedRecord {
         let Body::RecordAdd(actual) = &entry.body else {
             return Err(operation("record.add", entry));
         };
+
         let sent = &self.record;
         same("the kind", &sent.kind, &actual.kind)?;
         same("the schema", &sent.schema, &actual.schema)?;
@@ -655,6 +673,7 @@ impl PreparedRecord {
             let text = Value::Object(actual.record.clone()).to_text();
             same("the record", &self.text, &text)?;
         }
+
         same("the contents", sent.contents.len(), actual.content.len())?;
         for content in &sent.contents {
             let stored = content_of(entry, &content.role)?;

@@ -41,10 +41,12 @@ impl Client {
     pub async fn renew_evidence(&self, old: &Evidence) -> Result<Evidence, Error> {
         same("its origin", self.origin(), &*old.origin).map_err(contradiction)?;
         let checkpoint = self.checkpoint(None).await?;
-        let (note, size) = (checkpoint.note().encode(), checkpoint.size());
+        let note = checkpoint.note().encode();
+        let size = checkpoint.size();
         let shown = old.entries.iter().map(|it| (it.index, it.line.as_bytes()));
         let mut receipts = self.confirm_all(shown.collect(), &checkpoint).await?;
         receipts.push(self.sealed_receipt(Seq(0), &checkpoint).await?);
+
         // A change of members or keys must stay under the checkpoint that its predecessors signed.
         // Evidence about the log itself needs all its entries under one checkpoint instead.
         let mut changes = Vec::new();
@@ -52,12 +54,15 @@ impl Client {
             changes = self.membership_changes(&checkpoint).await?;
             receipts.retain(|it| changes.iter().all(|c| c.proof.index != it.proof.index));
         }
+
         let mut builder = EvidenceBuilder::new(&old.origin, &old.tenant, &old.subject);
         builder = builder.note(&note, size);
         for Receipt { entry, proof } in receipts.iter().chain(&changes) {
-            let (line, note) = (String::from_utf8_lossy(entry), proof.note.encode());
+            let line = String::from_utf8_lossy(entry);
+            let note = proof.note.encode();
             builder = builder.entry(&line, proof.index, &proof.path, (&note, size));
         }
+
         let builder = old.values.iter().fold(builder, |b, it| b.value(&it.bytes));
         let builder = old
             .claims
@@ -111,17 +116,20 @@ impl Client {
         anchors: Option<&AnchorOptions>,
     ) -> Result<IndexEvidence, Error> {
         same("its origin", self.origin(), &*old.origin).map_err(contradiction)?;
-        let (checkpoint, mut file) = (self.checkpoint(None).await?, old.clone());
+        let checkpoint = self.checkpoint(None).await?;
+        let mut file = old.clone();
         let shown = old.entries.iter().map(|it| (it.index, it.line.as_bytes()));
         let receipts = self.confirm_all(shown.collect(), &checkpoint).await?;
         for (entry, receipt) in file.entries.iter_mut().zip(receipts) {
             entry.path = receipt.proof.path;
         }
+
         file.note = checkpoint.note().encode();
         file.changes = self.membership_changes(&checkpoint).await?;
         let ends = [old.entries.first(), old.entries.last()];
         let [first, last] = ends.map(|entry| entry.map(|it| it.index).unwrap_or_default());
-        let (renewed, old) = ((&*checkpoint, &*file.changes), &old.outside);
+        let renewed = (&*checkpoint, &*file.changes);
+        let old = &old.outside;
         file.outside = self
             .renew_outside(renewed, first..=last, old, anchors)
             .await?;
@@ -135,11 +143,13 @@ impl Client {
     /// See [`Client::renew_evidence`].
     pub async fn renew_path(&self, old: &Head, checkpoint: &Head) -> Result<Vec<NodeHash>, Error> {
         same("its origin", &checkpoint.origin, &old.origin).map_err(contradiction)?;
-        let (known, shown) = (checkpoint.size, old.size);
+        let known = checkpoint.size;
+        let shown = old.size;
         let inconsistent = || contradiction(Unproven::Consistency { known, shown });
         if shown > known {
             return Err(inconsistent());
         }
+
         let path = self.consistency_path(shown, known).await?;
         verify_consistency(shown, &old.root, known, &checkpoint.root, &path)
             .map_err(|_| inconsistent())?;
@@ -165,6 +175,7 @@ impl Client {
             head.path = self.link_note(checkpoint, &head.note).await?;
             new.heads.push(head);
         }
+
         let mut stamps = old.timestamps.clone();
         stamps.retain(|old| new.timestamps.iter().all(|it| it.token != old.token));
         stamps.truncate(HEADS_MAX.saturating_sub(new.timestamps.len()));
@@ -172,6 +183,7 @@ impl Client {
             stamp.path = self.link_note(checkpoint, &stamp.note).await?;
             new.timestamps.push(stamp);
         }
+
         let links = old.links.iter();
         let links = links.filter(|old| new.links.iter().all(|it| it.size != old.size));
         let trees = links.map(|it| Head::new(&checkpoint.origin, it.size, it.root));
@@ -197,6 +209,7 @@ impl Client {
             proofs.links = self.links(&tree, &[genesis]).await?;
             return Ok(proofs);
         };
+
         let anchors = anchors.clone().for_checker().since(genesis);
         proofs = self
             .anchors_across(&tree, shown, changes, &anchors)
@@ -233,6 +246,7 @@ impl Client {
         if !size.covers(index) {
             return Err(contradiction(Unproven::Inclusion { index, size }));
         }
+
         let receipt = self.sealed_receipt(index, checkpoint).await?;
         let [held, shown] = [&receipt.entry, line].map(ChainHash::of);
         if held != shown {
@@ -261,6 +275,7 @@ fn contradiction(problem: Unproven) -> Error {
 }
 
 fn cannot_renew(problem: impl std::fmt::Display) -> Error {
-    let (field, problem) = ("evidence", format!("cannot be renewed: {problem}"));
+    let field = "evidence";
+    let problem = format!("cannot be renewed: {problem}");
     FieldError { field, problem }.into()
 }

@@ -184,7 +184,8 @@ impl Source {
         };
         let send = async |node| {
             let channel = self.endpoints.channel(node, self.timeout);
-            let (mut backup, request) = (channel.backup(), channel.request(report));
+            let mut backup = channel.backup();
+            let request = channel.request(report);
             let response = channel.response(backup.report_backup(request)).await;
             response.map(drop)
         };

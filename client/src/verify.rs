@@ -47,7 +47,8 @@ pub(crate) fn fresh(
     max_age: Duration,
     now: Micros,
 ) -> Result<(), VerificationError> {
-    let (received, sealed) = (checkpoint.size(), checkpoint.sealed());
+    let received = checkpoint.size();
+    let sealed = checkpoint.sealed();
     if sealed > after(now, CLOCK_TOLERANCE) {
         // If accepted, it would appear fresh for as long as it is ahead of the clock.
         let latest = format!("at most {now} plus {CLOCK_TOLERANCE:?}");

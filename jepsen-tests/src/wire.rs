@@ -9,6 +9,7 @@ pub fn exact_fields(fields: FingerprintFields) -> Option<Fields> {
     let FingerprintFields::Exact(fields) = fields else {
         return None;
     };
+
     Some(Fields::Exact(ExactFields {
         model_name: fields.model_name,
         model_version: fields.model_version,

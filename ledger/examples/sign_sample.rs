@@ -45,6 +45,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     for entry in &entries {
         tree.push(leaf_hash(entry.as_bytes()));
     }
+
     let checkpoint = Checkpoint {
         origin: ORIGIN.to_owned(),
         size: TreeSize(ENTRIES),
@@ -77,7 +78,8 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 /// The same bytes for the same seed.
 fn bytes_from(seed: &str) -> impl FnMut(&mut [u8]) + use<> {
-    let (seed, mut block) = (seed.to_owned(), 0_u64);
+    let seed = seed.to_owned();
+    let mut block = 0_u64;
     move |target: &mut [u8]| {
         for chunk in target.chunks_mut(32) {
             let bytes = sha3_256_parts(&[&block.to_be_bytes(), seed.as_bytes()]);

@@ -162,7 +162,8 @@ pub struct Reader<'a> {
 impl<'a> Reader<'a> {
     /// Creates a reader. `what` names the decoded type in errors.
     pub fn new(what: &'static str, bytes: &'a [u8]) -> Self {
-        let (total_len, rest) = (bytes.len(), bytes);
+        let total_len = bytes.len();
+        let rest = bytes;
         Self {
             what,
             total_len,
@@ -286,7 +287,8 @@ impl<'a> Reader<'a> {
         &mut self,
         mut read: impl FnMut(&mut Self) -> Result<T, Malformed>,
     ) -> Result<Vec<T>, Malformed> {
-        let (count, mut items) = (self.u32()?, Vec::new());
+        let count = self.u32()?;
+        let mut items = Vec::new();
         for _ in 0..count {
             items.push(read(self)?);
         }

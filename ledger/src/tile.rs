@@ -116,12 +116,14 @@ impl fmt::Display for TileId {
             TileKind::Entries => f.write_str("tile/entries/")?,
             TileKind::Hashes(level) => write!(f, "tile/{level}/")?,
         }
+
         let mut groups = Vec::new();
         let mut index = self.index;
         while index >= INDEX_BASE {
             groups.push(index % INDEX_BASE);
             index /= INDEX_BASE;
         }
+
         groups.push(index);
         while let Some(group) = groups.pop() {
             if groups.is_empty() {
@@ -130,6 +132,7 @@ impl fmt::Display for TileId {
                 write!(f, "x{group:03}/")?;
             }
         }
+
         if self.is_full() {
             return Ok(());
         }
@@ -152,7 +155,8 @@ pub fn push_to_bundle(bundle: &mut Vec<u8>, entry: &[u8]) {
 /// # Errors
 /// Fails if there are fewer entries, or trailing bytes.
 pub fn bundle_entries(bundle: &[u8], width: u16) -> Result<Vec<&[u8]>, BundleError> {
-    let (mut entries, mut rest) = (Vec::new(), bundle);
+    let mut entries = Vec::new();
+    let mut rest = bundle;
     let broken = |entries: &[&[u8]]| BundleError {
         wanted: width,
         whole: u16::try_from(entries.len()).unwrap_or(u16::MAX),
@@ -168,6 +172,7 @@ pub fn bundle_entries(bundle: &[u8], width: u16) -> Result<Vec<&[u8]>, BundleErr
         entries.push(entry);
         rest = after;
     }
+
     match rest {
         [] => Ok(entries),
         _ => Err(broken(&entries)),
@@ -211,6 +216,7 @@ fn parse(path: &str) -> Option<TileId> {
         let digits: u64 = group.trim_start_matches('x').parse().ok()?;
         number = number.checked_mul(INDEX_BASE)?.checked_add(digits)?;
     }
+
     // A tile cannot start beyond the last possible entry.
     number.checked_mul(u64::from(TILE_WIDTH))?;
     (width > 0).then_some(TileId {
@@ -249,6 +255,7 @@ mod tests {
             assert_eq!(TileId::parse(path).as_ref(), Ok(&tile));
             assert_eq!(tile.to_string(), path);
         }
+
         for wrong in [
             "",
             "tile",
@@ -307,6 +314,7 @@ mod tests {
         for line in lines {
             push_to_bundle(&mut bundle, line);
         }
+
         assert_eq!(bundle.get(..6).unwrap(), b"\0\0\0\x02{}");
         assert_eq!(bundle_entries(&bundle, 3).unwrap(), lines);
         for (width, cut) in [(2, 0), (4, 0), (3, 1)] {

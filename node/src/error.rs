@@ -48,7 +48,8 @@ impl ApiError {
 
     /// Creates an error with any code about one field.
     pub fn at(code: ErrorCode, field: impl Into<String>, message: impl Into<String>) -> Self {
-        let (field, message) = (field.into(), message.into());
+        let field = field.into();
+        let message = message.into();
         let mut error = Self::new(code, format!("`{field}`: {message}"));
         error.field = Some(field);
         error
@@ -74,6 +75,7 @@ impl From<ApiError> for Status {
         if let Some(field) = error.field {
             details.add_bad_request_violation(field, error.message.clone());
         }
+
         if let Some(after) = retry_after(error.code) {
             details.set_retry_info(Some(after));
         }

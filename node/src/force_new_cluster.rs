@@ -104,6 +104,7 @@ impl<E: Env> Survivor<E> {
         {
             return Err(ForceNewClusterError::HalfMade(half_made));
         }
+
         let opened = Ledger::open(env.disk().clone())?;
         let (engine, limits) = state::engine_in(env.disk(), &config.state);
         let reader = opened.ledger.reader();
@@ -170,6 +171,7 @@ impl<E: Env> Survivor<E> {
             let node = self.node;
             return Err(ForceNewClusterError::UsedNumber { node, node_max });
         }
+
         // A restored directory has no identity or cosigner key yet. An existing member's key must
         // match the one in the ledger.
         Identity::start(&self.env, self.node.0)?;
@@ -178,6 +180,7 @@ impl<E: Env> Survivor<E> {
         if !store.can_seal(&self.ledger, &self.log) {
             return Err(ForceNewClusterError::NoLogKeys);
         }
+
         let own = keys.cosigner.as_ref().map(|key| key.public().key);
         let mut members = self.log.members.iter();
         let member_entry = members.find(|member| member.node == self.node);
@@ -185,6 +188,7 @@ impl<E: Env> Survivor<E> {
             let node = self.node;
             return Err(ForceNewClusterError::UsedNumber { node, node_max });
         }
+
         let own = (self.node.0, self.peer.clone());
         force_single_member(&self.wal, &mut self.recovered, self.applied, own).await?;
         self.wal.close().await;

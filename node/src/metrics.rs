@@ -181,6 +181,7 @@ mod tests {
                 "{line} is not in\n{text}"
             );
         }
+
         let gauges = text.lines().filter(|line| line.ends_with(" gauge"));
         let odd: Vec<_> = gauges.filter(|line| line.contains("_total ")).collect();
         assert_eq!(
@@ -218,6 +219,7 @@ needs the right `metrics` or `operate`. See [Monitoring](../operate/monitoring.m
                 .get_or_create(&[("tenant", "acme".to_owned())])
                 .set(1);
         }
+
         let mut page = INTRODUCTION.to_owned();
         // Each family has a HELP line, a TYPE line and at least one sample.
         for family in metrics.text().split("# HELP ").skip(1) {
@@ -225,6 +227,7 @@ needs the right `metrics` or `operate`. See [Monitoring](../operate/monitoring.m
             let [help, kind, sample, ..] = lines[..] else {
                 panic!("a metric has no sample: {family}");
             };
+
             let help = help.split_once(' ').unwrap_or_default().1;
             let kind = kind.rsplit(' ').next().unwrap_or_default();
             let series = sample.split([' ', '}']).next().unwrap_or_default();

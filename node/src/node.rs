@@ -166,7 +166,9 @@ pub(crate) async fn run_with_secrets<E: Env>(
     drop(listen(&env, &config).await?);
     let mut stop = std::pin::pin!(stop);
     loop {
-        let (env, config, tokens) = (env.clone(), (config.clone(), secrets), tokens.clone());
+        let env = env.clone();
+        let config = (config.clone(), secrets);
+        let tokens = tokens.clone();
         // Boxed, because the caller would otherwise hold this large future inline.
         match Box::pin(run_once(env, config, tokens, stop.as_mut(), &inspect)).await? {
             ExitReason::Stopped => return Ok(()),
@@ -213,12 +215,14 @@ async fn run_once<E: Env>(
     };
     let mut running = join(env, (config, route), data, readiness, inspect).await?;
     running.watch(clock, storage, redo);
+
     let api = running.serve(tokens).await?;
     let exit_reason = running.wait_for_exit(stop).await;
     if running.config.access.trail {
         api.flush_trail(api.cluster.env.monotonic() + FLUSH_TIMEOUT)
             .await;
     }
+
     drop(api);
     running.drain(&stopping).await;
     exit_reason
@@ -267,8 +271,10 @@ async fn recover<E: Env>(
     if let Some(restored) = UnfinishedRestore::find(env.disk()).map_err(NodeError::Folder)? {
         return Err(NodeError::NotBegun(restored));
     }
+
     Identity::check(env, config.node.id)?;
-    let (node, in_memory) = (NodeId(config.node.id), config.keys.in_memory.as_ref());
+    let node = NodeId(config.node.id);
+    let in_memory = config.keys.in_memory.as_ref();
     let (keys, key_store) = Keys::load_all(env, node, in_memory, secrets)?;
 
     let opened = Ledger::open(env.disk().clone())?;
@@ -276,10 +282,12 @@ async fn recover<E: Env>(
     if let Some(why) = opened.slot_lost {
         tracing::error!(%why, "a marker slot is damaged; using the other one");
     }
+
     for problem in opened.restored {
         tracing::error!(%problem, "a derived file was damaged and has been rebuilt");
     }
-    let (ledger, marker) = (opened.ledger, opened.marker);
+    let ledger = opened.ledger;
+    let marker = opened.marker;
     ledger.limit_pending_values(config.values.index_pending_max);
     archiver::attach(env, &config.archive, &ledger.reader()).map_err(NodeError::Archive)?;
     let genesis = StoredGenesis::load(env, recorded(&ledger.reader()).as_ref())?;
@@ -297,10 +305,12 @@ async fn recover<E: Env>(
         let settled = snapshot::install::finish(env, &wal, &mut recovered, &manifest);
         settled.await.map_err(NodeError::Folder)?;
     }
+
     let shelf = SnapshotRegistry::load(env.disk(), marker.last_applied, marker.size);
     let shelf = shelf.map_err(NodeError::Folder)?;
     let invitation = Invitation::load(env.disk()).map_err(NodeError::Folder)?;
     let redo = Redo::load(env.disk()).map_err(NodeError::Folder)?;
+
     // This comes last, so that a start that fails above is not counted.
     let identity = Identity::start(env, config.node.id)?;
     Ok(RecoveredData {
@@ -344,7 +354,8 @@ async fn join<E: Env>(
     let tls = route.tls.clone();
     let peers = Peers::with_route(env.clone(), Arc::clone(&data.introductions), route);
     let (genesis, _) = watch::channel(data.genesis.map(|stored| stored.body));
-    let (reader, repairer) = (data.ledger.reader(), data.ledger.repairer());
+    let reader = data.ledger.reader();
+    let repairer = data.ledger.repairer();
     let (applied, applying) = watch::channel(Applying::default());
     let offers = MarkerQueue::default();
     let machine = LedgerMachine::new(
@@ -405,6 +416,7 @@ async fn join<E: Env>(
         is_restoring: data.redo.is_some().into(),
         env,
     });
+
     // Let the node contact its peers right away: they may report that it was removed while it was
     // down.
     cluster.refresh_peer_addresses();
@@ -444,7 +456,8 @@ fn start_proposer<E: Env>(
     inputs: Inputs,
     config: &Config,
 ) -> (Proposer, Task) {
-    let (limits, sealing) = (config.limits.clone(), config.sealing.clone());
+    let limits = config.limits.clone();
+    let sealing = config.sealing.clone();
     let (proposer, proposing) =
         proposer::proposer(env.clone(), consensus.clone(), inputs, limits, sealing);
     (proposer, env.spawn("proposer", proposing))
@@ -493,10 +506,8 @@ fn start_markers<E: Env>(
     requests: mpsc::Receiver<MarkerRequest>,
     writer: MarkerWriter<E::Disk>,
 ) -> Task {
-    let (own, consensus) = (
-        Arc::clone(&cluster.own.introductions),
-        cluster.consensus.clone(),
-    );
+    let own = Arc::clone(&cluster.own.introductions);
+    let consensus = cluster.consensus.clone();
     let markers = Markers {
         env: cluster.env.clone(),
         wal: cluster.log.wal.clone(),
@@ -520,7 +531,8 @@ impl<E: Env> Running<E> {
         storage: watch::Sender<Storage>,
         redo: Option<Redo>,
     ) {
-        let (env, config) = (self.cluster.env.clone(), self.config.clone());
+        let env = self.cluster.env.clone();
+        let config = self.config.clone();
         let cluster = || Arc::clone(&self.cluster);
         let stopping = || self.readiness.stopping.clone();
         let purger = Purger {
@@ -597,13 +609,16 @@ impl<E: Env> Running<E> {
         });
         let listeners = listen(env, &self.config).await?;
         self.tasks.extend(serve(&api, listeners));
+
         let observer = observe(Arc::clone(&self.cluster), self.readiness.stopping.clone());
         self.tasks.push(env.spawn("observer", observer));
-        let (trail_api, is_enabled) = (Arc::clone(&api), self.config.access.trail);
+        let trail_api = Arc::clone(&api);
+        let is_enabled = self.config.access.trail;
         let trail = async move { trail_api.run_trail(is_enabled).await };
         self.tasks.push(env.spawn("trail", trail));
         let tenants = Arc::clone(&api).follow_tenants();
         self.tasks.push(env.spawn("tenants", tenants));
+
         let node = self.cluster.own.node;
         tracing::info!(%node, client = %self.config.listen.client, "serving");
         Ok(api)
@@ -640,6 +655,7 @@ impl<E: Env> Running<E> {
                 tracing::warn!(name, "a task did not end in time");
             }
         }
+
         self.cluster.consensus.shutdown().await;
         let _ = tokio::time::timeout(TASK_JOIN_TIMEOUT, self.marker_lane.join()).await;
         // Close the log, because the next start in this process reopens it.

@@ -261,7 +261,8 @@ pub async fn check_ready(config_file: &Path) -> Result<Option<String>, ProcessEr
         Tls::client(TlsFiles { ca, own: None })
     });
     let tls = tls.transpose().map_err(NodeError::from)?;
-    let (hosts, address) = (config.hosts(), local_address(config.listen.http));
+    let hosts = config.hosts();
+    let address = local_address(config.listen.http);
     let response = get(
         address,
         tls.as_ref().zip(hosts.first().map(String::as_str)),
@@ -296,6 +297,7 @@ fn read_log_keys(
     let Some(path) = keys.log.as_deref().map(|file| base_dir.join(file)) else {
         return Ok(secrets);
     };
+
     let text = if let Some(command) = &keys.unwrap_command {
         let timeout = Duration::from_millis(keys.unwrap_timeout_ms);
         let command = KeyCommand::new(command.clone(), base_dir, timeout);

@@ -60,6 +60,7 @@ impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
                 sent => self.sent += sent,
             }
         }
+
         self.buffer.clear();
         self.sent = 0;
         self.flushes = 0;
@@ -98,6 +99,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
         if len > BUFFER_MAX {
             return Pin::new(&mut self.stream).poll_write_vectored(context, bytes);
         }
+
         for bytes in bytes {
             self.buffer.extend_from_slice(bytes);
         }
@@ -157,6 +159,7 @@ mod tests {
         assert!(!early.await, "the headers were sent without the message");
         near.write_all(b"message").await.unwrap();
         near.flush().await.unwrap();
+
         let len = far.read(&mut read).await.unwrap();
         assert_eq!(read.get(..len), Some(&b"head message"[..]));
 
@@ -165,6 +168,7 @@ mod tests {
         for part in [&b"before"[..], &large, b"after"] {
             near.write_all(part).await.unwrap();
         }
+
         near.shutdown().await.unwrap();
         let mut all = Vec::new();
         far.read_to_end(&mut all).await.unwrap();

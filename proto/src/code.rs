@@ -384,6 +384,7 @@ gateway's HTTP errors have [their own page](gateway-errors.md).
                 "{first} before {second}"
             );
         }
+
         for code in ErrorCode::ALL {
             let text = code.as_str();
             assert!(text.len() <= 63 && text.chars().all(|c| c.is_ascii_uppercase() || c == '_'));

@@ -46,6 +46,7 @@ impl Authority {
             now + later
         }
         .into();
+
         let certificate = params.signed_by(&key, &self.issuer).unwrap().pem();
         let [crt, secret] = ["crt", "key"].map(|kind| self.folder.join(format!("{name}.{kind}")));
         fs::write(&crt, certificate).unwrap();
@@ -125,6 +126,7 @@ async fn a_handshake_identifies_both_sides_or_explains_the_failure() {
     let untrusted = member(theirs.issue("one", "node-1", 3_600), "node-1");
     let (_, refused) = handshake(&untrusted, Listener::Clients, &anonymous, "node-1").await;
     assert!(refused.contains("not signed by a trusted CA"), "{refused}");
+
     // This client trusts the cluster's CA, but the cluster does not trust the client's.
     let mut files = theirs.issue("two", "node-2", 3_600);
     files.ca = ours.folder.join("ca.crt");
@@ -158,6 +160,7 @@ async fn reloaded_files_apply_to_new_connections_and_invalid_ones_are_ignored() 
     let Reload::Refused(error) = node.refresh() else {
         panic!("a key that does not match the certificate was accepted")
     };
+
     assert!(
         error.to_string().contains("does not match the certificate"),
         "{error}"
@@ -181,6 +184,7 @@ async fn reloaded_files_apply_to_new_connections_and_invalid_ones_are_ignored() 
         };
         assert!(error.to_string().contains(named), "{error}");
     }
+
     fs::remove_file(&own.key).unwrap();
     assert!(matches!(node.refresh(), Reload::Refused(_)));
     let (caller, refused) = handshake(&node, Listener::Peers, &node, "node-1").await;

@@ -10,6 +10,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let [_, policy, proof, leaf] = &env::args().collect::<Vec<_>>()[..] else {
         return Err("usage: other-verifier POLICY PROOF LEAF".into());
     };
+
     let policy = Policy::parse(&fs::read_to_string(policy)?)?;
     let proof = ProofBundle::parse(&fs::read(proof)?)?;
     let verdict = policy.verify(proof.checkpoint())?;
@@ -20,6 +21,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         path: proof.path().to_vec(),
     };
     inclusion.verify(&leaf_hash(&fs::read(leaf)?), &head)?;
+
     let witnesses: Vec<_> = verdict.witnesses.iter().map(|(name, _)| name).collect();
     println!(
         "accepted: entry {}, witnessed by {witnesses:?}",

@@ -32,6 +32,7 @@ impl Archive {
         if address.is_none() && !location.is_dir() {
             return Err(ReadError::new(location, "the archive is not a directory"));
         }
+
         Ok(Self {
             #[cfg(feature = "s3")]
             bucket: address

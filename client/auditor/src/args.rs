@@ -386,6 +386,7 @@ mod tests {
         let Ok(Command::Ledger(args)) = &ledger else {
             panic!("{ledger:?}");
         };
+
         assert_eq!([args.max_age, args.max_unwitnessed], [Some(expected); 2]);
         let interval = |text| match parse(&format!("watch --state s --init n --interval {text}")) {
             Ok(Command::Watch(args)) => Some(args.interval),

@@ -29,6 +29,7 @@ pub(crate) fn run(
     expected.index.tenant.clone_from(&args.tenant);
     expected.approvers.clone_from(&args.approvers);
     expected.require_complete = args.require == Some(Requirement::Complete);
+
     let subject = expected.add_subject(args.subject.as_deref().unwrap_or_default());
     subject.map_err(|problem| ReadError::new("--subject".as_ref(), problem))?;
     complete::replay(args, &bundle.note, policy, &mut expected.index)?;
@@ -45,6 +46,7 @@ pub(crate) fn run(
             records.add(entry.seq, checked);
         }
     }
+
     let asked = args
         .index
         .asked(args.subject.as_deref(), args.tenant.as_deref());
@@ -56,12 +58,14 @@ pub(crate) fn run(
 }
 
 fn details(verified: &Verification, trust: &TrustSummary, records: &Records) -> String {
-    let (mut page, report) = (TextReport::default(), &verified.report);
+    let mut page = TextReport::default();
+    let report = &verified.report;
     page.line("report", escaped(&report.subject));
     page.line("", &verified.id);
     for (statement, judgement) in &verified.statements {
         page.judgement("claim", statement, judgement);
     }
+
     for (at, item) in verified.not_proved.iter().enumerate() {
         let label = if at == 0 { "limits" } else { "" };
         page.line(label, format_args!("- {item}"));
@@ -73,6 +77,7 @@ fn details(verified: &Verification, trust: &TrustSummary, records: &Records) -> 
     for note in &report.notes {
         page.note(note);
     }
+
     page.tests(&report.tests, report.outcome);
     page.findings(&report.findings);
     page.text.push_str(&records.to_text());

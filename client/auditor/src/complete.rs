@@ -49,7 +49,8 @@ pub(crate) fn run(
     args.verdict
         .require_age(&age, &mut verdict.findings, &mut verdict.outcome);
 
-    let (mut records, mut matches) = (Records::new(output), Vec::new());
+    let mut records = Records::new(output);
+    let mut matches = Vec::new();
     let listed = report.matches.as_deref().unwrap_or_default();
     for source in &file.entries {
         let is_match = listed.binary_search(&source.index).is_ok();
@@ -62,6 +63,7 @@ pub(crate) fn run(
             matches.extend(is_match.then_some(entry));
         }
     }
+
     let asked = args
         .index
         .asked(args.subject.as_deref(), args.tenant.as_deref());
@@ -100,6 +102,7 @@ pub(crate) fn replay(
     let Some(source) = &args.index.replay else {
         return Ok(());
     };
+
     let source = &ledger_args(args, source)?;
     let note = Note::parse(note.as_bytes()).ok();
     let Some(Checkpoint {
@@ -109,6 +112,7 @@ pub(crate) fn replay(
         // The verdict on the file says why.
         return Ok(());
     };
+
     // Witnesses are required for the file's checkpoint, not for whatever the ledger has after it.
     let policy = policy.without_witnessed().without_retired_algorithms();
     let is_pinned = policy
@@ -124,6 +128,7 @@ pub(crate) fn replay(
     let mut replay = Replay::new(&policy);
     replay.ignore_clock();
     Recomputation::attach(&mut replay, false);
+
     let ((report, _), _) = ledger::audit_source(source, replay, &mut Records::new(Output::Text))?;
     if report.outcome == Outcome::Proved && report.origin == Some(origin) && report.size >= size {
         expected.replayed = Some((size, root));
@@ -138,7 +143,8 @@ fn details(
     trust: &TrustSummary,
     records: &Records,
 ) -> String {
-    let (mut page, report) = (TextReport::default(), &index.report);
+    let mut page = TextReport::default();
+    let report = &index.report;
     page.judgement("claim", &index.statement, &report.tests.complete);
     page.outside(&index.outside);
     page.line("log", escaped(&report.origin));
@@ -146,6 +152,7 @@ fn details(
     for note in &report.notes {
         page.note(note);
     }
+
     if !matches.is_empty() {
         page.gap();
     }
@@ -154,6 +161,7 @@ fn details(
         let line = format!("{} {} {}", entry.time, entry.op(), escaped(&subject));
         page.line(&format!("entry {}", entry.seq), line);
     }
+
     if matches.len() > LISTED_MAX {
         let more = matches.len() - LISTED_MAX;
         page.line(
@@ -161,6 +169,7 @@ fn details(
             format_args!("and {more} more (use --output json to list all)"),
         );
     }
+
     page.tests(&report.tests, report.outcome);
     page.findings(&report.findings);
     page.text.push_str(&records.to_text());

@@ -52,6 +52,7 @@ impl LedgerDir {
                 "not a ledger directory: it contains neither `entries` nor `ledger/entries`";
             return Err(ReadError::new(dir, message));
         };
+
         let mut folder = Self {
             root,
             entry_files: Vec::new(),
@@ -62,6 +63,7 @@ impl LedgerDir {
             first_bytes: 0,
         };
         folder.first_bytes = folder.entry_bytes();
+
         // A running node stores a checkpoint after its entries, so checkpoints are listed first.
         folder.list_checkpoints()?;
         for name in folder.names("entries")? {
@@ -74,6 +76,7 @@ impl LedgerDir {
                     .push(format!("entries/{}", escaped(&name))),
             }
         }
+
         // If this directory is missing, each of its files is reported as missing later.
         for name in folder.names("tree").unwrap_or_default() {
             let parts = name.split_once('-');
@@ -90,6 +93,7 @@ impl LedgerDir {
                     .push(format!("tree/{}", escaped(&name))),
             }
         }
+
         // A running node writes a file's index before it deletes the file, so indexes are listed last.
         folder.list_archived()?;
         folder.entry_files.extend(folder.archived.keys());
@@ -102,6 +106,7 @@ impl LedgerDir {
         if !self.root.join("archived").is_dir() {
             return Ok(());
         }
+
         for name in self.names("archived")? {
             let parsed = name.strip_suffix(".index").and_then(|stem| {
                 let (first, root) = stem.split_once('-')?;
@@ -130,6 +135,7 @@ impl LedgerDir {
         if !self.has_checkpoints() {
             return Ok(());
         }
+
         for name in self.names("checkpoints")? {
             match parse_padded(&name, 16) {
                 Some(size) => self.checkpoints.push(size),
@@ -310,6 +316,7 @@ impl DerivedFile {
             file.consume(LEN);
             return None;
         }
+
         let mut stored = [0; LEN];
         let difference = match file.read_exact(&mut stored) {
             Ok(()) if stored == item => None,

@@ -86,6 +86,7 @@ impl Entries {
         if let Some(pending_end) = self.pending_end.take() {
             return Ok(Next::End(pending_end));
         }
+
         match self.chunks.next() {
             Some(Parsed::More(chunk, too_long)) => {
                 self.pending_end = too_long.then_some(End::TooLong);
@@ -102,11 +103,13 @@ fn parse((lines, mode): (Lines, Mode)) -> Parsed {
         Lines::More(bytes) => bytes,
         Lines::Last(last) => return Parsed::Last(last),
     };
-    let (mut lines, mut start) = (Vec::new(), 0);
+    let mut lines = Vec::new();
+    let mut start = 0;
     for end in memchr::memchr_iter(b'\n', &bytes) {
         lines.extend(bytes.get(start..end));
         start = end + 1;
     }
+
     let valid = lines
         .iter()
         .take_while(|line| line.len() <= ENTRY_LEN_MAX)
@@ -143,6 +146,7 @@ impl Iterator for Files {
                 Err(error) => return Some((Lines::Last(Err(error)), self.mode)),
             }
         }
+
         let (file, rest) = self.open.as_mut()?;
         let lines = read_lines(file, rest);
         if matches!(lines, Lines::Last(_)) {
@@ -164,6 +168,7 @@ fn read_lines(file: &mut Contents, rest: &mut Vec<u8>) -> Lines {
             let after = rest.split_off(last + 1);
             return Lines::More(std::mem::replace(rest, after));
         }
+
         let ended = read == 0;
         match rest.len() {
             0 if ended => return Lines::Last(Ok(End::Complete)),

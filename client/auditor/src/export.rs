@@ -76,9 +76,11 @@ pub(crate) fn check(
     if is_inside(&args.trust.policy, &args.dir) {
         let message = "the trust policy is inside the export, so the exporter chose the keys: use \
                  your own policy";
-        let (code, place) = ("policy-of-the-export", "--trust");
+        let code = "policy-of-the-export";
+        let place = "--trust";
         check.report(Finding::new(Fault::PolicyNotMet, code, place, message));
     }
+
     check.follow(&membership_changes(&args.dir.join(MEMBERS_FILE))?);
     let proofs = outside_proofs(&args.dir.join(OUTSIDE_FILE))?;
     check.outside(proofs, saved_heads::options(&args.since)?);
@@ -89,12 +91,14 @@ pub(crate) fn check(
             &read_original(&args.dir.join(name), len_max(name), is_original)?,
         );
     }
+
     note_unknown_files(&args.dir, &mut check)?;
     read_lines(&args.dir.join(ENTRIES_FILE), &mut check, on_line)?;
     let (mut report, outside) = check.finish_with_outside(&expectations(args));
     if args.require == Some(Requirement::Complete) {
         require_complete(&mut report);
     }
+
     let age = summary::age_of_export(&report, &outside);
     args.verdict
         .require_age(&age, &mut report.findings, &mut report.outcome);
@@ -152,7 +156,8 @@ fn read_lines(
     let read_error = |error: io::Error| ReadError::new(path, error);
     let progress = Progress::new(fs::metadata(path).map_err(read_error)?.len());
     let mut lines = LineReader::open(path).map_err(read_error)?;
-    let (mut line, mut is_first) = (Vec::new(), true);
+    let mut line = Vec::new();
+    let mut is_first = true;
     loop {
         let read = lines.read(&mut line).map_err(read_error)?;
         // A byte order mark or trailing whitespace is never part of an entry, so it is stripped.
@@ -160,6 +165,7 @@ fn read_lines(
         if is_first && text == Err(TextError::Utf16) {
             return Err(ReadError::new(path, TextError::Utf16));
         }
+
         is_first = false;
         let entry = text
             .as_ref()
@@ -176,7 +182,8 @@ fn read_lines(
             LineStatus::Torn | LineStatus::TooLong => {
                 let message =
                     "the last line is truncated, or a line exceeds the maximum entry size";
-                let (fault, code) = (Fault::Tampered, "entry-malformed");
+                let fault = Fault::Tampered;
+                let code = "entry-malformed";
                 check.report(Finding::new(fault, code, ENTRIES_FILE, message));
                 false
             }
@@ -207,7 +214,8 @@ fn require_complete(report: &mut ExportReport) {
         return;
     }
     let message = format!("completeness was required but is {}", complete.in_words());
-    let (fault, code) = (Fault::PolicyNotMet, "not-complete");
+    let fault = Fault::PolicyNotMet;
+    let code = "not-complete";
     let finding = Finding::new(fault, code, "the three tests", message);
     report.findings.push(finding);
     report.outcome = Outcome::of(&report.findings);
@@ -233,6 +241,7 @@ fn note_unknown_files(dir: &Path, check: &mut ExportCheck<'_>) -> Result<(), Rea
             unknown_files.push(escaped(&name).to_string());
         }
     }
+
     if !unknown_files.is_empty() {
         unknown_files.sort();
         let names = unknown_files.join(", ");

@@ -51,8 +51,10 @@ pub(crate) fn audit(
         if page.is_empty() {
             break;
         }
+
         let lines: Vec<&[u8]> = page.iter().map(AsRef::as_ref).collect();
-        let (start, entries) = (replay.size(), ReadEntry::each_in(replay.mode(), &lines));
+        let start = replay.size();
+        let entries = ReadEntry::each_in(replay.mode(), &lines);
         replay.prefetch(&entries);
         for entry in &entries {
             // Entries that were not sealed when the audit began are out of scope.
@@ -66,6 +68,7 @@ pub(crate) fn audit(
         }
         records.add_each(start..replay.size(), Checked::each(&entries));
     }
+
     progress.finish();
     if replay.stopped().is_none() {
         // This checkpoint was fetched first; all earlier ones have been verified by now.

@@ -127,6 +127,7 @@ impl IndexArgs {
         if let Some(typed) = &self.person {
             self.add_keys(expected.person.insert(lookup::person(typed)), tenant)?;
         }
+
         let version = self.model_version.as_deref();
         let spelled = [
             self.decision.as_deref().map(lookup::decision),
@@ -139,6 +140,7 @@ impl IndexArgs {
             expected.names.extend(spellings.pop());
             expected.other_spellings.append(&mut spellings);
         }
+
         let names = &mut expected.names;
         names.extend(self.pseudonym.map(|it| Name::person(&it.to_string())));
         names.extend(self.fingerprint.as_ref().map(Name::fingerprint));

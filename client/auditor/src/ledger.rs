@@ -62,6 +62,7 @@ pub(crate) fn run_with(args: &LedgerArgs, verdict: VerdictArgs, output: Output) 
         let (place, note) = saved_heads::note(since)?;
         replay.since(&place, &note);
     }
+
     saved_heads::push_heads(&args.heads, &mut replay)?;
     if let Some(tail) = args.max_unwitnessed {
         replay.allow_unwitnessed(u64::try_from(tail.as_millis()).unwrap_or(u64::MAX));
@@ -70,6 +71,7 @@ pub(crate) fn run_with(args: &LedgerArgs, verdict: VerdictArgs, output: Output) 
         replay.require_sealed_since(before_now(max_age));
         replay.require_sealed_until(now().plus_millis(FUTURE_TOLERANCE_MS));
     }
+
     let index = Recomputation::attach(&mut replay, args.skip_index);
     let mut records = Records::new(output);
     let anchors = args.anchors.load(&mut replay, now())?;
@@ -77,6 +79,7 @@ pub(crate) fn run_with(args: &LedgerArgs, verdict: VerdictArgs, output: Output) 
     if let Some(anchors) = anchors {
         anchors.finish(&mut report, outside.founded);
     }
+
     // The `--max-age` of this command goes by the ledger's clock, so the age must too.
     let nobody = OutsideReport::default();
     let witnesses = args.max_age.map_or(&outside, |_| &nobody);
@@ -134,6 +137,7 @@ pub(crate) fn audit_source(
     if !URL_SCHEMES.iter().any(|scheme| source.starts_with(scheme)) {
         return audit_directory(args, replay, records);
     }
+
     let over_grpc = source.starts_with("grpc");
     let tls = match &args.ca {
         Some(ca) => Some(TlsFiles {
@@ -152,16 +156,19 @@ pub(crate) fn audit_source(
         let message = "`--hashes-only` requires the node's HTTP port: http://host:port";
         return Err(ReadError::new(&args.dir, message));
     }
+
     if over_grpc {
         let node = grpc::Node::new(&source, token.as_deref(), tls)?;
         let compared = "chain, tree, rules (stored tree and offsets are not available over gRPC)";
         return Ok((grpc::audit(&node, replay, records)?, compared));
     }
+
     let remote = tiles::Remote::new(&source, token, tls.as_ref())?;
     if args.hashes_only {
         let report = tiles::rebuild(&remote, replay)?;
         return Ok((report, "hash tiles only"));
     }
+
     Ok((
         tiles::audit(&remote, replay, records)?,
         "chain, tree, rules, hash tiles",
@@ -248,13 +255,15 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
         for first in &self.folder.entry_files {
             let size = self.replay.size();
             if *first != size.0 {
-                let (expected, found) = (entry_file(size.0), entry_file(*first));
+                let expected = entry_file(size.0);
+                let found = entry_file(*first);
                 let message =
                     format!("expected a file that starts at entry {size}, but found {found}");
                 self.stop("entries-missing", message, |finding| {
                     finding.but(expected, found)
                 });
             }
+
             if self.replay.stopped().is_some() {
                 return;
             }
@@ -280,6 +289,7 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
         if let Some(difference) = difference {
             self.report_difference(&offsets.name, &difference, |_| Seq(first));
         }
+
         let mut end = 0;
         loop {
             let next = self.entries.next()?;
@@ -287,6 +297,7 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
                 self.report_overfull_file(first);
                 return Ok(());
             }
+
             match next {
                 Next::End(End::Complete) => break,
                 Next::End(End::Torn) if self.is_unsealed() => {
@@ -310,6 +321,7 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
                 }
             }
         }
+
         if let Some((name, difference)) = offsets.end() {
             self.report_difference(&name, &difference, |index| Seq(first + index));
         }
@@ -331,7 +343,8 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
         start: u64,
         offsets: &mut DerivedFile,
     ) -> u64 {
-        let (size, mut end) = (self.replay.size(), start);
+        let size = self.replay.size();
+        let mut end = start;
         self.replay.prefetch(&chunk.entries);
         for (entry, len) in chunk.iter() {
             end += len;
@@ -340,6 +353,7 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
                 break;
             }
         }
+
         self.records
             .add_each(size..self.replay.size(), chunk.checked);
         self.progress.advance(end - start);
@@ -351,8 +365,11 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
         if !self.continues_in(first) {
             return self.report_overfull_file(first);
         }
-        let (per_file, mut differences) = (self.entries_per_file(), Vec::new());
-        let (tree, folder) = (&mut self.tree, self.folder);
+
+        let per_file = self.entries_per_file();
+        let mut differences = Vec::new();
+        let tree = &mut self.tree;
+        let folder = self.folder;
         let mut compare = |level, index, hash| {
             tree.expect(
                 folder,
@@ -367,6 +384,7 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
         if !self.replay.push_read(entry, &mut compare) {
             return;
         }
+
         for (name, difference, seq) in differences {
             self.report_difference(&name, &difference, |_| seq);
         }
@@ -392,13 +410,15 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
 
     fn read_checkpoints_beyond(&mut self) {
         if !self.folder.has_checkpoints() {
-            let (message, place) = ("the directory does not exist", "checkpoints");
+            let message = "the directory does not exist";
+            let place = "checkpoints";
             let finding = Finding::new(Fault::NotUnderstood, "not-readable", place, message);
             self.replay.report(finding);
         }
         if self.replay.stopped().is_some() {
             return;
         }
+
         while let Some(size) = self.checkpoints.next() {
             let name = checkpoint_file(size);
             match read::file(&self.folder.path(&name), NOTE_LEN_MAX) {
@@ -413,12 +433,15 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
         if self.replay.stopped().is_some() {
             return;
         }
+
         let size = self.replay.size();
         let StoredTree { current, compared } = std::mem::take(&mut self.tree);
         for (level, first) in self.folder.tree_files.difference(&compared) {
-            let (name, difference) = (tree_file(*level, *first), Difference::Long { items: 0 });
+            let name = tree_file(*level, *first);
+            let difference = Difference::Long { items: 0 };
             self.report_difference(&name, &difference, |_| Seq(size.0));
         }
+
         for (name, difference) in current.into_iter().filter_map(DerivedFile::end) {
             self.report_difference(&name, &difference, |_| Seq(size.0));
         }
@@ -569,6 +592,7 @@ impl StoredTree {
                 report_difference(name, difference);
             }
         }
+
         let derived = self.current.get_mut(usize::from(level));
         let derived = derived.expect("invariant: a level begins after the one below it");
         if let Some(difference) = derived.expect(hash.0) {

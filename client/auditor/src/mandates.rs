@@ -47,16 +47,20 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
     let mut tenants = BTreeMap::new();
     let checked = export::check(&args.export, &mut |line| add(&mut tenants, line))?;
     let verdict = checked.to_text(&args.export);
-    let (export, outside) = (checked.report, checked.outside);
-    let (id, trust) = (checked.id, checked.trust);
+    let export = checked.report;
+    let outside = checked.outside;
+    let id = checked.id;
+    let trust = checked.trust;
     let is_proved = export.outcome.exit_code() == 0;
     if !is_proved {
         tenants.clear();
     }
+
     let Verdicts { cases, retracted } = judge_all(tenants, &export, &args.approvers);
     let worst = cases.iter().map(|case| case.judgement.rating()).max();
     // A retraction is its writer's statement, so it cannot turn a violation into a yes.
     let worst = worst.max((!retracted.is_empty()).then_some(Rating::AsStated));
+
     // Any entry that the export leaves out could be a withdrawal or a violation.
     let is_partial = export.from != Seq(0) || export.hidden > 0;
     let governed = match worst {
@@ -96,6 +100,7 @@ fn add(tenants: &mut BTreeMap<String, Tenant>, line: &[u8]) {
     if !matches!(entry.body, Body::RecordAdd(_) | Body::Erase(_)) {
         return;
     }
+
     let tenant = tenants.entry(entry.tenant.clone()).or_default();
     match &entry.subject {
         Subject::Decision(id) => tenant.cases.entry(id.clone()).or_default().push(entry),
@@ -108,11 +113,13 @@ fn judge_all(
     export: &ExportReport,
     approvers: &[String],
 ) -> Verdicts {
-    let (mut verdicts, as_of) = (Verdicts::default(), export.last.unwrap_or_default());
+    let mut verdicts = Verdicts::default();
+    let as_of = export.last.unwrap_or_default();
     for (name, mut tenant) in tenants {
         if export.from != Seq(0) {
             tenant.approvals.set_partial();
         }
+
         for (id, entries) in tenant.cases {
             let entries: Vec<_> = entries.iter().collect();
             let mut judgement = judge(&entries, &tenant.approvals, approvers, as_of);
@@ -124,6 +131,7 @@ fn judge_all(
                     retracted_violations(&entries, &tenant.approvals, approvers, end);
                 list = &mut verdicts.retracted;
             }
+
             if !judgement.findings.is_empty() {
                 let tenant = name.clone();
                 list.push(Case {
@@ -151,11 +159,15 @@ fn text(cases: &[Case], retracted: &[Case], governed: Rating, is_partial: bool) 
         let findings = findings.filter(|finding| finding.answer != Answer::Yes);
         open.extend(findings.map(|finding| (case, finding)));
     }
+
     open.sort_by_key(|(_, finding)| (std::cmp::Reverse(finding.rating()), finding.entry));
     for (case, finding) in open.iter().take(LISTED_MAX) {
-        let (id, question, answer) = (escaped(&case.id), finding.question, finding.answer);
+        let id = escaped(&case.id);
+        let question = finding.question;
+        let answer = finding.answer;
         page.line("case", format_args!("{id}: {question} {answer}, {finding}"));
     }
+
     if let more @ 1.. = open.len().saturating_sub(LISTED_MAX) {
         page.line(
             "",
@@ -170,6 +182,7 @@ fn text(cases: &[Case], retracted: &[Case], governed: Rating, is_partial: bool) 
         );
         page.line("caveat", caveat);
     }
+
     if is_partial {
         let caveat = "the export leaves out entries, which could withdraw an approval";
         page.line("caveat", caveat);

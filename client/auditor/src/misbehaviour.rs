@@ -118,6 +118,7 @@ fn render(file: &Misbehaviour, outcome: Outcome, reason: &str, output: Output) -
         });
         return format!("{report:#}\n");
     }
+
     let mut page = TextReport::default();
     page.line("log", escaped(&file.origin));
     page.line("reported", escaped(&file.explanation));
@@ -176,6 +177,7 @@ fn judge_fork(
     if root == smaller.root {
         return Err(nothing("the two notes are consistent"));
     }
+
     let reason = format!(
         "the log signed two histories: its notes of size {0} and {1} disagree about the first {0} \
          entries",
@@ -198,6 +200,7 @@ fn judge_entry(
         &checkpoint.root,
     )
     .map_err(|error| nothing(&format!("the inclusion path is invalid: {error}")))?;
+
     let fault = match Entry::parse(line) {
         Ok(entry) if entry.seq != seq => Some("it states another position"),
         Ok(entry) if checkpoint.size.last() == Some(seq) => seal_fault(checkpoint, &entry, line),
@@ -239,6 +242,7 @@ impl Keys {
         if head.origin != origin {
             return Err(nothing("a note belongs to another log"));
         }
+
         let is_signed_by = |key: &VerifierKey| {
             let mut lines = note.signatures.iter().filter(|line| key.names(line));
             lines.any(|line| key.verify(&note.text, &line.blob).is_ok())

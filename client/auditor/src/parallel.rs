@@ -106,6 +106,7 @@ impl<S: Iterator, O> Shared<S, O> {
             let woken = self.changed.wait(state);
             return woken.unwrap_or_else(PoisonError::into_inner);
         }
+
         state.free_slots -= 1;
         drop(state);
         let (index, item) = self.take();

@@ -16,6 +16,7 @@ pub(crate) fn run(args: &PolicyArgs, output: Output) -> CommandResult {
     if let Some(path) = &args.check {
         return check(path, output);
     }
+
     if let Some(path) = &args.export_c2sp_heads {
         let problem =
             "a tlog-proof needs a `head` line and a witness: `candor anchor policy` adds both";
@@ -57,8 +58,11 @@ fn check_text(path: &Path, policy: &Policy) -> String {
             ),
         }
     }
+
     for pin in policy.pins() {
-        let (origin, size, root) = (escaped(&pin.origin), pin.size, pin.root);
+        let origin = escaped(&pin.origin);
+        let size = pin.size;
+        let root = pin.root;
         if size == GENESIS_SIZE {
             page.line(
                 "genesis",
@@ -66,11 +70,13 @@ fn check_text(path: &Path, policy: &Policy) -> String {
             );
             continue;
         }
+
         page.line(
             "pin",
             format_args!("{origin} at size {size} has root {root}"),
         );
     }
+
     let nodes = policy.required_nodes();
     page.line(
         "quorum",
@@ -90,6 +96,7 @@ fn describe_outside(policy: &Policy, page: &mut TextReport) {
     for key in policy.head_keys() {
         page.line("head key", escaped(&key.to_string()));
     }
+
     for witness in policy.witnesses() {
         let role = if witness.is_checker {
             "checker"
@@ -98,12 +105,14 @@ fn describe_outside(policy: &Policy, page: &mut TextReport) {
         };
         page.line(role, escaped(&format!("{} {}", witness.name, witness.key)));
     }
+
     if let Some(name) = policy.witnessed() {
         page.line(
             "witnessed",
             format_args!("an audit requires `{}`", escaped(name)),
         );
     }
+
     for authority in policy.timestamp_authorities() {
         page.line("time stamps", escaped(&authority.name));
     }
@@ -112,6 +121,7 @@ fn describe_outside(policy: &Policy, page: &mut TextReport) {
             format!("{algorithm} counts only for entries that provably existed before {from}");
         page.line("retired", line);
     }
+
     if !policy.pins().iter().any(|pin| pin.size == GENESIS_SIZE) {
         let warning = "no genesis pin: any ledger under these keys is accepted";
         page.line("warning", warning);

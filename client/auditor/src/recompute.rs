@@ -31,6 +31,7 @@ impl Recomputation {
             replay.remark("the index was not recomputed (--skip-index)".to_owned());
             return Self(Rc::new(RefCell::new(State::Stopped)));
         }
+
         let state = Rc::new(RefCell::new(match Checker::open(Temporary::new()) {
             Ok(checker) => State::Checking(Box::new(checker)),
             Err(error) => State::Failed(error.to_string()),
@@ -78,6 +79,7 @@ impl State {
                 error => *self = Self::Failed(error.to_string()),
             }
         }
+
         let Self::Failed(error) = self else {
             return None;
         };

@@ -48,7 +48,8 @@ impl Checked {
             Body::RecordAdd(_) => Some(Self::of_record(&RecordText::of(entry)?, || step(entry))),
             Body::Erase(erase) => {
                 let digest = TaggedDigest::sha3(erase.digest);
-                let (reason, approver) = (escaped(&erase.reason), escaped(&erase.approver));
+                let reason = escaped(&erase.reason);
+                let approver = escaped(&erase.approver);
                 let description = format!("{digest}, approved by {approver}, reason: {reason}");
                 Some(Self::Erasure(description))
             }
@@ -150,6 +151,7 @@ impl Records {
             page.line("records", line);
             self.invalid.write(&mut page, "");
         }
+
         if self.erased.count > 0 {
             page.gap();
             self.erased.write(&mut page, "erased");
@@ -211,6 +213,7 @@ impl EntryList {
                 format_args!("entry {seq}: {text}"),
             );
         }
+
         let more = self.count - self.items.len();
         if more > 0 {
             page.line(

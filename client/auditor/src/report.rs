@@ -39,6 +39,7 @@ pub(crate) fn evidence_details(
     for note in &report.notes {
         page.note(note);
     }
+
     page.gap();
     for claim in &report.claims {
         page.judgement("claim", &claim.statement, &claim.judgement);
@@ -108,6 +109,7 @@ pub(crate) fn ledger_details(
         ),
         None => page.line("range", "no entries"),
     }
+
     page.trust(trust);
     page.line(
         "checked",
@@ -124,6 +126,7 @@ pub(crate) fn ledger_details(
     if let Some(newest) = &report.newest {
         page.note(newest);
     }
+
     page.tests(&report.tests, report.outcome);
     page.findings(&report.findings);
     page.text.push_str(records);
@@ -172,16 +175,19 @@ pub(crate) fn export_details(
     page.outside(outside);
     page.line("log", escaped(&report.origin));
     page.line("export", format_args!("sha3-256:{id}"));
-    let (from, to) = (report.from, report.to);
+    let from = report.from;
+    let to = report.to;
     page.line(
         "range",
         format_args!("entries {from} to {to} as of size {}", report.size),
     );
+
     let when = |time: Option<Micros>| match time {
         Some(time) => format!("at {time}"),
         None => "hidden".to_owned(),
     };
-    let (first, last) = (when(report.first), when(report.last));
+    let first = when(report.first);
+    let last = when(report.last);
     page.line("", format_args!("first entry {first}, last entry {last}"));
     page.line(
         "disclosed",
@@ -198,6 +204,7 @@ pub(crate) fn export_details(
     if let Some(checkpoint) = &report.checkpoint {
         page.note(checkpoint);
     }
+
     page.tests(&report.tests, report.outcome);
     page.findings(&report.findings);
     page.caveats(&report.caveats);
@@ -266,7 +273,10 @@ impl TextReport {
     /// Prints the first lines of a verdict: how far it holds against the operator.
     pub(crate) fn outside(&mut self, outside: &OutsideReport) {
         let gap = outside.clock_gap.iter().map(|gap| {
-            let (seq, dated, source, seen) = (gap.seq, gap.dated, escaped(&gap.source), gap.seen);
+            let seq = gap.seq;
+            let dated = gap.dated;
+            let source = escaped(&gap.source);
+            let seen = gap.seen;
             format!("entry {seq} is dated {dated}; its first outside time is {seen}, by {source}")
         });
         self.list("assurance", &[outside.summary(), gap.collect()].concat());
@@ -291,6 +301,7 @@ impl TextReport {
         for reason in note.judgement.reasons.iter().filter_map(|it| reworded(it)) {
             self.line("", reason);
         }
+
         let vouched: Vec<String> = note.vouched.iter().map(ToString::to_string).collect();
         if !vouched.is_empty() {
             self.line(
@@ -298,6 +309,7 @@ impl TextReport {
                 format_args!("vouched for by nodes {}", vouched.join(", ")),
             );
         }
+
         self.names("witnessed by", &note.witnessed);
         self.names("ignored signatures from unknown keys:", &note.unknown);
         self.names("cosignatures dated before the seal:", &note.early);
@@ -333,6 +345,7 @@ impl TextReport {
         if findings.is_empty() {
             return;
         }
+
         self.gap();
         for finding in findings.iter().take(FINDINGS_SHOWN_MAX) {
             self.line(
@@ -340,6 +353,7 @@ impl TextReport {
                 format_args!("{} [{}, {}]", finding, finding.fault, finding.code),
             );
         }
+
         let more = findings.len().saturating_sub(FINDINGS_SHOWN_MAX);
         if more > 0 {
             self.line(
@@ -392,7 +406,8 @@ pub(crate) fn outside_json(outside: &OutsideReport) -> Value {
         |it| json!({ "after": it.after.0, "from": it.from.to_string(), "to": it.to.to_string() }),
     );
     let gap = outside.clock_gap.as_ref().map(|it| {
-        let (dated, seen) = (it.dated.to_string(), it.seen.to_string());
+        let dated = it.dated.to_string();
+        let seen = it.seen.to_string();
         json!({ "seq": it.seq.0, "dated": dated, "source": it.source, "seen": seen })
     });
     json!({

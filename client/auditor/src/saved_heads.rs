@@ -48,6 +48,7 @@ fn head_files(path: &Path) -> Result<Vec<PathBuf>, ReadError> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
+
     let list = || -> io::Result<Vec<_>> { fs::read_dir(path)?.map(|it| Ok(it?.path())).collect() };
     let mut files = list().map_err(|error| ReadError::new(path, error))?;
     files.retain(|file| file.extension().is_some_and(|it| it == "head"));

@@ -113,6 +113,7 @@ pub(crate) fn of_export(
     let mut asked = Asked::of_subject(None, args.tenant.as_deref());
     asked.about = (!range.is_empty()).then(|| format!("the range{range}"));
     asked.flags = Some("a range to `candor audit export`");
+
     let own = format!("entries {} to {}", report.from, report.to);
     let about = asked.describe(&own, &report.tenant);
     let question = format!("Is this an export of {about}, unchanged and without gaps?");
@@ -127,10 +128,8 @@ pub(crate) fn of_export(
         "Yes: {own} are in place{hashed}{}",
         dates.unwrap_or_default()
     );
-    let (remarks, notes) = (
-        (&*report.findings, &*report.caveats),
-        report.checkpoint.as_slice(),
-    );
+    let remarks = (&*report.findings, &*report.caveats);
+    let notes = report.checkpoint.as_slice();
     let basis = Basis::new(report.outcome, remarks, notes, outside);
     let mut summary = Summary::new(question, answer, age_of_export(report, outside), basis);
     summary.unstated = asked.warning(&report.tenant);

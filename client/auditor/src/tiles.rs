@@ -64,6 +64,7 @@ pub(crate) fn audit(
             break;
         }
     }
+
     if audit.replay.stopped().is_none() {
         // This checkpoint was fetched first; all earlier ones have been verified by now.
         audit.replay.push_checkpoint("checkpoint", &note);
@@ -84,11 +85,13 @@ pub(crate) fn rebuild(
     if replay.begin_hashes("checkpoint", &note).is_none() {
         return Ok(replay.finish_hashes_with_outside());
     }
+
     let mut audit = Audit::new(remote, replay, size);
     for index in 0.. {
         let Some(tile) = TileId::at(TileKind::Hashes(0), index, size) else {
             break;
         };
+
         let leaves = remote.tile(tile)?;
         for leaf in &leaves {
             let mut completed = Vec::new();
@@ -97,6 +100,7 @@ pub(crate) fn rebuild(
                 .push_hash(*leaf, &mut |level, _, hash| completed.push((level, hash)));
             audit.rows.take(completed);
         }
+
         audit
             .progress
             .advance(u64::try_from(leaves.len()).unwrap_or(0));
@@ -127,6 +131,7 @@ impl Remote {
             let message = "an https URL requires a CA certificate: pass --ca";
             return Err(ReadError::new(Path::new(prefix), message));
         }
+
         let http = client::builder_for(&url, tls.map(|files| files.ca.as_path()));
         // Static mirrors redirect. The token is not sent on to another host or port.
         let http = http
@@ -161,6 +166,7 @@ impl Remote {
         if hashes.len() == width && rest.is_empty() {
             return Ok(hashes.iter().copied().map(NodeHash).collect());
         }
+
         Err(self.read_error(
             &path,
             &format!(
@@ -199,6 +205,7 @@ impl Remote {
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
         }
+
         let response = request.send().await.map_err(transient)?;
         let status = response.status().as_u16();
         let body = client::read_body(response, len_max);
@@ -291,6 +298,7 @@ impl<'a> Audit<'a> {
             self.rows.take(completed);
             self.verify_checkpoint()?;
         }
+
         records.add_each(start..self.replay.size(), Checked::each(&entries));
         if self.replay.stopped().is_some() {
             return Ok(false);
@@ -321,6 +329,7 @@ impl<'a> Audit<'a> {
             if row.hashes.is_empty() || !(full || done) {
                 continue;
             }
+
             let tile = TileId {
                 kind: TileKind::Hashes(*level),
                 index: row.index,
@@ -331,6 +340,7 @@ impl<'a> Audit<'a> {
             if *level < lowest {
                 continue;
             }
+
             let served = self.remote.tile(tile)?;
             let differs = computed
                 .iter()
@@ -339,6 +349,7 @@ impl<'a> Audit<'a> {
             let Some(at) = differs.and_then(|at| u64::try_from(at).ok()) else {
                 continue;
             };
+
             let bits = u32::from(*level) * u32::from(TILE_LEVELS);
             let seq = ((tile.first() + at + 1) << bits) - 1;
             let message = format!("{tile} does not match the hash computed from the entry");

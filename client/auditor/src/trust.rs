@@ -54,6 +54,7 @@ impl TrustSummary {
         for algorithm in &distrusted {
             policy.distrust(*algorithm);
         }
+
         let keysets = policy.keysets().iter().map(|keys| KeySetSummary {
             origin: keys.origin().to_owned(),
             id: hex::encode(keys.id()),
@@ -80,6 +81,7 @@ impl TrustSummary {
                 format!("key set sha3-256:{} of {}", keys.id, escaped(&keys.origin)),
             ));
         }
+
         let source = escaped(&self.source);
         lines.push(("", format!("as specified by your trust policy `{source}`")));
         lines.push((
@@ -93,6 +95,7 @@ impl TrustSummary {
                 format!("the policy requires a head witnessed by `{name}`"),
             ));
         }
+
         if self.pins_genesis {
             lines.push(("", "the policy pins the genesis entry".to_owned()));
         }
@@ -101,6 +104,7 @@ impl TrustSummary {
             1 => lines.push(("", "the policy pins 1 known root".to_owned())),
             pins => lines.push(("", format!("the policy pins {pins} known roots"))),
         }
+
         for family in &self.distrusted {
             lines.push(("", format!("{family} is distrusted")));
         }

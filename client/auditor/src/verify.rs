@@ -49,12 +49,14 @@ pub(crate) fn run_on(
     if candor_report::is_html(text) {
         return bundle::run(args, text, (policy, trust), output);
     }
+
     args.index.require_unused(&args.evidence)?;
     let file = EvidenceFile::parse(text.as_bytes())
         .map_err(|error| ReadError::new(&args.evidence, error))?;
     let checked = CheckedEvidence::new(&file, args, policy, output)?;
     let summary = checked.summary(("this evidence", &file.evidence), args);
-    let (details, json) = (|| checked.details(trust), || checked.to_json(trust));
+    let details = || checked.details(trust);
+    let json = || checked.to_json(trust);
     Ok(args.verdict.print(&summary, output, details, json))
 }
 
@@ -71,6 +73,7 @@ impl CheckedEvidence {
         if args.require == Some(Requirement::Complete) {
             report = report.require_complete();
         }
+
         let age = Age::of_checkpoint(&report.notes, &outside);
         args.verdict
             .require_age(&age, &mut report.findings, &mut report.outcome);
@@ -83,6 +86,7 @@ impl CheckedEvidence {
                 records.add(entry.seq, checked);
             }
         }
+
         Ok(Self {
             report,
             outside,

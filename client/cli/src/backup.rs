@@ -170,6 +170,7 @@ async fn create(args: &CreateArgs, output: Output) -> anyhow::Result<ExitCode> {
     for warning in &created.warnings {
         eprintln!("warning: {warning}");
     }
+
     let backup = created.backup;
     let fields = json!({
         "generation": backup.generation,
@@ -226,9 +227,11 @@ async fn list(args: &ListArgs, output: Output) -> anyhow::Result<ExitCode> {
         table.load_style(NOTHING);
         table.set_header(["generation", "created", "entries"]);
         for it in &generations {
-            let (created, entries) = (seconds(it.created(), "unknown"), Count(it.entries));
+            let created = seconds(it.created(), "unknown");
+            let entries = Count(it.entries);
             table.add_row([it.number.to_string(), created, entries.to_string()]);
         }
+
         let [verified, rehearsed] =
             [status.verified, status.rehearsed].map(|it| seconds(it, "never"));
         let table = table.trim_fmt();
@@ -249,7 +252,8 @@ async fn verify(args: &VerifyArgs, output: Output) -> anyhow::Result<ExitCode> {
         "sealed": time_text(backup.sealed),
     });
     output.print(fields, || {
-        let (entries, outputs) = (Count(backup.entries), Count(verified.outputs));
+        let entries = Count(backup.entries);
+        let outputs = Count(verified.outputs);
         format!("proved; entries: {entries}; outputs: {outputs}")
             + &missing_note(backup.missing_outputs)
     })
@@ -268,7 +272,9 @@ async fn restore(args: &RestoreArgs, output: Output) -> anyhow::Result<ExitCode>
     for warning in &restored.warnings {
         eprintln!("warning: {warning}");
     }
-    let (backup, folder) = (restored.backup, args.folder.display());
+
+    let backup = restored.backup;
+    let folder = args.folder.display();
     let fields = json!({
         "generation": backup.generation,
         "entries": backup.entries,
@@ -278,7 +284,8 @@ async fn restore(args: &RestoreArgs, output: Output) -> anyhow::Result<ExitCode>
         "warnings": restored.warnings,
     });
     output.print(fields, || {
-        let (entries, outputs) = (Count(backup.entries), Count(restored.outputs));
+        let entries = Count(backup.entries);
+        let outputs = Count(restored.outputs);
         format!("proved and restored to `{folder}`; entries: {entries}; outputs: {outputs}")
             + &missing_note(backup.missing_outputs)
             + &match restored.entries_to_reapply {

@@ -122,6 +122,7 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
             let authority = load_ca_in(folder, file)?;
             let mut certificate_params =
                 certificate_params(&[], name, *days, &[ExtendedKeyUsagePurpose::ClientAuth])?;
+
             // A client's name is not a host name.
             certificate_params.subject_alt_names.clear();
             let to = folder.join(file_name(name)?);
@@ -144,6 +145,7 @@ fn parse_node(text: &str) -> Result<NodeHosts, String> {
     if name.is_empty() || !hosts.iter().all(is_host) {
         return Err("expected a host name or an IP address, without a port".to_owned());
     }
+
     let is_port = |host: &String| {
         host.rsplit_once(':')
             .is_some_and(|(rest, _)| !rest.contains(':'))
@@ -167,7 +169,9 @@ fn file_name(name: &str) -> anyhow::Result<&str> {
 /// Creates a CA, and writes its key next to the certificate `file`.
 fn create_ca(folder: &Path, file: &str, name: &str) -> anyhow::Result<Authority> {
     std::fs::create_dir_all(folder).with_context(|| cannot("make", folder))?;
-    let (key, params) = (KeyPair::generate()?, ca_params(name)?);
+    let key = KeyPair::generate()?;
+    let params = ca_params(name)?;
+
     // Write the key first. That fails if it exists, so a CA in use is never overwritten.
     let key_file = folder.join(file).with_extension("key");
     write_secret(&key_file, &key.serialize_pem())?;
@@ -259,6 +263,7 @@ fn issue(
         .write(key.serialize_pem());
     written.with_context(|| cannot("write", &key_file))?;
     write(&to.join(format!("{stem}.crt")), &certificate.pem())?;
+
     let authority = read_text(&folder.join(CA_CERTIFICATE))?;
     write(&to.join(CA_CERTIFICATE), &authority)?;
     eprintln!("wrote `{}`", to.display());

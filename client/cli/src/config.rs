@@ -71,19 +71,24 @@ struct UniqueSettings<'a> {
 
 impl<'a> UniqueSettings<'a> {
     fn add(&mut self, file: &'a Path, settings: &Settings) -> anyhow::Result<()> {
-        let (config, name) = (&settings.config, file.display());
+        let config = &settings.config;
+        let name = file.display();
         if settings.folder.exists() && !settings.folder.is_dir() {
             let folder = settings.folder.display();
             bail!("`{name}`: `node.folder` is `{folder}`, which is not a directory");
         }
         if let Some(other) = self.ids.insert(config.node.id, file) {
-            let (id, other) = (config.node.id, other.display());
+            let id = config.node.id;
+            let other = other.display();
             bail!("`{name}`: `node.id` is {id}, which `{other}` already uses");
         }
+
         if let Some(other) = self.folders.insert(settings.folder.clone(), file) {
-            let (folder, other) = (settings.folder.display(), other.display());
+            let folder = settings.folder.display();
+            let other = other.display();
             bail!("`{name}`: `node.folder` is `{folder}`, which `{other}` already uses");
         }
+
         let (_, client) = config.advertised();
         let host = client.rsplit_once(':').map_or("", |(host, _)| host);
         for (key, address) in config.listen.addresses() {

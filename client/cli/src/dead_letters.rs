@@ -102,11 +102,13 @@ impl Selection {
         };
         ids.sort();
         ids.dedup();
+
         // A mistyped ID changes nothing.
         for id in &ids {
             let file = letters.file(id)?;
             file.metadata().map_err(|error| explain(id, error))?;
         }
+
         for id in &ids {
             change(&letters, id).map_err(|error| explain(id, error))?;
         }
@@ -143,6 +145,7 @@ fn list(letters: &DeadLetters, output: Output) -> anyhow::Result<ExitCode> {
             }
         }
     }
+
     rows.sort();
     let queued = letters.queued().ids()?;
     let listed = rows.iter().map(|[received, id, subject, kind, reason]| {
@@ -152,12 +155,14 @@ fn list(letters: &DeadLetters, output: Output) -> anyhow::Result<ExitCode> {
     output.print(fields, || {
         let mut text = Lines::default();
         for [received, id, subject, _, reason] in &rows {
-            let (subject, reason) = (preview(subject), preview(reason));
+            let subject = preview(subject);
+            let reason = preview(reason);
             text.push(format_args!(
                 "{id}  {}  {subject}  {reason}",
                 escaped(received)
             ));
         }
+
         text.push(format_args!(
             "{} dead letters, {} queued for a retry",
             rows.len(),
@@ -175,6 +180,7 @@ fn show(letters: &DeadLetters, id: &str, output: Output) -> anyhow::Result<ExitC
         fields.insert("id".to_owned(), id.into());
         fields.insert("file".to_owned(), file.to_string_lossy().into());
     }
+
     output.print(fields, || {
         let record = match &letter.fields {
             Value::String(text) => text.clone(),
@@ -191,6 +197,7 @@ fn show(letters: &DeadLetters, id: &str, output: Output) -> anyhow::Result<ExitC
         ] {
             text.push(format_args!("{label:<10} {}", preview(value)));
         }
+
         for content in &letter.contents {
             let value = preview(content.text.as_deref().unwrap_or("(binary)"));
             text.push(format_args!(

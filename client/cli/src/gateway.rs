@@ -81,6 +81,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
         Some(Command::Status { folder }) => return status(&folder, output),
         None => {}
     }
+
     let mut config = match (args.config, args.upstream) {
         (Some(file), _) => Settings::read(&file)?,
         (None, Some(upstream)) => {
@@ -102,6 +103,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     for route in &mut config.routes {
         route.store_content |= args.keep_contents;
     }
+
     let scheme = if config.tls.is_some() {
         "https"
     } else {
@@ -139,11 +141,14 @@ fn status(folder: &Path, output: Output) -> anyhow::Result<ExitCode> {
                     .and_then(serde_json::Value::as_str)
                     .unwrap_or("?")
             };
-            let (since, operation, model) = (field("occurred"), field("operation"), field("model"));
+            let since = field("occurred");
+            let operation = field("operation");
+            let model = field("model");
             text.push(format_args!(
                 "call {call}, started {since}: {operation} on model {model}, no outcome"
             ));
         }
+
         text.push(format_args!(
             "{} calls without an outcome, {} waiting to be written to the ledger",
             open.len(),

@@ -48,7 +48,8 @@ static ALLOCATOR: candor_node::process::Allocator = candor_node::process::Alloca
 
 fn main() -> ExitCode {
     let arguments = cli::parse();
-    let (output, reports_misses) = (arguments.output, arguments.reports_misses());
+    let output = arguments.output;
+    let reports_misses = arguments.reports_misses();
     match cli::run(arguments) {
         Ok(code) => code,
         Err(error) => common::error::report(&error, output, reports_misses),

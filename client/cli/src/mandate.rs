@@ -116,11 +116,13 @@ fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<ExitCode> {
     if let (Some(members), Some(path)) = (mandate.as_object_mut(), &args.reference) {
         members.insert("reference".to_owned(), read_json(path)?);
     }
+
     Mandate::parse(&mandate)
         .map_err(|error| Usage(format!("invalid mandate: {}", escaped(&error))))?;
     if has_confidence_above_one(&mandate) {
         eprintln!("warning: a bound on `confidence` is above 1, but a confidence is from 0 to 1");
     }
+
     let name = args.model.strip_prefix("model:").unwrap_or(&args.model);
     let subject = Subject::parse(&format!("model:{name}")).map_err(|_| {
         Usage(format!(
@@ -137,6 +139,7 @@ fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<ExitCode> {
                        use short labels";
         return Err(Usage(problem.to_owned()).into());
     }
+
     let recorded = session::block_on(async {
         let client = args.connection.client()?;
         Ok(client.add_record(record, ChangeOptions::default()).await?)
@@ -174,18 +177,21 @@ fn reference(args: &ReferenceArgs) -> anyhow::Result<ExitCode> {
         anyhow::Ok((field.to_owned(), values))
     };
     let invalid = |spec: &str, error: String| anyhow!("`{spec}`: {}", escaped(&error));
-    let (mut bins, mut limits) = (Vec::new(), Vec::new());
+    let mut bins = Vec::new();
+    let mut limits = Vec::new();
     for spec in &args.bins {
         let (field, values) = column(spec).with_context(unreadable)?;
         let histogram = Histogram::of(&field, &values).map_err(|error| invalid(spec, error))?;
         bins.push(histogram.to_json());
     }
+
     let low = args.low.iter().map(|spec| (spec, Tail::Low));
     for (spec, tail) in low.chain(args.high.iter().map(|spec| (spec, Tail::High))) {
         let (field, values) = column(spec).with_context(unreadable)?;
         let limit = Limit::of(&field, &values, tail, args.alpha);
         limits.push(limit.map_err(|error| invalid(spec, error))?.to_json());
     }
+
     let digest = sha256_parts(&[&std::fs::read(&args.file).with_context(unreadable)?]);
     let data = format!("sha256:{}", hex::encode(digest));
     let reference = json!({ "data": data, "bins": bins, "limits": limits });

@@ -62,12 +62,14 @@ pub(crate) fn run(args: Arguments) -> anyhow::Result<ExitCode> {
     if args.best_effort {
         settings.recording = Recording::BestEffort;
     }
+
     settings.validate().map_err(Usage)?;
     start_log();
     let status = block_on(async {
         let stop = candor_runtime::stop_signal()?;
         Ok(serve_stdio(settings, args.connection.client()?, stop).await?)
     })?;
+
     // As a shell reports a signal.
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     let code = code.and_then(|code| u8::try_from(code).ok());

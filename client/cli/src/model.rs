@@ -73,6 +73,7 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
              pass `--ignore .cache` to leave it out"
         );
     }
+
     let checksum = checksum(&files)?;
     let recorded = match (&args.model, &args.model_version) {
         (Some(name), Some(version)) => Some(record_deployed(args, name, version, &checksum)?),
@@ -85,6 +86,7 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
             recorded_text(recorded).trim_end()
         );
     }
+
     let fields = json!({
         "checksum": checksum,
         "files": files.len(),
@@ -100,7 +102,8 @@ fn record_deployed(
     version: &str,
     checksum: &str,
 ) -> anyhow::Result<Recorded> {
-    let (name, version) = (encode_name(name), encode_name(version));
+    let name = encode_name(name);
+    let version = encode_name(version);
     let subject = Subject::Model(Model { name, version });
     let fields = json!({ "event": "deployed", "artifact": checksum }).to_string();
     let record = NewRecord::new(
@@ -126,6 +129,7 @@ fn list_files(root: &Path, ignore: &[PathBuf]) -> anyhow::Result<Vec<(PathBuf, u
             format!("--ignore `{path}`: expected a path relative to the model's directory");
         return Err(Usage(message).into());
     }
+
     let git = GIT_PATHS.iter().map(Path::new);
     let ignored = git.chain(ignore.iter().map(PathBuf::as_path));
     let ignored: Vec<_> = ignored.map(|path| root.join(path)).collect();
@@ -145,6 +149,7 @@ fn walk(
     if ignored.iter().any(|ignored| ignored == path) {
         return Ok(());
     }
+
     let context = || cannot_read(path);
     let metadata = fs::metadata(path).with_context(context)?;
     if metadata.is_file() {
@@ -157,6 +162,7 @@ fn walk(
             shown(path)
         );
     }
+
     let real = fs::canonicalize(path).with_context(context)?;
     if ancestors.contains(&real) {
         bail!(
@@ -164,6 +170,7 @@ fn walk(
             shown(path)
         );
     }
+
     ancestors.push(real);
     for entry in fs::read_dir(path).with_context(context)? {
         walk(
@@ -204,6 +211,7 @@ fn checksum(files: &[(PathBuf, u64)]) -> anyhow::Result<String> {
         results.collect::<anyhow::Result<Vec<_>>>()
     });
     progress.finish_and_clear();
+
     let mut digests = digests?.concat();
     digests.sort_unstable();
     let mut root = Sha256::new();
@@ -214,7 +222,8 @@ fn checksum(files: &[(PathBuf, u64)]) -> anyhow::Result<String> {
 }
 
 fn hash_file(path: &Path, progress: &ProgressBar) -> std::io::Result<[u8; 32]> {
-    let (file, mut hasher) = (File::open(path)?, Sha256::new());
+    let file = File::open(path)?;
+    let mut hasher = Sha256::new();
     let mut chunk = Vec::with_capacity(1 << 20);
     while (&file).take(1 << 20).read_to_end(&mut chunk)? > 0 {
         hasher.update(&chunk);
@@ -246,6 +255,7 @@ mod tests {
         let root = root.path();
         let of = |ignore: &[PathBuf]| checksum(&list_files(root, ignore)?);
         assert!(of(&[]).unwrap_err().to_string().contains("no files"));
+
         // Sorting whole paths would put `a/b` after `a-b` and `a.b`.
         let files = [
             ("a/b", "1"),
@@ -258,6 +268,7 @@ mod tests {
             fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
             fs::write(root.join(name), text).unwrap();
         }
+
         symlink("a/b", root.join("link")).unwrap();
         // Computed by model-signing 1.1.1.
         let expected = "sha256:bc7d3c6f0bc2279288f7287404e4fc0437c87caa6ad3ac58aa8e52c0dab4653f";

@@ -85,12 +85,14 @@ fn drain(args: &DrainArgs, output: Output) -> anyhow::Result<ExitCode> {
     let after = survey(&args.folder)?;
     let sent = before.records.saturating_sub(after.abandoned.records);
     if let Some(backlog) = problems.backlog {
-        let (left, sent) = (after.abandoned.records, Count(sent));
+        let left = after.abandoned.records;
+        let sent = Count(sent);
         bail!(
             "records left in the spool: {}; sent: {sent}. {backlog}",
             Count(left)
         );
     }
+
     ensure!(
         after.foreign.is_empty(),
         "the spool has records of another user: run the command as the owner of `{}`. Sent: {}",
@@ -102,6 +104,7 @@ fn drain(args: &DrainArgs, output: Output) -> anyhow::Result<ExitCode> {
         fields.insert("sent".to_owned(), sent.into());
         fields.insert("dead_letters".to_owned(), problems.dead_letters.into());
     }
+
     output.print(fields, || {
         let rejected = match problems.dead_letters {
             0 => String::new(),
@@ -113,6 +116,7 @@ fn drain(args: &DrainArgs, output: Output) -> anyhow::Result<ExitCode> {
             to_text(&after)
         )
     })?;
+
     let is_complete = problems.dead_letters + before.damaged_lines + after.abandoned.records == 0;
     Ok(if is_complete {
         ExitCode::SUCCESS
@@ -126,12 +130,14 @@ fn send(args: &DrainArgs) -> anyhow::Result<Problems> {
     let client = args.connection.client()?;
     let spool = Spool::open(&args.folder, u64::MAX, client, Handle::current())?;
     let ticket = spool.start_flush()?;
-    let (mut pending, mut since) = (spool.status().pending_bytes, Instant::now());
+    let mut pending = spool.status().pending_bytes;
+    let mut since = Instant::now();
     let backlog = loop {
         let is_done = spool.wait(ticket, POLL_INTERVAL)?;
         if let Some(warning) = spool.take_warning() {
             eprintln!("warning: {}", escaped(&warning));
         }
+
         let left = spool.status().pending_bytes;
         if is_done {
             break None;
@@ -163,7 +169,8 @@ fn to_json(survey: &SpoolSurvey) -> Value {
 
 fn to_text(survey: &SpoolSurvey) -> String {
     let mut text = Lines::default();
-    let (abandoned, running) = (&survey.abandoned, &survey.running);
+    let abandoned = &survey.abandoned;
+    let running = &survey.running;
     let scope = if survey.foreign.is_empty() {
         ""
     } else {
@@ -185,6 +192,7 @@ fn to_text(survey: &SpoolSurvey) -> String {
             ));
         }
     }
+
     let damaged = abandoned.damaged_lines + running.damaged_lines;
     if damaged > 0 {
         text.push(format_args!(
@@ -192,6 +200,7 @@ fn to_text(survey: &SpoolSurvey) -> String {
             Count(damaged)
         ));
     }
+
     for (paths, label) in [
         (&survey.damaged_files, "damaged lines to inspect and delete"),
         (&survey.foreign, "not counted, because another user owns it"),

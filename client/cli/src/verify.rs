@@ -54,7 +54,8 @@ fn verify_backup(dir: &Path, policy: &Policy) -> Result<(String, Option<Micros>)
         let problem = escaped(&format!("{error:#}")).to_string();
         Finding::new(fault_of(&problem), "backup-not-proved", "backup", problem)
     })?;
-    let (entries, outputs) = (verified.backup.entries, verified.outputs);
+    let entries = verified.backup.entries;
+    let outputs = verified.outputs;
     let missing = verified.backup.missing_outputs;
     let contents =
         format!("entries: {entries}; outputs: {outputs}; outputs that no node had: {missing}");

@@ -242,6 +242,7 @@ mod tests {
         for expected in ["overrides", "--param person=...", "name as recorded"] {
             assert!(list.contains(expected), "{expected}: {list}");
         }
+
         let folder = tempfile::tempdir().unwrap();
         let config = folder.path().join("client.toml");
         let text = "endpoints = ['http://127.0.0.1:1']\ntenant = 'acme'\npolicy_file = 'trust'\n";

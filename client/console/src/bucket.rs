@@ -84,9 +84,11 @@ impl Bucket {
         if folder.join("segments").exists() {
             return Ok(());
         }
+
         let objects = self.list().await?;
         let is_file = |name: &&String| name.starts_with(VERSION) && name.contains("/segments/");
         let files: Vec<_> = objects.iter().filter(is_file).collect();
+
         // The first segment determines the number of entries per segment, so it is required.
         if !objects.contains(&format!("{VERSION}/segments/{:012}.parquet", 0)) {
             return Ok(());
@@ -95,6 +97,7 @@ impl Bucket {
         if staging.exists() {
             fs::remove_dir_all(&staging)?;
         }
+
         fs::create_dir_all(staging.join("segments"))?;
         for (index, name) in files.iter().enumerate() {
             let bytes = self.store.get(&name.as_str().into()).await?.bytes().await?;
@@ -104,6 +107,7 @@ impl Bucket {
                 eprintln!("downloaded {} of {} files", index + 1, files.len());
             }
         }
+
         let refreshed = Replica::open(client.clone(), key, &staging, entries)?
             .refresh()
             .await;
@@ -114,12 +118,14 @@ impl Bucket {
                      choose another prefix with `--bucket`"
             );
         }
+
         refreshed?;
         for name in [derived::DIRECTORY, partitions::DIRECTORY] {
             // These may be left from deleted segments, and the next refresh rebuilds what is missing.
             let _ = fs::remove_dir_all(folder.join(name));
             let _ = fs::rename(staging.join(name), folder.join(name));
         }
+
         fs::rename(staging.join("segments"), folder.join("segments"))?;
         file::sync_directory(folder)?;
         Ok(fs::remove_dir_all(&staging)?)
@@ -165,6 +171,7 @@ impl Bucket {
             let digest = self.upload_segment(uploaded, segment).await?;
             digests.insert(format!("{:012}", segment.seqs.start), digest);
         }
+
         let name = format!("{VERSION}/summaries/{day}.json");
         if uploaded.contains(&name) {
             return Ok(());
@@ -189,20 +196,20 @@ impl Bucket {
     ) -> anyhow::Result<String> {
         let file = segment.path().zip(segment.digest());
         let (path, digest) = file.context("the tail is not a file")?;
-        let (stem, partition) = (
-            format!("{:012}", segment.seqs.start),
-            partition(segment.outline.recorded),
-        );
+        let stem = format!("{:012}", segment.seqs.start);
+        let partition = partition(segment.outline.recorded);
         let name = format!("{VERSION}/segments/{stem}.sha256");
         if !uploaded.contains(&name) {
             self.put(uploaded, &name, hex::encode(digest).into())
                 .await?;
         }
+
         let name = format!("{VERSION}/segments/{stem}.parquet");
         if !uploaded.contains(&name) {
             block_in_place(|| segment.check())?;
             self.put(uploaded, &name, fs::read(path)?).await?;
         }
+
         let name = format!("{VERSION}/{}/{partition}/{stem}.csv", partitions::DIRECTORY);
         if !uploaded.contains(&name) {
             let row = format!("file,first_entry\n{stem}.parquet,{}\n", segment.seqs.start);
@@ -217,7 +224,8 @@ impl Bucket {
         name: &str,
         bytes: Vec<u8>,
     ) -> anyhow::Result<()> {
-        let (location, digest) = (ObjectPath::from(name), sha256_parts(&[&bytes]));
+        let location = ObjectPath::from(name);
+        let digest = sha256_parts(&[&bytes]);
         let put = self
             .store
             .put_opts(&location, bytes.into(), PutMode::Create.into());
@@ -258,7 +266,8 @@ async fn counts(replica: &Replica, snapshot: &Snapshot) -> anyhow::Result<BTreeM
         .await?;
     let counts = Table::from_saved_query(&tables, &saved::find("counts")?).await?;
     let counts = counts.rows.iter().filter_map(|row| {
-        let (kind, count) = (row.first()?, row.get(1)?);
+        let kind = row.first()?;
+        let count = row.get(1)?;
         Some((kind.text.clone(), count.text.parse().ok()?))
     });
     Ok(counts.collect())

@@ -114,7 +114,8 @@ impl Judge {
         (cases, params): (&str, Vec<(String, String)>),
         mut visit: impl FnMut(&str, &[&Entry], Judgement) + Send,
     ) -> anyhow::Result<()> {
-        let (snapshot, mut ids) = (&tables.snapshot, HashSet::new());
+        let snapshot = &tables.snapshot;
+        let mut ids = HashSet::new();
         let add = |[id]: [Option<&str>; 1]| {
             ids.extend(id.map(str::to_owned));
             Ok(())
@@ -123,6 +124,7 @@ impl Judge {
         let cases = block_in_place(|| snapshot.cases(Vec::from_iter(ids), u64::MAX))?;
         let mut cases = Vec::from_iter(cases);
         cases.sort_unstable();
+
         let mut remaining = cases.as_slice();
         while !remaining.is_empty() {
             let (round, seqs) = next_round(&mut remaining);

@@ -127,15 +127,18 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         println!("{text}");
         return Ok(());
     }
+
     let config = find_config(arguments.config.as_deref())?;
     let client = Client::from_config(&config)?;
-    let (folder, key) = (&arguments.folder, Key::of_config(&config)?);
+    let folder = &arguments.folder;
+    let key = Key::of_config(&config)?;
     let bucket = arguments.bucket.as_deref().map(Bucket::open).transpose()?;
     if let Some(bucket) = &bucket {
         bucket
             .restore(folder, &client, &key, arguments.entries)
             .await?;
     }
+
     let replica = Replica::open(client, &key, folder, arguments.entries)?;
     let mut bucket = bucket.map(Uploader::new);
     match arguments.command {
@@ -159,6 +162,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
             for warning in &report.warnings {
                 eprintln!("warning: {warning}");
             }
+
             std::fs::write(&out, report.html)
                 .with_context(|| format!("cannot write `{}`", out.display()))?;
             eprintln!("wrote `{}`: open it in a browser", out.display());
@@ -183,7 +187,8 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
             outside,
         } => {
             let provider = oidc.as_deref().map(Provider::read).transpose()?;
-            let (folder, listener) = (folder.clone(), listen.bind().await?);
+            let folder = folder.clone();
+            let listener = listen.bind().await?;
             let options = ServerOptions {
                 replica,
                 folder,
@@ -237,6 +242,7 @@ fn summary_of(replica: &Replica, results: [CheckResult; 2]) -> anyhow::Result<St
             CheckResult::Invalid(error) => bail!(error),
         }
     }
+
     let summary = summary.join("; ");
     if let Some(blamed) = replica.client.endpoint_penalties().first() {
         let endpoint = blamed.endpoint.as_deref().unwrap_or("unknown endpoint");
@@ -297,6 +303,7 @@ async fn apply_rules(
             file.display()
         );
     }
+
     replica.refresh().await?;
     let snapshot = replica.snapshot()?;
     let tenant = Some(replica.client.tenant());
@@ -306,6 +313,7 @@ async fn apply_rules(
     for warning in rules.check(&tables).await? {
         eprintln!("warning: {warning}");
     }
+
     match command {
         RetentionCommand::Due { until, format } => {
             let until = until.map(|day| Micros::parse_typed_end(&day)).transpose()?;
@@ -335,6 +343,7 @@ async fn apply_rules(
                     "removed the first {until} entries from this replica; they remain in the ledger"
                 );
             }
+
             if outcome.failed > 0 {
                 bail!(
                     "failed to erase the contents of {} records: run the command again",
@@ -353,7 +362,8 @@ async fn run_analysis(
     command: AnalysisCommand,
 ) -> anyhow::Result<()> {
     replica.refresh().await?;
-    let (client, snapshot) = (&replica.client, replica.snapshot()?);
+    let client = &replica.client;
+    let snapshot = replica.snapshot()?;
     let engine = Engine::new(REPORT_LIMITS)?;
     let tables = engine
         .tables(&snapshot, Some(client.tenant()), None)
@@ -386,6 +396,7 @@ async fn run_analysis(
     if matches!(format, Format::Json) {
         rows = with_three_answers(&rows, answers)?;
     }
+
     output::write(&[rows], format)?;
     eprintln!("{}", snapshot.as_of());
     Ok(())
@@ -410,6 +421,7 @@ async fn run_query(
     if let (Some(saved_query), Format::Csv) = (saved_query, args.format) {
         batches = saved_query.in_csv_order(&batches)?;
     }
+
     output::write(&batches, args.format)?;
     let rows: usize = batches.iter().map(RecordBatch::num_rows).sum();
     if max_rows == Some(rows) {

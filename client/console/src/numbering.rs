@@ -47,22 +47,22 @@ impl Numbering {
 
     pub(crate) fn by_source(snapshot: &Snapshot) -> anyhow::Result<BTreeMap<String, Self>> {
         let sealed = snapshot.checkpoint.sealed().0;
-        let (cutoff, first) = (
-            sealed.saturating_sub(SETTLED_AFTER_MICROS),
-            snapshot.first.0,
-        );
+        let cutoff = sealed.saturating_sub(SETTLED_AFTER_MICROS);
+        let first = snapshot.first.0;
         let [mut all, mut settled, mut unordered] = [const { Sources::new() }; 3];
         for part in snapshot.parts() {
             let recorded = part.outline.recorded;
             let Some(recorded) = recorded.filter(|_| is_numbered(part)) else {
                 continue;
             };
+
             let own = stored(part)?;
             if recorded.last <= cutoff {
                 add(&mut settled, own.clone());
             } else if recorded.first <= cutoff {
                 add(&mut settled, read(part, |_, time| time <= cutoff)?);
             }
+
             let end = first + UNORDERED_ENTRIES;
             if first > 0 && part.seqs.start < end {
                 add(
@@ -72,6 +72,7 @@ impl Numbering {
             }
             add(&mut all, own);
         }
+
         let mut sums = BTreeMap::<_, Self>::new();
         for (source, runs) in &all {
             let Some((oldest, newest)) = bounds(&settled, source) else {
@@ -88,7 +89,9 @@ impl Numbering {
 
     /// Adds one source's records within a run of expected numbers.
     fn add(&mut self, source: &BTreeMap<(String, bool), Runs>, expected: (u64, u64)) {
-        let (mut actors, mut recorded, mut unknown) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let mut actors = BTreeSet::new();
+        let mut recorded = Vec::new();
+        let mut unknown = Vec::new();
         for ((actor, is_unknown), runs) in source {
             let cut = |run: &(u64, u64)| (run.0.max(expected.0), run.1.min(expected.1));
             for run in runs.iter().map(cut).filter(|run| run.0 <= run.1) {
@@ -97,6 +100,7 @@ impl Numbering {
                 unknown.extend(is_unknown.then_some(run));
             }
         }
+
         if let Some(others) = actors.len().checked_sub(1) {
             self.numbered += count(vec![expected]);
             self.recorded += count(recorded);
@@ -127,7 +131,8 @@ fn read(segment: &Segment, accept: impl Fn(u64, u64) -> bool) -> anyhow::Result<
     let rows = segment.read(&["actor", "error_type", "source", "source_seq", "time"])?;
     let [actors, errors, names] = ["actor", "error_type", "source"].map(|name| rows.texts(name));
     let numbers = rows.column("source_seq").as_primitive::<UInt64Type>();
-    let (times, mut found) = (rows.times("time"), BTreeMap::<_, Runs>::new());
+    let times = rows.times("time");
+    let mut found = BTreeMap::<_, Runs>::new();
     for (row, (seq, number)) in rows.seqs().iter().zip(numbers).enumerate() {
         if let (Some(source), Some(number), Some(time)) = (names.get(row), number, times(row))
             && accept(*seq, time.0)
@@ -137,6 +142,7 @@ fn read(segment: &Segment, accept: impl Fn(u64, u64) -> bool) -> anyhow::Result<
             found.entry(key).or_default().push((number, number));
         }
     }
+
     let mut sources = Sources::new();
     for ((source, actor, is_unknown), runs) in found {
         let own = sources.entry(source.to_owned()).or_default();
@@ -204,6 +210,7 @@ mod tests {
                 );
                 let listed = tables.query(&sql, Vec::new(), None).await.unwrap();
                 assert_eq!(rows(&listed, "sums"), [expected]);
+
                 let sums = Numbering::of(&tables.snapshot).unwrap();
                 let found = format!(
                     "{} {} {} {}",

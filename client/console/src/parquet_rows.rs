@@ -30,6 +30,7 @@ pub(crate) fn print() -> anyhow::Result<()> {
         bytes <= DECOMPRESSED_BYTES_MAX,
         "the file has more than 1 GiB of data: split it into several files"
     );
+
     let mut writer = LineDelimitedWriter::new(BufWriter::new(io::stdout().lock()));
     for batch in reader.with_batch_size(BATCH_ROWS).build()? {
         writer.write(&importable(&batch?)?)?;
@@ -46,6 +47,7 @@ fn importable(batch: &RecordBatch) -> anyhow::Result<RecordBatch> {
         let text = is_binary
             .then(|| cast(column, &DataType::Utf8))
             .transpose()?;
+
         // Bytes that are not UTF-8 would become null. Such a column is written as hex instead.
         let text = text.filter(|text| text.null_count() == column.null_count());
         if field.name() != "__index_level_0__" {

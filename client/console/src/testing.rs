@@ -107,7 +107,8 @@ impl Ledger {
             record: candor_records::json::to_canonical(fields),
             content: BTreeMap::from_iter(content.map(|content| ("key".to_owned(), content))),
         };
-        let (tenant, by) = (tenant.as_deref(), by.as_deref());
+        let tenant = tenant.as_deref();
+        let by = by.as_deref();
         let operation = Operation::AddRecord(Box::new(add));
         self.request(tenant.unwrap_or(TENANT), by.unwrap_or("service"), operation);
     }
@@ -234,6 +235,7 @@ fn apply(cluster: &mut MockCluster, items: &[Item], closes: bool) -> Vec<Outcome
     for (_, line) in ruling.entries {
         cluster.append(line);
     }
+
     if let Some(seal) = ruling.seal {
         let text = cluster.checkpoint_text(seal.size.0, seal.time);
         let note = cluster.keys.sign(&text, 2);
@@ -244,8 +246,10 @@ fn apply(cluster: &mut MockCluster, items: &[Item], closes: bool) -> Vec<Outcome
 
 /// Returns the tables of the client's tenant.
 pub(crate) async fn tables(replica: &Replica) -> Tables {
-    let (engine, snapshot) = (Engine::new(crate::REPORT_LIMITS), replica.snapshot());
-    let (engine, snapshot) = (engine.unwrap(), snapshot.unwrap());
+    let engine = Engine::new(crate::REPORT_LIMITS);
+    let snapshot = replica.snapshot();
+    let engine = engine.unwrap();
+    let snapshot = snapshot.unwrap();
     engine.tables(&snapshot, Some(TENANT), None).await.unwrap()
 }
 

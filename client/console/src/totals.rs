@@ -89,6 +89,7 @@ pub(crate) fn within(
             return Ok(totals);
         }
     }
+
     compute(segment, |time| {
         let period = span.contains(Span::at(time)).then(|| period_of(time));
         period?.try_into().ok()
@@ -113,7 +114,8 @@ fn compute(
     let [costs, savings, latencies] =
         ["cost", "cost_saved", "latency_ms"].map(|it| rows.floats(it));
     let is_exact = (0..rows.len()).filter_map(&latencies).count() <= EXACT_LATENCIES_MAX;
-    let (occurred, mut totals) = (rows.occurred(), BTreeMap::<_, Total>::new());
+    let occurred = rows.occurred();
+    let mut totals = BTreeMap::<_, Total>::new();
     for row in 0..rows.len() {
         let (Some(kind @ ("decision" | "inference" | "review")), Some(time)) =
             (kinds.get(row), occurred(row))
@@ -123,6 +125,7 @@ fn compute(
         let Some(period) = period_of(time.0) else {
             continue;
         };
+
         let model = [models.get(row), versions.get(row)];
         let total = totals.entry((period, model)).or_insert_with(|| Total {
             model: model.into_iter().flatten().collect::<Vec<_>>().join(" "),
@@ -204,8 +207,10 @@ impl Latencies {
             found.map(|(latency, _)| *latency)
         };
         let percentile = |percent: u64| {
-            let (rank, hundredths) = (last * percent / 100, last * percent % 100);
-            let (low, high) = (at(rank)?, at(rank + 1)?);
+            let rank = last * percent / 100;
+            let hundredths = last * percent % 100;
+            let low = at(rank)?;
+            let high = at(rank + 1)?;
             Some(low + (high - low) * f64::from(u8::try_from(hundredths).ok()?) / 100.0)
         };
         Some([percentile(50)?, percentile(95)?])

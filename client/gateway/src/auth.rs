@@ -120,6 +120,7 @@ impl Authenticator {
                 state.verdict = Some((now, verdict));
             }
         }
+
         match (&state.verdict, &state.client) {
             (Some((_, Err(rejection))), _) => Err(*rejection),
             (Some((time, Ok(caller))), Some(client))

@@ -73,6 +73,7 @@ impl Events {
             complete.push(self.rest.split_to(end).freeze());
             self.scanned = 0;
         }
+
         if self.rest.len() > MAX_EVENT_BYTES {
             complete.push(self.rest.split().freeze());
             self.scanned = 0;
@@ -187,6 +188,7 @@ mod tests {
             assert_eq!(split, expected, "{len} bytes at a time");
             assert_eq!(events.rest(), "data: cut");
         }
+
         let ids: Vec<_> = complete.iter().map(|event| has_id(event)).collect();
         assert_eq!(ids, [false, false, true, false]);
         assert_eq!(data(b":\n\n"), None);

@@ -94,6 +94,7 @@ impl Gateway {
         let journal =
             Journal::open_with(&config.folder, options).map_err(GatewayError::system(&folder))?;
         journal.end_interrupted_calls().await;
+
         let journal = Arc::new(journal);
         let http = candor_runtime::client::builder().build();
         let buffer = config.max_buffered_bytes.max(config.max_body_bytes);
@@ -135,6 +136,7 @@ impl Gateway {
             }
             None => (self.routes.first(), path),
         };
+
         // Anthropic's client appends `/v1` to its base URL, while `OpenAI`'s expects the base URL
         // to include it. Accept a doubled `/v1` so that one URL suits both.
         let rest = path.strip_prefix("/v1");
@@ -194,6 +196,7 @@ impl Gateway {
                 ApiError::new(Api::Other, ErrorCode::AuditUnavailable, message)
             })?;
         }
+
         let labels = [("door", source.to_owned())];
         self.metrics.ingested.get_or_create(&labels).inc_by(count);
         Ok(())

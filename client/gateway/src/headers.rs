@@ -74,6 +74,7 @@ mod tests {
         ] {
             headers.append(name, HeaderValue::from_static(value));
         }
+
         let persons = persons_of(&headers, Some("7"));
         assert_eq!(persons, ["Doe, Jo", "007", "Ann", "J\u{f6}rg"]);
         set_persons(&mut headers, &persons);

@@ -68,6 +68,7 @@ impl Identity {
                 });
                 let own = own.map(|(name, value)| (name.clone(), value.clone()));
                 request.headers_mut().extend(own);
+
                 let credential = credentials.get_credential().await?;
                 AwsAuthorizer::new(&credential, "bedrock", region)
                     .try_authorize(&mut request, None)?;

@@ -51,6 +51,7 @@ impl Default for Metrics {
         let help = "Finished calls, by `route`, `operation` (such as chat, embeddings or \
                     other), `cache` (hit, miss, bypass, off) and `status` (ok, error, refused, incomplete, unknown)";
         registry.register("calls", help, calls.clone());
+
         let help = "Seconds from receiving a request to the end of its response, by `route` and \
                     `cache`";
         registry.register("call_seconds", help, duration.clone());
@@ -61,6 +62,7 @@ impl Default for Metrics {
                     (traces, logs, metrics, litellm, records, api)";
         registry.register("told_records", help, ingested.clone());
         registry.register("open_calls", "Calls in flight", in_flight.clone());
+
         let help = "Finished calls and ingested batches that are in the journal but not yet in \
                     the ledger";
         registry.register("waiting_calls", help, pending.clone());
@@ -71,6 +73,7 @@ impl Default for Metrics {
             "Size of the journal on disk",
             journal_bytes.clone(),
         );
+
         let help = "Size at which the journal is full and calls are rejected";
         registry.register("journal_max_bytes", help, journal_max_bytes.clone());
         let help = "Records that the ledger rejected, and that wait in the dead-letter directory";
@@ -143,6 +146,7 @@ impl Metrics {
             std::array::from_fn(|_| ("label", String::new()))
         }
         let metrics = Self::default();
+
         // No `..`, so that a new metric cannot be left out.
         let Self {
             registry: _,

@@ -48,6 +48,7 @@ fn the_configuration_reference_is_up_to_date() {
         }
         comment.clear();
     }
+
     let aliases = "\n## Former names\n\nThese keys are still accepted.\n\n\
                    | former key | key |\n| --- | --- |";
     lines.push(aliases.to_owned());
@@ -88,7 +89,9 @@ fn the_error_reference_is_up_to_date() {
                  | --- | --- | --- | --- | --- |";
     let mut lines = vec![intro.to_owned()];
     for (code, meaning, advice) in ErrorCode::DOCUMENTED {
-        let (name, status, retry) = (code.as_str(), code.status().as_u16(), code.is_retryable());
+        let name = code.as_str();
+        let status = code.status().as_u16();
+        let retry = code.is_retryable();
         lines.push(format!(
             "| `{name}` | {status} | {retry} |{meaning} | {advice} |"
         ));

@@ -83,6 +83,7 @@ impl Route {
             .unwrap_or(path);
         let mut url = self.base.clone();
         url.set_path(&format!("{base}{}", without_overlap(base, path)));
+
         let name_of = |pair: &str| pair.split('=').next().map(str::to_owned);
         let own = self
             .base
@@ -261,6 +262,7 @@ mod tests {
             let url = route.url(path, &["q=1"], &HeaderMap::new());
             assert_eq!(url.as_str(), format!("https://a.example{expected}"));
         }
+
         for path in [
             "/v1/../admin",
             "/v1/%2e%2E/admin",

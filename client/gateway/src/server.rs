@@ -53,6 +53,7 @@ pub async fn serve(
     let address = listener
         .local_addr()
         .map_err(GatewayError::system(&address))?;
+
     // Dropping the set ends its tasks.
     let mut background = JoinSet::new();
     background.spawn({
@@ -69,8 +70,11 @@ pub async fn serve(
         let source = gateway.journal.name().to_owned();
         background.spawn(semantic::follow(matcher, gateway.client.clone(), source));
     }
+
     ready(address);
-    let (app, stop) = (mcp.add_to(app(&gateway)), mcp.end_streams_after(stop));
+    let app = mcp.add_to(app(&gateway));
+    let stop = mcp.end_streams_after(stop);
+
     // The next start records the calls that are still open after this.
     candor_runtime::server::serve_with_http2(listener, tls, app, stop).await;
     let drained = async {
@@ -79,6 +83,7 @@ pub async fn serve(
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
+
     // The next start sends any records that remain.
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
     Ok(())
@@ -103,7 +108,8 @@ type Allowed = fn(&AuthSettings) -> &[String];
 
 fn app(gateway: &Arc<Gateway>) -> Router {
     let only = |allowed: Allowed| from_fn_with_state((Arc::clone(gateway), allowed), authorize);
-    let (mut http, mut grpc) = (Router::new(), Router::new());
+    let mut http = Router::new();
+    let mut grpc = Router::new();
     for signal in Signal::ALL {
         let export = move |State(gateway): State<Arc<Gateway>>, request: Request| {
             ingest::otlp_http(gateway, signal, request)
@@ -114,6 +120,7 @@ fn app(gateway: &Arc<Gateway>) -> Router {
         };
         grpc = grpc.route(signal.grpc_path(), post(export));
     }
+
     let grpc = grpc
         .route_layer(only(|auth| &auth.ingesters))
         .route_layer(map_response(ingest::error_as_status));
@@ -161,7 +168,8 @@ async fn authorize(
 }
 
 async fn metrics(State(gateway): State<Arc<Gateway>>) -> impl IntoResponse {
-    let (metrics, journal) = (&gateway.metrics, &gateway.journal);
+    let metrics = &gateway.metrics;
+    let journal = &gateway.journal;
     let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
     metrics.in_flight.set(count(calls_in_flight(&gateway)));
     metrics.pending.set(count(journal.pending_count()));
@@ -174,6 +182,7 @@ async fn metrics(State(gateway): State<Arc<Gateway>>) -> impl IntoResponse {
         let Some(matcher) = &route.matcher else {
             continue;
         };
+
         let labels = [("route", route.settings.name.clone())];
         for (gauge, value) in [
             (&metrics.semantic_prompts, count(matcher.prompt_count())),

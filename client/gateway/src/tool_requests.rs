@@ -56,6 +56,7 @@ impl ToolRequests {
         let new: Vec<_> = new.collect();
         let mut requests = self.locked();
         requests.extend(new);
+
         let expired = requests.partition_point(|one| one.time.elapsed() > REQUEST_TTL);
         let excess = requests.len().saturating_sub(CAPACITY);
         requests.drain(..expired.max(excess));

@@ -131,6 +131,7 @@ impl TraceIndex {
                 }
             }
         }
+
         while index.order.len() > CAPACITY
             && let Some(oldest) = index.order.pop_front()
         {
@@ -263,6 +264,7 @@ mod tests {
         };
         let first = traces.context_for(&CALLER, &no_headers, &[]);
         traces.remember(&CALLER, &tool_call("call_1"), &first);
+
         let second = traces.context_for(&CALLER, &no_headers, &tool_result("call_1"));
         assert_eq!(
             (&second.decision, &second.trace_id),
@@ -272,16 +274,19 @@ mod tests {
         traces.remember(&CALLER, &tool_call("call_2"), &second);
         let third = traces.context_for(&CALLER, &no_headers, &tool_result("call_2"));
         assert_eq!(third.parent_span_id.as_ref(), Some(&first.span_id));
+
         let (trace, tool) = traces.take_tool(&CALLER, "call_2").unwrap();
         assert_eq!(
             (trace.parent_span_id, tool.name.as_str()),
             (Some(second.span_id), "f")
         );
         assert_eq!(traces.take_tool(&CALLER, "call_2"), None);
+
         let stranger = traces.context_for(&[2; 32], &no_headers, &tool_result("call_1"));
         assert_ne!(stranger.decision, first.decision);
         let other = traces.context_for(&CALLER, &no_headers, &tool_result("call_3"));
         assert_ne!(other.decision, first.decision);
+
         // An ID that occurs in two runs links to neither.
         traces.remember(&CALLER, &tool_call("call_1"), &other);
         let third = traces.context_for(&CALLER, &no_headers, &tool_result("call_1"));

@@ -23,6 +23,7 @@ pub(crate) fn validated(
     if let Some(problem) = name_problem(kind) {
         return Err(one("kind", problem));
     }
+
     let record = NewRecord::new(subject, kind, &schema_of(kind), fields);
     let record = record.map_err(|error| in_fields(&error))?;
     let stored = client.ledger_fields(&record);
@@ -36,14 +37,17 @@ pub(crate) fn validated(
         }
         return Err(violations);
     }
+
     if let Some(problem) = record_problem(&stored) {
         return Err(one("fields", problem));
     }
+
     // The fields are valid, so only a model's event can still fail, by its subject.
     if kind == "model" {
         let checked = record.validate(client.privacy_policy());
         checked.map_err(|error| one("subject", format!("a record {}", error.problem)))?;
     }
+
     let erasable = record.contents.iter().map(|content| content.value.len());
     let total = content_bytes + erasable.sum::<usize>();
     if total > MAX_CONTENT_BYTES {
@@ -55,7 +59,8 @@ pub(crate) fn validated(
 
 /// Returns a list with one violation.
 pub(crate) fn one(field: impl Into<String>, problem: impl Into<String>) -> Vec<Violation> {
-    let (field, problem) = (field.into(), problem.into());
+    let field = field.into();
+    let problem = problem.into();
     vec![Violation { field, problem }]
 }
 

@@ -76,7 +76,8 @@ impl Buffer {
 
     /// Waits until the ledger has the records. Returns `false` after `timeout` seconds.
     fn flush(&self, py: Python<'_>, timeout: f64) -> PyResult<bool> {
-        let (spool, started) = (&self.spool(py)?.1, Instant::now());
+        let spool = &self.spool(py)?.1;
+        let started = Instant::now();
         let timeout = to_duration(timeout);
         let raise = |error: SpoolError| spool_exception(py, error);
         let ticket = py.detach(|| spool.start_flush()).map_err(raise)?;
@@ -142,6 +143,7 @@ impl Buffer {
         if let Some(spool) = self.spool.existing() {
             return Ok(spool);
         }
+
         let spool = self.spool.get(|| {
             let client = self.connection.get().client(py)?;
             let spool = Spool::open(&self.path, self.max_bytes, client, process::handle()?);

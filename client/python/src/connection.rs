@@ -58,6 +58,7 @@ impl Connection {
             settings.endpoints.retain(|other| *other != endpoint);
             settings.endpoints.insert(0, endpoint);
         }
+
         if let Some(seconds) = timeout {
             let timeout = Duration::try_from_secs_f64(seconds);
             let timeout = timeout.map_err(|error| {
@@ -67,6 +68,7 @@ impl Connection {
             });
             settings.timeout = Some(timeout?);
         }
+
         let connection = Self {
             settings,
             privacy,
@@ -74,6 +76,7 @@ impl Connection {
             is_async,
             client: PerProcess::new(),
         };
+
         // Report an invalid configuration now rather than at the first call.
         connection.client(py)?;
         Ok(connection)
@@ -97,7 +100,8 @@ impl Connection {
 
     /// Returns a decision's `input_hash` as this client writes it to the ledger.
     fn recorded_input_hash(&self, py: Python<'_>, digest: &str) -> PyResult<Option<String>> {
-        let (kind, fields) = ("decision", format!(r#"{{"input_hash":"{digest}"}}"#));
+        let kind = "decision";
+        let fields = format!(r#"{{"input_hash":"{digest}"}}"#);
         let subject = Subject::Decision(String::new());
         let record = NewRecord::new(subject, kind, &candor_records::schema_of(kind), &fields);
         let record = record.map_err(|error| to_exception(py, &error.into()))?;
@@ -171,6 +175,7 @@ impl Connection {
                     format!("is `{subject}`, which has no cached result to revoke"),
                 ));
             };
+
             let options = ChangeOptions::default();
             let revoked = client
                 .revoke(*fingerprint, output, &reason, options)
@@ -294,7 +299,8 @@ impl Connection {
     fn read<'py>(&self, py: Python<'py>, seq: u64, role: String) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
             let content = client.read_content(Seq(seq), &role).await?;
-            let (media_type, value) = (content.media_type, content.value);
+            let media_type = content.media_type;
+            let value = content.value;
             Ok(Value { media_type, value })
         })
     }

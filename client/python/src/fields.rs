@@ -102,6 +102,7 @@ fn with_parameter(
     if let Ok(number) = value.extract::<i64>() {
         return Ok(parameters.with(name, number));
     }
+
     if value.is_instance_of::<PyString>() {
         return Ok(parameters.with(name, value.extract::<String>()?));
     }
@@ -112,6 +113,7 @@ fn with_parameter(
         return added
             .map_err(|error| invalid(format!("has an invalid value for `{name}`: {error}")));
     }
+
     Err(invalid(format!(
         "has an unsupported value for `{name}`: pass a str, int, float or bool, or use \
              json.dumps(value)"

@@ -47,7 +47,8 @@ pub(crate) async fn add(
     let mut outcomes = BTreeMap::new();
     let (mut new, mut uncertain) = (Vec::new(), Vec::new());
     // With `deduplicate`, equal records of one call share the outcome of the first.
-    let (mut first_of, mut copies) = (HashMap::new(), Vec::new());
+    let mut first_of = HashMap::new();
+    let mut copies = Vec::new();
     for (index, (raw, attempt)) in records.into_iter().zip(unconfirmed).enumerate() {
         if deduplicate {
             let (subject, kind, schema, fields, _) = &raw;
@@ -58,6 +59,7 @@ pub(crate) async fn add(
                 continue;
             }
         }
+
         let attempt = attempt.and_then(|id| RequestId::parse(&id).ok());
         match to_new_record(raw) {
             Ok(record) if deduplicate || attempt.is_some() => uncertain.push(Item {
@@ -69,6 +71,7 @@ pub(crate) async fn add(
             Err(error) => drop(outcomes.insert(index, Err(error))),
         }
     }
+
     let mut duplicates = Deduplicator::new(client.clone());
     for items in uncertain.chunks(LOOKUPS_MAX) {
         let records: Vec<_> = items.iter().map(|item| item.record.clone()).collect();
@@ -90,6 +93,7 @@ pub(crate) async fn add(
             }
         }
     }
+
     new.sort_by_key(|(index, _)| *index);
     let (indexes, records): (Vec<_>, Vec<_>) = new.into_iter().unzip();
     outcomes.extend(
@@ -123,6 +127,7 @@ async fn find_existing(
         }
         _ => return Ok(None),
     }
+
     let is_match = |found: &Recorded| {
         client.is_recorded_in(record, &found.entry)
             && (deduplicate || found.entry.request_id == item.attempt)
@@ -179,6 +184,7 @@ pub(crate) fn parse_period(
     if since.or(until).is_none() {
         return Ok(None);
     }
+
     let start = since.map_or(Ok(Micros(0)), candor_records::parse_timestamp);
     let start = start.map_err(|error| field_error("since", format!("is an {error}")))?;
     let end = until.map_or(Ok(Micros(u64::MAX)), candor_records::parse_period_end);

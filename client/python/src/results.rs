@@ -83,7 +83,8 @@ impl Recorded {
     }
 
     fn __repr__(&self) -> String {
-        let (subject, seq) = (self.subject(), self.seq());
+        let subject = self.subject();
+        let seq = self.seq();
         let sealed = if self.sealed() { "True" } else { "False" };
         let kind = self.kind().map(|kind| format!(", kind={kind:?}"));
         let kind = kind.unwrap_or_default();
@@ -141,7 +142,8 @@ impl AuditTrail {
     }
 
     fn __repr__(&self) -> String {
-        let (subject, len) = (self.trail.subject.to_string(), self.trail.entries.len());
+        let subject = self.trail.subject.to_string();
+        let len = self.trail.entries.len();
         format!("AuditTrail(subject={subject:?}, {len} events)")
     }
 }
@@ -251,7 +253,8 @@ type RawWaiting = (
 /// Returns the warnings and the waiting erasures of a hold.
 pub(crate) fn raw_hold(change: sdk::HoldChange) -> (Vec<String>, Vec<RawWaiting>) {
     let waiting = change.waiting.into_iter().map(|it| {
-        let (time, description) = (it.time.to_string(), it.to_string());
+        let time = it.time.to_string();
+        let description = it.to_string();
         (
             it.seq.0,
             time,

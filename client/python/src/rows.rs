@@ -18,14 +18,18 @@ pub(crate) async fn add(
     rows: Vec<RawRecord>,
     merge: bool,
 ) -> Result<(Vec<(usize, Result<Recorded, Error>)>, usize), Error> {
-    let (mut check, file) = (ImportCheck::new(client.clone()), ImportedFile::new(0, None));
-    let (mut positions, mut new, mut redacted) = (Vec::new(), Vec::new(), 0);
+    let mut check = ImportCheck::new(client.clone());
+    let file = ImportedFile::new(0, None);
+    let mut positions = Vec::new();
+    let mut new = Vec::new();
+    let mut redacted = 0;
     let mut rows = rows.into_iter().enumerate().peekable();
     while rows.peek().is_some() {
         let mut batch = Vec::new();
         for (position, row) in rows.by_ref().take(LOOKUPS_MAX) {
             batch.push((position, identified(row)?));
         }
+
         let records: Vec<_> = batch.iter().map(|(_, record)| record).collect();
         check.load(&records).await?;
         let mut accepted = Vec::new();
@@ -41,6 +45,7 @@ pub(crate) async fn add(
             positions.push(position);
             accepted.push(record);
         }
+
         let losses = check.redact(&mut accepted).await?;
         redacted += losses.into_iter().filter(|has_lost| *has_lost).count();
         new.append(&mut accepted);
@@ -70,6 +75,7 @@ fn objection(check: &ImportCheck, record: &NewRecord, file: ImportedFile) -> Opt
              `merge=True` if they are one"
         ));
     }
+
     let fields = check.change(record, file)?.fields;
     let what = if fields.is_empty() {
         "contents".to_owned()

@@ -34,12 +34,14 @@ pub(crate) fn guard(py: Python<'_>, spool: &Arc<(u32, Spool)>, timeout: Duration
     let signal = py.import("signal")?;
     let handler = signal.call_method1("getsignal", (SIGTERM,))?;
     let is_default = handler.eq(signal.getattr("SIG_DFL")?)?;
+
     // No other thread runs Python from here on, so none can set a handler or fork.
     let is_installed = IS_INSTALLED.load(Ordering::SeqCst);
     // The first process of a container ignores a signal for which it has no handler.
     if !is_default || process::id() == 1 || (!is_installed && has_native_handler()) {
         return Ok(());
     }
+
     let spools = SPOOLS.get(|| {
         let thread = thread::Builder::new().name("spool-sigterm".to_owned());
         thread.spawn(watch)?;
@@ -84,6 +86,7 @@ fn watch() {
     while !IS_RECEIVED.load(Ordering::SeqCst) {
         thread::sleep(POLL_INTERVAL);
     }
+
     let started = Instant::now();
     let spools = SPOOLS.existing().map(|spools| {
         let spools = spools.1.lock().unwrap_or_else(PoisonError::into_inner);

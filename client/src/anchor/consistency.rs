@@ -23,11 +23,13 @@ impl Client {
             let field = "checkpoint";
             return Err(FieldError { field, problem }.into());
         }
+
         let mut trees = [known, other];
         trees.sort_by_key(|tree| tree.size);
         let [old, new] = trees;
         let check = |path: &[NodeHash]| {
-            let (known, shown) = (known.size, other.size);
+            let known = known.size;
+            let shown = other.size;
             verify_consistency(old.size, &old.root, new.size, &new.root, path)
                 .map_err(|_| Unproven::Consistency { known, shown })
         };
@@ -55,7 +57,8 @@ impl Client {
     ) -> Result<Vec<NodeHash>, Error> {
         let check = &check;
         let send = |channel: NodeChannel, _| {
-            let (old_size, new_size) = (old.0, new.0);
+            let old_size = old.0;
+            let new_size = new.0;
             let request = channel.request(GetConsistencyRequest { old_size, new_size });
             async move { channel.audit().get_consistency(request).await }
         };

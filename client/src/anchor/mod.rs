@@ -104,6 +104,7 @@ impl Client {
             field: "evidence",
             problem: format!("has no checkpoint of its size, {}", evidence.size),
         })?;
+
         // A verifier follows a key rotation only if its checkpoint is witnessed too.
         let rotations = evidence.entries.iter().filter(|entry| is_rotation(entry));
         let rotated = rotations.filter_map(|entry| {
@@ -114,6 +115,7 @@ impl Client {
         let last = rotated.chain([*events.end()]).max().unwrap_or_default();
         let mut proofs = self.witnessed_heads(newest, last, options).await?.proofs;
         proofs.timestamps = self.timestamps(newest, &events).await?;
+
         let mut others = options.since.clone();
         let genesis = self.policy().genesis(&newest.origin);
         if let (Some(leaf), None) = (genesis, evidence.entry(Seq(0))) {
@@ -161,6 +163,7 @@ impl Client {
         let last = seals.fold(*entries.end(), Seq::max);
         let mut anchors = self.witnessed_heads(checkpoint, last, options).await?;
         anchors.proofs.timestamps = self.timestamps(checkpoint, &entries).await?;
+
         let mut others = options.since.clone();
         if !anchors.proofs.is_empty() || !others.is_empty() {
             others.extend(trees());
@@ -226,6 +229,7 @@ impl Client {
                 signers.len() > before
             });
             heads.truncate(HEADS_MAX);
+
             let witnessed = witnessed_size(&heads, self.policy(), needs_checker);
             found = (heads, witnessed);
             if is_final || witnessed.covers(last) {
@@ -248,6 +252,7 @@ impl Client {
             // If the last entry is too new, the newest stamp covers the most.
             rounds.insert(if stamp.is_some() { round } else { round - 1 });
         }
+
         let mut linked = Vec::new();
         for round in rounds {
             linked.extend(self.tokens_from(round, checkpoint).await?);
@@ -262,11 +267,13 @@ impl Client {
         first: u64,
         checkpoint: &Head,
     ) -> Result<Vec<LinkedTimestamp>, Error> {
-        let (mut linked, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut linked = Vec::new();
+        let mut seen = BTreeSet::new();
         for round in first..first + TIMESTAMP_ROUNDS_MAX {
             let Some(stamp) = self.stored_timestamp(round).await? else {
                 break;
             };
+
             for authority in stamp
                 .authorities()
                 .filter(|it| seen.insert((*it).to_owned()))
@@ -277,6 +284,7 @@ impl Client {
                     linked.push(LinkedTimestamp::new(note, token, path));
                 }
             }
+
             if stamp.is_complete {
                 break;
             }
@@ -310,7 +318,8 @@ impl Client {
         checkpoint: &Head,
         others: &[Head],
     ) -> Result<Vec<Link>, Error> {
-        let (mut links, mut distinct) = (Vec::new(), BTreeSet::new());
+        let mut links = Vec::new();
+        let mut distinct = BTreeSet::new();
         for other in others
             .iter()
             .filter(|it| distinct.insert((it.size, it.root.0)))
@@ -330,6 +339,7 @@ fn witnessed_size(heads: &[StoredHead], policy: &Policy, needs_checker: bool) ->
         let sizes = heads.iter().map(|stored| stored.head.size);
         return sizes.max().unwrap_or_default();
     }
+
     let mut seen = Observations::default();
     for verified in heads
         .iter()
@@ -337,6 +347,7 @@ fn witnessed_size(heads: &[StoredHead], policy: &Policy, needs_checker: bool) ->
     {
         seen.add_head(verified.head.size, &verified.cosignatures);
     }
+
     // Whether a retired algorithm still counts depends on time stamps, which only an audit checks.
     let report = seen.report(&policy.without_retired_algorithms(), TreeSize(0));
     let witnessed = report.witnessed.unwrap_or_default();

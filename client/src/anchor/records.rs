@@ -87,7 +87,8 @@ impl Client {
         let read = |recorded: &Recorded| {
             let record = &record_of(recorded, reserved::HEAD)?.record;
             let note = Note::parse(&parse_base64(record.get("note")?.as_str()?)?).ok()?;
-            let (head, time) = (Head::parse(&note.text).ok()?, recorded.entry.time);
+            let head = Head::parse(&note.text).ok()?;
+            let time = recorded.entry.time;
             Some(StoredHead { head, note, time })
         };
         let records = self.reserved_records(&head_subject(), limit).await?;
@@ -120,7 +121,8 @@ impl Client {
             ("complete", Value::Bool(is_complete)),
             ("size", Value::number(checkpoint.size().0)),
         ]);
-        let (subject, contents) = (timestamp_subject(round), tokens.chain([note]).collect());
+        let subject = timestamp_subject(round);
+        let contents = tokens.chain([note]).collect();
         self.add_reserved(subject, reserved::TIMESTAMP, record, contents)
             .await
             .map(drop)
@@ -145,13 +147,16 @@ impl Client {
         let is_too_early = |found: &Option<StoredTimestamp>| {
             found.as_ref().is_some_and(|stamp| !stamp.size.covers(seq))
         };
+
         // Rounds below `low` are too early, and `high` is not.
-        let (mut low, mut high) = (first, first);
+        let mut low = first;
+        let mut high = first;
         let mut found = self.stored_timestamp(high).await?;
         while is_too_early(&found) && high <= u64::MAX / 4 {
             (low, high) = (high + 1, high * 2);
             found = self.stored_timestamp(high).await?;
         }
+
         while low < high {
             let middle = low.midpoint(high);
             match self.stored_timestamp(middle).await? {
@@ -186,7 +191,8 @@ impl Client {
         stamp: &StoredTimestamp,
         authority: &str,
     ) -> Result<(String, Vec<u8>), Error> {
-        let (record, role) = (&stamp.recorded, format!("{TOKEN_ROLE}{authority}"));
+        let record = &stamp.recorded;
+        let role = format!("{TOKEN_ROLE}{authority}");
         let note = self.reserved_content(record, CHECKPOINT_ROLE).await?;
         let token = self.reserved_content(record, &role).await?;
         Ok((String::from_utf8_lossy(&note).into_owned(), token.into()))
@@ -240,6 +246,7 @@ mod tests {
             text: "log.example\n1\nroot\n".to_owned(),
             signatures: vec![line(64)],
         };
+
         // The lengths of Ed25519 and ML-DSA-44 cosignatures.
         let notes = spread(&signed, [72, 2_428, 72, 2_428, 2_428].map(line).into());
         let lines: Vec<_> = notes.iter().map(|note| note.signatures.len()).collect();

@@ -35,6 +35,7 @@ impl Client {
             problem,
         };
         let checkpoint = self.checkpoint(None).await?;
+
         // This comes before the wait, so that nobody waits for an entry that does not exist.
         let recorded = if checkpoint.size().covers(seq) {
             self.receipt_under(seq, &checkpoint).await?
@@ -48,7 +49,8 @@ impl Client {
 
         let onward = self.consistency_path(TreeSize(seq.0 + 1), head.size);
         let path = path_to(seq, (tree.size, &sealed.path), &onward.await?);
-        let (index, size) = (seq, head.size);
+        let index = seq;
+        let size = head.size;
         verify_inclusion(&leaf_hash(&recorded.line), index, size, &path, &head.root)
             .map_err(|_| unproven(Unproven::Inclusion { index, size }))?;
 
@@ -65,7 +67,8 @@ impl Client {
     }
 
     async fn head_over(&self, seq: Seq, options: &AnchorOptions) -> Result<(Head, Note), Error> {
-        let (started, waited) = (Instant::now(), options.wait.unwrap_or_default());
+        let started = Instant::now();
+        let waited = options.wait.unwrap_or_default();
         loop {
             let mut witnessed = TreeSize(0);
             for limit in HEAD_PAGES {
@@ -79,6 +82,7 @@ impl Client {
                     break;
                 }
             }
+
             if started.elapsed() >= waited {
                 return Err(Error::NotWitnessed {
                     seq,
@@ -94,11 +98,10 @@ impl Client {
 /// Returns evidence of one entry. It has no receipts of changes and no time stamps, because some
 /// verifiers read no line above 64 KiB.
 fn evidence_of(recorded: &Recorded, sealed: &Sealed) -> Result<Evidence, FieldError> {
-    let (entry, checkpoint) = (&recorded.entry, &sealed.checkpoint);
-    let (line, note) = (
-        String::from_utf8_lossy(&recorded.line),
-        checkpoint.note().encode(),
-    );
+    let entry = &recorded.entry;
+    let checkpoint = &sealed.checkpoint;
+    let line = String::from_utf8_lossy(&recorded.line);
+    let note = checkpoint.note().encode();
     let subject = entry.subject.to_string();
     let builder = EvidenceBuilder::new(&checkpoint.checkpoint().origin, &entry.tenant, &subject)
         .entry(&line, entry.seq, &sealed.path, (&note, checkpoint.size()))
@@ -142,6 +145,7 @@ fn path_to(seq: Seq, (size, path): (TreeSize, &[NodeHash]), onward: &[NodeHash])
         let left = path.filter(|(_, level)| *level >= inner || (seq.0 >> level) & 1 == 1);
         return left.map(|(hash, _)| hash).collect();
     }
+
     // `onward` climbs from the complete subtree that the entry ends. It starts with that subtree's
     // root, unless the subtree starts at entry 0.
     let below = path.take_while(|(_, level)| *level < seq.0.trailing_ones());
@@ -167,7 +171,8 @@ mod tests {
         (0..34_u8).for_each(|it| nodes.push(leaf_hash(&[it])));
         for known in (1..=34).map(TreeSize) {
             for (seq, wanted) in (0..known.0).flat_map(|i| (i + 1..=34).map(move |m| (i, m))) {
-                let (seq, wanted) = (Seq(seq), TreeSize(wanted));
+                let seq = Seq(seq);
+                let wanted = TreeSize(wanted);
                 let path = inclusion_path(&nodes, seq, known).unwrap();
                 let onward = consistency_path(&nodes, TreeSize(seq.0 + 1), wanted).unwrap();
                 assert_eq!(
@@ -182,10 +187,12 @@ mod tests {
     #[test]
     fn cosignatures_of_one_head_are_joined_and_those_of_two_are_not() {
         let mut sample = Sample::new("heads");
-        let (older, newer) = (sample.seal(), sample.seal());
+        let older = sample.seal();
+        let newer = sample.seal();
         let stored = [(newer, "a"), (older, "b"), (older, "c")].map(|(size, witness)| {
             let note = Note::parse(sample.head(size, &[witness]).as_bytes()).unwrap();
-            let (head, time) = (Head::parse(&note.text).unwrap(), Micros(0));
+            let head = Head::parse(&note.text).unwrap();
+            let time = Micros(0);
             StoredHead { head, note, time }
         });
         let chosen = |policy: &Policy| {

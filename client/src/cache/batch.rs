@@ -97,7 +97,8 @@ impl Client {
             Err(error) => return Ok(vec![Err(error); items.len()]),
         };
         let mut outcomes = Vec::new();
-        let (mut chunk, mut bytes) = (Vec::new(), 0);
+        let mut chunk = Vec::new();
+        let mut bytes = 0;
         for item in items {
             let len = item.item.output.len();
             if !chunk.is_empty() && (chunk.len() == ITEMS_MAX || bytes + len > BYTES_MAX) {
@@ -108,6 +109,7 @@ impl Client {
             bytes += len;
             chunk.push(item);
         }
+
         outcomes.extend(self.set_chunk(&chunk, wait_for, timeout).await);
         // The next batch then fails with the cause, before it is sent.
         let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
@@ -152,6 +154,7 @@ impl Client {
                     outcomes.push(ItemOutcome::NotAdmitted(error));
                     continue;
                 }
+
                 inner.observe_time(result.recorded.as_ref());
                 let context = lookup::LookupContext {
                     context: inner.request_context(&item.subject, request_id),
@@ -208,6 +211,7 @@ impl Client {
                     outcomes.push(ItemOutcome::NotAdmitted(error));
                     continue;
                 }
+
                 inner.observe_time(result.recorded.as_ref());
                 let context = inner.request_context(&pending.subject, request_id);
                 let set = change::set(&context, &pending.item, &result, checkpoint.as_ref());

@@ -78,11 +78,13 @@ impl Client {
         if file.register.is_empty() {
             drop_unused_clear_names(&mut file);
         }
+
         let mut entries = self.receipts(needed(&file), &checkpoint).await?;
         if file.names.iter().any(Name::is_person) {
             let erasures = self.erasures(&entries, checkpoint.size()).await?;
             entries.append(&mut self.receipts(erasures, &checkpoint).await?);
         }
+
         file.entries = entries.into_values().map(index_entry).collect();
         file.changes = self.membership_changes(&checkpoint).await?;
         let position = |entry: Option<&IndexEntry>| entry.map(|it| it.index).unwrap_or_default();
@@ -90,7 +92,8 @@ impl Client {
         let outside = self.outside_proofs(&checkpoint, &file.changes, shown, &options.anchors);
         file.outside = outside.await?;
 
-        let (expected, audit) = (ExpectedIndex::default(), AuditOptions::default());
+        let expected = ExpectedIndex::default();
+        let audit = AuditOptions::default();
         let report = verify_index_evidence(&file, self.policy(), &expected, &audit).report;
         match report
             .findings
@@ -118,11 +121,13 @@ impl Client {
             self.pseudonyms(person).await?;
             ever_folded = self.register().await?.is_some_and(|it| it.ever_folded());
         }
+
         let mut names = query.names(self.tenant(), self.key_ring(), ever_folded)?;
         let mut proofs = self
             .request_proofs((&names, &[]), &query.entries, options)
             .await;
         let is_clear = |name: &Name| name.by() == By::ClearPerson;
+
         // A service of 0.1.0 refuses this kind of name. The verdict says that it is not covered.
         if matches!(proofs, Err(Error::Rejected { .. })) && names.iter().any(is_clear) {
             names.retain(|name| !is_clear(name));
@@ -142,7 +147,8 @@ impl Client {
     pub async fn tenant_of_entry_as(&self, token: &str, seq: Seq) -> Result<String, Error> {
         let token = bearer(token)?;
         let send = |channel: NodeChannel, _| {
-            let (seq, known_size) = (seq.0, channel.known_size());
+            let seq = seq.0;
+            let known_size = channel.known_size();
             let mut request = channel.request(GetEntryRequest { seq, known_size });
             request
                 .metadata_mut()
@@ -177,7 +183,8 @@ impl Client {
         entries: &BTreeMap<Seq, Recorded>,
         size: TreeSize,
     ) -> Result<BTreeSet<Seq>, Error> {
-        let (mut subjects, mut digests) = (BTreeSet::<Subject>::new(), BTreeSet::new());
+        let mut subjects = BTreeSet::<Subject>::new();
+        let mut digests = BTreeSet::new();
         for Recorded { entry, .. } in entries.values() {
             if let Body::RecordAdd(record) = &entry.body
                 && !record.content.is_empty()
@@ -186,6 +193,7 @@ impl Client {
                 digests.extend(record.content.values().map(|content| content.digest));
             }
         }
+
         let read = |subject: Subject| async move { self.auditlog(&subject.to_string()).await };
         let mut trails = stream::iter(subjects)
             .map(read)

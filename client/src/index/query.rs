@@ -101,6 +101,7 @@ impl IndexQuery {
         {
             return Err(FieldError::new("person", "is empty"));
         }
+
         let expected = self.expected(keys);
         let of_person = expected.person.map(|it| it.names(tenant, ever_folded));
         let mut names = of_person.unwrap_or(expected.names);
@@ -114,6 +115,7 @@ impl IndexQuery {
             let problem = format!("has more than {NAMES_MAX_V2} pseudonyms, the limit of a proof");
             return Err(FieldError::new("person", problem));
         }
+
         if self.entries.is_empty() {
             return Err(FieldError::new("entries", "end before they start"));
         }

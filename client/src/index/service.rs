@@ -81,7 +81,8 @@ impl Client {
         options: &IndexOptions,
     ) -> Result<IndexProofs, Error> {
         let channel = self.index_channel(options)?;
-        let (from, to) = (entries.start().0, entries.end().0);
+        let from = entries.start().0;
+        let to = entries.end().0;
         let request = channel.request(ProveRequest {
             tenant: self.tenant().to_owned(),
             names: names.iter().map(Into::into).collect(),
@@ -117,6 +118,7 @@ impl Client {
             runs: response.runs.iter().map(Into::into).collect(),
             register: response.register.iter().map(Into::into).collect(),
         };
+
         // Under earlier rules it would prove nothing, and verifiers of 0.1.0 could not read it.
         if let Some(newest) = proofs.register.iter().map(|run| run.record).max()
             && !shows_rules_4(&self.receipt(newest).await?.entry)

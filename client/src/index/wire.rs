@@ -66,7 +66,8 @@ pub struct WireEvents {
 impl WireEvents {
     /// Returns the bounds of their leaves.
     pub fn bounds(&self, tenant: &str) -> RangeInclusive<Leaf> {
-        let (model, version) = (self.model.as_deref(), self.version.as_deref());
+        let model = self.model.as_deref();
+        let version = self.version.as_deref();
         let selector = Selector::new(model, version, self.category.as_deref());
         selector.bounds(tenant, &(Micros(self.since)..=Micros(self.until)))
     }

@@ -45,7 +45,8 @@ impl Client {
         anchors: &AnchorOptions,
         audit: &AuditOptions,
     ) -> Result<PolicyUpdate, Error> {
-        let (trusted, origin) = (self.policy(), self.origin());
+        let trusted = self.policy();
+        let origin = self.origin();
         let reported = self.reported_policy().await?;
         let checkpoint = self.checkpoint(None).await?;
         let changes = if has_signers_of(trusted, &reported) && !lacks_until(trusted, &reported) {
@@ -53,6 +54,7 @@ impl Client {
         } else {
             self.membership_changes(&checkpoint).await?
         };
+
         // Witnesses are checked below, once for all changes.
         let mut follower = PolicyFollower::new(&trusted.without_witnessed());
         // A change from before the policy fails, because the policy does not list its signers.
@@ -64,6 +66,7 @@ impl Client {
                 refusal.unwrap_or_default()
             )));
         }
+
         let genesis = trusted.genesis(origin).or(reported.genesis(origin));
         let pinned = |policy: &Policy| match genesis {
             Some(leaf) => policy.with_genesis(origin, leaf),
@@ -75,6 +78,7 @@ impl Client {
             self.audit_changes(&pinned(trusted), file, anchors, audit)
                 .await?;
         }
+
         let complete = |policy: &Policy| match trusted.witnessed() {
             Some(name) => pinned(policy).with_lines(&format!("witnessed {name}")),
             None => Ok(pinned(policy)),
@@ -104,12 +108,15 @@ impl Client {
             .fold(GENESIS_SIZE, TreeSize::max);
         let genesis = policy.genesis(&tree.origin);
         trees.extend(genesis.map(|leaf| Head::new(&tree.origin, GENESIS_SIZE, leaf)));
+
         let mut proofs = OutsideProofs::default();
         if policy.witnessed().is_some() || policy.retired_algorithms().next().is_some() {
-            let (last, mut anchors) = (Seq(needed.0 - 1), anchors.clone());
+            let last = Seq(needed.0 - 1);
+            let mut anchors = anchors.clone();
             anchors.wait = anchors.wait.filter(|_| policy.witnessed().is_some());
             proofs = self.anchors(&tree, last..=last, &anchors).await?.proofs;
         }
+
         proofs.links = self.links(&tree, &trees).await?;
         let note = checkpoint.note().encode();
         let verdict = verify_checkpoint(note.as_bytes(), changes, &proofs, needed, policy, audit);
@@ -137,7 +144,8 @@ impl Client {
 /// Whether a policy has the keys in force and the members of the reported one. A quorum that is no
 /// majority of nodes is its author's choice, and stays.
 fn has_signers_of(policy: &Policy, reported: &Policy) -> bool {
-    let (in_force, members) = (reported.keysets().last(), policy.members());
+    let in_force = reported.keysets().last();
+    let members = policy.members();
     in_force.is_some_and(|keys| policy.keysets().contains(keys))
         && (members.is_none() || members == reported.members())
 }

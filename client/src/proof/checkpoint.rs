@@ -50,6 +50,7 @@ impl VerifiedCheckpoint {
                 _ => invalid(reasons),
             });
         };
+
         if checkpoint.origin != origin {
             return Err(Unproven::differs(
                 "the checkpoint's origin",
@@ -57,6 +58,7 @@ impl VerifiedCheckpoint {
                 checkpoint.origin,
             ));
         }
+
         Ok(Self {
             vouched: verdict.vouched.iter().map(|vouched| vouched.node).collect(),
             witnessed: verdict
@@ -135,6 +137,7 @@ impl VerifiedCheckpoint {
                 first.size
             ));
         }
+
         (first.sealed > second.sealed).then(|| {
             format!(
                 "size {} was sealed at {}, later than the greater size {} at {}",

@@ -60,11 +60,14 @@ impl<'a> EntryProof<'a> {
 
     /// Parses the entry and verifies its inclusion in the checkpoint.
     pub(crate) fn sealed(&self, checkpoint: &VerifiedCheckpoint) -> Result<Entry, EntryProofError> {
-        let (index, size) = (self.index, checkpoint.size());
-        let (leaf, root) = (leaf_hash(self.line), &checkpoint.checkpoint().root);
+        let index = self.index;
+        let size = checkpoint.size();
+        let leaf = leaf_hash(self.line);
+        let root = &checkpoint.checkpoint().root;
         if self.size != size || verify_inclusion(&leaf, index, size, &self.path, root).is_err() {
             return Err(Unproven::Inclusion { index, size }.into());
         }
+
         let entry = match Entry::parse(self.line) {
             Ok(entry) => entry,
             // A newer version may have written it, so this is no proof of misbehaviour.
@@ -83,7 +86,8 @@ impl<'a> EntryProof<'a> {
     }
 
     fn unreadable(&self, error: &EntryError) -> Unproven {
-        let (index, problem) = (self.index, error.to_string());
+        let index = self.index;
+        let problem = error.to_string();
         Unproven::Entry { index, problem }
     }
 }
@@ -112,11 +116,13 @@ fn contradiction(
         ));
     }
     if entry.time > checkpoint.sealed() {
-        let (time, sealed) = (entry.time, checkpoint.sealed());
+        let time = entry.time;
+        let sealed = checkpoint.sealed();
         return Some(format!(
             "entry {index} has time {time}, but its checkpoint was sealed at {sealed}"
         ));
     }
+
     if let (Body::Write(write), Subject::Fingerprint(subject)) = (&entry.body, &entry.subject) {
         let computed = write.fields.fingerprint();
         if computed != *subject {
@@ -144,6 +150,7 @@ fn seal_contradiction(
             checkpoint.size
         ));
     };
+
     let differs = if seal.keyset != checkpoint.keyset {
         "key set"
     } else if entry.time != checkpoint.sealed {

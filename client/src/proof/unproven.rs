@@ -66,7 +66,8 @@ impl Unproven {
         reason = "accepts both values and references"
     )]
     pub(crate) fn differs(what: &'static str, want: impl ToString, got: impl ToString) -> Self {
-        let (want, got) = (want.to_string(), got.to_string());
+        let want = want.to_string();
+        let got = got.to_string();
         Self::Differs { what, want, got }
     }
 }

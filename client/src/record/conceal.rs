@@ -37,11 +37,13 @@ pub(super) fn spell(kind: &str, mut fields: Object, fold_case: bool) -> Object {
         let digest = written(user, fold_case).to_string();
         fields.insert(USER_FIELD.to_owned(), digest.into());
     }
+
     for name in NAME_FIELDS.into_iter().chain(ID_FIELDS) {
         if let Some(text) = fields.get(name).and_then(Value::as_str) {
             fields.insert(name.to_owned(), names::name(text).into());
         }
     }
+
     // Anything else is left for schema validation to reject.
     let is_text = |value: &Value| value.as_str().is_some();
     let is_list = |value: &Value| value.as_array().is_some_and(|it| it.iter().all(is_text));
@@ -51,6 +53,7 @@ pub(super) fn spell(kind: &str, mut fields: Object, fold_case: bool) -> Object {
     {
         return fields;
     }
+
     let mut seen = BTreeSet::new();
     let persons = stated(&fields).into_iter();
     let persons = persons.map(|person| written(person, fold_case).to_string());
@@ -103,6 +106,7 @@ pub(super) fn conceal(
         let others = others.map(|person| pseudonym(person).into()).collect();
         fields.insert(PERSONS_FIELD.to_owned(), Value::Array(others));
     }
+
     let concealed = |(name, value): (&str, &Value)| {
         let text = value.as_str()?;
         let is_pseudonym = privacy::storage_in_entry(name) == Storage::Pseudonym;
@@ -111,6 +115,7 @@ pub(super) fn conceal(
     for (name, text) in fields.iter().filter_map(concealed).collect::<Vec<_>>() {
         fields.insert(name, text.into());
     }
+
     let Some(key) = key else { return fields };
     let apply_key = |path: &str, digest| key.pseudonym(path, digest);
     digests::conceal((&record.kind, &record.schema), &fields, keyed, &apply_key)

@@ -121,10 +121,12 @@ impl Deduplicator {
         earlier_forms: impl Fn(usize) -> Vec<Object>,
     ) -> Vec<bool> {
         let inner = &*self.client.inner;
-        let (key, state) = (inner.tenant_key.as_deref(), inner.register.known());
+        let key = inner.tenant_key.as_deref();
+        let state = inner.register.known();
         let folds = state.register.folds_case();
         let duplicates = records.iter().enumerate().map(|(at, record)| {
-            let (kind, schema) = (&record.kind, &record.schema);
+            let kind = &record.kind;
+            let schema = &record.schema;
             // The other fields then make no difference, so they need no policy and no pseudonyms.
             let fields = only_source(record).filter(|_| by_source(record));
             let fields = fields.unwrap_or_else(|| record.under(&self.client.privacy).record);
@@ -169,6 +171,7 @@ impl Deduplicator {
             self.client.read_barrier().await?;
             self.client.inner.fetch_register(None).await?;
         }
+
         let keys = records.iter().map(group_of);
         let unknown: Vec<_> = keys
             .filter(|(subject, _)| matches!(subject, Subject::Decision(_) | Subject::Model(_)))
@@ -179,13 +182,15 @@ impl Deduplicator {
         for keys in unknown.chunks(SEARCHES_MAX) {
             let searches: Vec<_> = keys.iter().map(search_for).collect();
             let pages = self.client.start_searches(&searches).await?;
-            let (mut found, mut reads) = (Vec::new(), Vec::new());
+            let mut found = Vec::new();
+            let mut reads = Vec::new();
             for (key, page) in keys.iter().zip(pages) {
                 if page.has_more() {
                     found.push(key);
                     reads.push(self.client.known_digests(&key.0, page));
                 }
             }
+
             for (key, (digests, named)) in found.into_iter().zip(try_join_all(reads).await?) {
                 let ring = self.client.key_ring();
                 let is_foreign = |id: &String| ring.is_none_or(|ring| ring.key(id).is_none());
@@ -265,8 +270,10 @@ impl Client {
         subject: &Subject,
         first: NextPage,
     ) -> Result<(HashSet<[u8; 32]>, BTreeSet<String>), Error> {
-        let (mut next, mut known_digests) = (Some(first), HashSet::new());
-        let (subjects, mut keys) = ([subject.clone(), spell_subject(subject)], BTreeSet::new());
+        let mut next = Some(first);
+        let mut known_digests = HashSet::new();
+        let subjects = [subject.clone(), spell_subject(subject)];
+        let mut keys = BTreeSet::new();
         while let Some(request) = next {
             let page = self.find_more(&request).await?;
             for fetched in page.entries {

@@ -148,6 +148,7 @@ impl Client {
         let targets = request_targets(self.coverage(person).await?).into_iter();
         let requests = targets.map(|target| Request::new(target, &[], reason, approver));
         let requests: Vec<_> = requests.collect();
+
         // Requests also are a read barrier: searches see only sealed entries, and a node may lag.
         if requests.is_empty() {
             self.read_barrier().await?;
@@ -210,6 +211,7 @@ impl Client {
             let request = Request::new(decision_target(&spelled), roles, reason, approver);
             Request::record(&[request], self).await?;
         }
+
         eraser.subject(&spelled, roles).await?;
         // Earlier releases stored an id as it was typed.
         let is_valid = matches!(subject, Subject::Decision(id) if name_problem(id).is_none());
@@ -234,6 +236,7 @@ impl Client {
         if trail.hold().is_some() {
             return Ok(());
         }
+
         let mut eraser = Eraser::new(self, &request.reason, &request.approver, WaitFor::Committed);
         eraser.contents(&trail, seq, record, &request.roles).await?;
         if request.roles.is_empty() {
@@ -339,6 +342,7 @@ impl<'e> Eraser<'e> {
         for subject in subjects {
             self.subject(subject, &[]).await?;
         }
+
         for item in &found {
             self.cached_output(&item.entry).await?;
         }
@@ -348,7 +352,8 @@ impl<'e> Eraser<'e> {
     async fn subject(&mut self, subject: &Subject, roles: &[String]) -> Result<(), Error> {
         let trail = self.client.trail_or_empty(subject).await?;
         if let Some(hold) = trail.hold() {
-            let (time, seq) = (hold.entry.time, hold.entry.seq);
+            let time = hold.entry.time;
+            let seq = hold.entry.seq;
             self.remains(
                 subject,
                 RemainingReason::LegalHold,
@@ -359,6 +364,7 @@ impl<'e> Eraser<'e> {
             }
             return Ok(());
         }
+
         let mut own = Vec::new();
         for event in &trail.entries {
             match &event.entry.body {
@@ -374,6 +380,7 @@ impl<'e> Eraser<'e> {
                 _ => {}
             }
         }
+
         if roles.is_empty() {
             self.cached_outputs(&trail, &own).await?;
         }
@@ -393,7 +400,8 @@ impl<'e> Eraser<'e> {
     fn describe_other(&self, entry: &Entry, trail: &AuditTrail) -> String {
         let case = trail.entries.iter().map(|event| &event.entry);
         let mut retractions = case.filter_map(Retraction::of);
-        let (ring, seq) = (self.client.key_ring(), entry.seq);
+        let ring = self.client.key_ring();
+        let seq = entry.seq;
         match tenant::key_id(entry).filter(|id| ring.is_none_or(|it| it.check(id).is_none())) {
             Some(id) => format!("entry {seq} names its person under the missing key `{id}`"),
             // A wrong column for the person is a likely reason for the retraction.
@@ -445,6 +453,7 @@ impl<'e> Eraser<'e> {
         let Subject::Decision(id) = &trail.subject else {
             return Ok(());
         };
+
         let search = Search {
             decision: Some(id.clone()),
             ..Search::default()
@@ -452,6 +461,7 @@ impl<'e> Eraser<'e> {
         for item in self.client.find_all(&search).await? {
             self.cached_output(&item.entry).await?;
         }
+
         for read_seq in records
             .iter()
             .filter_map(|record| record.record.get("read_seq")?.as_u64())
@@ -475,11 +485,13 @@ impl<'e> Eraser<'e> {
         if decision.is_some_and(|id| self.held.contains(id)) || !self.seen_outputs.insert(digest) {
             return Ok(());
         }
+
         let trail = self.client.auditlog(&entry.subject.to_string()).await?;
         let mut bodies = trail.entries.iter().map(|event| &event.entry.body);
         if bodies.any(|body| matches!(body, Body::Erase(erase) if erase.digest == digest)) {
             return Ok(());
         }
+
         self.erase(
             &entry.subject,
             digest,
@@ -498,6 +510,7 @@ impl<'e> Eraser<'e> {
             erasable.push((subject.clone(), description));
             return Ok(());
         }
+
         match self
             .client
             .erase(subject, digest, self.reason, self.approver, self.options)
@@ -531,12 +544,14 @@ impl<'e> Eraser<'e> {
 
 /// Lists the fields in the ledger, and points out those that today's policy would not put there.
 fn permanent_fields(records: &[&RecordAdd]) -> String {
-    let (mut names, mut sensitive) = (BTreeSet::new(), BTreeSet::new());
+    let mut names = BTreeSet::new();
+    let mut sensitive = BTreeSet::new();
     for record in records {
         for (name, value) in candor_records::json::from_canonical(&record.record) {
             if name == KEY_FIELD || name == PERSONS_FIELD {
                 continue;
             }
+
             let is_sensitive =
                 PrivacyPolicy::default().storage(&record.kind, &name, &value) == Storage::Erasable;
             if is_sensitive {
@@ -547,6 +562,7 @@ fn permanent_fields(records: &[&RecordAdd]) -> String {
             .insert(escaped(&name).to_string());
         }
     }
+
     let list = |names: BTreeSet<String>| Vec::from_iter(names).join(", ");
     let description = format!(
         "ledger entries are permanent; their fields: {}",
@@ -555,6 +571,7 @@ fn permanent_fields(records: &[&RecordAdd]) -> String {
     if sensitive.is_empty() {
         return description;
     }
+
     format!(
         "{description}; in plain text, and possibly personal: {}",
         list(sensitive)

@@ -72,6 +72,7 @@ impl Request {
         let Value::Array(roles) = record.get("erased_roles")? else {
             return None;
         };
+
         let roles = roles.iter().map(|role| Some(role.as_str()?.to_owned()));
         Some(Self {
             target: text("erasure_target")?,
@@ -107,6 +108,7 @@ impl Request {
                 return Err(FieldError { field, problem });
             }
         }
+
         let roles = self.roles.iter().map(|role| role.as_str().into());
         let values = [
             self.approver.as_str().into(),
@@ -118,6 +120,7 @@ impl Request {
         for (name, value) in FIELDS.into_iter().zip(values) {
             record.insert(name.to_owned(), value);
         }
+
         Ok(NewRecord {
             subject: Subject::Decision(DECISION.to_owned()),
             kind: KIND.to_owned(),

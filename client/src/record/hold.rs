@@ -60,7 +60,8 @@ impl fmt::Display for WaitingErasure {
             (None, []) => "this case".to_owned(),
             (None, roles) => format!("`{}` in this case", escaped(&roles.join(", "))),
         };
-        let (reason, approver) = (escaped(&self.reason), escaped(&self.approver));
+        let reason = escaped(&self.reason);
+        let approver = escaped(&self.approver);
         write!(
             f,
             "the erasure of {what}, requested {} (entry {}) for `{reason}` and approved by \
@@ -144,6 +145,7 @@ impl Client {
             }
             return Ok(());
         }
+
         entries.retain(|entry| entry.seq < own.seq);
         entries.push(own);
         let periods = held_periods(&entries);
@@ -165,6 +167,7 @@ impl Client {
         let Some(first) = periods.first() else {
             return Ok(Vec::new());
         };
+
         let targets = self.erasure_targets(&lift.subject, entries);
         let mut waiting: Vec<WaitingErasure> = Vec::new();
         for (seq, request) in self.requests_for(&targets, first.start..lift.seq).await? {
@@ -176,6 +179,7 @@ impl Client {
                 waiting.retain(|other| !is_total && !is_same(other));
                 continue;
             }
+
             // One erasure of a person leaves a request for each key and spelling.
             let is_repeated = |other: &WaitingErasure| {
                 is_same(other)
@@ -204,6 +208,7 @@ impl Client {
             let Body::RecordAdd(add) = &entry.body else {
                 continue;
             };
+
             // A record that waited in a journal existed before its entry.
             let since = occurred(entry).min(entry.time);
             for person in tenant::persons_of(&add.record) {
@@ -233,7 +238,8 @@ impl Client {
             let target = targets.get(&request.target);
             target.is_some_and(|(_, since)| *since <= request.time)
         };
-        let (mut next, mut requests) = (Some(NextPage::of([search])), Vec::new());
+        let mut next = Some(NextPage::of([search]));
+        let mut requests = Vec::new();
         while let Some(cursor) = next {
             let page = self.find_more(&cursor).await?;
             for item in page.entries.iter().filter(|it| seqs.contains(&it.seq())) {
@@ -264,7 +270,8 @@ fn is_hold_set(entry: &Entry) -> Option<bool> {
 
 /// Returns the holds that have ended, each from its first entry to the one that lifted it.
 fn held_periods(entries: &[&Entry]) -> Vec<Range<Seq>> {
-    let (mut periods, mut start) = (Vec::new(), None);
+    let mut periods = Vec::new();
+    let mut start = None;
     for entry in entries {
         match is_hold_set(entry) {
             Some(true) => start = start.or(Some(entry.seq)),

@@ -135,6 +135,7 @@ impl ImportCheck {
             self.rewind();
             self.is_current = false;
         }
+
         let groups: BTreeSet<_> = records.iter().map(|record| group_of(record)).collect();
         let mut groups = Vec::from_iter(groups);
         groups.retain(|group| !self.cases.contains_key(group));
@@ -143,6 +144,7 @@ impl ImportCheck {
             self.client.inner.fetch_register(None).await?;
             self.is_current = true;
         }
+
         let searches: Vec<_> = groups.iter().map(search_for).collect();
         let found = self.client.find_each(&searches).await?;
         for (group, found) in groups.into_iter().zip(found) {
@@ -203,6 +205,7 @@ impl ImportCheck {
         if case.is_empty() || !matches!(record.subject, Subject::Decision(_)) {
             return None;
         }
+
         let own = self.pseudonyms(record);
         let named = case.iter().filter(|it| !it.is_retracted && it.has_person());
         let is_about_same =
@@ -210,9 +213,11 @@ impl ImportCheck {
         if let Some(other) = named.clone().next().filter(|_| !own.is_empty())
             && !named.clone().any(is_about_same)
         {
-            let (entry, model) = (other.seq, None);
+            let entry = other.seq;
+            let model = None;
             return Some(RowConflict { entry, model });
         }
+
         // The calls of one run may go to several models.
         let is_call = record.kind == "inference" && step_of(&record.record).is_none();
         let rivals = case.iter().filter(|seen| {
@@ -221,7 +226,8 @@ impl ImportCheck {
             let is_rival = record.kind == "decision" || (is_call && !seen.is_from(file));
             counts && is_rival && seen.kind == record.kind
         });
-        let (other, fields) = (rivals.clone().next()?, self.client.ledger_fields(record));
+        let other = rivals.clone().next()?;
+        let fields = self.client.ledger_fields(record);
         let model = text(&fields, "model")?;
         let mut models = rivals.map(|seen| text(&seen.fields, "model"));
         (!models.any(|it| it == Some(model))).then(|| RowConflict {
@@ -239,8 +245,11 @@ impl ImportCheck {
         if others.peek().is_none() || !matches!(record.subject, Subject::Decision(_)) {
             return None;
         }
-        let (fields, own) = (self.client.ledger_fields(record), self.pseudonyms(record));
-        let (is_decision, step) = (record.kind == "decision", step_of(&fields));
+
+        let fields = self.client.ledger_fields(record);
+        let own = self.pseudonyms(record);
+        let is_decision = record.kind == "decision";
+        let step = step_of(&fields);
         let changes = others.filter_map(|seen| {
             let is_own = seen.is_from(file);
             let is_same_step = step_of(&seen.fields) == step
@@ -250,16 +259,19 @@ impl ImportCheck {
             if !is_same_step || is_about_other || (is_own && !is_decision) {
                 return None;
             }
+
             let mut differing = differences(&seen.fields, &fields);
             let is_identified = !is_own && (is_decision || step.is_some());
             if !is_identified && differing.next().is_some() {
                 return None;
             }
+
             let mut fields: BTreeSet<_> = differing.map(str::to_owned).collect();
             if seen.has_person() == own.is_empty() {
                 fields.insert("person".to_owned());
             }
-            let (entry, fields) = (seen.seq, Vec::from_iter(fields));
+            let entry = seen.seq;
+            let fields = Vec::from_iter(fields);
             Some(RowChange { entry, fields })
         });
         changes.min_by_key(|change| change.fields.len())
@@ -308,7 +320,8 @@ impl ImportCheck {
     }
 
     fn ensure_keys(&self, entries: &[&Entry]) -> Result<(), KeyError> {
-        let (ring, state) = (self.client.key_ring(), self.client.inner.register.known());
+        let ring = self.client.key_ring();
+        let state = self.client.inner.register.known();
         let is_missing =
             |id: &&str| ring.is_none_or(|it| it.key(id).is_none()) && state.register.is_usable(id);
         let records = entries.iter().filter(|entry| Record::of(entry).is_some());

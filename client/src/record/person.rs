@@ -178,6 +178,7 @@ impl Client {
         if names::normalise(person).is_empty() {
             return Err(FieldError::new("person", "is empty").into());
         }
+
         let state = self.inner.fetch_register(None).await?;
         let keys = state.register.keys().len();
         let gaps = if is_keyed(written(person, false)) {
@@ -207,6 +208,7 @@ impl Client {
             let spellings = names::person_spellings(person, register.ever_folded());
             digests.extend(spellings.iter().map(|spelling| digest(spelling)));
         }
+
         let keys = self.key_ring().map(KeyRing::keys).unwrap_or_default();
         let mut all = Vec::new();
         for digest in digests {
@@ -224,7 +226,9 @@ impl Client {
         if !state.can_register() {
             return vec![Gap::NoRegister];
         }
-        let (register, mut gaps) = (&state.register, Vec::new());
+
+        let register = &state.register;
+        let mut gaps = Vec::new();
         for key in register.keys() {
             if !self.key_ring().is_some_and(|ring| ring.holds(key)) {
                 let is_lost = self.lost_keys.contains(&key.id);
@@ -236,6 +240,7 @@ impl Client {
                 gaps.push(gap(key.id.clone()));
             }
         }
+
         if !state.has_always(Register::is_strict) {
             gaps.push(Gap::UnnamedKeys);
         }

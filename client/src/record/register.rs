@@ -68,6 +68,7 @@ impl Client {
         if !needs.iter().any(|needs| needs.is_protected) {
             return Ok(inner.register.known());
         }
+
         let cached = || {
             let state = inner.register.fetched()?;
             let is_allowed = |needs| inner.check_writing(&state, needs).is_ok();
@@ -78,11 +79,13 @@ impl Client {
         if let Some(state) = cached() {
             return Ok(state);
         }
+
         // A write whose time has run out goes on without its turn, and fails at once.
         let _turn = tokio::time::timeout_at(deadline, inner.register.admission.lock()).await;
         if let Some(state) = cached() {
             return Ok(state);
         }
+
         let state = inner.fetch_register(Some(deadline)).await?;
         match self.first_change(&state, needs) {
             Some(change) => Box::pin(self.begin(&state, change, needs, deadline)).await,
@@ -154,6 +157,7 @@ impl Client {
             change.strict.get_or_insert(state.is_new_ledger());
             change.fold_case.get_or_insert(state.is_new_ledger());
         }
+
         let record = NewRecord {
             subject: tenant::subject(),
             kind: tenant::KIND.to_owned(),

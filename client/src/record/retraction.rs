@@ -54,6 +54,7 @@ impl Client {
                 return Err(FieldError { field, problem }.into());
             }
         }
+
         let mut cases: BTreeMap<_, BTreeSet<u64>> = BTreeMap::new();
         for entry in entries.iter().filter(|it| retraction::is_retractable(it)) {
             cases.entry(&entry.subject).or_default().insert(entry.seq.0);
@@ -63,7 +64,8 @@ impl Client {
             for seqs in Vec::from_iter(seqs).chunks(LISTED_MAX) {
                 let fields =
                     json!({ "approver": approver, "reason_code": reason, ENTRIES_FIELD: seqs });
-                let (schema, fields) = (schema_of(KIND), fields.to_string());
+                let schema = schema_of(KIND);
+                let fields = fields.to_string();
                 records.push(NewRecord::new(subject.clone(), KIND, &schema, &fields)?);
             }
         }

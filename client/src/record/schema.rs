@@ -18,7 +18,8 @@ pub(crate) fn check(record: &NewRecord, text: &str) -> Result<(), FieldError> {
         Verdict::Differs(mut problems) => {
             record.explain_missing(&mut problems);
             let problems: Vec<_> = problems.iter().map(ToString::to_string).collect();
-            let (schema, problems) = (&record.schema, problems.join("; "));
+            let schema = &record.schema;
+            let problems = problems.join("; ");
             Err(invalid(format!(
                 "does not match schema `{schema}`: {problems}"
             )))

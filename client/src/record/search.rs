@@ -164,6 +164,7 @@ impl NextPage {
             let count = cursor.fetched.partition_point(|item| item.seq() >= bound);
             ready.extend(cursor.fetched.drain(..count));
         }
+
         ready.sort_by_key(|item| Reverse(item.seq()));
         ready.dedup_by_key(|item| item.seq());
         ready
@@ -218,6 +219,7 @@ impl Client {
         let Some(position) = position else {
             return self.find_more(&first).await;
         };
+
         let checkpoint = self.checkpoint(None).await?;
         // A node's token names a checkpoint and an entry. Few entries are newer than the checkpoint.
         if checkpoint.size().covers(position) {
@@ -226,6 +228,7 @@ impl Client {
                 cursor.move_on(Vec::new(), token, Some(Arc::clone(&checkpoint)));
             }
         }
+
         let mut page = self.find_more(&first).await?;
         page.entries.retain(|item| item.seq() < position);
         Ok(page)
@@ -242,12 +245,14 @@ impl Client {
             let requests: Vec<_> = drained.map(|it| self.advance(it, page.size)).collect();
             try_join_all(requests).await?;
         }
+
         let mut entries = next.take_ready();
         if let Some(filter) = &page.filter {
             let is_wanted =
                 |(by, name): &(Index, String)| *by == Index::Trace && filter.contains(name);
             entries.retain(|item| rules::names(&item.entry).iter().any(is_wanted));
         }
+
         let checkpoints = next.cursors.iter().filter_map(|it| it.checkpoint.clone());
         let mut has_more = next.has_more();
         if let Some(period) = &page.period {
@@ -255,6 +260,7 @@ impl Client {
             has_more &= entries.last().is_none_or(|last| last.entry.time >= oldest);
             entries.retain(|item| item.entry.time >= oldest && period.contains(&item.occurred()));
         }
+
         Ok(SearchPage {
             entries,
             checkpoint: checkpoints.min_by_key(|checkpoint| checkpoint.size()),
@@ -275,7 +281,8 @@ impl Client {
     }
 
     pub(super) async fn find_rest(&self, first: NextPage) -> Result<Vec<Recorded>, Error> {
-        let (mut next, mut all) = (Some(first), Vec::new());
+        let mut next = Some(first);
+        let mut all = Vec::new();
         while let Some(request) = next {
             let mut page = self.find_more(&request).await?;
             all.append(&mut page.entries);
@@ -304,10 +311,12 @@ impl Client {
     /// Fetches a cursor's next page, if it has one.
     async fn advance(&self, cursor: &mut Cursor, size: u32) -> Result<(), Error> {
         let inner = &*self.inner;
-        let (search, known) = (&cursor.search, cursor.checkpoint.as_ref());
+        let search = &cursor.search;
+        let known = cursor.checkpoint.as_ref();
         let Some(token) = &cursor.token else {
             return Ok(());
         };
+
         let send = |channel: NodeChannel, _| {
             let channel = channel.announcing(known);
             let request = channel.request(wire::FindRequest {
@@ -337,6 +346,7 @@ impl Client {
         for search in searches {
             pages.push(NextPage::of(self.searches(search).await?));
         }
+
         let mut cursors: Vec<_> = pages.iter_mut().flat_map(|it| &mut it.cursors).collect();
         while !cursors.is_empty() {
             let batch = cursors.iter().take(BATCH_MAX).map(|it| &it.search);
@@ -372,6 +382,7 @@ impl Client {
                 let expected = format!("1 to {}", searches.len());
                 return Err(Unproven::differs("the number of results", expected, count).into());
             }
+
             let mut results = Vec::with_capacity(count);
             for (search, result) in searches.iter().zip(response.results) {
                 let entries = self.verify_page(search, &result.entries, checkpoint.as_ref())?;
@@ -394,11 +405,13 @@ impl Client {
             let item = recorded(Some(proof), checkpoint)?;
             same("the entry's tenant", &self.inner.tenant, &item.entry.tenant)?;
             if !search.matches(&item.entry) {
-                let (want, got) = ("an entry that matches the search", item.seq());
+                let want = "an entry that matches the search";
+                let got = item.seq();
                 return Err(Unproven::differs("an entry", want, got).into());
             }
             if entries.last().is_some_and(|last| last.seq() <= item.seq()) {
-                let (want, got) = ("an older entry", item.seq());
+                let want = "an older entry";
+                let got = item.seq();
                 return Err(Unproven::differs("the next entry", want, got).into());
             }
             entries.push(item);

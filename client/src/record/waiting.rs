@@ -114,6 +114,7 @@ impl ErasureGuard {
         if !is_due && (self.is_denied || since >= self.horizon) {
             return Ok(());
         }
+
         self.is_denied = match self.load(since).await {
             Ok(()) => false,
             Err(error) if error.code() == PERMISSION_DENIED => true,
@@ -141,6 +142,7 @@ impl ErasureGuard {
         if requests.is_empty() {
             return Ok(None);
         }
+
         let trail = self.client.trail_or_empty(&record.subject).await?;
         if trail.hold().is_some() {
             return Ok(None);
@@ -181,6 +183,7 @@ impl ErasureGuard {
         let Some(since) = self.added.iter().map(|(record, _)| record.since).min() else {
             return Ok(());
         };
+
         self.refresh(since).await?;
         if self.is_denied {
             self.added.clear();
@@ -207,6 +210,7 @@ impl ErasureGuard {
         if self.requests.is_empty() {
             return Vec::new();
         }
+
         let state = self.client.inner.register.known();
         let of_person = |person: &String| self.client.pseudonyms_under(&state.register, person);
         let pseudonyms: Vec<_> = record.persons.iter().flat_map(of_person).collect();
@@ -218,6 +222,7 @@ impl ErasureGuard {
                 }
             }
         }
+
         let is_about_another = |request: &Request| {
             request.is_about_a_person()
                 && !pseudonyms.is_empty()
@@ -269,6 +274,7 @@ impl ErasureGuard {
             let Some(next) = &page.next else { break };
             page = self.client.find_more(next).await?;
         }
+
         (self.horizon, self.newest) = (horizon, newest.max(self.newest));
         self.covered = covered.unwrap_or(self.covered);
         Ok(())

@@ -225,7 +225,8 @@ mod tests {
             (".7", "1e0", "sha3-256:"),
         ] {
             let prompt_hash = format!("{prompt}{}", "ab".repeat(32));
-            let (temperature, top_p) = (temperature.to_owned(), top_p.to_owned());
+            let temperature = temperature.to_owned();
+            let top_p = top_p.to_owned();
             let other = FingerprintFields {
                 prompt_hash,
                 temperature,
@@ -234,12 +235,14 @@ mod tests {
             };
             assert_eq!(fingerprint(&other), first);
         }
+
         assert_eq!(
             fingerprint(&sample().with_parameters(Parameters::new())),
             first
         );
         let seeded = sample().with_parameters(Parameters::new().with("seed", 7));
         assert_ne!(fingerprint(&seeded), first);
+
         let semantic = sample()
             .with_parameters(Parameters::new())
             .semantic("cd".repeat(32), "0.930");
@@ -288,11 +291,13 @@ mod tests {
             ..sample()
         };
         assert_eq!(invalid_field(&nan), "temperature");
+
         let short = FingerprintFields {
             prompt_hash: "ab".to_owned(),
             ..sample()
         };
         assert_eq!(invalid_field(&short), "prompt_hash");
+
         let plain = || sample().with_parameters(Parameters::new());
         assert_eq!(
             invalid_field(&plain().semantic("what?", "1")),
@@ -302,6 +307,7 @@ mod tests {
             invalid_field(&plain().semantic("ab".repeat(32), "high")),
             "similarity"
         );
+
         let long = "x".repeat(16_384);
         let huge = sample().with_parameters(Parameters::new().with("stop", long));
         assert_eq!(invalid_field(&huge), "parameters");

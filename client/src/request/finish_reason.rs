@@ -78,6 +78,7 @@ fn of_response(output: &[u8]) -> Option<String> {
     if !output.trim_ascii_start().starts_with(b"{") {
         return None;
     }
+
     let response: Response = serde_json::from_slice(output).ok()?;
     match (response.object.as_deref(), response.kind.as_deref()) {
         (Some("chat.completion" | "text_completion"), _) => of_choices(response.choices),

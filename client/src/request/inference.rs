@@ -68,17 +68,20 @@ impl FieldsWithParameters {
         let Json::Object(mut members) = body else {
             return Err(invalid("is not a JSON object".to_owned()));
         };
+
         members.retain(|name, _| !IGNORED_FIELDS.contains(&name.as_str()));
         remove_cache_markers(&mut members);
         let Some(Json::Text(model_name)) = members.remove("model") else {
             return Err(invalid("has no `model`".to_owned()));
         };
+
         let system = system_prompt(&mut members);
         let prompt = take(&mut members, &PROMPT_FIELDS);
         if prompt.is_empty() {
             let problem = "has no prompt: expected `messages`, `input` or `prompt`";
             return Err(invalid(problem.to_owned()));
         }
+
         let fields = FingerprintFields {
             model_name,
             model_version: model_version.into(),

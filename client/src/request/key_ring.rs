@@ -196,10 +196,12 @@ mod tests {
 
     #[test]
     fn the_last_key_of_a_ring_writes_and_all_of_them_read() {
-        let (old, new) = (key("acme", 1), key("acme", 2));
+        let old = key("acme", 1);
+        let new = key("acme", 2);
         let last = ring(&[&new, &old, &new]).unwrap().to_key();
         assert_eq!(KeyRing::from(Arc::clone(&last)).ids(), [old.id(), new.id()]);
         assert_eq!(last.seal("a/b", b"x"), new.seal("a/b", b"x"));
+
         let (media_type, sealed) = old.seal("a/b", b"x").unwrap();
         assert_eq!(last.open(&media_type, &sealed).unwrap().1, "x");
         for wrong in [key("other", 2), new.for_auditor()] {
@@ -221,6 +223,7 @@ mod tests {
         let (media_type, sealed) = key.seal("a/b", b"x").unwrap();
         assert!(auditor.to_key().open(&media_type, &sealed).is_err());
         assert!(auditor.to_key().seal("a/b", b"x").is_err());
+
         // Nor is any part of the file the tenant's secret.
         let secret = text.trim_end().rsplit(' ').next().unwrap();
         for part in BASE64_STANDARD.decode(secret).unwrap().windows(32) {

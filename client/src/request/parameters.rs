@@ -174,6 +174,7 @@ mod tests {
         let text = r#"{"json":true,"min_p":"0.05","seed":7,"stop":"\n"}"#;
         assert_eq!(built.to_text(), text);
         assert_eq!(Parameters::parse(text).unwrap(), built);
+
         let tools = Parameters::new().with_digest_of("tools", b"[]").to_text();
         assert!(tools.starts_with(r#"{"tools":"sha3-256:"#));
         for invalid in [
@@ -192,6 +193,7 @@ mod tests {
                 "{invalid}"
             );
         }
+
         assert!(Parameters::new().with_decimal("min_p", "NaN").is_err());
         let seeds = Parameters::new()
             .with("a", INT_MAX)

@@ -145,12 +145,14 @@ impl TenantKey {
             Some(secrets) => (HEADER, secrets.root.to_vec()),
             None => (AUDITOR_HEADER, [&self.id, self.digest.as_slice()].concat()),
         };
+
         // Allocate once: growing the string would leave copies of the secret in memory.
         let capacity = header.len() + self.tenant.len() + 72;
         let mut text = Zeroizing::new(String::with_capacity(capacity));
         for part in [header, "\ntenant ", &self.tenant, "\nsecret "] {
             text.push_str(part);
         }
+
         BASE64_STANDARD.encode_string(Zeroizing::new(secret).as_slice(), &mut text);
         text.push('\n');
         text
@@ -172,11 +174,13 @@ impl TenantKey {
         if digest.algorithm == DigestAlgorithm::HmacSha3_256 {
             return digest;
         }
+
         let mut mac = SimpleHmac::<Sha3_256>::new_from_slice(self.digest.as_slice())
             .expect("invariant: HMAC takes keys of any length");
         for part in [field, "\n", &digest.to_string()] {
             mac.update(part.as_bytes());
         }
+
         TaggedDigest {
             algorithm: DigestAlgorithm::HmacSha3_256,
             bytes: mac.finalize().into_bytes().into(),
@@ -238,15 +242,18 @@ impl TenantKey {
         let Some(found) = media_type.strip_prefix(MEDIA_TYPE) else {
             return Err(OpenError::NotSealed(media_type.to_owned()));
         };
+
         let mut keys = self.earlier.iter().map(Arc::as_ref).chain([self]);
         let cipher = keys.find(|key| key.id() == found).and_then(Self::cipher);
         let Some(mut cipher) = cipher else {
-            let (found, mut held) = (found.to_owned(), self.id());
+            let found = found.to_owned();
+            let mut held = self.id();
             if self.is_for_auditor() {
                 held.push_str(" (an auditor's key, which cannot decrypt)");
             }
             return Err(OpenError::OtherKey { found, held });
         };
+
         let framed = cipher
             .decrypt([VALUE], value)
             .map_err(|_| OpenError::Forged)?;
@@ -316,7 +323,9 @@ impl TenantKey {
         if tenant.is_empty() || !tenant.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(TenantKeyError::Tenant(tenant.to_owned()));
         }
-        let (mut digest, mut value) = (Zeroizing::new([0; 32]), Zeroizing::new([0; 64]));
+
+        let mut digest = Zeroizing::new([0; 32]);
+        let mut value = Zeroizing::new([0; 64]);
         let mut id = [0; 4];
         derive(&root, "digest", tenant, digest.as_mut_slice());
         derive(&root, "value", tenant, value.as_mut_slice());
@@ -432,6 +441,7 @@ mod tests {
             assert_eq!(key.id(), case["id"]);
             assert_eq!(key.check().to_string(), case["check"]);
             assert_eq!(*key.for_auditor().to_secret_text(), case["auditor_file"]);
+
             let concealed = key.conceal(exact(&case["fields"])).unwrap();
             assert_eq!(concealed, exact(&case["concealed"]));
             assert_eq!(concealed.fingerprint().to_string(), case["fingerprint"]);
@@ -455,13 +465,16 @@ mod tests {
         let of = |at: usize| {
             TenantKey::parse_secret_text(vectors[at]["file"].as_str().unwrap()).unwrap()
         };
+
         // The first and the last are two keys of one tenant.
-        let (key, other) = (of(0), of(3));
+        let key = of(0);
+        let other = of(3);
         let (media_type, sealed) = key.seal("text/plain", b"Paris").unwrap();
         assert!(matches!(
             other.open(&media_type, &sealed),
             Err(OpenError::OtherKey { .. })
         ));
+
         let renamed = format!("{MEDIA_TYPE}{}", other.id());
         assert_eq!(other.open(&renamed, &sealed), Err(OpenError::Forged));
         assert!(matches!(
@@ -473,6 +486,7 @@ mod tests {
             flipped[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(key.open(&media_type, &flipped), Err(OpenError::Forged));
         }
+
         for len in 0..sealed.len() {
             let cut = &sealed[..len];
             assert_eq!(key.open(&media_type, cut), Err(OpenError::Forged));

@@ -123,7 +123,8 @@ impl NewRecord {
     ) -> Result<Self, FieldError> {
         typed::check(&fields.permanent).map_err(invalid)?;
         PrivacyPolicy::default().apply(kind, &mut fields);
-        let (kind, schema) = (kind.to_owned(), schema.to_owned());
+        let kind = kind.to_owned();
+        let schema = schema.to_owned();
         let record = Self {
             subject,
             kind,
@@ -132,6 +133,7 @@ impl NewRecord {
             contents: Vec::new(),
         };
         let record = record.with_fields(&fields);
+
         // The record may still be nested too deeply.
         let text = Value::Object(record.record.clone()).to_bytes();
         canonical::parse(&text).map_err(|error| invalid(error.to_string()))?;
@@ -150,6 +152,7 @@ impl NewRecord {
         if !policy.lists_fields() && fields.permanent == stated && stated.iter().all(is_permanent) {
             return self.clone();
         }
+
         let mut record = self.clone();
         if let Some(at) = record
             .contents
@@ -172,6 +175,7 @@ impl NewRecord {
         if fields.erasable.is_empty() {
             return self;
         }
+
         let is_taken = self
             .contents
             .iter()
@@ -244,12 +248,14 @@ mod tests {
         let text = Value::Object(parsed.unwrap().record).to_text();
         let expected = r#"{"big":"18446744073709551615","confidence":"0.91","list":[null,{"a":true}],"n":3,"score":"0.01"}"#;
         assert_eq!(text, expected);
+
         let parsed = record(
             r#"{"model": "my model", "reason": "they asked", "person": "Anna B", "steps": ["a", "b c"]}"#,
         );
         let parsed = parsed.unwrap();
         let permanent = Value::Object(parsed.record).to_text();
         assert_eq!(permanent, r#"{"model":"my%20model","person":"Anna B"}"#);
+
         let texts = parsed.contents.first().unwrap();
         assert_eq!(
             texts.value,

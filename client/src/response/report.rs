@@ -49,7 +49,8 @@ pub struct Counts {
 impl ComplianceReport {
     /// Builds the report from a verified trail.
     pub fn of(trail: AuditTrail) -> Self {
-        let (mut counts, mut state) = (Counts::default(), State::Absent);
+        let mut counts = Counts::default();
+        let mut state = State::Absent;
         let mut expiry = Micros(0);
         for event in &trail.entries {
             counts.count(&event.entry.body);
@@ -58,6 +59,7 @@ impl ComplianceReport {
             }
             state = next_state(state, &event.entry, expiry);
         }
+
         Self {
             conditions: trail.newest_write().map(|(_, write)| write.fields.clone()),
             trail,
@@ -118,6 +120,7 @@ impl fmt::Display for ComplianceReport {
             self.write_conditions(f)?;
             self.write_result(f)?;
         }
+
         writeln!(f, "\nEvents, oldest first:")?;
         for event in &trail.entries {
             let sealed = if event.path.is_some() {
@@ -187,6 +190,7 @@ impl ComplianceReport {
             let nothing = "nothing is proved yet: no event is in a signed checkpoint.";
             return vec![vec![nothing.to_owned()]];
         };
+
         let nodes: Vec<_> = checkpoint
             .vouched()
             .iter()
@@ -202,6 +206,7 @@ impl ComplianceReport {
         } else {
             "proved for the sealed events"
         };
+
         // A report on one person leaves out the events about others.
         let is_next = |one: &&TrailEntry, next: &&TrailEntry| one.entry.n + 1 == next.entry.n;
         let gaps = if trail.entries.iter().is_sorted_by(is_next) {
@@ -209,7 +214,8 @@ impl ComplianceReport {
         } else {
             "with others withheld"
         };
-        let (size, time) = (checkpoint.size(), checkpoint.sealed());
+        let size = checkpoint.size();
+        let time = checkpoint.sealed();
         let tamper_evident = vec![
             format!(
                 "tamper-evident: {verdict}. {sealed} of {all} events are included, in this order \
@@ -229,6 +235,7 @@ impl ComplianceReport {
         ];
         let caveats = checkpoint.caveats().iter();
         verifiable.extend(caveats.map(|caveat| format!("Caveat: {caveat}.")));
+
         let limit = "no log can prove that the output was correct, or that the caller described \
             its model truthfully.";
         let complete = format!("{}.", trail.caveat());
@@ -252,7 +259,8 @@ fn describe_event(entry: &Entry) -> String {
     let actor = escaped(&entry.actor);
     match &entry.body {
         Body::Write(write) => {
-            let (version, bytes) = (write.version, write.output_len);
+            let version = write.version;
+            let bytes = write.output_len;
             format!("{actor} recorded a result (version {version}, {bytes} bytes)")
         }
         Body::ReadAsOf(read) => match read.time {

@@ -88,12 +88,14 @@ impl fmt::Display for Story {
         for Chapter { heading, steps } in self.chapters() {
             writeln!(f, "\n{heading}")?;
             for step in steps {
-                let (indent, headline) = ("  ".repeat(step.depth), escaped(&step.headline));
+                let indent = "  ".repeat(step.depth);
+                let headline = escaped(&step.headline);
                 writeln!(
                     f,
                     "  {}  {indent}{headline}   (entry {})",
                     step.time, step.seq
                 )?;
+
                 // A mandate has one line for each sentence. Other texts stay on one line.
                 let is_model = matches!(self.trail.subject, Subject::Model(_))
                     || self.models.iter().any(|event| event.seq() == step.seq);

@@ -82,6 +82,7 @@ impl AuditTrail {
         let Some(Body::RecordAdd(record)) = entry.map(|event| &event.entry.body) else {
             return Vec::new();
         };
+
         let is_erased = |digest: &[u8; 32]| {
             let mut entries = self.entries.iter();
             entries.any(
@@ -136,6 +137,7 @@ impl AuditTrail {
                 let line = String::from_utf8_lossy(&event.line);
                 builder = builder.entry(&line, event.entry.seq, path, (&note, checkpoint.size()));
             }
+
             if let Some((line, path)) = &checkpoint.genesis {
                 builder = builder.entry(line, Seq(0), path, (&note, checkpoint.size()));
             }
@@ -145,6 +147,7 @@ impl AuditTrail {
                     to_n: last.entry.n,
                 });
             }
+
             for (at, value) in values.iter().enumerate() {
                 let seq = self.write_of(value).ok_or_else(|| EvidenceError::Field {
                     at: format!("values[{at}]"),
@@ -154,13 +157,15 @@ impl AuditTrail {
                 })?;
                 builder = builder.value(value).claim(Claim::Value { seq });
             }
+
             // Evidence about the log itself already includes these entries.
             for change in checkpoint
                 .changes
                 .iter()
                 .filter(|_| self.subject != Subject::Ledger)
             {
-                let (line, proof) = (String::from_utf8_lossy(&change.entry), &change.proof);
+                let line = String::from_utf8_lossy(&change.entry);
+                let proof = &change.proof;
                 // The evidence keeps the size of its own checkpoint, which is at least as recent.
                 let note = (&*proof.note.encode(), checkpoint.size());
                 builder = builder.entry(&line, proof.index, &proof.path, note);

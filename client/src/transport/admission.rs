@@ -45,9 +45,12 @@ impl Inner {
                 same("the entry's subject", &tenant::subject(), &entry.subject)?;
                 entries.push(entry);
             }
-            let (rules, genesis_rules) = (response.rules, response.genesis_rules);
+
+            let rules = response.rules;
+            let genesis_rules = response.genesis_rules;
             Ok(self.register.merge(entries, rules, genesis_rules))
         };
+
         // The box keeps the futures of all writes small.
         match Box::pin(self.read(deadline, send, verify)).await {
             Err(error) if error.is_unimplemented() => Ok(self.register.merge(Vec::new(), 0, 0)),
@@ -93,6 +96,7 @@ impl Inner {
         if !needs.is_protected || !state.can_register() {
             return Ok(());
         }
+
         let register = &state.register;
         check_key(register, self.writing_key(state, needs))?;
         let is_unregistered = |id: &&String| register.key(id).is_none();
@@ -108,6 +112,7 @@ fn check_key(register: &Register, key: Option<&TenantKey>) -> Result<(), KeyErro
         let newest = register.keys().last();
         return newest.map_or(Ok(()), |key| Err(KeyError::Required(key.id.clone())));
     };
+
     let id = key.id();
     if register.key(&id).is_none_or(|it| it.check != key.check()) {
         Err(KeyError::Unregistered(id))

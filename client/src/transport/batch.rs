@@ -47,12 +47,16 @@ impl Inner {
         let mut pending: Round = (0..count)
             .map(|index| (index, self.ids.generate(&self.env)))
             .collect();
+
         // The items that an attempt may have applied, with the id of that attempt.
         let mut unconfirmed = BTreeMap::new();
         let mut backoff = Backoff::default();
-        let (mut is_first, mut last) = (true, String::new());
+        let mut is_first = true;
+        let mut last = String::new();
         while !pending.is_empty() {
-            let (send, verify, items) = (&send, &verify, &pending);
+            let send = &send;
+            let verify = &verify;
+            let items = &pending;
             let called = self.call(
                 kind,
                 deadline,
@@ -69,6 +73,7 @@ impl Inner {
                     {
                         *cause = format!("{cause}; before that: {last}");
                     }
+
                     let each = pending
                         .iter()
                         .map(|(index, id)| (*index, Err(for_item(&error, *id))));
@@ -91,6 +96,7 @@ impl Inner {
                         if unknown {
                             unconfirmed.insert(index, id);
                         }
+
                         last.clone_from(&error.message);
                         match self.next_id(&result.endpoint, &error, id, unknown || !is_first) {
                             Ok(id) => retries.push((index, id)),
@@ -101,6 +107,7 @@ impl Inner {
                     }
                 }
             }
+
             (pending, is_first) = (retries, false);
             let wait = backoff.next(&self.env, Duration::ZERO);
             if Instant::now() + wait + RETRY_TIME_MIN >= deadline {
@@ -110,6 +117,7 @@ impl Inner {
                 tokio::time::sleep(wait).await;
             }
         }
+
         let unfinished = pending
             .into_iter()
             .map(|(index, _)| (index, Err(Error::Unavailable { last: last.clone() })));
@@ -138,6 +146,7 @@ impl Inner {
         if let Some(time) = time.and_then(|time| Micros::parse(time).ok()) {
             self.ids.learn(time, self.env.now());
         }
+
         match code {
             Some(ErrorCode::RequestIdAhead | ErrorCode::RequestIdStale) if !tried_before => {
                 Ok(self.ids.generate(&self.env))

@@ -286,6 +286,7 @@ impl<'a> Attempts<'a> {
         if remaining.is_zero() || (is_retry && remaining < RETRY_TIME_MIN) {
             return Err(self.give_up());
         }
+
         self.in_round += 1;
         let mut channel = self
             .inner
@@ -308,12 +309,14 @@ impl<'a> Attempts<'a> {
         if failure.missed_deadline() && self.failures.last.is_some() {
             return Err(self.give_up());
         }
+
         // An attempt that the deadline cut short says less than the error before it.
         let is_cut_short = matches!(failure, AttemptError::Status { code: None, .. })
             && Instant::now() >= self.deadline;
         if !is_cut_short || self.failures.last.is_none() {
             self.failures.last = Some(failure.to_string());
         }
+
         match failure {
             AttemptError::Verification(error) => self.after_rejected_response(error, channel).await,
             AttemptError::Status {
@@ -333,6 +336,7 @@ impl<'a> Attempts<'a> {
                 if self.outcome_is_unknown() {
                     return Err(self.give_up());
                 }
+
                 let endpoint = channel.uri.clone();
                 Err(Error::Rejected {
                     code: name,
@@ -409,6 +413,7 @@ impl<'a> Attempts<'a> {
                 _ => Err(self.give_up()),
             };
         }
+
         if self.replaced == REPLACED_MAX {
             return Err(self.give_up());
         }
@@ -436,6 +441,7 @@ impl<'a> Attempts<'a> {
         if !self.inner.budget.withdraw() {
             return Err(self.give_up());
         }
+
         self.next = next;
         if self.in_round < count && wait.is_zero() {
             return Ok(());
@@ -474,6 +480,7 @@ impl<'a> Attempts<'a> {
             };
             return Error::OutcomeUnknown { request_id, last };
         }
+
         match failures {
             Failures {
                 unproven: Some((endpoint, problem)),

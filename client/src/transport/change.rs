@@ -76,6 +76,7 @@ impl Inner {
         if wait_for == Some(WaitFor::Committed) || recorded.sealed.is_some() {
             return Ok(recorded);
         }
+
         let replayed = recorded.replayed;
         let wanted = Wanted::Seq(recorded.seq().0);
         match self.receipt(&wanted, None, Some(deadline)).await {
@@ -125,6 +126,7 @@ impl Inner {
                 let size = sealed.checkpoint.size();
                 same("the checkpoint's size", checkpoint.size(), size)?;
             }
+
             match wanted {
                 Wanted::Seq(seq) => same("the entry's seq", Seq(*seq), fetched.seq())?,
                 Wanted::RequestId(id) => {

@@ -40,7 +40,8 @@ impl TreeHead {
         } else {
             (received, self)
         };
-        let (known, shown) = (self.size, received.size);
+        let known = self.size;
+        let shown = received.size;
         verify_consistency(old.size, &old.root, new.size, &new.root, path)
             .map_err(|_| Unproven::Consistency { known, shown })
     }
@@ -61,6 +62,7 @@ impl Inner {
         let Some(proof) = proof else {
             return Ok(None);
         };
+
         let size = TreeSize(proof.size);
         if proof.note.is_empty() {
             let known = channel.known.as_ref().filter(|known| known.size() == size);
@@ -70,6 +72,7 @@ impl Inner {
         if let Some(accepted) = self.already_verified(channel, size, &proof.note) {
             return Ok(Some(accepted));
         }
+
         let _advance = self.checkpoints.advance.lock().await;
         // Another call may have verified this checkpoint in the meantime.
         if let Some(accepted) = self.already_verified(channel, size, &proof.note) {
@@ -99,7 +102,8 @@ impl Inner {
         let checkpoint = match self.trust.accept_following(channel, &proof.note).await {
             // The checkpoint predates a membership change that this client has already followed.
             Err(Unproven::Quorum(_)) if proof.size < channel.known_size() => {
-                let (received, known) = (TreeSize(proof.size), TreeSize(channel.known_size()));
+                let received = TreeSize(proof.size);
+                let known = TreeSize(channel.known_size());
                 return Err(VerificationError::Behind { received, known });
             }
             accepted => accepted?,
@@ -110,6 +114,7 @@ impl Inner {
                 Unproven::differs("the checkpoint's size", proof.size, received.size).into(),
             );
         }
+
         if let Some((stored, explanation)) = self.checkpoints.contradiction(&checkpoint) {
             let misbehaviour = Misbehaviour::of_two(explanation, &stored, &checkpoint);
             return Err(VerificationError::Misbehaviour(Box::new(misbehaviour)));
@@ -124,6 +129,7 @@ impl Inner {
                     .await?;
             }
         }
+
         let checkpoint = Arc::new(checkpoint);
         self.checkpoints.admit(&checkpoint, self.env.now())?;
         Ok(checkpoint)
@@ -141,7 +147,8 @@ impl Inner {
         let pins = pins.map(|pin| (pin.size, pin.root));
         for (size, root) in pins.chain(self.checkpoints.former()) {
             if received.size < size {
-                let (received, known) = (received.size, size);
+                let received = received.size;
+                let known = size;
                 return Err(VerificationError::Behind { received, known });
             }
             let known = TreeHead { size, root };
@@ -192,11 +199,13 @@ fn reject_lagging(
     let Some(announced) = announced.filter(|announced| received.size < announced.size) else {
         return Ok(());
     };
+
     let path = hashes(&proof.consistency)?;
     if !path.is_empty() {
         announced.link(received, &path)?;
     }
-    let (received, known) = (received.size, announced.size);
+    let received = received.size;
+    let known = announced.size;
     Err(VerificationError::Behind { received, known })
 }
 
@@ -208,6 +217,7 @@ async fn consistency_path(
     if first == second {
         return Ok(Vec::new());
     }
+
     let mut channel = channel.clone();
     channel.timeout = channel.timeout.min(LINK_TIMEOUT);
     let request = channel.request(GetConsistencyRequest {

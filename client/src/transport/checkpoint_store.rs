@@ -55,7 +55,8 @@ impl CheckpointStore {
     /// # Errors
     /// [`Error::Memory`] if the file is unreadable or the trust policy rejects it.
     pub(crate) fn open(file: Option<PathBuf>, trust: &TrustStore) -> Result<Self, Error> {
-        let (mut state, mut former) = (State::default(), None);
+        let mut state = State::default();
+        let mut former = None;
         if let Some(path) = &file
             && let Some(note) = read(path)?
         {
@@ -73,6 +74,7 @@ impl CheckpointStore {
                 Err(problem) => return Err(unusable(path, problem)),
             }
         }
+
         Ok(Self {
             file,
             former,
@@ -127,6 +129,7 @@ impl CheckpointStore {
         while recent.len() > RECENT_MAX {
             recent.pop_first();
         }
+
         let due = state
             .written
             .is_none_or(|(_, at)| at.0.saturating_add(WRITE_INTERVAL_US) <= now.0);

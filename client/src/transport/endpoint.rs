@@ -91,6 +91,7 @@ impl Endpoints {
                 "is empty: list at least one node",
             ));
         }
+
         let all = uris.iter().map(|uri| Node::new(uri, &env));
         let nodes = Nodes {
             all: all.collect::<Result<_, _>>()?,
@@ -172,6 +173,7 @@ impl Endpoints {
         if let Some(index) = nodes.all.iter().position(|node| node.uri == uri) {
             return Some(index);
         }
+
         let learned = Node::new(&uri, &self.env).ok()?;
         if nodes.all.len() >= ENDPOINTS_MAX {
             return None;
@@ -298,6 +300,7 @@ fn describe_status(status: &Status, uri: &str) -> String {
     while let Some(deeper) = cause.and_then(std::error::Error::source) {
         cause = Some(deeper);
     }
+
     let cause = cause.map(ToString::to_string).unwrap_or_default();
     let message = status.message();
     let description = if cause.is_empty() || message.contains(&cause) {
@@ -305,6 +308,7 @@ fn describe_status(status: &Status, uri: &str) -> String {
     } else {
         format!("{message}: {cause}")
     };
+
     // Only nodes on the same machine are reachable without TLS.
     if uri.starts_with("http:") && !is_loopback(uri) {
         return format!("{description}; nodes on other machines require TLS, so use `https://`");
@@ -327,6 +331,7 @@ fn ensure_tls(uris: &[String], env: Environment) -> Result<Environment, ConfigEr
     if env.has_tls() {
         return Ok(env);
     }
+
     match tls_from_environment()? {
         Some(files) => Ok(env.with_tls(files)?),
         None => Err(ConfigError::setting(
@@ -425,6 +430,7 @@ mod tests {
         ] {
             assert_eq!(normalize_uri(written).as_deref(), Some(uri), "{written}");
         }
+
         for other in ["", "localhost", "httpss://a:1", "a:b", "ftp://a:1"] {
             assert_eq!(normalize_uri(other), None, "{other}");
         }

@@ -26,17 +26,21 @@ impl Inner {
         &self,
         checkpoint: &VerifiedCheckpoint,
     ) -> Result<Option<(String, Vec<NodeHash>)>, Error> {
-        let (size, root) = (checkpoint.size(), &checkpoint.checkpoint().root);
+        let size = checkpoint.size();
+        let root = &checkpoint.checkpoint().root;
         let send = |channel: NodeChannel, _| async move {
-            let (seq, known_size) = (0, size.0);
+            let seq = 0;
+            let known_size = size.0;
             let request = channel.request(GetEntryRequest { seq, known_size });
             let mut response = channel.audit().get_entry(request).await?;
+
             // The checkpoint may have come from the leader, through a follower that does not have
             // it yet and so proves the entry under an older one. The consistency path from size 1
             // is the same path, and a node returns that for exactly the requested size.
             let proof = response.get_mut().proof.as_mut();
             if let Some(proof) = proof.filter(|proof| proof.size != size.0) {
-                let (old_size, new_size) = (1, size.0);
+                let old_size = 1;
+                let new_size = size.0;
                 let request = channel.request(GetConsistencyRequest { old_size, new_size });
                 let consistency = channel.audit().get_consistency(request).await?;
                 proof.path = consistency.into_inner().path;

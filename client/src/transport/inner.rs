@@ -131,10 +131,12 @@ impl Inner {
             Some(key) => item.concealed(key)?,
             None => item,
         };
-        let (len, len_max) = (item.output.len(), Params::DEFAULT.value_len_max);
+        let len = item.output.len();
+        let len_max = Params::DEFAULT.value_len_max;
         if u64::try_from(len).is_ok_and(|len| len <= len_max) {
             return Ok(item);
         }
+
         Err(FieldError {
             field: "output",
             problem: format!("has `{len}` bytes, more than the limit of {len_max}"),

@@ -29,6 +29,7 @@ impl Endpoints {
             self.set_reachability(index, Reachability::Reachable);
             return self.prefer(index);
         };
+
         match self.reachability(leader) {
             Reachability::Reachable => self.prefer(leader),
             reachability => {
@@ -53,7 +54,8 @@ impl Endpoints {
             index,
             Reachability::RetryAt(Instant::now() + PROBE_INTERVAL),
         );
-        let (channel, endpoints) = (self.channel(index, PROBE_TIMEOUT), self.clone());
+        let channel = self.channel(index, PROBE_TIMEOUT);
+        let endpoints = self.clone();
         tokio::spawn(async move {
             let request = channel.request(GetIdentityRequest {});
             let mut node = channel.cluster();

@@ -39,6 +39,7 @@ pub(crate) async fn fetch(channel: &NodeChannel, mut from: u64) -> Option<Vec<Re
             from = receipt.proof.index.0.saturating_add(1);
             receipts.push(receipt);
         }
+
         if !response.more_changes || response.changes.is_empty() {
             break;
         }
@@ -90,6 +91,7 @@ impl MembershipChanges {
         let Some(fetched) = fetch(channel, from).await else {
             return;
         };
+
         let signed = fetched
             .into_iter()
             .skip_while(|it| from == 0 && predates(it, policy))
@@ -135,7 +137,9 @@ fn is_signed_change(receipt: &Receipt, policy: &Policy) -> bool {
     let Some(checkpoint) = policy.check(receipt.note()).checkpoint else {
         return false;
     };
-    let (leaf, proof) = (leaf_hash(&receipt.entry), &receipt.proof);
+
+    let leaf = leaf_hash(&receipt.entry);
+    let proof = &receipt.proof;
     let is_change =
         |entry: Entry| matches!(entry.body, Body::Member(_) | Body::Keys(_) | Body::Seal(_));
     verify_inclusion(

@@ -51,7 +51,8 @@ mod tests {
         let env = Environment::real().with_clock(|| Micros(1_000_000_000));
         assert_eq!(generator.generate(&env).unix_millis(), 1_000_000);
         generator.learn(Micros(1_747_216_801_999_999), Micros(1_000_000_000));
-        let (first, second) = (generator.generate(&env), generator.generate(&env));
+        let first = generator.generate(&env);
+        let second = generator.generate(&env);
         assert_eq!(first.unix_millis(), 1_747_216_801_999);
         assert_ne!(first, second);
         generator.learn(Micros(0), Micros(1_000_000_000));

@@ -90,6 +90,7 @@ mod tests {
             budget.deposit();
             assert!(!budget.withdraw());
         }
+
         budget.deposit();
         assert!(budget.withdraw());
         assert!(!budget.withdraw());

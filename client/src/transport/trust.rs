@@ -115,13 +115,12 @@ impl TrustStore {
         let Some(policy) = policy.filter(|policy| self.keeps_retirements(policy)) else {
             return Err(refusal);
         };
+
         let checkpoint = VerifiedCheckpoint::accept(note, &policy, &self.origin)?;
         let members = policy.members().unwrap_or_default();
         let nodes: Vec<_> = members.iter().map(|m| m.node.to_string()).collect();
-        let (nodes, keyset) = (
-            nodes.join(", "),
-            hex::encode(checkpoint.checkpoint().keyset),
-        );
+        let nodes = nodes.join(", ");
+        let keyset = hex::encode(checkpoint.checkpoint().keyset);
         tracing::info!(%nodes, keyset, "updated the trust policy after a change of members or keys");
         if let Some(file) = &self.file {
             let source = format!("\n{}\n", source_line(&self.configured));
@@ -147,7 +146,8 @@ impl TrustStore {
     fn keeps_retirements(&self, policy: &Policy) -> bool {
         let known = self.current();
         known.keysets().iter().all(|keys| {
-            let (id, last_size) = (keys.id(), known.last_size(&keys.id()));
+            let id = keys.id();
+            let last_size = known.last_size(&keys.id());
             policy.keysets().contains(keys)
                 && (last_size.is_none() || policy.last_size(&id) == last_size)
         })

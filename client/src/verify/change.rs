@@ -40,7 +40,9 @@ pub(crate) fn set(
             let Body::WriteConflict(body) = &own.entry.body else {
                 return Err(operation("cache.write_conflict", &own.entry).into());
             };
-            let (held, offered) = (tagged(&body.held), tagged(&body.offered));
+
+            let held = tagged(&body.held);
+            let offered = tagged(&body.offered);
             same("the offered output", &tagged(&item.output_hash), &offered)?;
             let claimed = &conflict.offered_output_hash;
             same("the offered output", &offered, claimed)?;
@@ -64,15 +66,19 @@ fn check_write<'e>(
     let Body::Write(write) = &entry.body else {
         return Err(operation("cache.write", entry));
     };
+
     check_as_sent("the recorded fields", write.fields == item.fields)?;
     check_as_sent("the recorded metadata", write.told == item.options.told)?;
     check_as_sent(
         "the recorded semantic match",
         write.semantic == item.semantic,
     )?;
-    let (sent, recorded) = (tagged(&item.output_hash), tagged(&write.output_hash));
+    let sent = tagged(&item.output_hash);
+    let recorded = tagged(&write.output_hash);
     same("the output hash", sent, recorded)?;
-    let (sent, recorded) = (item.output.len().to_string(), write.output_len.to_string());
+
+    let sent = item.output.len().to_string();
+    let recorded = write.output_len.to_string();
     same("the output's length", sent, recorded)?;
     same("the media type", &item.media_type(), &write.media_type)?;
     same("the time to live", item.ttl_ms, write.ttl_ms)?;
@@ -101,6 +107,7 @@ fn check_refusal(entry: &Entry, refused: &Refused, op: Op) -> Result<Error, Unpr
     let Body::Refused(body) = &entry.body else {
         return Err(operation("cache.refused", entry));
     };
+
     let reason = body.refusal.code();
     same("the refused operation", op, body.asked)?;
     same("the reason of the refusal", reason, &refused.reason)?;
@@ -139,7 +146,8 @@ pub(crate) fn superseded(
         ..
     } = &body.by
     else {
-        let (want, got) = ("the client's", "the log's own");
+        let want = "the client's";
+        let got = "the log's own";
         return Err(Unproven::differs("the supersession", want, got));
     };
     same("the successor", successor, *recorded)?;
@@ -157,7 +165,8 @@ pub(crate) fn revocation(
     let (Body::Revoke(body) | Body::Reinstate(body)) = &entry.body else {
         return Err(operation(op.as_str(), entry));
     };
-    let (sent, recorded) = (tagged(output_hash), tagged(&body.output_hash));
+    let sent = tagged(output_hash);
+    let recorded = tagged(&body.output_hash);
     same("the output", sent, recorded)?;
     same("the reason", reason, &body.reason)?;
     Ok(body.clone())

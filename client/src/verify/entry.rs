@@ -25,7 +25,8 @@ pub(crate) fn recorded(
     } else {
         let verified = verified.ok_or(Unproven::Missing("the checkpoint of the entry"))?;
         let entry = sealed(&received, verified)?;
-        let (path, checkpoint) = (received.path, Arc::clone(verified));
+        let path = received.path;
+        let checkpoint = Arc::clone(verified);
         (entry, Some(Sealed { path, checkpoint }))
     };
     Ok(Recorded {

@@ -89,6 +89,7 @@ impl LifecycleReader {
         if sealed.is_none() && self.checkpoint.as_ref().is_some_and(covers) {
             return Err(Unproven::Missing("the path of a sealed entry").into());
         }
+
         same("the entry's tenant", &self.tenant, &entry.tenant)?;
         same("the entry's subject", &self.subject, &entry.subject)?;
         if let Some(newer) = self.entries.last() {

@@ -104,6 +104,7 @@ fn verify_hit(
             Unproven::differs("the read's semantic match", "as requested", "another").into(),
         );
     }
+
     let write = check_write(context, read, entry)?;
     same("the write's position", Seq(hit.write_seq), entry.seq)?;
     same("the write's version", hit.version, write.version)?;
@@ -118,6 +119,7 @@ fn verify_hit(
             Unproven::differs("the read's position", "after the write", own.entry.seq).into(),
         );
     }
+
     let expires = entry.time.plus_millis(write.ttl_ms);
     if own.entry.time >= expires || after(expires, CLOCK_TOLERANCE) <= context.now {
         return Err(Unproven::differs("the deadline", "in the future", expires).into());
@@ -161,6 +163,7 @@ fn check_write<'e>(
     let Body::Write(write) = &entry.body else {
         return Err(operation("cache.write", entry));
     };
+
     same("the write's tenant", context.context.tenant, &entry.tenant)?;
     let subject = Subject::Fingerprint(context.fingerprint);
     same("the write's subject", &subject, &entry.subject)?;
@@ -169,6 +172,7 @@ fn check_write<'e>(
         let want = "exact or semantic";
         return Err(Unproven::differs("the pattern", want, "result-only"));
     }
+
     same("the write that was read", read.write_seq, entry.seq)?;
     same("the version that was read", read.version, write.version)?;
     let [want, got] = [read.output_hash, write.output_hash].map(TaggedDigest::sha3);

@@ -50,6 +50,7 @@ fn compare(
         return Ok(());
     }
     let got = entry.request_id.map(|id| id.to_string());
-    let (want, got) = (context.request_id, got.unwrap_or_default());
+    let want = context.request_id;
+    let got = got.unwrap_or_default();
     Err(Unproven::differs("the entry's request id", want, got))
 }

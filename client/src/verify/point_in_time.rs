@@ -53,6 +53,7 @@ pub(crate) fn verify_response(
     else {
         return Err(operation("cache.read_as_of", &own.entry).into());
     };
+
     same("the size at the moment", as_of, TreeSize(response.size))?;
     if !checkpoint.size().covers(as_of.last().unwrap_or_default()) || as_of == TreeSize(0) {
         return Err(Unproven::Missing("a checkpoint that covers the moment").into());
@@ -117,6 +118,7 @@ fn value(held: &Held, events: &[TrailEntry], claimed: PastResult) -> Result<Past
     let Some(Body::Write(write)) = write.map(|event| &event.entry.body) else {
         return Err(Unproven::Missing("the write that was active at the moment"));
     };
+
     same("the write", held.write_seq, Seq(claimed.write_seq))?;
     same("the version", held.version, claimed.version)?;
     same("the media type", &write.media_type, &claimed.media_type)?;
@@ -126,6 +128,7 @@ fn value(held: &Held, events: &[TrailEntry], claimed: PastResult) -> Result<Past
     let Some(bytes) = claimed.value else {
         return Ok(PastOutcome::NotKept(held));
     };
+
     let actual = tagged(&sha3_256(&bytes));
     same("the hash of the value", output_hash, actual)?;
     let media_type = held.media_type.clone();

@@ -308,6 +308,7 @@ async fn every_forged_hit_is_rejected() {
             .expect_err(what);
         assert_eq!(error.code(), "UNPROVEN", "{what}: {error}");
         lock(&cluster).lie_get = None;
+
         // The client distrusts the endpoint, not the log.
         let honest: Option<String> = client.get_verified(&request).await.unwrap();
         assert_eq!(honest.as_deref(), Some("Paris"), "{what}");
@@ -350,6 +351,7 @@ async fn the_client_fails_over_from_a_dishonest_node() {
         let value: Option<String> = client.get_verified(&request).await.unwrap();
         assert_eq!(value.as_deref(), Some("Paris"));
     }
+
     assert_eq!(lock(&liar).requests.len(), 1);
     // The caller would not notice the false response otherwise.
     let [penalty] = client.endpoint_penalties().try_into().unwrap();
@@ -361,6 +363,7 @@ async fn the_client_fails_over_from_a_dishonest_node() {
         penalty.last.contains("the hash of the value"),
         "{penalty:?}"
     );
+
     // All attempts of the first request had the same id.
     assert_eq!(
         lock(&liar).requests[0].1,
@@ -381,6 +384,7 @@ async fn checkpoint_age_is_checked_against_the_local_clock() {
         max_age: Some(Duration::from_secs(1)),
         ..GetOptions::default()
     };
+
     // The node keeps returning the same checkpoint: first within the clock tolerance, then beyond
     // it.
     let size = lock(&cluster).sealed_size();
@@ -396,6 +400,7 @@ async fn checkpoint_age_is_checked_against_the_local_clock() {
     client.get(&request, options).await.unwrap();
     lock(&cluster).advance(Duration::from_micros(1));
     assert_code(hasty.get(&request, options).await, "STALE");
+
     // A checkpoint dated in the future would appear fresh for too long.
     lock(&cluster).now.0 -= 11_000_002;
     let problem = assert_code(client.get(&request, options).await, "UNPROVEN");
@@ -420,6 +425,7 @@ async fn an_expired_result_is_rejected_even_if_a_node_serves_it() {
     lock(&cluster).advance(HOUR + Duration::from_secs(4));
     client_of_frozen.get(&request, options).await.unwrap();
     lock(&cluster).advance(Duration::from_secs(1));
+
     let problem = assert_code(client_of_frozen.get(&request, options).await, "UNPROVEN");
     assert!(problem.to_string().contains("the deadline"), "{problem}");
     let none: Option<String> = client.get_verified(&request).await.unwrap();
@@ -442,6 +448,7 @@ async fn a_result_only_write_is_never_accepted_as_a_hit() {
         let Body::Write(held) = cluster.entry(seq).body else {
             panic!("no write")
         };
+
         let mut entry = Entry::parse(&read(response).entry).unwrap();
         let of_write = cluster.entry(seq);
         (entry.tenant, entry.subject) = (of_write.tenant, of_write.subject);
@@ -463,6 +470,7 @@ async fn a_result_only_write_is_never_accepted_as_a_hit() {
         }));
         response.checkpoint = Some(cluster.checkpoint(size, 0));
     }));
+
     let found = client
         .look_up(set.fingerprint, None, GetOptions::default())
         .await;
@@ -505,6 +513,7 @@ async fn a_set_recorded_differently_than_sent_is_not_attested() {
         let Body::Write(write) = &mut entry.body else {
             panic!("no write")
         };
+
         change(write);
         proof.entry = entry.encode().into();
         // Claim that the entry is only committed, so that only its contents can be checked.
@@ -565,6 +574,7 @@ async fn a_set_recorded_differently_than_sent_is_not_attested() {
         let Error::OutcomeUnknown { request_id, last } = error else {
             panic!("{what}: {error}")
         };
+
         assert!(last.contains("UNPROVEN"), "{what}: {last}");
         let found = client.receipt_of(request_id).await.unwrap();
         assert_eq!(found.entry.request_id, Some(request_id));
@@ -584,6 +594,7 @@ async fn a_verification_error_names_the_check_and_the_endpoint() {
         "UNPROVEN",
     );
     assert_eq!(error.fault(), candor_client::Fault::Endpoint);
+
     let Error::Unproven { endpoint, problem } = error else {
         panic!("{error}")
     };

@@ -47,6 +47,7 @@ async fn a_follower_resumes_and_refuses_a_fork_of_any_length() {
     let follower = Follower::new(client.clone());
     let shorter = client.checkpoint(None).await.unwrap();
     assert!(!follower.is_prefix(&tree, &shorter).await.unwrap());
+
     // The first call waits, because the fork is still behind.
     for prompt in ["as long", "longer"] {
         let (latest, ()) = tokio::join!(follower.latest(tree.size(), drop), write(&client, prompt));

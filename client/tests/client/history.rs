@@ -31,6 +31,7 @@ async fn a_lagging_node_is_skipped_and_is_stale_if_it_is_the_only_one() {
         .set_attested(&fields("more"), "more", HOUR)
         .await
         .unwrap();
+
     let newest = client.checkpoint(None).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     drop(store_checkpoint(
@@ -46,12 +47,14 @@ async fn a_lagging_node_is_skipped_and_is_stale_if_it_is_the_only_one() {
         matches!(error, Error::Stale { seen, .. } if seen < newest.size()),
         "{error}"
     );
+
     // A consistency proof that it adds must be valid, because a false one is no accident.
     lock(&old).lie_checkpoint = Some(Box::new(|_, checkpoint| {
         checkpoint.consistency = vec![vec![0; 32].into()];
     }));
     let client = client_in(&cluster, std::slice::from_ref(&behind), dir.path());
     assert_code(client.checkpoint(None).await, "UNPROVEN");
+
     // Next to an up-to-date node it does no harm.
     let endpoints = [behind, mock::serve(&cluster).await];
     let client = client_in(&cluster, &endpoints, dir.path());
@@ -66,6 +69,7 @@ async fn membership_changes_come_from_a_node_that_has_reached_the_checkpoint() {
     let add = async |text| writer.set_attested(&fields(text), text, HOUR).await;
     add("more").await.unwrap();
     let checkpoint = writer.checkpoint(None).await.unwrap();
+
     // The reader has not seen the writer's checkpoint, as in the gateway.
     let read_from = async |endpoints: &[String]| {
         let dir = tempfile::tempdir().unwrap();
@@ -101,6 +105,7 @@ async fn the_stored_checkpoint_survives_restarts_and_never_moves_back() {
         .set_attested(&fields("more"), "more", HOUR)
         .await
         .unwrap();
+
     let request = fields("Capital of France?");
     let size = {
         let client = client_in(&cluster, &[honest], dir.path());
@@ -125,6 +130,7 @@ async fn the_stored_checkpoint_survives_restarts_and_never_moves_back() {
             "{refused}"
         );
     }
+
     assert_eq!(std::fs::read(&file).unwrap(), remembered);
     std::fs::write(&file, &remembered[..remembered.len() - 9]).unwrap();
     let endpoint = ["http://127.0.0.1:1".to_owned()];
@@ -151,6 +157,7 @@ async fn a_larger_fork_is_rejected_whatever_proof_it_sends() {
         .await
         .unwrap();
     assert!(lock(&fork).sealed_size() > known.size().0);
+
     let dir = tempfile::tempdir().unwrap();
     drop(store_checkpoint(
         &cluster,
@@ -174,6 +181,7 @@ async fn assert_misbehaviour(client: &Client, error: Error, why: &str) {
     let Error::Misbehaviour(found) = error else {
         panic!("{error}")
     };
+
     assert!(found.explanation.contains(why), "{}", found.explanation);
     let file = Misbehaviour::read(found.file.as_ref().unwrap()).unwrap();
     assert_eq!(file.origin, ORIGIN);
@@ -182,11 +190,13 @@ async fn assert_misbehaviour(client: &Client, error: Error, why: &str) {
         Some(found.explanation.clone())
     );
     assert_eq!(file.check(&Keys::new("somebody else").policy()), None);
+
     let mut harmless = file.clone();
     harmless.notes = vec![file.notes[0].clone(); file.notes.len()];
     if harmless.entry.is_none() {
         assert_eq!(harmless.check(&keys().policy()), None);
     }
+
     // Nothing from this log is accepted any more, even if it is true.
     assert_code(
         client
@@ -214,6 +224,7 @@ async fn two_checkpoints_of_one_size_prove_misbehaviour() {
     for cluster in [&mut *lock(&cluster), &mut fork] {
         cluster.now.0 += 1_000;
     }
+
     fork.now.0 += 1;
     let sizes = (lock(&cluster).seal(), fork.seal());
     assert_eq!(sizes.0, sizes.1);
@@ -234,7 +245,8 @@ async fn a_larger_checkpoint_sealed_earlier_proves_misbehaviour() {
     lock(&cluster).lie_checkpoint = Some(Box::new(|cluster, checkpoint| {
         let size = cluster.size();
         cluster.seal();
-        let (greater, early) = (cluster.sealed_size(), Micros(cluster.now.0 - 1));
+        let greater = cluster.sealed_size();
+        let early = Micros(cluster.now.0 - 1);
         let text = cluster.checkpoint_text(greater, early);
         checkpoint.note = cluster.keys.sign(&text, 2).into();
         checkpoint.consistency = cluster.consistency(greater, size);
@@ -288,7 +300,9 @@ async fn a_signed_entry_that_contradicts_itself_proves_misbehaviour() {
                 (0..cluster.size()).find(|at| cluster.entry(*at).op().as_str() == "cache.write");
             let write = cluster.entry(write.unwrap());
             cluster.sign_nonsense(|entry| {
-                let (seq, prev, time) = (entry.seq, entry.prev, entry.time);
+                let seq = entry.seq;
+                let prev = entry.prev;
+                let time = entry.time;
                 *entry = write;
                 (entry.seq, entry.prev, entry.time) = (seq, prev, time);
                 nonsense(entry);
@@ -310,6 +324,7 @@ async fn a_checkpoint_saved_by_the_caller_is_checked_against_the_log() {
         .unwrap();
     let (proved, newest) = client.consistency(&old.note().encode()).await.unwrap();
     assert!(proved.size() < newest.size());
+
     let forked = mock::client(&[&fork], &[mock::serve(&fork).await]);
     forked
         .set_attested(&fields("there"), "another way", HOUR)
@@ -323,6 +338,7 @@ async fn a_checkpoint_saved_by_the_caller_is_checked_against_the_log() {
         forked.consistency(&newest.note().encode()).await,
         "UNPROVEN",
     );
+
     let stranger = Keys::new("stranger");
     let mut foreign = MockCluster::new(&stranger);
     let size = foreign.seal();
@@ -333,7 +349,8 @@ async fn a_checkpoint_saved_by_the_caller_is_checked_against_the_log() {
 
 /// Returns a trust policy that pins this checkpoint.
 fn pin(checkpoint: &VerifiedCheckpoint) -> String {
-    let (size, root) = (checkpoint.size(), checkpoint.checkpoint().root);
+    let size = checkpoint.size();
+    let root = checkpoint.checkpoint().root;
     format!("{}pin {ORIGIN} {size} {root}\n", keys().policy().to_text())
 }
 
@@ -347,6 +364,7 @@ async fn a_node_that_cannot_send_a_consistency_proof_is_neither_believed_nor_bla
     lock(&cluster).gate = Some(Box::new(|_, method, _| {
         (method == "consistency").then(|| Status::unavailable("restarting"))
     }));
+
     let error = assert_code(client.checkpoint(None).await, "UNAVAILABLE");
     assert!(error.to_string().contains("restarting"), "{error}");
     assert!(client.endpoint_penalties().is_empty());
@@ -370,6 +388,7 @@ async fn a_pinned_root_counts_as_a_known_checkpoint() {
         .build()
         .unwrap();
     good.checkpoint(None).await.unwrap();
+
     let forked = mock::client(&[&fork], &[mock::serve(&fork).await]);
     forked
         .set_attested(&fields("there"), "another way", HOUR)
@@ -379,6 +398,7 @@ async fn a_pinned_root_counts_as_a_known_checkpoint() {
         .set_attested(&fields("there"), "another way", HOUR)
         .await
         .unwrap();
+
     let endpoints = [mock::serve(&fork).await];
     let pinned = mock::builder(&[&cluster], &endpoints)
         .policy(pin(&newest))

@@ -26,6 +26,7 @@ async fn a_verified_value_is_returned_in_the_requested_type() {
     assert_eq!(text.as_deref(), Some("Paris"));
     let bytes: Option<Bytes> = client.get_verified(&request).await.unwrap();
     assert_eq!(bytes.as_deref(), Some(b"Paris".as_slice()));
+
     let verified: Verified = client.get_verified(&request).await.unwrap().unwrap();
     let provenance = verified.provenance();
     assert_eq!(provenance.fingerprint, fingerprint(&request));
@@ -38,11 +39,13 @@ async fn a_verified_value_is_returned_in_the_requested_type() {
         provenance.as_of.size.covers(provenance.write_seq)
             && provenance.read_seq > provenance.write_seq
     );
+
     let none: Option<String> = client
         .get_verified(&fields("Capital of Chad?"))
         .await
         .unwrap();
     assert_eq!(none, None);
+
     let raw = [0xff, 0xfe];
     client
         .set_attested(&fields("Noise?"), raw, HOUR)
@@ -60,6 +63,7 @@ async fn a_verified_value_is_returned_in_the_requested_type() {
         .filter(|(method, _)| method == "get")
         .count();
     assert_eq!(gets, 5);
+
     let options = GetOptions {
         wait_for: Some(WaitFor::Sealed),
         ..GetOptions::default()
@@ -73,10 +77,12 @@ async fn a_verified_value_is_returned_in_the_requested_type() {
 #[tokio::test]
 async fn responses_reflect_each_stage_of_a_result_lifecycle() {
     let (cluster, client) = with_paris().await;
-    let (request, options) = (fields("Capital of France?"), ChangeOptions::default());
+    let request = fields("Capital of France?");
+    let options = ChangeOptions::default();
     let paris = fingerprint(&request);
     let renewed = client.set_attested(&request, "Paris", HOUR).await.unwrap();
     assert!(renewed.renewed && renewed.version == 1);
+
     let receipt = renewed.recorded.receipt().unwrap();
     receipt.verify(client.policy()).unwrap();
     assert_eq!(
@@ -89,6 +95,7 @@ async fn responses_reflect_each_stage_of_a_result_lifecycle() {
         "CONFLICT",
     );
     assert!(matches!(&conflict, Error::Conflict { held, offered, .. } if held != offered));
+
     let held = client.auditlog(&paris.to_string()).await.unwrap();
     let output_hash = held.newest_write().unwrap().1.output_hash;
     let revoked = client
@@ -96,6 +103,7 @@ async fn responses_reflect_each_stage_of_a_result_lifecycle() {
         .await
         .unwrap();
     assert_eq!((revoked.version, revoked.output_hash), (1, output_hash));
+
     let none: Option<String> = client.get_verified(&request).await.unwrap();
     assert_eq!(none, None);
     let refused = assert_code(
@@ -107,6 +115,7 @@ async fn responses_reflect_each_stage_of_a_result_lifecycle() {
         .reinstate(paris, output_hash, "tone is fine", options)
         .await
         .unwrap();
+
     let back: Option<String> = client.get_verified(&request).await.unwrap();
     assert_eq!(back.as_deref(), Some("Paris"));
 
@@ -120,6 +129,7 @@ async fn responses_reflect_each_stage_of_a_result_lifecycle() {
     let Lookup::Miss(miss) = client.get(&request, GetOptions::default()).await.unwrap() else {
         panic!("a superseded result was served")
     };
+
     assert_eq!(
         miss.reason,
         MissReason::Superseded(Subject::Fingerprint(successor))
@@ -135,11 +145,13 @@ async fn responses_reflect_each_stage_of_a_result_lifecycle() {
         name: "gpt-4-0613".to_owned(),
         version: version.to_owned(),
     };
-    let (from, to) = (model("checkpoint-20260501"), model("checkpoint-20260601"));
+    let from = model("checkpoint-20260501");
+    let to = model("checkpoint-20260601");
     client
         .supersede_model(&from, &to, "model update", options)
         .await
         .unwrap();
+
     let Lookup::Miss(miss) = client.get(&next, GetOptions::default()).await.unwrap() else {
         panic!("a result of a superseded model was served")
     };
@@ -186,6 +198,7 @@ async fn all_three_patterns_and_all_metadata_are_recorded_as_sent() {
     };
     let exact = fields("2+2?").with_parameters(Parameters::new().with("seed", 7));
     client.set(&exact, "4", HOUR, options).await.unwrap();
+
     let hit: Verified<String> = client.get_verified(&exact).await.unwrap().unwrap();
     assert_eq!(hit.provenance().input_tokens, Some(12));
     let trail = client
@@ -193,6 +206,7 @@ async fn all_three_patterns_and_all_metadata_are_recorded_as_sent() {
         .await
         .unwrap();
     assert_eq!(trail.newest_write().unwrap().1.told, metadata);
+
     let other: Option<String> = client.get_verified(&fields("2+2?")).await.unwrap();
     assert_eq!(other, None);
 
@@ -236,12 +250,11 @@ async fn a_batch_has_an_outcome_and_an_id_for_each_item() {
     for attested in &set[..3] {
         assert!(attested.as_ref().unwrap().recorded.sealed.is_some());
     }
+
     assert_code(set.into_iter().nth(3).unwrap(), "CONFLICT");
-    let (rome, oslo, paris) = (
-        fields("Where is Rome?"),
-        fields("Where is Oslo?"),
-        fields("Capital of France?"),
-    );
+    let rome = fields("Where is Rome?");
+    let oslo = fields("Where is Oslo?");
+    let paris = fields("Capital of France?");
     let request: [&(dyn Fields + Sync); 3] = [&rome, &oslo, &paris];
     let found = client
         .get_batch(&request, GetOptions::default())
@@ -256,6 +269,7 @@ async fn a_batch_has_an_outcome_and_an_id_for_each_item() {
         values,
         [Some(Bytes::from("Rome")), None, Some(Bytes::from("Paris"))]
     );
+
     let requests = lock(&cluster).requests.clone();
     let mut ids: Vec<_> = requests.iter().map(|(_, id)| *id).collect();
     ids.sort_unstable();
@@ -323,11 +337,13 @@ async fn an_unsealed_value_is_withheld_and_an_unsealed_set_has_no_proof() {
         .unwrap();
     let set = hasty.set_attested(&request, "yes", HOUR).await.unwrap();
     assert!(set.recorded.sealed.is_none());
+
     let hasty = mock::builder(&[&cluster], &endpoints)
         .retries_max(2)
         .build()
         .unwrap();
     assert_code(hasty.get_verified::<String>(&request).await, "WITHHELD");
+
     // The same holds if the last attempt was sent too late to be admitted.
     let mut tries = 0;
     lock(&cluster).gate = Some(Box::new(move |cluster, method, _| {
@@ -338,6 +354,7 @@ async fn an_unsealed_value_is_withheld_and_an_unsealed_set_has_no_proof() {
     lock(&cluster).gate = None;
     lock(&cluster).seal();
     lock(&cluster).seals = true;
+
     let sealed = client.receipt(set.recorded.seq()).await.unwrap();
     assert_eq!(sealed.line, set.recorded.line);
     assert!(sealed.sealed.is_some());

@@ -37,6 +37,7 @@ async fn fixture() -> Fixture {
         .unwrap();
     lock(&cluster).advance(Duration::from_secs(60));
     client.set_attested(&request, "London", HOUR).await.unwrap();
+
     let trail = client.auditlog(&provenance.to_string()).await.unwrap();
     Fixture {
         set: trail.entries[0].entry.seq,
@@ -61,11 +62,13 @@ async fn a_formerly_active_value_is_returned_with_its_proof() {
     let PastOutcome::Value(value) = lookup.outcome() else {
         panic!("{lookup:?}")
     };
+
     assert_eq!(value.bytes, &b"Paris"[..]);
     assert_eq!(value.held.write_seq, fixture.set);
     let Body::ReadAsOf(read) = &lookup.read().entry.body else {
         panic!("{lookup:?}")
     };
+
     assert_eq!((read.as_of, read.time), (lookup.size(), None));
     assert_eq!(lookup.past().next, Some(fixture.revoked));
     // The one caveat: no entry can prove that the model was not superseded.

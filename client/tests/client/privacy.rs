@@ -75,6 +75,7 @@ async fn truncation_is_reported_with_and_without_a_tenant_key() {
             assert_eq!(read.finish_reason().as_deref(), reason);
         }
     }
+
     let recorded: Vec<_> = writes(&cluster)
         .into_iter()
         .map(|write| write.media_type)
@@ -115,6 +116,7 @@ async fn a_tenant_key_leaves_nothing_guessable_and_changes_nothing_for_the_calle
         .set(&request(), "Paris", HOUR, options)
         .await
         .unwrap();
+
     let read: Verified<String> = client.get_verified(&request()).await.unwrap().unwrap();
     assert_eq!(read.value(), "Paris");
     assert_eq!(read.provenance().media_type, "text/plain; charset=utf-8");
@@ -122,12 +124,14 @@ async fn a_tenant_key_leaves_nothing_guessable_and_changes_nothing_for_the_calle
         read.provenance().fingerprint,
         client.fingerprint(&request()).unwrap()
     );
+
     let semantic = request().semantic(hex::encode(sha3_256(b"France's capital?")), "0.97");
     client.set_attested(&semantic, "Paris", HOUR).await.unwrap();
     let items = vec![SetItem::new(&fields("2 + 2?"), "4", HOUR).unwrap()];
     for set in client.set_batch(items, None, None).await.unwrap() {
         set.unwrap();
     }
+
     let found = client
         .get_batch(&[&fields("2 + 2?"), &semantic], GetOptions::default())
         .await
@@ -145,6 +149,7 @@ async fn a_tenant_key_leaves_nothing_guessable_and_changes_nothing_for_the_calle
         .collect();
     assert_eq!(outputs[0], outputs[1], "equal outputs compare equal");
     assert_ne!(outputs[0], outputs[2]);
+
     let cluster = lock(&cluster);
     let haystack: Vec<&[u8]> = cluster
         .entries
@@ -166,10 +171,8 @@ async fn values_written_with_another_key_or_none_are_never_returned() {
     let cluster = MockCluster::new(&keys()).shared();
     let served = mock::serve(&cluster).await;
     let plain = mock::client(&[&cluster], std::slice::from_ref(&served));
-    let (ours, theirs) = (
-        keyed_client(&cluster, &served, "ours"),
-        keyed_client(&cluster, &served, "theirs"),
-    );
+    let ours = keyed_client(&cluster, &served, "ours");
+    let theirs = keyed_client(&cluster, &served, "theirs");
     let request = fields("Capital of France?");
     ours.set_attested(&request, "Paris", HOUR).await.unwrap();
     assert_eq!(theirs.get_verified::<String>(&request).await.unwrap(), None);
@@ -185,12 +188,14 @@ async fn values_written_with_another_key_or_none_are_never_returned() {
     let Lookup::Hit(hit) = look_up(plain.clone()).await.unwrap() else {
         panic!("a miss")
     };
+
     assert!(
         hit.provenance()
             .media_type
             .starts_with("application/vnd.candor.aes-siv")
     );
     assert_ne!(hit.value(), b"Paris".as_slice());
+
     let error = assert_code(look_up(theirs).await, "NOT_OPENED");
     assert!(matches!(
         error,
@@ -208,6 +213,7 @@ async fn values_written_with_another_key_or_none_are_never_returned() {
         .await
         .unwrap();
     plain.set_attested(&copied, "Lyon", HOUR).await.unwrap();
+
     let error = assert_code(ours.get_verified::<String>(&request).await, "NOT_OPENED");
     assert!(matches!(
         error,

@@ -35,6 +35,7 @@ async fn mixed() -> (Shared, Client) {
             cluster.ask(OTHER, RequestId::from_bytes(id).unwrap(), get);
             cluster.page = 5;
         }
+
         let prompt = format!("prompt {n}");
         client
             .set_attested(&fields(&prompt), "x", HOUR)
@@ -74,9 +75,11 @@ async fn a_range_returns_own_entries_and_leaf_hashes_for_other_tenants() {
             }
         }
     }
+
     // Unsealed entries cannot be proved, so they are not requested.
     assert_code(read(&client, 0, last + 1).await, "INVALID_FIELD");
     assert_code(read(&client, 5, 4).await, "INVALID_FIELD");
+
     // A rejection reaches the caller with its code.
     lock(&cluster).gate = Some(Box::new(|cluster, method, _| {
         (method == "range").then(|| cluster.refused(ErrorCode::PermissionDenied))
@@ -119,6 +122,7 @@ async fn a_page_that_is_changed_in_any_bit_is_refused_and_its_endpoint_named() {
     let (cluster, client) = mixed().await;
     let under = client.checkpoint(None).await.unwrap();
     let last = under.size().0 - 1;
+
     // Allow one attempt per endpoint, so that an invalid page fails immediately.
     let endpoint = mock::serve(&cluster).await;
     let strict = mock::builder(&[&cluster], &[endpoint])
@@ -140,6 +144,7 @@ async fn a_page_that_is_changed_in_any_bit_is_refused_and_its_endpoint_named() {
         );
         assert!(error.to_string().contains("http://127.0.0.1"), "{error}");
     }
+
     // Omitted, added and swapped items are rejected too.
     let lies: [fn(&mut MockCluster, &mut ListRangeResponse); 6] = [
         |_, response| drop(response.items.remove(1)),
@@ -153,6 +158,7 @@ async fn a_page_that_is_changed_in_any_bit_is_refused_and_its_endpoint_named() {
         lock(&cluster).lie_range = Some(Box::new(lie));
         assert_code(read(&strict, 1, last).await, "UNPROVEN");
     }
+
     // Next to an honest endpoint, a dishonest one does no harm.
     let honest = lock(&cluster).fork().shared();
     lock(&honest).page = 5;
@@ -173,6 +179,7 @@ fn flip(response: &mut ListRangeResponse, number: impl Fn(usize) -> usize) {
             Item::Entry(bytes) | Item::LeafHash(bytes) => parts.push(bytes),
         }
     }
+
     parts.extend(&mut response.frontier);
     parts.extend(&mut response.path);
     let count = parts.len();

@@ -43,7 +43,8 @@ An empty variable counts as unset.
 
 /// Pairs each line of code with the doc comment above it.
 fn documented_lines(source: &str) -> Vec<(&str, String)> {
-    let (mut lines, mut comment) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut comment = Vec::new();
     for line in source.lines().map(str::trim) {
         match line.strip_prefix("/// ") {
             Some(text) => comment.push(text),
@@ -79,7 +80,8 @@ fn the_client_configuration_reference_is_up_to_date() {
     let source = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
     let (_, fields) = source.split_once("struct ConfigFile {\n").unwrap();
     let (fields, _) = fields.split_once("\n}").unwrap();
-    let (mut page, mut keys) = (INTRODUCTION.to_owned(), BTreeSet::new());
+    let mut page = INTRODUCTION.to_owned();
+    let mut keys = BTreeSet::new();
     for (line, description) in documented_lines(fields) {
         let (key, rust_type) = line.trim_end_matches(',').split_once(": ").unwrap();
         assert!(!description.is_empty(), "`{key}` needs a doc comment");
@@ -101,6 +103,7 @@ fn the_client_configuration_reference_is_up_to_date() {
         .unwrap();
         keys.insert(key.to_owned());
     }
+
     assert_eq!(keys, accepted_keys());
     page.push_str(VARIABLES);
     for (line, description) in documented_lines(&source) {

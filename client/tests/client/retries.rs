@@ -47,6 +47,7 @@ async fn a_lost_response_is_retried_with_the_same_id() {
         .await
         .unwrap();
     assert!(set.recorded.replayed && set.recorded.sealed.is_some());
+
     let cluster = lock(&cluster);
     assert_eq!(writes(&cluster), before.0 + 1);
     let attempts = ids_of(&cluster, "set").split_off(before.1);
@@ -77,6 +78,7 @@ async fn an_id_with_a_lost_attempt_is_never_replaced() {
                 }
             },
         ));
+
         let error = assert_code(
             client.set_attested(&fields("lost?"), "?", HOUR).await,
             "OUTCOME_UNKNOWN",
@@ -84,6 +86,7 @@ async fn an_id_with_a_lost_attempt_is_never_replaced() {
         let Error::OutcomeUnknown { request_id, .. } = error else {
             panic!("{error}")
         };
+
         let attempts = ids_of(&lock(&cluster), "set").split_off(before);
         assert_eq!(attempts, [request_id; 2]);
         assert_code(client.receipt_of(request_id).await, "UNKNOWN_REQUEST");
@@ -100,6 +103,7 @@ async fn an_id_rejected_on_first_use_is_replaced_using_the_ledger_time() {
             let offset = hours * 3_600_000_000;
             candor_ledger::time::Micros(lock(&theirs).now.0.checked_add_signed(offset).unwrap())
         });
+
         // The client's clock is hours off, so no checkpoint appears fresh. Sets do not need a fresh
         // one.
         let client = mock::builder(&[&cluster], &endpoints)
@@ -119,6 +123,7 @@ async fn an_id_rejected_on_first_use_is_replaced_using_the_ledger_time() {
             .set_attested(&fields("again?"), "no", HOUR)
             .await
             .unwrap();
+
         let cluster = lock(&cluster);
         let attempts = ids_of(&cluster, "set");
         assert_eq!(attempts.len(), 3, "one replaced, then none");
@@ -185,6 +190,7 @@ async fn a_refusal_is_final_and_names_code_and_field() {
     );
     assert_eq!(error.fault(), candor_client::Fault::Caller);
     assert_eq!(lock(&cluster).requests.len(), before + 1);
+
     let nan = candor_client::FingerprintFields {
         temperature: f32::NAN.to_string(),
         ..fields("nan?")
@@ -213,6 +219,7 @@ async fn retries_stop_at_the_deadline_and_at_the_end_of_the_budget() {
         .build()
         .unwrap();
     let before = lock(&cluster).requests.len();
+
     // The nodes reported that nothing took effect, so the error is unavailable rather than unknown.
     assert_code(
         client.set_attested(&fields("down?"), "yes", HOUR).await,
@@ -235,6 +242,7 @@ async fn retries_stop_at_the_deadline_and_at_the_end_of_the_budget() {
         "UNAVAILABLE",
     );
     lock(&cluster).gate = Some(losing(usize::MAX));
+
     let options = SetOptions {
         timeout: Some(Duration::from_millis(300)),
         ..SetOptions::default()
@@ -265,6 +273,7 @@ async fn a_call_ends_at_its_deadline_though_a_connection_hangs() {
     };
     let began = tokio::time::Instant::now();
     let set = client.set(&fields("hangs?"), "yes", HOUR, options).await;
+
     // A client's first write is not sent until the tenant's register is known.
     assert_code(set, "UNAVAILABLE");
     // Timers have a resolution of a millisecond.
@@ -288,6 +297,7 @@ async fn batch_items_are_retried_independently() {
             _ => None,
         }
     }));
+
     let item = |at: usize| SetItem::new(&fields(&format!("item {at}")), "x", HOUR).unwrap();
     let mut outcomes = client
         .set_batch((0..4).map(item).collect(), None, None)
@@ -295,6 +305,7 @@ async fn batch_items_are_retried_independently() {
         .unwrap();
     assert_code(outcomes.remove(2), "PERMISSION_DENIED");
     assert!(outcomes.iter().all(Result::is_ok));
+
     let attempts = ids_of(&lock(&cluster), "set").split_off(before);
     assert_eq!(attempts.len(), 6);
     assert_ne!(attempts[0], attempts[4], "a stale id is replaced");
@@ -324,7 +335,8 @@ async fn a_batch_retries_a_full_queue_until_its_deadline_and_reports_why() {
     let cluster = MockCluster::new(&keys()).shared();
     let endpoints = [mock::serve(&cluster).await];
     // Small random numbers keep the backoff short.
-    let (theirs, drawn) = (cluster.clone(), AtomicU64::new(0));
+    let theirs = cluster.clone();
+    let drawn = AtomicU64::new(0);
     let around = candor_client::Environment::real()
         .with_clock(move || lock(&theirs).now)
         .with_random(move |bytes| {
@@ -348,6 +360,7 @@ async fn a_batch_retries_a_full_queue_until_its_deadline_and_reports_why() {
         let item = SetItem::new(&fields("room?"), "x", HOUR).unwrap();
         sets.extend(client.set_batch(vec![item], None, timeout).await.unwrap());
     }
+
     let refusal = lock(&cluster).refused(ErrorCode::QueueFull);
     let error = sets.pop().unwrap().unwrap_err();
     // On a busy machine, the deadline may pass during an attempt.
@@ -386,6 +399,7 @@ async fn an_output_above_the_limit_is_refused_and_nothing_is_sent() {
         "INVALID_FIELD",
     );
     assert!(error.to_string().contains("8388608"), "{error}");
+
     let item = SetItem::new(&fields("long?"), &long, HOUR).unwrap();
     assert!(client.set_batch(vec![item], None, None).await.is_err());
     assert_eq!(ids_of(&lock(&cluster), "set").len(), sent);

@@ -32,6 +32,7 @@ async fn busy() -> (Shared, Client) {
     for _ in 0..4 {
         client.get_verified::<String>(&request).await.unwrap();
     }
+
     client
         .set_attested(&fields("Capital of Italy?"), "Rome", HOUR)
         .await
@@ -53,6 +54,7 @@ async fn a_lifecycle_is_read_across_pages_and_marks_unsealed_events() {
         .map(|event| event.path.is_some())
         .collect();
     assert_eq!(sealed, [true, true, true, true, true, true, false, false]);
+
     let numbers: Vec<_> = trail.entries.iter().map(|event| event.entry.n).collect();
     assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8]);
     let bare = &subject()["fingerprint:sha3-256:".len()..];
@@ -62,6 +64,7 @@ async fn a_lifecycle_is_read_across_pages_and_marks_unsealed_events() {
             trail.subject
         );
     }
+
     assert_code(client.auditlog("00000000").await, "UNKNOWN_FINGERPRINT");
     assert_code(client.auditlog("model:m").await, "INVALID_FIELD");
     let unknown = client.auditlog("loans/1").await.unwrap();
@@ -88,6 +91,7 @@ async fn a_report_explains_the_events_and_what_is_proved() {
     assert_eq!(report.state, State::Active);
     let counts = report.counts;
     assert_eq!((counts.writes, counts.reads, counts.conflicts), (1, 6, 1));
+
     let text = report.to_string();
     for part in [
         "model version: checkpoint-20260501",
@@ -112,6 +116,7 @@ async fn every_event_in_a_report_is_a_complete_sentence() {
         client.set_attested(&request, "Lyon", HOUR).await,
         "CONFLICT",
     );
+
     let options = ChangeOptions::default;
     let paris = sha3_256(b"Paris");
     let revoked = client.revoke(fingerprint, paris, "it's \"old\"", options());
@@ -127,6 +132,7 @@ async fn every_event_in_a_report_is_a_complete_sentence() {
         client.set_attested(&request, "Paris", HOUR).await,
         "REFUSED",
     );
+
     let reinstated = client.reinstate(fingerprint, paris, "settled", options());
     reinstated.await.unwrap();
     let events = |report: ComplianceReport| -> Vec<String> {
@@ -153,6 +159,7 @@ async fn every_event_in_a_report_is_a_complete_sentence() {
             "service-a reinstated the result (version 1); reason: settled",
         ]
     );
+
     // The log itself also has a report, which does not mention results.
     let report = client.compliance_report("ledger").await.unwrap();
     assert!(!report.to_string().contains("result"), "{report}");
@@ -169,6 +176,7 @@ async fn the_log_s_own_lifecycle_is_read_and_is_evidence() {
         (trail.subject.clone(), &*trail.tenant),
         (Subject::Ledger, "")
     );
+
     let evidence = trail.evidence(&[]).unwrap();
     let policy = lock(&cluster).keys.policy();
     let question = candor_ledger::verify::ExpectedEvidence::default();

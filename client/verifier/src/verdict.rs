@@ -83,6 +83,7 @@ fn verify_evidence(file: EvidenceFile, policy: Policy, request: &Request) -> Ver
     if request.require_complete {
         report = report.require_complete();
     }
+
     let named = ("this evidence", &file.evidence);
     let summary = summary::of_evidence(named, &report, &outside, &request.asked());
     let entries = file.evidence.entries.into_iter();

@@ -76,7 +76,8 @@ fn checkpoint(note: &NoteReport) -> Value {
     let sealed = note
         .sealed
         .map(|time| format!(", dated {time} by the operator"));
-    let (size, sealed) = (size.unwrap_or_default(), sealed.unwrap_or_default());
+    let size = size.unwrap_or_default();
+    let sealed = sealed.unwrap_or_default();
     judgement(&format!("the checkpoint{size}{sealed}"), &note.judgement)
 }
 
@@ -101,7 +102,8 @@ fn finding(finding: &Finding) -> Value {
 
 fn keysets(policy: &Policy) -> Value {
     list(policy.keysets().iter().map(|keys| {
-        let (id, origin) = (hex::encode(keys.id()), escaped(keys.origin()));
+        let id = hex::encode(keys.id());
+        let origin = escaped(keys.origin());
         format!("sha3-256:{id} of {origin}")
     }))
 }

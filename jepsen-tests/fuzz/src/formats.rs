@@ -55,10 +55,12 @@ pub fn evidence(bytes: &[u8]) -> bool {
     let Ok(file) = EvidenceFile::parse(bytes) else {
         return false;
     };
+
     let again = EvidenceFile::parse(file.render().as_bytes());
     assert_eq!(again.as_ref(), Ok(&file));
     let is_proved = |policy| {
-        let (expected, options) = (ExpectedEvidence::default(), AuditOptions::default());
+        let expected = ExpectedEvidence::default();
+        let options = AuditOptions::default();
         verify_evidence_file(&file, policy, &expected, &options)
             .0
             .outcome
@@ -82,6 +84,7 @@ pub fn note(bytes: &[u8]) -> bool {
     let Ok(note) = Note::parse(bytes) else {
         return false;
     };
+
     assert_eq!(note.encode().as_bytes(), bytes);
     if let Ok(checkpoint) = Checkpoint::parse(&note.text) {
         assert_eq!(checkpoint.text(), note.text);
@@ -99,6 +102,7 @@ pub fn policy(bytes: &[u8]) -> bool {
     let Ok(policy) = Policy::parse(&text) else {
         return false;
     };
+
     assert_eq!(Policy::parse(&policy.to_text()).as_ref(), Ok(&policy));
     drop((
         policy.export_c2sp(),

@@ -77,8 +77,10 @@ pub fn multipart(bytes: &[u8]) -> bool {
     let fields = |body: &[u8]| form_fields("multipart/form-data; boundary=b", body).unwrap();
     let model = b"--b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\nm\r\n".as_slice();
     let file = b"--b\r\nContent-Disposition: form-data; name=\"user\"; filename=\"f\"\r\n\r\n";
-    let (end, expected) = (b"--b--\r\n".as_slice(), json!({ "model": "m" }));
+    let end = b"--b--\r\n".as_slice();
+    let expected = json!({ "model": "m" });
     assert_eq!(fields(&[model, end, bytes].concat()), expected);
+
     // The delimiters of the input become those of another boundary, which starts in the same way.
     let text = String::from_utf8_lossy(bytes).replace("--b", "--bx") + "\r\n";
     assert_eq!(fields(&[text.as_bytes(), model, end].concat()), expected);
@@ -132,10 +134,12 @@ fn check_journal(bytes: &[u8]) -> bool {
     let torn = read(&[bytes, br#"{"began":[1,"{}"]}"#].concat());
     let stored = read(bytes);
     assert_eq!(torn, stored);
+
     // Opening flushes to the disk, which is too slow for every input.
     if !bytes.len().is_multiple_of(16) {
         return stored.is_some();
     }
+
     // A sparse reserve spares each run the time to write it.
     File::create(folder.join("reserve"))
         .unwrap()

@@ -54,11 +54,13 @@ fn check_group(bytes: &[u8]) -> bool {
     let Ok(header) = Header::decode(head) else {
         return false;
     };
+
     assert_eq!(&header.encode(), head);
     assert!(header.group_len() > u64::from(header.body_len));
     let Some(records) = frame::records(&Bytes::copy_from_slice(body), header.records) else {
         return false;
     };
+
     let mut written = Vec::new();
     for (start, record) in records {
         assert_eq!(start, written.len());
@@ -80,6 +82,7 @@ fn with_checksums(bytes: &[u8]) -> Vec<u8> {
     let Some((head, mut rest)) = bytes.split_at_checked(HEADER_LEN) else {
         return bytes.to_vec();
     };
+
     seal(head, &[]);
     while let Some((head, after)) = rest.split_first_chunk::<RECORD_HEADER_LEN>() {
         let [.., a, b, c, d, _, _, _, _] = *head;

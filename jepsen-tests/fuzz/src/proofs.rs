@@ -43,9 +43,11 @@ pub fn index_evidence(bytes: &[u8]) -> bool {
     let Ok(file) = IndexEvidence::parse(bytes) else {
         return false;
     };
+
     let again = IndexEvidence::parse(file.render().as_bytes());
     assert_eq!(again.as_ref(), Ok(&file));
-    let (answer, genuine) = (answer_of(&file), &*ANSWER);
+    let answer = answer_of(&file);
+    let genuine = &*ANSWER;
     if answer.report.outcome == Outcome::Proved {
         // The same leaves can truly show that a neighbouring name is absent, but nothing else.
         let is_same_name =
@@ -61,7 +63,8 @@ pub fn index_evidence(bytes: &[u8]) -> bool {
 }
 
 fn answer_of(file: &IndexEvidence) -> IndexReport {
-    let (expected, options) = (ExpectedIndex::default(), AuditOptions::default());
+    let expected = ExpectedIndex::default();
+    let options = AuditOptions::default();
     verify_index_evidence(file, &CHECKED, &expected, &options)
 }
 
@@ -72,6 +75,7 @@ pub fn tile(bytes: &[u8]) -> bool {
     let Ok(tile) = TileId::parse(&path) else {
         return false;
     };
+
     assert_eq!(tile.to_string(), path);
     assert!(tile.first() <= tile.end() && (1..=256).contains(&tile.width));
     let bundle = parts.next().unwrap_or_default();
@@ -96,6 +100,7 @@ pub fn timestamp(bytes: &[u8]) -> bool {
     let Ok(stamp) = rfc_3161::verify(&token, STAMPED, &pinned) else {
         return false;
     };
+
     let genuine = rfc_3161::verify(include_bytes!("../seeds/timestamp/token"), STAMPED, &pinned);
     assert_eq!(Ok(stamp), genuine);
     assert!(rfc_3161::verify(&token, b"other bytes", &pinned).is_err());

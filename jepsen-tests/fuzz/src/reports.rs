@@ -28,6 +28,7 @@ pub fn report_bundle(bytes: &[u8]) -> bool {
     let Ok(bundle) = Bundle::parse(given) else {
         return false;
     };
+
     let (original, genuine) = &*GENUINE;
     let until = genuine.as_of.map(|time| Micros(time.0 - 1));
     let rendered = bundle.render();
@@ -37,6 +38,7 @@ pub fn report_bundle(bytes: &[u8]) -> bool {
     let Ok(page) = rendered else {
         return false;
     };
+
     assert_eq!(page.matches("<script").count(), 1);
     assert_eq!(Bundle::parse(&page).unwrap().render().unwrap(), page);
     if let Some(verified) = proved(&page, &bundle, until) {

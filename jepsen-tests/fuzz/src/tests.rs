@@ -85,7 +85,8 @@ fn run(target: &str, check: Check) {
         for number in 0..count {
             let input = mutator.next();
             if catch_unwind(|| check(&input)).is_err() {
-                let (path, input) = (path.display(), input.escape_ascii());
+                let path = path.display();
+                let input = input.escape_ascii();
                 panic!("mutation {number} of {path} fails:\n{input}");
             }
         }

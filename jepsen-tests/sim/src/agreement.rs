@@ -53,12 +53,14 @@ impl LedgerAgreement {
                 cursor.file.clone_from(&name);
                 cursor.offset = 0;
             }
+
             let file = disk.open(&name, OpenMode::Read)?;
             let len = file.len()?;
             if len < cursor.offset {
                 // A snapshot installation truncated the file. Start over next time.
                 return Ok(());
             }
+
             let mut bytes = vec![0; usize::try_from(len - cursor.offset)?];
             file.read_exact_at(&mut bytes, cursor.offset)?;
             for line in complete_lines(&bytes) {
@@ -96,6 +98,7 @@ pub(crate) fn compare<'a>(disks: impl Iterator<Item = (u64, &'a SimDisk)>) -> Re
             first = Some((node, files));
             continue;
         };
+
         let mut names = known.keys().chain(files.keys());
         if let Some(differing) = names.find(|name| known.get(*name) != files.get(*name)) {
             return Err(format!("`{differing}` of nodes {other} and {node}"));

@@ -28,6 +28,7 @@ impl Archive {
             outages.push(start..end);
             start = end + millis(1_000..15_000);
         }
+
         Self {
             objects: Arc::default(),
             outages,

@@ -100,6 +100,7 @@ impl Calls {
         if !self.disturbed.load(Ordering::SeqCst) {
             return Fate::Delivered;
         }
+
         let mut rng = lock(&self.rng);
         match rng.random_range(0..20) {
             0 => Fate::Lost,
@@ -127,6 +128,7 @@ async fn carry(
         to.ready().await?;
         return Ok(to.send_request(request).await?);
     }
+
     let replayable = Replayable { head, to };
     let body = body.collect().await?.to_bytes();
     match calls.fate() {
@@ -147,7 +149,8 @@ async fn carry(
 /// Proxies a streaming call, applying the faults to each message.
 fn talk(calls: Arc<Calls>, replayable: Replayable, body: Incoming) -> Body {
     let passed = messages(body).then(move |message| {
-        let (fate, replayable) = (calls.fate(), replayable.clone());
+        let fate = calls.fate();
+        let replayable = replayable.clone();
         async move {
             let message = message?;
             match fate {
@@ -176,6 +179,7 @@ fn messages(body: Incoming) -> impl Stream<Item = Result<Bytes, BoxError>> + Sen
                 let left = read.split_off(len);
                 return Some((Ok(Bytes::from(read)), (body, left)));
             }
+
             match body.frame().await? {
                 Ok(frame) => read.extend_from_slice(frame.data_ref().map_or(&[], |data| data)),
                 Err(error) => return Some((Err(error.into()), (body, read))),

@@ -176,6 +176,7 @@ impl Observations {
                 state.wrong.get_or_insert(wrong);
             }
         }
+
         if leads {
             self.leaders.saw(term, node);
         }
@@ -219,6 +220,7 @@ impl ClientHost {
         let mut polled = BTreeSet::new();
         let membership = &self.progress.membership;
         membership.set_initial_members(&nodes);
+
         let clients = Clients::start(&self.recorder, self.client_plan(&nodes, &policy)?)?;
         *lock(&self.progress.policy) = policy;
         self.progress.initialized.store(true, Ordering::SeqCst);
@@ -229,6 +231,7 @@ impl ClientHost {
                     pollers.spawn(self.poller(node)?.run());
                 }
             }
+
             if let Some(order) = membership.next() {
                 let operator = |node| self.operator(node, OPERATOR_TIMEOUT);
                 if let Err(error) = execute_change(membership, order, operator).await {
@@ -237,9 +240,11 @@ impl ClientHost {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+
         clients.finish().await?;
         tokio::time::sleep(LAST_EXPIRY).await;
         let members: Vec<u64> = membership.members().into_iter().collect();
+
         // Stop observing first, so that no recorded checkpoint exceeds the settled size.
         pollers.shutdown().await;
         let settled = self.settle(&members).await?;
@@ -272,6 +277,7 @@ impl ClientHost {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
+
         let mut id = [0; 16];
         stream(self.swarm.seed, "cluster id").fill_bytes(&mut id);
         bootstrap(&operators, &self.keys, ClusterId(id)).await?;
@@ -280,6 +286,7 @@ impl ClientHost {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
+
         let first = operators
             .first()
             .context("a cluster needs at least one node")?;
@@ -386,6 +393,7 @@ impl Poller {
                     observations.verified(self.node, verified);
                 }
             }
+
             let note = timeout(PROBE_TIMEOUT, self.note()).await;
             if let Ok(Ok(note)) = note {
                 self.recorder.saw(self.node, note);

@@ -63,6 +63,7 @@ fn corrupt_one(
     if held.get(..within) == bytes.get(..within) {
         return None;
     }
+
     disk.overwrite(path, sector, &bytes).ok()?;
     tracing::info!(path, sector, "a sector was replaced");
     Some(())

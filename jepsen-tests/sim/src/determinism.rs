@@ -41,14 +41,14 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
 
 /// Runs a seed twice. Returns the number of identical lines, or the first difference.
 fn twice(seed: u64, arguments: &Arguments) -> anyhow::Result<Result<u64, String>> {
-    let (mut one, mut other) = (child(seed, arguments)?, child(seed, arguments)?);
-    let (mut lines_of_one, mut lines_of_other) = (lines(&mut one)?, lines(&mut other)?);
+    let mut one = child(seed, arguments)?;
+    let mut other = child(seed, arguments)?;
+    let mut lines_of_one = lines(&mut one)?;
+    let mut lines_of_other = lines(&mut other)?;
     let mut number = 0;
     let difference = loop {
-        let (left, right) = (
-            lines_of_one.next().transpose()?,
-            lines_of_other.next().transpose()?,
-        );
+        let left = lines_of_one.next().transpose()?;
+        let right = lines_of_other.next().transpose()?;
         number += 1;
         if left != right {
             break Some(format!("line {number} differs:\n  {left:?}\n  {right:?}"));
@@ -61,10 +61,13 @@ fn twice(seed: u64, arguments: &Arguments) -> anyhow::Result<Result<u64, String>
         one.kill().ok();
         other.kill().ok();
     }
-    let (one, other) = (one.wait()?, other.wait()?);
+
+    let one = one.wait()?;
+    let other = other.wait()?;
     if let Some(difference) = difference {
         return Ok(Err(difference));
     }
+
     ensure!(
         one.success() && other.success(),
         "seed {seed} fails: {one}, {other}"

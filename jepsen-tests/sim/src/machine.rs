@@ -140,6 +140,7 @@ impl Machine {
         if let Some(crash) = crash {
             self.disk.crash(crash);
         }
+
         // Invalidate its open files and cancel any pending sync failure.
         let free_space = self.free_space();
         self.disk.kill();

@@ -83,6 +83,7 @@ impl Raft {
                 snapshots.push((node, before, snapshot));
             }
         }
+
         // Only now are the contents of all disks known.
         for (node, before, snapshot) in &snapshots {
             self.committed(*node, *before, snapshot)?;
@@ -90,6 +91,7 @@ impl Raft {
         for (node, _, snapshot) in &snapshots {
             self.leads(*node, snapshot)?;
         }
+
         for (node, _, snapshot) in snapshots {
             let known = self.nodes.entry(node).or_default();
             known.voters = snapshot.status.voters;
@@ -134,6 +136,7 @@ impl Raft {
             known.start = start;
             (known.committed, known.applied, known.purged) = (None, None, None);
         }
+
         ensure!(
             snapshot.vote >= known.vote,
             "node {node} votes for {:?} after voting for {:?}",
@@ -161,6 +164,7 @@ impl Raft {
             );
             *was = is;
         }
+
         let before = known.committed;
         ensure!(
             status.committed >= before,
@@ -208,6 +212,7 @@ impl Raft {
         let Some(known) = self.nodes.get(&node) else {
             return Ok(());
         };
+
         let from = before.map_or(0, |at| at.index + 1).min(upto.index);
         let mut new: Vec<LogPos> = known
             .log
@@ -226,11 +231,13 @@ impl Raft {
                 first == at,
                 "node {node} committed {at}, but {first} was committed at that index"
             );
+
             // Check only new commits, since some disks may be lost later.
             if steady && is_new {
                 let voters = &snapshot.status.voters;
                 let hold = voters.iter().filter(|voter| self.has_on_disk(**voter, at));
-                let (hold, all) = (hold.count(), voters.len());
+                let hold = hold.count();
+                let all = voters.len();
                 ensure!(
                     hold > all / 2,
                     "node {node} committed {at}, which is on only {hold} of {all} disks"
@@ -257,6 +264,7 @@ impl Raft {
         if !leads || !self.leaders.insert(leader) {
             return Ok(());
         }
+
         let mut earlier = self.committed.values().rev();
         let Some((last, _)) = earlier.find(|(_, under)| *under < leader) else {
             return Ok(());
@@ -264,6 +272,7 @@ impl Raft {
         let Some(known) = self.nodes.get(&node) else {
             return Ok(());
         };
+
         let purged = known
             .purged
             .is_some_and(|purged| purged.index >= last.index);

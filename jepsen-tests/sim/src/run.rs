@@ -109,12 +109,14 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         .with_ansi(false)
         .with_writer(std::io::stdout)
         .init();
+
     let mut swarm = Swarm::of(seed, &arguments.overrides);
     swarm.states = arguments.states;
     if arguments.only_listed {
         let named = &arguments.overrides.with;
         swarm.faults.retain(|kind| named.contains(kind));
     }
+
     tracing::info!(?swarm, "begins");
     let (report, stored) = simulate(&swarm, &clock, arguments.store.clone())?;
     println!("{}", serde_json::to_string(&report)?);
@@ -152,6 +154,7 @@ fn simulate(
     for node in 1..=swarm.nodes {
         machines.insert(node, world.machine(&mut sim, node)?);
     }
+
     let client_host = ClientHost {
         swarm: swarm.clone(),
         clock: clock.clone(),
@@ -161,6 +164,7 @@ fn simulate(
         progress: Arc::clone(&progress),
     };
     sim.client(NAME, async move { Ok(client_host.run().await?) });
+
     let make = Box::new(move |sim: &mut Sim<'_>, node| world.machine(sim, node));
     let known = (Arc::clone(&recorder), Arc::clone(&progress));
     let mut nemesis = Nemesis::new(swarm, machines, known, calls, make);
@@ -187,6 +191,7 @@ fn simulate(
     if wrong.is_empty() {
         (covered, wrong) = run_checkers(&run);
     }
+
     let keep = store_requested || !wrong.is_empty();
     if !keep {
         std::fs::remove_dir_all(&folder).ok();
@@ -265,6 +270,7 @@ fn drive(
         if finished {
             return Ok(());
         }
+
         ensure!(now < swarm.length + EXTRA_TIME_MAX, "the run did not end");
         if initialized_at.is_none() && progress.initialized.load(Ordering::SeqCst) {
             initialized_at = Some(now);
@@ -274,6 +280,7 @@ fn drive(
                 nemesis.cut_all(sim);
             }
         }
+
         let since = now.saturating_sub(initialized_at.unwrap_or(now));
         archive.tick(since);
         nemesis.supervise(sim, since)?;
@@ -296,6 +303,7 @@ fn drive(
                 check_invariants(nemesis, progress, invariants)?;
             }
         }
+
         if tick % CHECK_EVERY_TICKS == 0 {
             check_invariants(nemesis, progress, invariants)?;
         }
@@ -344,6 +352,7 @@ fn check_invariants(
             ledger.forget(*node);
         }
     }
+
     let members = nemesis.machines.iter();
     let members = members.filter(|(_, machine)| !machine.is_impostor());
     raft.check(members.map(|(node, machine)| (*node, &machine.host)))?;
@@ -375,15 +384,19 @@ impl World {
     fn machine(&self, sim: &mut Sim<'_>, node: u64) -> anyhow::Result<Machine> {
         let disk = SimDisk::new();
         let random = stream(self.swarm.seed, &name(node));
-        let (clock, calls) = (self.clock.clone(), self.calls.clone());
+        let clock = self.clock.clone();
+        let calls = self.calls.clone();
         let host = Host::new(disk.clone(), clock, calls, self.archive.clone(), random);
         let config = config(&self.swarm, node)?;
         let tokens = Tokens::parse(&cluster::tokens())?;
         let machine = Machine::new(node, host.clone(), disk);
         machine.put_keys(self.keys.to_secret_text().as_bytes())?;
+
         let world = host;
         sim.host(name(node), move || {
-            let (host, config, tokens) = (world.clone(), config.clone(), tokens.clone());
+            let host = world.clone();
+            let config = config.clone();
+            let tokens = tokens.clone();
             async move {
                 let inspected = host.clone();
                 let show = move |inspector| inspected.show(inspector);
@@ -394,6 +407,7 @@ impl World {
                     Err(error) => format!("{error:#}"),
                 };
                 host.end(why);
+
                 // The driver removes the process at the end of the tick.
                 std::future::pending().await
             }
@@ -404,14 +418,18 @@ impl World {
 
 fn config(swarm: &Swarm, node: u64) -> anyhow::Result<Config> {
     let at = |port| address(node, port);
-    let (client, peer, http) = (at(CLIENT_PORT), at(PEER_PORT), at(HTTP_PORT));
+    let client = at(CLIENT_PORT);
+    let peer = at(PEER_PORT);
+    let http = at(HTTP_PORT);
     let Swarm {
         seal_every_ms,
         heartbeat_ms,
         purge_bytes,
         ..
     } = swarm;
-    let (min, max) = (heartbeat_ms * 5, heartbeat_ms * 10);
+    let min = heartbeat_ms * 5;
+    let max = heartbeat_ms * 10;
+
     // No entry file of a run is ever complete, so only values move.
     let archive = swarm.values_after_s.map_or(String::new(), |after_s| {
         format!(
@@ -445,6 +463,7 @@ fn stored(
     let members = progress.membership.members();
     let policy = progress.policy.lock();
     let policy = policy.map(|text| text.clone()).unwrap_or_default();
+
     // Store a run that failed before settling without truncating it.
     let settled = match progress.settled.load(Ordering::SeqCst) {
         0 => usize::MAX,
@@ -458,6 +477,7 @@ fn stored(
             chains.insert(*node, chain);
         }
     }
+
     let stored = RunFiles {
         plan: &plan(swarm, &members),
         recording,

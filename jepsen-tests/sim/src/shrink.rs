@@ -19,11 +19,13 @@ pub(crate) struct Arguments {
 /// # Errors
 /// Fails if a child process cannot be run.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
-    let (seed, mut overrides) = (arguments.seed, arguments.overrides.clone());
+    let seed = arguments.seed;
+    let mut overrides = arguments.overrides.clone();
     if !fails(seed, &overrides)? {
         println!("does not fail: {}", line(seed, &overrides));
         return Ok(true);
     }
+
     let faults = Swarm::of(seed, &overrides).faults;
     for kind in Kind::value_variants()
         .iter()
@@ -37,7 +39,9 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
             overrides = fewer;
         }
     }
-    let (mut good, mut bad) = (0, overrides.seconds);
+
+    let mut good = 0;
+    let mut bad = overrides.seconds;
     while bad - good > 1 {
         let middle = good.midpoint(bad);
         overrides.seconds = middle;
@@ -47,6 +51,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
             good = middle;
         }
     }
+
     overrides.seconds = bad;
     println!("{}", line(seed, &overrides));
     Ok(false)

@@ -167,6 +167,7 @@ impl Swarm {
         faults.extend(one);
         faults.retain(|kind| !overrides.without.contains(kind));
         faults.extend(&overrides.with);
+
         let mut archive_rng = stream(seed, "archive");
         let archives: bool = archive_rng.random();
         let swarm = Self {

@@ -96,12 +96,14 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
                         return Ok(());
                     }
                 }
+
                 let seed = again.copied().unwrap_or_else(|| from + number - old);
                 let one = arguments.one(seed)?;
                 if let Err(error) = &one {
                     let line = shrink::line(seed, &arguments.overrides);
                     println!("seed {seed} fails: {error}\n  {line}");
                 }
+
                 let mut results = results
                     .lock()
                     .map_err(|_| anyhow::anyhow!("a worker panicked"))?;
@@ -116,6 +118,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         });
         joined.collect::<anyhow::Result<()>>()
     })?;
+
     let results = results.into_inner().context("a worker panicked")?;
     let good = summary(&results, uptime()? - started_at);
     if let (true, Some(file)) = (good, &arguments.coverage) {
@@ -162,7 +165,9 @@ impl Arguments {
         for report in results.values().flatten() {
             all.add(&report.covered);
         }
-        let (count, flags) = (self.count, self.overrides.to_arguments().join(" "));
+
+        let count = self.count;
+        let flags = self.overrides.to_arguments().join(" ");
         let command = format!("cargo sim sweep --from {from} --count {count} {flags}");
         all.write(file, "Simulation", &command)?;
         let kinds: Vec<&str> = Kind::value_variants()
@@ -192,6 +197,7 @@ fn summary(results: &BTreeMap<u64, Result<Report, String>>, took: f64) -> bool {
             *faults.entry(kind.name()).or_default() += times;
         }
     }
+
     let failed = results.len() - good.len();
     println!("{} seeds, {failed} failed, {took:.0} s", results.len());
     println!("simulated hours        {:>10.2}", minutes / 60.0);
@@ -200,6 +206,7 @@ fn summary(results: &BTreeMap<u64, Result<Report, String>>, took: f64) -> bool {
     for (label, of) in SUMS {
         println!("{label:<23}{:>10}", sum(*of));
     }
+
     for (kind, times) in faults {
         println!("fault {kind:<17}{times:>10}");
     }
@@ -218,7 +225,8 @@ fn panic_of(errors: &str) -> Option<String> {
     let mut lines = errors
         .lines()
         .skip_while(|line| !line.contains("panicked at"));
-    let (at, why) = (lines.next()?, lines.next().unwrap_or_default());
+    let at = lines.next()?;
+    let why = lines.next().unwrap_or_default();
     let (_, place) = at.split_once("panicked at ")?;
     let place = place.rsplit('/').next().unwrap_or(place);
     Some(format!("panic: {why} ({place})"))

@@ -43,7 +43,8 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let candor = arguments.candor.clone();
     let candor = candor.unwrap_or_else(|| own.with_file_name("candor"));
     let cluster = Setup::new(&own).default_timers().bootstrap().await?;
-    let (folder, model) = (tempfile::tempdir()?, free_address()?);
+    let folder = tempfile::tempdir()?;
+    let model = free_address()?;
     let response = MockResponse {
         prompt: String::new(),
         output: "It will rain in the afternoon, so take an umbrella.".to_owned(),
@@ -56,6 +57,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     if let Some(program) = &arguments.litellm {
         proxies.push(litellm(program, &folder, model)?);
     }
+
     let http = reqwest::Client::new();
     let system = |name, base: String, kind: Kind, pids: Vec<u32>| System {
         name,
@@ -81,6 +83,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             systems.push(system("LiteLLM", base("/v1"), Kind::Fresh, pids(&[])));
             continue;
         }
+
         let nodes = super::etcd::pids(&cluster)?;
         systems.push(system("Candor", base("/v1"), Kind::Fresh, pids(&nodes)));
         systems.push(system(
@@ -96,6 +99,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             pids(&nodes),
         ));
     }
+
     let measured = arguments.measure.run(&systems).await;
     upstream_task.abort();
     measured
@@ -169,19 +173,22 @@ fn gateway(
     folder: &TempDir,
     model: SocketAddr,
 ) -> anyhow::Result<Proxy> {
-    let (address, file) = (free_address()?, folder.path().join("gateway.toml"));
+    let address = free_address()?;
+    let file = folder.path().join("gateway.toml");
     let client = cluster.root().join("client.toml");
     let route = |name: &str, cache: &str| {
         format!(
             "[[routes]]\nname = \"{name}\"\nupstream = \"http://{model}/v1\"\ncache = \"{cache}\"\n"
         )
     };
-    let (plain, cached) = (route("plain", "off"), route("cached", "all"));
+    let plain = route("plain", "off");
+    let cached = route("cached", "all");
     let text = format!(
         "listen = \"{address}\"\nclient = \"{}\"\n{plain}{cached}",
         client.display()
     );
     std::fs::write(&file, text)?;
+
     let mut command = Command::new(program);
     command.arg("gateway").arg("--config").arg(file);
     Proxy::start("Candor", address, &mut command)
@@ -189,11 +196,13 @@ fn gateway(
 
 /// Starts `LiteLLM` as recommended for production: one worker per core and minimal logging.
 fn litellm(program: &Path, folder: &TempDir, model: SocketAddr) -> anyhow::Result<Proxy> {
-    let (address, file) = (free_address()?, folder.path().join("litellm.yaml"));
+    let address = free_address()?;
+    let file = folder.path().join("litellm.yaml");
     let parameters = json!({
         "model": format!("openai/{MODEL}"), "api_base": format!("http://{model}/v1"), "api_key": "none",
     });
     let config = json!({ "model_list": [{ "model_name": MODEL, "litellm_params": parameters }] });
+
     // JSON is valid YAML.
     std::fs::write(&file, config.to_string())?;
     let cores = std::thread::available_parallelism()?.to_string();

@@ -77,6 +77,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         let closes = commands % arguments.commands_per_seal == 0;
         log.command(&items?, closes)?;
     }
+
     log.command(&[], true)?;
     let draft = log.ledger.draft_marker(None, None, TreeSize(0));
     log.markers.write(draft)?;
@@ -113,6 +114,7 @@ impl Log {
         let members: Vec<_> = cosigners.iter().map(|c| c.public().clone()).collect();
         let policy = Policy::text_for_cluster(keys.key_set(), &members)?;
         fs::write(arguments.folder.join("policy"), policy)?;
+
         let Opened {
             ledger, markers, ..
         } = Ledger::open(RealDisk::open(&arguments.folder)?)?;
@@ -154,7 +156,8 @@ impl Log {
 
     fn keep_checkpoint(&mut self, size: TreeSize) -> anyhow::Result<()> {
         let checkpoint = checkpoint_at(&self.ledger.reader(), size)?.context("a seal")?;
-        let (text, time_s) = (checkpoint.text(), checkpoint.sealed.as_seconds());
+        let text = checkpoint.text();
+        let time_s = checkpoint.sealed.as_seconds();
         let log_lines = self.keys.sign(text.as_bytes(), &mut bytes_from("hedge"))?;
         let cosigned = self.cosigners.iter().map(|cosigner| {
             let line = cosigner.sign(text.as_bytes(), time_s)?;
@@ -174,7 +177,8 @@ impl Log {
                 semantic,
             }))
         };
-        let (group, part) = (at / 10, at % 10);
+        let group = at / 10;
+        let part = at % 10;
         let operation = match (mix, part) {
             (OperationMix::New, _) => get(at)?,
             (OperationMix::Known, _) if at.is_multiple_of(1_000) => set(at)?,
@@ -271,14 +275,16 @@ fn fields(subject: u64) -> anyhow::Result<FingerprintFields> {
 
 /// Builds a `UUIDv7` from a time and a counter.
 fn request_id(time: Micros, number: u64) -> anyhow::Result<RequestId> {
-    let (millis, number) = (u128::from(time.as_millis()), u128::from(number));
+    let millis = u128::from(time.as_millis());
+    let number = u128::from(number);
     let id = (millis << 80) | (0x7 << 76) | (0b10 << 62) | number;
     RequestId::from_bytes(id.to_be_bytes()).context("a request id")
 }
 
 /// Returns a deterministic byte source, so that every run has the same keys.
 fn bytes_from(seed: &str) -> impl FnMut(&mut [u8]) + use<> {
-    let (seed, mut block) = (seed.to_owned(), 0_u64);
+    let seed = seed.to_owned();
+    let mut block = 0_u64;
     move |target: &mut [u8]| {
         for chunk in target.chunks_mut(32) {
             let bytes = sha3_256_parts(&[seed.as_bytes(), &block.to_be_bytes()]);

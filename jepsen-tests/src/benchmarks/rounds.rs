@@ -113,6 +113,7 @@ impl Sizing {
             }
             eprintln!("round {round} of {}", self.rounds);
         }
+
         let rows = rows(systems, &self.clients, &measurements);
         print(&rows, systems);
         match &self.json {
@@ -136,7 +137,8 @@ async fn wait_until_idle(systems: &[System]) -> anyhow::Result<()> {
             .map(System::cpu_ms)
             .collect::<Result<Vec<_>, _>>()
     };
-    let (started_at, mut before) = (Instant::now(), used()?);
+    let started_at = Instant::now();
+    let mut before = used()?;
     loop {
         tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
         let now = used()?;
@@ -147,6 +149,7 @@ async fn wait_until_idle(systems: &[System]) -> anyhow::Result<()> {
         {
             return Ok(());
         }
+
         anyhow::ensure!(
             started_at.elapsed() < IDLE_TIMEOUT,
             "the servers are still busy {IDLE_TIMEOUT:?} after a measurement"
@@ -160,7 +163,8 @@ async fn measurement(system: &System, clients: usize, seconds: u64) -> anyhow::R
     let started_at = Instant::now();
     let mut workers = Workers::default();
     for worker in 0..clients {
-        let (stop, call) = (workers.stop(), Arc::clone(&system.call));
+        let stop = workers.stop();
+        let call = Arc::clone(&system.call);
         let start = RAMP_UP * u32::try_from(worker)? / u32::try_from(clients)?;
         workers.spawn(async move {
             tokio::time::sleep(start).await;
@@ -173,6 +177,7 @@ async fn measurement(system: &System, clients: usize, seconds: u64) -> anyhow::R
             Ok(samples)
         });
     }
+
     tokio::time::sleep(Duration::from_secs(seconds)).await;
     let samples: Vec<_> = workers.finish().await?.into_iter().flatten().collect();
     let elapsed = started_at.elapsed().as_secs_f64();

@@ -60,6 +60,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     if let Some(dir) = &arguments.dir {
         setup = setup.temp_dir_in(dir);
     }
+
     let mut cluster = setup.bootstrap().await?;
     cluster.stop(NODE).await?;
     let mut rows = Vec::new();
@@ -78,6 +79,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         grown = *subjects;
         rows.push(measure(&mut cluster, grown).await?);
     }
+
     println!(
         "\n| subjects | start after a clean stop | after SIGKILL | peak memory | `auditlog`, p50 and p99 |"
     );
@@ -85,6 +87,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     for row in rows {
         println!("{row}");
     }
+
     if arguments.keep {
         println!("\n{}", cluster.keep_folder().display());
     }
@@ -99,6 +102,7 @@ async fn measure(cluster: &mut Cluster, subjects: u64) -> anyhow::Result<String>
         let names: Vec<_> = numbers.map(|at| format!("{subjects}/{at}")).collect();
         get_all(&client, &names).await?;
     }
+
     cluster.kill(NODE)?;
     let killed = measure_start(cluster).await?;
     let [p50, p99] = lifecycles(&client, subjects).await?;

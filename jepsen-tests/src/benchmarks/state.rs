@@ -101,6 +101,7 @@ fn run_both_parts(arguments: &Arguments, folder: &Path) -> anyhow::Result<()> {
             break;
         }
     }
+
     growing.kill()?;
     growing.wait()?;
     println!("killed with SIGKILL; reopening:");
@@ -155,6 +156,7 @@ fn grow(arguments: &Arguments, folder: &Path) -> anyhow::Result<()> {
             percent(rss, before)
         );
     }
+
     let bytes = disk_mib(&folder.join("state"))? << 20;
     println!(
         "state on disk: {} bytes per subject",
@@ -181,7 +183,8 @@ pub(crate) fn grow_by(
     let log = rules::log(&*fold.read())?;
     let (from, rules) = log.map_or((START, RULES_V1), |log| (log.time, log.rules));
     let (sender, lane) = marker_lane(markers, fold.clone());
-    let (mut next, mut command) = (subjects.start, 0_u64);
+    let mut next = subjects.start;
+    let mut command = 0_u64;
     while next < subjects.end {
         let until = subjects.end.min(next + COMMAND);
         let stamp = Stamp {
@@ -192,6 +195,7 @@ pub(crate) fn grow_by(
         if next / 1_000_000 != until / 1_000_000 {
             million(until)?;
         }
+
         next = until;
         command += 1;
         if command.is_multiple_of(MARKER_EVERY) || fold.read().needs_flush() {
@@ -201,6 +205,7 @@ pub(crate) fn grow_by(
             }
         }
     }
+
     sender.send((draft(&ledger), fold.cut()))?;
     drop(sender);
     lane.join()
@@ -288,6 +293,7 @@ fn apply(
     if ledger.size() == TreeSize(0) {
         items.push(Item::Genesis(Box::new(genesis()?)));
     }
+
     for subject in subjects {
         items.push(get(subject, fingerprint, stamp.time)?);
     }
@@ -296,6 +302,7 @@ fn apply(
         decision.entries.len() == items.len(),
         "a lookup was refused"
     );
+
     let lines: Vec<&[u8]> = decision.entries.iter().map(|(_, line)| &line[..]).collect();
     ledger.append(&lines)?;
     fold.apply(&decision.changes)?;
@@ -324,6 +331,7 @@ pub(crate) fn latencies(
             decide(&*view, &stamp, &items, false)?;
             took.push(started.elapsed());
         }
+
         took.sort_unstable();
         let at = |part: usize| {
             took.get(took.len() * part / 1_000)
@@ -363,6 +371,7 @@ fn get(
     for (to, from) in id.iter_mut().zip(millis.iter().skip(2)) {
         *to = *from;
     }
+
     for (to, from) in id.iter_mut().skip(8).zip(subject.to_be_bytes()) {
         *to = from;
     }
@@ -371,6 +380,7 @@ fn get(
             *byte = bits;
         }
     }
+
     Ok(Item::Client(Request {
         tenant: "acme".to_owned(),
         actor: "service-a".to_owned(),

@@ -50,6 +50,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         let rate = disk_rate(cluster.root())?;
         println!("raw disk: {rate:.0} sequential 4 KiB appends with fdatasync per second");
     }
+
     let clients = clients(arguments, own.as_ref())?;
     let value = vec![b'x'; arguments.value_bytes];
     let first = clients.first().context("there is no client")?;
@@ -58,6 +59,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             .set_attested(&fields("shared", number), &value, TTL)
             .await?;
     }
+
     for (value, name) in [(None, "gets/s"), (Some(value), "sets/s")] {
         println!(
             "{:>8} {name:>9} {:>8} {:>8} {:>8}  one node writes",
@@ -123,6 +125,7 @@ impl Written {
         let Some(cluster) = cluster else {
             return Ok(None);
         };
+
         let leader = cluster.leader().await?;
         let status = cluster.status(leader).await?;
         let bytes = |name: &str| bytes_below(&cluster.folder(leader).join(name));
@@ -181,6 +184,7 @@ async fn measurement(
     let elapsed = started_at.elapsed().as_secs_f64();
     anyhow::ensure!(failed == 0, "{failed} calls failed");
     sorted.sort_unstable();
+
     let done = u64::try_from(sorted.len())?;
     let rate = f64::from(u32::try_from(sorted.len())?) / elapsed;
     Ok(Measurement { done, rate, sorted })
@@ -190,7 +194,8 @@ impl Workload for Calls {
     type Answer = Duration;
 
     async fn round(&self, turn: RoundContext<'_, Duration>) -> anyhow::Result<()> {
-        let (client, begun) = (turn.client, Instant::now());
+        let client = turn.client;
+        let begun = Instant::now();
         let number = turn.worker + turn.round;
         if let Some(value) = &self.value {
             let lane = format!("lane-{}-{:?}", turn.worker, self.started_at);

@@ -20,8 +20,10 @@ pub(super) fn check(run: &Run) -> CheckResult {
             findings.require(!is_alarm(&failure.error), || describe::operation(operation));
         }
     }
+
     for blamed in &run.blamed {
-        let (responses, last) = (blamed.answers, &blamed.last);
+        let responses = blamed.answers;
+        let last = &blamed.last;
         let endpoint = blamed.endpoint.as_deref().unwrap_or("an endpoint");
         findings.violated(format!(
             "{endpoint} returned {responses} unverifiable responses; the last: {last}"

@@ -31,6 +31,7 @@ pub(super) fn check(run: &Run) -> CheckResult {
             keys.entry(key).or_default().add(operation);
         }
     }
+
     for operation in run.all() {
         let Some((key, output)) = served(operation) else {
             continue;
@@ -69,10 +70,12 @@ struct KeyHistory<'a> {
 
 impl<'a> KeyHistory<'a> {
     fn add(&mut self, operation: &'a Operation) {
-        let (invoked, completed) = (operation.invoked_ns, operation.completed_ns);
+        let invoked = operation.invoked_ns;
+        let completed = operation.completed_ns;
         if matches!(operation.outcome, Outcome::Failed(_)) {
             return;
         }
+
         let result = operation.response().map(|response| &response.result);
         match (&operation.invocation, result) {
             (Invocation::Set { output, .. }, None | Some(OpResult::Written { .. })) => {
@@ -99,7 +102,8 @@ impl<'a> KeyHistory<'a> {
 
     /// Returns the reason why this hit is impossible, if it is.
     fn violation(&self, hit: &Operation, output: &str) -> Option<String> {
-        let (invoked_at, completed_at) = (hit.invoked_ns, hit.completed_ns.unwrap_or(u64::MAX));
+        let invoked_at = hit.invoked_ns;
+        let completed_at = hit.completed_ns.unwrap_or(u64::MAX);
         if self
             .set
             .get(output)
@@ -113,6 +117,7 @@ impl<'a> KeyHistory<'a> {
                 describe::millis(ended)
             ));
         }
+
         // The revocation invoked last is the hardest to undo.
         let revoked = self
             .revoked

@@ -26,6 +26,7 @@ pub(super) fn check(run: &Run) -> CheckResult {
         compare(run, *node, chain, &mut findings);
         ends(run, *node, chain, &mut findings);
     }
+
     for (node, chain) in &run.left {
         compare(run, *node, chain, &mut findings);
     }
@@ -34,7 +35,8 @@ pub(super) fn check(run: &Run) -> CheckResult {
 
 /// Checks each entry's position, link, time and ordinal within its lifecycle.
 fn walk(node: u64, chain: &[Record], findings: &mut Findings) {
-    let (mut prev, mut time_us) = (FIRST_PREV.to_owned(), 0);
+    let mut prev = FIRST_PREV.to_owned();
+    let mut time_us = 0;
     let mut ends: BTreeMap<(&str, &str), (u64, u64)> = BTreeMap::new();
     for (seq, record) in (0_u64..).zip(chain) {
         findings.count_item();
@@ -48,6 +50,7 @@ fn walk(node: u64, chain: &[Record], findings: &mut Findings) {
         findings.require(record.str("prev") == Some(&prev), || {
             format!("{}: `prev` is not the hash of the previous entry", here())
         });
+
         let time = record.time_us();
         findings.require(time >= Some(time_us), || {
             format!("{}: time is missing or goes back", here())
@@ -56,6 +59,7 @@ fn walk(node: u64, chain: &[Record], findings: &mut Findings) {
             findings.violated(format!("{}: no tenant or no subject", here()));
             return;
         };
+
         let last = ends.get(&lifecycle).copied();
         let n = last.map_or(1, |(n, _)| n + 1);
         let linked = record.int("n") == Some(n)
@@ -89,7 +93,8 @@ fn compare(run: &Run, node: u64, chain: &[Record], findings: &mut Findings) {
 
 /// The nodes were settled at the end, so no chain may be shorter than the longest.
 fn ends(run: &Run, node: u64, chain: &[Record], findings: &mut Findings) {
-    let (ends, longest) = (chain.len(), run.ledger().len());
+    let ends = chain.len();
+    let longest = run.ledger().len();
     findings.require(ends == longest, || {
         format!("node {node} ends after {ends} entries, another after {longest}")
     });

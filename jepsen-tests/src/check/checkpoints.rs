@@ -36,6 +36,7 @@ pub(super) fn check(run: &Run) -> CheckResult {
             });
         }
     }
+
     for (size, _) in waiting {
         findings.violated(format!(
             "a checkpoint of size {size} is larger than every ledger"
@@ -62,6 +63,7 @@ fn collect_by_size(run: &Run, findings: &mut Findings) -> BTreeMap<u64, ParsedCh
             findings.violated(format!("the note from {source} is not a checkpoint"));
             continue;
         };
+
         let first = by_size
             .entry(checkpoint.size)
             .or_insert_with(|| checkpoint.clone());
@@ -108,6 +110,7 @@ fn compare(
     findings.require(last.body_str("keyset") == Some(&keyset), || {
         format!("the checkpoint of size {size} names another key set than its seal")
     });
+
     let sealed = last.op() == "ledger.seal" && last.str("time") == Some(&checkpoint.sealed);
     findings.require(sealed, || {
         format!("the checkpoint of size {size} does not end with a seal of its time")

@@ -12,12 +12,15 @@ pub(super) const NAME: &str = "coverage";
 /// Checks a run.
 pub(super) fn check(run: &Run) -> CheckResult {
     let mut findings = Findings::default();
-    let (demands, mut ok, mut by_f) = (&run.plan.demands, 0, BTreeMap::<F, u64>::new());
+    let demands = &run.plan.demands;
+    let mut ok = 0;
+    let mut by_f = BTreeMap::<F, u64>::new();
     for operation in run.all().iter().filter(|op| op.response().is_some()) {
         findings.count_item();
         ok += 1;
         *by_f.entry(operation.invocation.f()).or_default() += 1;
     }
+
     let mut want = |label: &str, want: u64, got: u64| {
         findings.require(got >= want, || {
             format!("{got} responses {label}, but the plan requires {want}")
@@ -28,6 +31,7 @@ pub(super) fn check(run: &Run) -> CheckResult {
         let got = by_f.get(&f).copied().unwrap_or_default();
         want(&format!("to `{}`", f.as_str()), demands.of(f), got);
     }
+
     let during = during(run);
     for (fault, min) in &demands.ok_during {
         let got = during.get(&Some(fault.as_str()));
@@ -39,6 +43,7 @@ pub(super) fn check(run: &Run) -> CheckResult {
             }),
         }
     }
+
     if demands.ok == 0 {
         findings.inconclusive("the plan requires nothing".to_owned());
     }

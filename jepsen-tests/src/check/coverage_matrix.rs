@@ -42,6 +42,7 @@ impl Coverage {
                 .map(|(f, count)| (f.as_str().to_owned(), *count));
             answers.insert(fault.unwrap_or(NO_FAULT).to_owned(), by_f.collect());
         }
+
         let faults = during.keys().map(|fault| fault.unwrap_or(NO_FAULT));
         Self {
             runs: 1,
@@ -106,6 +107,7 @@ impl Coverage {
             .find("\n## ")
             .map_or("", |at| rest.get(at..).unwrap_or_default());
         ensure!(self.runs > 0, "there are no runs to report");
+
         let tables = self.tables(command);
         fs::write(path, format!("{before}{heading}{tables}{after}"))?;
         Ok(())

@@ -29,6 +29,7 @@ pub(super) fn check(run: &Run) -> CheckResult {
     if run.operations.is_err() {
         return findings.finish(NAME, "entries");
     }
+
     let requests = requests(run, &mut findings);
     for (id, records) in &requests {
         check_single_effect(id, records, &mut findings);
@@ -47,7 +48,8 @@ type Requests<'a> = BTreeMap<&'a str, Vec<&'a Record>>;
 fn requests<'a>(run: &'a Run, findings: &mut Findings) -> Requests<'a> {
     let mut requests = Requests::new();
     for record in run.ledger() {
-        let (actor, op) = (record.str("actor").unwrap_or_default(), record.op());
+        let actor = record.str("actor").unwrap_or_default();
+        let op = record.op();
         let description = || format!("entry {:?}, `{op}` of `{actor}`", record.seq());
         if record.is_of_the_log() {
             let is_own = matches!(op, "ledger.genesis" | "ledger.seal" | "cache.expire")
@@ -57,6 +59,7 @@ fn requests<'a>(run: &'a Run, findings: &mut Findings) -> Requests<'a> {
             });
             continue;
         }
+
         if op.starts_with("ledger.") {
             continue;
         }
@@ -87,6 +90,7 @@ fn check_single_effect(id: &str, records: &[&Record], findings: &mut Findings) {
             seqs()
         )
     });
+
     let match_key = |record: &&&Record| record.invocation().as_ref().map(match_key_of);
     let mut distinct: Vec<_> = records.iter().map(|record| match_key(&record)).collect();
     distinct.dedup();
@@ -108,7 +112,8 @@ fn responses(all: &[Operation], findings: &mut Findings) {
         let first = *first_by_key.entry(id).or_insert(operation);
         let same = first.response().is_some_and(|one| one.seq == response.seq);
         findings.require(same, || {
-            let (one, other) = (describe::operation(first), describe::operation(operation));
+            let one = describe::operation(first);
+            let other = describe::operation(operation);
             format!("one request, two entries: {one} and {other}")
         });
     }
@@ -122,7 +127,8 @@ fn entries(merged: &[Operation], findings: &mut Findings) {
             continue;
         };
         if let Some(first) = first_by_key.insert(response.seq, operation) {
-            let (first, second) = (describe::operation(first), describe::operation(operation));
+            let first = describe::operation(first);
+            let second = describe::operation(operation);
             findings.violated(format!("two operations, one entry: {first} and {second}"));
         }
     }
@@ -148,6 +154,7 @@ fn failures(all: &[Operation], requests: &Requests<'_>, findings: &mut Findings)
     let own = all.iter().filter(|op| op.invocation.f().makes_entry());
     let (failed, others): (Vec<&Operation>, Vec<_>) =
         own.partition(|op| matches!(op.outcome, Outcome::Failed(_)));
+
     // An ID may have been sent twice and rejected only the second time.
     let elsewhere: BTreeSet<&str> = others.iter().filter_map(|op| op.request()).collect();
     for operation in failed {
@@ -182,6 +189,7 @@ fn phantoms(all: &[Operation], requests: &Requests<'_>, findings: &mut Findings)
             next.put(completed, response.seq + 1);
         }
     }
+
     for operation in own() {
         match operation.request() {
             Some(id) => {
@@ -199,6 +207,7 @@ fn phantoms(all: &[Operation], requests: &Requests<'_>, findings: &mut Findings)
             None => {}
         }
     }
+
     let seqs: BTreeSet<u64> = own().filter_map(|op| Some(op.response()?.seq)).collect();
     let acknowledged = |record: &Record| record.seq().is_some_and(|seq| seqs.contains(&seq));
     let is_open = |(id, records): &(&&str, &Vec<&Record>)| {
@@ -206,6 +215,7 @@ fn phantoms(all: &[Operation], requests: &Requests<'_>, findings: &mut Findings)
     };
     let open = requests.iter().filter(is_open);
     let open = open.filter_map(|(_, records)| records.first().copied());
+
     // A refusal's entry may lack the output, so match the entries that have one first.
     let is_vague = |record: &&Record| {
         let invocation = record
@@ -215,6 +225,7 @@ fn phantoms(all: &[Operation], requests: &Requests<'_>, findings: &mut Findings)
     };
     let mut open: Vec<&Record> = open.collect();
     open.sort_by_key(|record| record.seq());
+
     let (vague, plain): (Vec<_>, Vec<_>) = open.into_iter().partition(is_vague);
     for record in plain.into_iter().chain(vague) {
         if !take_call(&mut unknown, record) {
@@ -234,12 +245,14 @@ fn take_call(unknown: &mut Calls, record: &Record) -> bool {
     let (Some(invocation), Some(seq)) = (record.invocation(), record.seq()) else {
         return false;
     };
+
     let (f, key, output) = match_key_of(&invocation);
     // An entry without an output matches any output. Those keys sort directly after it.
     let any = output.is_empty();
     let from = unknown.range_mut((f, key.clone(), output.clone())..);
     let like = |call: &MatchKey| call.0 == f && call.1 == key && (any || call.2 == output);
     let calls = from.take_while(|(call, _)| like(call));
+
     // Take the call invoked last, which can match the fewest other entries.
     let last = |calls: &BTreeSet<(u64, u64)>| calls.range(..=(seq, u64::MAX)).next_back().copied();
     let Some((_, calls)) = calls.max_by_key(|(_, calls)| last(calls)) else {

@@ -40,6 +40,7 @@ fn compare_answers(run: &Run, findings: &mut Findings) {
         else {
             continue;
         };
+
         findings.count_item();
         let record = usize::try_from(response.seq)
             .ok()
@@ -70,6 +71,7 @@ fn difference(operation: &Operation, response: &Response, record: &Record) -> Op
     if !record.is_of(&operation.invocation) {
         return Some(format!("it records another operation: {}", record.line));
     }
+
     if !is_answer(&response.result, &result) {
         return Some(format!("it records {}", describe::op_result(&result)));
     }
@@ -116,6 +118,7 @@ fn replay(ledger: &[Record], findings: &mut Findings) {
             ));
             return;
         }
+
         let Some(key) = record.key() else { continue };
         if op == "cache.expire" {
             let tracked = models.entry(key).or_default();
@@ -127,6 +130,7 @@ fn replay(ledger: &[Record], findings: &mut Findings) {
         if op.starts_with("ledger.") || op == "cache.read_as_of" || op == "cache.verify" {
             continue;
         }
+
         let (Some(invocation), Some(result)) = (record.invocation(), record.result()) else {
             findings.inconclusive(format!("entry {seq}: `{op}` is not understood"));
             return;
@@ -158,11 +162,13 @@ fn take(
     let current = tracked.state_at(now_us);
     let before = current.describe();
     let (expected, after) = current.decide(invocation, successor_error);
+
     // Expiry alone leaves no trace in the ledger; only a lookup or a change that observes it does.
     // After any other operation, the log may still expire the result itself.
     if invocation.f() == F::Get || after != current {
         tracked.model = after;
     }
+
     let held = match (result, &expected) {
         (
             OpResult::Written {
@@ -182,11 +188,13 @@ fn take(
         _ => result.clone(),
     };
     if !agrees(&expected, &held) {
-        let (expected, result) = (describe::op_result(&expected), describe::op_result(result));
+        let expected = describe::op_result(&expected);
+        let result = describe::op_result(result);
         return Some(format!(
             "it records {result}, but the result is {before}: {expected}"
         ));
     }
+
     match result {
         OpResult::Hit { write_seq, .. } if tracked.write_seq() != Some(*write_seq) => Some(
             format!("its write is {:?}, not {write_seq}", tracked.write_seq()),
@@ -274,8 +282,10 @@ fn sweep(run: &Run, findings: &mut Findings) {
         .filter_map(|op| Some((op.completed_ns?, op.response()?.seq, op.index)))
         .collect();
     ends.sort_unstable();
+
     let mut ends = ends.into_iter().peekable();
-    let (mut greatest, mut of) = (None, 0);
+    let mut greatest = None;
+    let mut of = 0;
     for operation in own {
         while let Some((_, seq, index)) =
             ends.next_if(|(completed, _, _)| *completed < operation.invoked_ns)
@@ -284,6 +294,7 @@ fn sweep(run: &Run, findings: &mut Findings) {
                 (greatest, of) = (Some(seq), index);
             }
         }
+
         if let Some(position) = position(operation).filter(|position| Some(*position) <= greatest) {
             findings.violated(format!(
                 "{} is at {position}, although [{of}] completed earlier at {}",

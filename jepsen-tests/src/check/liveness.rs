@@ -47,11 +47,13 @@ fn recovers(run: &Run, findings: &mut Findings) {
         healed_ns = event.time_ns;
         active.apply(fault);
     }
+
     let active: Vec<&str> = active.names().collect();
     if !active.is_empty() {
         findings.inconclusive(format!("faults {active:?} never ended"));
         return;
     }
+
     let after = run.all().iter().filter(|op| op.invoked_ns >= healed_ns);
     let changes = after.filter(|op| op.invocation.f().is_change() && op.response().is_some());
     let first = changes.filter_map(|op| op.completed_ns).min();

@@ -21,7 +21,8 @@ pub(super) struct Tree {
 
 impl Tree {
     pub(super) fn push(&mut self, leaf: Hash) {
-        let (mut width, mut hash) = (1, leaf);
+        let mut width = 1;
+        let mut hash = leaf;
         while let Some((_, left)) = self.complete.pop_if(|(left_width, _)| *left_width == width) {
             hash = inner(&left, &hash);
             width *= 2;
@@ -41,14 +42,17 @@ impl Tree {
 /// has the wrong length.
 pub(super) fn root_of_path(leaf: Hash, index: u64, size: u64, path: &[Hash]) -> Option<Hash> {
     let mut last = size.checked_sub(1)?;
-    let (mut at, mut hash) = (index, leaf);
+    let mut at = index;
+    let mut hash = leaf;
     if index > last {
         return None;
     }
+
     for sibling in path {
         if last == 0 {
             return None;
         }
+
         if at % 2 == 1 || at == last {
             hash = inner(sibling, &hash);
             while at % 2 == 0 && at != 0 {
@@ -72,7 +76,8 @@ mod tests {
 
     #[test]
     fn roots_and_paths_match_the_products_tree() {
-        let (mut tree, mut nodes) = (Tree::default(), MemoryNodes::new());
+        let mut tree = Tree::default();
+        let mut nodes = MemoryNodes::new();
         let entry = |at: u64| at.to_be_bytes();
         for size in 1..=70 {
             tree.push(leaf(&entry(size - 1)));

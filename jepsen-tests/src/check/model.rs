@@ -92,6 +92,7 @@ impl ResultModel {
         if active && self.output == output {
             return (written(self.version, true), self.clone());
         }
+
         if active {
             let held = self.output.clone();
             return (OpResult::Conflict { held }, self.clone());
@@ -99,6 +100,7 @@ impl ResultModel {
         if self.revoked.len() == REVOKED_MAX {
             return self.refuse_with("revoked_limit");
         }
+
         let version = self.version_max + 1;
         let next = Self {
             status: Status::Active,
@@ -128,6 +130,7 @@ impl ResultModel {
         if matches!(self.status, Status::Absent | Status::Superseded(_)) {
             return self.refuse();
         }
+
         match self.revoked.get(output) {
             None => self.refuse_with("not_revoked"),
             Some(_) if self.status == Status::Active => self.refuse_with("version_active"),
@@ -146,7 +149,8 @@ impl ResultModel {
     fn supersede(&self, successor: &str, successor_error: Option<&str>) -> (OpResult, Self) {
         match (&self.status, successor_error) {
             (Status::Active | Status::Expired, Some(reason)) => {
-                let (reason, successor) = (reason.to_owned(), Some(successor.to_owned()));
+                let reason = reason.to_owned();
+                let successor = Some(successor.to_owned());
                 (OpResult::Refused { reason, successor }, self.clone())
             }
             (Status::Active | Status::Expired, None) => {
@@ -166,7 +170,8 @@ impl ResultModel {
             Status::Expired => self.refuse_with("expired"),
             Status::Revoked => self.refuse_with("revoked"),
             Status::Superseded(to) => {
-                let (reason, successor) = ("superseded".to_owned(), Some(to.clone()));
+                let reason = "superseded".to_owned();
+                let successor = Some(to.clone());
                 (OpResult::Refused { reason, successor }, self.clone())
             }
         }

@@ -31,7 +31,9 @@ impl ParsedCheckpoint {
     pub(super) fn read(note: &str) -> Option<Self> {
         let (text, _) = note.split_once("\n\n").unwrap_or((note.trim_end(), ""));
         let mut lines = text.lines();
-        let (origin, size, root) = (lines.next()?, lines.next()?, lines.next()?);
+        let origin = lines.next()?;
+        let size = lines.next()?;
+        let root = lines.next()?;
         let mut rest = |prefix: &str| lines.next()?.strip_prefix(prefix);
         rest("candor 1")?;
         let chain = rest("chain sha3-256 ")?;
@@ -40,6 +42,7 @@ impl ParsedCheckpoint {
         if lines.next().is_some() {
             return None;
         }
+
         Some(Self {
             text: text.to_owned(),
             origin: origin.to_owned(),

@@ -21,6 +21,7 @@ impl<V: Copy + Ord> PrefixMax<V> {
         if before.is_some_and(|(_, before)| *before >= value) {
             return;
         }
+
         let later = self.steps.range(at..);
         let beaten: Vec<u64> = later
             .take_while(|(_, later)| **later <= value)
@@ -56,14 +57,18 @@ mod tests {
                 .wrapping_add(1);
             (state >> 33) % below
         };
-        let (mut maxima, mut all) = (PrefixMax::default(), Vec::new());
+        let mut maxima = PrefixMax::default();
+        let mut all = Vec::new();
         for _ in 0..2_000 {
-            let (at, value, query) = (next(50), next(1_000), next(52));
+            let at = next(50);
+            let value = next(1_000);
+            let query = next(52);
             maxima.put(at, value);
             all.push((at, value));
             if all.len() % 40 == 0 {
                 (maxima, all) = (PrefixMax::default(), Vec::new());
             }
+
             let greatest = |upto: u64| {
                 let before = all.iter().filter(|(at, _)| *at < upto);
                 before.map(|(_, value)| *value).max()

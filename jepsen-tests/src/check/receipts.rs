@@ -37,6 +37,7 @@ pub(super) fn check(run: &Run) -> CheckResult {
             }
         }
     }
+
     for operation in run.all() {
         if let (Invocation::Receipt { seq }, Some(response)) =
             (&operation.invocation, operation.response())
@@ -46,6 +47,7 @@ pub(super) fn check(run: &Run) -> CheckResult {
                 format!("{}: it received entry {}", description(), response.seq)
             });
         }
+
         let is_stored = operation.invocation.f() != F::Receipt
             || operation.response().is_none()
             || with_receipt.contains(&operation.index);
@@ -70,11 +72,13 @@ fn violation(run: &Run, response: &Response, issued: &IssuedReceipt) -> Option<S
             parsed.index
         ));
     }
+
     let leaf = leaf(parsed.entry.as_bytes());
     let root = root_of_path(leaf, parsed.index, checkpoint.size, &parsed.path);
     if root != Some(checkpoint.root) {
         return Some("its path does not lead to the root of its checkpoint".to_owned());
     }
+
     let now = usize::try_from(parsed.index)
         .ok()
         .and_then(|at| run.ledger().get(at));

@@ -161,6 +161,7 @@ impl Record {
         let Some(held) = self.invocation() else {
             return false;
         };
+
         // A refusal records the output only if that is the reason.
         let output_matches = |held: &String, output| {
             held == output || (held.is_empty() && self.op() == "cache.refused")

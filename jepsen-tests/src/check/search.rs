@@ -89,6 +89,7 @@ pub fn search<O, S: Clone + Ord>(
             at = list.after(at);
             continue;
         }
+
         // A return or the end of the list: backtrack.
         if order.len() > longest.placed.len() {
             longest.placed = order.iter().map(|(call, _)| *call).collect();
@@ -97,6 +98,7 @@ pub fn search<O, S: Clone + Ord>(
         let Some((call, before)) = order.pop() else {
             return Search::Violated(longest);
         };
+
         remaining += usize::from(calls[call].completed.is_some());
         state = before;
         placed.remove(call);
@@ -148,6 +150,7 @@ impl List {
             all.push((call.invoked, false, at));
             all.push((call.completed.unwrap_or(u64::MAX), true, at));
         }
+
         all.sort_unstable();
         let len = all.len();
         let mut list = Self {
@@ -183,7 +186,8 @@ impl List {
 
     fn lift(&mut self, call: usize) {
         for at in [self.call_at[call], self.return_at[call]] {
-            let (prev, next) = (self.prev[at], self.next[at]);
+            let prev = self.prev[at];
+            let next = self.next[at];
             self.next[prev] = next;
             self.prev[next] = prev;
         }
@@ -192,7 +196,8 @@ impl List {
     /// Reinserts a call, which must be the one removed last.
     fn put_back(&mut self, call: usize) {
         for at in [self.return_at[call], self.call_at[call]] {
-            let (prev, next) = (self.prev[at], self.next[at]);
+            let prev = self.prev[at];
+            let next = self.next[at];
             self.next[prev] = at;
             self.prev[next] = at;
         }

@@ -44,7 +44,9 @@ struct SessionState {
 
 impl SessionState {
     fn observe(&mut self, own: bool, response: &Response) -> Option<String> {
-        let (seq, time, size) = (self.seq, self.time_us, self.size);
+        let seq = self.seq;
+        let time = self.time_us;
+        let size = self.size;
         let message = if own && Some(response.seq) <= seq {
             Some(format!(
                 "its entry is {}, after the previous {seq:?}",

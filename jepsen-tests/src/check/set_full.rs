@@ -17,7 +17,8 @@ pub(super) const NAME: &str = "set_full";
 /// Checks a run.
 pub(super) fn check(run: &Run) -> CheckResult {
     let mut findings = Findings::default();
-    let (mut recovered, mut lost_unknown) = (0_u64, 0_u64);
+    let mut recovered = 0_u64;
+    let mut lost_unknown = 0_u64;
     let held = held(run);
     for operation in run
         .all()

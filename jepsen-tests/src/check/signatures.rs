@@ -30,6 +30,7 @@ fn all(run: &Run, policy: &Policy, findings: &mut Findings) {
         .receipts
         .iter()
         .filter_map(|given| Some(ParsedReceipt::read(&given.receipt)?.note));
+
     // Deduplicate, since notes repeat often and each takes milliseconds to verify.
     let distinct: std::collections::BTreeSet<String> = seen.chain(given).collect();
     for note in distinct {

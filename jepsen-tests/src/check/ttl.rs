@@ -29,10 +29,12 @@ pub(super) fn check(run: &Run) -> CheckResult {
             keys.entry(key).or_default().add(operation);
         }
     }
+
     for operation in run.all() {
         let (Some(key), Some(response)) = (operation.invocation.key(), operation.response()) else {
             continue;
         };
+
         let history = keys.entry(key).or_default();
         match &response.result {
             OpResult::Hit { output, .. } => {
@@ -45,6 +47,7 @@ pub(super) fn check(run: &Run) -> CheckResult {
             _ => {}
         }
     }
+
     for history in keys.values_mut() {
         history.early(error_ns, &mut findings);
     }
@@ -67,11 +70,10 @@ fn clocks(run: &Run, error_ns: u64, findings: &mut Findings) {
         let (Some(time_us), Some(completed)) = (time_us, operation.completed_ns) else {
             continue;
         };
+
         let time = i128::from(time_us) * 1_000;
-        let (min, max) = (
-            time - i128::from(completed),
-            time - i128::from(operation.invoked_ns),
-        );
+        let min = time - i128::from(completed);
+        let max = time - i128::from(operation.invoked_ns);
         if ahead.is_none_or(|(before, _)| before < min) {
             ahead = Some((min, operation));
         }
@@ -79,9 +81,11 @@ fn clocks(run: &Run, error_ns: u64, findings: &mut Findings) {
             late = Some((max, operation));
         }
     }
+
     if let (Some((min, first)), Some((max, last))) = (ahead, late) {
         findings.require(min - max <= i128::from(error_ns), || {
-            let (first, last) = (describe::operation(first), describe::operation(last));
+            let first = describe::operation(first);
+            let last = describe::operation(last);
             format!(
                 "the ledger's time is {} ms further at {first} than at {last}",
                 (min - max) / 1_000_000
@@ -131,6 +135,7 @@ impl<'a> KeyHistory<'a> {
                 if completed_ns < u64::MAX {
                     self.done.put(completed_ns, invoked_at);
                 }
+
                 self.sets.push(Write {
                     ttl_ns,
                     invoked_at,
@@ -167,6 +172,7 @@ impl<'a> KeyHistory<'a> {
         self.missed.sort_by_key(|miss| Reverse(last(miss)));
         self.sets.sort_by_key(|set| Reverse(set.completed_ns));
         let mut sets = self.sets.iter().peekable();
+
         // The shortest TTL of those sets, indexed by invocation time.
         let mut shortest: PrefixMax<Reverse<u64>> = PrefixMax::default();
         for miss in &self.missed {
@@ -175,6 +181,7 @@ impl<'a> KeyHistory<'a> {
             while let Some(set) = sets.next_if(|set| set.completed_ns >= last) {
                 shortest.put(set.invoked_at, Reverse(set.ttl_ns));
             }
+
             let completed_ns = miss.completed_ns.unwrap_or(u64::MAX);
             let Some(Reverse(ttl_ns)) = shortest.upto(completed_ns) else {
                 continue;
@@ -182,7 +189,8 @@ impl<'a> KeyHistory<'a> {
             let first = last.saturating_add(ttl_ns).saturating_sub(error_ns);
             let is_back = self.reinstated.upto(completed_ns) >= Some(last);
             findings.require(completed_ns >= first || is_back, || {
-                let (miss, first) = (describe::operation(miss), describe::millis(first));
+                let miss = describe::operation(miss);
+                let first = describe::millis(first);
                 format!("{miss}: its deadline was {first} ms at the earliest")
             });
         }

@@ -25,6 +25,7 @@ pub(super) fn check(run: &Run) -> CheckResult {
             });
         }
     }
+
     if let Err(malformed) = &run.operations {
         findings.violated(malformed.to_string());
     }

@@ -50,6 +50,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     if let Some(dir) = &arguments.dir {
         setup = setup.temp_dir_in(dir);
     }
+
     let mut cluster = setup.bootstrap().await?;
     let plan = Plan {
         load_plan: LoadPlan {
@@ -100,6 +101,7 @@ fn print(plan: &Plan, report: &Report) {
     for forgery in &report.forgeries {
         println!("| forgery | {forgery}: rejected and logged by both nodes |");
     }
+
     for (name, caught) in ["long absent", "new"].iter().zip(&report.caught_up) {
         print_caught_up(name, caught);
     }
@@ -142,6 +144,7 @@ fn print_caught_up(name: &str, caught: &CaughtUp) {
         "| its bytes | {} fetched; its entries and notes grew by {} |",
         caught.fetched_bytes, caught.needed_bytes
     );
+
     let kills = caught.kills.iter().map(|kill| {
         let percent = kill.done * 100 / kill.total.max(1);
         format!(

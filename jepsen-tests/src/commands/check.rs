@@ -34,6 +34,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         for check_result in &check_results {
             print(check_result);
         }
+
         if arguments.write {
             let touches = RegisterOp::to_jsonl(run.all());
             for (name, text) in [
@@ -44,6 +45,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
                 fs::write(&path, text).with_context(|| format!("`{}`", path.display()))?;
             }
         }
+
         let good = check_results
             .iter()
             .all(|result| result.verdict == Verdict::True);
@@ -66,6 +68,7 @@ pub(super) fn print(check_result: &CheckResult) {
     for finding in &check_result.findings {
         println!("           - {finding}");
     }
+
     let hidden = check_result.finding_count - check_result.findings.len();
     if hidden > 0 {
         println!("           - and {hidden} more");

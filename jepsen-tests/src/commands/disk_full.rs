@@ -22,7 +22,9 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         program: std::env::current_exe()?,
     };
     println!("{} rounds, seed {}", plan.rounds, plan.seed);
-    let (mut ended, mut not_started, mut last) = (0, 0, None);
+    let mut ended = 0;
+    let mut not_started = 0;
+    let mut last = None;
     let done = disk_full::run(&plan, |round| {
         let Round {
             ended: now,
@@ -43,6 +45,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
              nodes exited and {not_started} restarts failed, all with the cause",
         plan.rounds
     );
+
     let last = last.context("no round was run")?;
     println!(
         "{} requests acknowledged, all found; {} entries, {} checkpoints, identical ledgers \

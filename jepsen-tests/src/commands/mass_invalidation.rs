@@ -54,6 +54,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             latencies.len()
         );
     }
+
     println!(
         "three identical ledgers of {} files, {} bytes",
         report.ledgers.files, report.ledgers.bytes

@@ -79,6 +79,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         let is_listed = mutants.iter().any(|mutant| mutant.name == name);
         ensure!(is_listed, "unknown mutant `{name}`: see `--list`");
     }
+
     if !arguments.only.is_empty() {
         mutants.retain(|mutant| arguments.only.iter().any(|name| name == mutant.name));
     }
@@ -94,7 +95,9 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         }
         return Ok(());
     }
-    let (started_at, copy) = (Instant::now(), PatchedTree::plant(&patches)?);
+
+    let started_at = Instant::now();
+    let copy = PatchedTree::plant(&patches)?;
     let missed = by_seeds(&mutants, &copy, arguments)? + by_tests(&mutants, &copy, arguments)?;
     let took = started_at.elapsed().as_secs();
     println!("{missed} not caught, {took} s");
@@ -112,7 +115,10 @@ fn listed() -> anyhow::Result<Vec<Mutant>> {
                 .next()
                 .with_context(|| format!("missing field in `list.txt`: `{line}`"))
         };
-        let (name, breaks, by, description) = (next()?, next()?, next()?, next()?);
+        let name = next()?;
+        let breaks = next()?;
+        let by = next()?;
+        let description = next()?;
         let by = match by.strip_prefix("test ") {
             Some(test) => Detection::Test(test),
             None => Detection::Seeds(by.strip_prefix("seeds").context(by)?.trim()),
@@ -129,7 +135,8 @@ fn listed() -> anyhow::Result<Vec<Mutant>> {
 
 /// Returns the patches, after checking that they apply and match the list.
 fn patches(mutants: &[Mutant]) -> anyhow::Result<Vec<String>> {
-    let (mut patches, mut planted) = (Vec::new(), BTreeSet::new());
+    let mut patches = Vec::new();
+    let mut planted = BTreeSet::new();
     for patch in git(&["ls-files", "--", "jepsen-tests/mutants/*.patch"], &[])?.lines() {
         git(&["apply", "--check", patch], &[]).with_context(|| {
             format!(
@@ -142,6 +149,7 @@ fn patches(mutants: &[Mutant]) -> anyhow::Result<Vec<String>> {
         planted.extend(calls.filter_map(|call| Some(call.split_once('"')?.0.to_owned())));
         patches.push(patch.to_owned());
     }
+
     let names = mutants.iter().map(|mutant| mutant.name.to_owned());
     let listed: BTreeSet<_> = names.collect();
     let mismatched: Vec<_> = planted.symmetric_difference(&listed).collect();
@@ -163,15 +171,19 @@ impl PatchedTree {
     /// Updates the copy. Only changed files are written, to minimize recompilation.
     fn plant(patches: &[String]) -> anyhow::Result<Self> {
         let folder = sources().join("target/mutants");
-        let (tree, programs) = (folder.join("tree"), folder.join("programs"));
+        let tree = folder.join("tree");
+        let programs = folder.join("programs");
         fs::create_dir_all(&tree)?;
+
         // Use two private git indexes: one for the working tree, committed or not, and one for the
         // copy.
-        let (next, copied) = (folder.join("next"), folder.join("copied"));
+        let next = folder.join("next");
+        let copied = folder.join("copied");
         let index = git(&["rev-parse", "--git-path", "index"], &[])?;
         fs::copy(sources().join(index), &next)?;
         let next = [("GIT_INDEX_FILE", next.as_path())];
         git(&["add", "--update"], &next)?;
+
         let mut apply = vec!["apply", "--cached"];
         apply.extend(patches.iter().map(String::as_str));
         git(&apply, &next)?;
@@ -244,6 +256,7 @@ fn by_seeds(mutants: &[Mutant], copy: &PatchedTree, arguments: &Arguments) -> an
     if queue.is_empty() {
         return Ok(0);
     }
+
     // This also builds the simulation.
     let help = copy.cargo()?.args(["sim", "--help"]).output()?;
     let error = String::from_utf8_lossy(&help.stderr);
@@ -259,6 +272,7 @@ fn by_seeds(mutants: &[Mutant], copy: &PatchedTree, arguments: &Arguments) -> an
         arguments,
     };
     println!("seeds from {}", search.from);
+
     let next = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         let work = || -> anyhow::Result<u64> {
@@ -287,18 +301,22 @@ impl SeedSearch<'_> {
     /// Tries seeds against one mutant. Returns whether one of them caught it.
     fn run(&self, mutant: &Mutant, faults: &str) -> anyhow::Result<bool> {
         let Mutant { name, breaks, .. } = mutant;
-        let (started_at, mut reached_total, count) = (Instant::now(), 0, self.arguments.seeds);
+        let started_at = Instant::now();
+        let mut reached_total = 0;
+        let count = self.arguments.seeds;
         for tried in 1..=count {
             let seed = self.from + tried - 1;
             let (reached, wrong) = self.one(name, faults, seed)?;
             reached_total += reached;
             // A failure does not count if the mutant's code never ran.
             if let Some(finding) = wrong.filter(|_| reached > 0) {
-                let (finding, took) = (table_cell(&finding), started_at.elapsed().as_secs());
+                let finding = table_cell(&finding);
+                let took = started_at.elapsed().as_secs();
                 println!("| {name} | {breaks} | {finding} | {seed} | {tried} | {took} |");
                 return Ok(true);
             }
         }
+
         let took = started_at.elapsed().as_secs();
         let finding = format!("NOT CAUGHT, reached at least {reached_total} times");
         println!("| {name} | {breaks} | {finding} | | {count} | {took} |");
@@ -323,6 +341,7 @@ impl SeedSearch<'_> {
         if !faults.is_empty() {
             command.args(["--only-listed", "--with", faults]);
         }
+
         let Output {
             status,
             stdout,
@@ -333,7 +352,9 @@ impl SeedSearch<'_> {
             println!("seed {seed} of `{name}` timed out after {SEED_TIMEOUT_S} s");
             return Ok((0, None));
         }
-        let (output, errors) = (String::from_utf8(stdout)?, String::from_utf8(stderr)?);
+
+        let output = String::from_utf8(stdout)?;
+        let errors = String::from_utf8(stderr)?;
         let reached = errors
             .lines()
             .rev()
@@ -385,7 +406,8 @@ fn table_cell(finding: &str) -> String {
 /// Runs the tests for the mutants that need one, and prints a table row for each. Returns the
 /// number of mutants missed.
 fn by_tests(mutants: &[Mutant], copy: &PatchedTree, arguments: &Arguments) -> anyhow::Result<u64> {
-    let (mut passing, mut missed) = (BTreeSet::new(), 0);
+    let mut passing = BTreeSet::new();
+    let mut missed = 0;
     for Mutant {
         name, breaks, by, ..
     } in mutants
@@ -402,6 +424,7 @@ fn by_tests(mutants: &[Mutant], copy: &PatchedTree, arguments: &Arguments) -> an
                 "`cargo test {test}` fails without a mutant: {output}"
             );
         }
+
         let started_at = Instant::now();
         let (passes, output) = copy.test(test, name)?;
         let took = started_at.elapsed().as_secs();

@@ -31,7 +31,8 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         program: std::env::current_exe()?,
     };
     println!("{:?}: {} cuts, seed {}", plan.kind, plan.cuts, plan.seed);
-    let (mut totals, started_at) = (Totals::default(), Instant::now());
+    let mut totals = Totals::default();
+    let started_at = Instant::now();
     let mut terminated = signal(SignalKind::terminate())?;
     let ended = tokio::select! {
         ended = power_loss::run(&plan, |cut| totals.add(cut)) => ended,
@@ -68,6 +69,7 @@ impl Totals {
             }
             None => self.unseen += 1,
         }
+
         let lost = &cut.lost;
         self.lost_any += u64::from(lost.any());
         self.lost_in_activity += u64::from(cut.lost_in_activity.any());
@@ -81,11 +83,13 @@ impl Totals {
         for (all, more) in self.lost.iter_mut().zip(lost) {
             *all += more;
         }
+
         let controls = &cut.controls;
         let controls = [controls.synced, controls.unsynced_lost, controls.tail_lost];
         for (all, more) in self.controls.iter_mut().zip(controls) {
             *all += u64::from(more);
         }
+
         self.copied_again += u64::from(cut.copies > 1);
         for (all, more) in self.states.iter_mut().zip(cut.states) {
             *all += more;
@@ -123,6 +127,7 @@ impl Totals {
         for (stage, count) in &self.stages {
             println!("  {count:>3} {stage}");
         }
+
         let [synced, unsynced, tail] = self.controls;
         println!(
             "control files: synced intact {synced} of {cuts}; unsynced lost or truncated \
@@ -135,6 +140,7 @@ impl Totals {
                  {bytes} bytes",
             self.lost_any, self.lost_in_activity
         );
+
         let [older, anew] = self.states;
         println!(
             "state stores at restart: {older} loaded, {anew} rebuilt; disk copies repeated \

@@ -59,6 +59,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     for later in 0..arguments.runs {
         coverage_total.add(&run_seed(arguments, first.wrapping_add(later)).await?);
     }
+
     if let Some(file) = &arguments.coverage {
         let command = format!(
             "candor-jepsen smoke --seed {first} --runs {} --nodes {} --clients {} --fault-seconds {}",
@@ -98,6 +99,7 @@ async fn run_seed(arguments: &Arguments, seed: u64) -> anyhow::Result<Coverage> 
         plan.seed,
         plan.folder.display()
     );
+
     let report = trial::run(&plan).await?;
     let acknowledged = report.run.all().iter().filter(|op| op.response().is_some());
     println!(
@@ -116,6 +118,7 @@ async fn run_seed(arguments: &Arguments, seed: u64) -> anyhow::Result<Coverage> 
             packet_counts.arrived, packet_counts.twice, packet_counts.lost
         );
     }
+
     for check_result in &report.check_results {
         check::print(check_result);
     }
@@ -145,6 +148,7 @@ fn folder(arguments: &Arguments, seed: u64) -> anyhow::Result<PathBuf> {
         let mut new = tempfile::Builder::new();
         return Ok(new.prefix("candor-run-").tempdir()?.keep());
     };
+
     let folder = if arguments.runs == 1 {
         folder.clone()
     } else {

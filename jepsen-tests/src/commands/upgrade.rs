@@ -40,6 +40,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     for (step, pause) in &report.steps {
         println!("longest gap between responses {pause:>8.1?}: {step}");
     }
+
     println!(
         "{} clients: {} responses, 0 wrong; {} failed calls; {} acknowledged requests in \
              the ledger, 0 lost; three identical ledgers of {} bytes",

@@ -171,6 +171,7 @@ async fn expect_storage_full(cluster: &Cluster, number: u32) -> anyhow::Result<(
         if error.to_string().contains("STORAGE_FULL") {
             return Ok(());
         }
+
         // Leadership first passes through every node once.
         ensure!(
             Instant::now() < deadline,
@@ -216,6 +217,7 @@ async fn starts_on_full(
         if cluster.status(node).await.is_ok() {
             return Ok(true);
         }
+
         ensure!(
             Instant::now() < deadline,
             "node {node} neither starts nor exits"

@@ -91,6 +91,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     let [first, ..] = clients.as_slice() else {
         bail!("expected three clients")
     };
+
     let start = Instant::now();
     let deadline = start + plan.life;
     let lifetime = Lifetime {
@@ -155,6 +156,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     tokio::time::sleep(plan.quiet).await;
     let (others, longest) = latencies_by_phase(others.finish().await?, (requested_at, done));
     cluster.settle().await?;
+
     let ledgers = cluster.compare_ledgers()?;
     ended.check_entries(&cluster.entries(leader)?)?;
     Ok(Report {
@@ -168,7 +170,8 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
 }
 
 async fn supersede(client: &Client) -> anyhow::Result<Seq> {
-    let (from, to) = (model("1"), model("2"));
+    let from = model("1");
+    let to = model("2");
     let options = ChangeOptions {
         wait_for: Some(WaitFor::Committed),
         ..ChangeOptions::default()
@@ -237,7 +240,8 @@ impl Invalidated {
         timeout: Duration,
     ) -> anyhow::Result<u64> {
         let deadline = Instant::now() + timeout;
-        let (mut next, mut ended) = (self.from, BTreeSet::new());
+        let mut next = self.from;
+        let mut ended = BTreeSet::new();
         loop {
             let operator = cluster.operator(node)?;
             // Retry a page that fails, for example during an election.
@@ -247,6 +251,7 @@ impl Invalidated {
                     next += 1;
                     ended.extend(self.end(&entry).map(|(fingerprint, _)| fingerprint));
                 }
+
                 let count = u64::try_from(ended.len())?;
                 if count >= want {
                     return Ok(count);
@@ -255,6 +260,7 @@ impl Invalidated {
                     continue;
                 }
             }
+
             let count = ended.len();
             ensure!(
                 Instant::now() < deadline,
@@ -290,6 +296,7 @@ impl Invalidated {
             let fingerprint = result(number).to_fingerprint_fields()?.fingerprint();
             states.insert(fingerprint, ResultState::default());
         }
+
         for entry in entries {
             let end = self.end(entry);
             let Subject::Fingerprint(fingerprint) = &entry.subject else {
@@ -303,12 +310,14 @@ impl Invalidated {
                 );
                 continue;
             };
+
             if let Some((_, end)) = end {
                 // Later lookups also report the expiry, but change nothing.
                 let again = state.ended && end == Invalidation::Entry;
                 ensure!(!again, "entry {} invalidated a result twice", entry.seq);
                 state.ended = true;
             }
+
             match &entry.body {
                 Body::Write(write) => state.deadline = Some(entry.time.plus_millis(write.ttl_ms)),
                 Body::ReadHit(_) => {
@@ -325,6 +334,7 @@ impl Invalidated {
                 _ => {}
             }
         }
+
         let remaining = states.values().filter(|state| !state.ended).count();
         ensure!(remaining == 0, "{remaining} results were not invalidated");
         Ok(())
@@ -382,7 +392,9 @@ impl Workload for Others {
 
     async fn round(&self, turn: RoundContext<'_, Interval>) -> anyhow::Result<()> {
         let number = turn.worker + turn.round + 1;
-        let (fields, begun) = (other(number % OTHERS), Instant::now());
+        let fields = other(number % OTHERS);
+        let begun = Instant::now();
+
         // Every eighth operation is a set.
         if number.is_multiple_of(8) {
             turn.client.set_attested(&fields, "other", TTL).await?;
@@ -417,6 +429,7 @@ fn latencies_by_phase(
         };
         phase.push(end - begin);
     }
+
     for phase in &mut latencies_by_phase {
         phase.sort_unstable();
     }

@@ -75,6 +75,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
         run.step(&format!("node {node} leads with the {release} program"))
             .await?;
     }
+
     for node in others {
         run.replace(*node).await?;
     }
@@ -170,14 +171,17 @@ impl Workload for Results {
 
     async fn round(&self, turn: RoundContext<'_, Response>) -> anyhow::Result<()> {
         let mut record = |id: Option<RequestId>, name: String| {
-            let (id, at) = (id.context("a response has no request ID")?, Instant::now());
+            let id = id.context("a response has no request ID")?;
+            let at = Instant::now();
             turn.answers.push(Response { id, at, name });
             anyhow::Ok(())
         };
-        let (client, name) = (turn.client, format!("{}/{}", turn.worker, turn.round));
+        let client = turn.client;
+        let name = format!("{}/{}", turn.worker, turn.round);
         let options = SetOptions::default();
         let set = client.set(&fields(&name), &name, TTL, options).await?;
         record(set.recorded.entry.request_id, name)?;
+
         // Look up the latest result and one half as old, which the other release may have written.
         for at in [turn.answers.len() - 1, turn.answers.len() / 2] {
             let name = turn.answers.get(at).context("an answer")?.name.clone();
@@ -185,11 +189,13 @@ impl Workload for Results {
             let Lookup::Hit(result) = result else {
                 bail!("the acknowledged result `{name}` is not found: {result:?}")
             };
+
             ensure!(
                 result.value()[..] == *name.as_bytes(),
                 "wrong value for `{name}`"
             );
-            let (id, at) = (result.provenance().request_id, Instant::now());
+            let id = result.provenance().request_id;
+            let at = Instant::now();
             turn.answers.push(Response { id, at, name });
         }
         Ok(())

@@ -102,6 +102,7 @@ fn is_frozen(pid: u32) -> anyhow::Result<bool> {
         let Ok(stat) = std::fs::read_to_string(thread?.path().join("stat")) else {
             continue;
         };
+
         let state = stat
             .rsplit(") ")
             .next()

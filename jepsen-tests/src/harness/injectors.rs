@@ -54,7 +54,8 @@ impl Clocks {
         let sign = if off_ms < 0 { '-' } else { '+' };
         let off = Duration::from_millis(off_ms.unsigned_abs()).as_secs_f64();
         // Replace the file atomically, since it may be read at any moment.
-        let (file, new) = (self.file(node), self.folder.join("clock.new"));
+        let file = self.file(node);
+        let new = self.folder.join("clock.new");
         fs::write(&new, format!("{sign}{off:.3}\n"))?;
         Ok(fs::rename(new, file)?)
     }
@@ -65,6 +66,7 @@ impl Clocks {
         if !self.file(node).exists() {
             self.set(node, 0)?;
         }
+
         command
             .env("LD_PRELOAD", &self.library)
             .env("FAKETIME_TIMESTAMP_FILE", self.file(node))

@@ -94,6 +94,7 @@ impl LoopDisk {
         };
         fs::create_dir(&disk.mount)?;
         File::create_new(&disk.image)?.set_len(bytes)?;
+
         let image = [disk.image.as_path()];
         // Reserve no blocks for root, which the nodes run as, so the free space they see is all
         // there is.
@@ -145,7 +146,8 @@ impl LoopDisk {
     /// Fails if a system command fails.
     pub fn put_back(&self, of: Image, folder: &Path) -> anyhow::Result<()> {
         let Image { file, .. } = of;
-        let (name, side) = (folder.strip_prefix(&self.mount)?, self.folder.join("side"));
+        let name = folder.strip_prefix(&self.mount)?;
+        let side = self.folder.join("side");
         fs::create_dir(&side)?;
         run("mount", &["-o", OPTIONS], &[&file, &side])?;
         fs::remove_dir_all(folder)?;
@@ -154,6 +156,7 @@ impl LoopDisk {
         fs::remove_dir(&side)?;
         fs::remove_file(&file)?;
         copied?;
+
         // Data that survived a power cut is durable, so sync it.
         for name in super::directories::list_files(folder)? {
             let file = folder.join(name);
@@ -275,6 +278,7 @@ impl DiskScan {
                 Some(left) => lost.changed += u64::from(left != was),
             }
         }
+
         for name in later.0.keys() {
             lost.back += u64::from(of(name) && !self.0.contains_key(name));
         }

@@ -35,6 +35,7 @@ pub fn enter(namespaces: Namespaces) -> anyhow::Result<()> {
     if std::env::var_os(ENTERED).is_some() {
         return Ok(());
     }
+
     let (network, entered): (&[&str], _) = match namespaces {
         Namespaces::Mounts => (&[], MOUNTS),
         Namespaces::MountsAndNetwork => (&["--net"], NETWORK),

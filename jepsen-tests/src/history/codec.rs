@@ -148,7 +148,8 @@ impl EventKind {
     }
 
     fn read(map: &Map<'_>, process: Process) -> Result<Self, DecodeError> {
-        let (kind, f) = (map.str("type")?, map.str("f")?);
+        let kind = map.str("type")?;
+        let f = map.str("f")?;
         let value = Map(map.want("value")?);
         if process == Process::Nemesis {
             if kind != "info" {
@@ -156,6 +157,7 @@ impl EventKind {
             }
             return Fault::read(f, &value).map(Self::Fault);
         }
+
         let f = F::parse(f)?;
         match kind {
             "invoke" => Invocation::read(f, &value).map(Self::Invoke),
@@ -378,6 +380,7 @@ impl Fault {
         let Term::List(nodes) = value.want("nodes")? else {
             return Err(DecodeError("`nodes` is not a list".to_owned()));
         };
+
         let nodes: Option<Vec<u64>> = nodes.iter().map(Term::as_int).collect();
         Ok(Self {
             name: name.to_owned(),

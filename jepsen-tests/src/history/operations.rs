@@ -126,6 +126,7 @@ impl History {
                 message,
             })?;
         }
+
         let Pairing { mut done, open, .. } = pairing;
         done.extend(
             open.into_values()
@@ -154,6 +155,7 @@ impl Pairing {
                 self.time_ns
             ));
         }
+
         self.time_ns = event.time_ns;
         match (event.process, &event.kind) {
             (Process::Nemesis, EventKind::Fault(_)) => Ok(()),
@@ -179,6 +181,7 @@ impl Pairing {
         if self.retired.contains(&process) {
             return Err(format!("process {process} continues after `:info`"));
         }
+
         let operation = Operation {
             index: event.index,
             process,
@@ -201,6 +204,7 @@ impl Pairing {
         let Some(mut operation) = self.open.remove(&process) else {
             return Err(format!("process {process} has no open operation"));
         };
+
         let invoked = operation.invocation.f();
         if invoked != f {
             return Err(format!(
@@ -218,6 +222,7 @@ impl Pairing {
                 f.as_str()
             ));
         }
+
         operation.completed_ns = Some(event.time_ns);
         operation.outcome = outcome;
         self.done.insert(operation.index, operation);

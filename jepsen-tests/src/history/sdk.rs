@@ -89,7 +89,8 @@ impl Completion {
                 Self { kind, receipt }
             }
             Err(error) => {
-                let (kind, receipt) = (of_error(f, tenant, &error), None);
+                let kind = of_error(f, tenant, &error);
+                let receipt = None;
                 Self { kind, receipt }
             }
         }

@@ -205,6 +205,7 @@ impl<'a> Reader<'a> {
         if depth == DEPTH_MAX {
             return Err(self.error("nested too deep".to_owned()));
         }
+
         match self.peek() {
             Some('{') => self.map(depth),
             Some('[') => self.list(depth),

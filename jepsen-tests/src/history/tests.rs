@@ -101,6 +101,7 @@ fn everything() -> History {
     kinds.extend(responses().into_iter().enumerate().map(ok_event));
     kinds.push(EventKind::Fail(failure(None)));
     kinds.push(EventKind::Info(failure(Some("018f"))));
+
     let mut events: Vec<Event> = (0..)
         .zip(kinds)
         .map(|(at, kind)| event(at, Process::Client(3), kind))
@@ -163,6 +164,7 @@ fn invalid_text_is_rejected_with_its_line_number() {
             "{from}: {error}"
         );
     }
+
     let deep = "[".repeat(100_000);
     assert!(
         Term::parse_edn(&deep).is_err(),
@@ -198,6 +200,7 @@ fn an_impossible_history_is_malformed() {
     expect_error(vec![unknown(0, F::Get)], "has no open operation");
     expect_error(vec![invoke(0, 0), unknown(1, F::Set)], "invoked `get`");
     expect_error(vec![invoke(1, 0)], "is at position 0");
+
     let mut late = invoke(0, 0);
     late.time_ns = 2_000;
     expect_error(
@@ -225,7 +228,8 @@ fn retries_of_a_change_merge_into_the_best_known_outcome() {
         request: Some("018f".to_owned()),
     };
     let written = |expires_us| {
-        let (version, renewed) = (1, false);
+        let version = 1;
+        let renewed = false;
         let result = OpResult::Written {
             version,
             renewed,
@@ -290,11 +294,13 @@ fn only_errors_that_certainly_appended_no_entry_are_failures() {
         "the entry may be committed"
     );
     assert_eq!(set(&rejected("CODE_OF_A_NEWER_NODE")), Class::Info);
+
     let lookup = |tries| class_of(&rejected("INVALID_FIELD"), F::Get, tries);
     assert_eq!(
         (lookup(Tries::One), lookup(Tries::Many)),
         (Class::Fail, Class::Info)
     );
+
     let unavailable = Error::Unavailable {
         last: "NO_LEADER".to_owned(),
     };
@@ -348,6 +354,7 @@ fn every_error_and_code_is_classified_in_the_code_and_in_the_document() {
             "{variant} in operations.rs"
         );
     }
+
     let word = |rest: &'static str| rest.split(|c: char| !c.is_alphanumeric()).next();
     let named: Vec<&str> = code.split("ErrorCode::").filter_map(word).collect();
     for known in ErrorCode::ALL {
@@ -361,6 +368,7 @@ fn every_error_and_code_is_classified_in_the_code_and_in_the_document() {
             is_in_doubt, by_the_sdk,
             "{known}: the class must match the effect that the SDK uses"
         );
+
         let section = if is_in_doubt { in_doubt } else { none };
         let row = format!("`{known}`");
         assert!(

@@ -131,7 +131,8 @@ impl Thread {
     async fn run(mut self) -> anyhow::Result<()> {
         while !self.shared.stop.is_set() {
             let op = self.choose()?;
-            let (recorder, invocation) = (&self.shared.recorder, op.invocation.clone());
+            let recorder = &self.shared.recorder;
+            let invocation = op.invocation.clone();
             let index = recorder.invoke(self.process, self.node, invocation);
             let completion = self.send(&op).await?;
             let (is_unknown, response_seq) = match &completion.kind {
@@ -150,12 +151,14 @@ impl Thread {
             } else {
                 tokio::time::sleep(PAUSE.max(self.shared.pause)).await;
             }
+
             if is_unknown {
                 // The operation may still take effect, so continue as a new process, as Jepsen
                 // does.
                 self.process += self.shared.concurrency;
             }
         }
+
         self.shared
             .recorder
             .blamed(self.client.endpoint_penalties());
@@ -168,6 +171,7 @@ impl Thread {
         if self.rng.random_range(0..EARLIER) == 0 {
             epoch = epoch.saturating_sub(self.rng.random_range(1..=EPOCHS_BACK));
         }
+
         let [one, two] = [0, 1].map(|_| self.rng.random_range(0..KEYS_PER_EPOCH));
         let [name, other] = [one, two].map(|of| format!("{epoch}/{of}"));
         let usual = self.rng.random_range(0..10) < 7;
@@ -177,7 +181,8 @@ impl Thread {
             self.rng.random_range(0..OUTPUTS)
         };
         let output = format!("{name} is {variant}");
-        let (key, successor) = (self.key(&name)?, self.key(&other)?);
+        let key = self.key(&name)?;
+        let successor = self.key(&other)?;
         let digest = hex::encode(sha3_256(output.as_bytes()));
         let invocation = match self.rng.random_range(0..100) {
             0..55 => Invocation::Get { key },
@@ -236,7 +241,8 @@ impl Thread {
             output,
             other,
         } = op;
-        let (client, tenant) = (&self.client, self.shared.tenant.as_str());
+        let client = &self.client;
+        let tenant = self.shared.tenant.as_str();
         let wait_for = match self.rng.random_range(0..2) {
             0 => Some(WaitFor::Committed),
             _ => Some(WaitFor::Sealed),
@@ -245,7 +251,8 @@ impl Thread {
             wait_for,
             ..ChangeOptions::default()
         };
-        let (digest, reason) = (sha3_256(output.as_bytes()), "a trial");
+        let digest = sha3_256(output.as_bytes());
+        let reason = "a trial";
         Ok(match invocation {
             Invocation::Get { .. } => {
                 let result = client.get(&fields(name), GetOptions::default()).await;
@@ -269,7 +276,8 @@ impl Thread {
                 Completion::of_reinstate(tenant, back.await)
             }
             Invocation::Supersede { .. } => {
-                let (of, by) = (fingerprint(name)?, fingerprint(other)?);
+                let of = fingerprint(name)?;
+                let by = fingerprint(other)?;
                 let gone = client.supersede(of, by, reason, changes).await;
                 Completion::of_supersede(tenant, gone)
             }

@@ -113,6 +113,7 @@ pub async fn execute_change(
         // An earlier attempt may have got far enough for the new node to be the leader.
         nodes.insert(node);
     }
+
     let leader = leader(nodes, &operator).await?;
     match change {
         MembershipChange::Join(node, _) if membership.is_lost(node) => {}
@@ -163,6 +164,7 @@ async fn join(
     if known(&leader.status().await?.members).is_none() {
         leader.add_node(identity).await?;
     }
+
     if role == JoinRole::Voter {
         let voters = leader.promote_node(node).await?;
         ensure!(voters.contains(&node), "the node is not a voter yet");

@@ -89,6 +89,7 @@ impl Recorder {
         if of_node.next().is_some_and(|last| last.note == checkpoint) {
             return;
         }
+
         let time = self.now_ns();
         recording.checkpoints.push(ObservedCheckpoint {
             node,
@@ -114,6 +115,7 @@ impl Recorder {
         let mut recording = self.recording();
         let events = &mut recording.history.events;
         let index = u64::try_from(events.len()).unwrap_or(u64::MAX);
+
         // Read the clock under the lock, so that times never decrease.
         let time_ns = self.now_ns();
         events.push(Event {

@@ -101,7 +101,9 @@ impl Workload for SustainedWorkload {
     type Answer = RequestId;
 
     async fn round(&self, turn: RoundContext<'_, RequestId>) -> anyhow::Result<()> {
-        let (client, worker, all) = (turn.client, turn.worker, turn.answers);
+        let client = turn.client;
+        let worker = turn.worker;
+        let all = turn.answers;
         let round = worker + turn.round;
         let before = self.failed.load(Ordering::Relaxed);
         match self.call_kind(round) {
@@ -113,6 +115,7 @@ impl Workload for SustainedWorkload {
             CallKind::Get(GetMix::Known) => self.get(client, round, all).await?,
             CallKind::Get(GetMix::New) => self.get_new(client, all).await?,
         }
+
         let failed = self.failed.load(Ordering::Relaxed) > before;
         let rest = Duration::from_micros(self.rest_us.load(Ordering::Relaxed));
         tokio::time::sleep(if failed { rest.max(PAUSE) } else { rest }).await;
@@ -155,6 +158,7 @@ impl SustainedWorkload {
                 CallKind::Get(GetMix::Known)
             };
         }
+
         match round % SET_AMONG_NEW {
             0 => CallKind::Set,
             at if at == SET_AMONG_NEW / 2 => CallKind::Get(GetMix::Known),

@@ -49,6 +49,7 @@ pub(crate) fn count(
         if name.extension().is_none_or(|kind| kind != "jsonl") {
             continue;
         }
+
         let bytes = fs::read(folder.join(&name))?;
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             let line = line.strip_suffix(b"\n").context("incomplete last line")?;
@@ -62,6 +63,7 @@ pub(crate) fn count(
             );
             prev = ChainHash::of(line);
             reconciliation.entries += 1;
+
             let Some(id) = entry.request_id else {
                 reconciliation.internal += 1;
                 continue;
@@ -70,6 +72,7 @@ pub(crate) fn count(
                 reconciliation.failed += 1;
                 continue;
             };
+
             let seen = has_entry.get_mut(at).context("index out of range")?;
             if *seen {
                 let is_read = matches!(entry.op(), Op::CacheReadHit | Op::CacheReadMiss);
@@ -81,6 +84,7 @@ pub(crate) fn count(
             reconciliation.acknowledged += 1;
         }
     }
+
     let lost = has_entry.iter().filter(|seen| !**seen).count();
     ensure!(lost == 0, "{lost} acknowledged requests have no entry");
     Ok(reconciliation)

@@ -103,6 +103,7 @@ impl PlainRun {
                 leaves.extend([leaf, leaf.group().first_guard(), leaf.group().last_guard()]);
             }
         }
+
         leaves.sort();
         leaves.dedup();
         Self { from, to, leaves }
@@ -165,7 +166,9 @@ impl Indexed {
 
     /// Lets the operator change the second run before it is recorded.
     pub fn with(falsify: impl FnOnce(&mut PlainRun)) -> Self {
-        let (sample, runs, of_ann) = (ledger("index"), Vec::new(), Vec::new());
+        let sample = ledger("index");
+        let runs = Vec::new();
+        let of_ann = Vec::new();
         let mut ledger = Self {
             sample,
             runs,
@@ -205,7 +208,8 @@ impl Indexed {
     }
 
     pub fn head(&self, signer: &str, size: u64) -> LinkedHead {
-        let (nodes, size) = (&self.sample.nodes, TreeSize(size));
+        let nodes = &self.sample.nodes;
+        let size = TreeSize(size);
         let head = Head::new(ORIGIN, size, root_at(nodes, size).unwrap());
         let key = HeadKey::generate(ORIGIN, &mut bytes_from("head")).unwrap();
         let mut note = key.sign(&head).unwrap();

@@ -37,6 +37,7 @@ pub fn pack(sample: &Sample, from: u64, to: u64, tenant: Option<&str>) -> Folder
             lines.push(b'\n');
         }
     }
+
     let genesis = Receipt {
         entry: sample.lines[0].clone(),
         proof: TlogProof {

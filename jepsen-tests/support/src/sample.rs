@@ -89,6 +89,7 @@ impl Sample {
             };
             sample.record(subject, "decision", (member, "m"));
         }
+
         sample.record("decision:d", "meeting", ("room", "7"));
         for step in [
             "training_started",
@@ -98,6 +99,7 @@ impl Sample {
         ] {
             sample.record("model:m/1", "model", ("event", step));
         }
+
         sample.erase(Subject::Decision("d".to_owned()));
         sample.seal();
         sample
@@ -270,13 +272,15 @@ impl Sample {
         let Body::Write(body) = &write.body else {
             panic!("entry {write_seq} is no write");
         };
+
         let hit = ReadHit {
             write_seq,
             version: body.version,
             output_hash: body.output_hash,
             semantic: None,
         };
-        let (tenant, subject) = (write.tenant.clone(), write.subject.clone());
+        let tenant = write.tenant.clone();
+        let subject = write.subject.clone();
         self.push(&tenant, subject, Body::ReadHit(hit))
     }
 
@@ -288,6 +292,7 @@ impl Sample {
         let Subject::Fingerprint(fingerprint) = write.subject else {
             panic!("entry {write_seq} is about no fingerprint");
         };
+
         let revoke = Revoke {
             fingerprint,
             output_hash: body.output_hash,
@@ -403,9 +408,11 @@ impl Sample {
         for folder in ["entries", "tree", "checkpoints"] {
             fs::create_dir_all(ledger.join(folder)).unwrap();
         }
+
         let per_file = usize::try_from(ENTRIES_PER_FILE).unwrap();
         for (file, chunk) in self.lines.chunks(per_file).enumerate() {
-            let (mut entries, mut offsets) = (Vec::new(), Vec::new());
+            let mut entries = Vec::new();
+            let mut offsets = Vec::new();
             for line in chunk {
                 entries.extend_from_slice(line);
                 entries.push(b'\n');
@@ -415,6 +422,7 @@ impl Sample {
             fs::write(ledger.join(format!("entries/{first:012}.jsonl")), entries).unwrap();
             fs::write(ledger.join(format!("entries/{first:012}.offsets")), offsets).unwrap();
         }
+
         let mut levels: Vec<Vec<u8>> = Vec::new();
         let mut frontier = candor_ledger::tree::Frontier::new();
         for line in &self.lines {
@@ -424,12 +432,14 @@ impl Sample {
                 levels[level].extend(hash.0);
             });
         }
+
         for (level, hashes) in levels.iter().enumerate() {
             for (file, hashes) in hashes.chunks(per_file * 32).enumerate() {
                 let name = format!("tree/{level:02}-{:012}", file * per_file);
                 fs::write(ledger.join(name), hashes).unwrap();
             }
         }
+
         for (size, note) in &self.notes {
             fs::write(ledger.join(format!("checkpoints/{size:016}")), note).unwrap();
         }
@@ -506,7 +516,8 @@ fn digest_of(tenant: &str, operation: Operation) -> [u8; 32] {
 
 /// The same bytes for the same seed, on every machine.
 pub fn bytes_from(seed: &str) -> impl FnMut(&mut [u8]) + use<> {
-    let (seed, mut block) = (seed.to_owned(), 0_u64);
+    let seed = seed.to_owned();
+    let mut block = 0_u64;
     move |target: &mut [u8]| {
         for chunk in target.chunks_mut(32) {
             let bytes = sha3_256_parts(&[seed.as_bytes(), &block.to_be_bytes()]);

@@ -70,6 +70,7 @@ impl Sample {
             let path = self.path_from(Head::parse_prefix(head).unwrap().size);
             proofs.heads.push(LinkedHead::new((*head).to_owned(), path));
         }
+
         for size in self.notes.keys().copied().map(TreeSize) {
             let root = root_at(&self.nodes, size).unwrap();
             proofs
@@ -93,7 +94,8 @@ impl Sample {
     /// load. Returns the receipts of the rotation and of that seal.
     pub fn rotate(&mut self, seed: &str) -> Vec<Receipt> {
         let next = Sample::empty(seed);
-        let (keys, reason) = (next.genesis().keys, "routine".to_owned());
+        let keys = next.genesis().keys;
+        let reason = "routine".to_owned();
         let body = Body::Keys(Box::new(KeysChange { keys, reason }));
         let seq = self.push_by("operator", Subject::Ledger, body);
         self.write(&format!("during the rotation at {seq}"), b"output");
@@ -113,7 +115,8 @@ impl Sample {
         let subject = &self.entries[usize::try_from(seq.0).unwrap()].subject;
         let mut builder = self.evidence(TENANT, &subject.to_string(), &[Seq(0), seq]);
         for Receipt { entry, proof } in changes {
-            let (line, note) = (str::from_utf8(entry).unwrap(), proof.note.encode());
+            let line = str::from_utf8(entry).unwrap();
+            let note = proof.note.encode();
             builder = builder.entry(line, proof.index, &proof.path, (&note, self.sealed()));
         }
         let evidence = builder.claim(Claim::Entry { seq }).finish().unwrap();

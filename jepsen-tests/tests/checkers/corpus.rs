@@ -57,7 +57,8 @@ fn the_program_exits_with_0_only_if_every_verdict_of_every_run_is_true() {
         }
         to
     };
-    let (good, wrong) = (copy("valid_signed"), copy("lost"));
+    let good = copy("valid_signed");
+    let wrong = copy("lost");
     let unsigned = copy("valid");
     for (runs, code, results) in [
         (vec![&good], 0, "{:valid? true, :alarms {:valid? true, "),
@@ -71,6 +72,7 @@ fn the_program_exits_with_0_only_if_every_verdict_of_every_run_is_true() {
             .unwrap();
         let text = String::from_utf8_lossy(&output.stdout);
         assert_eq!(output.status.code(), Some(code), "{text}");
+
         let written = std::fs::read_to_string(runs[0].join("results.edn")).unwrap();
         assert!(written.starts_with(results), "{written}");
         let register_ops = std::fs::read_to_string(runs[0].join("porcupine.jsonl")).unwrap();
@@ -90,7 +92,8 @@ fn every_case_of_the_corpus_gets_its_verdicts_from_the_checkers_that_it_names() 
             let these = check_results.iter().filter(|item| item.verdict == verdict);
             these.map(|item| item.checker.to_owned()).collect()
         };
-        let (wrong, unknown) = (with_verdict(Verdict::False), with_verdict(Verdict::Unknown));
+        let wrong = with_verdict(Verdict::False);
+        let unknown = with_verdict(Verdict::Unknown);
         if (&wrong, &unknown) != (&expect.r#false, &expect.unknown) {
             let details: Vec<_> = check_results
                 .iter()
@@ -105,6 +108,7 @@ fn every_case_of_the_corpus_gets_its_verdicts_from_the_checkers_that_it_names() 
                 details.join("\n")
             ));
         }
+
         for checker in check::ALL
             .iter()
             .filter(|item| expect.r#false.contains(item.name))
@@ -112,6 +116,7 @@ fn every_case_of_the_corpus_gets_its_verdicts_from_the_checkers_that_it_names() 
             *found_by.entry(checker.name).or_default() += 1;
         }
     }
+
     assert!(problems.is_empty(), "{}", problems.join("\n"));
     let idle = check::ALL
         .iter()

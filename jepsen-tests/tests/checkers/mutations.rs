@@ -188,6 +188,7 @@ pub(crate) fn move_to_end(run: &mut RunFiles, which: fn(&OpResult) -> bool) {
             response.size = None;
         }
     }
+
     events.extend(moved);
     // Give it its own session, so that only the order is wrong.
     run.plan["concurrency"] = json!(200);
@@ -212,6 +213,7 @@ pub(crate) fn last_at(run: &mut RunFiles, at: usize) {
         event.time_ns = last_ns + step * 1_000_000;
         event.process = Process::Client(100);
     }
+
     events.extend(moved);
     run.plan["concurrency"] = json!(200);
     number(run);
@@ -260,6 +262,7 @@ pub(crate) fn hit_instead(
         entries[at]["body"] =
             json!({"output_hash": digest, "version": version, "write_seq": write_seq});
     });
+
     let target = responses(&mut run)
         .find(|item| item.seq == response.seq)
         .unwrap();
@@ -285,6 +288,7 @@ pub(crate) fn miss_instead(key: &str, miss: &Miss) -> RunFiles {
         last["op"] = json!("cache.read_miss");
         last["body"] = json!({"reason": miss.as_str()});
     });
+
     let target = responses(&mut run)
         .find(|item| item.seq == response.seq)
         .unwrap();
@@ -302,6 +306,7 @@ pub(crate) fn conflict_overwrote() -> RunFiles {
         let body = &mut entries.last_mut().unwrap()["body"];
         body["output_hash"] = json!(format!("sha3-256:{}", output("F")));
     });
+
     let target = responses(&mut run)
         .find(|item| item.seq == response.seq)
         .unwrap();

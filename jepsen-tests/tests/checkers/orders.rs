@@ -100,6 +100,7 @@ fn is_an_order<M: Model>(calls: &[Call<M::Op>], order: &[usize]) -> bool {
         }
         state = next;
     }
+
     let placed: BTreeSet<_> = order.iter().collect();
     let acknowledged = calls
         .iter()
@@ -128,12 +129,15 @@ pub(crate) fn agree(history: &History, of: &str) -> (bool, bool) {
     let Ok(operations) = history.operations() else {
         return (true, true);
     };
-    let (mut product, mut plain) = (true, true);
+
+    let mut product = true;
+    let mut plain = true;
     for (key, calls) in by_key(&operations) {
         let verdict = ours::<Product>(&calls);
         assert_eq!(verdict, theirs::<Product>(&calls), "{of}, key {key}");
         product &= verdict;
     }
+
     let projected = read_register_ops(&RegisterOp::to_jsonl(&operations));
     for (key, calls) in RegisterOp::by_key(&operations) {
         let theirs_of = &projected[&key];
@@ -145,6 +149,7 @@ pub(crate) fn agree(history: &History, of: &str) -> (bool, bool) {
         );
         plain &= verdict;
     }
+
     assert!(
         plain || !product,
         "{of}: linearizable as results, but not as registers"
@@ -180,7 +185,9 @@ fn read_register_ops(text: &str) -> BTreeMap<String, Vec<Call<RegisterOp>>> {
 fn two_searches_agree_on_random_runs_and_on_runs_with_one_response_changed() {
     let seed = workload::seed();
     let mut rng = Rng::seed_from_u64(seed);
-    let (mut possible, mut impossible, mut by_register) = (0, 0, 0);
+    let mut possible = 0;
+    let mut impossible = 0;
+    let mut by_register = 0;
     for run in 0..RUNS {
         let unknown_one_in = [0, 20, 6][rng.random_range(0..3)];
         let shape = Shape {
@@ -201,6 +208,7 @@ fn two_searches_agree_on_random_runs_and_on_runs_with_one_response_changed() {
         impossible += u32::from(!product);
         by_register += u32::from(!plain);
     }
+
     println!(
         "{RUNS} runs: {possible} linearizable, {impossible} not, {by_register} not even as \
              registers"
@@ -221,6 +229,7 @@ fn change_one_response(history: &mut History, rng: &mut Rng) -> bool {
     if results.is_empty() {
         return false;
     }
+
     let at = rng.random_range(0..results.len());
     let other = output(["a", "b", "c", "never set"][rng.random_range(0..4)]);
     let was = results[at].clone();
@@ -327,6 +336,7 @@ fn the_search_finds_the_known_verdicts_on_102_histories_of_etcd() {
         let Some((number, expected)) = case.and_then(|case| case.split_once(", ")) else {
             continue;
         };
+
         let log = format!(
             "test_data/jepsen/etcd_{:03}.log",
             number.parse::<u32>().unwrap()
@@ -350,6 +360,7 @@ fn etcd_calls(log: &str) -> Vec<Call<EtcdOp>> {
         let Some((_, event)) = line.split_once("jepsen.util - ") else {
             continue;
         };
+
         let mut words = event.split_whitespace();
         let Some(process) = words.next().and_then(|word| word.parse().ok()) else {
             continue;
@@ -357,6 +368,7 @@ fn etcd_calls(log: &str) -> Vec<Call<EtcdOp>> {
         let (Some(kind), Some(f)) = (words.next(), words.next()) else {
             continue;
         };
+
         let value: String = words.collect::<Vec<_>>().join(" ");
         if kind == ":invoke" {
             open.insert(process, (calls.len(), value.clone()));
@@ -368,6 +380,7 @@ fn etcd_calls(log: &str) -> Vec<Call<EtcdOp>> {
             });
             continue;
         }
+
         let Some((at, argument)) = open.remove(&process) else {
             continue;
         };
@@ -386,7 +399,8 @@ fn etcd_op(f: &str, argument: &str, value: &str, kind: &str) -> EtcdOp {
         (":write", _) => EtcdOp::Write(number(argument).unwrap()),
         _ => {
             let (from, to) = argument.split_once(' ').unwrap();
-            let (from, to) = (number(from).unwrap(), number(to).unwrap());
+            let from = number(from).unwrap();
+            let to = number(to).unwrap();
             match kind {
                 ":ok" => EtcdOp::Cas(from, to, true),
                 ":fail" => EtcdOp::Cas(from, to, false),
@@ -410,6 +424,7 @@ fn porcupine_folder() -> PathBuf {
         );
         String::from_utf8(output.stdout).unwrap()
     };
+
     // Restrict to this platform, since other platforms' dependencies are not downloaded.
     let version = cargo(&["-vV"]);
     let host = version

@@ -542,6 +542,7 @@ fn the_corpus_matches_its_generator() {
         if plant.name == "valid_two_nodes" {
             files.insert("history.jsonl".to_owned(), run.history.to_jsonl());
         }
+
         let expect = json!({"says": plant.says, "false": plant.wrong, "unknown": plant.unknown});
         files.insert("expect.json".to_owned(), format!("{expect:#}\n"));
         if writes {
@@ -550,6 +551,7 @@ fn the_corpus_matches_its_generator() {
                 std::fs::write(folder.join(name), text).unwrap();
             }
         }
+
         assert!(
             read_files(&folder) == files,
             "`{}` differs: CANDOR_CORPUS=write",
@@ -557,6 +559,7 @@ fn the_corpus_matches_its_generator() {
         );
         names.push(plant.name.to_owned());
     }
+
     names.sort();
     let mut there: Vec<String> = corpus::cases().into_iter().map(|case| case.name).collect();
     there.sort();
@@ -592,9 +595,11 @@ fn random_runs_of_a_correct_cluster_are_valid() {
         stored.plan["demands"] = json!({"ok": 50, "ok_of": {}, "ok_during": {}});
         stored.history = made.history;
         stored.chains = BTreeMap::from([(1, made.world.lines)]);
+
         let path = folder.path().join(run.to_string());
         stored.write(&path);
         let check_results = check::check_all(&Run::read(&path).unwrap());
+
         // No receipts were recorded, and the checkpoints belong to another run.
         for check_result in check_results {
             let is_about_it =

@@ -80,6 +80,7 @@ pub(crate) fn run(seed: u64, shape: Shape) -> RandomRun {
     for thread in 0..shape.threads {
         running.plan(thread + 1, Next::Invoke { thread });
     }
+
     while let Some(Reverse((now_ns, _, next))) = running.agenda.pop() {
         running.happen(now_ns, next);
     }
@@ -121,6 +122,7 @@ impl Running {
         if invoked_so_far == self.shape.operations {
             return;
         }
+
         let (invocation, id) = match self.pick_retry() {
             Some(before) => (before.invocation, before.id),
             None => (self.random_invocation(), self.world.fresh_id(now_ns)),
@@ -137,12 +139,14 @@ impl Running {
             response: None,
             is_unknown,
         });
+
         let effect_ns = self.soon(now_ns, 2_000);
         let answer_ns = if is_unknown {
             self.soon(now_ns, 3_000)
         } else {
             self.soon(effect_ns, 2_000)
         };
+
         // An unknown operation takes effect before its timeout, after it, much later, or never.
         match is_unknown.then(|| self.rng.random_range(0..4)) {
             Some(0) => {}
@@ -174,7 +178,8 @@ impl Running {
             response,
             is_unknown,
         } = &self.calls[call];
-        let (thread, f) = (*thread, invocation.f());
+        let thread = *thread;
+        let f = invocation.f();
         let kind = match response {
             Some(response) if !is_unknown => EventKind::Ok {
                 f,

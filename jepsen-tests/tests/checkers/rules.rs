@@ -199,6 +199,7 @@ fn an_invalid_run_directory_is_rejected() {
             Some(text) => std::fs::write(&file, text).unwrap(),
             None => std::fs::remove_file(&file).unwrap(),
         }
+
         let error = Run::read(&path).map(|_| ()).unwrap_err().to_string();
         match before {
             Some(before) => std::fs::write(&file, before).unwrap(),
@@ -207,6 +208,7 @@ fn an_invalid_run_directory_is_rejected() {
         error
     };
     responses(&mut run).next().unwrap().seq += 1;
+
     let other = run.history.to_jsonl();
     for (name, text, description) in [
         ("run.json", None, "is missing"),

@@ -110,7 +110,8 @@ impl Scenario {
             EventKind::Ok { response, .. } => Some(response),
             _ => None,
         });
-        let (last, before) = (responses.next().unwrap(), responses.next().unwrap());
+        let last = responses.next().unwrap();
+        let before = responses.next().unwrap();
         std::mem::swap(last, before);
     }
 
@@ -176,17 +177,20 @@ impl Scenario {
     }
 
     pub(crate) fn revoke(&self, key: &str, name: &str) -> Invocation {
-        let (key, output) = (self.keys[key].clone(), output(name));
+        let key = self.keys[key].clone();
+        let output = output(name);
         Invocation::Revoke { key, output }
     }
 
     pub(crate) fn reinstate(&self, key: &str, name: &str) -> Invocation {
-        let (key, output) = (self.keys[key].clone(), output(name));
+        let key = self.keys[key].clone();
+        let output = output(name);
         Invocation::Reinstate { key, output }
     }
 
     fn response(&mut self, thread: u64, invocation: &Invocation, response: &Response) {
-        let (f, response) = (invocation.f(), response.clone());
+        let f = invocation.f();
+        let response = response.clone();
         self.record(thread, EventKind::Ok { f, response });
     }
 
@@ -251,7 +255,8 @@ impl Scenario {
         self.wait(SHORT_MS + 100);
         self.invoke(1, &self.get("k3"));
         self.invoke(0, &self.set("k3", "D", LONG_MS));
-        let (key, successor) = (self.keys["k3"].clone(), self.keys["k1"].clone());
+        let key = self.keys["k3"].clone();
+        let successor = self.keys["k1"].clone();
         self.invoke(0, &Invocation::Supersede { key, successor });
         self.invoke(1, &self.get("k3"));
         self.invoke(0, &self.set("k3", "C", LONG_MS));
@@ -359,6 +364,7 @@ impl RunFiles {
                 by_size.insert(size, note(&checkpoint, self.is_signed));
             }
         }
+
         self.checkpoints = by_size.values().map(Note::encode).collect();
         let receipt = |(index, seq): &(u64, u64)| {
             let after = if *index == 0 { *seq } else { 1_000 };
@@ -398,6 +404,7 @@ impl RunFiles {
         for (node, chain) in &self.chains {
             files.insert(format!("chain-{node}.jsonl"), lines(chain));
         }
+
         for (node, chain) in &self.left {
             files.insert(format!("left-{node}.jsonl"), lines(chain));
         }
@@ -438,6 +445,7 @@ fn linked(entries: Vec<Value>) -> Vec<String> {
         entry["n"] = json!(n);
         entry["subject_prev"] = json!(last.map(|(_, seq)| seq));
         ends.insert(lifecycle, (n, seq));
+
         let line = entry.to_string();
         prev = ChainHash::of(line.as_bytes());
         lines.push(line);
@@ -452,6 +460,7 @@ fn note(checkpoint: &Checkpoint, is_signed: bool) -> Note {
         let signatures = Vec::new();
         return Note { text, signatures };
     }
+
     let log = KEYS
         .sign(text.as_bytes(), &mut bytes_from("hedge"))
         .unwrap();

@@ -101,7 +101,8 @@ const DAMAGES: [Damage; 5] = [
 fn a_stored_run_is_valid_and_each_damaged_copy_fails_for_its_own_reason() {
     let good = Run::read(&stored()).unwrap();
     for check_result in check::check_all(&good) {
-        let (checker, findings) = (check_result.checker, &check_result.findings);
+        let checker = check_result.checker;
+        let findings = &check_result.findings;
         assert_eq!(
             check_result.verdict,
             Verdict::True,
@@ -121,7 +122,8 @@ fn a_stored_run_is_valid_and_each_damaged_copy_fails_for_its_own_reason() {
         let run = Run::read(folder.path()).unwrap();
         let check_results = check::check_all(&run);
         for check_result in &check_results {
-            let (checker, findings) = (check_result.checker, &check_result.findings);
+            let checker = check_result.checker;
+            let findings = &check_result.findings;
             let due = expected_findings.iter().filter(|(by, _)| *by == checker);
             for (_, part) in due.clone() {
                 let is_reported = findings.iter().any(|finding| finding.contains(part));
@@ -130,6 +132,7 @@ fn a_stored_run_is_valid_and_each_damaged_copy_fails_for_its_own_reason() {
                     "{description}: {checker} does not report `{part}`: {findings:?}"
                 );
             }
+
             let expected = [Verdict::True, Verdict::False][usize::from(due.count() > 0)];
             assert_eq!(
                 check_result.verdict, expected,
@@ -161,7 +164,8 @@ fn a_ledger_with_the_bytes_of_a_torn_write_is_a_finding() {
 fn both_searches_find_an_order_for_the_stored_run() {
     let named = std::env::var_os("CANDOR_RUNS").unwrap_or_else(|| stored().into());
     for folder in std::env::split_paths(&named) {
-        let (run, name) = (Run::read(&folder).unwrap(), folder.display().to_string());
+        let run = Run::read(&folder).unwrap();
+        let name = folder.display().to_string();
         assert_eq!(orders::agree(&run.history, &name), (true, true), "{name}");
         println!("{name}: both find an order");
     }

@@ -139,6 +139,7 @@ impl World {
         self.commands += 1;
         let mut decision = rules::decide(&self.state, &stamp, items, closes).unwrap();
         self.state.apply(&decision.changes);
+
         let lines = decision.entries.into_iter().map(|(_, line)| line);
         self.lines
             .extend(lines.map(|line| String::from_utf8(line).unwrap()));
@@ -188,7 +189,8 @@ pub(crate) fn output(name: &str) -> String {
 
 /// Returns a deterministic byte source for a seed.
 pub(crate) fn bytes_from(seed: &str) -> impl FnMut(&mut [u8]) + use<> {
-    let (seed, mut block) = (seed.to_owned(), 0_u64);
+    let seed = seed.to_owned();
+    let mut block = 0_u64;
     move |target: &mut [u8]| {
         for chunk in target.chunks_mut(32) {
             let bytes = sha3_256(format!("{seed}/{block}").as_bytes());

@@ -28,6 +28,7 @@ async fn an_absent_and_a_new_node_catch_up_despite_killed_leaders_and_a_forging_
     let clients = clients(&cluster);
     let mut load = workload::start("catch-up", &clients, 3);
     load.wait_for(30).await.unwrap();
+
     let absent = lead_elsewhere(&cluster).await;
     cluster.kill(absent).unwrap();
 
@@ -36,6 +37,7 @@ async fn an_absent_and_a_new_node_catch_up_despite_killed_leaders_and_a_forging_
     for node in (1..=3).filter(|node| *node != absent) {
         purged_above(&cluster, node, last, &mut load).await;
     }
+
     // Startup restores each file's last block from the marker, so the forgery must be before it.
     while cluster.status(FORGER).await.unwrap().ledger_size < 300 {
         load.wait_for(20).await.unwrap();
@@ -55,6 +57,7 @@ async fn an_absent_and_a_new_node_catch_up_despite_killed_leaders_and_a_forging_
         load.wait_for(20).await.unwrap();
         cluster.start(leader).await.unwrap();
     }
+
     load.wait_for(40).await.unwrap();
     let failed = load.failed_rounds();
     let acknowledged = load.finish().await.unwrap();
@@ -69,6 +72,7 @@ async fn an_absent_and_a_new_node_catch_up_despite_killed_leaders_and_a_forging_
             "node {node} did not install a snapshot"
         );
     }
+
     cluster.stop(FORGER).await.unwrap();
     for patch in patches {
         patch.undo();
@@ -90,6 +94,7 @@ async fn an_absent_and_a_new_node_catch_up_despite_killed_leaders_and_a_forging_
         acknowledged.len(),
         "acknowledged requests were lost"
     );
+
     let names: Vec<String> = acknowledged.iter().map(|item| item.name.clone()).collect();
     for some in names.chunks(50).take(4) {
         get_all(&clients[0], some).await.unwrap();
@@ -140,8 +145,10 @@ fn change(folder: &Path) -> Vec<Patch> {
     let mut lines = fs::read(&entries).unwrap();
     let ends = lines.iter().enumerate().filter(|(_, byte)| **byte == b'\n');
     let ends: Vec<usize> = ends.map(|(at, _)| at).take(CHANGED + 1).collect();
-    let (start, end) = (ends[CHANGED - 1] + 1, ends[CHANGED]);
+    let start = ends[CHANGED - 1] + 1;
+    let end = ends[CHANGED];
     lines[start + 20] ^= 1;
+
     let leaf = leaf_hash(&lines[start..end]).0;
     vec![
         Patch::make(&entries, start, &lines[start..end]),
@@ -159,7 +166,8 @@ struct Patch {
 impl Patch {
     fn make(file: &Path, at: usize, bytes: &[u8]) -> Self {
         let before = fs::read(file).unwrap()[at..][..bytes.len()].to_vec();
-        let (file, patch) = (file.to_owned(), bytes);
+        let file = file.to_owned();
+        let patch = bytes;
         Self::put(&file, at, patch);
         Self { file, at, before }
     }

@@ -31,6 +31,7 @@ async fn a_leader_whose_clock_jumps_steps_down_and_timestamps_no_entry() {
         };
         let handed = tokio::time::timeout(WAIT_TIMEOUT, another).await;
         handed.expect("the node still leads although its clock is off by an hour");
+
         let name = number.to_string();
         let set = client.set_attested(&fields(&name), "an output", TTL).await;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();

@@ -48,7 +48,8 @@ pub(crate) fn patient_client(cluster: &Cluster, first: u64) -> Client {
 }
 
 pub(crate) async fn set(client: &Client, number: u32) {
-    let (fields, output) = (fields(number), output(number));
+    let fields = fields(number);
+    let output = output(number);
     let set = client.set_attested(&fields, output, TTL).await;
     set.unwrap();
 }

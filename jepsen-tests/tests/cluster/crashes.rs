@@ -38,6 +38,7 @@ async fn nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once_twenty_t
         cluster.kill_all().unwrap();
         cluster.start_all().await.unwrap();
     }
+
     load.wait_for(40).await.unwrap();
     let failed = load.failed_rounds();
     let acknowledged = load.finish().await.unwrap();
@@ -72,6 +73,7 @@ async fn a_deleted_damaged_or_stale_state_is_rebuilt_from_the_ledger() {
     cluster.stop(3).await.unwrap();
     let old = cluster.root().join("old-state");
     directories::copy(&cluster.folder(3).join("state"), &old).unwrap();
+
     let old_size = replay_state(&cluster, 3, None).size;
     cluster.start(3).await.unwrap();
     acknowledged.extend(run_load(&clients, "second", 60).await);
@@ -93,6 +95,7 @@ async fn a_deleted_damaged_or_stale_state_is_rebuilt_from_the_ledger() {
                 line.contains(&want.digest),
                 "wrong state, expected {want:?}:\n{line}"
             );
+
             let origin = match (node, round) {
                 // In a truncated file, the engine finds either an older store or none.
                 (2, CUT) => "origin=",
@@ -101,10 +104,12 @@ async fn a_deleted_damaged_or_stale_state_is_rebuilt_from_the_ledger() {
             };
             assert!(line.contains(origin), "want {origin}:\n{line}");
         }
+
         // The nodes must keep deciding alike: different states would produce different entries.
         acknowledged.extend(run_load(&clients, &format!("round {round}"), 30).await);
         all_values_are_served(&clients[usize::from(round)], &acknowledged).await;
     }
+
     cluster.settle().await.unwrap();
     let same = cluster.compare_ledgers().unwrap();
     let present = present(&cluster.entries(2).unwrap(), &acknowledged);
@@ -140,6 +145,7 @@ fn present(entries: &[Entry], acknowledged: &[Acknowledged]) -> usize {
             by_id.entry(id).or_default().push(entry.op());
         }
     }
+
     let is_found = |item: &&Acknowledged| match (item.kind, by_id.get(&item.id)) {
         (_, None) => false,
         (RequestKind::Set, Some(ops)) => {
@@ -228,6 +234,7 @@ fn replay_state(cluster: &Cluster, node: u64, size: Option<usize>) -> ReplayedSt
         let changes = evolve(&state, &entry, line).unwrap();
         state.apply(&changes);
     }
+
     let digest = TaggedDigest::sha3(state.digest().0).to_string();
     let digest = digest.trim_start_matches("sha3-256:").to_owned();
     ReplayedState { size, digest }

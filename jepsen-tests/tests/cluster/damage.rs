@@ -37,6 +37,7 @@ async fn a_follower_whose_first_entry_is_damaged_neither_seals_nor_leads() {
     let others = cluster.nodes().filter(|node| *node != leader);
     let damaged = others.last().unwrap();
     flip_bit(&cluster.folder(damaged).join(LINES), 40).unwrap();
+
     // Every seal reads the log's origin from the first entry.
     set(&client, 100).await;
     let status = wait_for_damage(&cluster, damaged).await;
@@ -57,11 +58,13 @@ async fn a_follower_whose_first_entry_is_damaged_neither_seals_nor_leads() {
     assert_eq!(refused.code(), "MEMBERSHIP_REFUSED");
     assert_eq!(cluster.leader().await.unwrap(), leader);
     operator.transfer_leadership(None).await.unwrap();
+
     let mut others = cluster
         .nodes()
         .filter(|node| ![leader, damaged].contains(node));
     assert_eq!(cluster.leader().await.ok(), others.next());
     set(&client, 101).await;
+
     // It refuses to serve the damaged entry, but serves the rest.
     let itself = cluster.operator(damaged).unwrap();
     let refused = itself.list_entries(0).await.unwrap_err();
@@ -103,6 +106,7 @@ async fn a_leader_that_reads_a_damaged_entry_hands_over_and_the_read_is_served()
     let lines = bytes.split_inclusive(|byte| *byte == b'\n').take(write);
     let start: usize = lines.map(<[u8]>::len).sum();
     flip_bit(&cluster.folder(damaged).join(LINES), start + 40).unwrap();
+
     // Seals do not read that entry, but the proof of a hit does.
     set(&client, 100).await;
     assert!(cluster.status(damaged).await.unwrap().damages.is_empty());
@@ -135,6 +139,7 @@ async fn a_leader_with_a_damaged_value_withholds_it_and_another_serves_it() {
     assert_eq!(status.damages[0].kind(), DamageKind::Value);
     assert!(status.damages[0].file.starts_with("values/"));
     assert!(status.trouble.iter().any(|text| text.contains("values/")));
+
     // The ledger does not depend on values, so the node stays ready and keeps cosigning.
     assert!(
         cluster
@@ -142,6 +147,7 @@ async fn a_leader_with_a_damaged_value_withholds_it_and_another_serves_it() {
             .unwrap()
             .contains("ready\n")
     );
+
     let metrics = cluster.http_get(damaged, "/metrics").unwrap();
     assert!(metrics.contains(r#"candor_storage_damages_total{kind="value"} 1"#));
     cluster.settle().await.unwrap();
@@ -204,6 +210,7 @@ async fn a_corrupted_byte_in_any_file_of_a_stopped_node_is_repaired_or_reported(
     for number in 0..12 {
         set(&client, number).await;
     }
+
     let node = follower(&cluster).await;
     cluster.settle().await.unwrap();
     cluster.stop(node).await.unwrap();
@@ -222,6 +229,7 @@ async fn a_corrupted_byte_in_any_file_of_a_stopped_node_is_repaired_or_reported(
         let len = usize::try_from(folder.join(&file).metadata().unwrap().len()).unwrap();
         let at = if in_last { len / 2 } else { 40.min(len - 1) };
         flip_bit(&folder.join(&file), at).unwrap();
+
         let left = starts_and_heals(&mut cluster, node, &file).await;
         println!(
             "`{file}`, byte {at}: {}",
@@ -232,10 +240,12 @@ async fn a_corrupted_byte_in_any_file_of_a_stopped_node_is_repaired_or_reported(
         if cluster.pid(node).is_some() {
             cluster.stop(node).await.unwrap();
         }
+
         if left.is_some() {
             flip_bit(&folder.join(&file), at).unwrap();
         }
     }
+
     cluster.start(node).await.unwrap();
     wait_for_no_alarms(&cluster, node).await;
     get(&patient_client(&cluster, node), 0).await;
@@ -258,12 +268,14 @@ async fn starts_and_heals(cluster: &mut Cluster, node: u64, file: &str) -> Optio
         let message = log.lines().last().and_then(needs_operator);
         return Some(message.unwrap_or_else(|| panic!("`{file}`: {log}")));
     }
+
     let until = Instant::now() + WAIT_TIMEOUT;
     loop {
         let alarms = cluster.status(node).await.unwrap().trouble.join(", ");
         if let Some(message) = needs_operator(&alarms) {
             return Some(message);
         }
+
         let error = match (alarms.is_empty(), cluster.settle().await) {
             (true, Ok(_)) => cluster
                 .compare_ledgers()

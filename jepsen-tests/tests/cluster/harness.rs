@@ -40,6 +40,7 @@ async fn a_cluster_of_processes_serves_loses_nodes_and_settles() {
         let log = cluster.log_text(node);
         assert!(!log.contains("did not end in time"), "node {node}:\n{log}");
     }
+
     let entries = cluster.entries(leader).unwrap();
     let actors: Vec<_> = entries
         .iter()
@@ -51,6 +52,7 @@ async fn a_cluster_of_processes_serves_loses_nodes_and_settles() {
         })
         .map(|entry| (entry.tenant.as_str(), entry.actor.as_str()))
         .collect();
-    let (ours, theirs) = (("acme", "service-a"), ("globex", "service-g"));
+    let ours = ("acme", "service-a");
+    let theirs = ("globex", "service-g");
     assert_eq!(actors, [ours, ours, theirs]);
 }

@@ -34,6 +34,7 @@ async fn one_changed_byte_of_any_kind_heals_on_a_follower_and_on_the_leader_unde
     for number in 0..12 {
         set(&client, number).await;
     }
+
     let load = Load::start(&[client], 1, Served);
     flips(&cluster).await;
     rewrites(&cluster).await;
@@ -68,6 +69,7 @@ async fn flips(cluster: &Cluster) {
             flip_bit(&file, at).unwrap();
             healed(cluster, node, before).await;
             let is = std::fs::read(&file).unwrap();
+
             // A repaired value is appended, and lookups find the new copy first.
             assert_eq!(
                 was.get(at) == is.get(at),
@@ -82,7 +84,8 @@ async fn flips(cluster: &Cluster) {
 /// Rewrites an entry together with every hash above it, on each node.
 async fn rewrites(cluster: &Cluster) {
     for node in cluster.nodes() {
-        let (lines, before) = (cluster.folder(node).join(LINES), repairs(cluster, node));
+        let lines = cluster.folder(node).join(LINES);
+        let before = repairs(cluster, node);
         let was = std::fs::read(&lines).unwrap();
         rewrite(&cluster.folder(node), 3);
         healed(cluster, node, before).await;
@@ -91,6 +94,7 @@ async fn rewrites(cluster: &Cluster) {
             is.starts_with(&was),
             "the edit of node {node} is still there"
         );
+
         let log = cluster.log_text(node);
         assert!(log.contains(&format!("file=\"{LINES}\"")) && log.contains("seq=3"));
         println!("an entry of node {node}, with every hash above it: healed");
@@ -121,7 +125,8 @@ async fn rewritten_from_memory(cluster: &Cluster) {
         ("marker.1", 40),
     ] {
         for node in cluster.nodes() {
-            let (path, before) = (cluster.folder(node).join(file), repairs(cluster, node));
+            let path = cluster.folder(node).join(file);
+            let before = repairs(cluster, node);
             if path.metadata().unwrap().len() > u64::try_from(at).unwrap() {
                 flip_bit(&path, at).unwrap();
                 healed(cluster, node, before).await;
@@ -207,6 +212,7 @@ fn group_of(folder: &Path, newest: bool) -> (PathBuf, usize) {
     } else {
         groups.get(groups.len() / 2)
     };
+
     // Use its header, since a group that only closes the log has no records.
     (path, group.unwrap() + 20)
 }
@@ -229,6 +235,7 @@ fn rewrite(folder: &Path, seq: usize) {
         let Ok(file) = std::fs::File::options().read(true).write(true).open(path) else {
             return;
         };
+
         let at = |index: usize| u64::try_from(index * 32).unwrap();
         if file.metadata().unwrap().len() <= at(index) {
             return;
@@ -238,6 +245,7 @@ fn rewrite(folder: &Path, seq: usize) {
         if file.read_exact_at(&mut sibling, at(index ^ 1)).is_err() {
             return;
         }
+
         let sibling = NodeHash(sibling);
         hash = match index % 2 {
             0 => node_hash(&hash, &sibling),

@@ -54,7 +54,8 @@ async fn sealed_after(client: &Client, time: Micros) {
 /// Takes a result through miss, set, hit, expiry, set, revocation, reinstatement and model
 /// supersession. Returns the last event once the ledger is sealed beyond it.
 async fn run_lifecycle(client: &Client, about: &FingerprintFields) -> Entry {
-    let (fingerprint, options) = (client.fingerprint(about).unwrap(), ChangeOptions::default());
+    let fingerprint = client.fingerprint(about).unwrap();
+    let options = ChangeOptions::default();
     let subject = Subject::Fingerprint(fingerprint);
     client.get(about, GetOptions::default()).await.unwrap();
     let short = Duration::from_millis(SHORT_MS);
@@ -62,6 +63,7 @@ async fn run_lifecycle(client: &Client, about: &FingerprintFields) -> Entry {
     client.get(about, GetOptions::default()).await.unwrap();
     tokio::time::sleep(short).await;
     client.set_attested(about, "y", TTL).await.unwrap();
+
     let hash = sha3_256(b"y");
     client
         .revoke(fingerprint, hash, "wrong", options)
@@ -76,6 +78,7 @@ async fn run_lifecycle(client: &Client, about: &FingerprintFields) -> Entry {
         .await
         .unwrap();
     client.get(about, GetOptions::default()).await.unwrap();
+
     let last = client
         .auditlog(&subject.to_string())
         .await
@@ -96,6 +99,7 @@ async fn refuses_what_it_cannot_know(cluster: &Cluster, subject: &Subject, past:
         let refused = client.auditlog_as_of(&subject.to_string(), moment).await;
         assert!(matches!(refused, Err(Error::Field(_))), "{refused:?}");
     }
+
     let other = cluster.client("service-g").unwrap();
     other
         .get(&fields("asked"), GetOptions::default())
@@ -144,6 +148,7 @@ async fn every_past_state_of_a_result_is_reported_and_proved_by_later_events() {
         assert_eq!(past.trail.entries, trail.entries.get(..=at).unwrap());
         assert_eq!(past.next, events.get(at + 1).map(|next| next.seq));
     }
+
     assert_eq!(events.last().unwrap().op(), Op::CacheReadMiss);
 
     // Before the first event the result was absent, which that event proves. It expires on time,
@@ -153,6 +158,7 @@ async fn every_past_state_of_a_result_is_reported_and_proved_by_later_events() {
         (state(&before), before.next),
         (State::Absent, Some(events[0].seq))
     );
+
     let read = events
         .iter()
         .find(|event| event.op() == Op::CacheReadHit)
@@ -172,6 +178,7 @@ async fn every_past_state_of_a_result_is_reported_and_proved_by_later_events() {
         state(&as_of(&client, &subject, Moment::At(deadline)).await),
         State::Expired
     );
+
     let models = client
         .auditlog(&Subject::Model(model("1")).to_string())
         .await

@@ -23,6 +23,7 @@ async fn a_new_node_votes_and_cosigns_and_a_removed_one_no_longer_counts() {
     for number in 0..5 {
         set(&client, number).await;
     }
+
     let joined = cluster.create_node().unwrap();
     cluster.start(joined).await.unwrap();
     cluster.add(joined).await.unwrap();
@@ -33,11 +34,13 @@ async fn a_new_node_votes_and_cosigns_and_a_removed_one_no_longer_counts() {
     // With one of the first three down, a majority of four needs the new node.
     let leader = cluster.leader().await.unwrap();
     let mut first = (1..=3).filter(|node| *node != leader);
-    let (down, leaving) = (first.next().unwrap(), first.next().unwrap());
+    let down = first.next().unwrap();
+    let leaving = first.next().unwrap();
     let policy = cluster.operator(leader).unwrap().policy().await.unwrap();
     assert!(policy.contains("group nodes 3 node-1 node-2 node-3 node-4"));
     cluster.kill(down).unwrap();
     set(&client, 11).await;
+
     let of_four = with_policy(&cluster, &policy);
     let without_one: Vec<u64> = (1..=4).filter(|node| *node != down).collect();
     assert_eq!(vouched(&of_four).await, without_one);
@@ -48,6 +51,7 @@ async fn a_new_node_votes_and_cosigns_and_a_removed_one_no_longer_counts() {
     let removed = operator.remove_node(leaving).await.unwrap();
     let left: Vec<u64> = (1..=4).filter(|node| *node != leaving).collect();
     assert_eq!(removed.voters, left);
+
     // A client that pinned the first three would trust only two of the members, so it needs the new
     // policy.
     let policy = operator.policy().await.unwrap();
@@ -57,6 +61,7 @@ async fn a_new_node_votes_and_cosigns_and_a_removed_one_no_longer_counts() {
         set(&of_three, number).await;
         assert!(!vouched(&of_three).await.contains(&leaving));
     }
+
     let again = cluster.add(leaving).await.unwrap_err().to_string();
     assert!(again.contains("MEMBERSHIP_REFUSED"), "{again}");
     // Requests that the removed node forwards are refused.
@@ -118,6 +123,7 @@ async fn a_node_removed_while_down_reports_it_and_does_not_campaign() {
     tokio::time::timeout(WAIT_TIMEOUT, logs_removal)
         .await
         .unwrap();
+
     let lines = || cluster.log_text(gone).lines().count();
     let before = lines();
     // Longer than any election timeout.
@@ -142,6 +148,7 @@ async fn clients_and_auditors_who_know_only_the_first_members_follow_to_the_last
     let client = remembering(&cluster);
     set(&client, 0).await;
     client.flush().unwrap();
+
     let early = cluster.root().join("early.note");
     std::fs::copy(&remembered, &early).unwrap();
     let (stop, mut stopped) = tokio::sync::oneshot::channel::<()>();
@@ -164,14 +171,17 @@ async fn clients_and_auditors_who_know_only_the_first_members_follow_to_the_last
         leader.remove_node(*old).await.unwrap();
         cluster.stop(*old).await.unwrap();
     }
+
     stop.send(()).unwrap();
     let (client, number) = load.await.unwrap();
     set(&client, number).await;
     let last: Vec<u64> = replaced.iter().map(|(_, new)| *new).collect();
+
     // The client updates only as far as needed, and two of its members may still be enough.
     let followed = client.current_policy();
     assert!(nodes(&followed).iter().any(|node| last.contains(node)));
     assert_eq!(client.policy(), &initial);
+
     // A member that was just removed may still respond, but cannot prove who succeeded it.
     let removed = |endpoint: &str| {
         let mut old = replaced.iter().map(|(old, _)| cluster.client_address(*old));
@@ -189,6 +199,7 @@ async fn clients_and_auditors_who_know_only_the_first_members_follow_to_the_last
     let leader = cluster.operator(cluster.leader().await.unwrap()).unwrap();
     let present = leader.policy_from(&initial).await.unwrap().unwrap();
     assert_eq!(nodes(&present), last);
+
     // With the current policy, a saved checkpoint from the first members is still accepted.
     let builder = cluster.client_builder("service-a", 1).unwrap();
     let builder = builder.policy(present.to_text()).checkpoint_file(&early);
@@ -223,11 +234,13 @@ async fn a_seal_that_waits_for_members_who_are_gone_comes_when_they_are_removed(
         cluster.add_learner(guest).await.unwrap();
         gone.push(guest);
     }
+
     let leader = cluster.leader().await.unwrap();
     let down = (1..=3).find(|node| *node != leader).unwrap();
     for node in gone.iter().copied().chain([down]) {
         cluster.kill(node).unwrap();
     }
+
     let committed = SetOptions {
         wait_for: Some(WaitFor::Committed),
         ..SetOptions::default()
@@ -235,6 +248,7 @@ async fn a_seal_that_waits_for_members_who_are_gone_comes_when_they_are_removed(
     let client = patient_client(&cluster, 1);
     let set = client.set(&fields(0), "an output", TTL, committed).await;
     let seq = set.unwrap().recorded.seq().0;
+
     // Wait long enough for the leader to have tried all of them.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let sealed = async || cluster.status(leader).await.unwrap().sealed_size;
@@ -263,13 +277,16 @@ async fn a_wiped_cloned_or_rolled_back_node_is_refused_under_its_old_id() {
     let victim = follower(&cluster).await;
     let folder = cluster.folder(victim);
     let copy = |name: &str| cluster.root().join(name);
-    let (old, honest, wiped) = (copy("old"), copy("honest"), copy("wiped"));
+    let old = copy("old");
+    let honest = copy("honest");
+    let wiped = copy("wiped");
     cluster.stop(victim).await.unwrap();
     directories::copy(&folder, &old).unwrap();
     cluster.start(victim).await.unwrap();
     for number in 1..5 {
         set(&client, number).await;
     }
+
     cluster.settle().await.unwrap();
 
     // A member that has not met the original since that start would accept the copy.
@@ -307,8 +324,10 @@ async fn a_wiped_cloned_or_rolled_back_node_is_refused_under_its_old_id() {
     cluster.start(victim).await.unwrap();
     set(&client, 11).await;
     assert_no_part(&cluster, victim).await;
+
     let mut others = (1..=3).filter(|node| *node != victim);
-    let (one, other) = (others.next().unwrap(), others.next().unwrap());
+    let one = others.next().unwrap();
+    let other = others.next().unwrap();
     cluster.kill(one).unwrap();
     let minority = cluster
         .client_builder("service-a", other)

@@ -56,6 +56,7 @@ pub(crate) async fn replay(source: &Source, policy: &Policy) -> (Outcome, TreeSi
             }
         }
     }
+
     replay.push_checkpoint("newest", &newest);
     let report = replay.finish();
     assert_eq!(report.findings, []);
@@ -79,14 +80,13 @@ async fn each_auditor_sees_the_entries_it_may_read_without_gaps() {
         acme.set_attested(&fields("one"), "1", TTL).await.unwrap();
         globex.set_attested(&fields("one"), "1", TTL).await.unwrap();
     }
+
     let auditor = cluster.client("auditor").unwrap();
     let under = auditor.checkpoint(None).await.unwrap();
     let last = under.size().last().unwrap();
 
-    let (visible, all) = (
-        read(&auditor, Seq(0), last).await,
-        read(&cluster.client("operator").unwrap(), Seq(0), last).await,
-    );
+    let visible = read(&auditor, Seq(0), last).await;
+    let all = read(&cluster.client("operator").unwrap(), Seq(0), last).await;
     assert_eq!(visible.len(), all.len());
     let mut hidden = 0;
     for (own, one) in visible.iter().zip(&all) {
@@ -101,6 +101,7 @@ async fn each_auditor_sees_the_entries_it_may_read_without_gaps() {
             assert_eq!(own, one);
         }
     }
+
     assert_eq!(hidden, 63);
     assert_eq!(read(&auditor, Seq(7), last).await, visible[7..]);
 

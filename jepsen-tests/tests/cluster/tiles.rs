@@ -42,6 +42,7 @@ impl Node {
         if let Some(token) = token {
             request = request.header("authorization", format!("Bearer {token}"));
         }
+
         let reply = wait(async { request.send().await.unwrap() });
         let header = |name| {
             reply
@@ -144,16 +145,19 @@ impl TileReader for Node {
 
 /// Verifies everything that a reader can check for this checkpoint.
 fn read_all(node: &Node, checkpoint: &Checkpoint, token: &str) {
-    let (size, root) = (checkpoint.size(), *checkpoint.hash());
+    let size = checkpoint.size();
+    let root = *checkpoint.hash();
     let tiles = TileHashReader::new(size, root, node);
     assert_eq!(tree_hash(size, &tiles).unwrap(), root);
     let entries = node.entries(size, token);
     assert_eq!(u64::try_from(entries.len()).unwrap(), size);
+
     let leaves: Vec<u64> = (0..size).map(|seq| stored_hash_index(0, seq)).collect();
     let leaves: Vec<Hash> = tiles.read_hashes(&leaves).unwrap();
     for (seq, (entry, leaf)) in (0..).zip(entries.iter().zip(&leaves)) {
         assert_eq!(record_hash(entry), *leaf, "entry {seq}");
     }
+
     for seq in [0, size / 2, size - 1] {
         let path = prove_record(size, seq, &tiles).unwrap();
         let leaf = leaves[usize::try_from(seq).unwrap()];
@@ -180,7 +184,8 @@ async fn an_outside_reader_rebuilds_the_root_from_tiles_and_entries_are_for_audi
         .unwrap();
     let vkey = keyset.split(' ').nth(3).unwrap();
     let token = |actor| cluster.principal(actor).unwrap().token.as_str();
-    let (auditor, service) = (token("operator"), token("service-a"));
+    let auditor = token("operator");
+    let service = token("service-a");
     let node = Node::of(&cluster);
 
     // First a single partial tile; then full tiles with partial ones on two levels.
@@ -215,6 +220,7 @@ async fn an_outside_reader_rebuilds_the_root_from_tiles_and_entries_are_for_audi
         (retained.size(), retained.hash()),
         (small.size(), small.hash())
     );
+
     let never = (404, "UNKNOWN_CHECKPOINT".to_owned());
     assert_eq!(node.refused("checkpoint/1000000", None), never);
     assert_eq!(
@@ -241,6 +247,7 @@ async fn an_outside_reader_rebuilds_the_root_from_tiles_and_entries_are_for_audi
             "{path}"
         );
     }
+
     let bundle = "tile/entries/000";
     let unknown = (401, "UNAUTHENTICATED".to_owned());
     assert_eq!(node.refused(bundle, None), unknown);

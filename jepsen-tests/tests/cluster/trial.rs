@@ -31,6 +31,7 @@ async fn a_run_with_overlapping_faults_is_valid_until_an_acknowledged_entry_is_r
         let kept = folder.keep();
         panic!("{failed:#?}; the run is kept in {}", kept.display());
     }
+
     println!(
         "{:.1?}: {} operations, {} entries, {} leader changes, {} catch-ups by snapshot",
         report.took,
@@ -45,6 +46,7 @@ async fn a_run_with_overlapping_faults_is_valid_until_an_acknowledged_entry_is_r
     for node in &report.run.plan.nodes {
         cut_at(&plan.folder.join(format!("chain-{node}.jsonl")), newest);
     }
+
     let check_results = check::check_all(&Run::read(&plan.folder).unwrap());
     let failed = not_true(&check_results);
     let lost =

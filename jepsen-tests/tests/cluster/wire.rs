@@ -133,6 +133,7 @@ fn check<T: std::fmt::Debug>(case: &str, response: Result<T, Status>, want: &Ref
         (want.grpc, "candor", want.reason),
         "{case}: {status:?}"
     );
+
     let fields = details.bad_request().map(|bad| &bad.field_violations[..]);
     let field = fields
         .unwrap_or_default()
@@ -167,6 +168,7 @@ async fn each_error_has_its_code_and_field_and_leaves_nothing_behind() {
         wrong_callers(&node).await;
         wrong_messages(&node).await;
     }
+
     assert_eq!(of_clients(&cluster, leader), [], "nothing was recorded");
 
     for node in [leader, follower] {
@@ -193,6 +195,7 @@ async fn wrong_callers(node: &Node) {
         node.cache().get(request).await,
         &unauthenticated,
     );
+
     let mut request = Request::new(new_get());
     request.set_timeout(Duration::from_secs(30));
     check(
@@ -214,6 +217,7 @@ async fn wrong_callers(node: &Node) {
         reason: "DEADLINE_PASSED",
         field: None,
     };
+
     // This deadline leaves no time for a response, so it is rejected at once. The client may time
     // out first.
     let mut responses = 0;
@@ -227,6 +231,7 @@ async fn wrong_callers(node: &Node) {
             responses += 1;
             break;
         }
+
         assert!(
             matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded),
             "{status:?}"
@@ -254,6 +259,7 @@ async fn wrong_messages(node: &Node) {
         let want = malformed("INVALID_FIELD", "item.output_hash");
         check(bad, node.set(item).await, &want);
     }
+
     let mut item = set_item("another digest", b"4");
     item.output_hash = TaggedDigest::sha3(sha3_256(b"5")).to_string();
     let want = malformed("OUTPUT_HASH_MISMATCH", "item.output_hash");
@@ -283,6 +289,7 @@ async fn wrong_messages(node: &Node) {
     };
     let response = node.audit().list_lifecycle(node.timed(request)).await;
     check("unknown fingerprint", response, &unknown);
+
     let prefix = ResolveFingerprintRequest {
         prefix: "0123".to_owned(),
     };
@@ -302,11 +309,13 @@ async fn full_queue(cluster: &Cluster, leader: u64, node: &Node) {
     let crowd = (0..CROWD).map(|_| {
         let request = get(&key);
         let id = request.item.clone().unwrap().request_id;
-        let (mut cache, request) = (node.cache(), node.timed(request));
+        let mut cache = node.cache();
+        let request = node.timed(request);
         tokio::spawn(async move { (id, cache.get(request).await) })
     });
     let crowd: Vec<_> = crowd.collect();
-    let (mut accepted, mut refused) = (Vec::new(), 0);
+    let mut accepted = Vec::new();
+    let mut refused = 0;
     let full = Refused {
         grpc: Code::ResourceExhausted,
         reason: "QUEUE_FULL",
@@ -326,6 +335,7 @@ async fn full_queue(cluster: &Cluster, leader: u64, node: &Node) {
             }
         }
     }
+
     assert!(refused > 0 && !accepted.is_empty(), "{refused} refused");
     let entries = of_clients(cluster, leader);
     let mut recorded: Vec<String> = entries[before..]
@@ -355,6 +365,7 @@ async fn ambiguous_prefix(cluster: &Cluster, node: &Node) {
             "{outcome:?}"
         );
     }
+
     // Each node searches the entries that it has applied, and followers lag slightly.
     cluster.settle().await.unwrap();
     let prefix = digits.clone();
@@ -363,6 +374,7 @@ async fn ambiguous_prefix(cluster: &Cluster, node: &Node) {
     let mut both = [fingerprint(&one), fingerprint(&two)];
     both.sort_unstable();
     assert_eq!(result.into_inner().candidates, both);
+
     let client = cluster.client("service-a").unwrap();
     let refused = client.resolve(&digits).await.unwrap_err();
     assert_eq!(refused.code(), "AMBIGUOUS_PREFIX");
@@ -391,6 +403,7 @@ async fn a_value_of_full_size_crosses_a_follower_and_a_restart_of_all_nodes() {
     let mut cluster = new_cluster().await;
     let leader = cluster.leader().await.unwrap();
     let followers: Vec<u64> = cluster.nodes().filter(|node| *node != leader).collect();
+
     // Incompressible, and different in every MiB.
     let output: Vec<u8> = (0..VALUE_LEN_MAX / 32)
         .flat_map(|block| sha3_256(&block.to_be_bytes()))
@@ -404,6 +417,7 @@ async fn a_value_of_full_size_crosses_a_follower_and_a_restart_of_all_nodes() {
         matches!(outcome, set_result::Outcome::Written(_)),
         "{outcome:?}"
     );
+
     let key = fingerprint("large");
     for node in cluster.nodes() {
         assert!(
@@ -411,6 +425,7 @@ async fn a_value_of_full_size_crosses_a_follower_and_a_restart_of_all_nodes() {
             "node {node}"
         );
     }
+
     cluster.stop_all().await.unwrap();
     cluster.start_all().await.unwrap();
     assert!(
@@ -445,6 +460,7 @@ async fn a_call_forwarded_to_a_paused_leader_fails_once_another_leads() {
         field: None,
     };
     check("a paused leader", response, &lost);
+
     // The cause must be the election or unanswered votes, not the deadline or the connection.
     let by_silence = ["lost leadership", "reconnecting"];
     assert!(
@@ -482,6 +498,7 @@ async fn reflection_tells_buf_curl_all_it_needs_to_call() {
     ] {
         assert!(services.lines().any(|line| line == service), "{services}");
     }
+
     let (listed, methods) = buf(&["--list-methods"], "");
     assert!(listed, "{methods}");
     for method in [
@@ -490,11 +507,13 @@ async fn reflection_tells_buf_curl_all_it_needs_to_call() {
     ] {
         assert!(methods.lines().any(|line| line == method), "{methods}");
     }
+
     let (called, health) = buf(&["--data", "{}"], "/grpc.health.v1.Health/Check");
     assert!(called && health.contains("SERVING"), "{health}");
     let call = "/candor.audit.v1.AuditService/GetCheckpoint";
     let (called, checkpoint) = buf(&["--timeout", "20s", "--data", "{}"], call);
     assert!(called && checkpoint.contains("\"note\""), "{checkpoint}");
+
     // Omit the deadline. The details arrive as bytes: the reason and domain of an ErrorInfo.
     let (called, refused) = buf(&["--data", "{}"], call);
     assert!(!called, "{refused}");

@@ -286,6 +286,7 @@ fn both_commands_of_the_readme_build_dependencies_with_the_same_features() {
     let run = features(&["--edges", "normal"]);
     let test = features(&["--workspace", "--edges", "normal,dev"]);
     assert!(run.len() > 100, "cargo tree printed nothing to compare");
+
     let twice: Vec<_> = run.difference(&test).collect();
     assert!(
         twice.is_empty(),
@@ -324,6 +325,7 @@ fn io_is_confined_to_the_environment_layer() {
                          outside the ledger crates"
                 );
             }
+
             let outside_consensus = !path.starts_with("node/src/commit/consensus/");
             let ours = path.starts_with("node/src/") || path.starts_with("client/");
             assert!(
@@ -353,6 +355,7 @@ fn sources_are_finished_and_of_readable_size() {
             ] {
                 assert!(!line.contains(left), "{here}: `{left}` left behind");
             }
+
             if let Some((_, rest)) = line.split_once(".expect(\"")
                 && product(&path)
             {
@@ -363,6 +366,7 @@ fn sources_are_finished_and_of_readable_size() {
             }
         }
     }
+
     for path in files() {
         let bytes = root().join(&path).metadata().map_or(0, |m| m.len());
         assert!(
@@ -381,7 +385,9 @@ fn every_invariant_is_documented_and_referenced_by_code_and_a_test() {
         (1..=10).collect(),
         "the register lists INV-1 to INV-10"
     );
-    let (mut in_code, mut in_tests) = (BTreeSet::new(), BTreeSet::new());
+
+    let mut in_code = BTreeSet::new();
+    let mut in_tests = BTreeSet::new();
     for (path, text) in sources("rs") {
         let tests = path.contains("/tests") || path.ends_with("tests.rs");
         let (code, inline) = match text.split_once("#[cfg(test)]") {
@@ -392,6 +398,7 @@ fn every_invariant_is_documented_and_referenced_by_code_and_a_test() {
         in_code.extend(invariants(code));
         in_tests.extend(invariants(inline));
     }
+
     for number in listed {
         assert!(in_code.contains(&number), "no code refers to INV-{number}");
         assert!(in_tests.contains(&number), "no test refers to INV-{number}");
@@ -443,6 +450,7 @@ fn every_error_code_of_the_sdk_and_the_cli_is_documented() {
         let literals = source.split(prefix).filter_map(|s| s.split('"').next());
         codes.extend(literals.filter(is_code).map(str::to_owned));
     }
+
     assert!(
         codes.contains("UNPROVEN") && codes.contains("FAILED"),
         "the codes of the SDK or of the CLI were not found: {codes:?}"
@@ -519,6 +527,7 @@ fn files() -> Vec<String> {
         .output()
         .unwrap();
     assert!(output.status.success(), "git ls-files failed");
+
     let listed: Vec<String> = String::from_utf8(output.stdout)
         .unwrap()
         .lines()

@@ -20,6 +20,7 @@ fn modules_have_no_import_cycles() {
             modules.entry(module_of(file)).or_default().push_str(&text);
         }
     }
+
     assert!(crates.len() > 5, "only {} crates were read", crates.len());
     let cycles: Vec<_> = crates
         .iter()
@@ -51,6 +52,7 @@ fn a_cycle_is_found_through_directories_braces_and_re_exports() {
         "c",
         "use std::{fmt, io}; use super::{\n  d,\n  a::Part,\n};",
     )]);
+
     let results = cycles(&modules);
     assert_eq!(results.len(), 1, "{results:?}");
     for part in ["a -> b (a)", "b -> c (b::deep)", "c -> a (c)"] {
@@ -71,6 +73,7 @@ fn cycles(modules: &BTreeMap<Path, String>) -> Vec<String> {
             uses.push((module, home(used, modules, &exports)));
         }
     }
+
     let mut results = Vec::new();
     for parent in parents {
         let child = |path: &Path| path.strip_prefix(parent)?.first().cloned();
@@ -84,6 +87,7 @@ fn cycles(modules: &BTreeMap<Path, String>) -> Vec<String> {
                     .or_insert_with(|| from.join("::"));
             }
         }
+
         let within = |(one, other): &(String, String)| reaches(&imports, other, one);
         let cycle: Vec<String> = imports
             .iter()
@@ -98,7 +102,8 @@ fn cycles(modules: &BTreeMap<Path, String>) -> Vec<String> {
 }
 
 fn reaches(imports: &Imports, from: &str, to: &str) -> bool {
-    let (mut seen, mut next) = (BTreeSet::new(), vec![from]);
+    let mut seen = BTreeSet::new();
+    let mut next = vec![from];
     while let Some(at) = next.pop() {
         if at == to {
             return true;
@@ -144,6 +149,7 @@ fn exports(modules: &BTreeMap<Path, String>) -> BTreeMap<Path, Path> {
             let Some(tree) = rest.strip_prefix("use ") else {
                 continue;
             };
+
             for (names, called) in leaves(tree) {
                 let mut exported = module.clone();
                 exported.push(called);
@@ -183,6 +189,7 @@ fn leaves(tree: &str) -> Vec<(Path, String)> {
         if !name.is_empty() {
             prefix.push(name.to_owned());
         }
+
         rest = after;
         if let Some(deeper) = rest.strip_prefix("::") {
             rest = deeper;
@@ -193,21 +200,25 @@ fn leaves(tree: &str) -> Vec<(Path, String)> {
             rest = group;
             continue;
         }
+
         if !name.is_empty() {
             let other = rest.trim_start().strip_prefix("as ");
             let other = other.and_then(|other| other.split([',', '}', ';', ' ']).next());
             results.push((prefix.clone(), other.unwrap_or(name).trim().to_owned()));
         }
+
         // Move to the next element of the innermost group, or leave the group.
         loop {
             let Some(length) = outer.last().copied() else {
                 return results;
             };
+
             prefix.truncate(length);
             let Some(at) = rest.find([',', '}', ';']) else {
                 return results;
             };
-            let (mark, after) = (rest.as_bytes()[at], &rest[at + 1..]);
+            let mark = rest.as_bytes()[at];
+            let after = &rest[at + 1..];
             rest = after;
             match mark {
                 b',' => break,

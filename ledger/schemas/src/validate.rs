@@ -89,6 +89,7 @@ pub fn check_as_first_released(kind: &str, schema: &str, record: &str) -> Verdic
     let Ok(Value::Object(mut fields)) = serde_json::from_str(record) else {
         return verdict;
     };
+
     for (of, name) in LATER_FIELDS {
         // Under another name, it only has the constraints of a custom field.
         if of.is_none_or(|of| of == kind)
@@ -97,6 +98,7 @@ pub fn check_as_first_released(kind: &str, schema: &str, record: &str) -> Verdic
             fields.entry(format!("{name} (custom)")).or_insert(value);
         }
     }
+
     match check(kind, schema, &Value::Object(fields)) {
         Verdict::Differs(_) => verdict,
         accepted => accepted,
@@ -117,11 +119,13 @@ pub fn check_text(kind: &str, schema: &str, record: &str) -> Verdict {
         let problem = format!("must be `{schema_kind}`, because the schema is `{schema}`");
         return Verdict::Differs(vec![Violation::new("kind", problem)]);
     }
+
     let document = match JsonText::parse(record.as_bytes()) {
         Ok(document) => document,
         Err(error) => return Verdict::Differs(vec![Violation::new("", error.to_string())]),
     };
     let record = document.root();
+
     // Fast path: checking validity is cheaper than collecting errors.
     if compiled.validator.is_valid(record) {
         return Verdict::Fits;
@@ -134,6 +138,7 @@ pub fn check_text(kind: &str, schema: &str, record: &str) -> Verdict {
             violations.insert(field, (is_general, problem));
         }
     }
+
     if violations.is_empty() {
         return Verdict::Fits;
     }
@@ -197,6 +202,7 @@ impl Compiled {
             field = format!("{field}{dot}{name}");
             return (field, "is missing".to_owned(), false);
         }
+
         let keyword = error.absolute_keyword_location().map(ToString::to_string);
         let keyword = keyword.unwrap_or_default();
         let (uri, pointer) = keyword.split_once('#').unwrap_or((&keyword, ""));
@@ -325,6 +331,7 @@ mod tests {
             assert_eq!(messages.len(), 1, "{messages:?}");
             assert!(messages[0].starts_with(expected), "{messages:?}");
         }
+
         assert_eq!(violations("decision", &json!({})), ["`model`: is missing"]);
         assert_eq!(
             violations("review", &json!({ "action": "stop" })),
@@ -347,6 +354,7 @@ mod tests {
                 "{schema}"
             );
         }
+
         assert!(matches!(
             check("loan", "candor.decision/1", &loan()),
             Verdict::Differs(_)
@@ -380,7 +388,8 @@ mod tests {
     #[test]
     fn kinds_and_fields_that_were_once_custom_are_checked_as_they_were_then() {
         let is_accepted = |kind, record: Value| {
-            let (schema, text) = (schema_of(kind), record.to_string());
+            let schema = schema_of(kind);
+            let text = record.to_string();
             assert!(matches!(
                 check_text(kind, &schema, &text),
                 Verdict::Differs(_)

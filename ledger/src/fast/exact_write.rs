@@ -131,11 +131,13 @@ impl<'a> RawBody<'a> {
         if let Some(line) = line.after(b",\"output_tokens\":") {
             metadata.output_tokens = Some(line.number()?);
         }
+
         self.quoted_parameters = line.after(b",\"parameters\":")?.quoted()?;
         line.after(b",\"pattern\":\"exact\"")?;
         if let Some(line) = line.after(b",\"person\":\"") {
             metadata.person = Some(tagged(line.text()?)?);
         }
+
         self.prompt_hash = from_utf8(line.after(b",\"prompt_hash\":\"")?.text()?).ok()?;
         self.before_request = line.since(start)?;
         let request = line.after(b",\"request\":\"")?.digest()?;
@@ -146,6 +148,7 @@ impl<'a> RawBody<'a> {
         if let Some(line) = line.after(b",\"trace_id\":\"") {
             metadata.trace_id = Some(name(line.text()?)?);
         }
+
         let ttl_ms = line.after(b",\"ttl_ms\":")?.number()?;
         self.after_request = line.since(start)?;
         Some(UniqueFields {
@@ -165,6 +168,7 @@ impl<'a> RawBody<'a> {
             metadata.decision = Some(name(line.text()?)?);
             line.after(b",")?;
         }
+
         self.hardware_class = line.after(b"\"hardware_class\":\"")?.text()?;
         if let Some(line) = line.after(b",\"input_tokens\":") {
             metadata.input_tokens = Some(line.number()?);
@@ -172,6 +176,7 @@ impl<'a> RawBody<'a> {
         if let Some(line) = line.after(b",\"latency_ms\":") {
             metadata.latency_ms = Some(line.number()?);
         }
+
         self.media_type = line.after(b",\"media_type\":\"")?.text()?;
         if let Some(line) = line.after(b",\"model_checksum\":\"") {
             metadata.model_checksum = Some(tagged(line.text()?)?);
@@ -224,7 +229,8 @@ impl<'a> RawBody<'a> {
         let mut digits = hex::Buffer::<32>::new();
         let digits = digits.format(&envelope.subject.0).as_bytes();
         let subject = [b"fingerprint:sha3-256:", digits];
-        let (caller, args) = (&envelope.caller, [self.before_request, self.after_request]);
+        let caller = &envelope.caller;
+        let args = [self.before_request, self.after_request];
         caller.append_request(&args, Op::CacheWrite, &subject, bytes);
     }
 }

@@ -93,7 +93,8 @@ impl<'a> Scanner<'a> {
 
     fn integer(&mut self) -> Option<i64> {
         let negative = self.take(b'-');
-        let (start, mut number) = (self.at, 0_i64);
+        let start = self.at;
+        let mut number = 0_i64;
         while let Some(digit @ b'0'..=b'9') = self.peek() {
             number = number * 10 + i64::from(digit - b'0');
             if number > INT_MAX {
@@ -101,6 +102,7 @@ impl<'a> Scanner<'a> {
             }
             self.at += 1;
         }
+
         match (self.at - start, number) {
             (0, _) => None,
             (1, 0) => (!negative).then_some(0),
@@ -119,6 +121,7 @@ impl<'a> Scanner<'a> {
         if self.take(b'"') {
             return Some(Cow::Borrowed(plain));
         }
+
         let mut string = plain.to_owned();
         loop {
             string.push(self.escape()?);
@@ -192,6 +195,7 @@ pub(super) fn plain_len(bytes: &[u8]) -> Option<usize> {
             return Some(number * 8 + within);
         }
     }
+
     let ends = |byte: &u8| matches!(byte, 0..=0x1f | b'"' | b'\\');
     let within = rest.iter().position(ends)?;
     Some(bytes.len() - rest.len() + within)

@@ -71,7 +71,8 @@ impl<'a> Line<'a> {
 
     #[inline(always)]
     pub(super) fn number(&mut self) -> Option<u64> {
-        let (mut number, mut len) = (0, 0);
+        let mut number = 0;
+        let mut len = 0;
         // One more digit than the largest valid number has.
         for digit in self
             .0

@@ -65,6 +65,7 @@ fn encode_lookup(entry: &Entry) -> Option<Vec<u8>> {
     else {
         return None;
     };
+
     let needs_escape = |name: &str| plain_len(name.as_bytes()).is_some();
     if needs_escape(&entry.actor) || needs_escape(&entry.tenant) {
         return None;
@@ -83,6 +84,7 @@ fn encode_lookup(entry: &Entry) -> Option<Vec<u8>> {
         }
         _ => return None,
     }
+
     text.of("},\"n\":").number(entry.n)?;
     text.of(",\"nonce\":\"").of(entry.nonce.to_text());
     text.of("\",\"op\":\"").of(entry.op().as_str());
@@ -203,6 +205,7 @@ mod tests {
                 };
                 assert_eq!(encode_lookup(&entry), Some(entry.encode()));
             }
+
             let quoted = Entry {
                 actor: "a\"b".to_owned(),
                 ..entry

@@ -48,11 +48,13 @@ pub(crate) struct RecordLines {
 impl RecordLines {
     /// Parses a record entry, and computes its request digest for the caller to compare.
     pub(crate) fn read(&mut self, bytes: &[u8]) -> Option<(RecordLine, [u8; 32])> {
-        let (text, line) = (Text(from_utf8(bytes).ok()?), &mut Line(bytes));
+        let text = Text(from_utf8(bytes).ok()?);
+        let line = &mut Line(bytes);
         let actor = line.after(b"{\"actor\":\"")?.text()?;
         let start = text.position(line.after(b",\"body\":{")?);
         let body = text.body(line)?;
-        let (mut subject, mut is_about_the_register) = ("", false);
+        let mut subject = "";
+        let mut is_about_the_register = false;
         let key = |line: &mut Line<'_>| {
             (subject, _) = text.string(line)?;
             let parsed = Subject::parse(subject).ok()?;
@@ -65,7 +67,8 @@ impl RecordLines {
         let before_request = bytes.get(start..body.record.end)?;
         let schema = bytes.get(body.schema.clone())?;
         let args = [before_request, b",\"schema\":\"", schema, b"\""];
-        let (caller, subject) = (&envelope.caller, [subject.as_bytes()]);
+        let caller = &envelope.caller;
+        let subject = [subject.as_bytes()];
         let request = hash_with(&mut self.buffer, |bytes| {
             caller.append_request(&args, Op::RecordAdd, &subject, bytes);
         });
@@ -131,12 +134,14 @@ impl<'a> Text<'a> {
 
     /// Collects the contents' digests, and returns the length of the longest content.
     fn contents(self, line: &mut Line<'_>, digests: &mut Vec<[u8; 32]>) -> Option<u64> {
-        let (mut last_role, mut longest) = ("", 0);
+        let mut last_role = "";
+        let mut longest = 0;
         for _ in 0..CONTENTS_MAX {
             let (role, _) = self.name(line.after(b"\"")?)?;
             digests.push(line.after(b":{\"digest\":\"")?.digest()?);
             longest = longest.max(line.after(b",\"len\":")?.number()?);
             let (media_type, _) = self.string(line.after(b",\"media_type\":\"")?)?;
+
             // Names are ASCII, so byte order equals canonical order.
             if role <= last_role || media_type_problem(media_type).is_some() {
                 return None;
@@ -237,17 +242,20 @@ mod tests {
         let Some((read, request)) = RecordLines::default().read(line) else {
             return false;
         };
+
         let entry = read.to_entry();
         let Body::RecordAdd(body) = &entry.body else {
             panic!("{entry:?} is no record");
         };
         let longest = body.content.values().map(|content| content.len).max();
         assert_eq!(read.body.longest_content, longest.unwrap_or(0));
+
         let digests = body.content.values().map(|content| content.digest);
         assert_eq!(read.body.digests, digests.collect::<Vec<_>>());
         assert_eq!(read.body.request, body.request);
         assert_eq!([read.kind(), read.schema()], [&body.kind, &body.schema]);
         assert_eq!(read.record(), Value::from(body.record.clone()).to_text());
+
         // `z` is nested, so it is no field.
         let names = ["a", "f", "version", "z"];
         let fields = names.map(|name| body.record.get(name).map(Value::to_text));

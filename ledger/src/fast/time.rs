@@ -30,6 +30,7 @@ impl TimeParser {
         {
             return Some(Micros(start + fraction));
         }
+
         let time = Micros::parse(core::str::from_utf8(text).ok()?).ok()?;
         self.second = Some((*second, time.0 - fraction));
         Some(time)

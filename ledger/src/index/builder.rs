@@ -104,6 +104,7 @@ impl Builder {
         if end.size <= self.cover.size().0 {
             return Ok(None);
         }
+
         self.log.sync()?;
         self.remove_unused()?;
         let mark = |size| {
@@ -112,7 +113,8 @@ impl Builder {
         };
         let mut start = mark(self.cover.size().0)?;
         for (_, stored) in self.cover.0.iter().rev() {
-            let (previous, new) = (stored.run(), end.leaves - start.leaves);
+            let previous = stored.run();
+            let new = end.leaves - start.leaves;
             if previous.leaves > RUN_LEAVES_MIN.max(2 * new)
                 || previous.leaves + new > MERGED_LEAVES_MAX
             {
@@ -120,6 +122,7 @@ impl Builder {
             }
             start = mark(previous.from.0)?;
         }
+
         let mut files = RunWriter::create(&*self.log.storage, Seq(start.size), Seq(end.size - 1))?;
         let run = self.log.compute((&start, &end), Some(&mut files))?;
         Ok(Some(files.finish(run)?))
@@ -172,6 +175,7 @@ fn read_cover(storage: &dyn Storage) -> Result<Cover, IndexError> {
     if file.size() == 0 {
         return Ok(cover);
     }
+
     let mut bytes = vec![0; usize::try_from(file.size()).map_err(|_| damaged())?];
     file.read_at(0, &mut bytes)?;
     let list = canonical::parse(&bytes).map_err(|_| damaged())?;

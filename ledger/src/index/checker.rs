@@ -97,6 +97,7 @@ impl Checker {
             let problem = format!("{place} does not start after a seal and end with one");
             return Err(false_run(finding(problem)));
         };
+
         let computed = self.log.compute((&start, &end), None)?;
         if computed != stated {
             let describe = |run: Run| {
@@ -109,6 +110,7 @@ impl Checker {
             let finding = finding(problem).diff(describe(computed), describe(stated));
             return Err(false_run(finding));
         }
+
         let now = &mut self.log.now;
         now.runs += 1;
         if start.size <= now.covered {

@@ -29,7 +29,9 @@ impl Keys {
         if sha256_parts(&[text]) != *checksum {
             return Err(damaged());
         }
-        let (mut keys, mut is_ahead) = (Self::default(), false);
+
+        let mut keys = Self::default();
+        let mut is_ahead = false;
         for line in String::from_utf8_lossy(text).lines() {
             let (seq, id, tenant) = parse(line).ok_or_else(damaged)?;
             if seq < next {
@@ -37,6 +39,7 @@ impl Keys {
             }
             is_ahead |= seq >= next;
         }
+
         if is_ahead {
             keys.save(storage)?;
         }

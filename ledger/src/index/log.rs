@@ -106,6 +106,7 @@ impl<'a> Item<'a> {
         let Some(lookup) = read.lookup() else {
             return read.entry().map_or(Ok(()), |entry| push(&Item::of(&entry)));
         };
+
         let tenant = &lookup.caller.tenant;
         let name = is_indexed(tenant).then(|| Name::fingerprint(&lookup.subject));
         push(&Item {
@@ -165,6 +166,7 @@ impl Mark {
         ];
         let mut bytes = numbers.map(u64::to_be_bytes).concat();
         bytes.extend(self.head.0);
+
         let rules: &[u8] = if self.has_rules_4 { b"rules 4" } else { b"" };
         let checksum = sha256_parts(&[&bytes, rules]);
         bytes.extend(checksum.iter().take(MARK_LEN - bytes.len()));
@@ -215,12 +217,14 @@ pub(super) struct LeafLog {
 
 impl LeafLog {
     pub(super) fn open(storage: Arc<dyn Storage>) -> Result<Self, IndexError> {
-        let (mut leaves, mut marks) = (storage.open("leaves")?, storage.open("seals")?);
+        let mut leaves = storage.open("leaves")?;
+        let mut marks = storage.open("seals")?;
         let stored = marks.size() / to_u64(MARK_LEN);
         let mut intact = stored.saturating_sub(to_u64(BATCH_MARKS));
         while intact < stored && read_mark(&*marks, intact)?.is_some() {
             intact += 1;
         }
+
         let sealed = match intact.checked_sub(1) {
             Some(last) => read_mark(&*marks, last)?.ok_or_else(damaged_marks)?,
             None => Mark::START,
@@ -228,6 +232,7 @@ impl LeafLog {
         if leaves.size() < byte_offset(sealed.leaves) {
             return Err(IndexError::Corrupt("`leaves` is too short".to_owned()));
         }
+
         marks.truncate(intact * to_u64(MARK_LEN))?;
         marks.sync()?;
         leaves.truncate(byte_offset(sealed.leaves))?;
@@ -252,10 +257,12 @@ impl LeafLog {
 
     /// Returns whether this is the next entry, as opposed to one that the log has already.
     pub(super) fn is_next(&self, item: &Item<'_>) -> Result<bool, IndexError> {
-        let (seq, size) = (item.seq, TreeSize(self.now.size));
+        let seq = item.seq;
+        let size = TreeSize(self.now.size);
         if seq.0 > size.0 {
             return Err(IndexError::Gap { size, found: seq });
         }
+
         let follows_seal = seq.0 == self.sealed.size;
         let is_seal = seq.0 + 1 == self.sealed.size;
         if (follows_seal && item.prev != self.sealed.head)
@@ -271,11 +278,13 @@ impl LeafLog {
         for name in &item.names {
             self.append_leaf(item, name)?;
         }
+
         self.now.has_rules_4 |= item.starts_rules_4;
         if self.now.has_rules_4 {
             self.append_identity(item)?;
             self.append_for_reports(item)?;
         }
+
         self.now.size += 1;
         if let Some(seal) = item.seal {
             (self.now.time, self.now.head) = seal;
@@ -310,6 +319,7 @@ impl LeafLog {
         for name in others {
             self.append_leaf(item, name)?;
         }
+
         if key.is_some_and(|id| self.keys.contains(item.tenant, id)) {
             let persons = item.names.iter().chain(others);
             for name in persons.filter_map(Name::under_named_key) {
@@ -359,7 +369,9 @@ impl LeafLog {
         if let Ok(at) = self.unwritten.binary_search_by_key(&size, |mark| mark.size) {
             return Ok(self.unwritten.get(at).copied());
         }
-        let (mut low, mut high) = (0, self.marks.size() / to_u64(MARK_LEN));
+
+        let mut low = 0;
+        let mut high = self.marks.size() / to_u64(MARK_LEN);
         while low < high {
             let middle = low + (high - low) / 2;
             let mark = read_mark(&*self.marks, middle)?.ok_or_else(damaged_marks)?;
@@ -379,7 +391,8 @@ impl LeafLog {
         mut sink: Option<&mut dyn RunSink>,
     ) -> Result<Run, IndexError> {
         self.write(|log| log.leaves.flush().map(drop))?;
-        let (mut tree, mut sum) = (Frontier::new(), start.sum);
+        let mut tree = Frontier::new();
+        let mut sum = start.sum;
         sorted_with_guards(
             (self.leaves.flush()?, start.leaves..end.leaves),
             (&*self.storage, self.sort_leaves),
@@ -419,6 +432,7 @@ impl LeafLog {
         if self.groups.len() == TENANTS_CACHED {
             self.groups.clear();
         }
+
         let group = Group::of(tenant, by);
         self.groups
             .entry(tenant.to_owned())

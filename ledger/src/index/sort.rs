@@ -93,6 +93,7 @@ fn merge(
     for (at, cursor) in cursors.iter_mut().enumerate() {
         heap.extend(cursor.next(blob, step)?.map(|leaf| Reverse((leaf, at))));
     }
+
     while let Some(mut least) = heap.peek_mut() {
         let Reverse((leaf, at)) = *least;
         emit(leaf)?;

@@ -94,7 +94,8 @@ impl StoredRun {
 
     /// Returns the number of leaves before the first for which `is_before` is false.
     fn position(&self, is_before: impl Fn(&Leaf) -> bool) -> io::Result<u64> {
-        let (mut low, mut high) = (0, self.run.leaves);
+        let mut low = 0;
+        let mut high = self.run.leaves;
         while low < high {
             let middle = low + (high - low) / 2;
             if read_leaves(&*self.leaves, middle..middle + 1)?
@@ -133,6 +134,7 @@ impl StoredRun {
             let node = self.node(level, (slice.start >> level) - 1)?;
             slice.frontier.push(node);
         }
+
         let path = consistency_path(self, TreeSize(end), TreeSize(self.run.leaves));
         slice.path = path.map_err(|error| match error {
             PathError::Nodes(error) => error.into(),
@@ -163,6 +165,7 @@ impl Nodes for StoredRun {
             }
             return Ok(tree.root());
         };
+
         // A node is stored `height` places after the last block that it covers.
         let last_block = ((index + 1) << height) - 1;
         let position = nodes_of_blocks(last_block) + u64::from(height);
@@ -247,6 +250,7 @@ impl Cover {
                 found += after - first;
             }
         }
+
         if found > limit {
             return Err(IndexError::TooManyMatches { found, limit });
         }

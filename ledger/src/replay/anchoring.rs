@@ -164,7 +164,8 @@ impl Replay<'_> {
                 self.know(tree, place, Authority::Timestamp(timestamp, note));
             }
             Err(error) => {
-                let (fault, code) = (Fault::NotUnderstood, "checkpoint-not-readable");
+                let fault = Fault::NotUnderstood;
+                let code = "checkpoint-not-readable";
                 let finding = Finding::new(fault, code, place, error.to_string());
                 self.findings.push(finding);
             }
@@ -194,6 +195,7 @@ impl Replay<'_> {
         if tree.size <= self.size() {
             return;
         }
+
         let at = self.known.partition_point(|it| it.tree.size <= tree.size);
         let source = source.to_owned();
         let known = KnownRoot {
@@ -220,6 +222,7 @@ impl Replay<'_> {
             {
                 self.outside.seen.add_signed_timestamp(size, timestamp.time);
             }
+
             let seen = &mut self.outside.seen;
             match &known.authority {
                 Authority::Pin | Authority::Auditor => seen.add_known(size, &known.source),
@@ -233,7 +236,8 @@ impl Replay<'_> {
 
     /// Takes an entry that may be the log's own or a reserved record.
     pub(super) fn observe_outside(&mut self, entry: &Entry) {
-        let (size, outside) = (self.tree.size(), &mut self.outside);
+        let size = self.tree.size();
+        let outside = &mut self.outside;
         outside.silences.push(entry);
         outside.founded.get_or_insert(entry.time);
         if !is_housekeeping(entry) {
@@ -242,6 +246,7 @@ impl Replay<'_> {
         if let Body::Seal(_) = entry.body {
             outside.unseen.get_or_insert((entry.seq, entry.time));
         }
+
         if !outside.has_witnesses {
             return;
         }
@@ -249,7 +254,8 @@ impl Replay<'_> {
             if outside.recent.len() == RECENT_SEALS_MAX {
                 outside.recent.pop_front();
             }
-            let (root, time) = (self.tree.root(), entry.time);
+            let root = self.tree.root();
+            let time = entry.time;
             outside.recent.push_back(RecentSeal { size, root, time });
         } else if let Some(head) = self.stored_head(entry) {
             let clock = &mut self.outside.clock;
@@ -269,7 +275,8 @@ impl Replay<'_> {
 
     /// Applies the policy's `witnessed` line, and makes the report.
     pub(super) fn finish_outside(&mut self) -> OutsideReport {
-        let (needed, seen) = (self.outside.needed, &self.outside.seen);
+        let needed = self.outside.needed;
+        let seen = &self.outside.seen;
         let mut report = seen.report(self.policy, needed);
         let sealed = self.sealed();
         if let (None, Some((_, newest))) = (self.stopped, &self.newest) {
@@ -285,6 +292,7 @@ impl Replay<'_> {
                 Err(finding) => self.findings.push(*finding),
             }
         }
+
         if let Some(witnessed) = report.witnessed.filter(|witnessed| *witnessed >= needed) {
             if let Some((_, newest)) = &mut self.newest {
                 drop_unwitnessed_caveat(newest);
@@ -296,6 +304,7 @@ impl Replay<'_> {
                 ));
             }
         }
+
         let contradictions = std::mem::take(&mut self.outside.clock).finish(&mut report);
         if !self.outside.ignores_clock {
             clock::add_new(&mut self.findings, contradictions);
@@ -332,7 +341,8 @@ impl Replay<'_> {
     }
 
     fn add_cosignatures(&mut self, verified: &VerifiedHead) {
-        let (outside, size) = (&mut self.outside, verified.head.size);
+        let outside = &mut self.outside;
+        let size = verified.head.size;
         outside.seen.add_head(size, &verified.cosignatures);
         let time = outside.recent_at(size).map(|seal| seal.time);
         outside.check_clock(self.policy, size, time);

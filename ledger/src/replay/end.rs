@@ -53,7 +53,9 @@ impl Replay<'_> {
         let (Some(checkpoint), None) = (checked.checkpoint, self.stopped) else {
             return;
         };
-        let (size, seq) = (self.size(), Seq(self.size().0));
+
+        let size = self.size();
+        let seq = Seq(self.size().0);
         let problem = format!(
             "{place} covers {} entries, but the ledger has {size}: the entries from {seq} \
                  on are missing",
@@ -79,8 +81,10 @@ impl Replay<'_> {
             self.check_age();
             self.check_stored();
         }
+
         if self.size() == TreeSize(0) && self.stopped.is_none() {
-            let (code, problem) = ("ledger-empty", "the ledger has no entries");
+            let code = "ledger-empty";
+            let problem = "the ledger has no entries";
             self.findings.push(Finding::new(
                 Fault::NotUnderstood,
                 code,
@@ -89,10 +93,12 @@ impl Replay<'_> {
             ));
         } else if self.newest.is_none() && self.stopped.is_none() {
             let problem = "there is no checkpoint, so none of the entries is signed";
-            let (fault, place) = (Fault::NotUnderstood, "the ledger");
+            let fault = Fault::NotUnderstood;
+            let place = "the ledger";
             self.findings
                 .push(Finding::new(fault, "checkpoint-missing", place, problem));
         }
+
         let outside = self.finish_outside();
         let tests = self.tests();
         let log = self.log();
@@ -119,7 +125,8 @@ impl Replay<'_> {
 
     /// Reports a rollback if the auditor knows a root for a size that no checkpoint covers.
     pub(super) fn check_rollback(&mut self) {
-        let (size, sealed) = (self.size(), self.sealed());
+        let size = self.size();
+        let sealed = self.sealed();
         let Some(known) = self
             .known_newest
             .take()
@@ -127,6 +134,7 @@ impl Replay<'_> {
         else {
             return;
         };
+
         let problem = format!(
             "the ledger was rolled back: {} has size {}, but the ledger has {size} entries \
                  and its newest checkpoint covers {sealed}",
@@ -145,18 +153,21 @@ impl Replay<'_> {
         {
             let problem = "ledger time is ahead of your clock, so the age of the newest checkpoint \
                            is unknown";
-            let (fault, place) = (Fault::PolicyNotMet, "the newest checkpoint");
+            let fault = Fault::PolicyNotMet;
+            let place = "the newest checkpoint";
             let finding = Finding::new(fault, "time-ahead", place, problem);
             let expected = format!("sealed at {until} or earlier");
             self.findings.push(finding.diff(expected, sealed));
         }
+
         let (Some(since), Some(sealed)) = (self.sealed_since, newest) else {
             return;
         };
         if sealed < since {
             let problem = "the newest checkpoint is older than you allow: the log has stalled, or this is \
                  an outdated copy";
-            let (fault, place) = (Fault::PolicyNotMet, "the newest checkpoint");
+            let fault = Fault::PolicyNotMet;
+            let place = "the newest checkpoint";
             let finding = Finding::new(fault, "too-old", place, problem);
             let expected = format!("sealed at {since} or later");
             self.findings.push(finding.diff(expected, sealed));
@@ -176,6 +187,7 @@ impl Replay<'_> {
         let Some((size, _)) = self.missing_checkpoints.front() else {
             return;
         };
+
         let more = match self.missing_checkpoints.len() - 1 {
             0 => String::new(),
             more => format!(", and neither are {more} later ones"),
@@ -187,6 +199,7 @@ impl Replay<'_> {
             ));
             return;
         }
+
         let problem = format!(
             "the log continued after this seal, but the checkpoint of size {size} is not \
                  stored{more}"
@@ -210,6 +223,7 @@ impl Replay<'_> {
         if let Some(judgement) = Judgement::of_most_severe(&self.findings) {
             return judgement;
         }
+
         match self.accepted() {
             None => Judgement::new(Verdict::NotProved, "the policy accepts no checkpoint"),
             Some((size, sealed)) => Judgement::new(
@@ -226,6 +240,7 @@ impl Replay<'_> {
         let Some((_, report)) = &self.newest else {
             return Judgement::new(Verdict::NotProved, "there is no readable checkpoint");
         };
+
         let of_trust = |f: &&Finding| {
             matches!(
                 f.code,
@@ -245,6 +260,7 @@ impl Replay<'_> {
         if report.judgement.verdict != Verdict::Proved {
             return report.judgement.clone();
         }
+
         match self
             .findings
             .iter()
@@ -270,6 +286,7 @@ impl Replay<'_> {
                 ],
             };
         }
+
         let sealed = self.sealed();
         let mut reasons = vec![
             format!("every entry from 0 on was replayed, as of size {sealed}"),
@@ -282,6 +299,7 @@ impl Replay<'_> {
                     .to_owned(),
             );
         }
+
         Judgement {
             verdict: Verdict::Proved,
             reasons,
@@ -313,6 +331,7 @@ impl Replay<'_> {
                 ),
             });
         }
+
         caveats.extend(self.trust.caveats());
         caveats.extend(self.caveats.iter().cloned());
         if let Some(seq) = self.stopped {

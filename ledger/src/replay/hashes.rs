@@ -45,21 +45,22 @@ impl Replay<'_> {
         let outside = self.finish_outside();
         self.check_rollback();
         self.check_age();
-        let (size, root) = (self.size(), self.tree.root());
+        let size = self.size();
+        let root = self.tree.root();
         let signed = self.newest.as_ref().map(|(checkpoint, _)| checkpoint);
         let root_matches = signed.is_some_and(|signed| signed.size == size && signed.root == root);
         if let Some(signed) = signed.filter(|_| !root_matches) {
             let problem = "the leaf hashes do not produce the signed root";
-            let (code, seq) = (
-                "checkpoint-contradicts-ledger",
-                Seq(signed.size.0.saturating_sub(1)),
-            );
+            let code = "checkpoint-contradicts-ledger";
+            let seq = Seq(signed.size.0.saturating_sub(1));
             let finding = Finding::tampered(code, seq, problem);
             let finding = finding.diff(signed.root, root);
             self.findings.push(finding);
         }
+
         let problem = "entries were not read, so neither the hash chain nor the rules were checked";
-        let (fault, code) = (Fault::NotUnderstood, "entries-not-shown");
+        let fault = Fault::NotUnderstood;
+        let code = "entries-not-shown";
         self.findings
             .push(Finding::new(fault, code, "the ledger", problem));
         let mut caveats = self.caveats.clone();
@@ -68,6 +69,7 @@ impl Replay<'_> {
                 "the hashes of {size} leaves give the root that was signed"
             ));
         }
+
         if self.compared {
             caveats.push("the tree was compared with a root that you knew before".to_owned());
         }

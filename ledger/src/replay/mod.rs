@@ -323,6 +323,7 @@ impl<'p> Replay<'p> {
         if self.stopped.is_some() {
             return false;
         }
+
         match self.apply_entry(read) {
             Ok(applied) => {
                 self.tree.push_with(applied.leaf, completed);
@@ -348,6 +349,7 @@ impl<'p> Replay<'p> {
         let Some(checkpoint) = &checked.checkpoint else {
             return;
         };
+
         self.missing_checkpoints
             .retain(|(size, _)| *size != checkpoint.size);
         if self.matches_ledger(place, checkpoint) && checked.accepted {
@@ -356,6 +358,7 @@ impl<'p> Replay<'p> {
             self.learn_keys(checkpoint);
             self.observe_cosignatures(note);
         }
+
         // Track the newest checkpoint even if it was rejected; the findings say why.
         let newest = self.newest.as_ref().map(|(checkpoint, _)| checkpoint.size);
         if Some(checkpoint.size) > newest {
@@ -377,6 +380,7 @@ impl<'p> Replay<'p> {
             let finding = Finding::tampered("entry-out-of-order", seq, problem);
             return Err(Box::new(finding.diff(seq, found)));
         }
+
         if prev != self.head {
             return Err(Box::new(chain_broken(&read.entry(), self.head)));
         }
@@ -404,6 +408,7 @@ impl<'p> Replay<'p> {
             }
             _ => self.outside.require(self.size()),
         }
+
         if !self.known.is_empty() {
             self.check_known_roots();
         }
@@ -442,7 +447,8 @@ impl<'p> Replay<'p> {
                     "the policy does not list the initial key set of {}",
                     quoted(&genesis.origin)
                 );
-                let (fault, code) = (Fault::PolicyNotMet, "keyset-not-named");
+                let fault = Fault::PolicyNotMet;
+                let code = "keyset-not-named";
                 let finding = Finding::at(fault, code, place, problem);
                 let ids = self
                     .policy
@@ -454,7 +460,8 @@ impl<'p> Replay<'p> {
                     .push(finding.diff(expected, hex::encode(keys.id())));
             }
             Err(error) => {
-                let (fault, code) = (Fault::Tampered, "entry-malformed");
+                let fault = Fault::Tampered;
+                let code = "entry-malformed";
                 self.findings
                     .push(Finding::at(fault, code, place, error.to_string()));
             }
@@ -473,11 +480,13 @@ impl<'p> Replay<'p> {
             .filter(|known| !of_pin(known))
         {
             let problem = format!("{} belongs to a different log", known.source);
-            let (fault, code) = (Fault::OtherQuestion, "other-origin");
+            let fault = Fault::OtherQuestion;
+            let code = "other-origin";
             let finding = Finding::new(fault, code, known.source.clone(), problem);
             let [expected, found] = [origin, &known.tree.origin].map(quoted);
             self.findings.push(finding.diff(expected, found));
         }
+
         self.known.retain(|known| known.tree.origin == origin);
         // The genesis pin says nothing about the ledger's length.
         let newest = self
@@ -497,6 +506,7 @@ impl<'p> Replay<'p> {
         });
         self.missing_checkpoints
             .push_back((self.size(), entry.time));
+
         let thinned = |time: &Micros| time.plus_millis(self.thinned_after_ms) < entry.time;
         while self
             .missing_checkpoints
@@ -518,6 +528,7 @@ impl<'p> Replay<'p> {
                 .push(finding.diff(format_args!("a seal at {size}"), checkpoint.size));
             return false;
         };
+
         let root = self.tree.root();
         let lines = [
             ("root", root.to_string(), checkpoint.root.to_string()),
@@ -558,6 +569,7 @@ impl<'p> Replay<'p> {
         let (Some(keys), Ok(note)) = (keys.cloned(), Note::parse(note)) else {
             return;
         };
+
         self.waiting = Some(PendingMajority {
             note,
             checkpoint: checkpoint.clone(),
@@ -572,6 +584,7 @@ impl<'p> Replay<'p> {
         let Some(waiting) = self.waiting.as_ref().filter(|_| !cosigners.is_empty()) else {
             return;
         };
+
         let PendingMajority {
             note,
             checkpoint,
@@ -584,7 +597,8 @@ impl<'p> Replay<'p> {
             }
             Ok(_) => (),
             Err(error) => {
-                let (code, place) = ("signature-bad", waiting.place.clone());
+                let code = "signature-bad";
+                let place = waiting.place.clone();
                 let finding = Finding::new(Fault::Tampered, code, place, error.to_string());
                 self.findings.push(finding);
                 self.waiting = None;
@@ -613,6 +627,7 @@ impl<'p> Replay<'p> {
                 self.findings.push(finding);
                 return;
             }
+
             let size = checkpoint.size;
             let problem = format!(
                 "the checkpoint of size {size} was not cosigned by a majority of the \

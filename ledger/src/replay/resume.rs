@@ -26,6 +26,7 @@ impl<'p> Replay<'p> {
         for node in self.tree.nodes() {
             saved.raw(&node.0);
         }
+
         for policy in self.trust.followed() {
             saved.text(&policy.map(Policy::to_text).unwrap_or_default());
         }
@@ -45,6 +46,7 @@ impl<'p> Replay<'p> {
         let Record::Log(log) = Record::from_bytes(saved.bytes().ok()?).ok()? else {
             return None;
         };
+
         let mut replay = Self::new(policy);
         replay.seal = Some(SealFields {
             seq: log.last_seal?,
@@ -53,6 +55,7 @@ impl<'p> Replay<'p> {
         });
         replay.thinned_after_ms = saved.u64().ok()?;
         replay.tree = read_tree(&mut saved, log.size)?;
+
         let followed = [read_policy(&mut saved).ok()?, read_policy(&mut saved).ok()?];
         saved.finish().ok()?;
         replay.trust.restore(followed);

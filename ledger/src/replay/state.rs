@@ -48,12 +48,14 @@ impl State {
         {
             return Ok(());
         }
+
         let is_of_log = matches!(&read.parsed, Parsed::Other(it) if it.0.op().is_of_the_log());
         if let (Self::LogOnly, Some(log), false) = (&*self, &mut *log, is_of_log) {
             let (seq, _, time) = read.place();
             log.advance_past(seq, time, read.head);
             return Ok(());
         }
+
         let (entry, digests): (&Entry, _) = (&read.entry(), read.digests());
         match self {
             Self::Compact(state) => {

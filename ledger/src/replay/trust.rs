@@ -117,6 +117,7 @@ impl Trust {
         if self.last_rotation > TreeSize(0) {
             caveats.push(ROTATED.to_owned());
         }
+
         if self.excused > 0 {
             caveats.push(format!(
                 "members that are not in your policy signed {}; a later checkpoint that the \
@@ -165,6 +166,7 @@ impl Replay<'_> {
         let Some((size, next)) = handover.filter(|(size, _)| *size == checkpoint.size) else {
             return;
         };
+
         let policy = self.policy();
         let Some(followed) = policy.with_rotation(&checkpoint.keyset, size, &next) else {
             return;
@@ -172,6 +174,7 @@ impl Replay<'_> {
         if followed.keysets().len() > policy.keysets().len() {
             self.trust.last_rotation = size;
         }
+
         self.trust.rotated = Some(self.policy.with_keys_of(&followed));
         if let Some(updated) = &mut self.trust.updated {
             *updated = followed;

@@ -128,6 +128,7 @@ pub(super) fn effective_given(
     if let Some(to) = model_successor {
         return Effective::Superseded(to);
     }
+
     if active && time < held.deadline {
         Effective::Active(held.clone())
     } else {
@@ -231,6 +232,7 @@ pub(super) fn judge_set(
         let successor = successor.clone();
         return SetVerdict::Refuse(Refusal::Superseded { successor });
     }
+
     let next = SetVerdict::New(record.version_max.saturating_add(1));
     if pattern == Pattern::ResultOnly {
         return next;
@@ -238,6 +240,7 @@ pub(super) fn judge_set(
     if record.revoked(output_hash).is_some() {
         return SetVerdict::Refuse(Refusal::OutputRevoked { output_hash });
     }
+
     match effective {
         Effective::Active(held) if held.output_hash == output_hash => {
             SetVerdict::Renew(held.version)
@@ -293,6 +296,7 @@ pub(super) fn judge_reinstate<V: StateView>(
         | Effective::Expired(_)
         | Effective::Revoked => {}
     }
+
     if let Some(refusal) = refuse_model(view, tenant, record.model())? {
         return Ok(Err(refusal));
     }
@@ -302,6 +306,7 @@ pub(super) fn judge_reinstate<V: StateView>(
     {
         return Ok(Err(refusal));
     }
+
     Ok(match (revoked, effective) {
         (None, _) => Err(Refusal::NotRevoked { output_hash }),
         (Some(_), Effective::Active(_)) => Err(Refusal::VersionActive { output_hash }),
@@ -319,6 +324,7 @@ pub(super) fn refuse_model_supersede<V: StateView>(
     if let Some(successor) = model_successor(view, tenant, Some(from))? {
         return Ok(Some(Refusal::Superseded { successor }));
     }
+
     let successor = Subject::Model(to.clone());
     let mut at = to.clone();
     for _ in 0..SUCCESSORS_MAX {
@@ -438,6 +444,7 @@ fn refuse_successor<V: StateView>(
         if at == fingerprint {
             return Ok(Some(Refusal::SuccessorCircular { successor: named }));
         }
+
         let standing = get_result(view, tenant, at)?.map(|record| record.standing);
         match standing {
             None | Some(ResultStatus::Absent) if step == 0 => {
@@ -457,6 +464,7 @@ fn judge_keys(log: &LogState, change: &KeysChange) -> Result<bool, ChangeError> 
     if let Some(problem) = text_problem(&change.reason, REASON_LEN_MAX) {
         return Err(ChangeError::Reason(problem));
     }
+
     let keys = change.keys.key_set(&log.origin);
     let id = keys
         .map_err(|error| ChangeError::KeysUnusable(error.to_string()))?
@@ -472,10 +480,13 @@ fn judge_join(log: &LogState, member: &Member) -> Result<bool, ChangeError> {
     if log.members.contains(member) {
         return Ok(false);
     }
-    let (node, node_max) = (member.node, log.node_max);
+
+    let node = member.node;
+    let node_max = log.node_max;
     if node <= node_max || number_problem(node.0).is_some() {
         return Err(ChangeError::NodeIdUnusable { node, node_max });
     }
+
     let mut members = log.members.iter();
     if let Some(other) = members.find(|other| other.cosigner == member.cosigner) {
         return Err(ChangeError::CosignerUsed(other.node));

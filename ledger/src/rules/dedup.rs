@@ -46,6 +46,7 @@ impl RequestKey<'_> {
             Some(Record::Request(record)) => return Ok(DedupStatus::Known(*record)),
             Some(other) => return Err(wrong_kind("a request", &other)),
         }
+
         let sent = Micros::from_millis(self.request_id.unix_millis());
         if sent > time.plus_millis(params.max_skew_ms) {
             return Ok(DedupStatus::Ahead);
@@ -68,12 +69,14 @@ impl RequestKey<'_> {
         let mut floor = get_floor(view, self.tenant)?;
         floor.count = floor.count.saturating_add(1);
         changes.put(self.key(), Record::Request(Box::new(record)));
-        let (within, mut after) = (Prefix::requests(self.tenant), None);
+        let within = Prefix::requests(self.tenant);
+        let mut after = None;
         let mut own = Some(self.key());
         for _ in 0..DedupFloor::EVICT_MAX {
             if floor.count <= log.params.dedup_window {
                 break;
             }
+
             // The view does not contain this request yet, so compare it separately.
             let known = view.next(&within, after.as_ref())?.map(|(key, _)| key);
             let own_first = match (&known, &own) {
@@ -84,6 +87,7 @@ impl RequestKey<'_> {
             let Some(smallest) = (if own_first { own.take() } else { known }) else {
                 break;
             };
+
             if let Key::Request { request_id, .. } = &smallest {
                 floor.floor = floor.floor.max(Some(*request_id));
             }
@@ -91,6 +95,7 @@ impl RequestKey<'_> {
             changes.delete(smallest.clone());
             after = if own_first { after } else { Some(smallest) };
         }
+
         let tenant = self.tenant.to_owned();
         changes.put(Key::DedupFloor { tenant }, Record::DedupFloor(floor));
         Ok(())

@@ -57,6 +57,7 @@ fn write(after: &mut ResultRecord, body: &Write, entry: &Entry) {
         // Equal outputs are distinct results here, so revoking one does not forbid another.
         after.revoked.clear();
     }
+
     // A renewal is proved by its own entry, which has the time and TTL.
     after.standing = ResultStatus::Active(StoredResult {
         version: body.version,

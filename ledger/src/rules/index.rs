@@ -68,6 +68,7 @@ fn names_of_record(entry: &Entry, body: &RecordAdd) -> Vec<(Index, String)> {
         }
         _ => {}
     }
+
     let persons = tenant::persons_of(&body.record);
     names.extend(persons.map(|person| (Index::Person, person.to_owned())));
     // Not for a write, whose media type names a key too: the stored states of released ledgers
@@ -76,6 +77,7 @@ fn names_of_record(entry: &Entry, body: &RecordAdd) -> Vec<(Index, String)> {
     names.extend(field("trace_id").map(|trace| (Index::Trace, trace)));
     let ids = ID_FIELDS.into_iter().filter_map(field);
     names.extend(ids.map(|id| (Index::Trace, id_name(&id))));
+
     // Not in `Index::Model`: released clients would reject these entries as results of a search
     // for a model.
     names.extend(field("observed_model").map(|name| (Index::Trace, observed_model_name(&name))));

@@ -253,6 +253,7 @@ impl Request {
         if self.actor == LOG_ACTOR {
             return refuse("actor", "is reserved for the log itself");
         }
+
         match &self.operation {
             Operation::AddRecord(add) => add.validate(params),
             Operation::Attest(attest) => self.validate_attest(attest, origin),
@@ -292,7 +293,8 @@ impl Request {
     /// is the operation of the entry that accepts the request and `args` is its body without
     /// `request` and `version`.
     pub fn digest(&self) -> Option<[u8; 32]> {
-        let (subject, body) = (self.subject(), self.draft()?);
+        let subject = self.subject();
+        let body = self.draft()?;
         Some(request_digest(&self.actor, &self.tenant, &subject, &body))
     }
 
@@ -361,7 +363,8 @@ impl AddRecord {
         for (role, content) in &self.content {
             check("content", name_problem(role))?;
             check("media_type", media_type_problem(&content.media_type))?;
-            let (len, len_max) = (content.len, params.value_len_max);
+            let len = content.len;
+            let len_max = params.value_len_max;
             if len > len_max {
                 return refuse("content", format!("has `{len}` bytes, more than {len_max}"));
             }
@@ -423,11 +426,14 @@ impl Set {
     fn validate(&self, params: &Params) -> Result<(), RequestError> {
         self.fields.validate()?;
         check("media_type", media_type_problem(&self.media_type))?;
-        let (len, len_max) = (self.output_len, params.value_len_max);
+        let len = self.output_len;
+        let len_max = params.value_len_max;
         if len > len_max {
             return refuse("output_len", format!("is `{len}`, more than {len_max}"));
         }
-        let (ttl_ms, ttl_ms_max) = (self.ttl_ms, params.ttl_ms_max);
+
+        let ttl_ms = self.ttl_ms;
+        let ttl_ms_max = params.ttl_ms_max;
         if !(1..=ttl_ms_max).contains(&ttl_ms) {
             return refuse("ttl_ms", format!("is `{ttl_ms}`, not 1 to {ttl_ms_max}"));
         }

@@ -68,6 +68,7 @@ impl<'a, V: StateView> Overlay<'a, V> {
         if matches!(key, Key::ModelSuperseded { .. }) {
             self.model.take();
         }
+
         self.has_erasure |= matches!(key, Key::Erased { .. });
         if record.is_some() {
             let deleted = self.deleted.get_mut();
@@ -85,11 +86,13 @@ impl<'a, V: StateView> Overlay<'a, V> {
 
     /// Returns the first key that is inserted here.
     fn next_here(&self, within: &Prefix, after: Option<&Key>) -> Option<(Key, Record)> {
-        let (within, after) = (within.as_bytes(), after.map(Key::to_bytes));
+        let within = within.as_bytes();
+        let after = after.map(Key::to_bytes);
         let mut deleted = self.deleted.borrow_mut();
         let known = deleted.get(within).map(Vec::as_slice);
         let changes = self.changes.range(within, known.max(after.as_deref()));
-        let (mut last_deleted, mut inserted) = (None, None);
+        let mut last_deleted = None;
+        let mut inserted = None;
         for (bytes, key, record) in changes {
             if let Some(record) = record {
                 inserted = Some((key.clone(), record.clone()));
@@ -97,6 +100,7 @@ impl<'a, V: StateView> Overlay<'a, V> {
             }
             last_deleted = Some(bytes);
         }
+
         if let Some(last) = last_deleted.filter(|_| after.is_none()) {
             deleted.insert(within.to_owned(), last.to_owned());
         }
@@ -182,7 +186,8 @@ impl<V: StateView> StateView for Overlay<'_, V> {
     }
 
     fn legal_hold(&self, tenant: &str, digest: &[u8; 32]) -> Option<LegalHold> {
-        let (below, mut here) = (self.below.holds()?, Holds::default());
+        let below = self.below.holds()?;
+        let mut here = Holds::default();
         for fact in self.changes.hold_facts() {
             here.add(fact);
         }

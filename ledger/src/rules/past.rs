@@ -125,11 +125,14 @@ impl PastBuilder {
         if (&entry.tenant, &entry.subject) != (&progress.tenant, &progress.subject) {
             return Err(PastError::Foreign(seq));
         }
+
         let Lifecycle { n, last } = progress.record.lifecycle;
-        let (before, n) = ((n > 0).then_some(last), n.saturating_add(1));
+        let before = (n > 0).then_some(last);
+        let n = n.saturating_add(1);
         if (entry.n, entry.subject_prev) != (n, before) {
             return Err(PastError::Hole { n, found: seq });
         }
+
         in_time(entry, self.size, self.time)?;
         let after = effect(&progress.record, entry);
         progress.record = after.ok_or(PastError::Impossible(seq))?;
@@ -156,6 +159,7 @@ impl PastBuilder {
                 state,
             });
         };
+
         let Progress {
             erased,
             tenant,

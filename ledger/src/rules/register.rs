@@ -45,6 +45,7 @@ pub(super) fn breach_of<V: StateView>(
     if rules < RULES_V4 {
         return Ok(None);
     }
+
     let checked = match (body, tenant::is_subject(subject)) {
         (Body::RecordAdd(add), true) if add.kind == tenant::KIND => {
             check_change(&*view.register(tenant)?, add)
@@ -100,6 +101,7 @@ fn check_change(register: &Register, add: &RecordAdd) -> Result<(), Breach> {
     if !add.content.is_empty() {
         return invalid("contents", "is not empty".to_owned());
     }
+
     let change = match Change::read(&add.record) {
         Ok(change) => change,
         Err(error) => return invalid("record", format!("is invalid ({error})")),
@@ -112,6 +114,7 @@ fn check_change(register: &Register, add: &RecordAdd) -> Result<(), Breach> {
         let problem = format!("names key `{id}`, which is not registered");
         return refuse("record.retire", problem, "check the id");
     }
+
     let Some(key) = change.key else {
         return Ok(());
     };
@@ -130,13 +133,15 @@ fn check_change(register: &Register, add: &RecordAdd) -> Result<(), Breach> {
 }
 
 fn check_record(register: &Register, record: &Object) -> Result<(), Breach> {
-    let (key, field) = (record.get(KEY_FIELD), "record.candor_key");
+    let key = record.get(KEY_FIELD);
+    let field = "record.candor_key";
     if let Some(key) = key {
         check_key(register, field, key.as_str())?;
     }
     if !requires_keys(register) {
         return Ok(());
     }
+
     for (name, field) in [
         ("person", "record.person"),
         (PERSONS_FIELD, "record.candor_persons"),
@@ -150,6 +155,7 @@ fn check_record(register: &Register, record: &Object) -> Result<(), Breach> {
             return refuse_unkeyed(field);
         }
     }
+
     // Without a key, the record is here because of its persons.
     key.map_or_else(|| check_key(register, field, None), |_| Ok(()))
 }

@@ -46,6 +46,7 @@ pub(super) fn render(
     let public = fields
         .iter()
         .map(|(name, value)| name.len() + value.len() + 2);
+
     // Allocate once: reallocating would leave copies of the secrets in memory.
     let capacity = header.len() + 1 + public.sum::<usize>() + secrets.len() * SECRET_LINE_LEN_MAX;
     let mut text = Zeroizing::new(String::with_capacity(capacity));
@@ -56,6 +57,7 @@ pub(super) fn render(
             text.push_str(part);
         }
     }
+
     for (algorithm, secret) in secrets {
         for part in ["secret ", algorithm.name(), " "] {
             text.push_str(part);

@@ -97,6 +97,7 @@ impl SigningKeys {
         if suite != SUITE_1.to_string() {
             return Err(file.wrong("`suite 1`"));
         }
+
         let secrets = [
             file.secret(Algorithm::Ed25519, ed25519::from_seed)?,
             file.secret(Algorithm::MlDsa65, ml_dsa::from_seed)?,
@@ -143,6 +144,7 @@ impl SigningKeys {
         if checkpoint.origin != self.key_set.origin() || checkpoint.keyset != self.key_set.id() {
             return Err(not_ours(&checkpoint));
         }
+
         let [a, b, c] = &self.secrets;
         let [first, second, third] = self.key_set.keys();
         Ok([
@@ -229,6 +231,7 @@ impl CosignerKey {
         if origin != Some(checkpoint.origin.as_str()) {
             return Err(not_ours(&checkpoint));
         }
+
         let text = checkpoint.text();
         let message = cosigned_message(&text, time_unix_s);
         let algorithm = Algorithm::Ed25519;
@@ -302,6 +305,7 @@ impl AttestKey {
         if statement.lines().next() != Some(ATTEST_CONTEXT) {
             return Err(SignError::NotAnAttestation);
         }
+
         let algorithm = Algorithm::Ed25519;
         let signature = self.secret.sign(statement.as_bytes(), &mut |_| {});
         let signature = signature.ok_or(SignError::Exhausted(algorithm))?;

@@ -58,7 +58,8 @@ impl HeadKey {
     /// [`SignError`]. Only heads of this key's log are signed.
     pub fn sign(&self, head: &Head) -> Result<Note, SignError> {
         if head.origin != self.0.verifier.name() {
-            let (origin, keyset) = (head.origin.clone(), "none".to_owned());
+            let origin = head.origin.clone();
+            let keyset = "none".to_owned();
             return Err(SignError::NotOurs { origin, keyset });
         }
         let text = head.text();

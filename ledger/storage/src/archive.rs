@@ -31,6 +31,7 @@ impl Archive {
         if !location.contains("://") {
             return Ok(Self(Location::Directory(location.into())));
         }
+
         #[cfg(feature = "s3")]
         {
             // Readers are waiting, so an outage is reported quickly.
@@ -47,7 +48,9 @@ impl Archive {
 
     /// Reads a range, or as much of it as the object has. Returns `None` if there is no such object.
     pub async fn read(&self, name: &str, range: Range<u64>) -> anyhow::Result<Option<Bytes>> {
-        let (store, path, start) = (self.store().await?, Path::from(name), range.start);
+        let store = self.store().await?;
+        let path = Path::from(name);
+        let start = range.start;
         match store.get_range(&path, range).await {
             Ok(bytes) => Ok(Some(bytes)),
             // A mistyped bucket has not lost any object.
@@ -63,7 +66,8 @@ impl Archive {
 
     /// Creates an object atomically. Does nothing if the name is taken.
     pub async fn create(&self, name: &str, bytes: Bytes) -> anyhow::Result<()> {
-        let (store, path) = (self.store().await?, Path::from(name));
+        let store = self.store().await?;
+        let path = Path::from(name);
         match store
             .put_opts(&path, bytes.into(), PutMode::Create.into())
             .await

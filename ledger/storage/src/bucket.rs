@@ -115,6 +115,7 @@ impl Bucket {
         if checksums && !calculation.is_ok_and(|it| it.eq_ignore_ascii_case("when_required")) {
             builder = builder.with_checksum_algorithm(Checksum::SHA256);
         }
+
         let context = || format!("cannot open `{address}`");
         let client = ReqwestConnector::default().connect(&client_options());
         Ok(Self {
@@ -166,8 +167,10 @@ impl Bucket {
 
     /// Lists the versions of the objects whose names begin with `start`, and have no later `/`.
     async fn versions_of(&self, start: &str) -> anyhow::Result<Vec<Version>> {
-        let (prefix, start) = (self.key(""), self.key(start));
-        let (mut versions, mut markers) = (Vec::new(), Vec::new());
+        let prefix = self.key("");
+        let start = self.key(start);
+        let mut versions = Vec::new();
+        let mut markers = Vec::new();
         loop {
             let mut query = vec![("versions", ""), ("delimiter", "/"), ("prefix", &*start)];
             let names = ["key-marker", "version-id-marker"].into_iter();
@@ -180,6 +183,7 @@ impl Bucket {
                 ),
             };
             versions.extend(page.version);
+
             let without_len = |marker| Version {
                 len: None,
                 ..marker
@@ -188,6 +192,7 @@ impl Bucket {
             if !page.is_truncated {
                 break;
             }
+
             let next = [page.next_key_marker, page.next_version_id_marker];
             let next: Vec<_> = next.into_iter().map_while(|marker| marker).collect();
             let next: Vec<_> = next.into_iter().filter(|it| !it.is_empty()).collect();
@@ -197,10 +202,12 @@ impl Bucket {
             );
             markers = next;
         }
+
         for version in &mut versions {
             let name = version.name.strip_prefix(&prefix);
             version.name = name.unwrap_or(&version.name).to_owned();
         }
+
         // S3 lists the newest first, which decides between equal times.
         versions.reverse();
         versions.sort_by(|a, b| (&a.name, &a.uploaded).cmp(&(&b.name, &b.uploaded)));
@@ -215,7 +222,8 @@ impl Bucket {
         };
         let path = Path::parse(self.key(&version.name))?;
         let read = async { self.store.get_opts(&path, options).await?.bytes().await };
-        let (name, id) = (&version.name, &version.id);
+        let name = &version.name;
+        let id = &version.id;
         read.await
             .with_context(|| format!("cannot read version `{id}` of `{name}`"))
     }
@@ -267,7 +275,8 @@ impl Bucket {
         path: &Path,
         query: &[(&str, &str)],
     ) -> anyhow::Result<(StatusCode, Bytes)> {
-        let (started, backoff) = (Instant::now(), &self.retry.backoff);
+        let started = Instant::now();
+        let backoff = &self.retry.backoff;
         let mut delay = backoff.init_backoff;
         for _ in 0..self.retry.max_retries {
             let response = self.request_once(method, path, query).await;
@@ -294,6 +303,7 @@ impl Bucket {
         let mut request = HttpRequest::new(HttpRequestBody::empty());
         *request.method_mut() = method.clone();
         *request.uri_mut() = url.await?.as_str().parse()?;
+
         // The client's errors omit the URL, whose signature must not reach logs.
         let response = self.client.execute(request).await;
         let (head, body) = response.context("cannot reach the bucket")?.into_parts();

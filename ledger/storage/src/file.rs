@@ -112,7 +112,9 @@ impl<'a> AtomicWrite<'a> {
             drop(fs::remove_file(path));
             return Ok((options.open(path)?, path.to_owned()));
         }
-        let (directory, process) = (parent(self.path), std::process::id());
+
+        let directory = parent(self.path);
+        let process = std::process::id();
         remove_stale_files_once(directory);
         loop {
             let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
@@ -220,6 +222,7 @@ fn remove_stale_files_once(directory: &Path) {
     {
         return;
     }
+
     let is_stale = |entry: &DirEntry| {
         let name = entry.file_name();
         let name = name.to_string_lossy();
@@ -270,6 +273,7 @@ mod tests {
         create_secret(&path, "first").unwrap();
         let error = create_secret(&path, "second").unwrap_err();
         assert_eq!(error.kind(), ErrorKind::AlreadyExists);
+
         let interrupted = AtomicWrite::new(&path).write_with(|out| {
             out.write_all(&[0; 10_000])?;
             Err(ErrorKind::StorageFull.into())
@@ -282,7 +286,8 @@ mod tests {
     #[test]
     fn permissions_come_from_the_caller_and_not_from_a_leftover() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, leftover) = (dir.path().join("file"), dir.path().join("file.new"));
+        let path = dir.path().join("file");
+        let leftover = dir.path().join("file.new");
         fs::write(&leftover, "a longer text").unwrap();
         fs::set_permissions(&leftover, fs::Permissions::from_mode(0o664)).unwrap();
         let shared = fs::metadata(&leftover).unwrap();
@@ -307,6 +312,7 @@ mod tests {
         for old in [&stale, &foreign, &config] {
             File::create(old).unwrap().set_modified(long_ago).unwrap();
         }
+
         File::create(&fresh).unwrap();
         replace(&dir.path().join("file"), "new").unwrap();
         assert!(!stale.exists() && foreign.exists() && config.exists() && fresh.exists());

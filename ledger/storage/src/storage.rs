@@ -204,7 +204,8 @@ impl Storage {
     }
 
     async fn put(&self, file: &str, bytes: Bytes, mode: PutMode) -> object_store::Result<()> {
-        let (path, len) = (Path::from(file), bytes.len().try_into().unwrap_or(u64::MAX));
+        let path = Path::from(file);
+        let len = bytes.len().try_into().unwrap_or(u64::MAX);
         let done = self
             .store
             .put_opts(&path, bytes.into(), mode.into())

@@ -84,11 +84,15 @@ impl KeyCommand {
     }
 
     fn run(&self, input: &[u8]) -> io::Result<Zeroizing<Vec<u8>>> {
-        let (started, mut child) = (Instant::now(), self.spawn()?);
-        let (stdin, input) = (child.stdin.take(), Zeroizing::new(input.to_vec()));
+        let started = Instant::now();
+        let mut child = self.spawn()?;
+        let stdin = child.stdin.take();
+        let input = Zeroizing::new(input.to_vec());
+
         // A command need not read its input, so a broken pipe is no error.
         thread::spawn(move || stdin.map(|mut stdin| stdin.write_all(&input)));
-        let (output, diagnostics) = (collect(child.stdout.take()), collect(child.stderr.take()));
+        let output = collect(child.stdout.take());
+        let diagnostics = collect(child.stderr.take());
         let remaining = || self.timeout.saturating_sub(started.elapsed());
         let timed_out = || self.error(&format!("did not finish within {:?}", self.timeout));
         let status = wait(&mut child, remaining)?.ok_or_else(timed_out)?;
@@ -98,6 +102,7 @@ impl KeyCommand {
             let problem = format!("failed with {status}: {}", quoted.unwrap_or_default());
             return Err(self.error(problem.trim_end_matches([':', ' '])));
         }
+
         match output
             .recv_timeout(remaining())
             .map_err(|_| timed_out())??
@@ -115,6 +120,7 @@ impl KeyCommand {
             let problem = "the command is empty: list a program and its arguments";
             return Err(io::Error::other(problem));
         };
+
         // Platforms differ in the directory against which they resolve a relative program.
         let path = if program.contains('/') {
             std::path::absolute(self.directory.join(program))?
@@ -177,6 +183,7 @@ fn quote(diagnostics: &[u8]) -> String {
             text.push_str(part);
         }
     }
+
     let words = text.split(|c: char| c.is_whitespace() || c.is_control());
     let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
     let line = words.join(" ");

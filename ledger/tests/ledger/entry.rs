@@ -33,6 +33,7 @@ fn every_entry_of_the_vectors_reads_and_writes_back() {
         assert_eq!(Op::parse(word), Some(entry.op()));
         assert!(line.contains(&format!(r#""op":"{word}""#)));
     }
+
     assert_eq!(
         samples().len(),
         Op::ALL.len(),
@@ -57,6 +58,7 @@ fn a_missing_key_is_malformed_and_an_extra_key_is_not_understood() {
                     other => panic!("{op} without {path}{key}: {other:?}"),
                 }
             }
+
             let mut more = sample.clone();
             at_mut(&mut more, &path)["newer"] = json!(1);
             let error = parse(&more).unwrap_err();
@@ -118,6 +120,7 @@ fn what_a_newer_version_might_have_written_could_not_be_checked() {
     unknown("cache.verify", "/body", "result", json!("likely"));
     unknown("ledger.genesis", "/body", "suite", json!(2));
     unknown("ledger.member", "/body", "action", json!("pause"));
+
     // The version is checked before anything that depends on it.
     let newer = json!({"v": 2, "anything": read_miss});
     assert!(matches!(
@@ -144,6 +147,7 @@ fn non_canonical_entries_are_rejected() {
         let error = Entry::parse(spelled.as_bytes()).unwrap_err();
         assert!(matches!(error, EntryError::Json(_)), "{spelled}: {error}");
     }
+
     let moved = format!("{{\"v\":1,{}", &line[1..].replace(",\"v\":1", ""));
     let error = Entry::parse(moved.as_bytes()).unwrap_err();
     assert!(matches!(
@@ -205,6 +209,7 @@ fn the_limits_of_an_entry_hold() {
         assert!(with(sample, path, key, "x".repeat(len_max)), "{key}");
         assert!(!with(sample, path, key, "x".repeat(len_max + 1)), "{key}");
     }
+
     let long = vec![b' '; ENTRY_LEN_MAX + 1];
     let len = long.len();
     assert_eq!(Entry::parse(&long), Err(EntryError::TooLong { len }));
@@ -218,11 +223,13 @@ fn a_genesis_body_can_be_parsed_on_its_own() {
     let Body::Genesis(genesis) = parse(&sample).unwrap().body else {
         panic!("a genesis")
     };
+
     let object = genesis.to_object();
     assert_eq!(
         candor_ledger::entry::Genesis::from_object(object).unwrap(),
         *genesis
     );
+
     let former = json!({"origin": "old", "size": 7, "root": "A".repeat(43) + "=", "cause": "lost"});
     let mut follows = sample;
     follows["body"]["former"] = former;
@@ -247,6 +254,7 @@ fn lines() -> Vec<String> {
     let mut rules: Value = serde_json::from_str(seal).unwrap();
     (rules["op"], rules["body"]) = (json!("ledger.rules"), json!({"rules": 2}));
     lines.push(canonical_text(&rules));
+
     let write = lines.iter().find(|line| line.contains("cache.write\""));
     let mut later: Value = serde_json::from_str(write.unwrap()).unwrap();
     let digest = later["body"]["request"].clone();

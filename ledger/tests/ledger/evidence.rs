@@ -74,6 +74,7 @@ fn valid_evidence_proves_its_claims_and_reports_its_caveats() {
     assert_eq!(report.findings, []);
     assert_eq!(verdicts(&report), [Verdict::Proved; 3]);
     assert_eq!(report.outcome, Outcome::Proved);
+
     let tests = &report.tests;
     assert_eq!(tests.tamper_evident.verdict, Verdict::Proved);
     assert_eq!(tests.independently_verifiable.verdict, Verdict::Proved);
@@ -90,6 +91,7 @@ fn valid_evidence_proves_its_claims_and_reports_its_caveats() {
             .iter()
             .any(|caveat| caveat.contains("SHA-256 alone"))
     );
+
     let one_machine = |r: &Report| {
         r.tests
             .independently_verifiable
@@ -98,6 +100,7 @@ fn valid_evidence_proves_its_claims_and_reports_its_caveats() {
             .any(|s| s.contains("one compromised machine"))
     };
     assert!(!one_machine(&report));
+
     let lonely = Policy::for_cluster(sample.keys.key_set(), &[]).unwrap();
     let report = verify(&evidence, &lonely);
     assert_eq!(report.outcome, Outcome::Proved);
@@ -150,6 +153,7 @@ fn assert_only_an_unknown_key_appeared(
         1,
         "{case}: accepted, and no line became a stranger's"
     );
+
     let reported = format!("{}+{}", strangers[0].name, hex::encode(strangers[0].key_id));
     assert_eq!(
         report.notes[0].unknown,
@@ -168,7 +172,8 @@ fn no_flipped_byte_of_entries_paths_checkpoint_or_signatures_is_accepted() {
     let seed = std::env::var("CANDOR_SEED").unwrap_or_else(|_| "evidence flips".to_owned());
     println!("seed: {seed} (set CANDOR_SEED to change it)");
     let (sample, evidence) = good_evidence();
-    let (policy, file) = (sample.policy(), evidence.render());
+    let policy = sample.policy();
+    let file = evidence.render();
     let mut random = bytes_from(&seed);
     let mut draw = |below: usize| {
         let mut bytes = [0; 8];
@@ -187,6 +192,7 @@ fn no_flipped_byte_of_entries_paths_checkpoint_or_signatures_is_accepted() {
             let Ok(changed) = Evidence::parse(&bytes) else {
                 continue;
             };
+
             let report = verify(&changed, &policy);
             if report.outcome == Outcome::Proved {
                 assert_eq!(kind, 3, "{case}: accepted");
@@ -200,6 +206,7 @@ fn no_flipped_byte_of_entries_paths_checkpoint_or_signatures_is_accepted() {
             }
         }
     }
+
     println!(
         "{} flips, {accepted} of them in a line that then nobody knew",
         4 * FLIPS_PER_KIND
@@ -225,6 +232,7 @@ fn a_checkpoint_with_missing_signatures_or_unknown_keys_is_rejected() {
         assert_eq!(codes(&report), ["signature-missing"]);
         assert_eq!(report.outcome, Outcome::PolicyNotMet);
     }
+
     let one_node = with_note(&evidence, |note| note.signatures.truncate(4));
     let report = verify(&one_node, &policy);
     assert_eq!(codes(&report), ["quorum-not-met"]);
@@ -297,6 +305,7 @@ fn genuine_evidence_about_something_else_is_rejected() {
         assert_eq!(report.outcome, Outcome::PolicyNotMet);
         assert_eq!(verdicts(&report), [Verdict::NotProved; 3]);
     }
+
     // The header is rewritten to match the request, but the entries contradict it.
     let rewrites: [fn(&mut Evidence); 3] = [
         |evidence| evidence.tenant = "rival".to_owned(),
@@ -324,21 +333,25 @@ fn evidence_that_omits_events_is_never_called_complete() {
         let evidence = sample.evidence(TENANT, &subject(), seqs);
         verify(&evidence.claim(claim).finish().unwrap(), &policy)
     };
+
     // The newest event is omitted: nothing is contradicted, but completeness is not proved.
     let report = shown(&seqs[..4], Claim::SubjectLifecycle { from_n: 1, to_n: 4 });
     assert_eq!(report.outcome, Outcome::Proved);
     assert_eq!(report.tests.complete.verdict, Verdict::NotProved);
     assert!(report.tests.complete.reasons[0].contains("newer events could exist"));
     assert_eq!(report.require_complete().outcome, Outcome::PolicyNotMet);
+
     let report = shown(&seqs[..4], Claim::SubjectComplete);
     assert_eq!(verdicts(&report), [Verdict::NotProved]);
     assert_eq!(report.outcome, Outcome::CouldNotCheck);
     assert_eq!(report.require_complete().outcome, Outcome::CouldNotCheck);
+
     // Completeness is not proved with all events either, because nothing shows that they are all.
     assert_eq!(
         verdicts(&shown(&seqs, Claim::SubjectComplete)),
         [Verdict::NotProved]
     );
+
     // An event in between is omitted: the ordinals reveal it.
     let holed = [&seqs[..2], &seqs[3..]].concat();
     let report = shown(&holed, Claim::SubjectLifecycle { from_n: 1, to_n: 5 });
@@ -373,6 +386,7 @@ fn events_under_two_checkpoints_are_not_proved_unbroken() {
             .clone(),
     );
     sample.seal();
+
     let old_path = inclusion_path(&sample.nodes, seqs[4], old).unwrap();
     let line = core::str::from_utf8(&sample.lines[usize::try_from(seqs[4].0).unwrap()]).unwrap();
     let evidence = sample
@@ -408,6 +422,7 @@ fn a_disclosure_that_the_events_shown_forbid_is_found_under_good_signatures() {
     );
     assert_eq!(verdicts(&report), [Verdict::Refuted]);
     assert_eq!(report.outcome, Outcome::Tampered);
+
     // Without the revocation the ordinals reveal a gap, and the sequence is not proved.
     let claim = Claim::SubjectLifecycle { from_n: 1, to_n: 3 };
     let evidence = sample
@@ -432,6 +447,7 @@ fn a_hit_on_a_later_write_is_found_without_the_events_before_it() {
     let hit = sample.push(TENANT, about, Body::ReadHit(hit));
     assert_eq!(sample.write_version("what?", b"another", 2), later);
     sample.seal();
+
     let claim = Claim::SubjectLifecycle { from_n: 2, to_n: 3 };
     let evidence = sample
         .evidence(TENANT, &subject(), &[hit, later])
@@ -467,6 +483,7 @@ fn a_checkpoint_that_contradicts_its_seal_or_another_of_its_size_proves_misbehav
         assert_eq!(codes(&report), ["two-histories"]);
         assert_eq!(report.outcome, Outcome::Tampered);
         evidence.notes[0] = note;
+
         let report = verify(&evidence, &sample.policy());
         assert_eq!(codes(&report), ["checkpoint-contradicts-seal"]);
         assert_eq!(report.findings[0].seq, Some(seal));
@@ -494,6 +511,7 @@ fn what_could_not_be_checked_is_never_called_proved() {
         for line in &strange.lines {
             strange.nodes.push(leaf_hash(line));
         }
+
         let size = strange.sealed();
         let note = strange.sign(&strange.checkpoint(size), &[1, 2, 3]);
         strange.notes.insert(size.0, note);
@@ -515,6 +533,7 @@ fn what_could_not_be_checked_is_never_called_proved() {
             "{to}"
         );
     }
+
     // The same holds for a checkpoint of another version, signed by keys outside the policy.
     let mut evidence = good_evidence().1;
     evidence.notes[0] = evidence.notes[0].replace("candor 1\n", "candor 2\n");
@@ -533,6 +552,7 @@ fn a_value_must_be_the_bytes_that_its_write_names() {
     assert_eq!(codes(&report), ["value-changed"]);
     assert_eq!(verdicts(&report)[2], Verdict::Refuted);
     assert_eq!(report.outcome, Outcome::Tampered);
+
     let mut missing = evidence;
     missing.values.clear();
     let report = verify(&missing, &sample.policy());
@@ -551,6 +571,7 @@ fn evidence_with_an_unreferenced_value_is_not_proved() {
     assert_eq!(codes(&report), ["value-not-named"]);
     assert_eq!(report.findings[0].place, "values[1]");
     assert_eq!(report.outcome, Outcome::CouldNotCheck);
+
     // The file's claims about its entries still hold.
     assert_eq!(verdicts(&report), [Verdict::Proved; 3]);
     // A hit refers to its output just as the write does.
@@ -573,6 +594,7 @@ fn an_attestation_counts_only_under_the_signature_of_the_auditor_it_names() {
         Body::Verify(Box::new(attestation.clone())),
     );
     attestation.result = Verdict::Refuted;
+
     let bad = sample.push(TENANT, subject.clone(), Body::Verify(Box::new(attestation)));
     sample.seal();
     for (seq, expected) in [(good, Verdict::Proved), (bad, Verdict::Refuted)] {
@@ -585,6 +607,7 @@ fn an_attestation_counts_only_under_the_signature_of_the_auditor_it_names() {
         let bad = expected == Verdict::Refuted;
         assert_eq!(codes(&report).contains(&"entry-attestation"), bad);
     }
+
     // A changed origin in the file or checkpoint does not make a genuine attestation look forged.
     let evidence = sample
         .evidence(TENANT, &subject.to_string(), &[good])
@@ -593,6 +616,7 @@ fn an_attestation_counts_only_under_the_signature_of_the_auditor_it_names() {
         .unwrap();
     let mut renamed = evidence.clone();
     renamed.origin = "log.example/other".to_owned();
+
     let resigned = with_note(&evidence, |note| {
         note.text = note.text.replacen(ORIGIN, "log.example/other", 1);
     });
@@ -622,6 +646,7 @@ fn a_range_of_the_log_is_proved_link_by_link() {
         .unwrap();
     let report = verify(&evidence, &sample.policy());
     assert_eq!((report.outcome, codes(&report)), (Outcome::Proved, vec![]));
+
     let mut holed = evidence.clone();
     holed.entries.remove(4);
     let report = verify(&holed, &sample.policy());
@@ -630,6 +655,7 @@ fn a_range_of_the_log_is_proved_link_by_link() {
         ["the file lacks entries: 4"]
     );
     assert_eq!(report.outcome, Outcome::CouldNotCheck);
+
     let about_subject = sample
         .evidence(TENANT, &subject(), &[])
         .claim(claim)

@@ -66,11 +66,13 @@ fn every_range_of_a_ledger_proves_itself_and_says_whether_it_is_complete() {
             assert_eq!((report.first, report.last), (time(from), time(to)));
         }
     }
+
     let report = checked(&pack(&sample, 2, last, Some(TENANT)), &sample);
     assert_eq!(report.outcome, Outcome::Proved, "{report:#?}");
     assert_eq!(report.tests.tamper_evident.verdict, Verdict::Proved);
     assert_eq!(report.tests.complete.verdict, Verdict::NotProved);
     assert_eq!((report.shown, report.hidden), (16, 13));
+
     // No entry is disclosed, so nothing is proved.
     let report = checked(&pack(&sample, 2, 2, Some(OTHER)), &sample);
     assert_eq!(
@@ -103,17 +105,20 @@ fn removed_added_hidden_and_foreign_entries_are_reported() {
         (first(&cut), cut.outcome),
         (("entries-missing", Some(20)), Outcome::Tampered)
     );
+
     let out_of_order = ("entry-out-of-order", Some(10));
     assert_eq!(
         first(&with(&whole, &|lines| drop(lines.remove(6)))),
         out_of_order
     );
+
     let added = with(&whole, &|lines| lines.push(sample.lines[21].clone()));
     assert_eq!(first(&added), ("entry-out-of-order", Some(21)));
     // One entry is hidden although the export claims to disclose all.
     let hidden = hidden_line(leaf_hash(&sample.lines[9])).into_bytes();
     let hide = |lines: &mut Vec<Vec<u8>>| lines[5].clone_from(&hidden);
     assert_eq!(first(&with(&whole, &hide)), ("entry-hidden", Some(9)));
+
     // One of the tenant's own entries is hidden, although its next event refers to it.
     let own = pack(&sample, 4, 20, Some(OTHER));
     let hidden = (4..=20)
@@ -125,6 +130,7 @@ fn removed_added_hidden_and_foreign_entries_are_reported() {
         first(&report),
         ("entry-hidden", Some(u64::try_from(hidden).unwrap()))
     );
+
     // Another tenant's entry is disclosed at its correct position.
     let foreign = (4..=20)
         .find(|seq| sample.entries[*seq].tenant == TENANT)
@@ -136,6 +142,7 @@ fn removed_added_hidden_and_foreign_entries_are_reported() {
         first(&report),
         ("entry-foreign", Some(u64::try_from(foreign).unwrap()))
     );
+
     // A rewritten entry breaks the next one's `prev`. Only the root reveals a rewritten last entry.
     let rewrite = |line: &Vec<u8>| -> Vec<u8> {
         let text = String::from_utf8(line.clone()).unwrap();
@@ -144,6 +151,7 @@ fn removed_added_hidden_and_foreign_entries_are_reported() {
     };
     let report = with(&whole, &|lines| lines[7] = rewrite(&lines[7]));
     assert_eq!(first(&report), ("chain-broken", Some(11)));
+
     let report = with(&pack(&sample, 4, 19, None), &|lines| {
         lines[15] = rewrite(&lines[15]);
     });
@@ -171,37 +179,40 @@ fn an_export_of_something_else_or_under_other_keys_is_rejected() {
         to: Some(bound),
         ..ExpectedExport::default()
     };
-    let (good, uncovered) = (
-        (Outcome::Proved, None),
-        (Outcome::PolicyNotMet, Some("range-not-covered")),
-    );
+    let good = (Outcome::Proved, None);
+    let uncovered = (Outcome::PolicyNotMet, Some("range-not-covered"));
     assert_eq!(ask(from(Bound::Seq(Seq(4)))), good);
     assert_eq!(ask(from(Bound::Seq(Seq(3)))), uncovered);
     assert_eq!(ask(to(Bound::Seq(Seq(20)))), good);
     assert_eq!(ask(to(Bound::Seq(Seq(21)))), uncovered);
+
     // Consecutive events may share a timestamp, so the range does not cover the time of its own
     // ends.
     assert_eq!(ask(from(Bound::Time(time(5)))), good);
     assert_eq!(ask(from(Bound::Time(time(4)))), uncovered);
     assert_eq!(ask(to(Bound::Time(time(19)))), good);
     assert_eq!(ask(to(Bound::Time(time(20)))), uncovered);
+
     let tenant = Some(TENANT.to_owned());
     let question = ExpectedExport {
         tenant,
         ..ExpectedExport::default()
     };
     assert_eq!(ask(question), (Outcome::PolicyNotMet, Some("other-tenant")));
+
     let origin = Some("another.example".to_owned());
     let question = ExpectedExport {
         origin,
         ..ExpectedExport::default()
     };
     assert_eq!(ask(question), (Outcome::PolicyNotMet, Some("other-origin")));
+
     // Keys inside the export are not trusted.
     let others = Sample::new("others").policy();
     let report = check(&folder, &others, &ExpectedExport::default()).unwrap();
     assert_eq!(report.outcome, Outcome::PolicyNotMet, "{report:#?}");
     assert_ne!(report.tests.tamper_evident.verdict, Verdict::Proved);
+
     // The auditor's pin is within the range, including its ends.
     let root = |of: &Sample, size| candor_ledger::tree::root_at(&of.nodes, TreeSize(size)).unwrap();
     let rewritten = Some("history-rewritten");
@@ -231,11 +242,13 @@ fn a_changed_origin_does_not_make_a_genuine_attestation_look_forged() {
     let last = sample.seal().0 - 1;
     let mut folder = pack(&sample, 0, last, None);
     assert_eq!(checked(&folder, &sample).findings, []);
+
     let mut export = Export::parse(&folder[EXPORT_FILE]).unwrap();
     export.origin = "another.example".to_owned();
     folder.insert(EXPORT_FILE, export.render().into_bytes());
     let report = checked(&folder, &sample);
     assert_eq!(report.outcome, Outcome::Tampered);
+
     let codes: Vec<_> = report.findings.iter().map(|found| found.code).collect();
     assert!(
         codes.contains(&"export-contradicts-checkpoint"),
@@ -264,8 +277,10 @@ fn no_flipped_bit_of_an_export_is_accepted() {
         let mut folder = folders[round % 3].clone();
         let name = *folder.keys().nth(number(0) % folder.len()).unwrap();
         let bytes = folder.get_mut(name).unwrap();
-        let (at, bit) = (number(2) % bytes.len(), number(4) % 8);
+        let at = number(2) % bytes.len();
+        let bit = number(4) % 8;
         bytes[at] ^= 1 << bit;
+
         let Some(report) = check(&folder, &policy, &ExpectedExport::default()) else {
             *refused.entry("not readable").or_default() += 1;
             continue;
@@ -304,6 +319,7 @@ fn export_json_and_hidden_lines_must_be_canonical() {
         assert_ne!(wrong, text, "{from}");
         assert!(Export::parse(wrong.as_bytes()).is_err(), "{to}");
     }
+
     let leaf = leaf_hash(b"x");
     let line = hidden_line(leaf);
     assert_eq!(parse_hidden(line.as_bytes()), Some(leaf));
@@ -316,6 +332,7 @@ fn export_json_and_hidden_lines_must_be_canonical() {
     ] {
         assert_eq!(parse_hidden(wrong.as_bytes()), None, "{wrong}");
     }
+
     let typed = |text: &str| Micros::parse(text).unwrap();
     for (text, start, end) in [
         (

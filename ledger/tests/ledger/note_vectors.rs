@@ -64,6 +64,7 @@ fn key_ids_vkeys_and_the_key_set_id_follow_from_the_keys() {
         let id = key_id(keys.origin(), kind.note_type(), &raw);
         assert_eq!(hex::encode(id), text(&vectors["key_ids"][at]));
     }
+
     for (member, node) in members(&vectors)
         .iter()
         .zip(vectors["nodes"].as_array().unwrap())
@@ -79,7 +80,8 @@ fn the_note_verifies_and_says_what_the_script_put_into_it() {
     let encoded = text(&vectors["note"]);
     let note = Note::parse(encoded.as_bytes()).unwrap();
     assert_eq!(note.encode(), encoded);
-    let (keys, members) = (key_set(&vectors), members(&vectors));
+    let keys = key_set(&vectors);
+    let members = members(&vectors);
     let verified = verify_note(&note, &keys, &members).unwrap();
     let checkpoint = &verified.checkpoint;
     assert_eq!(checkpoint.text(), text(&vectors["text"]));
@@ -93,6 +95,7 @@ fn the_note_verifies_and_says_what_the_script_put_into_it() {
     assert_eq!(hex::encode(checkpoint.chain.0), text(&vectors["chain"]));
     assert_eq!(hex::encode(checkpoint.keyset), text(&vectors["keyset"]));
     assert_eq!(checkpoint.sealed.to_string(), text(&vectors["sealed"]));
+
     let times: Vec<_> = verified
         .cosign_times
         .iter()
@@ -106,6 +109,7 @@ fn the_note_verifies_and_says_what_the_script_put_into_it() {
             (wanted[0].as_u64(), wanted[1].as_u64())
         );
     }
+
     for line in 0..note.signatures.len() {
         let mut forged = note.clone();
         *forged.signatures[line].blob.last_mut().unwrap() ^= 0x80;
@@ -123,6 +127,7 @@ fn policy_and_receipt_of_the_script_hold() {
     let encoded = text(&vectors["receipt"]);
     let receipt = Receipt::parse(encoded.as_bytes()).unwrap();
     assert_eq!(receipt.encode(), encoded.as_bytes());
+
     let verified = receipt.verify(&policy).unwrap();
     assert_eq!(verified.index, Seq(vectors["index"].as_u64().unwrap()));
     let vouched: Vec<_> = verified.verdict.vouched.iter().map(|v| v.node.0).collect();
@@ -130,6 +135,7 @@ fn policy_and_receipt_of_the_script_hold() {
     assert_eq!(verified.verdict.witnessed.len(), 1);
     assert!(verified.verdict.caveats.is_empty());
     assert_eq!(receipt.note().encode(), text(&vectors["witnessed_note"]));
+
     // The same checkpoint without its witness.
     let note = Note::parse(text(&vectors["note"]).as_bytes()).unwrap();
     let refused = policy.check(&note).refusals;
@@ -148,6 +154,7 @@ fn a_witness_may_cosign_the_tree_with_ml_dsa_44() {
     );
     let policy = Policy::parse(&policy).unwrap();
     assert_eq!(Policy::parse(&policy.to_text()).as_ref(), Ok(&policy));
+
     let cosigned = |line: &str| format!("{}{}", text(&vectors["note"]), text(&witness[line]));
     let check = |note: String| policy.check(&Note::parse(note.as_bytes()).unwrap());
 
@@ -158,6 +165,7 @@ fn a_witness_may_cosign_the_tree_with_ml_dsa_44() {
         Some(verdict.witnessed[0].time_unix_s),
         witness["time"].as_u64()
     );
+
     // A cosignature without a time claims consistency but not freshness, so it is not early.
     let timeless = check(cosigned("timeless_line"));
     assert!(timeless.accepted().is_some(), "{:?}", timeless.refusals);
@@ -168,6 +176,7 @@ fn a_witness_may_cosign_the_tree_with_ml_dsa_44() {
     let note = Note::parse(cosigned("line").as_bytes()).unwrap();
     let blob = &note.signatures.last().unwrap().blob;
     assert_eq!(key.verify(&note.text, blob), Ok(witness["time"].as_u64()));
+
     let [origin, size, root] = [0, 1, 2].map(|line| note.text.lines().nth(line).unwrap());
     for other in [
         note.text.replacen(origin, "other", 1),
@@ -204,7 +213,8 @@ fn the_key_of_a_witness_is_refused_for_the_log_and_an_ml_dsa_44_key_for_a_node()
 fn the_attestation_of_the_script_verifies() {
     let attest = &vectors()["attest"];
     let key = PublicKey::from_bytes(Algorithm::Ed25519, &bytes(&attest["public_key"])).unwrap();
-    let (statement, signature) = (text(&attest["statement"]), bytes(&attest["signature"]));
+    let statement = text(&attest["statement"]);
+    let signature = bytes(&attest["signature"]);
     key.verify(statement.as_bytes(), &signature).unwrap();
     let other = statement.replace("proved", "refuted");
     assert!(key.verify(other.as_bytes(), &signature).is_err());
@@ -244,6 +254,7 @@ mod sign {
         let keys = SigningKeys::parse_secret_text(text(&vectors["secrets"]))
             .ok()
             .unwrap();
+
         // The deterministic variants: 32 zero bytes for ML-DSA, PK.seed for SLH-DSA.
         let pk_seed = keys.key_set().keys()[2].public_key().as_bytes()[..16].to_vec();
         let mut fill = |target: &mut [u8]| match target.len() {
@@ -264,11 +275,13 @@ mod sign {
             let line = key.sign(note.text.as_bytes(), time[1].as_u64().unwrap());
             assert_eq!(line.unwrap(), note.signatures[3 + at]);
         }
+
         let attest = &vectors["attest"];
         let key = AttestKey::parse_secret_text(text(&attest["secret"]))
             .ok()
             .unwrap();
         assert_eq!(key.public_key().as_bytes(), bytes(&attest["public_key"]));
+
         let attestation = Attestation {
             result: Verdict::Proved,
             size: TreeSize(vectors["size"].as_u64().unwrap()),

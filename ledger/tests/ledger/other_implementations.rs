@@ -54,12 +54,14 @@ fn signed_note_reads_our_notes_and_verifies_their_ed25519_line() {
         let theirs = signed_note::Note::from_bytes(encoded.as_bytes()).unwrap();
         assert_eq!(theirs.to_bytes(), encoded.as_bytes());
         assert_eq!(theirs.text(), note.text.as_bytes());
+
         let [vkey, ..] = keys.key_set().vkeys();
         let verifier = StandardVerifier::new(&vkey).unwrap();
         let known = VerifierList::new(vec![Box::new(verifier)]);
         let (good, unknown) = theirs.verify(&known).unwrap();
         assert_eq!((good.len(), unknown.len()), (1, 3));
         assert_eq!(good[0].signature(), note.signatures[0].blob);
+
         let other = encoded.replacen("\ncandor 1\n", "\ncandor 2\n", 1);
         let theirs = signed_note::Note::from_bytes(other.as_bytes()).unwrap();
         assert!(theirs.verify(&known).is_err());
@@ -97,7 +99,8 @@ fn judge(
     for seed in 0..seeds {
         let (keys, note) = signed(seed);
         let key = keys.key_set().keys()[family].public_key().as_bytes();
-        let (text, mut signature) = (note.text.as_bytes(), note.signatures[family].blob.clone());
+        let text = note.text.as_bytes();
+        let mut signature = note.signatures[family].blob.clone();
         assert!(verifies(key, text, &signature, &[]), "seed {seed}");
         assert!(!verifies(key, text, &signature, b"x"), "seed {seed}");
         signature[usize::try_from(seed).unwrap() * step] ^= 1;

@@ -18,11 +18,13 @@ pub(crate) fn check(
     for name in DIGESTED_FILES {
         check.push_file(name, &folder[name]);
     }
+
     let mut lines = folder[ENTRIES_FILE].split(|byte| *byte == b'\n').peekable();
     while let Some(line) = lines.next() {
         let is_last = lines.peek().is_none();
         if is_last && !line.is_empty() {
-            let (fault, code) = (Fault::Tampered, "entry-malformed");
+            let fault = Fault::Tampered;
+            let code = "entry-malformed";
             check.report(Finding::new(
                 fault,
                 code,
@@ -30,6 +32,7 @@ pub(crate) fn check(
                 "its last line does not end",
             ));
         }
+
         if is_last || !check.push_line(line) {
             break;
         }

@@ -25,6 +25,7 @@ fn sample_ledger() -> Sample {
         let write = sample.write(prompt, prompt.as_bytes());
         sample.hit(write);
     }
+
     sample.revoke(write);
     sample.seal();
     sample
@@ -57,6 +58,7 @@ fn audit_in(mode: Mode, files: &Files, policy: &Policy, since: Option<&str>) -> 
     if let Some(note) = since {
         replay.since("the old checkpoint", note.as_bytes());
     }
+
     let mut notes = files.notes.iter().peekable();
     for line in &files.lines {
         if !replay.push_entry(line, &mut |_, _, _| ()) {
@@ -67,6 +69,7 @@ fn audit_in(mode: Mode, files: &Files, policy: &Policy, since: Option<&str>) -> 
             replay.push_checkpoint(&format!("checkpoint {at}"), note.as_bytes());
         }
     }
+
     for (at, note) in notes {
         replay.push_beyond(&format!("checkpoint {at}"), note.as_bytes());
     }
@@ -117,6 +120,7 @@ fn an_untouched_ledger_is_proved_by_each_of_the_three_tests() {
     ] {
         assert_eq!(test.verdict, Verdict::Proved);
     }
+
     assert_eq!(report.origin.as_deref(), Some(ORIGIN));
     assert_eq!(
         (report.checkpoints, report.seals, report.unsealed),
@@ -130,7 +134,8 @@ fn an_untouched_ledger_is_proved_by_each_of_the_three_tests() {
 fn what_decide_makes_passes_with_its_checkpoints() {
     let mut state = MemoryState::new();
     let mut sample = Sample::empty("decided");
-    let (genesis, start) = (Box::new(sample.genesis()), 1_747_216_861_000_000);
+    let genesis = Box::new(sample.genesis());
+    let start = 1_747_216_861_000_000;
     let set = |prompt: &str, output: &[u8]| {
         Operation::Set(Box::new(Set {
             fields: fields(prompt),
@@ -176,6 +181,7 @@ fn what_decide_makes_passes_with_its_checkpoints() {
         sample.keep_checkpoint(decision.seal.unwrap().size, &[1, 3]);
     };
     run(&mut sample, 0, &[Item::Genesis(genesis)]);
+
     let mut count = 0;
     for (at_ms, operations) in commands {
         let request = |operation: Operation| {
@@ -191,6 +197,7 @@ fn what_decide_makes_passes_with_its_checkpoints() {
         items.push(Item::Tick);
         run(&mut sample, at_ms, &items);
     }
+
     let report = audit(&files(&sample), &sample.policy(), None);
     assert_eq!(codes(&report), Vec::<&str>::new(), "{:?}", report.findings);
     assert_eq!(report.outcome, Outcome::Proved);
@@ -214,6 +221,7 @@ fn a_changed_byte_in_any_old_entry_is_found_at_that_entry() {
                 let place = line.find(to).unwrap() + to.len();
                 line.remove(place);
             }
+
             changed.lines[at] = line.into_bytes();
             let report = audit(&changed, &policy, None);
             let seq = report.findings[0].seq.unwrap();
@@ -251,17 +259,20 @@ fn a_rollback_is_detected_with_an_earlier_checkpoint() {
     let sample = sample_ledger();
     let policy = sample.policy();
     let newest = sample.notes.last_key_value().unwrap().1.clone();
+
     // Entries and checkpoints are truncated together, so the ledger is self-consistent.
     let mut older = files(&sample);
     older.lines.truncate(5);
     older.notes.retain(|size, _| *size <= 5);
     let report = audit(&older, &policy, None);
     assert_eq!(report.outcome, Outcome::Proved);
+
     let reason = report.tests.complete.reasons.last().unwrap();
     assert!(
         reason.contains("you supplied no earlier checkpoint or pin to compare with"),
         "{reason}"
     );
+
     let report = audit(&older, &policy, Some(&newest));
     assert_tampered(&report, "rolled-back", 5);
     assert!(
@@ -269,6 +280,7 @@ fn a_rollback_is_detected_with_an_earlier_checkpoint() {
             .problem
             .contains("the ledger was rolled back")
     );
+
     // The same from a pin in the policy.
     let size = sample.sealed();
     let pin = format!(
@@ -282,6 +294,7 @@ fn a_rollback_is_detected_with_an_earlier_checkpoint() {
         audit(&files(&sample), &pinned, None).outcome,
         Outcome::Proved
     );
+
     // Only the checkpoints are truncated.
     let mut unkept = files(&sample);
     unkept.notes.retain(|size, _| *size <= 5);
@@ -299,6 +312,7 @@ fn a_rewritten_history_contradicts_the_checkpoint_kept_from_before() {
     for prompt in ["a", "b"] {
         rewritten.write(prompt, b"x");
     }
+
     rewritten.seal();
     let policy = sample.policy();
     assert_eq!(
@@ -348,6 +362,7 @@ fn a_checkpoint_that_contradicts_the_entries_is_refuted_line_by_line() {
         let report = audit(&changed, &sample.policy(), None);
         assert_tampered(&report, "checkpoint-contradicts-ledger", size.0 - 1);
     }
+
     let mut early = sample.checkpoint(size);
     early.size = TreeSize(7);
     let mut changed = files(&sample);
@@ -362,11 +377,13 @@ fn a_majority_of_the_members_that_the_ledger_names_must_have_vouched() {
     sample.write("what?", b"the output");
     sample.seal_by(&[2]);
     sample.seal();
+
     // The auditor's policy requires no nodes, but the ledger itself does.
     let lax = Policy::for_cluster(sample.keys.key_set(), &[]).unwrap();
     let report = audit(&files(&sample), &lax, None);
     assert_eq!(codes(&report), ["majority-not-met"]);
     assert_eq!(report.outcome, Outcome::Tampered);
+
     // A member that leaves before the next seal lowers the majority for a checkpoint that two of
     // three did not sign.
     let mut sample = Sample::new("members");
@@ -376,6 +393,7 @@ fn a_majority_of_the_members_that_the_ledger_names_must_have_vouched() {
         let leave = Body::Member(MemberChange::Leave(NodeId(node)));
         sample.push_by("operator", Subject::Ledger, leave);
     }
+
     sample.seal_by(&[1]);
     let lax = Policy::for_cluster(sample.keys.key_set(), &[]).unwrap();
     assert_eq!(
@@ -391,6 +409,7 @@ fn removed_checkpoints_are_reported() {
     unkept.notes.remove(&5);
     let report = audit(&unkept, &sample.policy(), None);
     assert_tampered(&report, "checkpoint-missing", 4);
+
     // The last seal's checkpoint may still be pending; its entries are then unsealed.
     let mut waiting = files(&sample);
     let newest = sample.sealed().0;

@@ -46,10 +46,8 @@ fn a_retired_algorithm_counts_only_for_entries_whose_signatures_were_stamped_bef
         assert_eq!(Policy::parse(&policy.to_text()).as_ref(), Ok(&policy));
         let mut options = AuditOptions::default();
         options.timestamps = Some(|token, _, _| Ok(stamp(token[0])));
-        let (file, expected) = (
-            sample.evidence_file(write, &[], proofs),
-            ExpectedEvidence::default(),
-        );
+        let file = sample.evidence_file(write, &[], proofs);
+        let expected = ExpectedEvidence::default();
         let (report, _) = verify_evidence_file(&file, &policy, &expected, &options);
         assert_eq!(
             report.outcome == Outcome::Proved,
@@ -57,7 +55,8 @@ fn a_retired_algorithm_counts_only_for_entries_whose_signatures_were_stamped_bef
         );
         report.findings.last().map(|finding| finding.code)
     };
-    let (size, policy) = (sample.sealed(), sample.policy());
+    let size = sample.sealed();
+    let policy = sample.policy();
     let note = &sample.notes[&size.0];
     let [timely, late] = [9, 11].map(|day| stamped(&sample, note, size, day));
     let too_small = stamped(&sample, &sample.notes[&2], TreeSize(2), 9);
@@ -75,6 +74,7 @@ fn a_retired_algorithm_counts_only_for_entries_whose_signatures_were_stamped_bef
     assert_eq!(code(&log_alone, ED25519, &late), None);
     let witnessed = with_witnesses(&log_alone);
     assert_eq!(code(&witnessed, ED25519, &late), Some("not-witnessed"));
+
     let all =
         format!("{ED25519}\nretire ml-dsa-65 2026-01-10\nretire slh-dsa-sha2-128f 2026-01-10");
     assert_eq!(code(&log_alone, &all, &late), RETIRED);
@@ -84,19 +84,20 @@ fn a_retired_algorithm_counts_only_for_entries_whose_signatures_were_stamped_bef
 #[test]
 fn only_a_witness_whose_own_algorithm_is_not_retired_shows_that_entries_are_older() {
     let vectors: Value = serde_json::from_str(include_str!("../vectors/note.json")).unwrap();
-    let (text, witness) = (
-        |it: &Value| it.as_str().unwrap().to_owned(),
-        &vectors["tree_witness"],
-    );
+    let text = |it: &Value| it.as_str().unwrap().to_owned();
+    let witness = &vectors["tree_witness"];
     let policy = Policy::parse(&text(&vectors["policy"])).unwrap();
     let code = |line: &str, retired: &str| {
         let lines = format!("witness lattice {}\n{retired}", text(&witness["vkey"]));
         let note = text(&vectors["witnessed_note"]) + &text(&witness[line]);
-        let (policy, options) = (policy.with_lines(&lines).unwrap(), AuditOptions::default());
-        let (note, proofs) = (note.as_bytes(), OutsideProofs::default());
+        let policy = policy.with_lines(&lines).unwrap();
+        let options = AuditOptions::default();
+        let note = note.as_bytes();
+        let proofs = OutsideProofs::default();
         let verdict = verify_checkpoint(note, &[], &proofs, TreeSize(13), &policy, &options);
         verdict.findings.first().map(|finding| finding.code)
     };
+
     // Both witnesses cosigned on 2025-05-14.
     assert_eq!(code("line", "retire ed25519 2025-05-15"), None);
     assert_eq!(code("line", "retire ed25519 2025-05-14"), RETIRED);
@@ -108,11 +109,10 @@ fn only_a_witness_whose_own_algorithm_is_not_retired_shows_that_entries_are_olde
 #[test]
 fn a_replay_needs_the_same_time_stamp() {
     let (sample, _) = sample();
-    let (policy, size) = (
-        sample.policy().with_lines(ED25519).unwrap(),
-        sample.sealed(),
-    );
-    let (signed, unsigned) = (&sample.notes[&size.0], &sample.head(size, &[]));
+    let policy = sample.policy().with_lines(ED25519).unwrap();
+    let size = sample.sealed();
+    let signed = &sample.notes[&size.0];
+    let unsigned = &sample.head(size, &[]);
     for (note, day, expected) in [
         (signed, 9, None),
         (signed, 11, RETIRED),

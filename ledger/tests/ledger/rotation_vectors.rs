@@ -32,11 +32,14 @@ fn evidence_across_a_rotation_is_judged_as_the_vectors_say() {
             let entries = file["entries"].as_array_mut().unwrap();
             entries.retain(|entry| !without.contains(&entry["index"]));
         }
+
         let file = EvidenceFile::parse(file.to_string().as_bytes()).unwrap();
         let policy = Policy::parse(policy_text(&vectors, &case["policy"])).unwrap();
-        let (expected, options) = (ExpectedEvidence::default(), AuditOptions::default());
+        let expected = ExpectedEvidence::default();
+        let options = AuditOptions::default();
         let (report, _) = verify_evidence_file(&file, &policy, &expected, &options);
-        let (name, code) = (&case["name"], report.findings.first().map(|it| it.code));
+        let name = &case["name"];
+        let code = report.findings.first().map(|it| it.code);
         assert_eq!(code, case["finding"].as_str(), "{name}");
         assert_eq!(report.outcome == Outcome::Proved, code.is_none(), "{name}");
     }
@@ -49,12 +52,14 @@ fn a_tlog_proof_is_proved_only_if_its_evidence_is_and_has_the_same_entry_and_hea
     let file = vector["file"].as_str().unwrap();
     let proof = WitnessedProof::parse(file).unwrap();
     assert_eq!(proof.encode(), file);
+
     let policy = Policy::parse(policy_text(&vectors, &vector["policy"])).unwrap();
     let exported = policy.export_c2sp_heads().unwrap().text;
     let exported: Value = exported.lines().filter(|it| !it.starts_with('#')).collect();
     assert_eq!(exported, vector["c2sp_policy"]);
 
-    let (expected, options) = (ExpectedEvidence::default(), AuditOptions::default());
+    let expected = ExpectedEvidence::default();
+    let options = AuditOptions::default();
     let (report, _) = verify_evidence_file(&proof.evidence, &policy, &expected, &options);
     assert_eq!((report.outcome, proof.mismatch()), (Outcome::Proved, None));
     let changed = |change: fn(&mut TlogProof)| {

@@ -25,6 +25,7 @@ fn replaced() -> (Sample, Vec<(Seq, TreeSize)>) {
         });
         sample.cosigners.push(key.unwrap());
     }
+
     let mut changes = Vec::new();
     for (new, old) in [(4, 1), (5, 2), (6, 3)] {
         let join = join(&sample, new);
@@ -97,6 +98,7 @@ fn an_auditor_follows_the_members_from_the_first_and_back_from_the_last() {
             report.caveats
         );
     }
+
     // Members that no trusted signature vouches for, and that only claim to be members.
     let mut forged = Sample::new("succession");
     forged.cosigners = sample.cosigners;
@@ -104,6 +106,7 @@ fn an_auditor_follows_the_members_from_the_first_and_back_from_the_last() {
         let join = join(&forged, new);
         change(&mut forged, join);
     }
+
     for old in [1, 2, 3] {
         change(&mut forged, MemberChange::Leave(NodeId(old)));
     }
@@ -125,6 +128,7 @@ fn a_policy_follows_each_change_that_the_members_before_it_signed_and_no_other()
     for step in &steps {
         assert_eq!(followed.follow(step), Ok(true));
     }
+
     assert_eq!(nodes(&followed.policy().members().unwrap()), [4, 5, 6]);
     assert!(followed.policy().check(&newest).accepted().is_some());
     // A policy that already has the later members needs no update.
@@ -137,6 +141,7 @@ fn a_policy_follows_each_change_that_the_members_before_it_signed_and_no_other()
     let by_new = sample.sign(&sample.checkpoint(size), &[3, 4, 5, 6]);
     let by_new = begun.follow(&receipt(&sample, (seq, size), &by_new));
     assert!(matches!(by_new, Err(SuccessionError::NotProved { .. })));
+
     let mut altered = steps[0].clone();
     altered.entry = steps[2].entry.clone();
     altered.proof.index = changes[2].0;
@@ -146,6 +151,7 @@ fn a_policy_follows_each_change_that_the_members_before_it_signed_and_no_other()
     for step in &steps[..2] {
         begun.follow(step).unwrap();
     }
+
     let again = begun.follow(&steps[0]);
     assert!(matches!(again, Err(SuccessionError::Order { .. })));
     // With the intermediate steps omitted, the next change is signed by unknown keys.
@@ -164,6 +170,7 @@ fn omitting_joins_does_not_shrink_the_quorum() {
         followed.follow(&receipt(&sample, (seq, size), &note))
     };
     assert_eq!(step(1), Ok(true));
+
     let alone = step(3);
     assert!(
         matches!(

@@ -25,12 +25,14 @@ fn fingerprints_are_those_of_the_vectors() {
         if let Some(expected) = case["preimage"].as_str() {
             assert_eq!(hex::encode(&preimage), expected, "{name}");
         }
+
         let sha256 = hex::encode(sha256_parts(&[&preimage]));
         assert_eq!(sha256, text(&case["preimage_sha256"]), "{name}");
         let expected = text(&case["fingerprint"]);
         assert_eq!(canonical.fingerprint().to_string(), expected, "{name}");
         assert_eq!(Fingerprint::parse(expected), Ok(canonical.fingerprint()));
     }
+
     for pattern in ["exact", "semantic", "result-only"] {
         let of_pattern = cases.iter().filter(|case| case["pattern"] == pattern);
         assert!(of_pattern.count() >= 20, "{pattern}");
@@ -54,13 +56,15 @@ fn neither_sdk_nor_server_takes_the_fields_that_the_vectors_refuse() {
 fn canonical_json_is_that_of_the_vectors() {
     let vectors = read(include_str!("../vectors/canonical.json"));
     for case in list(&vectors["good"], 100) {
-        let (given, canonical) = (text(&case["text"]), text(&case["canonical"]));
+        let given = text(&case["text"]);
+        let canonical = text(&case["canonical"]);
         let value = canonical::parse(given.as_bytes()).unwrap();
         assert_eq!(value.to_text(), canonical);
         assert_eq!(canonical::parse_canonical(canonical.as_bytes()), Ok(value));
         let strict = canonical::parse_canonical(given.as_bytes());
         assert_eq!(strict.is_ok(), given == canonical, "{given}");
     }
+
     for case in list(&vectors["refused"], 50) {
         let bytes = hex::decode(text(&case["bytes"])).unwrap();
         assert!(canonical::parse(&bytes).is_err(), "{}", case["name"]);
@@ -70,29 +74,32 @@ fn canonical_json_is_that_of_the_vectors() {
 #[test]
 fn trees_are_those_of_the_vectors() {
     let vectors = read(include_str!("../vectors/tree.json"));
-    let (leaves, roots) = (hashes(&vectors["leaves"]), hashes(&vectors["roots"]));
+    let leaves = hashes(&vectors["leaves"]);
+    let roots = hashes(&vectors["roots"]);
     assert_eq!((leaves.len(), roots.len()), (64, 65));
-    let (mut nodes, mut frontier) = (MemoryNodes::new(), Frontier::new());
+    let mut nodes = MemoryNodes::new();
+    let mut frontier = Frontier::new();
     for (index, leaf) in leaves.iter().enumerate() {
         assert_eq!(frontier.root(), roots[index], "size {index}");
         assert_eq!(tree::leaf_hash(format!("entry {index}").as_bytes()), *leaf);
         nodes.push(*leaf);
         frontier.push(*leaf);
     }
+
     assert_eq!(nodes.root(), roots[64]);
     let root = |size: TreeSize| roots[usize::try_from(size.0).unwrap()];
     for case in list(&vectors["inclusion"], 50) {
-        let (index, size) = (Seq(number(&case["index"])), TreeSize(number(&case["size"])));
+        let index = Seq(number(&case["index"]));
+        let size = TreeSize(number(&case["size"]));
         let path = hashes(&case["path"]);
         assert_eq!(tree::inclusion_path(&nodes, index, size), Ok(path.clone()));
         let leaf = leaves[usize::try_from(index.0).unwrap()];
         tree::verify_inclusion(&leaf, index, size, &path, &root(size)).unwrap();
     }
+
     for case in list(&vectors["consistency"], 50) {
-        let (old, new) = (
-            TreeSize(number(&case["old"])),
-            TreeSize(number(&case["new"])),
-        );
+        let old = TreeSize(number(&case["old"]));
+        let new = TreeSize(number(&case["new"]));
         let path = hashes(&case["path"]);
         assert_eq!(tree::consistency_path(&nodes, old, new), Ok(path.clone()));
         tree::verify_consistency(old, &root(old), new, &root(new), &path).unwrap();

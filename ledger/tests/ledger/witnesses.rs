@@ -41,9 +41,11 @@ fn heads_are_signed_and_judged_as_the_vectors_say() {
     let policy = Policy::parse(text(&vectors["policy"])).unwrap();
     assert_eq!(policy.to_text(), text(&vectors["policy"]));
     let notes: Value = serde_json::from_str(include_str!("../vectors/note.json")).unwrap();
-    let (note, options) = (text(&notes["note"]).as_bytes(), AuditOptions::default());
+    let note = text(&notes["note"]).as_bytes();
+    let options = AuditOptions::default();
     for case in vectors["cases"].as_array().unwrap() {
-        let (name, needed) = (&case["name"], TreeSize(case["needed"].as_u64().unwrap()));
+        let name = &case["name"];
+        let needed = TreeSize(case["needed"].as_u64().unwrap());
         let proofs = OutsideProofs::parse(case["outside"].to_string().as_bytes()).unwrap();
         let verdict = verify_checkpoint(note, &[], &proofs, needed, &policy, &options);
         let code = verdict.findings.first().map(|finding| finding.code);
@@ -85,6 +87,7 @@ fn a_policy_cannot_count_the_operator_as_an_outside_party() {
             "{error}"
         );
     }
+
     let version_2 = with_witnesses(&policy).to_text();
     assert!(Policy::parse(&version_2.replacen("v2", "v1", 1)).is_err());
     assert!(policy.to_text().starts_with("candor-policy v1\n"));
@@ -96,7 +99,8 @@ fn under_a_pinned_genesis_every_entry_must_be_tied_to_it() {
     let write = sample.write("loan-17", b"declined");
     let older = sample.seal();
     sample.seal();
-    let (policy, subject) = (sample.pinned_policy(), fingerprint("loan-17").to_string());
+    let policy = sample.pinned_policy();
+    let subject = fingerprint("loan-17").to_string();
     let code = |evidence: &Evidence, policy: &Policy| {
         let report = verify_evidence(evidence, policy, &ExpectedEvidence::default());
         let is_proved = report.claims[0].judgement.verdict == Verdict::Proved;
@@ -113,19 +117,16 @@ fn under_a_pinned_genesis_every_entry_must_be_tied_to_it() {
 
     // The genesis entry is under one checkpoint, and the claim under another.
     let receipt = sample.receipt(write, older);
-    let (line, note) = (
-        str::from_utf8(&receipt.entry).unwrap(),
-        &sample.notes[&older.0],
-    );
+    let line = str::from_utf8(&receipt.entry).unwrap();
+    let note = &sample.notes[&older.0];
     let mixed = sample.evidence(TENANT, &subject, &[Seq(0)]).claim(claim);
     let mixed = mixed.entry(line, write, &receipt.proof.path, (note, older));
     let mixed = mixed.finish().unwrap();
     assert_eq!(code(&mixed, &sample.policy()), None);
     assert_eq!(code(&mixed, &policy), Some("checkpoint-not-linked"));
-    let (linked, options) = (
-        EvidenceFile::new(mixed, sample.proofs(&[])),
-        AuditOptions::default(),
-    );
+
+    let linked = EvidenceFile::new(mixed, sample.proofs(&[]));
+    let options = AuditOptions::default();
     let (report, _) =
         verify_evidence_file(&linked, &policy, &ExpectedEvidence::default(), &options);
     assert_eq!(report.outcome, Outcome::Proved);
@@ -140,6 +141,7 @@ fn the_earliest_valid_time_stamp_that_covers_the_entries_bounds_their_time() {
     let sizes = [TreeSize(2), sample.seal(), sample.seal()];
     let policy = sample.policy().with_lines("tsa clock AAAA").unwrap();
     let mut options = AuditOptions::default();
+
     // A token of this test is its own time.
     options.timestamps = Some(|token, _, authorities| match token {
         [] => Err(TimestampError::Untrusted("foreign".to_owned())),
@@ -149,14 +151,17 @@ fn the_earliest_valid_time_stamp_that_covers_the_entries_bounds_their_time() {
         )),
         _ => Err(TimestampError::Invalid("damaged".to_owned())),
     });
+
     let verify = |tokens: [&[u8]; 3], policy: &Policy| {
         let mut proofs = OutsideProofs::default();
         for (size, token) in sizes.into_iter().zip(tokens) {
-            let (note, path) = (sample.notes[&size.0].clone(), sample.path_from(size));
+            let note = sample.notes[&size.0].clone();
+            let path = sample.path_from(size);
             proofs
                 .timestamps
                 .push(LinkedTimestamp::new(note, token.to_vec(), path));
         }
+
         let rendered = sample.evidence_file(write, &[], &proofs).render();
         let file = EvidenceFile::parse(rendered.as_bytes()).unwrap();
         let expected = ExpectedEvidence::default();

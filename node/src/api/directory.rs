@@ -233,7 +233,8 @@ impl LocalDirectory {
         &self,
         ledger: &Replica<D>,
     ) -> Result<Arc<Directory>, ApiError> {
-        let (reader, newest) = (&ledger.reader, newest_change(ledger)?);
+        let reader = &ledger.reader;
+        let newest = newest_change(ledger)?;
         Ok(reader.fetching(|| self.update(reader, newest)).await?)
     }
 
@@ -270,6 +271,7 @@ impl LocalDirectory {
             next = entry.subject_prev;
             unapplied.push(entry);
         }
+
         let mut directory = Directory::clone(&known);
         if let Some(newest) = unapplied.first() {
             directory.forget_expired(newest.time);
@@ -277,6 +279,7 @@ impl LocalDirectory {
         for entry in unapplied.drain(..).rev() {
             directory.apply(&entry);
         }
+
         directory.parse_tokens();
         *self.known.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(directory);
         Ok(())

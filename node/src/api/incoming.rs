@@ -71,6 +71,7 @@ where
     let Some(tls) = tls else {
         return Some(Secure::Plain(stream));
     };
+
     let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(door, stream)).await;
     let problem = match handshake {
         Ok(Ok(stream)) => return Some(stream),

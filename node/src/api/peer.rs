@@ -42,7 +42,8 @@ impl<E: Env> PeerHandler for PeerRequestHandler<E> {
 
     fn claimed(&self, node: u64) -> ClaimedMember {
         let cluster = &self.0.cluster;
-        let (status, own) = (cluster.consensus.status(), cluster.own.node.0);
+        let status = cluster.consensus.status();
+        let own = cluster.own.node.0;
         let mut invited = cluster.own.invitation.members();
         let is_joining_uninvited = invited.is_empty() && !status.peers.contains_key(&own);
         let mut addresses = Vec::new();
@@ -91,7 +92,8 @@ impl<E: Env> PeerHandler for PeerRequestHandler<E> {
     }
 
     fn can_lead(&self) -> bool {
-        let (cluster, readiness) = (&self.0.cluster, &self.0.readiness);
+        let cluster = &self.0.cluster;
+        let readiness = &self.0.readiness;
         !readiness.clock.borrow().is_refuted()
             && readiness.storage.borrow().is_fit_to_lead()
             && !*readiness.stopping.borrow()

@@ -198,7 +198,8 @@ mod tests {
 
     #[test]
     fn a_period_survives_forwarding_and_a_release_without_periods_grants_nothing() {
-        let (tenant, actor) = ("acme".to_owned(), "examiner".to_owned());
+        let tenant = "acme".to_owned();
+        let actor = "examiner".to_owned();
         let mut limited = Principal::forwarded(tenant.clone(), actor.clone(), vec![Right::Audit]);
         assert_eq!(limited.scopes(), ["audit"]);
         limited.period = Some(Micros(0)..=Micros::MAX);

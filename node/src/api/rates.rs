@@ -55,7 +55,9 @@ mod tests {
     fn a_burst_of_one_second_is_allowed_and_further_calls_must_wait() {
         let named =
             |actor: &str| Principal::forwarded("acme".to_owned(), actor.to_owned(), Vec::new());
-        let (rates, one, other) = (Rates::default(), named("one"), named("other"));
+        let rates = Rates::default();
+        let one = named("one");
+        let other = named("other");
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let four = NonZeroU32::MIN.saturating_add(3);
@@ -63,6 +65,7 @@ mod tests {
         for _ in 0..4 {
             assert_eq!(call(&one, 0), Ok(()));
         }
+
         assert_eq!(call(&one, 0), Err(Duration::from_millis(250)));
         assert_eq!(call(&other, 0), Ok(()));
         assert_eq!(call(&one, 250), Ok(()));

@@ -28,7 +28,8 @@ pub(super) fn load<T: DeserializeOwned, D: Disk>(
 ) -> Option<T> {
     let bytes = disk.read(file).ok()??;
     let mut body = framed::decode(&bytes, MAGIC, FORMAT).ok()?;
-    let (size, root) = (TreeSize(body.u64_le().ok()?), body.array::<32>().ok()?);
+    let size = TreeSize(body.u64_le().ok()?);
+    let root = body.array::<32>().ok()?;
     if size > ledger.size() || ledger.root_at(size).ok()?.0 != root {
         return None;
     }

@@ -49,7 +49,8 @@ pub struct Listeners<L> {
 
 /// Starts the three servers. Their tasks end when the node drains.
 pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Vec<Task> {
-    let (env, stopping) = (&api.cluster.env, &api.readiness.stopping);
+    let env = &api.cluster.env;
+    let stopping = &api.readiness.stopping;
     let (health_reporter, health) = tonic_health::server::health_reporter();
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(candor_proto::FILE_DESCRIPTOR_SET)
@@ -85,6 +86,7 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
         Ok(reflection) => clients = clients.add_service(reflection),
         Err(error) => tracing::error!(problem = %error, "gRPC reflection is unavailable"),
     }
+
     let peer_service = PeerServiceServer::new(PeerApi::new(
         env.clone(),
         Arc::clone(&api.cluster.own.introductions),
@@ -157,6 +159,7 @@ fn update_gauges<E: Env>(cluster: &Cluster<E>, is_leader: bool) {
     metrics.queued.set(queued.unwrap_or(u64::MAX));
     let log_bytes = cluster.log.wal.kept_bytes();
     metrics.log_bytes.set(log_bytes.unwrap_or_default());
+
     let progress = cluster.log.shelf.progress();
     metrics.catch_up_done.set(progress.done);
     metrics.catch_up_needed.set(progress.total);
@@ -166,6 +169,7 @@ fn update_gauges<E: Env>(cluster: &Cluster<E>, is_leader: bool) {
     metrics.archive_bytes.set(archive.bytes);
     let is_unavailable = archive.unavailable.is_some();
     metrics.archive_unavailable.set(is_unavailable.into());
+
     let damaged = u64::try_from(archive.damaged.len());
     metrics.archive_damaged.set(damaged.unwrap_or(u64::MAX));
     let fetched = &metrics.archive_fetched;
@@ -180,6 +184,7 @@ fn reload_certificates<E: Env>(cluster: &Cluster<E>) {
     let Some(tls) = &cluster.own.tls else {
         return;
     };
+
     match tls.refresh() {
         News::None => {}
         News::Renewed => tracing::info!("loaded new certificates"),
@@ -187,6 +192,7 @@ fn reload_certificates<E: Env>(cluster: &Cluster<E>) {
             tracing::error!(problem = %error, "the new certificates are invalid; the previous ones stay in use");
         }
     }
+
     let metrics = &cluster.metrics;
     let not_after = tls.own().map_or(0, |own| own.not_after());
     metrics

@@ -93,6 +93,7 @@ impl Tokens {
             if line_text.is_empty() || line_text.starts_with('#') {
                 continue;
             }
+
             let reject = |message: String| TokensError {
                 line: at + 1,
                 problem: message,
@@ -105,6 +106,7 @@ impl Tokens {
                 return Err(reject(format!("more than {TOKENS_MAX} tokens")));
             }
         }
+
         let granted = serde_json::to_vec(&granted(&grants));
         let digest = sha3_256_parts(&[&granted.expect("invariant: strings serialize to JSON")]);
         let file = Arc::new(RwLock::new(TokenFile { grants, digest }));
@@ -163,6 +165,7 @@ impl Tokens {
             }
             _ => {}
         }
+
         let file = self.read();
         match (file.find(credentials), credentials.certificate) {
             (Some(Principal { until, .. }), _) if until.is_some_and(|until| until <= now) => {
@@ -295,6 +298,7 @@ fn parse_line(line: &str) -> Result<(CredentialKey, Principal), String> {
     else {
         return Err("expected `<hash> <tenant> <actor> <rights>`".to_owned());
     };
+
     let credential = parse_credential(credential)?;
     for (field, name) in [("tenant", tenant), ("actor", actor)] {
         if name.len() > NAME_LEN_MAX || !name.bytes().all(|b| b.is_ascii_graphic()) {
@@ -303,6 +307,7 @@ fn parse_line(line: &str) -> Result<(CredentialKey, Principal), String> {
             ));
         }
     }
+
     if actor == "log" {
         return Err("the actor name `log` is reserved for the ledger itself".to_owned());
     }
@@ -315,9 +320,12 @@ fn parse_line(line: &str) -> Result<(CredentialKey, Principal), String> {
             "tenant `{tenant}` holds the access trail: its tokens can only have the right `read`"
         ));
     }
+
     check_anchor_rights(tenant, &rights)?;
-    let (mut until, mut quota) = (None, Quota::default());
-    let (mut from, mut to) = (None, None);
+    let mut until = None;
+    let mut quota = Quota::default();
+    let mut from = None;
+    let mut to = None;
     for word in words {
         let invalid = |expected: &str| format!("`{word}`: expected {expected}");
         let not_a_time = |error: TimeError| invalid(&error.to_string());
@@ -344,6 +352,7 @@ fn parse_line(line: &str) -> Result<(CredentialKey, Principal), String> {
             }
         }
     }
+
     let period = period(from, to, &rights)?;
     let mut principal = Principal::new(tenant.to_owned(), actor.to_owned(), rights, quota);
     (principal.until, principal.period) = (until, period);
@@ -365,6 +374,7 @@ fn period(
     if from.or(to).is_none() {
         return Ok(None);
     }
+
     let period = from.unwrap_or_default()..=to.unwrap_or(Micros::MAX);
     if period.is_empty() {
         return Err("the period of records ends before it begins".to_owned());
@@ -457,6 +467,7 @@ mod tests {
                 "{header}"
             );
         }
+
         let error_message = |header: &str, now| {
             clone
                 .authenticate(with_header(header), now)
@@ -470,6 +481,7 @@ mod tests {
                 "{header}"
             );
         }
+
         tokens.replace(&Tokens::parse(&line("new")).unwrap());
         assert!(error_message("Bearer old", day).contains("revoked"));
         assert!(clone.authenticate(with_header("Bearer new"), later).is_ok());

@@ -80,6 +80,7 @@ impl Trail {
         if tally.count == 0 {
             tally.first = now;
         }
+
         (tally.count, tally.last) = (tally.count + 1, now);
         tally.calls.insert(short_name(call).to_owned());
         tally.count == 1
@@ -96,6 +97,7 @@ impl Trail {
             if !is_due {
                 return true;
             }
+
             let has_requests = tally.count > 0;
             if has_requests {
                 due.push(summary(key, &std::mem::take(tally), node));
@@ -131,7 +133,8 @@ mod tests {
 
     #[test]
     fn a_flood_of_requests_makes_one_entry_a_minute_and_none_is_lost() {
-        let (trail, start) = (Trail::default(), Instant::now());
+        let trail = Trail::default();
+        let start = Instant::now();
         let mut counts = Vec::new();
         for second in 0..300 {
             for _ in 0..if second < 150 { 10 } else { 0 } {

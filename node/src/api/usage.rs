@@ -81,6 +81,7 @@ impl Counts {
         if tenant.is_empty() {
             return;
         }
+
         let used = self.tenants.entry(tenant.into_owned()).or_default();
         used.entries += 1;
         used.entry_bytes += u64::try_from(line.len()).unwrap_or_default();
@@ -125,6 +126,7 @@ impl Usage {
         if from >= size.0 || !self.is_wanted.load(Ordering::Relaxed) {
             return Ok(false);
         }
+
         let page = Seq(from)..Seq(size.0.min(from + PAGE_LEN));
         let lines = ledger.fetch_entries(page, PAGE_BYTES).await?;
         let mut counts = self.counts();

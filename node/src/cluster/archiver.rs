@@ -80,6 +80,7 @@ impl<E: Env> Archiver<E> {
             drop(self.cluster.ledger.reader.archived_outputs(Seq(first)));
             tokio::task::yield_now().await;
         }
+
         let values_after_s = self.config.values_after_s.unwrap_or(u64::MAX);
         let after_s = self.config.after_s.min(values_after_s);
         let pause = Duration::from_secs(after_s / 10).clamp(PAUSE_MIN, PAUSE_MAX);
@@ -112,12 +113,14 @@ impl<E: Env> Archiver<E> {
             }
             self.moves.record(moved.is_ok());
         }
+
         while let Some(first) = self.due.first().copied() {
             if !self.verify(first).await && self.reader().archive_status().unavailable.is_some() {
                 break;
             }
             self.due.remove(&first);
         }
+
         while let Some(pack) = self.due_packs.first() {
             let is_intact = self.count_verification(self.values.mover.verify(pack).await);
             if !is_intact && self.reader().archive_status().unavailable.is_some() {
@@ -154,6 +157,7 @@ impl<E: Env> Archiver<E> {
             let indexes = damages.iter().filter(|damage| damage.is_in_archive_index());
             files.extend(indexes.map(|damage| damage.place));
         }
+
         if files.is_empty() {
             self.rechecks.record(true);
         } else if self.rechecks.is_over() {
@@ -181,12 +185,14 @@ impl<E: Env> Archiver<E> {
     /// Finds the files whose turn has come. Each has a fixed second in the interval, so the
     /// downloads are spread out and a restart repeats none.
     fn schedule_verifications(&mut self) {
-        let (interval, node) = (self.config.verify_interval_s, self.cluster.own.node.0);
+        let interval = self.config.verify_interval_s;
+        let node = self.cluster.own.node.0;
         let now = self.cluster.env.wall().0 / 1_000_000;
         let before = std::mem::replace(&mut self.scheduled_until, now);
         if interval == 0 {
             return;
         }
+
         let is_due = |name: &[u8]| {
             let key = [name, &node.to_le_bytes()].concat();
             let offset = u64::from(crc32c::crc32c(&key)) % interval;

@@ -43,7 +43,8 @@ impl Bookmark {
     pub(super) fn load(&self, disk: &impl Disk, size: TreeSize) -> Option<TreeSize> {
         let bytes = disk.read(self.file).ok()??;
         let mut body = framed::decode(&bytes, MAGIC, FORMAT).ok()?;
-        let (setting, position) = (body.u64_le().ok()?, TreeSize(body.u64_le().ok()?));
+        let setting = body.u64_le().ok()?;
+        let position = TreeSize(body.u64_le().ok()?);
         (setting == self.setting && position <= size).then_some(position)
     }
 
@@ -78,7 +79,9 @@ mod tests {
 
     #[test]
     fn only_an_intact_position_within_the_ledger_and_under_the_same_setting_is_resumed() {
-        let (disk, start, size) = (SimDisk::new(), Instant::now(), TreeSize(9));
+        let disk = SimDisk::new();
+        let start = Instant::now();
+        let size = TreeSize(9);
         let mut bookmark = Bookmark::new("position", 1, start);
         bookmark.advance(&disk, size, start + SAVE_INTERVAL / 2);
         assert_eq!(bookmark.load(&disk, size), None);

@@ -101,17 +101,20 @@ impl StoredGenesis {
                 Err(GenesisRefused::Exists)
             };
         }
+
         let (Some(log), Some(cosigner)) = (&keys.log, &keys.cosigner) else {
             return Err(GenesisRefused::NoLogKeys);
         };
         let named = proposed.body.keys.key_set(&proposed.body.origin);
         let named = named.map_err(|error| GenesisRefused::Malformed(error.to_string()))?;
+
         // A node that joins later is not an initial member. Its own entry adds it.
         let own = proposed
             .body
             .members
             .iter()
             .find(|member| member.node == node);
+
         // Such a node has the keys in force, which a rotation may have changed since the genesis.
         let is_same_log = match own {
             Some(_) => *log.key_set() == named,
@@ -133,11 +136,13 @@ impl StoredGenesis {
         let Value::Object(object) = value else {
             return Err(malformed("not an object".to_owned()));
         };
+
         let body = Genesis::from_object(object).map_err(|e| malformed(e.to_string()))?;
         // Writing files of another length would contradict the genesis.
         if body.params.entries_per_file != ENTRIES_PER_FILE {
             return Err(GenesisRefused::Layout(body.params.entries_per_file));
         }
+
         Ok(Self {
             body: Arc::new(body),
             digest: sha3_256(bytes),

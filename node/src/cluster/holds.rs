@@ -68,7 +68,10 @@ impl<E: Env> Cluster<E> {
                 .proposer
                 .enqueue(Item::Client(request), value, None, waits_for);
         };
-        let (ledger, tenant, digest) = (self.ledger.clone(), request.tenant.clone(), erase.digest);
+
+        let ledger = self.ledger.clone();
+        let tenant = request.tenant.clone();
+        let digest = erase.digest;
         let allowed = Precondition::new(move || allow_erasure(&ledger, &tenant, &digest));
         self.proposer
             .enqueue(Item::Client(request), None, Some(allowed), waits_for)
@@ -84,6 +87,7 @@ fn allow_erasure<D: Disk>(
     if ledger.state.read().is_erased(tenant, digest)? {
         return Ok(());
     }
+
     match protection(ledger, tenant, digest)? {
         Protection::Held(hold) => {
             let message = format!("the value belongs to {hold}: lift the hold before erasing it");

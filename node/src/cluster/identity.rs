@@ -112,6 +112,7 @@ impl Identity {
             },
         };
         identity.check_node_id(node_id)?;
+
         let seen = SeenBoots::load(env.disk()).unwrap_or_else(|| {
             let assumed = SeenBoots::assume(identity.boot_ids.last());
             assumed.save(env.disk());
@@ -121,6 +122,7 @@ impl Identity {
             let oldest_unseen = identity.boot_ids.iter().position(|id| !seen.contains(id));
             identity.boot_ids.remove(oldest_unseen.unwrap_or(0));
         }
+
         identity.boot_ids.push(random_hex(env));
         identity.save(env)?;
         Ok(identity)
@@ -286,6 +288,7 @@ impl KnownPeers {
             if !boot_ids.contains(&known.boot_id) {
                 return Err(PeerRefused::Boot { node });
             }
+
             // Within one start, a hello may be older than an acknowledgement from a concurrent
             // session. A rolled-back directory, however, has always restarted with a new boot ID.
             let is_new_start = boot_ids.last() != Some(&known.boot_id);
@@ -298,6 +301,7 @@ impl KnownPeers {
                 });
             }
         }
+
         let entry = self.peers.entry(node).or_insert_with(|| KnownPeer {
             incarnation: incarnation.to_owned(),
             boot_id: String::new(),
@@ -328,7 +332,8 @@ fn check_equal<T: PartialEq + ToString>(
     if found == expected {
         return Ok(());
     }
-    let (found, expected) = (found.to_string(), expected.to_string());
+    let found = found.to_string();
+    let expected = expected.to_string();
     Err(IdentityError::Mismatch {
         what,
         found,

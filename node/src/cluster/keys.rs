@@ -142,6 +142,7 @@ impl Keys {
         let Some(log) = log else {
             return Ok(Self::default());
         };
+
         let origin = log.key_set().origin().to_owned();
         let cosigner = load_or_generate_cosigner_key(env, &origin, node)?;
         let expected = candor_ledger::checkpoint::cosigner_name(&origin, node);
@@ -149,6 +150,7 @@ impl Keys {
             let found = cosigner.public().name.clone();
             return Err(KeysError::Foreign { found, expected });
         }
+
         Ok(Self {
             log: Some(log),
             cosigner: Some(Arc::new(cosigner)),
@@ -196,6 +198,7 @@ pub fn install<E: Env>(env: &E, text: &str) -> Result<(), KeysError> {
                 source,
             });
     };
+
     if held.key_set() == given.key_set() {
         return Ok(());
     }
@@ -222,7 +225,8 @@ fn prepare_without_copy<E: Env>(env: &E) -> Result<(), KeysError> {
             "`{LOG_KEY_PATH}` in the data directory is unencrypted and unused: delete it"
         );
     }
-    let (disk, path) = (env.disk(), COSIGNER_KEY_PATH);
+    let disk = env.disk();
+    let path = COSIGNER_KEY_PATH;
     let created = disk.create_dir_all("keys").and_then(|()| disk.sync_dir(""));
     created.map_err(|source| KeysError::Disk { path, source })
 }
@@ -297,6 +301,7 @@ fn secret_text<E: Env>(env: &E, path: &'static str) -> Result<Option<String>, Ke
             mode: stat.mode,
         });
     }
+
     let bytes = env.disk().read(path).map_err(disk)?.unwrap_or_default();
     // Accept files that an editor has re-encoded, because operators copy them by hand.
     let text = text::read(&bytes).map_err(|error| KeysError::NotText {

@@ -214,6 +214,7 @@ impl<E: Env> Cluster<E> {
                 "this node has not stored that genesis".to_owned(),
             ));
         }
+
         let genesis = self.own.genesis.borrow().clone();
         let genesis = genesis.ok_or_else(|| bootstrap_error("no genesis is stored".to_owned()))?;
         let named: BTreeSet<NodeId> = genesis.members.iter().map(|member| member.node).collect();
@@ -223,6 +224,7 @@ impl<E: Env> Cluster<E> {
                 "the genesis lists the members {named:?}, not {requested:?}"
             )));
         }
+
         let peers: BTreeMap<u64, Peer> = members
             .iter()
             .map(|member| (member.node.0, peer(member)))
@@ -283,6 +285,7 @@ impl<E: Env> Cluster<E> {
         if !self.consensus.status().peers.contains_key(&id) {
             return Err(unknown_node_error(id));
         }
+
         let log = rules::log(&*self.ledger.state.read())?;
         let is_same = log.is_none_or(|log| {
             let known = log.members.iter().find(|known| known.node == member.node);
@@ -292,6 +295,7 @@ impl<E: Env> Cluster<E> {
             let message = format!("the node at that address has ID {id} but different keys");
             return Err(ApiError::new(ErrorCode::MembershipRefused, message));
         }
+
         let moved = self.consensus.move_member(id, peer(&member)).await;
         moved.map_err(|error| self.change_error(&error))?;
         Ok(())
@@ -307,6 +311,7 @@ impl<E: Env> Cluster<E> {
         let Some(peer) = status.peers.get(&node) else {
             return Err(unknown_node_error(node));
         };
+
         let matched = peer.matched.map_or(0, |at| at.index);
         let lag = status.last_log.unwrap_or(0).saturating_sub(matched);
         // After a restore the log is short however large the ledger is. A voter that still needs a
@@ -322,6 +327,7 @@ impl<E: Env> Cluster<E> {
             );
             return Err(ApiError::new(ErrorCode::MembershipRefused, message).with("lag", lag));
         }
+
         let changed = self.consensus.promote(BTreeSet::from([node])).await;
         changed.map_err(|error| self.change_error(&error))?;
         Ok(self.consensus.status().voters)
@@ -341,6 +347,7 @@ impl<E: Env> Cluster<E> {
             let message = "this node is the leader: transfer leadership first";
             return Err(ApiError::new(ErrorCode::MembershipRefused, message));
         }
+
         let is_member = self.consensus.status().peers.contains_key(&node);
         if !is_member && !self.was_assigned(NodeId(node))? {
             return Err(unknown_node_error(node));
@@ -350,6 +357,7 @@ impl<E: Env> Cluster<E> {
             Ok(_) | Err(ChangeError::UnknownMember(_)) => {}
             Err(error) => return Err(self.change_error(&error)),
         }
+
         let seq = self
             .record(actor, MemberChange::Leave(NodeId(node)))
             .await?;
@@ -376,6 +384,7 @@ impl<E: Env> Cluster<E> {
             };
             return Err(ApiError::new(ErrorCode::MembershipRefused, message));
         }
+
         self.widen_dedup_window(actor).await?;
         let change = Change::Rules(RulesChange {
             rules: RULES_NEWEST,
@@ -408,6 +417,7 @@ impl<E: Env> Cluster<E> {
         if to == self.own.node.0 {
             return Ok((to, status.term));
         }
+
         let to = match to {
             0 => self.successor(&status).await.ok_or_else(|| {
                 let message = "no other voter can lead now";
@@ -424,6 +434,7 @@ impl<E: Env> Cluster<E> {
             .transfer_leader(to)
             .await
             .map_err(|error| self.change_error(&error))?;
+
         let taken_over = self.wait_for_other_leader(self.own.node.0);
         if let Ok(Some(taken_over)) = tokio::time::timeout_at(deadline, taken_over).await {
             return Ok(taken_over);
@@ -463,6 +474,7 @@ impl<E: Env> Cluster<E> {
             let message = "entries were still being written and sealed at the deadline";
             return Err(ApiError::new(ErrorCode::NotSealed, message));
         }
+
         let index = self.boundary().await?;
         let members: BTreeSet<u64> = self.consensus.status().peers.into_keys().collect();
         let remaining = deadline.saturating_duration_since(self.env.monotonic());
@@ -494,6 +506,7 @@ impl<E: Env> Cluster<E> {
         let Leadership::Leader { term, .. } = *self.consensus.leadership().borrow() else {
             return Err(ApiError::new(ErrorCode::NoLeader, "leadership is changing"));
         };
+
         let stamp = Stamp {
             time: self.env.wall(),
             seed: [0; 32],
@@ -670,6 +683,7 @@ impl<E: Env> Cluster<E> {
         let mut leadership = self.consensus.leadership();
         let applied =
             leadership.wait_for(|now| !matches!(now, Leadership::Leader { since: None, .. }));
+
         // That never finishes if the majority is lost again.
         if tokio::time::timeout(LEADER_READY_TIMEOUT, applied)
             .await

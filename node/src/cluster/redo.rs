@@ -62,13 +62,15 @@ impl Redo {
     /// same order gives the same final state.
     pub(super) async fn apply<E: Env>(&self, cluster: &Cluster<E>) -> Result<(), ApiError> {
         let rules = || cluster.ledger.applying.borrow().rules;
-        let (mut refused, mut held) = (0, Vec::new());
+        let mut refused = 0;
+        let mut held = Vec::new();
         for line in &self.entries {
             let entry = Entry::parse(line.as_bytes())
                 .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
             let Some(operation) = operation_of(&entry) else {
                 continue;
             };
+
             // The lost entries used newer rules than the backup.
             if rules_for(&operation) > rules() {
                 cluster.upgrade_rules(ACTOR).await?;
@@ -77,7 +79,8 @@ impl Redo {
                 Ok(true) => {}
                 Ok(false) => {
                     refused += 1;
-                    let (seq, op) = (entry.seq.0, entry.op().as_str());
+                    let seq = entry.seq.0;
+                    let op = entry.op().as_str();
                     tracing::warn!(
                         seq,
                         op,
@@ -88,18 +91,21 @@ impl Redo {
                 Err(error) => return Err(error),
             }
         }
+
         // A later entry may have lifted the hold. `candor backup restore` predicts this outcome.
         for (entry, erasure) in held {
             match submit(cluster, &entry.tenant, erasure).await {
                 Ok(applies) => refused += u64::from(!applies),
                 Err(error) if error.code == ErrorCode::LegalHold => {
                     refused += 1;
-                    let (seq, problem) = (entry.seq.0, error.message);
+                    let seq = entry.seq.0;
+                    let problem = error.message;
                     tracing::warn!(seq, problem, "a later erasure is not repeated");
                 }
                 Err(error) => return Err(error),
             }
         }
+
         if rules() < RULES_V2 {
             tracing::warn!("the restore is not recorded: version 1 of the rules has no records");
             return Ok(());
@@ -145,6 +151,7 @@ async fn submit<E: Env>(
     if let Operation::Erase(erase) = &operation {
         cluster.prepare_erasure(tenant, &erase.digest).await?;
     }
+
     let request = Request {
         tenant: tenant.to_owned(),
         actor: ACTOR.to_owned(),
@@ -158,6 +165,7 @@ async fn submit<E: Env>(
     if let Outcome::Malformed(_) = applied.outcome {
         return Ok(false);
     }
+
     if outcome::entry_of(&applied.outcome).is_none() {
         let message = format!("unexpected outcome `{}`", outcome::name(&applied.outcome));
         return Err(ApiError::new(ErrorCode::Internal, message));
@@ -203,6 +211,7 @@ fn operation_of(entry: &Entry) -> Option<Operation> {
             else {
                 return None;
             };
+
             Operation::Supersede(Supersede {
                 fingerprint: fingerprint?,
                 successor: *successor,

@@ -73,11 +73,13 @@ impl<E: Env> Restore<E> {
         if disk.stat(IN_PROGRESS_FILE)?.is_some() {
             return Err(std::io::Error::other(UnfinishedRestore::HalfMade).into());
         }
+
         let names = disk.list("")?.into_iter().map(|entry| entry.name);
         let mut unexpected = names.filter(|name| !ALLOWED_NAMES.contains(&name.as_str()));
         if let Some(name) = unexpected.next() {
             return Err(RestoreError::NotEmpty(name));
         }
+
         disk.write_durable(IN_PROGRESS_FILE, b"", MODE_PUBLIC)?;
         let opened = Ledger::open(disk.clone())?;
         Ok(Self {

@@ -58,6 +58,7 @@ impl<E: Env> Cluster<E> {
                 ))),
             };
         }
+
         check_successor(&log, &history, next)?;
         if is_authorized(&*self.held_keys(&log.keyset.id)?, next, authorization) {
             return Ok(Standing::Successor(log.keyset.id));
@@ -75,12 +76,14 @@ impl<E: Env> Cluster<E> {
         keys: SigningKeys,
         authorization: &[u8],
     ) -> Result<(), ApiError> {
-        let (node, held) = (self.own.node, self.own.key_store().ring.ids());
+        let node = self.own.node;
+        let held = self.own.key_store().ring.ids();
         if held.is_empty() {
             return Err(refused(format!(
                 "node {node} started without log keys: run `candor keys install`, then restart it"
             )));
         }
+
         let standing = self.admit_keys(keys.key_set(), authorization)?;
         let is_new = !held.contains(&keys.key_set().id());
         if is_new && matches!(standing, Standing::Successor(_)) && held.len() >= HELD_MAX {
@@ -89,6 +92,7 @@ impl<E: Env> Cluster<E> {
                  its `keys` directory, then restart it"
             )));
         }
+
         let stored = self.with_key_store(move |env, store| store.install(env.disk(), &keys));
         let stored = stored.await?;
         stored.map_err(|error| refused(format!("node {node} cannot store the keys: {error}")))
@@ -112,7 +116,8 @@ impl<E: Env> Cluster<E> {
             let mut fill = |bytes: &mut [u8]| env.fill_random(bytes);
             keys.sign(checkpoint.text().as_bytes(), &mut fill).map(drop)
         });
-        let (signed, node) = (signed.await?, self.own.node);
+        let signed = signed.await?;
+        let node = self.own.node;
         signed.map_err(|error| refused(format!("node {node} cannot sign: {error}")))
     }
 
@@ -176,7 +181,8 @@ impl<E: Env> Cluster<E> {
 
     /// Returns a set's secret keys, or an error if this node lacks them.
     pub(crate) fn held_keys(&self, id: &KeySetId) -> Result<Arc<SigningKeys>, ApiError> {
-        let (node, keys) = (self.own.node, self.own.key_store().ring.get(id));
+        let node = self.own.node;
+        let keys = self.own.key_store().ring.get(id);
         keys.ok_or_else(|| refused(format!("node {node} does not hold key set {}", name(id))))
     }
 
@@ -185,7 +191,8 @@ impl<E: Env> Cluster<E> {
         &self,
         work: impl FnOnce(&E, &KeyStore) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
-        let (env, store) = (self.env.clone(), Arc::clone(self.own.key_store()));
+        let env = self.env.clone();
+        let store = Arc::clone(self.own.key_store());
         let (reply, result) = oneshot::channel();
         let run = move || async move { drop(reply.send(work(&env, &store))) };
         let lane = self.env.lane("keys", run);
@@ -218,6 +225,7 @@ fn check_successor(log: &LogState, history: &[NamedKeySet], next: &KeySet) -> Re
             log.origin
         )));
     }
+
     let mut used = history.iter().flat_map(|named| named.keys.keys());
     if used.any(|key| next.keys().contains(key)) {
         let message = "the new set shares a key with an earlier one: generate new keys";

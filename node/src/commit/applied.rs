@@ -121,6 +121,7 @@ pub fn checkpoint_at<D: Disk>(
     let Some(last) = size.last().filter(|_| size <= reader.size()) else {
         return Ok(None);
     };
+
     let line = reader.entry(last)?;
     let Ok(entry) = Entry::parse(&line) else {
         return Ok(None);
@@ -128,6 +129,7 @@ pub fn checkpoint_at<D: Disk>(
     let Body::Seal(seal) = &entry.body else {
         return Ok(None);
     };
+
     let genesis = reader.entry(Seq(0))?;
     let Some(origin) = Entry::parse(&genesis)
         .ok()
@@ -138,6 +140,7 @@ pub fn checkpoint_at<D: Disk>(
     else {
         return Ok(None);
     };
+
     Ok(Some(Checkpoint {
         origin,
         size,

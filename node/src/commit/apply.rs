@@ -162,6 +162,7 @@ impl<E: Env> LedgerMachine<E> {
         if let Some(error) = failed {
             self.rebuild_state(rules::ViewError(error.0).into()).await?;
         }
+
         let full = self.state.read().needs_flush();
         let mut draft_due = full;
         let applied = match payload {
@@ -191,6 +192,7 @@ impl<E: Env> LedgerMachine<E> {
         {
             self.pending_snapshot = self.snapshot_at(at, *size);
         }
+
         if let Err(error) = self.publish() {
             self.rebuild_state(error).await?;
             self.publish()?;
@@ -204,6 +206,7 @@ impl<E: Env> LedgerMachine<E> {
         if draft_due {
             self.queue_marker();
         }
+
         if full {
             self.marker_queue.hurry();
             self.state.wait_for_space().await;
@@ -252,6 +255,7 @@ impl<E: Env> LedgerMachine<E> {
         for (tenant, digest) in &decision.erased {
             self.ledger.erase_value(tenant, digest)?;
         }
+
         let Ruling {
             entries,
             outcomes,
@@ -265,12 +269,14 @@ impl<E: Env> LedgerMachine<E> {
             .map(|(_, line)| Bytes::from(line))
             .collect();
         self.ledger.append(&lines)?;
+
         let count = u64::try_from(lines.len()).unwrap_or(u64::MAX);
         self.appended = self.appended.saturating_add(count);
         if let Err(error) = self.state.apply(&changes) {
             // The entries are already in the ledger, so the rebuilt state includes them.
             self.rebuild_state(error.into()).await?;
         }
+
         let ledger_time =
             rules::log(&*self.state.read())?.map_or(Micros::default(), |log| log.time);
         let items = outcomes
@@ -292,9 +298,11 @@ impl<E: Env> LedgerMachine<E> {
         let Some(why) = self.state.read().failed() else {
             return Err(error);
         };
+
         let until = self.ledger.size();
         tracing::error!(%why, %until, "rebuilding the state from the first entry");
         self.state.rebuild(&self.ledger.reader(), until).await?;
+
         // Draft a marker soon: until then the new store is empty, and a restart would rebuild it
         // again.
         self.since_draft = DRAFT_EVERY;
@@ -327,6 +335,7 @@ impl<E: Env> LedgerMachine<E> {
         if decision.values.is_empty() {
             return Ok(());
         }
+
         let mut supplied = BTreeMap::new();
         for (item, value) in items.iter().zip(values) {
             // Clients encrypt each record's contents with a new key, so these hardly ever repeat.
@@ -336,6 +345,7 @@ impl<E: Env> LedgerMachine<E> {
                 supplied.insert(value.hash(), value);
             }
         }
+
         let mut by_tenant: BTreeMap<&str, Vec<HashedValue<'_>>> = BTreeMap::new();
         let reader = self.ledger.reader();
         for needed in &decision.values {
@@ -348,6 +358,7 @@ impl<E: Env> LedgerMachine<E> {
                 );
             }
         }
+
         for (tenant, values) in by_tenant {
             self.ledger.put_values(tenant, &values)?;
         }
@@ -363,11 +374,13 @@ impl<E: Env> LedgerMachine<E> {
         let Some(log) = rules::log(&*self.state.read())? else {
             return Ok(());
         };
+
         let cosigners = cosigners(&log);
         let Some(keys) = self.keys_named_by(&note)? else {
             tracing::warn!("ignoring a proposed checkpoint: its key set is not in the ledger");
             return Ok(());
         };
+
         let verified = match checkpoint::verify_note(&note, &keys, &cosigners) {
             Ok(verified) => verified,
             Err(error) => {
@@ -377,6 +390,7 @@ impl<E: Env> LedgerMachine<E> {
         };
         let size = verified.checkpoint.size;
         let enough = verified.vouched.len() >= majority(cosigners.len());
+
         // Reject unknown signature lines: they would let a stored note grow without bound.
         if !enough || !verified.unknown.is_empty() || size <= self.sealed {
             return Ok(());
@@ -387,6 +401,7 @@ impl<E: Env> LedgerMachine<E> {
         self.checkpoints = self.checkpoints.saturating_add(1);
         self.sealed = size;
         self.sealed_time = verified.checkpoint.sealed;
+
         let pending_snapshot = self
             .pending_snapshot
             .take_if(|pending_snapshot| pending_snapshot.manifest.size == size);
@@ -428,6 +443,7 @@ impl<E: Env> LedgerMachine<E> {
         if own.as_ref() == Some(sealed) {
             return Ok(());
         }
+
         let describe = |c: &Checkpoint| format!("{:?} {}", c.root, c.chain);
         Err(ApplyError::Diverged {
             size: sealed.size,
@@ -470,10 +486,12 @@ impl<E: Env> LedgerMachine<E> {
         let Some(log) = rules::log(&*self.state.read())? else {
             return Ok(None);
         };
+
         let reader = self.ledger.reader();
         if log.keyset.id == *id {
             return log_keys(&reader, &log.origin, log.keyset.seq).map(Some);
         }
+
         // A handover checkpoint arrives when the state already names the next set.
         let mut sets = reader
             .key_history(&log)?
@@ -561,6 +579,7 @@ fn split_values<'v>(item: &Item, value: &'v [u8]) -> Vec<&'v [u8]> {
     let Some(add) = record_of(item) else {
         return vec![value];
     };
+
     let mut rest = value;
     let lengths = add.content.values().map(|content| content.len);
     let split_values = lengths.map_while(|len| {

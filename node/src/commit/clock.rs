@@ -175,6 +175,7 @@ impl PeerClocks {
         let Some((polled_at, wall)) = self.last_poll else {
             return Duration::MAX;
         };
+
         let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
         let before = micros(polled_at.saturating_duration_since(sample.at));
         let behind = micros(sample.at.saturating_duration_since(polled_at));
@@ -291,6 +292,7 @@ mod tests {
         let mut clocks = PeerClocks::default();
         clocks.record_poll(now, WALL);
         clocks.record_response(2, now, WALL, WALL, WALL);
+
         // Poll again, with no responses.
         let later = now + Duration::from_secs(1);
         for (wall, verdict) in [
@@ -318,6 +320,7 @@ mod tests {
         };
         let nobody = describe_unreachable(&[]);
         assert_eq!(view(&clocks, now), (nobody.clone(), true), "just polled");
+
         let later = now + Duration::from_secs(7);
         let both = "nodes 2 and 3 are unreachable".to_owned();
         assert_eq!(view(&clocks, later), (both, true));
@@ -328,6 +331,7 @@ mod tests {
             (one, false),
             "a peer with a wrong clock is reachable"
         );
+
         // A removed member is no longer expected to respond.
         clocks.set_peers(&BTreeSet::from([2]), later);
         assert_eq!(view(&clocks, later), (nobody, false), "node 2 responds");

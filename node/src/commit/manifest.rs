@@ -96,7 +96,8 @@ impl Manifest {
             index: body.u64_le()?,
         };
         let membership = Bytes::copy_from_slice(body.bytes_le()?);
-        let (size, sealed) = (TreeSize(body.u64_le()?), TreeSize(body.u64_le()?));
+        let size = TreeSize(body.u64_le()?);
+        let sealed = TreeSize(body.u64_le()?);
         let mut kept = BTreeMap::new();
         let mut previous = 0_u64;
         for _ in 0..body.varint()? {
@@ -104,6 +105,7 @@ impl Manifest {
             previous = size.ok_or_else(|| body.refused("checkpoint size overflows"))?;
             kept.insert(previous, body.u32_le()?);
         }
+
         let note = body.bytes_le()?;
         let note = body.utf8(note)?;
         body.finish()?;

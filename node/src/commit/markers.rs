@@ -74,10 +74,12 @@ impl<E: Env> MarkerTask<E> {
             for (_, reply) in reached {
                 let _ = reply.send(written);
             }
+
             if stopping {
                 self.state.end_flushing();
                 return;
             }
+
             // After a request arrives during the pause, restart the loop before waiting again: its
             // marker may already be written, and no further draft may follow.
             if waiting.is_empty() {
@@ -91,6 +93,7 @@ impl<E: Env> MarkerTask<E> {
                     _ = self.stopping.changed() => continue,
                 }
             }
+
             if !self.offers.waiting() {
                 tokio::select! {
                     () = self.offers.offered() => {}
@@ -124,6 +127,7 @@ impl<E: Env> MarkerTask<E> {
         let Some((draft, batches)) = self.offers.take() else {
             return;
         };
+
         let index = draft.last_applied().map_or(0, |at| at.index);
         while self
             .wal
@@ -132,11 +136,13 @@ impl<E: Env> MarkerTask<E> {
         {
             tokio::time::sleep(WATERMARK_POLL_INTERVAL).await;
         }
+
         if let Err(error) = self.writer.write(draft.clone()) {
             self.postpone_or_exit(&error);
             self.offers.requeue(draft, batches);
             return tokio::time::sleep(MARKER_INTERVAL).await;
         }
+
         self.publish_snapshots();
         (self.note_peers)();
         let durable = self.writer.newest().size;
@@ -147,7 +153,8 @@ impl<E: Env> MarkerTask<E> {
 
     /// Lets consensus offer the snapshots that both markers have reached.
     fn publish_snapshots(&self) {
-        let (older, size) = (self.writer.purgeable(), self.writer.newest().size);
+        let older = self.writer.purgeable();
+        let size = self.writer.newest().size;
         self.shelf.durable(older, size);
     }
 

@@ -293,6 +293,7 @@ impl<E: Env, P: Propose> Task<E, P> {
                 in_flight.push(self.send(command, Vec::new()));
                 continue;
             }
+
             let refuses = self.term.is_none() || self.storage_error().is_some();
             let may_overlap = in_flight.is_empty() || !self.needs_empty_pipeline();
             let dequeues = refuses || (can_propose && may_overlap && !self.blocked());
@@ -323,11 +324,13 @@ impl<E: Env, P: Propose> Task<E, P> {
                 () = tokio::time::sleep_until(wake), if self.term.is_some() => {}
             }
         }
+
         // Let in-flight commands finish, and reject queued operations, which have had no effect.
         self.waiting.close();
         while let Some(done) = in_flight.next().await {
             self.finish(done);
         }
+
         while let Some(waiting) = next(&mut self.carried_over, &mut self.waiting).await {
             let _ = waiting.reply.send(Err(SubmitError::Stopping));
         }
@@ -417,7 +420,8 @@ impl<E: Env, P: Propose> Task<E, P> {
     }
 
     fn clock_sure(&mut self) -> bool {
-        let (now, wall) = (self.env.monotonic(), self.env.wall());
+        let now = self.env.monotonic();
+        let wall = self.env.wall();
         self.checked_wall = wall;
         self.inputs.readiness.clock.borrow().may_stamp(now, wall)
     }
@@ -427,6 +431,7 @@ impl<E: Env, P: Propose> Task<E, P> {
         if !self.clock_sure() {
             return None;
         }
+
         let applying = *self.inputs.applying.borrow();
         if applying.size == TreeSize(0) {
             // Propose one genesis at a time: when it finishes, the ledger has grown or the proposal
@@ -435,6 +440,7 @@ impl<E: Env, P: Propose> Task<E, P> {
             if self.closing.is_some() {
                 return None;
             }
+
             return Some(self.batch(
                 vec![BatchItem::without_value(Item::Genesis(Box::new(
                     Genesis::clone(&genesis),
@@ -442,11 +448,13 @@ impl<E: Env, P: Propose> Task<E, P> {
                 true,
             ));
         }
+
         let low = self.storage_error().is_some();
         let seals = !low || applying.unsealed_entries();
         if self.carried_over.is_empty() && self.waiting.is_empty() && seals && self.seal_due(now) {
             return Some(self.batch(Vec::new(), true));
         }
+
         let tick_due = !low
             && now.saturating_duration_since(self.ticked_at) >= TICK_INTERVAL
             && !self.full_group()
@@ -495,7 +503,10 @@ impl<E: Env, P: Propose> Task<E, P> {
             let _ = first.reply.send(Err(refusal));
             return None;
         }
-        let (mut items, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
+
+        let mut items = Vec::new();
+        let mut replies = Vec::new();
+        let mut bytes = 0;
         let batch_limit = self.batch_limit();
         let mut following = Some(first);
         let mut deferred = VecDeque::new();
@@ -519,6 +530,7 @@ impl<E: Env, P: Propose> Task<E, P> {
                 items.push(waiting.item);
                 replies.push(waiting.reply);
             }
+
             following = if items.len() < batch_limit {
                 let carried_over = self.carried_over.pop_front();
                 carried_over.or_else(|| self.waiting.try_recv().ok())
@@ -531,6 +543,7 @@ impl<E: Env, P: Propose> Task<E, P> {
                 self.carried_over.push_front(large);
             }
         }
+
         deferred.append(&mut self.carried_over);
         self.carried_over = deferred;
         if items.is_empty() {
@@ -553,6 +566,7 @@ impl<E: Env, P: Propose> Task<E, P> {
             self.closing = Some(Closing::Proposed);
             self.group.close(self.env.monotonic());
         }
+
         let mut seed = [0; 32];
         self.env.fill_random(&mut seed);
         let time = self.checked_wall.min(Micros::MAX);
@@ -609,6 +623,7 @@ impl<E: Env, P: Propose> Task<E, P> {
                     .map(Closing::AwaitsCheckpoint),
             };
         }
+
         let error = match done.result {
             Ok(Applied::Batch(batch)) => {
                 let results = batch.items.into_iter().map(Ok);

@@ -83,17 +83,20 @@ pub fn handle_cosign<E: Env>(
     if size > reader.size() {
         return Ok(CosignOutcome::NotYet);
     }
+
     let own = match checkpoint_at(reader, size)? {
         Some(own) if own.root == *root => own,
         Some(own) => return Ok(CosignOutcome::Differs(own.root)),
         None => return Ok(CosignOutcome::Differs(reader.root_at(size)?)),
     };
+
     // Read the time first: a newer checkpoint that is absent afterwards was also absent at that
     // time.
     let time = env.wall().as_seconds();
     if reader.newest_checkpoint() > Some(size) {
         return Ok(CosignOutcome::Passed);
     }
+
     match key.sign(own.text().as_bytes(), time) {
         Ok(line) => Ok(CosignOutcome::Cosigned(line)),
         Err(error) => {
@@ -159,6 +162,7 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
                 }
                 continue;
             }
+
             tokio::select! {
                 changed = self.leadership.changed() => if changed.is_err() { return },
                 changed = applying.changed() => if changed.is_err() { return },
@@ -174,11 +178,13 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
         // from the old keys to the new.
         let handover = self.ledger.reader.pending_handover(&self.log()?)?;
         let size = handover.map_or(size, |handover| handover.size);
+
         // 1. Compute the checkpoint text from this node's files.
         let Some(checkpoint) = checkpoint_at(&self.ledger.reader, size)? else {
             return Err(SealError::NoSeal(size));
         };
         let text = checkpoint.text();
+
         // 2. Make the three log signatures on their own thread, while the members recompute and
         //    cosign.
         let signing = self.signer.sign(checkpoint.clone());
@@ -189,6 +195,7 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
             self.diverged.send_replace(true);
             return Err(SealError::MajorityDiffers(size));
         };
+
         // 3. Propose the note. It becomes the checkpoint on each node when the command is applied.
         let note = assemble_note(&text, &signatures, &nodes);
         let command = Command::Checkpoint(note.encode()).encode();
@@ -214,6 +221,7 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
         if members.iter().any(|member| member.node == self.node) {
             lines.insert(self.node, own);
         }
+
         let mut requests: FuturesUnordered<_> = members
             .iter()
             .filter(|member| member.node != self.node)
@@ -240,6 +248,7 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
                 }
             }
         }
+
         self.collect_former_cosignatures(&mut lines, &mut requests)
             .await?;
         // Include any further cosignatures that have already arrived.
@@ -291,7 +300,8 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
         let log = self.log()?;
         let sealed = Seq(self.ledger.applying.borrow().sealed.0);
         let present: BTreeSet<_> = log.members.iter().map(|member| member.node).collect();
-        let (mut members, mut former) = (present.clone(), Vec::new());
+        let mut members = present.clone();
+        let mut former = Vec::new();
         let changes = self
             .ledger
             .reader

@@ -139,6 +139,7 @@ impl SnapshotRegistry {
         let mut own = self.own();
         let count = own.waiting.partition_point(|(it, _)| Some(it.at) <= older);
         let reached = own.waiting.drain(..count).next_back();
+
         // Apply must not wait for the copy.
         drop(own);
         if let Some((mut manifest, retained)) = reached {
@@ -256,6 +257,7 @@ impl Snapshots for SnapshotRegistry {
                 tracing::warn!(from, %at, "ignoring a malformed snapshot offer");
             }
         }
+
         let known = self
             .0
             .offer

@@ -58,10 +58,12 @@ impl ArchiveSection {
                 return refuse("archive.location", format!("`{location}`"), want);
             }
         }
+
         if let (Some(after_s), None) = (self.values_after_s, &self.location) {
             let want = "expected `archive.location` as well";
             return refuse("archive.values_after_s", after_s.to_string(), want);
         }
+
         // One step of loading the legal holds reads up to 32 blocks.
         if !(16 << 20..=1 << 40).contains(&self.cache_bytes) {
             let found = self.cache_bytes.to_string();

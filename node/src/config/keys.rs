@@ -38,7 +38,8 @@ impl KeysSection {
             (Some(_), _, Some(_)) => "remove either it or `keys.passphrase_file`",
             _ => return Ok(()),
         };
-        let (key, found) = ("keys.unwrap_command", "set".to_owned());
+        let key = "keys.unwrap_command";
+        let found = "set".to_owned();
         Err(ConfigError::Range { key, found, want })
     }
 }

@@ -106,7 +106,8 @@ impl TlsSection {
 impl Config {
     /// Returns the advertised peer address and client address, as `host:port`.
     pub fn advertised(&self) -> (String, String) {
-        let (listen, advertise) = (&self.listen, &self.advertise);
+        let listen = &self.listen;
+        let advertise = &self.advertise;
         let or = |advertised: &Option<String>, address: SocketAddr| {
             advertised.clone().unwrap_or_else(|| address.to_string())
         };
@@ -139,8 +140,10 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
             return reject(key, address.to_string(), want);
         }
     }
+
     config.listen.check()?;
-    let (listen, advertise) = (&config.listen, &config.advertise);
+    let listen = &config.listen;
+    let advertise = &config.advertise;
     for (key, advertised, address) in [
         ("advertise.client", &advertise.client, listen.client),
         ("advertise.peer", &advertise.peer, listen.peer),
@@ -156,6 +159,7 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
             Some(_) | None => {}
         }
     }
+
     for (node, address) in &config.peers {
         if !matches!(node.parse::<u64>(), Ok(1..)) || !is_address(address) {
             let found = format!("`{node} = \"{address}\"`");

@@ -16,7 +16,10 @@ impl Config {
         self.log.check()?;
         self.archive.check()?;
         self.keys.check()?;
-        let (sealing, limits, raft) = (&self.sealing, &self.limits, &self.raft);
+
+        let sealing = &self.sealing;
+        let limits = &self.limits;
+        let raft = &self.raft;
         require(
             self.node.id > 0,
             "node.id",
@@ -132,6 +135,7 @@ impl Config {
         ] {
             require((from..=to).contains(&value), key, value.to_string(), want)?;
         }
+
         for (key, value) in [
             ("limits.queue_operations", limits.queue_operations),
             ("limits.command_operations", limits.command_operations),
@@ -144,6 +148,7 @@ impl Config {
                 "expected 1 to 1048576",
             )?;
         }
+
         require(
             (16 << 20..=1 << 40).contains(&self.state.memory_bytes),
             "state.memory_bytes",

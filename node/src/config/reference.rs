@@ -44,7 +44,8 @@ fn key_row(section: &str, line: &str, description: &str) -> String {
 #[test]
 fn the_configuration_reference_is_up_to_date() {
     let mut page = INTRODUCTION.to_owned();
-    let (mut section, mut comment) = ("", Vec::new());
+    let mut section = "";
+    let mut comment = Vec::new();
     for line in EXAMPLE.lines() {
         let text = line.trim_start_matches("# ");
         if let Some(name) = text.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
@@ -63,6 +64,7 @@ fn the_configuration_reference_is_up_to_date() {
         }
         comment.clear();
     }
+
     page +=
         "\n## Renamed keys\n\nThe old keys and their environment variables are still accepted. ";
     page += "Versions up to 0.1.0 (rules 2) accept only the old names.\n\n";

@@ -5,7 +5,8 @@ use super::*;
 #[test]
 fn the_example_lists_every_key_with_its_default() {
     let config = Config::parse(EXAMPLE).unwrap();
-    let (sealing, default) = (config.sealing.clone(), SealingSection::default());
+    let sealing = config.sealing.clone();
+    let default = SealingSection::default();
     assert_eq!(sealing.awaited_ms(), default.awaited_ms());
     let awaited_ms = default.awaited_ms;
     assert_eq!(
@@ -23,6 +24,7 @@ fn the_example_lists_every_key_with_its_default() {
     assert_eq!(config.state, StateSection::default());
     assert_eq!(config.verifier, VerifierSection::default());
     assert_eq!(config.log, LogSection::default());
+
     let table: toml::Table = EXAMPLE.parse().unwrap();
     let keys: Vec<String> = table
         .iter()
@@ -94,6 +96,7 @@ fn listening_on_all_interfaces_requires_tls_and_advertised_addresses() {
     assert!(error(&open).contains("`listen.client` is 0.0.0.0:7401"));
     let open = format!("{open}{tls}");
     assert!(error(&open).contains("`advertise.client` is missing"));
+
     let with_host =
         |host: &str| format!("{open}[advertise]\nclient = \"{host}:1\"\npeer = \"[::1]:2\"\n");
     let config = Config::parse(&with_host("node-1")).unwrap();
@@ -121,6 +124,7 @@ fn environment_variables_override_keys() {
     assert_eq!((config.node.id, config.verifier.heal), (7, false));
     assert_eq!(config.advertise.peer.as_deref(), Some("node-7:7402"));
     assert_eq!(config.log.filter, "info");
+
     let invalid = |name: &str| (name == "CANDOR_NODE_ID").then(|| "seven".to_owned());
     let error = Config::parse_with_env(EXAMPLE, invalid)
         .unwrap_err()
@@ -156,6 +160,7 @@ fn renamed_keys_and_their_variables_work_under_both_names() {
                 assert_eq!(config, expected, "{in_variable} overrides {in_file}");
             }
         }
+
         assert_eq!(parse(minimal, &[(current, value), (old, other)]), expected);
         let both = format!("{}{old} = {value}\n", file(current, value));
         assert!(Config::parse(&both).is_err(), "{both}");

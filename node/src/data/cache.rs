@@ -96,6 +96,7 @@ mod tests {
         for key in 0..3 {
             cache.insert(&key, key, 3);
         }
+
         cache.get(&0);
         cache.insert(&3, 3, 5);
         let found = [0, 1, 2, 3].map(|key| cache.get(&key));

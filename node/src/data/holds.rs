@@ -61,6 +61,7 @@ impl HoldIndex {
         let Some(unread) = self.unread.get_mut(&fact.tenant) else {
             return;
         };
+
         let was_held = self.holds.is_held(&fact.tenant, &fact.subject);
         if was_held || fact.action.is_some() {
             self.holds.add(fact);
@@ -89,10 +90,12 @@ impl HoldIndex {
                 let hold = self.holds.protecting(tenant, digest);
                 return Ok(hold.map_or(Protection::None, Protection::Held));
             };
+
             // The scan is removed only after it was read, so an error loses nothing.
             let (entries, rest) = scan.read(state, ledger, tenant)?;
             unread.pop();
             unread.extend(rest);
+
             // Only entries from rules version 2 on are indexed.
             for fact in entries.iter().filter_map(|it| HoldFact::of(it, RULES_V2)) {
                 self.observe(&fact);
@@ -125,6 +128,7 @@ impl Scan {
                         entries.push(read_entry(ledger, seq)?);
                     }
                 }
+
                 let last = entries.get(PAGE_LEN - 1);
                 let rest = last.map(|last| Self::Indexed(*by, name.clone(), Some(last.seq)));
                 Ok((entries, rest))

@@ -12,7 +12,8 @@ pub fn request_entry<V: StateView>(
     request_id: RequestId,
     actor: &str,
 ) -> Result<Option<Seq>, ViewError> {
-    let (tenant, actor) = (tenant.to_owned(), actor.to_owned());
+    let tenant = tenant.to_owned();
+    let actor = actor.to_owned();
     Ok(
         match view.get(&Key::Request {
             tenant,
@@ -31,7 +32,8 @@ pub fn model_superseded_by<V: StateView>(
     tenant: &str,
     model: &Model,
 ) -> Result<Option<Seq>, ViewError> {
-    let (tenant, model) = (tenant.to_owned(), model.clone());
+    let tenant = tenant.to_owned();
+    let model = model.clone();
     Ok(match view.get(&Key::ModelSuperseded { tenant, model })? {
         Some(Record::ModelSuperseded(superseded)) => Some(superseded.seq),
         _ => None,

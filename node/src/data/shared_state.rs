@@ -91,7 +91,8 @@ impl SharedState {
         until: TreeSize,
     ) -> Result<(), StateError> {
         let (limits, durable) = (self.read().limits(), self.0.durable.load(Ordering::Acquire));
-        let (engine, durable) = (self.0.engine.as_ref(), TreeSize(durable));
+        let engine = self.0.engine.as_ref();
+        let durable = TreeSize(durable);
         let mut rebuild = Rebuild::start(engine, limits, ledger, durable, until)?;
         while rebuild.step_fetching().await? {
             tokio::task::yield_now().await;
@@ -175,6 +176,7 @@ impl SharedState {
         let Some(last) = batches.last() else {
             return Ok(());
         };
+
         let written = FlushBatch::write_all(batches, durable);
         if !self.read().owns(last) {
             return Ok(());

@@ -61,6 +61,7 @@ pub(crate) async fn stopped(follow_stdin: bool) {
     ) else {
         return;
     };
+
     let stdin_ends = async {
         if follow_stdin {
             end_of_stdin().await;
@@ -69,6 +70,7 @@ pub(crate) async fn stopped(follow_stdin: bool) {
         }
     };
     tokio::select! { _ = term.recv() => {}, _ = int.recv() => {}, () = stdin_ends => {} }
+
     // A second signal means that the sender does not want to wait.
     tokio::spawn(async move {
         tokio::select! { _ = term.recv() => {}, _ = int.recv() => {} }
@@ -104,6 +106,7 @@ pub(crate) async fn on_file_change(
         if now.is_none() || now == known {
             continue;
         }
+
         // A file that has just changed may still be partly written, or empty.
         tokio::time::sleep(SETTLE_TIME).await;
         if state() == now {

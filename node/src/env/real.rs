@@ -407,12 +407,14 @@ mod tests {
         disk.write_durable("a/b/key", b"old", MODE_SECRET).unwrap();
         disk.write_durable("a/b/key", b"new", MODE_SECRET).unwrap();
         assert_eq!(disk.read("a/b/key").unwrap().unwrap(), b"new");
+
         let key = Stat {
             len: 3,
             mode: MODE_SECRET,
             is_dir: false,
         };
         assert_eq!(disk.stat("a/b/key").unwrap(), Some(key));
+
         // Two directory syncs for the writes, and two for creating the data directory and its
         // parent.
         assert_eq!(disk.syncs(), SyncCounts { files: 2, dirs: 4 });
@@ -424,6 +426,7 @@ mod tests {
         let mut buf = [9; 8];
         assert_eq!(file.read_at(&mut buf, 0).unwrap(), 5);
         assert_eq!(&buf, b"\0\0xyz\x09\x09\x09");
+
         let short = file.read_exact_at(&mut buf, 0).unwrap_err();
         assert_eq!(short.kind(), io::ErrorKind::UnexpectedEof);
 
@@ -484,6 +487,7 @@ mod tests {
         });
         let mut stream = env.connect(&addr).await.unwrap();
         assert!(stream.nodelay().unwrap());
+
         let mut received = Vec::new();
         stream.read_to_end(&mut received).await.unwrap();
         assert_eq!(received, b"hello");

@@ -65,6 +65,7 @@ impl RealObjects {
                 Err(_) => Err(io::Error::other(format!("no response in {timeout:?}"))),
             }));
         };
+
         // If the lane has ended, dropping the job closes `result`.
         drop(self.jobs.unbounded_send(job.boxed()));
         let stopped = |_| Err(io::Error::other("the node is stopping"));
@@ -78,12 +79,14 @@ impl Objects for RealObjects {
     }
 
     fn read(&self, name: &str, range: Range<u64>) -> BoxFuture<'static, io::Result<Option<Bytes>>> {
-        let (name, len) = (name.to_owned(), range.end.saturating_sub(range.start));
+        let name = name.to_owned();
+        let len = range.end.saturating_sub(range.start);
         self.run(len, async move |archive| archive.read(&name, range).await)
     }
 
     fn create(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, io::Result<()>> {
-        let (name, len) = (name.to_owned(), bytes.len().try_into().unwrap_or(u64::MAX));
+        let name = name.to_owned();
+        let len = bytes.len().try_into().unwrap_or(u64::MAX);
         self.run(len, async move |archive| archive.create(&name, bytes).await)
     }
 

@@ -52,7 +52,9 @@ impl<'a> Certificates<'a> {
         };
         fs::write(&own.certificate, signed.pem()).unwrap();
         fs::write(&own.key, key.serialize_pem()).unwrap();
-        let (ca, own) = (self.folder.join("ca.crt"), Some(own));
+
+        let ca = self.folder.join("ca.crt");
+        let own = Some(own);
         TlsFiles { ca, own }
     }
 }
@@ -67,10 +69,12 @@ struct Caller {
 impl Caller {
     fn new(tls: TlsFiles, port: u16) -> Self {
         let tls = Arc::new(Tls::client(tls).unwrap());
-        let (dialled, address) = (Arc::clone(&tls), format!("{HOST}:{port}"));
+        let dialled = Arc::clone(&tls);
+        let address = format!("{HOST}:{port}");
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
         let grpc = endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-            let (tls, address) = (Arc::clone(&dialled), address.clone());
+            let tls = Arc::clone(&dialled);
+            let address = address.clone();
             async move {
                 let stream = TcpStream::connect(address).await?;
                 tls.connect(HOST, stream).await.map(TokioIo::new)
@@ -87,6 +91,7 @@ impl Caller {
         let Some(path) = call.strip_prefix("GET ") else {
             return self.grpc_denial(call, header.as_deref()).await;
         };
+
         let path = if call == ENTRY_TILES {
             "/tile/entries/000"
         } else {
@@ -100,6 +105,7 @@ impl Caller {
         let request =
             format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{header}\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
+
         let mut reply = String::new();
         // The server may close the connection without a TLS `close_notify` alert.
         let _ = stream.read_to_string(&mut reply).await;
@@ -123,6 +129,7 @@ impl Caller {
             let header = header.parse().unwrap();
             request.metadata_mut().insert("authorization", header);
         }
+
         let mut client = tonic::client::Grpc::new(self.grpc.clone());
         client.ready().await.unwrap();
         let codec = ProstCodec::<(), ()>::default();
@@ -172,6 +179,7 @@ async fn each_call_requires_its_rights_and_rejects_expired_revoked_or_unknown_cr
         .collect();
     let mut ordinary = Right::ALL.to_vec();
     ordinary.retain(|right| *right != Right::Anchor);
+
     let all = token_line("expired", "acme", "a", &ordinary);
     lines += &all.replace('\n', " until=2026-01-01\n");
     let with_revoked = lines.clone() + &token_line("revoked", "acme", "a", &ordinary);
@@ -187,10 +195,13 @@ async fn each_call_requires_its_rights_and_rejects_expired_revoked_or_unknown_cr
         assert!(!running.is_finished(), "the node ended");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let (metrics, status) = (METRICS, "/candor.cluster.v1.ClusterService/get_status");
+
+    let metrics = METRICS;
+    let status = "/candor.cluster.v1.ClusterService/get_status";
     for call in [metrics, status] {
         assert_eq!(anonymous.denial(call, Some("revoked")).await, None);
     }
+
     tokens.replace(&Tokens::parse(&lines).unwrap());
 
     for (call, rights) in CALLS {
@@ -201,6 +212,7 @@ async fn each_call_requires_its_rights_and_rejects_expired_revoked_or_unknown_cr
             let expected = (!is_allowed).then_some(Code::PermissionDenied);
             assert_eq!(code, expected, "{call} with {right:?}: {denial:?}");
         }
+
         for (token, expected_text) in [
             (None, "missing credentials"),
             (Some("wrong"), "unknown token"),
@@ -219,6 +231,7 @@ async fn each_call_requires_its_rights_and_rejects_expired_revoked_or_unknown_cr
             }
         }
     }
+
     for right in [Right::Audit, Right::Operate] {
         let known = Caller::new(certificates.issue(right.as_str(), &[]), port);
         assert_eq!(known.denial(status, None).await, None);
@@ -226,6 +239,7 @@ async fn each_call_requires_its_rights_and_rejects_expired_revoked_or_unknown_cr
         let expected = (right == Right::Audit).then_some(Code::PermissionDenied);
         assert_eq!(denial, expected, "by the certificate of {right:?}");
     }
+
     let stranger = Caller::new(certificates.issue("stranger", &[]), port);
     let (_, message) = stranger.denial(status, None).await.unwrap();
     assert!(message.contains("`stranger`"), "{message}");

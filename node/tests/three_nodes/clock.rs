@@ -41,6 +41,7 @@ async fn a_step_of_all_clocks_reaches_the_ledger_only_when_an_operator_accepts_i
             .await;
         assert!(accepted.unwrap().into_inner().step_ms.is_some());
     }
+
     wait_for_readyz(&nodes, "200 OK").await;
     let mut request = set_request(2);
     let in_a_year = uuid::Timestamp::now(uuid::NoContext).to_unix().0 + YEAR.as_secs();

@@ -185,7 +185,8 @@ impl Disk for FaultyDisk {
     }
 
     fn open(&self, path: &str, mode: OpenMode) -> io::Result<Self::File> {
-        let (real, syncs) = (self.real.open(path, mode)?, self.syncs.clone());
+        let real = self.real.open(path, mode)?;
+        let syncs = self.syncs.clone();
         Ok(FaultyFile { real, syncs })
     }
 

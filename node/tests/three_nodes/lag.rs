@@ -29,19 +29,24 @@ async fn a_node_that_lags_gives_the_leaders_later_pages_and_proofs() {
     )
     .await;
     put(&nodes[0], 0).await;
+
     // Otherwise a busy machine could trigger an election, in which the stalled node cannot take
     // part.
     let leader = leader_of(&nodes).await;
     for follower in [leader + 1, leader + 2] {
         nodes[follower % 3].lengthen_election_timeout().await;
     }
+
     settle(&nodes, 30).await;
     let leader = leader_of(&nodes).await;
-    let (behind, leader) = (&nodes[(leader + 1) % 3], &nodes[leader]);
+    let behind = &nodes[(leader + 1) % 3];
+    let leader = &nodes[leader];
     behind.syncs.stall();
+
     // It still receives one batch of commands, and may apply it.
     put(leader, 3).await;
-    let (older, newer) = (write(leader, 1).await, write(leader, 2).await);
+    let older = write(leader, 1).await;
+    let newer = write(leader, 2).await;
 
     let (first, token) = find(behind, "").await.unwrap();
     let (second, _) = find(behind, &token).await.unwrap();
@@ -58,6 +63,7 @@ async fn a_node_that_lags_gives_the_leaders_later_pages_and_proofs() {
         .list_lifecycle(authorized(request.clone()))
         .await;
     request.page_token = first.unwrap().into_inner().next_page_token;
+
     let second = behind.audit().list_lifecycle(authorized(request)).await;
     let second = second.unwrap().into_inner();
     assert_eq!(second.entries[0].index, older);
@@ -69,6 +75,7 @@ async fn a_node_that_lags_gives_the_leaders_later_pages_and_proofs() {
     };
     let link = behind.audit().get_consistency(authorized(link)).await;
     assert!(!link.unwrap().into_inner().path.is_empty());
+
     let range = ListRangeRequest {
         start: older,
         end: older + 1,
@@ -97,6 +104,7 @@ async fn a_node_that_lags_and_has_no_leader_gives_no_page_with_gaps() {
     .await;
     let oldest = write(&nodes[0], 0).await;
     write(&nodes[0], 1).await;
+
     let old_token = first_token(&nodes[0]).await;
     settle(&nodes, 30).await;
     let mut behind = nodes.remove((leader_of(&nodes).await + 1) % 3);
@@ -107,6 +115,7 @@ async fn a_node_that_lags_and_has_no_leader_gives_no_page_with_gaps() {
     for node in &mut nodes {
         node.stop().await;
     }
+
     behind.start();
     wait_until_up(&behind).await;
     until(&behind, |status| status.leader_id.is_none()).await;
@@ -117,6 +126,7 @@ async fn a_node_that_lags_and_has_no_leader_gives_no_page_with_gaps() {
         let refused = find(&behind, &token).await.unwrap_err();
         assert_eq!(error_code(&refused), "NO_LEADER");
     }
+
     let entry = GetEntryRequest {
         seq: newest,
         known_size: 0,

@@ -61,6 +61,7 @@ async fn a_cluster_initializes_caches_seals_and_survives_the_loss_of_its_leader(
             matches!(result.outcome, Some(set_result::Outcome::Written(_))),
             "{result:?}"
         );
+
         let proof = result.recorded.unwrap().proof.unwrap();
         assert!(proof.size > proof.index, "a set waits until it is sealed");
         for other in &nodes {
@@ -68,6 +69,7 @@ async fn a_cluster_initializes_caches_seals_and_survives_the_loss_of_its_leader(
             let Some(get_result::Outcome::Hit(hit)) = get_retried.outcome else {
                 panic!("a sealed result is served by every node");
             };
+
             assert_eq!(hit.value, output.as_bytes());
             let read = Entry::parse(&get_retried.recorded.unwrap().proof.unwrap().entry).unwrap();
             served.push(read.request_id);
@@ -95,6 +97,7 @@ async fn a_cluster_initializes_caches_seals_and_survives_the_loss_of_its_leader(
     ));
     nodes[leader].start();
     settle(&nodes, 30).await;
+
     // Settling also succeeds on an idle cluster, where the marker may already be written.
     settle(&nodes, 1).await;
 
@@ -124,6 +127,7 @@ async fn a_cluster_initializes_caches_seals_and_survives_the_loss_of_its_leader(
             disclosed.insert(entry.request_id);
         }
     }
+
     assert_eq!(served.len(), 9);
     assert_eq!(
         served.iter().collect::<BTreeSet<_>>().len(),
@@ -142,6 +146,7 @@ async fn a_cluster_initializes_caches_seals_and_survives_the_loss_of_its_leader(
     for node in others {
         node.stop().await;
     }
+
     let mut request = authorized(get(&fingerprint));
     request.set_timeout(Duration::from_secs(5));
     let without_quorum = last.cache().get(request).await;
@@ -161,6 +166,7 @@ async fn a_lagging_node_returns_acknowledged_writes() {
     let leader = leader_of(&nodes).await;
     let behind = (leader + 1) % 3;
     nodes[behind].syncs.stall();
+
     // It still receives one batch of commands, and may apply it.
     put(&nodes[leader], 2).await;
     let request = set_request(1);
@@ -199,6 +205,7 @@ async fn old_checkpoints_are_pruned_identically_on_every_node() {
         offset.advance(Duration::from_secs(17));
         put(&nodes[0], number).await;
     }
+
     let away = (leader_of(&nodes).await + 1) % 3;
     nodes[away].stop().await;
     // The first checkpoints become old enough to prune, one by one.
@@ -207,6 +214,7 @@ async fn old_checkpoints_are_pruned_identically_on_every_node() {
         offset.advance(Duration::from_secs(17));
         put(&nodes[(away + 1) % 3], number).await;
     }
+
     nodes[away].start();
     settle(&nodes, 30).await;
     let kept = stored_checkpoints(&nodes[0]);
@@ -248,6 +256,7 @@ async fn old_checkpoints_are_pruned_identically_on_every_node() {
         .unwrap()
         .reason;
     assert_eq!(reason, "UNKNOWN_CHECKPOINT");
+
     let receipt = GetReceiptRequest {
         entry: Some(get_receipt_request::Entry::Seq(gone - 1)),
         known_size: gone,
@@ -257,7 +266,8 @@ async fn old_checkpoints_are_pruned_identically_on_every_node() {
         .await
         .unwrap()
         .into_inner();
-    let (checkpoint, proof) = (receipt.checkpoint.unwrap(), receipt.proof.unwrap());
+    let checkpoint = receipt.checkpoint.unwrap();
+    let proof = receipt.proof.unwrap();
     assert!(checkpoint.size > gone && !checkpoint.note.is_empty());
     assert!(!checkpoint.consistency.is_empty() && proof.size == checkpoint.size);
     for node in nodes {
@@ -273,6 +283,7 @@ async fn an_idle_ledger_is_sealed_at_its_own_silence_limit() {
         max_silence_ms: 1_000,
         ..Params::DEFAULT
     };
+
     // The nodes' own setting is a minute.
     let mut nodes = start_cluster_with(dir.path(), &ClockOffset::default(), params).await;
     until(&nodes[0], |status| status.sealed_size > 0).await;
@@ -282,6 +293,7 @@ async fn an_idle_ledger_is_sealed_at_its_own_silence_limit() {
     for pair in seals.windows(2).rev().take(4) {
         assert_eq!(pair[1].0, pair[0].0 + 1, "nothing but seals");
     }
+
     for node in &mut nodes {
         node.stop().await;
     }
@@ -305,6 +317,7 @@ async fn a_node_with_the_wrong_log_keys_does_not_lead() {
     write_secret(&key, &other.to_secret_text());
     nodes[odd].start();
     wait_until_up(&nodes[odd]).await;
+
     let other_keys = |status: &GetStatusResponse| status.trouble.concat().contains("the log keys");
     until(&nodes[odd], other_keys).await;
 
@@ -360,6 +373,7 @@ async fn a_nearly_full_disk_rejects_writes_until_space_is_freed() {
             .contains("neither records nor replicates")
     })
     .await;
+
     let behind = stored(&nodes[full]).await;
     put(&nodes[(full + 1) % 3], 2).await;
     assert_eq!(stored(&nodes[full]).await, behind);
@@ -371,6 +385,7 @@ async fn a_nearly_full_disk_rejects_writes_until_space_is_freed() {
     for node in &nodes {
         until(node, is_full).await;
     }
+
     tokio::time::sleep(Duration::from_secs(2)).await;
     let size = nodes[full].status().await.ledger_size;
     let refused = set_error(&nodes[full], 3).await;
@@ -410,6 +425,7 @@ async fn a_slow_disk_transfers_leadership_and_a_stalled_one_rejects_writes() {
     for number in 10..20 {
         put(&nodes[slow], number).await;
     }
+
     until(&nodes[slow], |status| status.trouble.is_empty()).await;
 
     // All disks stall. Proposed requests wait, and new ones fail with a specific code.
@@ -422,13 +438,15 @@ async fn a_slow_disk_transfers_leadership_and_a_stalled_one_rejects_writes() {
         ..SetRequest::default()
     };
     let waiting = tokio::spawn({
-        let (mut cache, proposed) = (nodes[leader].cache(), proposed.clone());
+        let mut cache = nodes[leader].cache();
+        let proposed = proposed.clone();
         async move { cache.set(authorized(proposed)).await.is_ok() }
     });
     until(&nodes[leader], |status| {
         status.trouble.concat().contains("has stalled")
     })
     .await;
+
     let refused = set_error(&nodes[leader], 4).await;
     assert_eq!(refused, ("STORAGE_SLOW".to_owned(), true));
     assert!(!waiting.is_finished(), "its outcome is not known yet");
@@ -436,12 +454,14 @@ async fn a_slow_disk_transfers_leadership_and_a_stalled_one_rejects_writes() {
     for node in &nodes {
         node.syncs.reset();
     }
+
     // A retry of the request is recorded exactly once, whatever happened to the first attempt.
     waiting.await.unwrap();
     set(&nodes[leader], &proposed).await;
     put(&nodes[leader], 5).await;
     settle(&nodes, 30).await;
     assert_same_ledger_files(&nodes);
+
     let id = proposed.item.unwrap().request_id;
     let lines = ledger_entries(&files(&nodes[leader].folder.join("ledger")));
     let named = lines

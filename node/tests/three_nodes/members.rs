@@ -40,7 +40,8 @@ async fn a_removed_node_reports_its_removal_and_serves_nothing() {
 
     until(&nodes[gone], is_removed).await;
     // The calls behind `auditlog`, `checkpoint`, `export` and `receipt`.
-    let (mut audit, subject) = (nodes[gone].audit(), "ledger".to_owned());
+    let mut audit = nodes[gone].audit();
+    let subject = "ledger".to_owned();
     let lifecycle = authorized(ListLifecycleRequest {
         subject,
         ..ListLifecycleRequest::default()
@@ -64,6 +65,7 @@ async fn a_removed_node_reports_its_removal_and_serves_nothing() {
         assert_eq!(error_code(&refused), "NO_LEADER", "{refused:?}");
         assert!(refused.message().contains("was removed"), "{refused:?}");
     }
+
     for path in ["/readyz", "/checkpoint"] {
         let page = nodes[gone].page(path).await;
         assert!(page.starts_with("HTTP/1.1 503"), "{path}: {page}");
@@ -98,12 +100,14 @@ async fn unreachable_members_are_reported_and_a_lost_majority_is_not_blamed_on_c
     let mut nodes = start_cluster(dir.path(), &ClockOffset::default()).await;
     put(&nodes[0], 0).await;
     let leader = leader_of(&nodes).await;
-    let (follower, dead) = ((leader + 1) % 3, (leader + 2) % 3);
+    let follower = (leader + 1) % 3;
+    let dead = (leader + 2) % 3;
     nodes[dead].stop().await;
     let silent = format!("node {} is unreachable", dead + 1);
     for at in [leader, follower] {
         until(&nodes[at], |status| status.trouble.contains(&silent)).await;
     }
+
     let ready = nodes[follower].page("/readyz").await;
     assert!(ready.starts_with("HTTP/1.1 200"), "{ready}");
 
@@ -115,9 +119,13 @@ async fn unreachable_members_are_reported_and_a_lost_majority_is_not_blamed_on_c
     let refused = nodes[leader].cache().set(authorized(set_request(1))).await;
     let refused = refused.unwrap_err();
     assert_eq!(error_code(&refused), "NO_LEADER", "{refused:?}");
-    let (message, first, second) = (refused.message(), follower.min(dead), follower.max(dead));
+
+    let message = refused.message();
+    let first = follower.min(dead);
+    let second = follower.max(dead);
     let named = format!("nodes {} and {} are unreachable", first + 1, second + 1);
     assert!(message.contains(&named), "{message}");
+
     let alarms = nodes[leader].status().await.trouble.concat();
     assert!(!alarms.contains("clock"), "{alarms}");
     nodes[leader].stop().await;
@@ -157,6 +165,7 @@ async fn a_snapshot_is_installed_despite_an_open_health_watch() {
         node.purge_early().await;
         wait_until_up(node).await;
     }
+
     put(&nodes[0], 0).await;
     let leader = leader_of(&nodes).await;
     let away = (leader + 1) % 3;
@@ -187,6 +196,7 @@ async fn a_snapshot_is_installed_despite_an_open_health_watch() {
     });
     nodes[away].start();
     wait_until_up(&nodes[away]).await;
+
     let log = nodes[away].log.clone();
     let received = "restarting to install the received snapshot";
     until(&nodes[leader], |_| log.text().contains(received)).await;

@@ -94,8 +94,11 @@ impl TestNode {
 
     pub(crate) fn start(&mut self) {
         let (stop, stopped) = oneshot::channel();
-        let (config, folder) = (self.config.clone(), self.folder.clone());
-        let (offset, free, syncs) = (self.offset.clone(), self.free.clone(), self.syncs.clone());
+        let config = self.config.clone();
+        let folder = self.folder.clone();
+        let offset = self.offset.clone();
+        let free = self.free.clone();
+        let syncs = self.syncs.clone();
         let log = self.log.clone();
         let log = tracing_subscriber::fmt().with_writer(move || log.clone());
         let running = async move {
@@ -235,6 +238,7 @@ pub(crate) async fn set_error(node: &TestNode, number: usize) -> (String, bool) 
         let status = node.cache().set(authorized(request)).await.unwrap_err();
         let details = status.get_error_details();
         let reason = details.error_info().cloned().unwrap().reason;
+
         // Leadership rotates through the nodes once.
         if reason != "NO_LEADER" && reason != "NOT_LEADER" {
             return (reason, details.retry_info().is_some());
@@ -369,7 +373,8 @@ pub(crate) fn ledger_entries(files: &[(String, Vec<u8>)]) -> Vec<Vec<u8>> {
 
 pub(crate) async fn set(node: &TestNode, request: &SetRequest) -> wire::SetResponse {
     retried(|| {
-        let (mut client, request) = (node.cache(), request.clone());
+        let mut client = node.cache();
+        let request = request.clone();
         async move { client.set(authorized(request)).await }
     })
     .await
@@ -377,7 +382,8 @@ pub(crate) async fn set(node: &TestNode, request: &SetRequest) -> wire::SetRespo
 
 pub(crate) async fn get_retried(node: &TestNode, fingerprint: &str) -> wire::GetResponse {
     retried(|| {
-        let (mut client, request) = (node.cache(), get(fingerprint));
+        let mut client = node.cache();
+        let request = get(fingerprint);
         async move { client.get(authorized(request)).await }
     })
     .await
@@ -394,6 +400,7 @@ async fn initialize(nodes: &[TestNode], keys: &KeySet, rules: u32, params: Param
         assert!(identity.has_log_keys);
         members.push(identity.node.unwrap());
     }
+
     let genesis = Genesis {
         origin: keys.origin().to_owned(),
         cluster_id: ClusterId([7; 16]),
@@ -418,6 +425,7 @@ async fn initialize(nodes: &[TestNode], keys: &KeySet, rules: u32, params: Param
             .into_inner()
             .genesis_digest;
     }
+
     let request = InitializeRequest {
         members,
         genesis_digest,

@@ -46,6 +46,7 @@ async fn an_upgraded_ledger_takes_what_released_clients_write_until_its_tenant_i
             .await
     };
     retried(upgrade).await;
+
     let first = change(r#"{"key":"0000000a","check":"KEYED","strict":false,"fold_case":false}"#);
     assert_eq!(add(&nodes[0], append_only, vec![first]).await, [ADDED]);
     let earlier: Vec<_> = released().into_iter().map(|(item, _)| item).collect();
@@ -61,6 +62,7 @@ async fn an_upgraded_ledger_takes_what_released_clients_write_until_its_tenant_i
         nodes[at % 3].start();
         register(&nodes[at % 3]).await;
     }
+
     let found = register(&nodes[0]).await;
     assert_eq!([found.genesis_rules, found.rules], [RULES_V3, RULES_V4]);
     assert_eq!(changed_params(&nodes[0]), [Params::RECOMMENDED]);
@@ -71,6 +73,7 @@ async fn an_upgraded_ledger_takes_what_released_clients_write_until_its_tenant_i
         all_added,
         "retries"
     );
+
     let in_clear = nodes[0].cache().set(authorized(set_request(2))).await;
     assert!(
         in_clear
@@ -86,6 +89,7 @@ async fn the_right_append_registers_only_the_first_key_of_a_new_ledger() {
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = start(RULES_V4, dir.path()).await;
     assert!(register(&nodes[0]).await.entries.is_empty());
+
     // It is strict before it has a register.
     let alias = (decision(r#""Customer ID":17"#), "record.Customer ID");
     assert_refused(&nodes[1], vec![alias]).await;
@@ -94,14 +98,14 @@ async fn the_right_append_registers_only_the_first_key_of_a_new_ledger() {
         person: NAME.to_owned(),
         ..Told::default()
     });
+
     let refused = nodes[0].cache().set(authorized(request)).await.unwrap_err();
     assert!(refused.message().contains("pseudonym") && !refused.message().contains(NAME));
 
     let denied = "PERMISSION_DENIED ";
-    let (lax, strict) = (
-        r#"{"strict":false,"fold_case":true}"#,
-        r#"{"strict":true,"fold_case":true}"#,
-    );
+    let lax = r#"{"strict":false,"fold_case":true}"#;
+    let strict = r#"{"strict":true,"fold_case":true}"#;
+
     // These reach the leader together.
     let changes = [KEY_A, lax, strict, KEY_A, KEY_B, r#"{"retire":"0000000a"}"#].map(change);
     let expected = [denied, denied, ADDED, ADDED, denied, denied];
@@ -141,6 +145,7 @@ async fn the_right_append_registers_only_the_first_key_of_a_new_ledger() {
         assert!(register.is_usable("0000000a") && !register.is_usable("0000000b"));
         assert_eq!(add(node, authorized, vec![named()]).await, [refused]);
     }
+
     let search = FindRequest {
         person: filled("OTHER"),
         trace_id: candor_ledger::rules::key_name("0000000b"),

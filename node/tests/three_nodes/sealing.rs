@@ -20,6 +20,7 @@ async fn a_write_is_sealed_early_only_if_its_writer_or_a_hit_waits() {
     for node in &mut nodes {
         node.seal_on_demand().await;
     }
+
     assert!(is_sealed(set(&nodes[0], &set_request(0)).await));
     let leader = &nodes[leader_of(&nodes).await];
     let sealed = leader.status().await.sealed_size;

@@ -24,6 +24,7 @@ fn generate(proto: &Path, out: &Path) -> Result<()> {
         .include_source_info(true)
         .open_files(&files)?;
     let descriptors = compiler.file_descriptor_set();
+
     // Delete the old output only after all files have compiled: the workspace needs it to build.
     fs::remove_dir_all(out)?;
     fs::create_dir_all(out)?;

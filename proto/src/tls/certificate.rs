@@ -31,6 +31,7 @@ impl Certificate {
         let has_alternative_names = !names.is_empty();
         let usage = parsed.extended_key_usage().ok()?;
         let allows_server_auth = usage.is_none_or(|usage| usage.value.server_auth);
+
         // Client certificates often have only a common name.
         let common = parsed.subject().iter_common_name();
         names.extend(common.filter_map(|name| name.as_str().ok().map(ToOwned::to_owned)));

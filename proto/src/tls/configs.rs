@@ -35,6 +35,7 @@ impl Configs {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let roots = Arc::new(contents.roots(files)?);
         let own = contents.own(files)?;
+
         // Once the files have parsed, rustls fails only on a key that does not match the
         // certificate.
         let invalid_key = |error: rustls::Error| {
@@ -52,6 +53,7 @@ impl Configs {
                 servers: None,
             });
         };
+
         let client = client.with_client_auth_cert(chain.clone(), key.clone_key());
         let client = with_alpn(client.map_err(invalid_key)?);
         let own = Identity { chain, key };
@@ -113,6 +115,7 @@ fn check_own(
     let Some((first, rest)) = own.chain.split_first() else {
         return Err(invalid("contains no PEM certificate".to_owned()));
     };
+
     let now = UnixTime::now();
     let as_client =
         client_verifier(roots, provider, true).map_err(|error| invalid(describe(&error)))?;
@@ -122,6 +125,7 @@ fn check_own(
             "would be rejected by other members: {problem}"
         )));
     }
+
     let as_server =
         WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider));
     let as_server = as_server
@@ -142,6 +146,7 @@ fn check_own(
                 "is for `{names}`, not for this node's advertised host `{host}`"
             )));
         }
+
         as_server
             .verify_server_cert(first, rest, &name, &[], now)
             .map_err(|error| {

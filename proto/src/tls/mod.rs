@@ -151,6 +151,7 @@ impl Tls {
             state.problem = state.problem.take().filter(|problem| !problem.is_missing);
             return Reload::None;
         }
+
         state.hash = hash;
         match Configs::new(&self.files, &contents, &self.hosts, self.is_member) {
             Ok(configs) => {

@@ -85,17 +85,20 @@ impl AnchorArgs {
         let Some(location) = &self.location else {
             return Ok(None);
         };
+
         let authorities = replay.policy().timestamp_authorities();
         let mut anchors = Anchors::read(location, authorities, self.from, self.to)?;
         for (place, checkpoint) in &anchors.checkpoints {
             replay.push_anchor(place, checkpoint);
         }
+
         for (place, note, stamp) in anchors.timestamps.drain(..) {
             replay.push_timestamp(&place, &note, stamp);
         }
         for finding in anchors.findings.drain(..) {
             replay.report(finding);
         }
+
         for remark in anchors.remarks.drain(..) {
             replay.remark(remark);
         }
@@ -129,6 +132,7 @@ impl Anchors {
         let mut anchors = anchors.map_err(|error| error.to_string())?;
         let missing = anchors.missing(None, Day::of(now).previous());
         anchors.findings.extend(missing);
+
         // A replay makes this comparison itself.
         let postdated = anchors.timestamps.iter().find_map(|(place, note, stamp)| {
             let checkpoint = Checkpoint::parse(&Note::parse(note).ok()?.text).ok()?;
@@ -158,9 +162,11 @@ impl Anchors {
         for day in listing.files.chunk_by(|a, b| a.day == b.day) {
             check.day(day);
         }
+
         let mut anchors = check.anchors;
         if let (Some(first), Some(last)) = (anchors.days.first(), anchors.days.last()) {
-            let (place, count) = (&anchors.place, anchors.days.len());
+            let place = &anchors.place;
+            let count = anchors.days.len();
             anchors.remarks.push(format!(
                 "daily anchors in {place}: {count}, from {first} to {last}; {}",
                 listing.protection
@@ -194,7 +200,8 @@ fn seen_early(place: &str, anchor: &Checkpoint, source: &str, seen: Micros) -> O
 
 /// Returns the first and last day of each run of days in `from..=to` that is not anchored.
 fn gaps(anchored: &BTreeSet<Day>, from: Day, to: Day) -> Vec<(Day, Day)> {
-    let (mut gaps, mut expected) = (Vec::new(), from);
+    let mut gaps = Vec::new();
+    let mut expected = from;
     let within = anchored
         .iter()
         .copied()
@@ -227,7 +234,8 @@ struct Check<'a> {
 impl Check<'_> {
     /// Checks all versions of one day's files.
     fn day(&mut self, files: &[AnchorFile]) {
-        let (mut notes, mut tokens) = (Vec::new(), Vec::new());
+        let mut notes = Vec::new();
+        let mut tokens = Vec::new();
         for versions in files.chunk_by(|a, b| a.name == b.name) {
             for (file, bytes) in self.distinct(versions) {
                 if file.is_token {
@@ -237,6 +245,7 @@ impl Check<'_> {
                 }
             }
         }
+
         for (file, token) in tokens {
             self.token(file, token, notes.first().copied());
         }
@@ -254,6 +263,7 @@ impl Check<'_> {
                 self.report(Fault::Tampered, "anchor-hidden", file, problem);
                 continue;
             };
+
             // A retried upload stores the same bytes again.
             if distinct.iter().any(|(_, earlier)| earlier == bytes) {
                 continue;
@@ -275,6 +285,7 @@ impl Check<'_> {
             self.report(Fault::NotUnderstood, "anchor-malformed", file, problem);
             return false;
         };
+
         let place = self.place_of(file);
         self.anchors.checkpoints.push((place, checkpoint.clone()));
         // Without these checks, missing days could be filled in later, or with an old checkpoint.
@@ -311,6 +322,7 @@ impl Check<'_> {
             let problem = "the checkpoint that this token stamps is missing".to_owned();
             return self.report(Fault::PolicyNotMet, "anchor-missing", file, problem);
         };
+
         let place = self.place_of(file);
         let verdict = TIMESTAMP_VERIFIER.map(|verify| verify(token, note, self.authorities));
         let reason = match verdict {

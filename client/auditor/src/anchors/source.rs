@@ -68,6 +68,7 @@ fn directory(
             files.push(file);
         }
     }
+
     files.sort_by(|a, b| a.name.cmp(&b.name));
     let protection = "a directory does not show when a file was written or replaced: its anchors \
          count only if the operator could not change them";

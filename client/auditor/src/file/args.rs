@@ -105,6 +105,7 @@ fn configured_policy() -> Result<(PathBuf, String), ReadError> {
     let path = candor_client::find_config(None);
     let path = path.map_err(|_| ReadError::new("--trust".as_ref(), missing))?;
     let config = candor_client::Config::read(&path).map_err(|e| ReadError::new(&path, e))?;
+
     // The default is found in the working directory, which may be one that the sender packed.
     eprintln!(
         "note: trusting the policy of the client configuration `{}`; if that arrived with the \
@@ -159,6 +160,7 @@ impl Request {
             let problem = format!("this is {kind}, which cannot be checked against this {flag}");
             return Err(ReadError::new(&args.evidence, problem));
         }
+
         match kind {
             Kind::CompleteAnswer | Kind::Report => Ok(()),
             _ => args.index.require_unused(&args.evidence),

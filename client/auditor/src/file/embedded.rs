@@ -31,7 +31,8 @@ pub(super) fn of_receipt(text: &str) -> Result<EvidenceFile, Box<dyn std::error:
         Ok(entry) => (entry.tenant, entry.subject.to_string()),
         Err(_) => (String::new(), "ledger".to_owned()),
     };
-    let (line, note) = (String::from_utf8(entry)?, proof.note.encode());
+    let line = String::from_utf8(entry)?;
+    let note = proof.note.encode();
     let evidence = EvidenceBuilder::new(&head.origin, &tenant, &subject)
         .entry(&line, proof.index, &proof.path, (&note, head.size))
         .claim(Claim::Entry { seq: proof.index });
@@ -70,11 +71,13 @@ pub(super) fn print(
     let is_proved = checked.report.outcome == Outcome::Proved;
     if is_proved && kind == Kind::Timeline {
         // People read the text, so genuine evidence under an edited text must not pass.
-        let (fault, code) = (Fault::NotUnderstood, "text-not-verified");
+        let fault = Fault::NotUnderstood;
+        let code = "text-not-verified";
         let finding = Finding::new(fault, code, "the page", PAGE_NOT_VERIFIED);
         checked.report.findings.push(finding);
         checked.report.outcome = Outcome::CouldNotCheck;
     }
+
     let entries = evidence.entries.iter();
     let entries = entries.filter(|_| is_proved);
     let entries = entries.filter_map(|it| Some((Entry::parse(it.line.as_bytes()).ok()?, &it.line)));
@@ -103,7 +106,10 @@ pub(super) fn print(
 }
 
 fn describe(entry: &Entry, page: &mut TextReport) {
-    let (time, op, subject, actor) = (entry.time, entry.op(), &entry.subject, &entry.actor);
+    let time = entry.time;
+    let op = entry.op();
+    let subject = &entry.subject;
+    let actor = &entry.actor;
     let line = format!("{time} {op} {subject} by {actor}");
     page.line(&format!("entry {}", entry.seq), escaped(&line));
     match &entry.body {
@@ -112,7 +118,8 @@ fn describe(entry: &Entry, page: &mut TextReport) {
             page.line("", escaped(&format!("{} {}", body.kind, fields.to_text())));
         }
         Body::Verify(attestation) => {
-            let (auditor, finding) = (hex::encode(attestation.auditor), attestation.result);
+            let auditor = hex::encode(attestation.auditor);
+            let finding = attestation.result;
             let finding = finding.in_words();
             page.line("", format_args!("the auditor {auditor} attests: {finding}"));
         }

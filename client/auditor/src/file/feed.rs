@@ -100,7 +100,8 @@ pub(super) fn verify(
         unproved: None,
         verdict: Verdict::default(),
     };
-    let (mut line, mut number) = (Vec::new(), 0_u64);
+    let mut line = Vec::new();
+    let mut number = 0_u64;
     let limit = u64::try_from(LINE_LEN_MAX).unwrap_or(u64::MAX);
     while check.verdict.findings.is_empty()
         && input.by_ref().take(limit).read_until(b'\n', &mut line)? > 0
@@ -113,6 +114,7 @@ pub(super) fn verify(
         }
         line.clear();
     }
+
     let caveat = unpinned.caveat.filter(|_| !check.has_genesis);
     let mut verdict = check.finish(require_complete);
     verdict.caveats.extend(caveat);
@@ -164,7 +166,8 @@ impl Check<'_> {
 
     /// Requires that a line continues where the previous one ended.
     fn continue_at(&mut self, seq: u64) -> Result<(), Stop> {
-        let (next, was_started) = (self.tree.size().0, self.is_started);
+        let next = self.tree.size().0;
+        let was_started = self.is_started;
         self.is_started = true;
         if seq == next {
             Ok(())
@@ -198,6 +201,7 @@ impl Check<'_> {
                  before and after them separately"
             )));
         }
+
         let skipped = gap.size.checked_sub(self.tree.size().0);
         self.skipped += skipped.ok_or_else(|| unreadable("the gap ends before it starts"))?;
         let nodes = gap.frontier.iter().map(|node| hash(node));
@@ -210,18 +214,21 @@ impl Check<'_> {
 
     fn checkpoint(&mut self, place: &str, line: &CheckpointLine) -> Result<(), Stop> {
         notes::require_dash(&line.checkpoint).map_err(unreadable)?;
-        let (proofs, options) = (OutsideProofs::default(), AuditOptions::default());
+        let proofs = OutsideProofs::default();
+        let options = AuditOptions::default();
         let checked = notes::check(&line.checkpoint, &proofs, &self.policy, &options);
         let signed = checked.checkpoint.clone();
         self.verdict.add_checkpoint(place, checked);
         let Some(signed) = signed else {
             return Ok(());
         };
+
         let tampered = |problem: String| Err((Fault::Tampered, "range-not-committed", problem));
         let stated = (&line.origin, line.size, &line.time);
         if stated != (&signed.origin, signed.size.0, &signed.sealed.to_string()) {
             return tampered("the line contradicts the checkpoint in it".to_owned());
         }
+
         self.require_one_log(&signed.origin)?;
         self.continue_at(signed.size.0)?;
         let first = self.unproved.take().unwrap_or_else(|| place.to_owned());
@@ -231,6 +238,7 @@ impl Check<'_> {
                  program has rewritten their JSON"
             ));
         }
+
         for (size, root) in self.pinned.drain(..) {
             let head = Head::new(&signed.origin, size, root);
             let contradicted = notes::contradicted_pin(&head, self.original);
@@ -240,17 +248,22 @@ impl Check<'_> {
     }
 
     fn finish(self, require_complete: bool) -> Verdict {
-        let (mut verdict, size) = (self.verdict, self.tree.size());
-        let (shown, hidden, skipped) = (self.shown, self.hidden, self.skipped);
+        let mut verdict = self.verdict;
+        let size = self.tree.size();
+        let shown = self.shown;
+        let hidden = self.hidden;
+        let skipped = self.skipped;
         verdict.claim = format!(
             "these {shown} entries are in the ledger, unchanged and in order; of the first {size}, \
              {hidden} others appear as hashes, and {skipped} are skipped"
         );
+
         let caveat = "the ledger's rules were not replayed, and the ledger may have later entries";
         verdict.caveats.push(caveat.to_owned());
         if !verdict.findings.is_empty() {
             return verdict;
         }
+
         let mut report = |fault, code, place: &str, problem: &str| {
             let finding = Finding::new(fault, code, place, problem);
             verdict.findings.push(finding);
@@ -267,6 +280,7 @@ impl Check<'_> {
             let problem = "there is no entry to verify";
             report(Fault::NotUnderstood, "entries-not-shown", "feed", problem);
         }
+
         if require_complete && (hidden, skipped) != (0, 0) {
             let problem = "completeness was required, but entries are hidden or skipped";
             report(Fault::PolicyNotMet, "not-complete", "feed", problem);

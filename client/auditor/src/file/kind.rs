@@ -158,10 +158,12 @@ impl Kind {
         if start.starts_with(&[0x30]) && memchr::memmem::find(start, TST_INFO).is_some() {
             return Ok(Some(Self::Timestamp));
         }
+
         let has = |byte| start.trim_ascii_end().contains(&byte);
         if has(b'\r') && !has(b'\n') && !has(0) {
             return Err("the lines end with CR alone: save the file with LF or CRLF");
         }
+
         // A receipt starts with an entry too, but continues with its proof.
         let lines = start.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
         let second = lines.filter(|line| !line.is_empty()).nth(1);
@@ -207,6 +209,7 @@ impl Kind {
                 UNKNOWN.to_owned()
             }
         })?;
+
         // The verifier of each format refuses the versions that it does not know.
         let format = file.format.as_deref().and_then(|it| it.rsplit_once(".v"));
         let is_output = file.schema_version.is_some() || file.report.is_some();

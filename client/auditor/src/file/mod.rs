@@ -93,11 +93,13 @@ struct Check {
 
 impl Check {
     fn directory(&self, backup: BackupVerifier) -> CommandResult {
-        let (dir, args) = (self.path(), &self.request.args);
+        let dir = self.path();
+        let args = &self.request.args;
         let kind = Kind::of_directory(dir).map_err(|problem| self.error(problem))?;
         if let Some(status) = self.begin(kind)? {
             return Ok(status);
         }
+
         let verdict = match kind {
             Kind::Export => {
                 let args = ExportArgs {
@@ -137,7 +139,9 @@ impl Check {
     }
 
     fn file(&self) -> CommandResult {
-        let (path, mut input, mut start) = (self.path(), self.open()?, Vec::new());
+        let path = self.path();
+        let mut input = self.open()?;
+        let mut start = Vec::new();
         let read = input.by_ref().take(START_LEN).read_to_end(&mut start);
         read.map_err(|error| self.error(error))?;
         let kind = Kind::of_start(&start).map_err(|problem| self.error(problem))?;
@@ -147,12 +151,13 @@ impl Check {
             let text = text::read(&bytes).map_err(|error| self.error(error))?;
             return self.text(text.trim_start());
         };
+
         if let Some(status) = self.begin(kind)? {
             return Ok(status);
         }
         let verdict = if kind == Kind::Feed {
-            let (policies, complete) =
-                ((&self.policy, self.unpinned()?), self.request.args.require);
+            let policies = (&self.policy, self.unpinned()?);
+            let complete = self.request.args.require;
             feed::verify(BufReader::new(input), policies, complete.is_some())
                 .map_err(|error| self.error(error))?
         } else {
@@ -174,6 +179,7 @@ impl Check {
         if let Some(status) = self.begin(kind)? {
             return Ok(status);
         }
+
         let mut verdict = match kind {
             Kind::Receipt | Kind::Timeline | Kind::TlogProof => {
                 return self.embedded(kind, text, caveat);
@@ -207,13 +213,16 @@ impl Check {
             report.findings.push(finding);
             report.outcome = Outcome::Tampered;
         }
+
         // A tlog-proof has a head, so only the advice on keys and members applies to it.
         let is_witnessed = report.findings.iter().all(|it| it.code != "not-witnessed");
         if kind == Kind::Receipt || (kind == Kind::TlogProof && is_witnessed) {
             report.caveats.extend(verdict::advice(&report.findings));
         }
+
         report.caveats.extend(caveat);
-        let (file, request) = ((kind, &file.evidence), (&self.request.args, &self.trust));
+        let file = (kind, &file.evidence);
+        let request = (&self.request.args, &self.trust);
         Ok(embedded::print(file, checked, request, self.output))
     }
 
@@ -257,6 +266,7 @@ impl Check {
             page.line("file", kind);
             read::print(&page.text);
         }
+
         // The verifier of exports reports this itself.
         if kind == Kind::Export || !self.is_policy_of_sender() {
             return Ok(None);

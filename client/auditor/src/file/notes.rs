@@ -46,6 +46,7 @@ impl Unpinned {
             text = text.replace(&line, "\n");
             caveat = Some(NO_GENESIS.to_owned());
         }
+
         let mut policy = Policy::parse(&text).map_err(|e| ReadError::new(&trust.policy, e))?;
         for algorithm in trust.distrusted() {
             policy.distrust(algorithm);
@@ -108,12 +109,14 @@ pub(super) fn head(note: &str, policy: &Policy) -> Verdict {
         verdict.findings.push(unmet("signature-missing", problem));
         return verdict;
     }
+
     let signers = signers.join(", ");
     verdict.claim = format!("{} signed {}", escaped(&signers), describe(note));
     if policy.witnessed().is_some() && !verified.witnessed {
         let problem = "the witnesses that your policy requires have not all cosigned it";
         verdict.findings.push(unmet("signature-missing", problem));
     }
+
     verdict.findings.extend(head_retired(policy, &verified));
     verdict.findings.extend(contradicted_pin(head, policy));
     let mut seen = Observations::default();
@@ -151,6 +154,7 @@ pub(super) fn timestamp(
     let token = without_line_ends(token).to_vec();
     let linked = LinkedTimestamp::new(note.clone(), token, Vec::new());
     proofs.timestamps.push(linked);
+
     // The claim rests on the authority, not on witnesses.
     let policy = unpinned.policy.without_witnessed();
     let checked = check(&note, &proofs, &policy, &saved_heads::options(&[])?);
@@ -188,10 +192,13 @@ pub(super) fn anchors(dir: &Path, unpinned: Unpinned) -> Result<Verdict, ReadErr
     let files = daily_anchors(dir).map_err(|error| ReadError::new(dir, error))?;
     let anchors = count(u64::try_from(files.len()).unwrap_or(u64::MAX), "anchor");
     let mut verdict = Verdict::new(format!("the log signed {anchors}, one for each day"));
+
     // The ledger's audit does not ask for witnesses of its anchors either.
     let policy = unpinned.policy.without_witnessed();
-    let (proofs, options) = (OutsideProofs::default(), AuditOptions::default());
-    let (mut newest, mut seals) = (None, Vec::new());
+    let proofs = OutsideProofs::default();
+    let options = AuditOptions::default();
+    let mut newest = None;
+    let mut seals = Vec::new();
     for file in files {
         let (place, note) = text_of(&file)?;
         let checked = check(&note, &proofs, &policy, &options);
@@ -199,6 +206,7 @@ pub(super) fn anchors(dir: &Path, unpinned: Unpinned) -> Result<Verdict, ReadErr
         seals.extend(checked.checkpoint.as_ref().map(|it| (it.size, it.sealed)));
         verdict.add_checkpoint(&place, checked);
     }
+
     let authorities = policy.timestamp_authorities();
     let anchors = Anchors::inspect(dir, authorities, newest.unwrap_or_default());
     let anchors = anchors.map_err(|problem| ReadError::new(dir, problem))?;
@@ -207,6 +215,7 @@ pub(super) fn anchors(dir: &Path, unpinned: Unpinned) -> Result<Verdict, ReadErr
     verdict.outside = Some(stamped(&anchors, &seals, &policy));
     verdict.findings.extend(anchors.findings);
     verdict.caveats.extend(anchors.remarks);
+
     let caveat = "the anchors were not compared with the ledger or with each other, and later ones \
                   may be missing: `candor audit ledger --anchors` checks that";
     verdict.caveats.push(caveat.to_owned());
@@ -222,6 +231,7 @@ fn stamped(anchors: &Anchors, seals: &[(TreeSize, Micros)], policy: &Policy) -> 
             seen.add_timestamp(head.size, stamp);
         }
     }
+
     let mut clock = ClockCheck::default();
     for seal in seals.iter().filter_map(|it| Some((it.0.last()?, it.1))) {
         clock.measure(policy, &seen, seal);
@@ -241,6 +251,8 @@ fn describe(note: &str) -> String {
     let Ok(head) = Head::parse_prefix(note) else {
         return "this note".to_owned();
     };
-    let (origin, size, root) = (escaped(&head.origin), head.size, head.root);
+    let origin = escaped(&head.origin);
+    let size = head.size;
+    let root = head.root;
     format!("the state of {origin} at size {size}, with root {root}")
 }

@@ -72,11 +72,14 @@ impl Renewable {
                 kind => Err(alternative(kind)),
             };
         }
-        let (mut input, mut start) = (File::open(path)?, Vec::new());
+
+        let mut input = File::open(path)?;
+        let mut start = Vec::new();
         input.by_ref().take(START_LEN).read_to_end(&mut start)?;
         if let Some(kind) = Kind::of_start(&start)? {
             return Err(alternative(kind));
         }
+
         let text = read::text(path, EVIDENCE_LEN_MAX)?;
         let (kind, member) = Kind::of_text(text.trim_start())?;
         let text = member.as_deref().unwrap_or(text.trim_start());
@@ -130,7 +133,8 @@ impl Renewable {
                 findings
             }
             Self::Report(page) => {
-                let (bundle, expected) = (Bundle::parse(page)?, Expected::default());
+                let bundle = Bundle::parse(page)?;
+                let expected = Expected::default();
                 findings(candor_report::verify(page, &bundle, policy, &expected, &options)?.report)?
             }
             Self::TlogProof(proof) => {

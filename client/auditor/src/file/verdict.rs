@@ -41,6 +41,7 @@ impl Verdict {
                 place.clone_into(&mut finding.place);
             }
         }
+
         if self.findings.is_empty() {
             place.clone_into(&mut checked.note.place);
             self.note = Some(checked.note);
@@ -58,16 +59,15 @@ impl Verdict {
         output: Output,
     ) -> u8 {
         self.caveats.extend(advice(&self.findings));
-        let (outside, notes) = (
-            self.outside.clone().unwrap_or_default(),
-            self.note.as_slice(),
-        );
+        let outside = self.outside.clone().unwrap_or_default();
+        let notes = self.note.as_slice();
         let age = self.age.take();
         let age = age.unwrap_or_else(|| Age::of_checkpoint(notes, &outside));
         let mut outcome = Outcome::of(&self.findings);
         if outcome == Outcome::Proved {
             args.require_age(&age, &mut self.findings, &mut outcome);
         }
+
         let basis = Basis::new(outcome, (&self.findings, &self.caveats), notes, &outside);
         let answer = format!("Yes: {}", self.claim);
         let mut summary = Summary::new(kind.question(), answer, age, basis);
@@ -96,6 +96,7 @@ impl Verdict {
         if let Some(outside) = self.outside.as_ref().filter(|_| self.findings.is_empty()) {
             page.outside(outside);
         }
+
         page.trust(trust);
         self.note.iter().for_each(|note| page.note(note));
         page.findings(&self.findings);

@@ -142,7 +142,8 @@ impl Token {
 }
 
 fn signed_data(data: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Token> {
-    let (_version, _hashes) = (data.next().read_u8()?, data.next().read_der()?);
+    let _version = data.next().read_u8()?;
+    let _hashes = data.next().read_der()?;
     let content = data.next().read_sequence(|content| {
         expect_oid(content.next(), TST_INFO)?;
         content
@@ -159,6 +160,7 @@ fn signed_data(data: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Token> {
         only(named.map(|it| it.1.as_slice()).collect())
     };
     yasna::parse_ber(attribute(CONTENT_TYPE)?, |it| expect_oid(it, TST_INFO))?;
+
     let digest = Digest {
         hash: signer.hash,
         bytes: yasna::parse_ber(attribute(MESSAGE_DIGEST)?, |it| it.read_bytes())?,
@@ -184,14 +186,17 @@ fn signed_data(data: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Token> {
 fn signer_info(reader: BERReader<'_, '_>) -> ASN1Result<SignerInfo> {
     leading(reader, |info| {
         // The signer is identified by a signed attribute instead, which cannot be swapped.
-        let (_version, _signer) = (info.next().read_u8()?, info.next().read_der()?);
+        let _version = info.next().read_u8()?;
+        let _signer = info.next().read_der()?;
         let hash = hash(info.next())?;
         let mut attributes = info.next().read_der()?;
+
         // They are stored under the tag [0], but signed as a SET OF.
         match attributes.first_mut() {
             Some(tag @ 0xa0) => *tag = SET_OF,
             _ => return Err(malformed()),
         }
+
         let _algorithm = info.next().read_der()?;
         Ok(SignerInfo {
             hash,
@@ -237,6 +242,7 @@ fn tst_info(reader: BERReader<'_, '_>) -> ASN1Result<TstInfo> {
         if info.next().read_u8()? != 1 {
             return Err(malformed());
         }
+
         let _policy = info.next().read_oid()?;
         let imprint = info.next().read_sequence(|imprint| {
             Ok(Digest {
@@ -251,6 +257,7 @@ fn tst_info(reader: BERReader<'_, '_>) -> ASN1Result<TstInfo> {
         let (time, resolution_us) = generalized_time(&time).ok_or_else(malformed)?;
         let accuracy_us = info.read_optional(accuracy)?.unwrap_or(0);
         let _ordering = info.read_optional(|it| it.read_bool())?;
+
         // Other programs choose nonces of any length.
         let nonce = info.read_optional(|it| it.read_der())?;
         Ok(TstInfo {
@@ -270,7 +277,8 @@ fn accuracy(reader: BERReader<'_, '_>) -> ASN1Result<u64> {
             let tag = Tag::context(tag);
             parts.read_default(0, |it| it.read_tagged_implicit(tag, |it| it.read_u16()))
         };
-        let (millis, micros) = (part(0)?, part(1)?);
+        let millis = part(0)?;
+        let micros = part(1)?;
         Ok(u64::from(seconds) * 1_000_000 + u64::from(millis) * 1_000 + u64::from(micros))
     })
 }
@@ -284,6 +292,7 @@ fn generalized_time(bytes: &[u8]) -> Option<(Micros, u64)> {
     if whole.len() != 14 || !is_digits(whole) || !is_digits(fraction) {
         return None;
     }
+
     let [century, year, month, day, hour, minute, second] =
         [0, 2, 4, 6, 8, 10, 12].map(|at| &whole[at..at + 2]);
     let text = format!("{century}{year}-{month}-{day}T{hour}:{minute}:{second}.{fraction:0<6.6}Z");

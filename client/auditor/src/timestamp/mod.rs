@@ -62,6 +62,7 @@ pub fn verify(
     if !token.digest.matches(&token.content).ok_or_else(weak_hash)? {
         return Err(invalid("the token's content differs from what was signed"));
     }
+
     let certificate = signer::find(&token, authorities)?;
     signer::check_signature(&token, certificate)?;
     signer::check_usage(certificate)?;

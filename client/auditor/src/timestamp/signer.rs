@@ -40,6 +40,7 @@ pub(super) fn check_signature(token: &Token, certificate: &[u8]) -> Result<(), T
             Err(error) => is_supported |= error == webpki::Error::InvalidSignatureForPublicKey,
         }
     }
+
     Err(if is_supported {
         TimestampError::Invalid("the token's signature is invalid".to_owned())
     } else {
@@ -100,6 +101,7 @@ pub(super) fn check_usage(certificate: &[u8]) -> Result<(), TimestampError> {
     if is_dedicated && may_sign {
         return Ok(());
     }
+
     Err(untrusted(
         "the signer's certificate is not for time stamps: its only extended key usage must be \
          `timeStamping`, marked critical, and its key must be for signing only",
@@ -118,12 +120,15 @@ pub(super) fn authority<'a>(
             "the signer's certificate was not valid at the token's time, {time}"
         )));
     }
+
     let mut problem = "the signer is not an authority of the trust policy".to_owned();
     for authority in authorities {
-        let (name, pinned) = (&authority.name, authority.certificate.as_slice());
+        let name = &authority.name;
+        let pinned = authority.certificate.as_slice();
         if pinned == signer {
             return Ok(authority);
         }
+
         problem = match check_chain(token, signer, pinned) {
             Ok(()) if is_valid_at(pinned, time) => return Ok(authority),
             Ok(()) => format!("the certificate of `{name}` was not valid at {time}"),
@@ -137,11 +142,13 @@ pub(super) fn authority<'a>(
 }
 
 fn check_chain(token: &Token, signer: &[u8], root: &[u8]) -> Result<(), webpki::Error> {
-    let (signer, root) = (CertificateDer::from(signer), CertificateDer::from(root));
+    let signer = CertificateDer::from(signer);
+    let root = CertificateDer::from(root);
     let chain = token.certificates.iter().map(|der| der.as_slice().into());
     let chain: Vec<CertificateDer<'_>> = chain.filter(|der| *der != signer).collect();
     let roots = [webpki::anchor_from_trusted_cert(&root)?];
     let time = UnixTime::since_unix_epoch(Duration::from_secs(token.time.as_seconds()));
+
     // This also applies to intermediate certificates, which often state no usage.
     let usage = KeyUsage::required_if_present(TIME_STAMPING);
     EndEntityCert::try_from(&signer)?

@@ -55,6 +55,7 @@ impl Alarms {
                 raised.insert(origin.to_owned(), explanation);
             }
         }
+
         Ok(Self {
             dir,
             metrics,
@@ -77,6 +78,7 @@ impl Alarms {
         if raised.contains_key(origin) {
             return;
         }
+
         let Accusation { explanation, proof } = accusation;
         raised.insert(origin.to_owned(), explanation.clone());
         let label = origin_label(origin);

@@ -35,6 +35,7 @@ impl Clock {
             // This fails if the policy lists the key already.
             policy = policy.with_lines(&line).unwrap_or(policy);
         }
+
         Self {
             policy,
             stored: ClockCheck::default(),

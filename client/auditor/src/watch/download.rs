@@ -39,7 +39,8 @@ impl Download<'_> {
         let failed = |error| WatchError::file(spool, error);
         let mut tree = self.tree.append_at(start).map_err(WatchError::damaged)?;
         let mut entries = SpoolWriter::create(spool, Seq(start.0)).map_err(failed)?;
-        let (about_the_log, mut has_change) = (Finder::new(br#""op":"ledger."#), false);
+        let about_the_log = Finder::new(br#""op":"ledger."#);
+        let mut has_change = false;
         let end = 'pages: loop {
             for line in self.source.entries(tree.size())? {
                 tree.push(leaf_hash(&line)).map_err(failed)?;
@@ -49,6 +50,7 @@ impl Download<'_> {
                     self.policy.check(newest)?;
                     break 'pages newest.clone();
                 }
+
                 let entry = about_the_log
                     .find(&line)
                     .and_then(|_| Entry::parse(&line).ok());
@@ -85,8 +87,10 @@ impl Download<'_> {
         scratch: &Path,
     ) -> Result<Option<Accusation>, WatchError> {
         let failed = |error| WatchError::file(scratch, error);
-        let (size, larger) = (ours.checkpoint.size, theirs.checkpoint.size);
+        let size = ours.checkpoint.size;
+        let larger = theirs.checkpoint.size;
         let tree = TreeFile::open(scratch).map_err(failed)?;
+
         // The open file stays usable, and no crash leaves it behind.
         std::fs::remove_file(scratch).map_err(failed)?;
         let mut writer = tree.append_at(TreeSize(0)).map_err(failed)?;
@@ -95,12 +99,15 @@ impl Download<'_> {
                 writer.push(leaf_hash(&line)).map_err(failed)?;
             }
         }
+
         writer.finish().map_err(failed)?;
         let root = |size| root_at(&tree, size).map_err(failed);
         if root(larger)? != theirs.checkpoint.root || root(size)? == ours.checkpoint.root {
             return Ok(None);
         }
-        let (mut same, mut different) = (0, size.0);
+
+        let mut same = 0;
+        let mut different = size.0;
         while different - same > 1 {
             let middle = TreeSize(same.midpoint(different));
             if root(middle)? == root_at(self.tree, middle).map_err(WatchError::damaged)? {
@@ -109,11 +116,13 @@ impl Download<'_> {
                 different = middle.0;
             }
         }
+
         let explanation = format!(
             "history was rewritten from entry {same} on: the checkpoint of size {larger} does not \
              extend that of size {size}"
         );
-        let (ours, theirs) = ((&*ours.note, size), (&*theirs.note, larger));
+        let ours = (&*ours.note, size);
+        let theirs = (&*theirs.note, larger);
         let accusation = Accusation::fork(explanation, ours, theirs, &tree);
         accusation.map(Some).map_err(failed)
     }

@@ -145,23 +145,28 @@ impl Follower {
         if self.ledger.position().is_none() {
             self.resume()?;
         }
+
         let newest = SignedCheckpoint::parse(&self.source.newest_note()?);
         let newest = newest.map_err(|error| WatchError::Source(escaped(&error).to_string()))?;
-        let (origin, size) = (&newest.checkpoint.origin, newest.checkpoint.size);
+        let origin = &newest.checkpoint.origin;
+        let size = newest.checkpoint.size;
         if *origin != self.ledger.origin {
             let problem = format!("the source has another ledger, {}", escaped(origin));
             return Err(WatchError::Policy(problem).into());
         }
+
         self.metrics.source_size.set(size.0);
         if self.signed_size() >= size {
             // Other nodes may have newer checkpoints, or other ones.
             self.source.switch_node();
         }
+
         while self.signed_size() < size {
             let signed = self.download(&newest)?;
             self.replay(&signed, false)?;
             self.publish(&signed)?;
         }
+
         if let Some(accusation) = self.contradiction(&newest)? {
             self.policy.check(&newest)?;
             return Err(accusation.into());
@@ -177,12 +182,14 @@ impl Follower {
         let Some(signed) = self.signed.clone() else {
             return Ok(());
         };
+
         let root = root_at(&self.ledger.tree, signed.checkpoint.size);
         if root.map_err(WatchError::damaged)? != signed.checkpoint.root {
             return Err(WatchError::damaged("the tree does not match its checkpoint").into());
         }
         self.check_pins(&signed)?;
         self.replay(&signed, true)?;
+
         // The auditor may have replaced the policy. It then has to accept a later checkpoint.
         if self.policy.check_replayed(&signed).is_ok() {
             self.publish(&signed)?;
@@ -230,6 +237,7 @@ impl Follower {
                 format!("the source's entries do not match its checkpoint of size {size}");
             return Err(WatchError::Source(problem).into());
         }
+
         self.check_pins(&signed)?;
         candor_storage::file::sync_directory(&self.dir.path("replay"))
             .map_err(WatchError::damaged)?;
@@ -262,6 +270,7 @@ impl Follower {
         {
             return Err(accusation.into());
         }
+
         let log = rules::log(&self.store).map_err(WatchError::from)?;
         let (applied, before) = log.map(|log| (log.size, log.members)).unwrap_or_default();
         if applied < signed.checkpoint.size {
@@ -310,12 +319,15 @@ impl Follower {
         is_resumed: bool,
     ) -> Result<Vec<String>, Stop> {
         let mut spool = SpoolReader::open(&self.spool()).map_err(WatchError::damaged)?;
-        let (mut line, mut changes, mut is_rotating) = (Vec::new(), Vec::new(), false);
+        let mut line = Vec::new();
+        let mut changes = Vec::new();
+        let mut is_rotating = false;
         while signed.checkpoint.size.covers(spool.next) {
             let seq = spool.read(&mut line).map_err(WatchError::damaged)?;
             if is_resumed && self.ledger.tree.node(0, seq.0).ok() != Some(leaf_hash(&line)) {
                 return Err(WatchError::damaged("the spool does not match the tree").into());
             }
+
             // Never after the last entry: its commit marks the whole batch as done.
             if self.store.is_full() {
                 self.commit()?;
@@ -330,6 +342,7 @@ impl Follower {
                 }
             };
             self.clock.push(&entry);
+
             // A rotation takes effect with the next seal, whose receipt therefore belongs to it.
             let ends_rotation = entry.op() == Op::LedgerSeal && std::mem::take(&mut is_rotating);
             is_rotating |= entry.op() == Op::LedgerKeys;
@@ -368,11 +381,13 @@ impl Follower {
                 Err(EvolveError::View(error)) => return Err(error.into()),
             }
         }
+
         match self.index.push(&entry) {
             Ok(()) => (),
             Err(IndexError::FalseRun(finding)) => return Ok(Err(finding.to_string())),
             Err(error) => return Err(WatchError::damaged(error)),
         }
+
         if signed.checkpoint.size.last() == Some(seq)
             && let Some(fault) = seal_fault(&signed.checkpoint, &entry, line)
         {
@@ -409,11 +424,13 @@ impl Follower {
         if self.index.size() < size {
             return Err(WatchError::damaged("the index is behind the ledger"));
         }
+
         let remembered = self.remembered.as_ref();
         if remembered.is_none_or(|remembered| remembered.checkpoint.size < size) {
             self.dir.write(CHECKPOINT_FILE, &signed.note)?;
             self.remembered = Some(signed.clone());
         }
+
         self.clock.push_checkpoint(&signed.checkpoint);
         self.metrics.replayed_size.set(size.0);
         self.metrics

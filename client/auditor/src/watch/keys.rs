@@ -40,6 +40,7 @@ impl Keys {
             dir.write(file, &key.to_secret_text())?;
             Ok::<_, WatchError>(key)
         };
+
         // The longer name first, so that an invalid name creates nothing.
         Ok(Self {
             checker: key(CHECKER_FILE, &format!("{name}/checker"))?,

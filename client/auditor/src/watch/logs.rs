@@ -19,6 +19,7 @@ pub(super) fn parse_list(text: &str) -> Result<Vec<(String, VerifierKey)>, Strin
     if lines.next().map(|(_, line)| line) != Some(HEADER) {
         return Err(format!("expected `{HEADER}` as the first line"));
     }
+
     let mut logs: Vec<(String, VerifierKey)> = Vec::new();
     for (number, line) in lines {
         match (line.split_once(' '), logs.last_mut()) {

@@ -48,6 +48,7 @@ impl Metrics {
         registry.register("sealed_timestamp_seconds", help, self.sealed.clone());
         let help = "Entries that are covered by index runs which the watcher recomputed";
         registry.register("index_size", help, self.index_size.clone());
+
         let help = "1 if the watcher has seen the ledger's clock contradicted since it started";
         registry.register("clock_contradicted", help, self.clock_contradicted.clone());
         let help = "1 while the trust policy does not accept the ledger, as after a recovery";
@@ -56,6 +57,7 @@ impl Metrics {
         registry.register("errors", help, self.errors.clone());
         let help = "1 if the log `origin` misbehaved and is no longer cosigned";
         registry.register("misbehaviour", help, self.misbehaviour.clone());
+
         let help = "The size of the newest cosigned head, by `origin`";
         registry.register("cosigned_size", help, self.cosigned_size.clone());
         let help = "Requests for a cosignature, by HTTP `status`";

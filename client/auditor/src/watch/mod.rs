@@ -82,11 +82,13 @@ fn init(state: &Path, name: &str, output: Output) -> Result<u8, WatchError> {
         Some(keys) => keys,
         None => Keys::create(&StateDir::open(state)?, name)?,
     };
-    let (checker, witness) = (keys.checker.verifier_key(), keys.witness.verifier_key());
+    let checker = keys.checker.verifier_key();
+    let witness = keys.witness.verifier_key();
     if witness.name() != name {
         let problem = format!("it already has keys named `{}`", witness.name());
         return Err(WatchError::file(state, problem));
     }
+
     read::print(&match output {
         Output::Json => {
             let keys = json!({ "checker": checker.to_string(), "witness": witness.to_string() });
@@ -129,6 +131,7 @@ fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
     if let Some(follower) = follower.as_mut().filter(|_| args.once) {
         return once(follower, &alarms, output);
     }
+
     exit_on_signal(&runtime).map_err(|error| WatchError::Fatal(error.to_string()))?;
     if args.exit_with_stdin {
         std::thread::spawn(|| {
@@ -136,6 +139,7 @@ fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
             std::process::exit(0);
         });
     }
+
     alarms.log_all();
     if let Some(address) = args.listen {
         let ledger = follower.as_ref().map(|follower| follower.ledger.clone());
@@ -148,6 +152,7 @@ fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
     if let Some(follower) = &mut follower {
         follow(follower, &alarms, &woken, args.interval)?;
     }
+
     // The metrics keep the alarm visible, and other logs are still witnessed.
     runtime.block_on(std::future::pending())
 }
@@ -189,12 +194,14 @@ fn log_keys(args: &WatchArgs, followed: Option<&(String, Policy)>) -> Result<Log
         let list = logs::parse_list(&read::text(path, LOG_LIST_LEN_MAX)?);
         listed.extend(list.map_err(|error| ReadError::new(path, error))?);
     }
+
     let mut logs = LogKeys::new();
     if let Some((origin, policy)) = followed {
         logs.insert(origin.clone(), Vec::new());
         let head_keys = policy.head_keys().iter().filter(|key| key.name() == origin);
         listed.extend(head_keys.map(|key| (origin.clone(), key.clone())));
     }
+
     for (origin, key) in listed {
         let keys = logs.entry(origin).or_default();
         if !keys.contains(&key) {
@@ -211,6 +218,7 @@ fn witness_keys(args: &WatchArgs, logs: &LogKeys) -> Result<Option<Keys>, WatchE
         let problem = "there are no keys to cosign with: create them with --init NAME";
         return Err(WatchError::file(&args.state, problem));
     }
+
     for (origin, _) in logs.iter().filter(|(_, keys)| keys.is_empty()) {
         let origin = escaped(origin);
         eprintln!(
@@ -230,6 +238,7 @@ fn source(args: &WatchArgs, runtime: &Runtime) -> Result<Source, WatchError> {
             return Err(WatchError::Fatal(problem.to_owned()));
         }
     }
+
     let tls = match args.ca.clone() {
         Some(ca) => Some(TlsFiles { ca, own: None }),
         None => tls_from_environment().map_err(|e| ReadError::new(&e.path, e.problem))?,
@@ -255,6 +264,7 @@ fn listen(
              proxy in front of it, and pass --allow-plaintext if that is on another host"
         )));
     }
+
     let failed = |error| WatchError::Fatal(format!("cannot listen on {address}: {error}"));
     let listener = runtime.block_on(tokio::net::TcpListener::bind(address));
     let listener = listener.map_err(failed)?;
@@ -283,7 +293,8 @@ fn follow(
         match follower.catch_up(alarms) {
             Ok(()) => {
                 if let Some(position) = follower.ledger.position().filter(|_| !is_reported) {
-                    let (origin, size) = (escaped(&origin), position.signed.checkpoint.size);
+                    let origin = escaped(&origin);
+                    let size = position.signed.checkpoint.size;
                     eprintln!("candor-audit: following {origin}: {size} entries are verified");
                 }
                 is_reported = true;
@@ -309,6 +320,7 @@ fn once(follower: &mut Follower, alarms: &Alarms, output: Output) -> Result<u8, 
     if alarms.explanation(&origin).is_none() {
         follower.catch_up(alarms)?;
     }
+
     let explanation = alarms.explanation(&origin);
     let file = explanation
         .as_ref()
@@ -336,16 +348,19 @@ fn once(follower: &mut Follower, alarms: &Alarms, output: Output) -> Result<u8, 
         read::print(&format!("{report:#}\n"));
         return Ok(outcome.exit_code());
     }
+
     let mut page = TextReport::default();
     page.line("log", escaped(&origin));
     if let Some(checkpoint) = checkpoint {
-        let (size, sealed) = (checkpoint.size, checkpoint.sealed);
+        let size = checkpoint.size;
+        let sealed = checkpoint.sealed;
         page.line("replayed", format_args!("{size} entries, sealed {sealed}"));
     }
     if let Some((explanation, file)) = explanation.zip(file) {
         page.line("misbehaviour", escaped(&explanation));
         page.line("proof", escaped(&file));
     }
+
     page.findings(findings);
     page.outcome(outcome);
     read::print(&page.text);
@@ -367,6 +382,7 @@ mod tests {
         let address = listen(([127, 0, 0, 1], 0).into(), false, router, &runtime).unwrap();
         let mut client = std::net::TcpStream::connect(address).unwrap();
         client.write_all(b"GET /livez HTTP/1.1\r\n").unwrap();
+
         // In small steps, so that the paused clock cannot overtake the socket.
         for _ in 0..130 {
             runtime.block_on(async { tokio::time::sleep(Duration::from_secs(1)).await });

@@ -156,11 +156,13 @@ impl FollowedPolicy {
                 drop(follower.follow(&receipt));
             }
         }
+
         // A replay misses no change, so unlike receipts it may lower the quorum.
         let member =
             |(node, key): &(u64, _)| CosignerPublic::new(&self.origin, NodeId(*node), *key);
         let members: Vec<_> = step.members.iter().map(member).collect();
         let policy = follower.policy();
+
         // An auditor who names other members, as after a recovery, overrules the earlier steps.
         let applies =
             step.configured.as_ref() == Some(&self.configured) || step.continues(&self.policy);
@@ -194,6 +196,7 @@ impl FollowedPolicy {
         if checked.accepted && signed.checkpoint.origin == self.origin {
             return Ok(());
         }
+
         let reasons: Vec<_> = findings.iter().map(ToString::to_string).collect();
         let advice = match findings.as_slice() {
             [only] if only.code == "quorum-not-met" => RECOVERY_ADVICE,

@@ -72,11 +72,13 @@ impl Replayed {
         if actual == root {
             return Ok(None);
         }
+
         let larger = ours.checkpoint.size;
         let explanation = format!(
             "the log signed two histories: a note of size {size} contradicts the checkpoint of size \
              {larger}"
         );
+
         // A damaged tree file must not incriminate the log.
         let path = consistency_path(&self.tree, size, larger).map_err(WatchError::damaged)?;
         verify_consistency(size, &actual, larger, &ours.checkpoint.root, &path)

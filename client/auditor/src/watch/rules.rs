@@ -36,6 +36,7 @@ pub(super) fn apply(store: &mut Store, entry: &Entry, line: &[u8]) -> Result<(),
     for (key, record) in changes.by_bytes() {
         store.put(key, record.map(Record::to_bytes));
     }
+
     for fact in changes.hold_facts() {
         let subject = fact.subject.to_string();
         for digest in &fact.digests {
@@ -62,7 +63,8 @@ fn value_prefix(tenant: &str, digest: &[u8; 32]) -> Vec<u8> {
 
 /// Collects the latest `hold` record of each subject that refers to a value.
 fn holds_on(store: &Store, tenant: &str, digest: [u8; 32]) -> Result<Holds, ViewError> {
-    let (prefix, mut holds) = (value_prefix(tenant, &digest), Holds::default());
+    let prefix = value_prefix(tenant, &digest);
+    let mut holds = Holds::default();
     let mut after = prefix.clone();
     while let Some((key, _)) = store.next(&prefix, Some(&after))? {
         let subject = key.get(prefix.len()..).unwrap_or_default();

@@ -59,6 +59,7 @@ async fn cosign(witness: Arc<Witness>, body: &[u8]) -> Result<String, Refusal> {
         Some(ledger) => ledger.reach(request.head.size, REPLAY_TIMEOUT).await,
         None => None,
     };
+
     // The task also finishes if the caller disconnects.
     let lines = tokio::task::spawn_blocking(move || witness.cosign(request, position.as_deref()));
     let lines = lines

@@ -41,6 +41,7 @@ impl Source {
         if let Some(files) = tls {
             environment = environment.with_tls(files).map_err(|e| invalid(&e))?;
         }
+
         let uris = addresses.iter().map(|url| url.replacen("grpc", "http", 1));
         let uris: Vec<_> = uris.collect();
         let _guard = runtime.enter();
@@ -122,6 +123,7 @@ fn read_page(dir: &LedgerDir, start: u64) -> io::Result<Vec<Vec<u8>>> {
     let Some(first) = dir.entry_files.iter().rfind(|first| **first <= start) else {
         return Ok(Vec::new());
     };
+
     let mut offset = [0; 8];
     if let Some(previous) = (start - first).checked_sub(1) {
         File::open(dir.path(&offsets_file(*first)))?.read_exact_at(&mut offset, previous * 8)?;
@@ -129,7 +131,8 @@ fn read_page(dir: &LedgerDir, start: u64) -> io::Result<Vec<Vec<u8>>> {
     let mut file = BufReader::new(File::open(dir.path(&entry_file(*first)))?);
     file.seek(io::SeekFrom::Start(u64::from_le_bytes(offset)))?;
     let line_max = u64::try_from(ENTRY_LEN_MAX + 1).unwrap_or(u64::MAX);
-    let (mut page, mut bytes) = (Vec::new(), 0);
+    let mut page = Vec::new();
+    let mut bytes = 0;
     while bytes < PAGE_BYTES {
         let mut line = Vec::new();
         bytes += (&mut file).take(line_max).read_until(b'\n', &mut line)?;

@@ -38,7 +38,8 @@ impl SpoolWriter {
 
 impl SpoolReader {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        let (mut file, mut first) = (BufReader::new(File::open(path)?), [0; 8]);
+        let mut file = BufReader::new(File::open(path)?);
+        let mut first = [0; 8];
         file.read_exact(&mut first)?;
         let next = Seq(u64::from_be_bytes(first));
         Ok(Self { file, next })

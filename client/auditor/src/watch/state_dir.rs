@@ -36,6 +36,7 @@ impl StateDir {
         for name in ["cosigned", "misbehaviour", "replay"] {
             file::create_private_directory(&root.join(name)).map_err(failed)?;
         }
+
         let lock = file::lock(&root.join("lock")).map_err(failed)?;
         let lock = lock.ok_or_else(|| WatchError::file(root, "another watcher is using it"))?;
         for dir in [root.to_owned(), root.join("..")] {

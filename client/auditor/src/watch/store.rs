@@ -71,6 +71,7 @@ impl Store {
         {
             *front = Some(key.to_vec());
         }
+
         self.uncommitted_bytes += key.len() + value.as_ref().map_or(0, Vec::len);
         if let Some(replaced) = self.uncommitted.insert(key.to_vec(), value) {
             self.uncommitted_bytes -= key.len() + replaced.map_or(0, |value| value.len());
@@ -86,6 +87,7 @@ impl Store {
         if let Some(after) = after {
             return self.first(prefix, Bound::Excluded(after));
         }
+
         let mut fronts = self.fronts.borrow_mut();
         let first = match fronts.get(prefix) {
             Some(None) => return Ok(None),
@@ -105,6 +107,7 @@ impl Store {
         let changed = changed
             .take_while(|(key, _)| key.starts_with(prefix))
             .find_map(|(key, value)| Some((key.clone(), value.clone()?)));
+
         // Without an upper bound, the scan would pass the deletions under the following prefixes.
         let end = changed.as_ref().map(|(key, _)| key.clone());
         let end = end.or_else(|| successor(prefix));
@@ -112,6 +115,7 @@ impl Store {
         if matches!((start, end), (Bound::Included(start), Bound::Excluded(end)) if start == end) {
             return Ok(changed);
         }
+
         for guard in self.pairs.range::<&[u8], _>((start, end)) {
             let (key, value) = guard.into_inner().map_err(failed)?;
             if !self.uncommitted.contains_key(&*key) {
@@ -174,7 +178,9 @@ mod tests {
                 drop(store);
                 store = Store::open(dir.path()).unwrap();
             }
-            let (prefix, after) = ([other % 3 + 253], [other % 3 + 253, other % 7]);
+
+            let prefix = [other % 3 + 253];
+            let after = [other % 3 + 253, other % 7];
             for after in [None, Some(after.as_slice())] {
                 let expected = model
                     .iter()

@@ -111,6 +111,7 @@ impl Witness {
             let latest = Mutex::new(latest);
             logs.insert(origin_hash(&origin), Log { keys, latest });
         }
+
         Ok(Self {
             keys,
             logs,
@@ -158,6 +159,7 @@ impl Witness {
             }
             verified.extend(lines.first().copied().cloned());
         }
+
         if verified.is_empty() {
             return Err(Refusal::NotSigned);
         }
@@ -166,11 +168,13 @@ impl Witness {
             let problem = "the old size is greater than the note's size";
             return Err(Refusal::Malformed(problem.to_owned()));
         }
+
         // A checker's cosignature would cover extension lines too, which nothing has checked.
         if self.replay_of(&head.origin).is_some() && note.text != head.text() {
             let problem = "expected a head of three lines";
             return Err(Refusal::Malformed(problem.to_owned()));
         }
+
         self.check_no_alarm(&head.origin)?;
         Ok(Request {
             old,
@@ -199,6 +203,7 @@ impl Witness {
             let problem = "a note of size 0 must have the root of the empty tree";
             return Err(Refusal::Inconsistent(problem.to_owned()));
         }
+
         let mut keys = vec![&self.keys.witness];
         if let Some(ledger) = self.replay_of(&origin) {
             let position =
@@ -206,13 +211,16 @@ impl Witness {
             self.check_replayed(ledger, position, &request)?;
             keys.push(&self.keys.checker);
         }
+
         self.check_extends(latest.as_ref(), &request)?;
         let Request { head, mut note, .. } = request;
         let lines = keys.iter().map(|key| key.cosign(&note.text, now_s()));
         let lines: Result<Vec<_>, _> = lines.collect();
         let lines = lines.map_err(|error| WatchError::Fatal(error.to_string()))?;
         note.signatures.extend(lines.iter().cloned());
-        let (size, text) = (head.size, note.encode());
+        let size = head.size;
+        let text = note.encode();
+
         // A write that fails may still have reached the disk, so the new head binds either way.
         *latest = Some((head, note));
         if let Err(error) = self.dir.write(&file_name(&origin), &text) {
@@ -221,6 +229,7 @@ impl Witness {
             }
             return Err(error.into());
         }
+
         let label = origin_label(&origin);
         self.metrics.cosigned_size.get_or_create(&label).set(size.0);
         Ok(lines)
@@ -249,7 +258,8 @@ impl Witness {
         latest: Option<&(Head, Note)>,
         request: &Request,
     ) -> Result<(), Refusal> {
-        let (head, path) = (&request.head, &request.path);
+        let head = &request.head;
+        let path = &request.path;
         let size = latest.map_or(TreeSize(0), |(latest, _)| latest.size);
         if request.old != size {
             return Err(Refusal::OtherSize(size));
@@ -259,6 +269,7 @@ impl Witness {
                 || Refusal::Inconsistent("the proof from size 0 must be empty".to_owned());
             return path.is_empty().then_some(()).ok_or_else(problem);
         };
+
         // Any other failure proves nothing, because anyone can add a wrong path to a genuine note.
         if head.size == size && head.root != latest.root {
             let proof = Proof::Fork {

@@ -43,8 +43,10 @@ fn audit(fixture: &Path, more: &[&str]) -> (i32, Value, String) {
         }
         command.current_dir(fixture).output().unwrap()
     };
-    let (json, text) = (run("json"), run("text"));
+    let json = run("json");
+    let text = run("text");
     assert_eq!(json.status, text.status);
+
     let report = serde_json::from_slice(&json.stdout).unwrap_or(Value::Null);
     let text = [text.stdout, text.stderr].concat();
     (
@@ -74,6 +76,7 @@ fn a_full_export_is_proved_and_one_with_hidden_entries_is_not_complete() {
     ] {
         assert!(text.contains(printed), "{printed}: {text}");
     }
+
     // An export for a tenant without entries: all entries of `acme` are replaced by hashes.
     write(&pack(shared(), 3, last, Some("globex")), fixture.path());
     let (status, report, text) = audit(fixture.path(), &[]);
@@ -108,6 +111,7 @@ fn missing_modified_or_unexpected_content_is_reported_with_its_exit_status() {
         other("policy-of-the-export")
     );
     assert_eq!(audit(fixture.path(), &["--from", "then"]).0, 2);
+
     let at = |name: &str| fixture.path().join("export").join(name);
     fs::write(at("notes.txt"), "of the sender").unwrap();
     let (status, report, _) = audit(fixture.path(), &[]);
@@ -131,6 +135,7 @@ fn missing_modified_or_unexpected_content_is_reported_with_its_exit_status() {
         assert!(status == 3 && found.contains(name), "{name}: {found}");
         fs::write(at(name), good).unwrap();
     }
+
     // A later entry identifies the modified one.
     let text = fs::read_to_string(at("entries.jsonl")).unwrap();
     let line = text.lines().nth(4).unwrap();

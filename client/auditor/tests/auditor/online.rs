@@ -29,6 +29,7 @@ fn honest(sample: &Sample) -> Pages {
     for (size, note) in &sample.notes {
         pages.insert(format!("/checkpoint/{size}"), note.clone().into());
     }
+
     let newest = sample.notes.last_key_value().unwrap().1;
     pages.insert("/checkpoint".to_owned(), newest.clone().into());
     let mut levels: BTreeMap<u8, Vec<[u8; 32]>> = BTreeMap::new();
@@ -40,6 +41,7 @@ fn honest(sample: &Sample) -> Pages {
             }
         });
     }
+
     let mut put = |kind, index, bytes: Vec<u8>| {
         let tile = TileId::at(kind, index, size).unwrap();
         pages.insert(format!("/{tile}"), bytes);
@@ -49,6 +51,7 @@ fn honest(sample: &Sample) -> Pages {
             put(TileKind::Hashes(level), index, row.concat());
         }
     }
+
     for (index, lines) in (0..).zip(sample.lines.chunks(256)) {
         let mut bundle = Vec::new();
         for line in lines {
@@ -88,6 +91,7 @@ fn respond(
         .any(|line| line.to_lowercase() == bearer);
     let times = request_counts.entry(path.clone()).or_default();
     *times += 1;
+
     let (status, body) = match pages.get(&path) {
         _ if *times <= refusals => ("503 Service Unavailable", &b"later"[..]),
         Some(_) if path.starts_with("/tile/entries/") && !is_authorized => {
@@ -130,6 +134,7 @@ fn the_audit_over_tiles_is_the_audit_of_the_folder() {
     let (status, online, _) = fixture.audit(&serve(honest(shared()), 1), READER);
     assert_eq!(status, 0, "{online:#}");
     fixture.assert_as_folder(&online);
+
     // Older checkpoints may have been thinned out. That is noted, but is not a finding.
     let mut thinned = honest(shared());
     assert!(thinned.remove("/checkpoint/2").is_some() || thinned.remove("/checkpoint/5").is_some());
@@ -139,6 +144,7 @@ fn the_audit_over_tiles_is_the_audit_of_the_folder() {
         (0, &Value::Array(Vec::new())),
         "{report:#}"
     );
+
     // Without the right there is no verdict.
     let (status, report, _) = fixture.audit(&serve(honest(shared()), 0), &[]);
     assert_eq!((status, report), (3, Value::Null));
@@ -162,6 +168,7 @@ fn hashes_only_rebuilds_the_root_but_does_not_prove_the_entries() {
     for (test, verdict) in [("tamper_evident", "not-proved"), ("complete", "not-proved")] {
         assert_eq!(report["tests"][test]["verdict"], verdict, "{report:#}");
     }
+
     let caveats = report["caveats"].to_string();
     assert!(
         caveats.contains("give the root that was signed"),
@@ -175,6 +182,7 @@ fn every_modification_by_the_server_is_detected() {
     let fixture = Fixture::of(shared());
     let bundle = "/tile/entries/001.p/43";
     let flip = |at: usize| move |page: &mut Vec<u8>| page[at] ^= 1;
+
     // Modify an entry: the next entry links to a different hash.
     let (status, code, _) = fixture.audit_tampered_tiles(
         bundle,
@@ -185,6 +193,7 @@ fn every_modification_by_the_server_is_detected() {
         READER,
     );
     assert_eq!((status, &*code), (1, "chain-broken"));
+
     // Modify the stored hashes, at the leaves and above.
     let (status, code, seq) = fixture.audit_tampered_tiles("/tile/0/000", flip(32 * 7), READER);
     assert_eq!((status, &*code, seq), (1, "derived-file-differs", Some(7)));
@@ -193,6 +202,7 @@ fn every_modification_by_the_server_is_detected() {
         (status, &*code, seq),
         (1, "derived-file-differs", Some(255))
     );
+
     let (status, code, _) = fixture.audit_tampered_tiles("/tile/0/001.p/43", flip(0), ANONYMOUS);
     assert_eq!((status, &*code), (1, "checkpoint-contradicts-ledger"));
     let (status, code, seq) = fixture.audit_tampered_tiles("/tile/1/000.p/1", flip(0), ANONYMOUS);
@@ -200,6 +210,7 @@ fn every_modification_by_the_server_is_detected() {
         (status, &*code, seq),
         (1, "derived-file-differs", Some(255))
     );
+
     // Modify the latest checkpoint and an older one.
     for path in [
         "/checkpoint",
@@ -215,6 +226,7 @@ fn every_modification_by_the_server_is_detected() {
         );
         assert_eq!((status, &*code), (1, "signature-bad"), "{path}");
     }
+
     // Serve a ledger older than the auditor's saved checkpoint.
     let mut older = honest(shared());
     let first = shared().notes.first_key_value().unwrap();
@@ -227,6 +239,7 @@ fn every_modification_by_the_server_is_detected() {
         for line in &lines[..usize::from(tile.width)] {
             push_to_bundle(&mut bundle, line);
         }
+
         older.insert(format!("/{tile}"), bundle);
         let leaves = TileId {
             kind: TileKind::Hashes(0),
@@ -247,6 +260,7 @@ fn every_modification_by_the_server_is_detected() {
             "{report:#}"
         );
     }
+
     // A malformed bundle, tile or note yields no verdict.
     for (path, caller) in [
         (bundle, READER),

@@ -88,6 +88,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         write(&client, checkpoint, bounds, &args.anchors, &mut draft).await
     })?;
     draft.finish()?;
+
     // Evidence that the log misbehaved is kept, but the command still fails.
     let is_clean = report.findings.is_empty();
     output.print(report_json(&report, &args.out, &id), || {
@@ -146,7 +147,8 @@ fn within_period(
     period: &RangeInclusive<Micros>,
     sealed: Micros,
 ) -> anyhow::Result<Bounds> {
-    let (start, end) = (*period.start(), *period.end());
+    let start = *period.start();
+    let end = *period.end();
     let is_within = |bound: Bound| matches!(bound, Bound::Time(time) if period.contains(&time));
     if !from.into_iter().chain(to).all(is_within) {
         let error = format!(
@@ -208,7 +210,8 @@ impl Renewal {
         (old, old_outside): (&Export, &OutsideProofs),
         options: Option<&AnchorOptions>,
     ) -> anyhow::Result<()> {
-        let (mut draft, mut export) = (self.draft, old.clone());
+        let mut draft = self.draft;
+        let mut export = old.clone();
         let path = draft.folder.join(ENTRIES_FILE);
         let written = self.entries.and_then(|file| file.into_inner()?.sync_all());
         written.with_context(|| format!("cannot write `{}`", path.display()))?;
@@ -217,6 +220,7 @@ impl Renewal {
             let line = line?;
             range.push(parse_hidden(&line).unwrap_or_else(|| leaf_hash(&line)));
         }
+
         let range = Head::new(&old.origin, range.size(), range.root());
         let signed = Signed::fetch(client, client.checkpoint(None).await?).await?;
         let tree = Head::of(signed.checkpoint.checkpoint());
@@ -248,6 +252,7 @@ impl Draft {
                 out.display()
             );
         }
+
         let name = out
             .file_name()
             .with_context(|| Usage(format!("invalid `--out` directory `{}`", out.display())))?;
@@ -296,6 +301,7 @@ impl Draft {
         if !outside.is_empty() {
             self.write_undigested(OUTSIDE_FILE, outside.render().as_bytes())?;
         }
+
         if !signed.changes.is_empty() {
             let texts = signed
                 .changes
@@ -304,6 +310,7 @@ impl Draft {
             let texts: Vec<String> = texts.collect::<Result<_, _>>()?;
             self.write_undigested(MEMBERS_FILE, &serde_json::to_vec(&texts)?)?;
         }
+
         // Missing witnesses were warned of; the recipient's policy decides whether they matter.
         let policy = policy.without_witnessed().without_retired_algorithms();
         let report = verify(&self.folder, export, &policy)?;
@@ -337,7 +344,8 @@ async fn resolve_range(
     checkpoint: &Arc<VerifiedCheckpoint>,
     (from, to): Bounds,
 ) -> anyhow::Result<(Seq, Seq)> {
-    let (size, sealed) = (checkpoint.size(), checkpoint.sealed());
+    let size = checkpoint.size();
+    let sealed = checkpoint.sealed();
     let last = size.last().context("the ledger is empty")?;
     let from = match from {
         None => Seq(0),
@@ -372,6 +380,7 @@ async fn resolve_range(
         ))
         .into());
     }
+
     if to > last {
         let error = format!("--to (entry {to}) is not sealed yet: the last sealed entry is {last}");
         return Err(Usage(error).into());
@@ -393,8 +402,10 @@ async fn anchor_range(
     if anchors.no_anchors {
         return Ok((to, OutsideProofs::default()));
     }
+
     let checkpoint = &signed.checkpoint;
-    let (tree, options) = (Head::of(checkpoint.checkpoint()), anchors.options()?);
+    let tree = Head::of(checkpoint.checkpoint());
+    let options = anchors.options()?;
     let needs_witnesses = options.wait.is_some() || client.policy().witnessed().is_some();
     if needs_witnesses && is_open {
         let last = client
@@ -413,6 +424,7 @@ async fn anchor_range(
             );
         }
     }
+
     let anchors = client.anchors_across(&tree, from..=to, &signed.changes, &options);
     let anchors = anchors.await?;
     if needs_witnesses && !anchors.witnessed.covers(to) {
@@ -452,6 +464,7 @@ async fn fetch(
                 .with_context(write_error)?;
         }
     }
+
     progress.finish_and_clear();
     file.flush()
         .and_then(|()| file.get_ref().sync_all())
@@ -475,6 +488,7 @@ fn verify(folder: &Path, export: Export, policy: &Policy) -> anyhow::Result<Expo
     for name in DIGESTED_FILES {
         check.push_file(name, &fs::read(folder.join(name))?);
     }
+
     let mut lines = BufReader::new(File::open(folder.join(ENTRIES_FILE))?);
     let mut line = Vec::new();
     loop {
@@ -508,11 +522,14 @@ fn report_json(report: &ExportReport, out: &Path, id: &str) -> serde_json::Value
 
 fn report_text(report: &ExportReport, out: &Path, id: &str) -> String {
     let mut text = output::Lines::default();
-    let (from, to, folder) = (report.from, report.to, out.display());
+    let from = report.from;
+    let to = report.to;
+    let folder = out.display();
     text.push(format_args!(
         "wrote      {folder}: entries {from} to {to} as of size {}",
         report.size
     ));
+
     let hidden = match report.hidden {
         0 => "none hidden".to_owned(),
         hidden => format!("{hidden} of other tenants as hashes only"),
@@ -535,8 +552,11 @@ fn report_text(report: &ExportReport, out: &Path, id: &str) -> String {
 
 /// Renders the README for the recipient of the export.
 fn readme(export: &Export, checkpoint: &VerifiedCheckpoint) -> String {
-    let (from, to, size) = (export.from, export.to, export.size);
-    let (origin, sealed) = (escaped(&export.origin), checkpoint.sealed());
+    let from = export.from;
+    let to = export.to;
+    let size = export.size;
+    let origin = escaped(&export.origin);
+    let sealed = checkpoint.sealed();
     let scope = if export.tenant.is_empty() {
         "All entries in the range are included.".to_owned()
     } else {

@@ -31,11 +31,13 @@ pub(crate) fn check(trail: AuditTrail, policy: &Policy) -> anyhow::Result<Checke
             report: None,
         });
     }
+
     let expected = ExpectedEvidence {
         origin: Some(trail.origin.clone()),
         tenant: Some(trail.tenant.clone()),
         subject: Some(trail.subject.to_string()),
     };
+
     // The newest events cannot be witnessed yet, which is no fault of the lifecycle.
     let policy = &policy.without_witnessed().without_retired_algorithms();
     let report = Some(verify_evidence(&trail.evidence(&[])?, policy, &expected));
@@ -108,7 +110,8 @@ impl CheckedLifecycle {
     }
 
     fn footer(&self, text: &mut Lines) {
-        let (total, sealed) = (self.trail.entries.len(), self.sealed());
+        let total = self.trail.entries.len();
+        let sealed = self.sealed();
         let verdict = match (self.is_valid(), sealed) {
             (_, 0) => "NOT PROVED YET",
             (true, _) => "VALID",
@@ -128,6 +131,7 @@ impl CheckedLifecycle {
                 "  not sealed  {newest} reported by the responding node, but not yet proved"
             ));
         }
+
         let Some(report) = &self.report else { return };
         for note in &report.notes {
             note_lines(text, note);
@@ -135,6 +139,7 @@ impl CheckedLifecycle {
         for finding in &report.findings {
             text.push(format_args!("  finding     {finding}"));
         }
+
         let caveat = self.trail.caveat();
         let caveat = caveat.trim_start_matches("complete: ");
         text.push(format_args!("  complete    {caveat}"));
@@ -155,6 +160,7 @@ impl CheckedLifecycle {
             let sealed = event.path.is_some();
             events.push(json!({ "entry": entry, "sealed": sealed, "write_verified": verified }));
         }
+
         let notes = self
             .report
             .iter()
@@ -202,6 +208,7 @@ fn note_lines(text: &mut Lines, note: &NoteReport) {
     for reason in &note.judgement.reasons {
         text.push(format_args!("              {reason}"));
     }
+
     let join = |names: Vec<String>| match names.as_slice() {
         [] => "none".to_owned(),
         names => names.join(", "),
@@ -210,6 +217,7 @@ fn note_lines(text: &mut Lines, note: &NoteReport) {
         "  signatures  {}",
         join(names(&note.signatures, Algorithm::title))
     ));
+
     let nodes = join(note.vouched.iter().map(ToString::to_string).collect());
     let witnesses = note.witnessed.iter().map(|name| escaped(name).to_string());
     let witnesses = join(witnesses.collect());

@@ -168,6 +168,7 @@ pub(crate) fn auditlog(args: &AuditlogArgs, output: Output) -> anyhow::Result<Ex
     };
     let rendered = timeline.render(&policy, form)?;
     output.print(rendered.fields, || rendered.text)?;
+
     // A compliance report states its own verdict, so the exit status does not repeat it.
     Ok(
         if rendered.is_valid || (args.report && output == Output::Table) {
@@ -196,6 +197,7 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
         let flags = (&args.anchors, &args.connection);
         return renew::run((old, args.out.as_deref()), flags, output);
     }
+
     let mut settings = args.connection.settings()?;
     // A client without the tenant key receives values as stored, so plaintext cannot reach the
     // evidence file.
@@ -205,6 +207,7 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
              `tenant_key_file`: use `--value` alone to include the stored value";
         return Err(Usage(error.to_owned()).into());
     }
+
     let (evidence, value) = session::block_on(async {
         let client = args.connection.builder(settings)?.build()?;
         match client.subject(&args.subject).await? {
@@ -229,7 +232,8 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
         let client = args.connection.client()?;
         args.anchors.attach(&client, evidence).await
     })?;
-    let (text, evidence) = (file.render(), file.evidence);
+    let text = file.render();
+    let evidence = file.evidence;
     let Some(path) = &args.out else {
         write_data(text.as_bytes(), false)?;
         if let Some(disclosed) = disclosed {
@@ -237,8 +241,10 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
         }
         return Ok(ExitCode::SUCCESS);
     };
+
     write_file(path, text.as_bytes())?;
-    let (entries, size) = (evidence.entries.len(), evidence.size);
+    let entries = evidence.entries.len();
+    let size = evidence.size;
     let fields = json!({
         "file": path.display().to_string(),
         "subject": evidence.subject,
@@ -247,7 +253,8 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
         "value": disclosed.as_ref().map(DisclosedValue::to_json),
     });
     output.print(fields, || {
-        let (path, suffix) = (path.display(), if entries == 1 { "y" } else { "ies" });
+        let path = path.display();
+        let suffix = if entries == 1 { "y" } else { "ies" };
         let wrote = format!("wrote {path}: {entries} entr{suffix} as of size {size}");
         match disclosed {
             None => format!("{wrote}; the value is not included"),
@@ -278,6 +285,7 @@ pub(crate) async fn fingerprint_evidence(
             }
         }
     }
+
     let trail = client.auditlog(&fingerprint.to_string()).await?;
     require_entries(&trail)?;
     let values: Vec<&[u8]> = value.iter().map(|value| &value.value()[..]).collect();
@@ -295,6 +303,7 @@ async fn subject_evidence(
             if results.subjects.is_empty() && !results.is_partial {
                 return Err(error.into());
             }
+
             let subjects: Vec<_> = results.subjects.iter().map(ToString::to_string).collect();
             bail!(
                 "`{subject}` has no entries of its own; request evidence for its cached results \
@@ -332,6 +341,7 @@ impl DisclosedValue {
             let (_, bytes) = decrypted.as_ref().map_err(Clone::clone)?;
             write_file(path, bytes)?;
         }
+
         Ok(Self {
             write_seq: about.write_seq,
             media_type: about.media_type.clone(),
@@ -354,7 +364,9 @@ impl DisclosedValue {
 
 impl fmt::Display for DisclosedValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seq, len, media_type) = (self.write_seq, self.len, escaped(&self.media_type));
+        let seq = self.write_seq;
+        let len = self.len;
+        let media_type = escaped(&self.media_type);
         let form = if self.is_encrypted {
             "encrypted with your tenant key"
         } else {
@@ -475,6 +487,7 @@ fn checkpoint_text(checkpoint: &VerifiedCheckpoint, old: Option<TreeSize>) -> St
     for caveat in checkpoint.caveats() {
         text.push(format_args!("caveat: {caveat}"));
     }
+
     if let Some(old) = old {
         let relation = if old <= checkpoint.size() {
             "continues"

@@ -106,7 +106,8 @@ fn receipt_text(recorded: &Recorded) -> anyhow::Result<String> {
 }
 
 fn describe(proof: &WitnessedProof) -> anyhow::Result<String> {
-    let (seq, size) = (proof.proof.index, Head::parse(&proof.proof.note.text)?.size);
+    let seq = proof.proof.index;
+    let size = Head::parse(&proof.proof.note.text)?.size;
     Ok(format!(
         "entry      {seq}, under the witnessed head of size {size}"
     ))

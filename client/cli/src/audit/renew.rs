@@ -35,7 +35,8 @@ pub(super) fn run(
     output: Output,
 ) -> anyhow::Result<ExitCode> {
     let is_old = |out: &Path| {
-        let (out, old) = (fs::canonicalize(out), fs::canonicalize(path));
+        let out = fs::canonicalize(out);
+        let old = fs::canonicalize(path);
         out.is_ok_and(|out| old.is_ok_and(|old| old == out))
     };
     if out.is_some_and(is_old) {
@@ -43,6 +44,7 @@ pub(super) fn run(
         let error = format!("`--out` would overwrite `{path}`: keep it, and choose another file");
         return Err(Usage(error).into());
     }
+
     let options = anchors.options()?;
     let options = (!anchors.no_anchors).then_some(&options);
     let renewed = session::block_on(async {
@@ -139,6 +141,7 @@ fn summary(client: &Client, old_kind: &str, out: &Path) -> anyhow::Result<(Value
             _ => eprintln!("warning: {problem}"),
         }
     }
+
     let (subject, entries, size) = contents(&new.file);
     let fields = json!({
         "file": path.to_string(),

@@ -56,6 +56,7 @@ impl CachedResults {
                 subjects.push(subject);
             }
         }
+
         Ok(Self {
             subjects,
             is_partial: !is_covered,
@@ -97,10 +98,9 @@ impl Finder<'_> {
         let Some(endpoint) = variable.filter(|it| !it.is_empty()).or(configured) else {
             return Ok(false);
         };
-        let (query, options) = (
-            IndexQuery::decision(self.decision),
-            IndexOptions::new(endpoint),
-        );
+
+        let query = IndexQuery::decision(self.decision);
+        let options = IndexOptions::new(endpoint);
         let file = match self.client.index_evidence(&query, &options).await {
             Err(error @ (Error::Unavailable { .. } | Error::Rejected { .. })) => {
                 eprintln!("warning: {}", escaped(&error.to_string()));
@@ -130,6 +130,7 @@ impl Finder<'_> {
              `index` in the client configuration avoids that"
                 );
             }
+
             progress.inc(u64::try_from(page.len()).unwrap_or(0));
             for item in page {
                 if let RangeItem::Entry(line) = item {

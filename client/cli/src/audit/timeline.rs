@@ -50,18 +50,21 @@ impl Timeline {
         let Subject::Decision(id) = subject else {
             return Ok(Self::read_own(client, subject, as_of).await?);
         };
+
         let own = match Self::read_own(client, subject, as_of).await {
             Err(error) if error.code() == "UNKNOWN_FINGERPRINT" => None,
             own => Some(own?),
         };
         let listed = CachedResults::find(client, connection, id).await?;
         if own.is_none() && listed.subjects.is_empty() {
-            let (tenant, caveat) = (client.tenant(), listed.caveat());
+            let tenant = client.tenant();
+            let caveat = listed.caveat();
             bail!(
                 "`{subject}` has no entries, and no sealed results of tenant `{tenant}` were found \
                  for it ({caveat})"
             );
         }
+
         let mut results = Vec::new();
         for result in &listed.subjects {
             results.push(Self::read_own(client, result, as_of).await?);
@@ -129,6 +132,7 @@ impl Timeline {
                 rendered.is_valid &= result.is_valid;
                 fields.push(result.fields);
             }
+
             if !fields.is_empty() {
                 insert(&mut rendered.fields, "valid", rendered.is_valid.into());
             }
@@ -163,6 +167,7 @@ fn render_trail(
     if let Some(past) = past {
         insert(&mut fields, "as_of", point_in_time::json(past));
     }
+
     let text = match report {
         _ if is_empty => String::new(),
         Some(report) => report,

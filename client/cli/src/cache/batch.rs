@@ -50,7 +50,8 @@ impl BatchItem {
             .hardware_class
             .as_deref()
             .unwrap_or(HARDWARE_UNDISCLOSED);
-        let (request, version) = (self.request.to_string(), self.model_version.as_str());
+        let request = self.request.to_string();
+        let version = self.model_version.as_str();
         Ok(FieldsWithParameters::of_request(
             request, version, hardware,
         )?)
@@ -90,6 +91,7 @@ pub(crate) fn run(args: &Arguments) -> anyhow::Result<ExitCode> {
     for outcome in outcomes {
         text.push(outcome);
     }
+
     write_data(text.into_text().as_bytes(), false)?;
     Ok(match (failed, is_missing) {
         (true, _) => ExitCode::FAILURE,
@@ -113,6 +115,7 @@ async fn execute(
             )?),
         }
     }
+
     // Run the sets first, because a lookup in the same batch may depend on one.
     let mut sets = client.set_batch(sets, None, None).await?.into_iter();
     let mut gets = client

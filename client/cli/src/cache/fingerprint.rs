@@ -161,6 +161,7 @@ impl FieldArgs {
         if let Some(file) = &self.request {
             return conditions(&self.request_fields(file)?);
         }
+
         match self.pattern {
             Pattern::Exact => conditions(&self.exact()?),
             Pattern::Semantic => {
@@ -235,6 +236,7 @@ impl FieldArgs {
                  fingerprint"
             );
         }
+
         if self.trim {
             return Ok(inner.to_vec());
         }
@@ -264,6 +266,7 @@ impl FieldArgs {
                 );
             }
         }
+
         let mut names = BTreeSet::new();
         match self
             .parameters
@@ -365,6 +368,7 @@ fn parse_parameter(text: &str) -> Result<Parameter, String> {
     if name.is_empty() {
         return Err("expected a name before the `=`".to_owned());
     }
+
     let digits = value.strip_prefix('-').unwrap_or(value);
     let number = Decimal::normalise(value).ok();
     let value = match value {
@@ -452,11 +456,13 @@ mod tests {
         assert_eq!(value("a=\"7\""), ParameterValue::Text("7".to_owned()));
         assert_eq!(value("a=b=c"), ParameterValue::Text("b=c".to_owned()));
         assert_eq!(value("a="), ParameterValue::Text(String::new()));
+
         let number = |text: &str| parse_parameter(text).unwrap().number;
         assert_eq!(number("a=2048.0").unwrap().as_str(), "2048");
         for text in ["a=2048", "a=0.5", "a=\"2048.0\"", "a=x"] {
             assert_eq!(number(text), None, "{text}");
         }
+
         for text in ["a", "=1", "a=\"b"] {
             assert!(parse_parameter(text).is_err(), "{text}");
         }
@@ -469,6 +475,7 @@ mod tests {
         for seed in ["9007199254740993", "18446744073709551615"] {
             assert_eq!(written(seed), format!(r#"{{"n":"{seed}"}}"#));
         }
+
         let duplicate = error_message(&format!("{EXACT} --param seed=1 --param seed=2"));
         assert!(
             duplicate.contains("`--param seed` is given twice"),
@@ -496,8 +503,10 @@ mod tests {
             let path = file(name, &body);
             format!("--model-version 1 --hardware-class c --request {path}")
         };
-        let (short, long) = (request("short", 20), request("long", 2_000));
+        let short = request("short", 20);
+        let long = request("long", 2_000);
         assert_ne!(fingerprint(&short), fingerprint(&long));
+
         let provider = format!("{short} --param provider=a");
         assert_ne!(fingerprint(&short), fingerprint(&provider));
         assert!(error_message(&format!("{short} --param max_tokens=1")).contains("max_tokens"));
@@ -521,6 +530,7 @@ mod tests {
         assert!(
             error_message(&format!("{EXACT} --pattern semantic")).contains("--original-prompt")
         );
+
         let result_only = "--pattern result-only --model-version 1 --hardware-class c";
         assert!(error_message(result_only).contains("--computation-type"));
         assert!(error_message(&format!("{result_only} --prompt x")).contains("--prompt"));

@@ -233,6 +233,7 @@ pub(crate) fn set(args: &SetArgs, output: Output) -> anyhow::Result<ExitCode> {
     if let Some(reason) = &args.metadata.finish_reason {
         options = options.finished(reason)?;
     }
+
     let value = read_value(&args.value)?;
     let finish = finish_reason(options.media_type.as_deref().unwrap_or_default(), &value);
     session::block_on(async {
@@ -255,6 +256,7 @@ pub(crate) fn get(args: &GetArgs, output: Output) -> anyhow::Result<ExitCode> {
         let error = "pass either a fingerprint or the fingerprint flags, not both";
         return Err(Usage(error.to_owned()).into());
     }
+
     let conditions = match args.fingerprint {
         Some(_) => None,
         None => Some(args.fields.conditions()?),
@@ -275,6 +277,7 @@ pub(crate) fn get(args: &GetArgs, output: Output) -> anyhow::Result<ExitCode> {
                 output,
             );
         }
+
         let lookup = match &conditions {
             Some(conditions) => client.get(conditions, options).await?,
             None => client.look_up(fingerprint, None, options).await?,
@@ -565,11 +568,13 @@ fn read_value(path: &Path) -> anyhow::Result<Vec<u8>> {
     if path.as_os_str() != "-" {
         return std::fs::read(path).with_context(|| format!("cannot read `{}`", path.display()));
     }
+
     let mut bytes = Vec::new();
     let mut stdin = std::io::stdin();
     if stdin.is_terminal() {
         eprintln!("reading the output from standard input; press Ctrl-D to finish");
     }
+
     stdin
         .read_to_end(&mut bytes)
         .context("cannot read standard input")?;
@@ -617,6 +622,7 @@ fn parse_model(text: &str) -> Result<Model, String> {
     if let Ok(Subject::Model(model)) = Subject::parse(&format!("model:{text}")) {
         return Ok(model);
     }
+
     // Accept a name with spaces or non-ASCII characters; the SDK escapes it for the ledger.
     let parts: Vec<&str> = text.split('/').collect();
     let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic());

@@ -64,7 +64,8 @@ pub(super) const GROUPS: [(&str, &[&str]); 4] = [
 /// drop them from completions and man pages, so only the template changes.
 pub(super) fn template(root: &Command) -> String {
     let styles = root.get_styles();
-    let (heading, literal) = (styles.get_header(), styles.get_literal());
+    let heading = styles.get_header();
+    let literal = styles.get_literal();
     let names = root.get_subcommands().map(Command::get_name);
     let width = names.map(str::len).max().unwrap_or_default();
     let row = |name: &&str| {

@@ -171,6 +171,7 @@ fn rewrite_output_flag(argv: &[OsString]) -> Option<(String, Vec<OsString>)> {
             *argv.get_mut(index)? = format!("--out={file}").into();
             return Some((file.to_owned(), argv));
         }
+
         let next = argv.get(index + 1).and_then(|next| next.to_str());
         if let Some(file) = next.filter(|next| argument == "--output" && is_file(next)) {
             let file = file.to_owned();

@@ -36,6 +36,7 @@ fn the_reference_page_is_up_to_date() {
     let options = MarkdownOptions::new().show_footer(false);
     let page = clap_markdown::help_markdown_command_custom(&command, &options);
     let (_, body) = page.split_once("**Command Overview:**\n\n").unwrap();
+
     // Drop the decorative arrows and the headings that skip four levels.
     let body = body.replace('↴', "").replace("###### ", "");
     // Keep only the first usage line of a command that also has subcommands.
@@ -73,7 +74,8 @@ fn the_help_lists_every_command_once_under_a_task_and_recording_first() {
 #[test]
 fn the_examples_in_the_help_are_valid_command_lines() {
     let root = Arguments::command();
-    let (mut commands, mut count) = (vec![&root], 0);
+    let mut commands = vec![&root];
+    let mut count = 0;
     while let Some(command) = commands.pop() {
         commands.extend(command.get_subcommands());
         let help = command.get_after_help().map(ToString::to_string);
@@ -118,6 +120,7 @@ fn old_flag_names_are_hidden_aliases_of_the_new_ones() {
         let help = parse(&with("--help")).unwrap_err().to_string();
         assert!(help.contains(new) && !help.contains(old), "{help}");
     }
+
     for incomplete in [
         "candor cluster init --former n",
         "candor cluster init --cause c",

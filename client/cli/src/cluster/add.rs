@@ -38,6 +38,7 @@ pub(super) async fn add(cluster: &Cluster, new: &str, output: Output) -> anyhow:
     if !identity.has_log_keys {
         bail!("the new node has no log keys: run `candor keys install`, then restart it");
     }
+
     let in_force = leader.identity().await?.keyset_id;
     if identity.keyset_id != in_force {
         bail!(
@@ -47,6 +48,7 @@ pub(super) async fn add(cluster: &Cluster, new: &str, output: Output) -> anyhow:
             escaped(&in_force)
         );
     }
+
     let (genesis, agreed) = agreed_genesis(cluster, &leader).await?;
     let members = leader.status().await?.members.into_iter();
     let members = members.filter_map(|member| member.node).collect();
@@ -57,6 +59,7 @@ pub(super) async fn add(cluster: &Cluster, new: &str, output: Output) -> anyhow:
             escaped(&stored)
         );
     }
+
     let node = member_of(&identity)?;
     let node_id = node.node_id;
     let seq = leader.add_node(node).await?;
@@ -79,6 +82,7 @@ pub(super) async fn add(cluster: &Cluster, new: &str, output: Output) -> anyhow:
             }
         }
     };
+
     // Clients follow changes only when their policy fails, and one for a single node never does.
     if voters.len() <= USUAL_VOTERS {
         eprintln!(
@@ -87,6 +91,7 @@ pub(super) async fn add(cluster: &Cluster, new: &str, output: Output) -> anyhow:
              --trust POLICY`"
         );
     }
+
     let fields = json!({ "node_id": node_id, "seq": seq, "voters": voters });
     output.print(fields, || {
         format!("node {node_id} is now a voter; voters {voters:?}")
@@ -98,7 +103,8 @@ async fn report_progress(leader: &Operator, joining: &Operator) {
         return;
     };
     let fetched = joining.catch_up.map_or(0, |catch_up| catch_up.entries_done);
-    let (done, total) = (joining.ledger_size.max(fetched), leader.ledger_size);
+    let done = joining.ledger_size.max(fetched);
+    let total = leader.ledger_size;
     eprintln!("catching up: {} of {} entries", Count(done), Count(total));
 }
 
@@ -138,6 +144,7 @@ async fn agreed_genesis(cluster: &Cluster, leader: &Operator) -> anyhow::Result<
             Err(error) => eprintln!("node {}: {}", node.node_id, escaped(&error.to_string())),
         }
     }
+
     if agreeing * 2 <= members.len() {
         let total = members.len();
         bail!("only {agreeing} of {total} members confirmed the genesis; a majority is required");

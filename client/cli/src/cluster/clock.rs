@@ -12,7 +12,9 @@ use crate::common::output::{Lines, Output};
 /// leader.
 pub(super) async fn accept(cluster: &Cluster, output: Output) -> anyhow::Result<ExitCode> {
     let members = cluster.status().await?.members;
-    let (mut fields, mut text, mut code) = (Vec::new(), Lines::default(), ExitCode::SUCCESS);
+    let mut fields = Vec::new();
+    let mut text = Lines::default();
+    let mut code = ExitCode::SUCCESS;
     for node in members.into_iter().filter_map(|member| member.node) {
         let id = node.node_id;
         let accepted = cluster.to(&node.client_address)?.accept_clock().await;
@@ -28,7 +30,9 @@ pub(super) async fn accept(cluster: &Cluster, output: Output) -> anyhow::Result<
                 text.push(format_args!("node {id}: {}", escaped(error)));
             }
         }
-        let (step_ms, error) = (accepted.clone().ok().flatten(), accepted.err());
+
+        let step_ms = accepted.clone().ok().flatten();
+        let error = accepted.err();
         fields.push(json!({ "node_id": id, "step_ms": step_ms, "error": error }));
     }
     output.print(json!({ "nodes": fields }), || text.into_text())?;

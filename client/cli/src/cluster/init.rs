@@ -27,6 +27,7 @@ pub(super) async fn init(cluster: &Cluster, former: Option<Former>) -> anyhow::R
         identities.push(identity(&operator, address, deadline).await?);
         operators.push(operator);
     }
+
     let mut id = [0; 16];
     fill_random(&mut id);
     let id = ClusterId(id);
@@ -40,6 +41,7 @@ pub(super) async fn init(cluster: &Cluster, former: Option<Former>) -> anyhow::R
              --origin`"
         );
     }
+
     bootstrap_replacing(&operators, &keys, id, former).await?;
     eprintln!("initialized cluster {id} with {} nodes", operators.len());
     let first = operators
@@ -109,6 +111,7 @@ fn common_keys(identities: &[GetIdentityResponse]) -> anyhow::Result<KeySet> {
             );
         }
     }
+
     let [a, b, c] = first.log_keys.as_slice() else {
         bail!("expected three keys in the log's key set")
     };

@@ -155,7 +155,8 @@ Example:
 
 /// Runs `candor cluster`.
 pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCode> {
-    let (cluster, command) = (arguments.cluster.resolve()?, arguments.command);
+    let cluster = arguments.cluster.resolve()?;
+    let command = arguments.command;
     session::block_on(async {
         match command {
             Command::AcceptClock => clock::accept(&cluster, output).await,
@@ -397,7 +398,8 @@ impl Cluster {
     #[cfg(feature = "server")]
     pub(crate) fn source(&self) -> anyhow::Result<candor_client::Source> {
         let uris: Vec<_> = self.nodes.iter().map(|node| self.uri(node)).collect();
-        let (token, timeout) = (Some(self.token.as_str()), self.timeout.min(CALL_TIMEOUT));
+        let token = Some(self.token.as_str());
+        let timeout = self.timeout.min(CALL_TIMEOUT);
         let source =
             candor_client::Source::with_endpoints(self.environment()?, &uris, token, timeout);
         Ok(source?)
@@ -454,6 +456,7 @@ impl Cluster {
                     Err(error) => last_error = error.to_string(),
                 }
             }
+
             if Instant::now() + POLL_INTERVAL >= deadline {
                 bail!(
                     "no leader within {} s: {last_error}",
@@ -477,6 +480,7 @@ impl Cluster {
         if status.leader_address.is_empty() {
             return Ok(None);
         }
+
         let leader_status = quick.to(&status.leader_address)?.status().await?;
         let agrees = leader_status.leader_id == Some(leader_status.node_id);
         Ok(agrees.then_some(status.leader_address))

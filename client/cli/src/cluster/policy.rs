@@ -29,6 +29,7 @@ pub(super) async fn update(
              copy from a source you trust"
         )
     };
+
     // The leader is asked, because a lagging node may lack a change.
     let (address, leader) = cluster.find_leader().await?;
     let reported = Policy::parse(&leader.policy().await?)?;
@@ -40,6 +41,7 @@ pub(super) async fn update(
         let checkpoint = client.checkpoint(None).await?;
         changes = client.membership_changes(&checkpoint).await?;
     }
+
     let followed = recovery::follow(&trusted, &changes)?;
     let is_recovered = !followed.recoveries.is_empty();
     if is_recovered {
@@ -47,6 +49,7 @@ pub(super) async fn update(
     } else if !accepted.is_empty() {
         eprintln!("warning: --accept-recovery is ignored: no recovery is newer than `{path}`");
     }
+
     // Witnesses cosign a recovered ledger only once they have the policy that is written here.
     let client = connect(if is_recovered {
         &followed.policy
@@ -55,6 +58,7 @@ pub(super) async fn update(
     })?;
     let mut audit = AuditOptions::default();
     audit.timestamps = Some(candor_audit::timestamp::verify);
+
     let anchors = AnchorOptions::default().wait(cluster.timeout);
     let update = match client.update_policy(&anchors, &audit).await {
         Err(Error::Unproven { problem, .. }) => return Err(anyhow!(problem).context(refused())),
@@ -67,6 +71,7 @@ pub(super) async fn update(
     for recovery in &followed.recoveries {
         eprintln!("accepted {recovery}");
     }
+
     let apart = if is_recovered {
         ", apart from what you accepted"
     } else {
@@ -79,6 +84,7 @@ pub(super) async fn update(
              old policy"
         );
     }
+
     let mut policy = if current_only {
         recovery::without_new_former_lines(&update.policy, &trusted, |_| true)?
     } else {
@@ -109,7 +115,8 @@ pub(super) fn warn_if_one_node_suffices(text: &str) {
 /// Copies the comments of the old text into the new one, each above the line that it was above. Those
 /// of lines that are gone come last.
 pub(super) fn with_comments(new: &str, old: &str) -> String {
-    let (mut blocks, mut block) = (Vec::new(), Vec::new());
+    let mut blocks = Vec::new();
+    let mut block = Vec::new();
     for line in old.lines().skip(1).filter(|line| !line.trim().is_empty()) {
         if line.trim_start().starts_with('#') {
             block.push(line);
@@ -117,6 +124,7 @@ pub(super) fn with_comments(new: &str, old: &str) -> String {
             blocks.push((identity(line), std::mem::take(&mut block)));
         }
     }
+
     let mut lines = Vec::new();
     for line in new.lines() {
         if let Some((_, comments)) = blocks.iter_mut().find(|(of, _)| *of == identity(line)) {

@@ -36,7 +36,9 @@ pub(super) struct Followed {
 impl std::fmt::Display for Recovery {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let ids: Vec<_> = self.before.iter().map(|it| it.node.to_string()).collect();
-        let (id, seq, ids) = (&self.id, self.seq, ids.join(", "));
+        let id = &self.id;
+        let seq = self.seq;
+        let ids = ids.join(", ");
         write!(
             f,
             "recovery {id} at entry {seq}, which replaced the members [{ids}]"
@@ -49,11 +51,13 @@ pub(super) fn follow(trusted: &Policy, changes: &[Receipt]) -> anyhow::Result<Fo
     let mut follower = PolicyFollower::new(&trusted.without_witnessed());
     let mut recoveries = Vec::<Recovery>::new();
     // The changes since the policy last had the ledger's members. A recovery may span checkpoints.
-    let (mut before, mut open) = (follower.clone(), Vec::new());
+    let mut before = follower.clone();
+    let mut open = Vec::new();
     for batch in changes.chunk_by(|a, b| a.note().text == b.note().text) {
         open.extend_from_slice(batch);
         follow_all(&mut follower, batch);
         let after = members_after(before.policy(), &open);
+
         // A change from before the policy is not followed either, but a later one undoes it.
         if let Some(after) = after.filter(|it| follower.policy().members().as_ref() != Some(it)) {
             let Some(recovery) = Recovery::find(before.policy(), &open, after) else {
@@ -68,6 +72,7 @@ pub(super) fn follow(trusted: &Policy, changes: &[Receipt]) -> anyhow::Result<Fo
         }
         (before, open) = (follower.clone(), Vec::new());
     }
+
     let policy = follower.policy_with_former();
     let policy = if trusted.required_nodes() > 1 {
         without_new_former_lines(&policy, trusted, |members| members == 1)?
@@ -99,6 +104,7 @@ fn members_after(policy: &Policy, changes: &[Receipt]) -> Option<Vec<CosignerPub
             _ => {}
         }
     }
+
     members.sort_by_key(|member| member.node);
     members.dedup();
     Some(members)
@@ -116,7 +122,8 @@ impl Recovery {
     /// Recognizes changes that remove some of a policy's members, under checkpoints that its log
     /// keys and the resulting members signed.
     fn find(policy: &Policy, changes: &[Receipt], after: Vec<CosignerPublic>) -> Option<Self> {
-        let (before, recovered) = (policy.members()?, policy.with_members(&after)?);
+        let before = policy.members()?;
+        let recovered = policy.with_members(&after)?;
         let is_signed = changes.iter().all(|it| it.verify(&recovered).is_ok());
         let removes_one = before.iter().any(|member| !after.contains(member));
         (is_signed && removes_one).then_some(Self {
@@ -147,6 +154,7 @@ impl Recovery {
         let former = format!("former {} {}", self.seq, keys.join(" "));
         let policy = policy.with_members(&self.after);
         let policy = policy.with_context(|| format!("the policy has no room for {self}"))?;
+
         // A change just before the recovery has left a line that reaches as far.
         if policy.former_at(TreeSize(self.seq.0)).is_some() {
             return Ok(policy);
@@ -171,6 +179,7 @@ impl Followed {
                  you reach the cluster whose operator gave it to you"
             ));
         }
+
         match self.recoveries.iter().find(|it| !ids.contains(&it.id)) {
             Some(recovery) => Err(anyhow!(
                 "the members that the policy trusts did not sign {recovery}. A thief of one \
@@ -192,7 +201,8 @@ pub(super) fn without_new_former_lines(
     trusted: &Policy,
     is_unwanted: impl Fn(usize) -> bool,
 ) -> anyhow::Result<Policy> {
-    let (text, trusted) = (policy.to_text(), trusted.to_text());
+    let text = policy.to_text();
+    let trusted = trusted.to_text();
     let is_kept = |line: &&str| match line.strip_prefix("former ") {
         Some(rest) if is_unwanted(rest.split(' ').skip(1).count()) => {
             trusted.lines().any(|known| known == *line)

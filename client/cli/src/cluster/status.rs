@@ -46,6 +46,7 @@ pub(crate) fn status_text(status: &GetStatusResponse) -> String {
     if let Some(storage) = &status.storage {
         push_storage(&mut text, storage);
     }
+
     if let Some(catch_up) = &status.catch_up {
         text.push(format_args!("catch-up {}", catch_up_text(catch_up)));
     }
@@ -54,6 +55,7 @@ pub(crate) fn status_text(status: &GetStatusResponse) -> String {
             "note     a single node has no peers to detect a wrong clock or a lost data directory",
         );
     }
+
     for alarm in &status.trouble {
         text.push(format_args!("alarm    {}", escaped(alarm)));
     }
@@ -153,6 +155,7 @@ pub(crate) fn print_settled(nodes: &[SettledNode], output: Output) -> anyhow::Re
             };
             text.push(format_args!("node {}: {state}", node.node_id));
         }
+
         text.push(if settled {
             "settled"
         } else {
@@ -178,6 +181,7 @@ fn push_storage(text: &mut Lines, storage: &StorageStatus) {
     let Some(archive) = &storage.archive else {
         return text.push("cold     no archive");
     };
+
     let until = last_time(archive).map_or(String::new(), |time| format!(", up to {time}"));
     let location = match archive.location.as_str() {
         "" => "an archive that is not configured",
@@ -228,7 +232,8 @@ fn last_time(archive: &ArchiveStatus) -> Option<Micros> {
 }
 
 fn catch_up_text(catch_up: &CatchUp) -> String {
-    let (done, total) = (catch_up.entries_done, catch_up.entries_total);
+    let done = catch_up.entries_done;
+    let total = catch_up.entries_total;
     let source = catch_up
         .source_id
         .map_or("no node yet".to_owned(), |id| format!("node {id}"));

@@ -42,6 +42,7 @@ impl OutsideArgs {
         if lines.is_empty() {
             return Ok(text);
         }
+
         let mut policy = Policy::parse(&text).context("the cluster's policy is invalid")?;
         for line in lines {
             let start: Vec<_> = line.split_whitespace().take(2).collect();
@@ -79,6 +80,7 @@ impl OutsideArgs {
                 format!("witnessed {GROUP}"),
             ]),
         }
+
         for path in &self.authorities {
             lines.push(authority_line(path)?);
         }

@@ -63,10 +63,12 @@ impl AnchorArgs {
         if self.no_anchors {
             return Ok(evidence.into());
         }
+
         let file = client.anchor_evidence(evidence, &self.options()?).await?;
         let policy = &client.policy().without_retired_algorithms();
         if policy.witnessed().is_some() {
-            let (expected, options) = (ExpectedEvidence::default(), AuditOptions::default());
+            let expected = ExpectedEvidence::default();
+            let options = AuditOptions::default();
             let (_, outside) = verify_evidence_file(&file, policy, &expected, &options);
             if outside.witnessed < Some(outside.needed) {
                 eprintln!(

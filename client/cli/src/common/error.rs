@@ -69,6 +69,7 @@ fn classify(error: &anyhow::Error) -> (&str, u8) {
     if error.is::<KeyError>() {
         return ("TENANT_KEY", FAILED);
     }
+
     if let Some(code) = error.downcast_ref().and_then(archive_code) {
         return (code, ARCHIVE_FAILED);
     }

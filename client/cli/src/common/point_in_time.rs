@@ -50,7 +50,8 @@ fn lookup_text(lookup: &PastLookup) -> String {
         PastOutcome::NotKept(_) => "; the value is no longer stored",
         PastOutcome::Nothing(_) => "",
     };
-    let (past, size) = (lookup.past(), lookup.size());
+    let past = lookup.past();
+    let size = lookup.size();
     let state = describe_state(past);
     text.push(format_args!(
         "as of {} (size {size}): {state}{outcome}",
@@ -64,6 +65,7 @@ fn lookup_text(lookup: &PastLookup) -> String {
             describe_finish_reason(&reason)
         ));
     }
+
     push_proof(&mut text, past, &lookup.caveats());
     let seq = lookup.read().seq();
     text.push(format_args!("  recorded    this lookup is entry {seq}"));
@@ -143,6 +145,7 @@ fn describe_state(past: &PastTrail) -> String {
     let Some(past) = &past.past else {
         return "the events above".to_owned();
     };
+
     let state = past.state.state().as_str().to_uppercase();
     match &past.state {
         Effective::Active(held) => format!(
@@ -195,6 +198,7 @@ mod tests {
         ] {
             assert_eq!(parse_moment(text), Ok(moment), "{text}");
         }
+
         for text in [
             "",
             "-1",

@@ -43,6 +43,7 @@ pub(super) async fn check(installation: &Installation<'_>) -> anyhow::Result<Vec
         let action = "pass --backup LOCATION; if there is none, see docs/operate/backup.md";
         return Ok(vec![Check::Backup.unknown(message, action)]);
     }
+
     let within = installation.args.backup_within;
     let verify = "run `candor backup create` with `--verify-every 7d`: docs/operate/backup.md";
     let rehearse = "run `candor backup create` with `--rehearse-every 30d`: docs/operate/backup.md";
@@ -67,6 +68,7 @@ pub(super) async fn check(installation: &Installation<'_>) -> anyhow::Result<Vec
         let Some(time) = time else {
             return Check::Backup.problem(status, format!("{name} was never {verb}"), action);
         };
+
         let message = format!("{name} was {verb} {} ago", roughly(age(time)));
         if time > now().plus_millis(LEAD_MAX_MS) {
             let message = format!("{name} was {verb} at {time}, which is in the future");

@@ -54,7 +54,8 @@ pub(super) fn validity(der: &[u8]) -> anyhow::Result<(i64, i64)> {
 
 pub(super) fn judge(owner: &str, (first, last): (i64, i64)) -> Finding {
     let now = i64::try_from(now().as_seconds()).unwrap_or(i64::MAX);
-    let (remaining, check) = (last.saturating_sub(now), Check::Certificates);
+    let remaining = last.saturating_sub(now);
+    let check = Check::Certificates;
     let time = roughly(Duration::from_secs(remaining.unsigned_abs()));
     if remaining < 0 {
         check.failed(format!("{owner}: expired {time} ago"), RENEW)

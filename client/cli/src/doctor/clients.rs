@@ -23,6 +23,7 @@ pub(super) async fn policy(connection: &Connection, nodes: &Nodes) -> anyhow::Re
         let message = format!("{name} rejects the ledger: {error}");
         return Ok(vec![Check::Policy.failed(message, action)]);
     }
+
     let required = client.policy().required_nodes();
     let message =
         format!("{name} accepts the ledger, with {required} of {members} nodes cosigning");
@@ -53,6 +54,7 @@ pub(super) async fn key_ring(connection: &Connection) -> anyhow::Result<Vec<Find
         let action = "pass an application's configuration to --client";
         return Ok(vec![Check::KeyRing.skipped(message, action)]);
     }
+
     let register = client.register().await;
     let register =
         register.with_context(|| format!("cannot read the registered keys of {name}"))?;
@@ -66,7 +68,8 @@ pub(super) async fn key_ring(connection: &Connection) -> anyhow::Result<Vec<Find
 }
 
 fn compare(name: &str, ring: Option<&KeyRing>, register: &Register) -> Finding {
-    let (check, keys) = (Check::KeyRing, register.keys());
+    let check = Check::KeyRing;
+    let keys = register.keys();
     let missing = keys
         .iter()
         .filter(|key| !ring.is_some_and(|ring| ring.holds(key)));
@@ -77,6 +80,7 @@ fn compare(name: &str, ring: Option<&KeyRing>, register: &Register) -> Finding {
                       current ring (docs/guides/tenant-keys.md)";
         return check.failed(message, action);
     }
+
     let Some(ring) = ring else {
         let action = "pass an application's configuration to --client, or create a key: \
                       docs/guides/tenant-keys.md";
@@ -85,6 +89,7 @@ fn compare(name: &str, ring: Option<&KeyRing>, register: &Register) -> Finding {
             action,
         );
     };
+
     match ring.current().map(|key| key.id()) {
         _ if keys.is_empty() => {
             check.ok(format!("{name} has a key, which its first write registers"))

@@ -86,7 +86,8 @@ struct Installation<'a> {
 
 /// Runs `candor doctor`.
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
-    let (cluster, connection) = (args.cluster.clone().resolve()?, args.cluster.connection());
+    let cluster = args.cluster.clone().resolve()?;
+    let connection = args.cluster.connection();
     let policy = match &args.trust {
         Some(path) => Ok(Policy::parse(&read_text(path)?)?),
         None => configured_policy(&connection),
@@ -123,11 +124,13 @@ impl Installation<'_> {
         if let Some(location) = &self.args.anchors {
             checks.push(self.attempt(Check::Anchor, outside::daily(self, location).boxed_local()));
         }
+
         for client in &clients {
             let policy = clients::policy(client, &self.nodes);
             checks.push(self.attempt(Check::Policy, policy.boxed_local()));
             checks.push(self.attempt(Check::KeyRing, clients::key_ring(client).boxed_local()));
         }
+
         for url in &self.args.urls {
             checks.push(self.attempt(Check::Services, services::check(self, url).boxed_local()));
         }
@@ -155,6 +158,7 @@ impl Installation<'_> {
         if self.args.skip.contains(&check) {
             return Vec::new();
         }
+
         // A request that fails takes its whole timeout, and its error says more than ours.
         let problem = match tokio::time::timeout(self.cluster.timeout * 2, work).await {
             Ok(Ok(findings)) => return findings,

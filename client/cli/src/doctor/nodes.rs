@@ -99,6 +99,7 @@ impl Nodes {
         if members.is_empty() {
             return given;
         }
+
         // The given addresses may lead elsewhere than the advertised ones, as through a tunnel.
         let mut probes: Vec<_> = given.0.into_iter().filter(|it| it.id().is_some()).collect();
         probes.sort_by_key(Probe::id);
@@ -141,7 +142,8 @@ impl Nodes {
 
     fn membership(&self, view: &GetStatusResponse) -> Finding {
         let voters = view.members.iter().filter(|it| it.voter).count();
-        let (responding, members) = (self.statuses().count(), view.members.len());
+        let responding = self.statuses().count();
+        let members = view.members.len();
         let state = format!("{responding} of {members} members respond, {voters} may vote");
         match view.leader_id {
             None => Check::Nodes.failed(
@@ -190,7 +192,8 @@ impl Probe {
             let operator = cluster.to(address)?;
             // The first request includes the handshake, which would blur the clock's offset.
             operator.status().await?;
-            let (before, status) = (now(), operator.status().await?);
+            let before = now();
+            let status = operator.status().await?;
             anyhow::Ok(((before, now()), status))
         };
         let (during, response) = match timed.await {
@@ -225,6 +228,7 @@ impl Probe {
             }
         };
         let node = format!("node {}", status.node_id);
+
         // The measurements below say the same, with figures.
         let is_measured = |alarm: &&String| {
             let starts = ["this node's certificate", "the disk is nearly full"];
@@ -267,7 +271,9 @@ fn certificate(node: &str, health: &NodeHealth) -> Finding {
 
 /// Compares a node's time with the period in which it was read.
 fn clock(node: &str, time: Micros, (before, after): (Micros, Micros)) -> Finding {
-    let (time, before, after) = (time.as_millis(), before.as_millis(), after.as_millis());
+    let time = time.as_millis();
+    let before = before.as_millis();
+    let after = after.as_millis();
     let (least, direction) = match time.saturating_sub(after) {
         0 => (before.saturating_sub(time), "behind"),
         ahead => (ahead, "ahead of"),
@@ -290,7 +296,8 @@ fn clock(node: &str, time: Micros, (before, after): (Micros, Micros)) -> Finding
 }
 
 fn disk(node: &str, health: &NodeHealth) -> Finding {
-    let (free, reserve) = (health.disk_free_bytes, health.disk_reserve_bytes);
+    let free = health.disk_free_bytes;
+    let reserve = health.disk_reserve_bytes;
     let state = format!("{node} has {} free", DecimalBytes(free));
     let stops = format!(
         "{state}, and records nothing below {}",

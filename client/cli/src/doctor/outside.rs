@@ -34,7 +34,8 @@ struct Ledger<'a> {
 
 /// Checks that the anchor stores heads and time stamps.
 pub(super) async fn anchor(installation: &Installation<'_>) -> anyhow::Result<Vec<Finding>> {
-    let (ledger, mut findings) = (Ledger::open(installation).await?, Vec::new());
+    let ledger = Ledger::open(installation).await?;
+    let mut findings = Vec::new();
     if let Some(newest) = ledger.client.stored_heads(1).await?.first() {
         let message = format!(
             "the newest head was stored {} ago",
@@ -46,6 +47,7 @@ pub(super) async fn anchor(installation: &Installation<'_>) -> anyhow::Result<Ve
             Check::Anchor.failed(format!("{message}, and a newer one is overdue"), READ_LOG)
         });
     }
+
     if let (_, Some(stamp)) = ledger.client.last_timestamp().await? {
         let since = roughly(age(stamp.recorded.entry.time));
         let message = format!("the newest time stamp was stored {since} ago");
@@ -60,6 +62,7 @@ pub(super) async fn anchor(installation: &Installation<'_>) -> anyhow::Result<Ve
         let message = "the policy names a time-stamp authority, but the ledger has no time stamp";
         findings.push(Check::Anchor.failed(message, READ_LOG));
     }
+
     if findings.is_empty() && installation.args.anchors.is_none() {
         findings.push(Check::Anchor.unknown(
             "the ledger has no witnessed head and no time stamp",
@@ -75,17 +78,17 @@ pub(super) async fn daily(
     installation: &Installation<'_>,
     location: &str,
 ) -> anyhow::Result<Vec<Finding>> {
-    let (ledger, storage) = (
-        Ledger::open(installation).await?,
-        Storage::open(location, false)?,
-    );
+    let ledger = Ledger::open(installation).await?;
+    let storage = Storage::open(location, false)?;
     let days = [now().0, now().0.saturating_sub(DAILY_GRACE_US)];
     for day in days.map(|time| Day::of(Micros(time))) {
         let name = format!("{day}.{CHECKPOINT_EXTENSION}");
         let Some(note) = storage.read(&name).await? else {
             continue;
         };
-        let (place, newest) = (storage.describe(&name), ledger.tree());
+
+        let place = storage.describe(&name);
+        let newest = ledger.tree();
         let linked = match Head::parse_prefix(&String::from_utf8_lossy(&note)) {
             Ok(head) => match ledger.client.link_trees(&newest, &head).await {
                 Err(error) if error.fault() == candor_client::Fault::World => {
@@ -110,7 +113,8 @@ pub(super) async fn daily(
 /// Checks that each of the policy's witnesses keeps cosigning, and that enough of them do.
 pub(super) async fn witnesses(installation: &Installation<'_>) -> anyhow::Result<Vec<Finding>> {
     let ledger = Ledger::open(installation).await?;
-    let (heads, policy) = (ledger.client.stored_heads(HEADS_MAX).await?, ledger.policy);
+    let heads = ledger.client.stored_heads(HEADS_MAX).await?;
+    let policy = ledger.policy;
     if policy.witnesses().is_empty() {
         return Ok(vec![if heads.is_empty() {
             let message = "nobody outside the operator cosigns this ledger";
@@ -120,6 +124,7 @@ pub(super) async fn witnesses(installation: &Installation<'_>) -> anyhow::Result
             Check::Witnesses.unknown(message, "pass the auditors' policy to --trust")
         }]);
     }
+
     let mut findings = Vec::new();
     for witness in policy.witnesses() {
         let is_cosigned = |stored: &&StoredHead| {
@@ -133,7 +138,9 @@ pub(super) async fn witnesses(installation: &Installation<'_>) -> anyhow::Result
             );
             continue;
         };
-        let (size, since) = (newest.head.size, roughly(age(newest.time)));
+
+        let size = newest.head.size;
+        let since = roughly(age(newest.time));
         let message = format!("{name} cosigned {size} entries {since} ago");
         findings.push(if ledger.is_current(newest, installation).await? {
             Check::Witnesses.ok(message)
@@ -141,6 +148,7 @@ pub(super) async fn witnesses(installation: &Installation<'_>) -> anyhow::Result
             Check::Witnesses.warning(format!("{message}, and has fallen behind"), READ_LOG)
         });
     }
+
     if policy.witnessed().is_some() {
         findings.extend(
             ledger
@@ -186,7 +194,8 @@ impl<'a> Ledger<'a> {
     }
 
     async fn check_quorum(&self, within: Duration) -> anyhow::Result<Option<Finding>> {
-        let (tree, options) = (self.tree(), AnchorOptions::default());
+        let tree = self.tree();
+        let options = AnchorOptions::default();
         let last = tree.size.last().unwrap_or_default();
         let size = self
             .client
@@ -203,7 +212,8 @@ impl<'a> Ledger<'a> {
     /// Returns whether an entry beyond `covered` has waited for longer than `within`.
     async fn is_overdue(&self, covered: TreeSize, within: Duration) -> anyhow::Result<bool> {
         // Entries ascend by time, so this finds the first that may still wait.
-        let (mut low, mut high) = (covered.0, self.checkpoint.size().0);
+        let mut low = covered.0;
+        let mut high = self.checkpoint.size().0;
         while low < high {
             let middle = low.midpoint(high);
             if age(self.client.entry(Seq(middle)).await?.entry.time) > within {

@@ -159,7 +159,8 @@ impl Report {
             counts.collect::<Vec<_>>().join(", ")
         ));
         for finding in &self.0 {
-            let (status, check) = (finding.status.name(), finding.check.name());
+            let status = finding.status.name();
+            let check = finding.check.name();
             text.push(format_args!(
                 "{status:8} {check:13} {}",
                 escaped(&finding.message)

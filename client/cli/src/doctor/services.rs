@@ -20,6 +20,7 @@ pub(super) async fn check(
     let name = format!("{}{}", url.origin().ascii_serialization(), url.path());
     let ca = installation.cluster.tls.as_ref().map(|tls| &*tls.ca);
     let mut response = get(installation, url, ca).await;
+
     // A service that browsers use may have a public certificate.
     if response.is_err() && ca.is_some() && url.scheme() == "https" {
         response = get(installation, url, None).await.or(response);
@@ -38,6 +39,7 @@ pub(super) async fn check(
     if let Some(der) = tls.and_then(TlsInfo::peer_certificate) {
         findings.push(certificates::judge(&name, certificates::validity(der)?));
     }
+
     let status = response.status();
     findings.push(if status.is_success() {
         Check::Services.ok(format!("{name} is healthy"))

@@ -104,6 +104,7 @@ impl Change {
         } else {
             self.hosts.place(&mut plan, &self.nodes)?;
         }
+
         if let Some(before) = before {
             plan.note_membership_since(before);
         }
@@ -111,6 +112,7 @@ impl Change {
             let problem = "a deployment needs nodes: name their hosts, usually three";
             return Err(Usage(problem.to_owned()));
         }
+
         for (role, name) in &self.aliases {
             plan.aliases.entry(*role).or_default().insert(name.clone());
         }
@@ -121,6 +123,7 @@ impl Change {
                 "`{name}` cannot be both a node and an alias of all nodes, which could then pass for it"
             )));
         }
+
         plan.applications.extend(self.applications.clone());
         if plan.applications.is_empty() {
             plan.applications.insert("app".to_owned());
@@ -129,6 +132,7 @@ impl Change {
             let fields = fields.split(',').map(str::trim).filter(|it| !it.is_empty());
             plan.permanent_fields = fields.map(str::to_owned).collect();
         }
+
         plan.upstream = self.upstream.clone().unwrap_or(plan.upstream);
         plan.backup_to = self.backup_to.clone().or(plan.backup_to);
         plan.anchors_to = self.anchors_to.clone().or(plan.anchors_to);
@@ -158,6 +162,7 @@ impl Change {
                            one, pass its directory as `--folder`";
             return Err(Usage(problem.to_owned()));
         };
+
         let mut id = [0; 16];
         fill_random(&mut id);
         Ok(Plan {
@@ -229,6 +234,7 @@ impl HostFlags {
         for name in &self.remove {
             take(plan, name)?;
         }
+
         for (old, new) in &self.replace {
             let roles = take(plan, old)?.roles;
             if plan.host(new).is_some() {
@@ -238,12 +244,14 @@ impl HostFlags {
                 plan.assign(new, role);
             }
         }
+
         for (at, name) in nodes.iter().enumerate() {
             if nodes.iter().take(at).any(|earlier| earlier == name) {
                 return Err(Usage(format!("node `{name}` is named twice")));
             }
             plan.assign(name, Role::Node);
         }
+
         let shared = self.services.as_ref();
         let gateways = self.gateway.iter().map(Some);
         let gateways = gateways.chain([shared.filter(|_| self.gateway.is_empty())]);
@@ -275,12 +283,14 @@ impl ChartFlags {
         let Some(replicas) = self.replicas.or(plan.hosts.is_empty().then_some(3)) else {
             return;
         };
+
         // The chart's `nodeNumbers` decide the IDs, so these are only the numbers of the pods.
         (plan.hosts, plan.last_node_id) = (Vec::new(), 0);
         let domain = plan.service_name("-nodes");
         for pod in 1..=replicas {
             plan.assign(&format!("{}-{pod}.{domain}", plan.release), Role::Node);
         }
+
         for role in Role::SERVICES {
             plan.assign(&plan.service_name(&format!("-{}", role.name())), role);
         }

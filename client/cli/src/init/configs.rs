@@ -25,7 +25,9 @@ pub(super) fn read_policy(tree: &Tree<'_>, plan: &Plan) -> anyhow::Result<Option
         );
         return Ok(None);
     }
-    let (text, origin) = (tree.text(POLICY)?, plan.origin.as_str());
+
+    let text = tree.text(POLICY)?;
+    let origin = plan.origin.as_str();
     let has_keys = |line: &str| line.split_whitespace().take(2).eq(["keyset", origin]);
     ensure!(
         text.lines().any(has_keys),
@@ -55,6 +57,7 @@ pub(super) fn client(plan: &Plan, tenant: &str, token: &str, checkpoint: &str) -
     let url = |host: &Host, port| format!("https://{}", host.address(port));
     let endpoints = plan.hosts_of(Role::Node).map(|it| url(it, CLIENT_PORT));
     let mut text = Lines::default();
+
     // JSON's strings and lists are also TOML's.
     let mut set = |key: &str, value| text.push(format_args!("{key} = {value}"));
     set("endpoints", json!(endpoints.collect::<Vec<_>>()));
@@ -111,7 +114,8 @@ copy = {copy}
 }
 
 pub(super) fn gateway(plan: &Plan, host: &Host, has_key: bool) -> String {
-    let (listen, routes) = (host.listen(7480), gateway_routes(plan, has_key));
+    let listen = host.listen(7480);
+    let routes = gateway_routes(plan, has_key);
     format!(
         r#"# `candor gateway example` explains every key.
 listen = "{listen}"
@@ -150,7 +154,8 @@ upstream = {upstream}
 
 pub(super) fn anchor(plan: &Plan, host: &Host) -> String {
     let [listen, index] = [7390, INDEX_PORT].map(|port| host.listen(port));
-    let (name, daily) = (&host.name, daily(plan, "/var/lib/candor-anchor/anchors"));
+    let name = &host.name;
+    let daily = daily(plan, "/var/lib/candor-anchor/anchors");
     format!(
         r#"# `candor anchor example` shows how to add witnesses and time stamps.
 client = "client.toml"

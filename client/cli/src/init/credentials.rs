@@ -38,6 +38,7 @@ pub(super) fn create_keys(
             tree.path(name).display()
         );
     }
+
     check_keys(tree, plan)?;
     if let Some(path) = upstream_key {
         store_upstream_key(tree, path)?;
@@ -50,6 +51,7 @@ pub(super) fn create_keys(
         let key = TenantKey::generate(&plan.tenant, &mut fill_random)?;
         tree.create(TENANT_KEY, &key.to_secret_text())?;
     }
+
     for (file, key, name) in [
         (CA, CA_KEY, certs::CA_NAME),
         (CLIENT_CA, CLIENT_CA_KEY, certs::CLIENT_CA_NAME),
@@ -59,6 +61,7 @@ pub(super) fn create_keys(
             tree.create(file, &certs::ca_params(name)?.self_signed(&key)?.pem())?;
         }
     }
+
     if !tree.has(TOKENS)? {
         tree.create(TOKENS, "")?;
     }
@@ -81,7 +84,8 @@ fn check_keys(tree: &Tree<'_>, plan: &Plan) -> anyhow::Result<()> {
         (LOG_KEY, origin, &plan.origin),
         (TENANT_KEY, tenant, &plan.tenant),
     ] {
-        let (path, found) = (tree.path(name), found.unwrap_or(wanted));
+        let path = tree.path(name);
+        let found = found.unwrap_or(wanted);
         let path = path.display();
         ensure!(found == wanted, "`{path}` is for `{found}`, not `{wanted}`");
     }
@@ -128,6 +132,7 @@ pub(super) fn issue_tokens(tree: &mut Tree<'_>, plan: &Plan) -> anyhow::Result<(
             issue_token(tree, &file, name, (&plan.tenant, "gateway"))?;
         }
     }
+
     for (host, role) in plan.processes() {
         if let Some(grant) = role.grant(plan) {
             issue_token(tree, &host.file(role, "token"), role.name(), grant)?;
@@ -148,12 +153,14 @@ fn issue_token(
     if !tree.has(file)? {
         let mut random = [0; 32];
         fill_random(&mut random);
-        let (token, text) = (new_token(random), tree.text(TOKENS)?);
+        let token = new_token(random);
+        let text = tree.text(TOKENS)?;
         let lines: String = text.lines().flat_map(|line| [line, "\n"]).collect();
         // The hash comes first: without its token it is harmless, and the next run starts over.
         tree.replace(TOKENS, lines + &line(&token))?;
         tree.create(file, &format!("{token}\n"))?;
     }
+
     let hash = first_word(&line(tree.text(file)?.trim())).to_owned();
     let hashes = tree.written.tokens.entry(file.to_owned()).or_default();
     hashes.insert(hash);
@@ -173,18 +180,21 @@ pub(super) fn issue_certificates(
 ) -> anyhow::Result<()> {
     for (host, role) in plan.processes().filter(|(_, role)| role.serves()) {
         let (certificate, key) = role.tls_files();
-        let (certificate, key) = (host.file(role, certificate), host.file(role, key));
+        let certificate = host.file(role, certificate);
+        let key = host.file(role, key);
         let names = certificate_names(plan, host, role);
         if tree.is_edited(&certificate)? {
             tree.not_renewed.extend(renew.then_some(certificate));
             continue;
         }
+
         let is_current = tree.has(&certificate)?
             && tree.has(&key)?
             && tree.written.certificates.get(&certificate) == Some(&names);
         if is_current && !renew {
             continue;
         }
+
         let needed =
             "new certificates need the CA's key: bring it back, and run `candor init` again";
         let authority = certs::load_ca(&tree.path(CA)).context(needed)?;

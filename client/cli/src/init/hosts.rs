@@ -31,6 +31,7 @@ pub(super) fn write(tree: &mut Tree<'_>, plan: &Plan, policy: Option<&str>) -> a
             write_service(tree, plan, host, role)?;
         }
     }
+
     for host in plan.hosts.iter().filter(|_| has_units) {
         write_installer(tree, plan, host)?;
     }
@@ -65,6 +66,7 @@ fn write_client(
     if role.needs_tenant_key() {
         tree.copy_key(TENANT_KEY, &file("tenant.key"))?;
     }
+
     if role == Role::Gateway && tree.has(UPSTREAM_KEY)? {
         tree.copy(UPSTREAM_KEY, &file("upstream.key"))?;
     }
@@ -91,6 +93,7 @@ fn write_service(tree: &mut Tree<'_>, plan: &Plan, host: &Host, role: Role) -> a
     for (name, text) in units {
         tree.put(&file(name), text)?;
     }
+
     if role == Role::Gateway {
         let config = configs::gateway(plan, host, tree.has(UPSTREAM_KEY)?);
         tree.put(&file("gateway.toml"), config)?;
@@ -112,6 +115,7 @@ fn write_installer(tree: &mut Tree<'_>, plan: &Plan, host: &Host) -> anyhow::Res
     ] {
         tree.put(&format!("{directory}/{name}"), text)?;
     }
+
     let script = tree.path(&format!("{directory}/install"));
     let set = fs::set_permissions(&script, Permissions::from_mode(0o700));
     set.with_context(|| format!("cannot make `{}` executable", script.display()))

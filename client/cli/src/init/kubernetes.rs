@@ -34,6 +34,7 @@ fn secrets(tree: &Tree<'_>, plan: &Plan, has_key: bool) -> anyhow::Result<Vec<Va
     ] {
         items.push(secret(tree, plan, suffix, &[(key, file)])?);
     }
+
     for (host, role) in plan.processes().filter(|(_, role)| *role != Role::Node) {
         let token = host.file(role, "token");
         let mut files = vec![("token", token.as_str())];
@@ -51,7 +52,8 @@ fn certificates(tree: &Tree<'_>, plan: &Plan) -> anyhow::Result<Vec<Value>> {
         let pod = host.node_id.map(|pod| pod.to_string());
         let suffix = format!("{}-tls", pod.as_deref().unwrap_or(role.name()));
         let (certificate, key) = role.tls_files();
-        let (certificate, key) = (host.file(role, certificate), host.file(role, key));
+        let certificate = host.file(role, certificate);
+        let key = host.file(role, key);
         let files = [("tls.crt", certificate.as_str()), ("tls.key", &key)];
         items.push(secret(tree, plan, &suffix, &files)?);
     }

@@ -68,6 +68,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> anyhow::Result<ExitC
     if Plan::read(folder)?.is_none() {
         arguments.change.apply(None)?;
     }
+
     let cannot = || format!("cannot write to `{}`", folder.display());
     file::create_private_directory(folder).with_context(cannot)?;
     let lock = file::lock(&folder.join(".lock")).with_context(cannot)?;
@@ -82,6 +83,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> anyhow::Result<ExitC
     for directory in arguments.change.departures(before.as_ref(), &plan) {
         credentials::retire(&mut tree, &directory)?;
     }
+
     // From here on, a run without arguments finishes an interrupted one.
     plan.save(&tree)?;
     let written = write(&mut tree, &plan, policy.as_deref(), arguments.renew);

@@ -14,6 +14,7 @@ pub(super) fn host(text: &str) -> Result<String, String> {
         let expected = "the address at which other hosts reach this one";
         return checked(&address.to_string(), is_valid, expected);
     }
+
     let name = text.to_ascii_lowercase();
     // In a URL, a name that ends in such a label is an IPv4 address.
     let is_numeric = |label: &str| match label.strip_prefix("0x") {

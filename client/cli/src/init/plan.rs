@@ -91,7 +91,8 @@ impl Plan {
     /// Stores the plan, with what the tree has written so far.
     pub(super) fn save(&mut self, tree: &Tree<'_>) -> anyhow::Result<()> {
         self.written.clone_from(&tree.written);
-        let (path, text) = (tree.path(FILE), serde_json::to_string_pretty(self)? + "\n");
+        let path = tree.path(FILE);
+        let text = serde_json::to_string_pretty(self)? + "\n";
         let saved = AtomicWrite::new(&path).private().write(text);
         saved.with_context(|| format!("cannot write `{}`", path.display()))
     }
@@ -119,6 +120,7 @@ impl Plan {
                 roles: BTreeSet::new(),
             });
         }
+
         for host in &mut self.hosts {
             if host.name != name {
                 // There is only one of each of the other roles, so it moves.

@@ -50,18 +50,21 @@ impl Report<'_> {
     }
 
     pub(super) fn text(&self) -> String {
-        let (mut text, folder) = (Lines::default(), self.tree.root.display());
+        let mut text = Lines::default();
+        let folder = self.tree.root.display();
         match self.tree.changed.len() {
             0 => text.push(format_args!("`{folder}` is up to date\n")),
             1 => text.push(format_args!("wrote 1 file to `{folder}`\n")),
             count => text.push(format_args!("wrote {count} files to `{folder}`\n")),
         }
+
         let hosts = self.plan.hosts.iter();
         table(&mut text, hosts.map(|it| (it.name.clone(), roles(it))));
         let steps = self.steps();
         if !steps.is_empty() {
             text.push("\nNext:");
         }
+
         for (number, step) in (1..).zip(steps) {
             text.push(format_args!("  {number}. {step}"));
         }
@@ -89,6 +92,7 @@ impl Report<'_> {
             let step = format!("no earlier node is left, so restore a backup: see {RECOVERY}");
             return vec![step];
         }
+
         let mut steps = Vec::from_iter(self.distribution());
         if !self.has_policy {
             let folder = quoted(&self.tree.root.display().to_string());
@@ -129,6 +133,7 @@ impl Report<'_> {
                 )
             });
         }
+
         let is_due = |host: &&Host| {
             if self.has_policy {
                 self.is_changed(host)
@@ -142,30 +147,36 @@ impl Report<'_> {
             Platform::Systemd => "run its `install` there as root",
             _ => "start its container",
         };
-        let (directory, list) = (self.path("hosts/HOST"), names.join(" "));
+        let directory = self.path("hosts/HOST");
+        let list = names.join(" ");
         let step = format!("copy `{directory}` to each of these hosts, and {action}:\n     {list}");
         (!names.is_empty()).then_some(step)
     }
 
     fn warnings(&self) -> Vec<String> {
-        let (plan, mut warnings) = (self.plan, Vec::new());
+        let plan = self.plan;
+        let mut warnings = Vec::new();
         for name in &self.tree.conflicts {
-            let (path, proposal) = (self.path(name), self.path(&format!("proposed/{name}")));
+            let path = self.path(name);
+            let proposal = self.path(&format!("proposed/{name}"));
             warnings.push(format!(
                 "`{path}` has your edits and was not updated: merge `{proposal}` into it, then delete that"
             ));
         }
+
         for name in &self.tree.not_renewed {
             let path = self.path(name);
             warnings.push(format!(
                 "`{path}` is your own and was not renewed: replace it, or delete it to get a new one"
             ));
         }
+
         if self.has_policy && (1..=plan.leaving.len()).contains(&self.staying()) {
             warnings.push(format!(
                 "without the nodes that leave, the cluster has no majority: if they are lost, see {RECOVERY}"
             ));
         }
+
         match plan.hosts_of(Role::Node).count() {
             1 | 2 => warnings.push("with fewer than three nodes, none may fail".to_owned()),
             count if count % 2 == 0 => warnings.push(format!(
@@ -174,6 +185,7 @@ impl Report<'_> {
             )),
             _ => {}
         }
+
         for host in plan.hosts_of(Role::Node) {
             if host.roles.iter().any(|role| role.needs_tenant_key()) {
                 let name = &host.name;
@@ -182,6 +194,7 @@ impl Report<'_> {
                 ));
             }
         }
+
         for (role, destination, flag) in [
             (Role::Backup, &plan.backup_to, "--backup-to"),
             (Role::Anchor, &plan.anchors_to, "--anchors-to"),
@@ -210,7 +223,8 @@ impl Report<'_> {
     }
 
     fn is_changed(&self, host: &Host) -> bool {
-        let (mut changed, directory) = (self.tree.changed.iter(), host.directory());
+        let mut changed = self.tree.changed.iter();
+        let directory = host.directory();
         changed.any(|name| Path::new(name).starts_with(&directory))
     }
 

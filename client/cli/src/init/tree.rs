@@ -109,8 +109,10 @@ impl<'a> Tree<'a> {
     /// Creates or updates a derived file. If it has been edited, it stays, and a new version goes to
     /// `proposed/`.
     pub(super) fn put(&mut self, name: &str, bytes: impl AsRef<[u8]>) -> anyhow::Result<()> {
-        let (wanted, found) = (digest(bytes.as_ref()), self.digest_of(name)?);
-        let (recorded, proposal) = (self.written.digests.get(name), format!("proposed/{name}"));
+        let wanted = digest(bytes.as_ref());
+        let found = self.digest_of(name)?;
+        let recorded = self.written.digests.get(name);
+        let proposal = format!("proposed/{name}");
         if found.as_ref() == Some(&wanted) {
             // It is up to date.
         } else if found.is_none() || found.as_ref() == recorded {
@@ -165,6 +167,7 @@ impl<'a> Tree<'a> {
             fs::rename(self.path(name), to).with_context(|| self.cannot("move", name))?;
             self.retired = Some(directory);
         }
+
         let stays = |path: &String| !Path::new(path).starts_with(name);
         self.written.tokens.retain(|path, _| stays(path));
         self.written.certificates.retain(|path, _| stays(path));

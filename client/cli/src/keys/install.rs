@@ -34,7 +34,8 @@ pub(crate) fn install(log_key: &Path, folder: &Path) -> anyhow::Result<String> {
 
 /// Writes an encrypted copy of the log's key file.
 pub(super) fn encrypt(file: &Path, passphrase_file: &Path, out: &Path) -> anyhow::Result<()> {
-    let (text, passphrase) = (read_secret(file)?, read_secret(passphrase_file)?);
+    let text = read_secret(file)?;
+    let passphrase = read_secret(passphrase_file)?;
     SigningKeys::parse_secret_text(&text).with_context(|| format!("`{}`", file.display()))?;
     let passphrase = encrypted::passphrase_in(&passphrase)
         .with_context(|| format!("`{}`", passphrase_file.display()))?;

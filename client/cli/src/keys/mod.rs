@@ -149,6 +149,7 @@ fn generate(
             return Err(Usage(format!("`{flag}` cannot be used with this `--purpose`")).into());
         }
     }
+
     let text = match purpose {
         Purpose::Attest => AttestKey::generate(&mut fill_random)?.to_secret_text(),
         Purpose::Log => {
@@ -172,6 +173,7 @@ fn export_public(file: &Path) -> anyhow::Result<()> {
         let line = format!("ed25519 {}", hex::encode(key.public_key().as_bytes()));
         return write_data(line.as_bytes(), true);
     }
+
     let keys =
         SigningKeys::parse_secret_text(&text).with_context(|| format!("`{}`", file.display()))?;
     let set = keys.key_set();

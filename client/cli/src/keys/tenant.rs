@@ -123,6 +123,7 @@ async fn rotate(connection: &Connection, lost: &[String]) -> anyhow::Result<Stri
     let (ring, client) = (file.read()?, connection.client()?);
     let current = Arc::clone(ring.current().ok_or(KeyError::Auditor)?);
     let register = register_of(&client).await?;
+
     // A rotation from an outdated copy would leave nobody with all keys.
     let is_missing = |key: &&RegisteredKey| !ring.holds(key) && !lost.contains(&key.id);
     let missing = register.keys().iter().filter(is_missing);
@@ -130,6 +131,7 @@ async fn rotate(connection: &Connection, lost: &[String]) -> anyhow::Result<Stri
     LostKeys::explain(Gap::ensure_no_missing_key(&missing).map_err(Into::into))?;
     let next = file.next_key(ring.tenant())?;
     let ring = ring.with_last(Arc::clone(&next))?;
+
     // The ring has the key before the ledger demands it, and writes with it only afterwards.
     file.write(&ring.clone().with_last(current)?)?;
     register_all(&client, &register, &ring).await?;
@@ -158,13 +160,15 @@ async fn register(connection: &Connection, given: Option<&Path>) -> anyhow::Resu
     if let Some(given) = given {
         let file = RingFile::lock(&path, wrapping)?;
         let merged = merge(file.read()?, &keys).with_context(|| {
-            let (given, tenant) = (given.display(), client.tenant());
+            let given = given.display();
+            let tenant = client.tenant();
             format!("`{given}` does not fit the key ring of tenant `{tenant}`")
         })?;
         if let Some(ring) = merged {
             file.write(&ring)?;
         }
     }
+
     register_all(&client, &register, &keys).await?;
     // Once there is a key, the client's own no longer registers itself.
     if let Some(own) = own.filter(|_| register.keys().is_empty()) {
@@ -213,6 +217,7 @@ async fn retire(client: &Client, id: String) -> anyhow::Result<String> {
     if !register.is_usable(&id) {
         return Ok(headline);
     }
+
     let own = client.key_ring().and_then(KeyRing::current);
     let is_other = |key: &RegisteredKey| key.id != id && register.is_usable(&key.id);
     ensure!(
@@ -245,7 +250,8 @@ async fn show(
     output: Output,
 ) -> anyhow::Result<ExitCode> {
     let found = client.register().await?;
-    let (register, ring) = (found.clone().unwrap_or_default(), client.key_ring());
+    let register = found.clone().unwrap_or_default();
+    let ring = client.key_ring();
     let current = ring.and_then(KeyRing::current).map(|key| key.id());
     let registered = register.keys().iter().map(|key| {
         let is_usable = register.is_usable(&key.id);
@@ -262,10 +268,8 @@ async fn show(
         json!({ "id": id, "state": state, "in_ring": is_held, "writes": writes })
     });
     let setting = |value: bool| register.exists().then_some(value);
-    let (strict, fold_case) = (
-        setting(register.is_strict()),
-        setting(register.folds_case()),
-    );
+    let strict = setting(register.is_strict());
+    let fold_case = setting(register.folds_case());
     let fields = json!({
         "tenant": client.tenant(), "can_register": found.is_some(),
         "keys": listed.collect::<Vec<_>>(), "strict": strict, "fold_case": fold_case,
@@ -275,6 +279,7 @@ async fn show(
         if let Some(headline) = &headline {
             text.push(format_args!("{headline}\n"));
         }
+
         text.push(format_args!("tenant     {}", escaped(client.tenant())));
         for (writes, id, state, is_held) in &keys {
             let note = match (writes, is_held) {
@@ -284,6 +289,7 @@ async fn show(
             };
             text.push(format_args!("key        {id}  {state}{note}"));
         }
+
         match strict.zip(fold_case) {
             Some((strict, fold_case)) => {
                 text.push(format_args!("strict     {strict}\nfold case  {fold_case}"));

@@ -83,7 +83,8 @@ pub(crate) struct RevokeArgs {
 /// Creates a token, appends its hash to the token file, and writes the token to `--out` or prints
 /// it.
 pub(super) fn create(args: &TokenArgs) -> anyhow::Result<()> {
-    let (tenant, actor) = (&args.tenant, &args.actor);
+    let tenant = &args.tenant;
+    let actor = &args.actor;
     for (flag, name) in [("--tenant", tenant), ("--actor", actor)] {
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
             let error =
@@ -91,6 +92,7 @@ pub(super) fn create(args: &TokenArgs) -> anyhow::Result<()> {
             return Err(Usage(error).into());
         }
     }
+
     let rights = args
         .rights
         .split(',')
@@ -105,12 +107,14 @@ pub(super) fn create(args: &TokenArgs) -> anyhow::Result<()> {
     };
     let line = format!("{}{}\n", line.trim_end(), format_limits(args));
     Tokens::parse(&line)?;
+
     let newline =
         missing_newline(&args.file).with_context(|| format!("`{}`", args.file.display()))?;
     // Write the token first, so that a failure cannot leave a hash whose token is lost.
     if let Some(out) = &args.out {
         write_secret(out, &format!("{token}\n"))?;
     }
+
     append(&args.file, &format!("{newline}{line}"))
         .with_context(|| format!("cannot write `{}`", args.file.display()))?;
     if args.out.is_none() && args.certificate_name.is_none() {
@@ -128,6 +132,7 @@ pub(super) fn revoke(args: &RevokeArgs) -> anyhow::Result<()> {
         if let Some(token) = &token {
             return is_line_of(line, token.trim());
         }
+
         let words: Vec<&str> = line.split_ascii_whitespace().collect();
         let [credential, tenant, actor, ..] = words[..] else {
             return false;
@@ -144,6 +149,7 @@ pub(super) fn revoke(args: &RevokeArgs) -> anyhow::Result<()> {
     if revoked.is_empty() {
         bail!("`{}` has no matching token", file.display());
     }
+
     // Follow symlinks and keep the owner. Otherwise a node might be unable to read the new file and
     // keep using the old tokens.
     let file = &fs::canonicalize(file)?;

@@ -67,6 +67,7 @@ async fn recover(args: &RecoverArgs, output: Output) -> anyhow::Result<ExitCode>
     if args.force_new_cluster {
         survivor.force_new_cluster().await?;
     }
+
     let fields = json!({
         "entries": size,
         "raft_log": { "term": term, "index": index },

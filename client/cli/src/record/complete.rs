@@ -128,6 +128,7 @@ impl EvidenceArgs {
                 "--no-anchors does not apply: a checker's head is what proves completeness";
             return Err(Usage(problem.to_owned()).into());
         }
+
         let options =
             IndexOptions::new(self.endpoint(connection)?).anchors(self.anchors.options()?);
         let has_checker = client.policy().witnesses().iter().any(|it| it.is_checker);
@@ -174,7 +175,8 @@ fn print(
     let matches = report.matches.as_deref().unwrap_or_default();
     let newest = file.entries.iter().rev();
     let newest = newest.filter(|entry| matches.binary_search(&entry.index).is_ok());
-    let (mut entries, mut text) = (Vec::new(), Lines::default());
+    let mut entries = Vec::new();
+    let mut text = Lines::default();
     for source in newest.take(find.limit) {
         entries.push(serde_json::from_str::<serde_json::Value>(&source.line)?);
         text.push((find.format_match)(&Recorded {
@@ -184,6 +186,7 @@ fn print(
             sealed: None,
         }));
     }
+
     let fields = json!({
         "entries": entries,
         "more": matches.len() > find.limit,
@@ -213,6 +216,7 @@ fn print(
                 report.erasures.len()
             ));
         }
+
         report.summary().iter().for_each(|line| text.push(line));
         if report.recomputed_by.is_empty() && !file.outside.heads.is_empty() {
             text.push("the file has cosigned heads: the auditor's policy may list a checker among their signers");

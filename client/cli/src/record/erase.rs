@@ -78,12 +78,14 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         for value in &erasure.erased {
             text.push(format_args!("erased     {}", value.description));
         }
+
         if let Some(last) = erasure.erased.last().filter(|_| args.person.is_none()) {
             text.push(recorded_text(&last.recorded));
         }
         for item in &erasure.remaining {
             text.push(format_args!("remains    {item}"));
         }
+
         text.push("remains    anything in a backup, until its next run");
         for gap in &erasure.not_covered {
             text.push(format_args!("not covered: {gap}"));
@@ -127,6 +129,7 @@ async fn erase_subject(client: &Client, text: &str, args: &Arguments) -> anyhow:
     if !erasure.erased.is_empty() {
         return Ok(erasure);
     }
+
     match erasure
         .remaining
         .iter()

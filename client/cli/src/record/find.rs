@@ -77,6 +77,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
             let problem = "`--lost-key` cannot be used with `--evidence`: a proof needs all keys";
             return Err(Usage(problem.to_owned()).into());
         }
+
         let is_by_name = args.observed_model.is_none() && args.from.or(args.to).is_none();
         let find = Find {
             search: is_by_name.then(|| args.search()),
@@ -86,14 +87,17 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         };
         return args.proof.run(path, &find, output);
     }
+
     let queries = args.queries()?;
-    let (mut matches, mut size) = (Vec::new(), None);
+    let mut matches = Vec::new();
+    let mut size = None;
     let (more, retracted) = session::block_on(async {
         let client = args.connection.client()?.with_lost_keys(&args.lost.ids);
         for query in &queries {
             let covered = LostKeys::explain(args.collect(&client, query, &mut matches).await)?;
             size = size.or(covered);
         }
+
         matches.sort_by_key(|recorded| Reverse(recorded.seq()));
         matches.dedup_by_key(|recorded| recorded.seq());
         let more = matches.len() > args.limit;
@@ -120,6 +124,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
             let mark = retracted.get(&recorded.seq()).map_or("", |_| "  retracted");
             text.push(format_args!("{}{mark}", format_match(recorded)));
         }
+
         let suffix = if more {
             "; more match, raise --limit to see them"
         } else {
@@ -163,6 +168,7 @@ impl Arguments {
             let by_observed = observed.map(|name| (rest, Some(name)));
             return Ok([(search, None)].into_iter().chain(by_observed).collect());
         }
+
         if self.from.or(self.to).is_none() {
             let filters = "--decision, --trace, --person, --model, --observed-model, --actor, --kind, --from or --to";
             return Err(Usage(format!("pass at least one filter: {filters}")).into());

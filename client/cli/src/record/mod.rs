@@ -114,6 +114,7 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
     let mut fields = typed::parse(&args.kind, &schema, text.trim_start_matches('\u{feff}'))
         .map_err(|error| Usage(format!("--json: the record {error}")))?;
     typed::set(&args.kind, &schema, &mut fields, &args.fields);
+
     let subject = subject(&args.subject)?;
     // These come first, because a misspelt name also explains a missing field.
     let names: Vec<_> = fields.keys().map(String::as_str).collect();
@@ -121,6 +122,7 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
     for warning in typos.into_iter().chain(warnings::about_subject(&subject)) {
         eprintln!("warning: {warning}");
     }
+
     let mut record = NewRecord::new(subject, &args.kind, &schema, &json!(fields).to_string())?;
     for (role, path) in &args.content {
         let value = std::fs::read(path).with_context(|| format!("cannot read `{path}`"))?;
@@ -130,6 +132,7 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
         };
         record = record.with(role, media_type, value);
     }
+
     let (recorded, hold) = session::block_on(async {
         let client = args.connection.client()?;
         let recorded = client.add_record(record, ChangeOptions::default()).await?;
@@ -145,12 +148,14 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
     if let Some(change) = hold {
         return print_hold(&change, output);
     }
+
     if args.schema.is_none() && !candor_records::is_known_kind(&args.kind) {
         eprintln!(
             "warning: {}",
             candor_records::unknown_kind_warning(&args.kind)
         );
     }
+
     output.print(recorded_json(&recorded), || {
         format!(
             "recorded   {}\n{}",
@@ -164,6 +169,7 @@ fn print_hold(change: &HoldChange, output: Output) -> anyhow::Result<ExitCode> {
     for warning in &change.warnings {
         eprintln!("warning: {warning}");
     }
+
     let waiting = change.waiting.iter().map(|it| {
         json!({ "seq": it.seq.0, "time": it.time.to_string(), "person": it.person, "roles": it.roles,
                 "reason": it.reason, "approver": it.approver })
@@ -172,6 +178,7 @@ fn print_hold(change: &HoldChange, output: Output) -> anyhow::Result<ExitCode> {
     if let Some(fields) = fields.as_object_mut() {
         fields.insert("waiting_erasures".to_owned(), waiting.collect());
     }
+
     output.print(fields, || {
         let mut text = Lines::default();
         text.push(format_args!("recorded   {}", change.recorded.entry.subject));

@@ -62,11 +62,13 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     if args.first > args.last {
         return Err(Usage("the first entry is after the last".to_owned()).into());
     }
+
     for (flag, name) in [("reason", &args.reason), ("approver", &args.approver)] {
         if let Some(problem) = name.as_deref().and_then(name_problem) {
             return Err(Usage(format!("--{flag} {problem}")).into());
         }
     }
+
     let (actor, tally) = session::block_on(async {
         let client = args.connection.client()?;
         let actor = args.importer(&client).await?;
@@ -103,7 +105,8 @@ impl Arguments {
             }
             Ok(entry.actor)
         };
-        let (first, last) = (actor_of(self.first).await?, actor_of(self.last).await?);
+        let first = actor_of(self.first).await?;
+        let last = actor_of(self.last).await?;
         if first != last {
             bail!(
                 "the entries are not those of one import: `{first}` added the first, and `{last}` the last"
@@ -118,7 +121,8 @@ impl Arguments {
             actor: Some(actor.to_owned()),
             ..Search::default()
         };
-        let (range, mut tally) = (Seq(self.first)..=Seq(self.last), Tally::default());
+        let range = Seq(self.first)..=Seq(self.last);
+        let mut tally = Tally::default();
         let mut page = client.find_records(&search).await?;
         if page
             .checkpoint
@@ -130,6 +134,7 @@ impl Arguments {
                 self.last
             );
         }
+
         loop {
             let entries = page.entries.iter().map(|item| &item.entry);
             let mut entries: Vec<_> = entries.filter(|it| range.contains(&it.seq)).collect();
@@ -142,6 +147,7 @@ impl Arguments {
                     .retract(&entries, reason, approver, ChangeOptions::default())
                     .await?;
             }
+
             let is_done = page
                 .entries
                 .last()
@@ -173,7 +179,8 @@ impl Tally {
         let describe = |kinds: &BTreeMap<String, u64>, what: &str| {
             let each = kinds.iter();
             let each = each.map(|(kind, count)| format!("{} {}", Count(*count), escaped(kind)));
-            let (total, each) = (Count(kinds.values().sum()), each.collect::<Vec<_>>());
+            let total = Count(kinds.values().sum());
+            let each = each.collect::<Vec<_>>();
             if each.is_empty() {
                 return format!("{total} {what}");
             }

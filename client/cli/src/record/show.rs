@@ -73,21 +73,23 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
             escaped(&args.subject)
         );
     };
+
     args.write_files(first)?;
-    let (mut text, mut all) = (Lines::default(), Vec::new());
+    let mut text = Lines::default();
+    let mut all = Vec::new();
     let mut found = Vec::new();
     for record in &matches.records {
-        let (name, subject) = (
-            args.matching_field(record),
-            record.entry.subject.to_string(),
-        );
-        let (id, seq) = (escaped(&args.subject), record.seq());
+        let name = args.matching_field(record);
+        let subject = record.entry.subject.to_string();
+        let id = escaped(&args.subject);
+        let seq = record.seq();
         text.push(format_args!(
             "{id} is the {name} of entry {seq} in {}",
             escaped(&subject)
         ));
         found.push(json!({ "entry": seq.0, "field": name, "subject": subject }));
     }
+
     if matches.more {
         text.push("more decisions match, raise --limit to see them");
     }
@@ -99,6 +101,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         text.push(timeline.trim_end_matches('\n'));
         all.push(fields);
     }
+
     let mut fields = all.remove(0);
     if let Some(fields) = fields.as_object_mut() {
         fields.insert("matches".to_owned(), found.into());
@@ -123,6 +126,7 @@ impl Arguments {
         if let Some(subject) = &named {
             timelines.extend(self.timeline(&client, subject).await?);
         }
+
         let wants_files = self.evidence.is_some() || self.html.is_some();
         if is_subject || (wants_files && !timelines.is_empty()) {
             return Ok((timelines, Matches::default()));
@@ -139,6 +143,7 @@ impl Arguments {
                 escaped(&subjects.collect::<Vec<_>>().join(", "))
             );
         }
+
         for subject in &matches.subjects {
             timelines.extend(self.timeline(&client, subject).await?);
         }
@@ -154,6 +159,7 @@ impl Arguments {
             };
             page = client.find_records(&search).await?;
         }
+
         let mut matches = Matches::default();
         loop {
             let is_record = |item: &Recorded| matches!(item.entry.body, Body::RecordAdd(_));
@@ -167,6 +173,7 @@ impl Arguments {
                 }
                 matches.records.push(item);
             }
+
             match page.next {
                 Some(next) => page = client.find_more(&next).await?,
                 None => return Ok(matches),
@@ -197,8 +204,10 @@ impl Arguments {
         if self.evidence.is_none() && self.html.is_none() {
             return Ok(());
         }
+
         let file = session::block_on(async {
-            let (client, evidence) = (self.connection.client()?, timeline.trail.evidence(&[])?);
+            let client = self.connection.client()?;
+            let evidence = timeline.trail.evidence(&[])?;
             self.anchors.attach(&client, evidence).await
         })?;
         if let Some(path) = &self.evidence {
@@ -208,6 +217,7 @@ impl Arguments {
                 path.display()
             );
         }
+
         if let Some(path) = &self.html {
             write_file(path, timeline.page_with(&file)?.as_bytes())?;
             eprintln!("wrote {}", path.display());
@@ -222,7 +232,9 @@ async fn read_raw_streams(client: &Client, story: &mut Story) -> anyhow::Result<
         let Body::RecordAdd(record) = &event.entry.body else {
             continue;
         };
-        let (seq, role) = (event.entry.seq, "answer".to_owned());
+
+        let seq = event.entry.seq;
+        let role = "answer".to_owned();
         let remaining = story.trail.remaining_contents(seq);
         let answer = record.content.get(&role);
         if answer.is_some_and(|answer| remaining.contains(&answer.digest))

@@ -118,6 +118,7 @@ async fn create(
             &TenantKey::generate(name, &mut fill_random)?.to_secret_text(),
         )?;
     }
+
     let created = client.admin().create_tenant(name, bytes).await;
     // Nothing was written with the key yet, and it could be mistaken for the tenant's own.
     if let Some(path) = key_file.filter(|_| !matches!(created, Ok(true))) {
@@ -126,6 +127,7 @@ async fn create(
     if !created? {
         bail!("tenant `{name}` exists already");
     }
+
     let key_file = key_file.map(|path| path.display().to_string());
     let fields = json!({ "tenant": name, "quota_bytes": bytes, "tenant_key_file": key_file });
     output.print(fields, || {

@@ -70,7 +70,8 @@ struct Erased {
 }
 
 pub(super) async fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
-    let (name, client) = (&args.name, args.flags.client()?);
+    let name = &args.name;
+    let client = args.flags.client()?;
     export::check_destination(&args.export)?;
     args.anchors.options()?;
     if !args.yes {
@@ -81,6 +82,7 @@ pub(super) async fn run(args: &Arguments, output: Output) -> anyhow::Result<Exit
         ))
         .into());
     }
+
     client.admin().remove_tenant(name, &args.approver).await?;
     let unfinished = || format!("the removal of `{name}` is not finished (run the command again)");
     let (erased, digest) = erase_and_export(&client, args)
@@ -189,13 +191,15 @@ async fn erase_all(client: &Client, closed: Seq, approver: &str) -> anyhow::Resu
 /// Returns the digests that are not erased yet, each with a subject that refers to it.
 async fn stored_values(client: &Client, last: Seq) -> anyhow::Result<BTreeMap<[u8; 32], Subject>> {
     let mut range = client.range(Seq(0), last, checkpoint_with(client, last).await?)?;
-    let (mut values, progress) = (BTreeMap::new(), output::progress_bar(last.0 + 1, "entries"));
+    let mut values = BTreeMap::new();
+    let progress = output::progress_bar(last.0 + 1, "entries");
     while let Some(page) = range.page().await? {
         progress.inc(u64::try_from(page.len())?);
         for item in page {
             let RangeItem::Entry(line) = item else {
                 continue;
             };
+
             let Entry { subject, body, .. } = Entry::parse(&line)?;
             match body {
                 Body::RecordAdd(add) => {

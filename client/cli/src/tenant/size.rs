@@ -29,6 +29,7 @@ impl FromStr for Quota {
         if text == "none" {
             return Ok(Self(None));
         }
+
         let digits = text.trim_end_matches(|char: char| char.is_ascii_alphabetic());
         let unit = text.strip_prefix(digits).unwrap_or_default();
         let unit = UNITS
@@ -59,6 +60,7 @@ mod tests {
         ] {
             assert_eq!(text.parse(), Ok(Quota(bytes)), "{text}");
         }
+
         for text in [
             "",
             "GiB",

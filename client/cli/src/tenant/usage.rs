@@ -19,7 +19,8 @@ pub(super) async fn list(client: &Client, output: Output) -> anyhow::Result<Exit
     let listed: Vec<_> = tenants.iter().map(to_json).collect();
     output.print(json!({ "tenants": listed }), || {
         let row = |tenant: &Tenant| {
-            let (entries, used) = (Count(tenant.entries), BinaryBytes(used(tenant)));
+            let entries = Count(tenant.entries);
+            let used = BinaryBytes(used(tenant));
             let status = status(tenant).to_owned();
             [
                 tenant.name.clone(),
@@ -39,7 +40,8 @@ pub(super) async fn list(client: &Client, output: Output) -> anyhow::Result<Exit
 pub(super) async fn show(client: &Client, name: &str, output: Output) -> anyhow::Result<ExitCode> {
     let tenant = find(client, name).await?;
     output.print(to_json(&tenant), || {
-        let (count, size) = (Count(tenant.entries), BinaryBytes(tenant.entry_bytes));
+        let count = Count(tenant.entries);
+        let size = BinaryBytes(tenant.entry_bytes);
         let mut text = Lines::default();
         text.push(format_args!("used       {}", BinaryBytes(used(&tenant))));
         text.push(format_args!("quota      {}", quota(&tenant)));
@@ -67,7 +69,8 @@ pub(super) async fn find(client: &Client, name: &str) -> anyhow::Result<Tenant> 
 
 /// Waits until the figures are complete. A node takes about a second over each incomplete response.
 async fn counted(client: &Client) -> anyhow::Result<Vec<Tenant>> {
-    let (mut fewest, mut stalls) = (u64::MAX, 0);
+    let mut fewest = u64::MAX;
+    let mut stalls = 0;
     loop {
         let response = client.admin().tenants().await?;
         let left = response.uncounted_entries;
@@ -77,6 +80,7 @@ async fn counted(client: &Client) -> anyhow::Result<Vec<Tenant>> {
         if fewest == u64::MAX {
             eprintln!("the leader is counting: {} entries are left", Count(left));
         }
+
         (fewest, stalls) = if left < fewest {
             (left, 0)
         } else {

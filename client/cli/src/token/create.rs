@@ -75,6 +75,7 @@ pub(super) async fn run(args: &Arguments, output: Output) -> anyhow::Result<Exit
     if let Value::Object(fields) = &mut fields {
         fields.insert(name.to_owned(), value.clone().into());
     }
+
     output.print(fields, || {
         if args.out.is_some() {
             return format!(
@@ -82,6 +83,7 @@ pub(super) async fn run(args: &Arguments, output: Output) -> anyhow::Result<Exit
                 describe::caller(&Caller::of(&token))
             );
         }
+
         eprintln!(
             "created token {}: save it now, because it cannot be shown again",
             token.id
@@ -91,7 +93,8 @@ pub(super) async fn run(args: &Arguments, output: Output) -> anyhow::Result<Exit
 }
 
 fn holder(args: &Arguments, default_tenant: &str) -> Caller {
-    let (from, to) = (args.records_from, args.records_to);
+    let from = args.records_from;
+    let to = args.records_to;
     let mut holder = Caller::default();
     args.tenant
         .as_deref()

@@ -69,12 +69,15 @@ pub(super) fn list(tokens: &[Token]) -> String {
     if tokens.is_empty() {
         return "no tokens".to_owned();
     }
+
     let row = |token: &Token| {
         let caller = Caller::of(token);
-        let (expires, mut rights) = (expiry(&caller), caller.rights.join(","));
+        let expires = expiry(&caller);
+        let mut rights = caller.rights.join(",");
         if let Some(records) = &caller.period {
             rights = format!("{rights} ({})", period(records));
         }
+
         let source = token.seq.map_or_else(
             || "token file".to_owned(),
             |seq| format!("entry {seq} by {}", token.created_by),

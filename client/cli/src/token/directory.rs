@@ -34,7 +34,8 @@ impl ClientDirectory {
         holder: &Caller,
         key: Option<&Path>,
     ) -> anyhow::Result<Self> {
-        let (source_path, config) = (flags.connection.file()?, flags.settings()?);
+        let source_path = flags.connection.file()?;
+        let config = flags.settings()?;
         let source: Table = read_text(&source_path)?.parse()?;
         let created = DirBuilder::new().mode(0o700).create(path);
         created.with_context(|| format!("cannot create `{}`", path.display()))?;
@@ -50,6 +51,7 @@ impl ClientDirectory {
         if let Some(tls) = flags.connection.tls.files(Some(&source_path))? {
             directory.add_file("ca_file", "ca.crt", &read(&tls.ca)?)?;
         }
+
         let is_same_tenant = holder.tenant == config.tenant;
         if is_same_tenant {
             directory.copy(&source, &["permanent_fields"]);
@@ -87,7 +89,8 @@ impl ClientDirectory {
     }
 
     fn add_key(&mut self, path: &Path, tenant: &str) -> anyhow::Result<()> {
-        let (text, name) = (read_secret(path)?, path.display());
+        let text = read_secret(path)?;
+        let name = path.display();
         let ring = KeyRing::parse_secret_text(&text).with_context(|| {
             format!(
                 "`{name}` is not a plain tenant key (for a wrapped one, pass the tenant's \

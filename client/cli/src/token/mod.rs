@@ -131,6 +131,7 @@ async fn expire(
             "token {id} already expires at {when}, and its life cannot be extended: create a new one"
         );
     }
+
     let verb = if at.is_some() { "expires" } else { "expired" };
     output.print(describe::token_json(&token), || {
         format!("token {id} {verb} at {when}")
@@ -174,6 +175,7 @@ async fn list(
             escaped(name)
         );
     }
+
     tokens.retain(|token| is_of(token, tenant) && (all || is_active(token)));
     let listed: Vec<_> = tokens.iter().map(describe::token_json).collect();
     output.print(json!({ "tokens": listed }), || describe::list(&tokens))

@@ -82,6 +82,7 @@ pub(crate) fn free_ports(count: u16) -> u16 {
     /// The ports lie below those that `candor_local` picks for its clusters.
     const FIRST: u32 = 8_100;
     const SPAN: u32 = 3_700;
+
     /// Separates the ranges of tests that run concurrently in one process.
     static TAKEN: AtomicU32 = AtomicU32::new(0);
     let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();

@@ -94,12 +94,14 @@ fn runs_the_demo_serves_stops_reopens_and_suggests_working_commands() {
         read(folder, "err").contains("serving;")
     });
     assert!(!old.exists(), "the older cluster is still there");
+
     let printed = read(folder, "out");
     check_demo_steps(&printed);
     assert!(
         printed.contains("100\n") || printed.contains("hits       100"),
         "{printed}"
     );
+
     let to_try = commands(&printed);
     assert_eq!(to_try.len(), 3, "{printed}");
     let mut tried = Vec::new();
@@ -108,6 +110,7 @@ fn runs_the_demo_serves_stops_reopens_and_suggests_working_commands() {
         assert!(output.status.success(), "{line}\n{}", output_text(&output));
         tried.push(output_text(&output));
     }
+
     assert!(
         tried[0].contains(" WRITE ") && tried[0].contains("verified=true"),
         "{}",
@@ -118,6 +121,7 @@ fn runs_the_demo_serves_stops_reopens_and_suggests_working_commands() {
         "{}",
         tried[0]
     );
+
     let families = "  signatures  Ed25519, ML-DSA-65, SLH-DSA-SHA2-128f\n  cosigned    nodes ";
     assert!(tried[0].contains(families), "{}", tried[0]);
     assert!(tried[2].contains("PROVED"), "{}", tried[2]);
@@ -139,6 +143,7 @@ fn runs_the_demo_serves_stops_reopens_and_suggests_working_commands() {
         "nodes outlived `candor dev`: {}",
         output_text(&status)
     );
+
     let entries = fs::read_dir(folder.join(".candor-dev")).unwrap();
     let pid_file = entries
         .map(|entry| entry.unwrap().path())
@@ -228,12 +233,14 @@ fn cache_commands(folder: &Path) {
         "{}",
         output_text(&missed)
     );
+
     let set = run(&format!(
         "printf 4 | {candor} set {conditions} --ttl 1h --output json"
     ));
     assert!(set.status.success(), "{}", output_text(&set));
     let set: serde_json::Value = serde_json::from_slice(&set.stdout).unwrap();
     assert_eq!(set["entry"]["state"], "sealed");
+
     let fingerprint = set["fingerprint"].as_str().unwrap();
     let digits = &fingerprint["fingerprint:sha3-256:".len()..][..10];
 
@@ -245,6 +252,7 @@ fn cache_commands(folder: &Path) {
         let hit = run(&line);
         assert_eq!(hit.stdout, b"4", "{line}: {}", output_text(&hit));
     }
+
     let conflict = run(&format!("printf 5 | {candor} set {conditions}"));
     assert_eq!(
         conflict.status.code(),
@@ -252,6 +260,7 @@ fn cache_commands(folder: &Path) {
         "{}",
         output_text(&conflict)
     );
+
     let unknown = run(&format!("{candor} get 0123456789"));
     assert_eq!((unknown.status.code(), unknown.stdout.len()), (Some(1), 0));
 
@@ -275,6 +284,7 @@ fn cache_commands(folder: &Path) {
         output_text(&after_revocation)
     );
     point_in_time_lookups(folder, &get, &set["entry"]["seq"]);
+
     let reinstated = run(&format!("{candor} reinstate {digits} --reason settled"));
     assert!(reinstated.status.success(), "{}", output_text(&reinstated));
     assert_eq!(run(&get).stdout, b"4");
@@ -290,12 +300,14 @@ fn attest_and_prove(folder: &Path, digits: &str, seq: &serde_json::Value) {
         "{candor} keys generate --purpose attest --out auditor.key"
     ));
     assert!(key.status.success(), "{}", output_text(&key));
+
     let attested = run(&format!("{candor} attest {digits} --key auditor.key"));
     assert!(
         output_text(&attested).contains("proved"),
         "{}",
         output_text(&attested)
     );
+
     let log = output_text(&run(&format!("{candor} auditlog {digits}")));
     for word in [
         "MISS",
@@ -312,6 +324,7 @@ fn attest_and_prove(folder: &Path, digits: &str, seq: &serde_json::Value) {
             "no {word}:\n{log}"
         );
     }
+
     let checkpoint = run(&format!(
         "{candor} checkpoint -o kept.note && {candor} checkpoint --since kept.note"
     ));
@@ -336,11 +349,13 @@ fn audit_commands(installed: &Installed, folder: &Path) {
     let keyless = settings.replace("tenant_key_file = \"tenant.key\"\n", "");
     assert_ne!(keyless, settings);
     fs::write(folder.join(".candor-dev/keyless.toml"), keyless).unwrap();
+
     let set = run(
         "set output --model-name m --model-version 1 --prompt may-she? --hardware-class c \
          --decision D-1 --output json",
     );
     assert!(set.status.success(), "{}", output_text(&set));
+
     let set: serde_json::Value = serde_json::from_slice(&set.stdout).unwrap();
     let fingerprint = set["fingerprint"].as_str().unwrap();
 
@@ -354,11 +369,13 @@ fn audit_commands(installed: &Installed, folder: &Path) {
     assert!(words.contains("encrypted with your tenant key"), "{words}");
     assert!(words.contains("`opened` discloses"), "{words}");
     assert_eq!(read(folder, "opened"), plain);
+
     let file = fs::read(folder.join("evidence.json")).unwrap();
     let file = candor_ledger::evidence::Evidence::parse(&file).unwrap();
     assert_eq!(file.values.len(), 1);
     let bytes = String::from_utf8_lossy(&file.values[0].bytes);
     assert!(!bytes.contains(plain), "the evidence contains plaintext");
+
     let verify = "verify evidence.json --trust .candor-dev/policy";
     let verified = installed.auditor(folder).args(verify.split(' ')).output();
     let verified = verified.unwrap();
@@ -374,6 +391,7 @@ fn audit_commands(installed: &Installed, folder: &Path) {
     let decision: serde_json::Value = serde_json::from_slice(&decision.stdout).unwrap();
     assert_eq!(decision["subject"], "decision:D-1");
     assert_eq!(decision["results"][0]["subject"], fingerprint);
+
     let text = output_text(&run("auditlog decision:D-1"));
     assert!(text.contains(" WRITE ") && text.contains("VALID"), "{text}");
     let named = output_text(&run(
@@ -381,6 +399,7 @@ fn audit_commands(installed: &Installed, folder: &Path) {
     ));
     let found = output_text(&run("record find --decision 模型"));
     assert!(found.contains("1 found"), "{named}{found}");
+
     let unknown = run("auditlog decision:D-2");
     assert_eq!(unknown.status.code(), Some(1), "{}", output_text(&unknown));
 
@@ -413,6 +432,7 @@ fn point_in_time_lookups(folder: &Path, get: &str, set: &serde_json::Value) {
         words.contains("ACTIVE") && words.contains("historical result, which may differ"),
         "{words}"
     );
+
     let before = shell(folder, &format!("{get} --as-of 0"));
     assert_eq!((before.status.code(), before.stdout.len()), (Some(3), 0));
     assert!(
@@ -468,7 +488,8 @@ fn sample_records(folder: &Path) -> Vec<String> {
 #[test]
 fn the_sample_survives_a_kill_has_one_violation_and_spares_a_cluster_in_use() {
     let temp_dir = tempfile::tempdir().unwrap();
-    let (folder, base_port) = (temp_dir.path(), free_ports(9));
+    let folder = temp_dir.path();
+    let base_port = free_ports(9);
     let port = base_port.to_string();
     let candor = |line: &str| {
         let output = crate::common::candor(folder).args(line.split(' ')).output();
@@ -482,20 +503,24 @@ fn the_sample_survives_a_kill_has_one_violation_and_spares_a_cluster_in_use() {
     assert!(!read(folder, "err").contains("loaded"), "killed too late");
 
     let serving = start_with_sample(folder, &port, "serving;");
-    let (printed, count) = (read(folder, "err"), sample_records(folder).len());
+    let printed = read(folder, "err");
+    let count = sample_records(folder).len();
     assert!(
         printed.contains(&format!("loaded {count} records")),
         "{count}: {printed}"
     );
     candor("export --out export");
+
     let audit =
         candor("audit mandates export --trust .candor-dev/policy --approver synthetic-model-risk");
     assert!(audit.contains("not evidenced, 1 no"), "{audit}");
+
     // Only the loans that were decided during the load are governed at the time.
     let (_, counts) = audit.split_once(" cases: 20 yes, ").expect(&audit);
     let (stated, _) = counts.split_once(" as stated afterwards").unwrap();
     assert!(stated.parse::<u32>().unwrap() > 2_500, "{audit}");
     assert!(audit.contains("synthetic-loan-2500"), "{audit}");
+
     let added = candor("record add mine --field model=mine");
     stop(serving, "INT", folder);
 

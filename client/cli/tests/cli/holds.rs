@@ -86,7 +86,8 @@ async fn erase(client: &Client, digest: [u8; 32]) -> Result<Recorded, Error> {
 async fn assert_held(client: &Client, digest: [u8; 32], hold: &Recorded) {
     let error = erase(client, digest).await.unwrap_err();
     assert_eq!(error.code(), "LEGAL_HOLD", "{error}");
-    let (subject, seq) = (&hold.entry.subject, hold.entry.seq);
+    let subject = &hold.entry.subject;
+    let seq = hold.entry.seq;
     let named = format!("`{subject}`, which is under a legal hold (entry {seq})");
     assert!(error.to_string().contains(&named), "{error}");
 }
@@ -121,6 +122,7 @@ async fn nodes_refuse_to_erase_held_values_before_and_after_the_upgrade_to_rules
         name: "m".to_owned(),
         version: "1".to_owned(),
     });
+
     // The oldest content is beyond the first pages of the subject's index.
     let mut values = vec![add_content(&client, &loan).await];
     join_all((0..70).map(|_| add_content(&client, &loan))).await;
@@ -129,6 +131,7 @@ async fn nodes_refuse_to_erase_held_values_before_and_after_the_upgrade_to_rules
     let free = add_content(&client, &decision("loan-2")).await;
     let model_hold = hold(&client, &model, "set").await.unwrap();
     assert_held(&client, card, &model_hold).await;
+
     let loan_hold = hold(&client, &loan, "set").await.unwrap();
     assert_held(&client, values[0], &loan_hold).await;
     values.push(add_content(&client, &loan).await);
@@ -136,6 +139,7 @@ async fn nodes_refuse_to_erase_held_values_before_and_after_the_upgrade_to_rules
     for value in &values {
         assert_held(&client, *value, &loan_hold).await;
     }
+
     erase(&client, free).await.unwrap();
 
     let leader = cluster.leader().await.unwrap();
@@ -145,12 +149,14 @@ async fn nodes_refuse_to_erase_held_values_before_and_after_the_upgrade_to_rules
         (upgraded.rules, upgraded.seq.is_some()),
         (RULES_NEWEST, true)
     );
+
     // The next leader must find the holds in its own files.
     cluster.stop(leader).await.unwrap();
     cluster.start(leader).await.unwrap();
     for value in &values {
         assert_held(&client, *value, &loan_hold).await;
     }
+
     hold(&client, &loan, "lift").await.unwrap();
     for value in values {
         erase(&client, value).await.unwrap();
@@ -184,8 +190,10 @@ async fn the_append_right_adds_results_and_holds_but_takes_nothing_away() {
     // A follower forwards the requests, with the caller's rights.
     let follower = cluster.leader().await.unwrap() % 3 + 1;
     let client = cluster.client_builder("appender", follower).unwrap();
-    let (client, loan) = (client.build().unwrap(), decision("loan-1"));
+    let client = client.build().unwrap();
+    let loan = decision("loan-1");
     hold(&client, &loan, "set").await.unwrap();
+
     let digest = cache(&client, "loan-2", "output", HOUR).await;
     let fingerprint = client.fingerprint(&fields("output")).unwrap();
     let revoked = client.revoke(fingerprint, digest, "wrong", committed());
@@ -203,7 +211,8 @@ async fn an_expired_output_is_removed_only_after_its_hold_is_lifted() {
     let sections = "[values]\nremove_expired_after_s = 1\n[sealing]\nmax_silence_ms = 1000\n";
     let cluster = setup().nodes(1).sections(sections);
     let cluster = cluster.bootstrap().await.unwrap();
-    let (client, loan) = (cluster.client("service-a").unwrap(), decision("loan-1"));
+    let client = cluster.client("service-a").unwrap();
+    let loan = decision("loan-1");
     let removed = async |text| {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         while is_stored(&cluster, 1, text) {
@@ -212,6 +221,7 @@ async fn an_expired_output_is_removed_only_after_its_hold_is_lifted() {
         }
     };
     hold(&client, &loan, "set").await.unwrap();
+
     let ttl = Duration::from_millis(1);
     let held = cache(&client, "loan-1", "held output", ttl).await;
     // A pass removes values in the order of their digests, so it reaches this one later.
@@ -228,16 +238,16 @@ async fn an_expired_output_is_removed_only_after_its_hold_is_lifted() {
 async fn a_restore_does_not_repeat_an_erasure_under_a_hold_that_it_does_not_see_lifted() {
     let setup = setup().principal("ops", "backup", &[Right::Backup]);
     let mut cluster = setup.nodes(1).bootstrap().await.unwrap();
-    let (root, client) = (
-        cluster.root().to_owned(),
-        cluster.client("service-a").unwrap(),
-    );
+    let root = cluster.root().to_owned();
+    let client = cluster.client("service-a").unwrap();
     let config = fs::read_to_string(root.join("client.toml")).unwrap();
     let config = config.replace("service-a.token", "backup.token");
     fs::write(root.join("backup.toml"), config).unwrap();
-    let (one, two) = (decision("one"), decision("two"));
+    let one = decision("one");
+    let two = decision("two");
     hold(&client, &one, "set").await.unwrap();
     hold(&client, &two, "set").await.unwrap();
+
     let first = cache(&client, "one", "first output", HOUR).await;
     let second = cache(&client, "two", "second output", HOUR).await;
     run(&root, "backup create copy --config backup.toml");
@@ -246,6 +256,7 @@ async fn a_restore_does_not_repeat_an_erasure_under_a_hold_that_it_does_not_see_
     hold(&client, &two, "lift").await.unwrap();
     erase(&client, second).await.unwrap();
     cache(&client, "three", "sealed", HOUR).await;
+
     let export = format!("export --out later --from {from} --config client.toml");
     run(&root, &export);
     cluster.stop_all().await.unwrap();
@@ -262,6 +273,7 @@ async fn a_restore_does_not_repeat_an_erasure_under_a_hold_that_it_does_not_see_
         assert!(Instant::now() < deadline, "{}", cluster.log_text(node));
         sleep(Duration::from_millis(100)).await;
     }
+
     assert!(cluster.log_text(node).contains("erasure is not repeated"));
     assert!(is_stored(&cluster, node, "first output"));
     assert!(!is_stored(&cluster, node, "second output"));

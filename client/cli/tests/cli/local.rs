@@ -57,7 +57,8 @@ fn the_deploy_local_commands_start_a_cluster_that_serves_and_stops() {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let source = workspace.join("deploy/local");
     let temp_dir = tempfile::tempdir().unwrap();
-    let (folder, cluster) = (temp_dir.path(), temp_dir.path().join("my-cluster"));
+    let folder = temp_dir.path();
+    let cluster = temp_dir.path().join("my-cluster");
     let copy = folder.join("deploy/local");
     fs::create_dir_all(&copy).unwrap();
     let mut configured = String::new();
@@ -71,6 +72,7 @@ fn the_deploy_local_commands_start_a_cluster_that_serves_and_stops() {
         fs::copy(source.join(name), copy.join(name)).unwrap();
         configured += &fs::read_to_string(source.join(name)).unwrap();
     }
+
     for port in [7411, 7412, 7413, 7421, 7422, 7423, 7431, 7432, 7433] {
         assert!(configured.contains(&format!("127.0.0.1:{port}")), "{port}");
         let free = TcpListener::bind(("127.0.0.1", port));
@@ -85,6 +87,7 @@ fn the_deploy_local_commands_start_a_cluster_that_serves_and_stops() {
         program.parent().unwrap().display(),
         std::env::var("PATH").unwrap()
     );
+
     // Use files instead of pipes: a leftover node would keep a pipe open forever.
     let mut session = Session(
         Command::new("sh")
@@ -119,6 +122,7 @@ fn the_deploy_local_commands_start_a_cluster_that_serves_and_stops() {
         printed()
     );
     assert!(out.contains("leader"), "unexpected status:\n{}", printed());
+
     let policy = fs::read_to_string(cluster.join("policy")).unwrap();
     assert!(policy.starts_with("candor-policy v1\n"), "{policy}");
 
@@ -132,6 +136,7 @@ fn the_deploy_local_commands_start_a_cluster_that_serves_and_stops() {
     for op in ["ledger.genesis", "cache.write", "cache.read_hit"] {
         assert!(longest.contains(&format!("\"op\":\"{op}\"")), "{op}");
     }
+
     for node in 1..=3 {
         assert!(entries(node).contains("ledger.genesis"), "node {node}");
         assert!(longest.starts_with(&entries(node)), "node {node}");

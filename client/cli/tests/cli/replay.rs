@@ -26,6 +26,7 @@ async fn settle_until_diff_is_empty(cluster: &Cluster) {
         if diff.status.success() && diff.stdout.is_empty() {
             return;
         }
+
         let now = cluster.settle().await.unwrap()[0].ledger_size;
         assert!(
             now > size,
@@ -66,6 +67,7 @@ async fn a_replay_outlives_the_leader_and_every_acknowledged_request_is_in_the_l
     wait_until("acknowledgements", || {
         (acked().lines().count() >= BEFORE).then_some(())
     });
+
     let leader = cluster.leader().await.unwrap();
     let before = acked().lines().count();
     cluster.kill(leader).unwrap();
@@ -73,6 +75,7 @@ async fn a_replay_outlives_the_leader_and_every_acknowledged_request_is_in_the_l
         replay.0.try_wait().unwrap().is_none(),
         "the replay finished before the leader was killed"
     );
+
     let status = wait_until("the end of the replay", || replay.0.try_wait().unwrap());
     let read = |name| fs::read_to_string(path.join(name)).unwrap();
     assert!(status.success(), "{status}: {}", read("replay.err"));
@@ -91,6 +94,7 @@ async fn a_replay_outlives_the_leader_and_every_acknowledged_request_is_in_the_l
         let [id, kind, seq] = line.split(' ').collect::<Vec<_>>()[..] else {
             panic!("{line}")
         };
+
         let entry = &entries[seq.parse::<usize>().unwrap()];
         assert_eq!(entry["request_id"], id, "{line}: {entry}");
         let op = entry["op"].as_str().unwrap();
@@ -100,6 +104,7 @@ async fn a_replay_outlives_the_leader_and_every_acknowledged_request_is_in_the_l
         };
         assert!(fits, "{line}: {entry}");
     }
+
     let all = acked.lines().count();
     assert_eq!(report["acknowledged"], all, "{report}");
     println!("node {leader} was killed after {before} of {all} acknowledged requests; {report}");

@@ -100,6 +100,7 @@ async fn files_are_read_regardless_of_editor_changes_or_the_error_names_the_caus
         let output = run(&line);
         assert!(output.status.success(), "{line}: {}", output_text(&output));
     }
+
     let subject = subject_in(root);
     let output = run(&format!("candor evidence {subject} --out evidence.json"));
     assert!(output.status.success(), "{}", output_text(&output));
@@ -140,6 +141,7 @@ async fn files_are_read_regardless_of_editor_changes_or_the_error_names_the_caus
         }
         fs::write(&path, clean).unwrap();
     }
+
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 
     // A trailing newline changes the prompt's hash, and the miss explains that.
@@ -166,6 +168,7 @@ fn write_samples(root: &Path) {
         "private.toml",
         &(client.replace("checkpoint.note", "private.note") + key),
     );
+
     let node = fs::read_to_string(root.join("node-1.toml")).unwrap();
     let files = ["certificate", "key", "ca"]
         .into_iter()
@@ -175,6 +178,7 @@ fn write_samples(root: &Path) {
         "tls.toml",
         &(node + "\n[tls]\n" + &lines.collect::<String>()),
     );
+
     let trace = include_str!("../../../examples/data/trace.jsonl");
     let lines: Vec<&str> = trace.lines().take(2).collect();
     write("trace.jsonl", &(lines.join("\n") + "\n"));

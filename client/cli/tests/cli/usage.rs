@@ -54,6 +54,7 @@ fn every_command_and_option_has_help() {
         let text = output_text(&output);
         assert!(output.status.success(), "{words:?}: {text}");
         assert!(text.contains("Usage: candor"), "{words:?}: {text}");
+
         let first = text.lines().next().unwrap_or_default();
         assert!(first.contains(' '), "{words:?} starts with {first:?}");
         let undescribed = text
@@ -201,6 +202,7 @@ fn invalid_input_exits_with_2_and_is_named_in_the_error() {
             "{words:?} wrote to standard output: {text}"
         );
     }
+
     assert!(
         !folder.path().join("t").exists(),
         "a rejected token must not be written"
@@ -252,6 +254,7 @@ fn a_missing_or_invalid_file_exits_with_1_and_is_named_in_the_error() {
             "{words:?} wrote to standard output: {text}"
         );
     }
+
     let output = candor(folder.path())
         .args(["get", "abcdef01", "--output", "json"])
         .output()
@@ -276,6 +279,7 @@ fn completions_list_the_commands_and_are_valid_bash() {
         }
         fs::write(folder.path().join(shell), script).unwrap();
     }
+
     // Not every machine has bash.
     let read = Command::new("bash")
         .args(["-n", "bash"])
@@ -324,6 +328,7 @@ fn the_example_configuration_is_valid_and_an_invalid_edit_is_reported() {
     };
     let output = check("node.toml");
     assert!(output.status.success(), "{}", output_text(&output));
+
     let edited = String::from_utf8(example.stdout)
         .unwrap()
         .replace("127.0.0.1", "0.0.0.0");
@@ -361,6 +366,7 @@ fn config_check_reads_referenced_files_and_compares_the_nodes() {
     write("no-tokens.toml", &node(1, 7401, &keys("gone")));
     write("folder.toml", &node(1, 7401, &keys("folder")));
     write("broken.toml", &node(1, 7401, &keys("broken")));
+
     let filter = keys("tokens") + "[log]\nfilter = \"inof\"\n";
     write("filter.toml", &node(1, 7401, &filter));
     let archive = keys("tokens") + "[archive]\nlocation = \"unmounted\"\n";
@@ -408,13 +414,15 @@ fn config_check_reads_referenced_files_and_compares_the_nodes() {
 fn a_token_is_appended_to_a_file_without_a_final_newline_and_saved_with_mode_600() {
     use std::os::unix::fs::PermissionsExt as _;
     let folder = tempfile::tempdir().unwrap();
-    let (tokens, token_file) = (folder.path().join("tokens"), folder.path().join("a.token"));
+    let tokens = folder.path().join("tokens");
+    let token_file = folder.path().join("a.token");
     let token = |out: &[&str]| {
         let words = "keys token --file tokens --tenant acme --actor a".split(' ');
         let output = candor(folder.path()).args(words).args(out).output();
         output.unwrap()
     };
     assert!(token(&[]).status.success());
+
     let first = fs::read_to_string(&tokens).unwrap();
     fs::write(&tokens, first.trim_end()).unwrap();
 
@@ -425,6 +433,7 @@ fn a_token_is_appended_to_a_file_without_a_final_newline_and_saved_with_mode_600
         both.starts_with(&first) && both.lines().count() == 2,
         "{both}"
     );
+
     let mode = fs::metadata(&token_file).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     assert!(
@@ -455,6 +464,7 @@ fn a_secret_has_mode_600_and_is_never_overwritten_or_printed() {
         "log.key",
     ];
     assert!(run(&generate).status.success());
+
     let key = folder.path().join("log.key");
     assert_eq!(
         fs::metadata(&key).unwrap().permissions().mode() & 0o777,
@@ -471,6 +481,7 @@ fn a_secret_has_mode_600_and_is_never_overwritten_or_printed() {
     for word in secrets.filter_map(|line| line.split(' ').next_back()) {
         assert!(!line.contains(word), "a secret was printed");
     }
+
     let install = [
         "keys",
         "install",
@@ -480,6 +491,7 @@ fn a_secret_has_mode_600_and_is_never_overwritten_or_printed() {
         "node-1",
     ];
     assert!(run(&install).status.success());
+
     let installed = folder.path().join("node-1/keys/log.key");
     assert_eq!(
         fs::metadata(installed).unwrap().permissions().mode() & 0o777,
@@ -510,6 +522,7 @@ fn revoking_a_token_keeps_the_owner_and_mode_of_the_token_file() {
         ));
         assert!(created.0, "{}", created.1);
     }
+
     let file = folder.join("tokens");
     fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
     // Only root can change the owner. For other users it stays the same anyway.
@@ -528,6 +541,7 @@ fn revoking_a_token_keeps_the_owner_and_mode_of_the_token_file() {
         remaining.contains(" stays ") && !remaining.contains(" goes "),
         "{remaining}"
     );
+
     let again = run("keys revoke --file tokens --actor goes");
     assert!(
         !again.0 && again.1.contains("no matching token"),

@@ -36,12 +36,14 @@ fn expect(dir: &Path, arguments: &str, status: i32, part: &str) {
         }
         command.args(arguments.split(' ')).output().unwrap()
     };
-    let (text, json) = (run("--output=text"), run("--output=json"));
+    let text = run("--output=text");
+    let json = run("--output=json");
     let mut printed = output_text(&text);
     assert!(printed.lines().count() <= 8, "{arguments}: {printed}");
     if !printed.contains(part) {
         printed = output_text(&run("--verbose"));
     }
+
     assert_eq!(text.status.code(), Some(status), "{arguments}: {printed}");
     assert!(printed.contains(part), "{arguments}: {printed}");
     let report: Value = serde_json::from_slice(&json.stdout).unwrap();
@@ -81,6 +83,7 @@ async fn every_file_of_a_cluster_is_recognised_and_no_altered_one_passes() {
     let made = shell(cluster.root(), &script);
     assert!(made.status.success(), "{}", output_text(&made));
     cluster.stop_all().await.unwrap();
+
     let dir = cluster.root();
     fs::write(dir.join("other"), Sample::new("other").policy().to_text()).unwrap();
 
@@ -102,6 +105,7 @@ async fn every_file_of_a_cluster_is_recognised_and_no_altered_one_passes() {
         expect(dir, &format!("{file} --max-age 0s"), 4, "too-old");
         expect(dir, &format!("{file} --trust other"), 4, "POLICY NOT MET");
     }
+
     expect(dir, "page", 3, "text-not-verified");
     expect(dir, "page --trust other", 4, "POLICY NOT MET");
     saved_files_verify_or_name_the_cause(dir);
@@ -118,11 +122,13 @@ fn saved_files_verify_or_name_the_cause(dir: &Path) {
                 _ => expect(dir, "copy", 0, "PROVED"),
             }
         }
+
         let text = format!("\u{feff}{}", fs::read_to_string(dir.join(file)).unwrap());
         let utf_16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         fs::write(dir.join("copy"), utf_16).unwrap();
         expect(dir, "copy", 3, "UTF-16");
     }
+
     for file in ["receipt", "evidence", "checkpoint", "feed"] {
         edit(dir, file, |text| text.replace('—', "ΓÇö"));
         expect(dir, "copy", 3, "another encoding");
@@ -134,6 +140,7 @@ fn altered_files_fail(dir: &Path) {
         edit(dir, file, |text| text.replace("declined", "approved"));
         expect(dir, "copy", 1, "TAMPERED");
     }
+
     edit(dir, "checkpoint", |it| it.replace("sealed 20", "sealed 21"));
     expect(dir, "copy", 1, "signature-bad");
     let [genuine, forged] = ["evidence", "copy"].map(|name| {
@@ -160,6 +167,7 @@ fn altered_files_fail(dir: &Path) {
         assert!(shell(dir, &format!("{command} > copy")).status.success());
         expect(dir, "copy", status, part);
     }
+
     let unsealed = r#"{ cat feed; grep declined feed | sed "s/\"seq\":[0-9]*/\"seq\":$(grep -c '"seq"' feed)/"; } > copy"#;
     assert!(shell(dir, unsealed).status.success());
     expect(dir, "copy", 3, "the lines before them are proved");
@@ -195,6 +203,7 @@ fn requests_and_policies_are_never_ignored(dir: &Path) {
     ] {
         expect(dir, arguments, 4, "policy-of-the-export");
     }
+
     // The policy beside the file is used only through a configuration, and then with a note.
     let mut command = candor(dir);
     command.args(["verify", "receipt"]);
@@ -230,7 +239,8 @@ fn stored_answers_reports_heads_and_tokens_verify_only_under_their_keys() {
     edit(dir, "reports/person.html", |it| it.replace("<script", "<p"));
     expect(dir, "copy --trust reports/policy", 3, "no report data");
 
-    let (head, unaware) = ("seeds/note/head", "--trust seeds/policy/cluster");
+    let head = "seeds/note/head";
+    let unaware = "--trust seeds/policy/cluster";
     expect(dir, head, 0, "the log's head key, a signed");
     expect(
         dir,
@@ -258,12 +268,14 @@ fn stored_answers_reports_heads_and_tokens_verify_only_under_their_keys() {
 
 #[test]
 fn a_proof_of_misbehaviour_shows_tampering_only_if_the_notes_contradict_each_other() {
-    let (dir, sample) = (tempfile::tempdir().unwrap(), Sample::of_hits("fork", 5));
+    let dir = tempfile::tempdir().unwrap();
+    let sample = Sample::of_hits("fork", 5);
     let dir = dir.path();
     fs::write(dir.join("policy"), sample.policy().to_text()).unwrap();
     fs::write(dir.join("other"), Sample::new("other").policy().to_text()).unwrap();
     let genuine = sample.checkpoint(sample.sealed());
-    let (note, root) = (sample.sign(&genuine, &[1, 2]), genuine.root);
+    let note = sample.sign(&genuine, &[1, 2]);
+    let root = genuine.root;
     let mut forked = genuine;
     forked.root = empty_root();
     for (second, status) in [(&note, 3), (&sample.sign(&forked, &[1, 2]), 1)] {

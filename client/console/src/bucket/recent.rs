@@ -36,9 +36,12 @@ impl Uploader {
         let Some(state) = state.as_mut() else {
             return Ok(());
         };
+
         let tail = replica.snapshot()?.tail;
-        let (start, rows) = (tail.seqs.start, tail.all_rows()?);
-        let (prefix, end) = (format!("{VERSION}/recent/"), tail.seqs.end);
+        let start = tail.seqs.start;
+        let rows = tail.all_rows()?;
+        let prefix = format!("{VERSION}/recent/");
+        let end = tail.seqs.end;
         let ends = state.names.iter().filter_map(|name| {
             let range = name.strip_prefix(&prefix)?.strip_suffix(".parquet")?;
             range.split_once('-')?.1.parse::<u64>().ok()
@@ -47,6 +50,7 @@ impl Uploader {
         if first == end {
             return Ok(());
         }
+
         let rows = rows.slice((first - start).try_into()?, (end - first).try_into()?);
         let name = format!("{prefix}{first:012}-{end:012}.parquet");
         self.bucket

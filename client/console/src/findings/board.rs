@@ -226,6 +226,7 @@ impl Board {
             self.is_changed = true;
             return;
         };
+
         facts.id.clone_from(&known.facts.id);
         // A measure that wavers around its threshold is not announced each time.
         if known.cleared.is_some() && known.announcement.basis != facts.basis {
@@ -269,7 +270,8 @@ impl Board {
     pub(super) fn forget(&mut self, entries: std::ops::Range<u64>) {
         let mut cleared: Vec<_> = self.findings.values().filter_map(|it| it.cleared).collect();
         cleared.sort_unstable_by(|one, other| other.cmp(one));
-        let (too_old, count) = (cleared.get(CLEARED_MAX).copied(), self.findings.len());
+        let too_old = cleared.get(CLEARED_MAX).copied();
+        let count = self.findings.len();
         self.findings.retain(|_, finding| {
             let is_kept = *finding.position.get_or_insert(entries.end) >= entries.start;
             is_kept && (finding.cleared.is_none() || finding.cleared > too_old)

@@ -48,7 +48,8 @@ impl Monitor {
         };
         let mut renewed = Vec::new();
         for one in self.board().all() {
-            let (facts, position) = (&one.finding.facts, one.finding.position.unwrap_or(0));
+            let facts = &one.finding.facts;
+            let position = one.finding.position.unwrap_or(0);
             if let Some(case) = facts
                 .case
                 .as_ref()
@@ -59,6 +60,7 @@ impl Monitor {
                 renewed.extend(is_renewed.then(|| case.clone()));
             }
         }
+
         let batches = leads
             .entries
             .chunks(BATCH)
@@ -94,6 +96,7 @@ impl Pass {
                 );
                 continue;
             };
+
             if known.is_none() && *open >= OPEN_MAX {
                 board.raise(overflow(kind, last.time), None);
                 continue;
@@ -154,6 +157,7 @@ fn facts_of(
     let mut details: Vec<_> = reasons.iter().map(cut).collect();
     details.dedup();
     details.truncate(DETAILS_MAX.0);
+
     // The ID leaves the console, and a digest of a case's ID could be guessed.
     let first = entries.first()?.seq.to_string();
     Some(Facts {

@@ -21,13 +21,15 @@ pub(crate) fn secret() -> String {
 
 /// Sends a test message to each webhook.
 pub(crate) async fn test(client: &Client, folder: &Path) -> anyhow::Result<()> {
-    let (webhooks, mut failed) = (Settings::read(folder)?.webhooks, 0);
+    let webhooks = Settings::read(folder)?.webhooks;
+    let mut failed = 0;
     let file = folder.join(settings::FILE);
     ensure!(
         !webhooks.is_empty(),
         "there is no `[[webhook]]` in `{}`",
         file.display()
     );
+
     let sender = Sender {
         ledger: "",
         tenant: client.tenant(),
@@ -42,6 +44,7 @@ pub(crate) async fn test(client: &Client, folder: &Path) -> anyhow::Result<()> {
             }
         }
     }
+
     ensure!(
         failed == 0,
         "{failed} of {} webhooks failed",

@@ -137,6 +137,7 @@ impl<'m> Courier<'m> {
             .folder
             .join(DIRECTORY)
             .join(format!("{}.cursor", webhook.name));
+
         // Without its cursor, a webhook starts anew. The messages keep their IDs.
         let stored = std::fs::read(&path)
             .ok()
@@ -177,6 +178,7 @@ impl<'m> Courier<'m> {
             self.cursor.refused.extend(id.filter(|_| sent.is_err()));
             self.refused.note(&sent, self.webhook.format);
         }
+
         if let Some((message, id, number)) = new {
             let sent = self.send(&message).await;
             let is_put_aside = sent.as_ref().is_err_and(|failure| failure.is_refusal)
@@ -187,6 +189,7 @@ impl<'m> Courier<'m> {
                 self.cursor.refused.retain(|other| *other != id);
                 self.cursor.refused.extend(is_put_aside.then_some(id));
             }
+
             self.new.note(&sent, self.webhook.format);
             if sent.is_err() {
                 self.refused.next = self.refused.next.max(self.new.next);
@@ -197,8 +200,10 @@ impl<'m> Courier<'m> {
 
     /// Returns the next new message, with its finding and its last number, and the next refused one.
     fn next_messages(&mut self) -> (Option<(Message, String, u64)>, Option<Message>) {
-        let (board, address) = (self.monitor.board(), self.monitor.address());
-        let (webhook, since) = (&self.webhook, self.cursor.since);
+        let board = self.monitor.board();
+        let address = self.monitor.address();
+        let webhook = &self.webhook;
+        let since = self.cursor.since;
         let is_wanted = |one: &Standing<'_>| {
             let kind = one.finding.facts.kind;
             // Whoever can append can close a finding, so that alone must not silence it.
@@ -208,6 +213,7 @@ impl<'m> Courier<'m> {
         self.cursor
             .refused
             .retain(|id| board.find(id).is_some_and(|one| is_wanted(&one)));
+
         let refused = self
             .cursor
             .refused
@@ -229,6 +235,7 @@ impl<'m> Courier<'m> {
                 .min();
             progress.error = progress.error.take().filter(|_| progress.oldest.is_some());
         });
+
         let sender = Sender {
             ledger: &self.monitor.ledger,
             tenant: &self.monitor.tenant,
@@ -324,6 +331,7 @@ pub(super) async fn post(
             message.signature(&webhook.secrets, seconds),
         );
     }
+
     let response = request
         .body(message.body.clone())
         .send()
@@ -337,6 +345,7 @@ pub(super) async fn post(
     if status.is_success() {
         return Ok(());
     }
+
     let asked = response.headers().get(RETRY_AFTER);
     let asked = asked.and_then(|value| value.to_str().ok()?.parse().ok());
     Err(Failure {

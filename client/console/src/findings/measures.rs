@@ -54,6 +54,7 @@ pub(crate) fn measured(
             }
         }
     }
+
     let all = all.into_iter().map(|Tested { facts, passed }| Measured {
         text: format!(
             "{}: {}",
@@ -95,7 +96,8 @@ fn drift_facts(row: &drift::Row) -> Facts {
         approval,
     } = &row.series;
     let field = field.as_deref().unwrap_or_default();
-    let (name, psi) = (quoted(field), row.psi.unwrap_or_default());
+    let name = quoted(field);
+    let psi = row.psi.unwrap_or_default();
     let summary = match (row.drifted, row.reason) {
         (Rating::Yes, _) => format!(
             "In {month}, {name} moved away from the evaluation data (PSI {psi:.2}, threshold {}).",
@@ -113,7 +115,8 @@ fn drift_facts(row: &drift::Row) -> Facts {
     let scope = category
         .as_ref()
         .map(|category| format!(" of the category `{category}`"));
-    let (records, scope) = (row.records, scope.unwrap_or_default());
+    let records = row.records;
+    let scope = scope.unwrap_or_default();
     Facts {
         details: vec![format!("the comparison covers {records} records{scope}")],
         model: Some(model.clone()),
@@ -135,13 +138,15 @@ pub(super) fn fairness(saved: &Saved, stored: &Stored) -> Vec<Tested> {
         .iter()
         .filter_map(|row| Some((row, row.parity?)));
     let tested = verdicts.map(|(row, parity)| {
-        let (slice, attribute) = (&row.slice, quoted(&saved.attribute));
+        let slice = &row.slice;
+        let attribute = quoted(&saved.attribute);
         let month = slice.month.as_deref().unwrap_or_default();
         let when = match (month, stored.since.as_str()) {
             ("", "") => "Over all time".to_owned(),
             ("", since) => format!("Since {since}"),
             (month, _) => format!("In {month}"),
         };
+
         // Round down, so that a ratio that fails never shows as 0.80.
         let ratio = (parity.ratio.unwrap_or_default() * 100.0 + 1e-9).floor() / 100.0;
         let summary = match parity.is_met {
@@ -181,7 +186,8 @@ pub(super) fn without_repetition(mut all: Vec<Tested>) -> Vec<Tested> {
 pub(super) fn gaps(snapshot: &Snapshot) -> anyhow::Result<Vec<Tested>> {
     let sources = block_in_place(|| Numbering::by_source(snapshot))?;
     let tested = sources.into_iter().map(|(source, sums)| {
-        let (missing, unknown) = (sums.numbered - sums.recorded, sums.without_outcome);
+        let missing = sums.numbered - sums.recorded;
+        let unknown = sums.without_outcome;
         let summary = format!(
             "A gateway or buffered SDK numbered records that the ledger lacks: {missing} missing, \
              and {unknown} without a known outcome."

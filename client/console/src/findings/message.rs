@@ -49,6 +49,7 @@ impl Sender<'_> {
         if let Some(data) = data.as_object_mut().filter(|_| webhook.case_ids) {
             data.insert("case".to_owned(), facts.case.clone().into());
         }
+
         let name = if finding.announcement.is_first {
             "finding.opened"
         } else {
@@ -71,11 +72,13 @@ impl Sender<'_> {
             .map(|finding| self.slack_line(webhook, finding))
             .collect();
         if findings.len() > lines.len() {
-            let (more, url) = (findings.len() - lines.len(), slack_escaped(self.address));
+            let more = findings.len() - lines.len();
+            let url = slack_escaped(self.address);
             lines.push(format!(
                 "And {more} more. <{url}/findings|Open all findings>"
             ));
         }
+
         Message {
             id: self.id_of(findings),
             body: slack_body(&lines.join("\n")).to_string(),
@@ -129,7 +132,8 @@ impl Sender<'_> {
 
     fn id_of(&self, findings: &[&Finding]) -> String {
         let names = findings.iter().map(|it| {
-            let (basis, after) = (&it.announcement.basis, it.announcement.after.unwrap_or(0));
+            let basis = &it.announcement.basis;
+            let after = it.announcement.after.unwrap_or(0);
             format!("{} {basis} {after}\n", it.facts.id)
         });
         format!(

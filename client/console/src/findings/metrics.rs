@@ -23,9 +23,11 @@ impl Monitor {
         let mut registry = Registry::with_prefix_and_labels("candor_console", tenant.into_iter());
         self.add_findings(&mut registry);
         self.add_webhooks(&mut registry);
-        let (checked, problems) = (Gauge::default(), Gauge::default());
+        let checked = Gauge::default();
+        let problems = Gauge::default();
         checked.set(Micros(self.checked.load(Ordering::Relaxed)).as_seconds());
         problems.set(self.problems().len().try_into().unwrap_or(u64::MAX));
+
         let help = "Unix time of the checkpoint up to which cases have been searched for findings";
         registry.register("checked_timestamp_seconds", help, checked);
         let help = "Tasks behind findings and alerts whose last attempt failed";
@@ -36,7 +38,8 @@ impl Monitor {
     }
 
     fn add_findings(&self, registry: &mut Registry) {
-        let (counts, oldest) = (By::<2, Gauge>::default(), By::<1, Gauge>::default());
+        let counts = By::<2, Gauge>::default();
+        let oldest = By::<1, Gauge>::default();
         let label = |kind: Kind| ("kind", kind.name().to_owned());
         let labels = |kind, state: State| [label(kind), ("state", state.name().to_owned())];
         for kind in Kind::ALL {
@@ -45,6 +48,7 @@ impl Monitor {
                 drop(counts.get_or_create(&labels(kind, state)));
             }
         }
+
         for one in self.board().all() {
             let kind = one.finding.facts.kind;
             counts.get_or_create(&labels(kind, one.state())).inc();
@@ -53,6 +57,7 @@ impl Monitor {
                 oldest.set(oldest.get().max(age(one.finding.announced().0)));
             }
         }
+
         registry.register("findings", "Findings, by `kind` and `state`", counts);
         let help = "Age of the oldest open finding, by `kind`";
         registry.register("oldest_open_finding_seconds", help, oldest);
@@ -72,6 +77,7 @@ impl Monitor {
             delivered.get_or_create(&label).inc_by(progress.delivered);
             failures.get_or_create(&label).inc_by(progress.failures);
         }
+
         registry.register(
             "webhook_pending",
             "Findings not yet delivered, by `webhook`",

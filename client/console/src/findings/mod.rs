@@ -195,10 +195,12 @@ impl Monitor {
         if matches!(lock, Ok(None)) {
             return Ok(());
         }
+
         let mut stored = Board::read(&directory.join(BOARD_FILE))?;
         stored.resolvers.clone_from(&self.settings().resolvers);
         self.is_ready.store(false, Ordering::Relaxed);
         (*self.board(), *search) = (stored, Search::default());
+
         // In a directory that is read-only, it is better to repeat messages than to send none.
         self.lock.get_or_init(|| lock.ok().flatten());
         Ok(())
@@ -220,6 +222,7 @@ impl Monitor {
         if search.inputs == inputs && self.checked.load(Ordering::Relaxed) == sealed {
             return Ok(());
         }
+
         for step in block_in_place(|| steps::since(&snapshot, search.next_step))? {
             self.board()
                 .steps
@@ -227,6 +230,7 @@ impl Monitor {
                 .or_default()
                 .push(step);
         }
+
         search.next_step = entries.end;
         let judge = Judge::load(&snapshot, &self.folder)?;
         let mut marks = self.board().marks.clone();

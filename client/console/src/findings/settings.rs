@@ -97,6 +97,7 @@ impl Settings {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
                 bytes => text::read(&bytes?)?,
             };
+
             // The parser's own message quotes the line, which may have a secret.
             let file = toml::from_str(&text).map_err(|error: toml::de::Error| {
                 let before = error.span().and_then(|span| text.get(..span.start));
@@ -123,6 +124,7 @@ impl Settings {
                     .with_context(|| format!("the webhook `{name}`"))?,
             );
         }
+
         let notice = file
             .review_notice
             .as_deref()
@@ -161,6 +163,7 @@ impl WebhookTable {
             url.scheme() == "https" || (url.scheme() == "http" && is_loopback(&url)),
             "its URL must start with https://, unless it names this machine"
         );
+
         let secrets = self
             .secret_file
             .map(|file| secrets(&folder.join(file)))
@@ -169,6 +172,7 @@ impl WebhookTable {
             secrets.is_some() || self.format == Format::Slack,
             "it needs a `secret_file`: `candor-console alerts secret` prints a new secret"
         );
+
         let kinds = self
             .kinds
             .map(|names| names.iter().map(|name| kind(name)).collect());

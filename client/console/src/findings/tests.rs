@@ -111,6 +111,7 @@ impl Receiver {
             {
                 return StatusCode::BAD_REQUEST;
             }
+
             own.accepted
                 .lock()
                 .unwrap()
@@ -121,6 +122,7 @@ impl Receiver {
         let url = format!("http://{}", socket.local_addr().unwrap());
         tokio::spawn(axum::serve(socket, Router::new().fallback(handle)).into_future());
         ledger.write("secret", SECRET);
+
         let webhook =
             format!("[[webhook]]\nname = 'w'\nurl = '{url}'\nsecret_file = 'secret'\n{settings}");
         ledger.write("alerts.toml", &webhook);
@@ -147,6 +149,7 @@ fn the_signature_is_that_of_the_standards_own_test_vector() {
     .unwrap();
     let webhook = "[[webhook]]\nname = 'w'\nurl = 'https://example.net'\nsecret_file = 's'";
     std::fs::write(folder.path().join("alerts.toml"), webhook).unwrap();
+
     let secrets = Settings::read(folder.path())
         .unwrap()
         .webhooks
@@ -219,6 +222,7 @@ fn time_and_later_records_raise_and_clear_the_findings_on_cases() {
             ]),
         );
         ledger.fill_segment();
+
         let monitor = restart(&ledger).await;
         assert_eq!(listed(&monitor), ["violation bad open"]);
 
@@ -242,6 +246,7 @@ fn time_and_later_records_raise_and_clear_the_findings_on_cases() {
         );
         ledger.advance(Duration::from_hours(4));
         update(&ledger, &monitor).await;
+
         let expected = [
             "review_due forgotten cleared",
             "review_due reviewed cleared",
@@ -256,6 +261,7 @@ fn time_and_later_records_raise_and_clear_the_findings_on_cases() {
             update(&ledger, &monitor).await;
             assert!(listed(&monitor).contains(&format!("violation good {state}")));
         }
+
         ledger.replica().await.remove(Seq(64)).unwrap();
         update(&ledger, &monitor).await;
         assert!(listed(&monitor).iter().all(|line| !line.contains(" bad ")));
@@ -322,6 +328,7 @@ fn a_refused_message_waits_aside_and_closing_a_finding_does_not_silence_it() {
             decide(&ledger, &json!([{"id": id, "prediction": "maybe"}]));
             update(&ledger, &monitor).await;
         }
+
         close(
             &ledger,
             &violation(&monitor, "second"),
@@ -330,6 +337,7 @@ fn a_refused_message_waits_aside_and_closing_a_finding_does_not_silence_it() {
         );
         update(&ledger, &monitor).await;
         *receiver.refuses.lock().unwrap() = Some("first".to_owned());
+
         let mut sent = receiver.deliver(&monitor).await;
         sent.extend(receiver.deliver(&monitor).await);
         assert!(
@@ -338,6 +346,7 @@ fn a_refused_message_waits_aside_and_closing_a_finding_does_not_silence_it() {
         );
         assert_contains(&monitor.metrics(), "webhook=\"w\"} 1\n");
         *receiver.refuses.lock().unwrap() = None;
+
         let sent = receiver.deliver(&monitor).await;
         assert!(sent.len() == 1 && sent[0].1.contains("first"), "{sent:?}");
         assert_eq!(monitor.webhooks()[0].1.pending, 0);
@@ -352,6 +361,7 @@ fn a_flood_is_bounded_and_is_one_message_for_slack() {
             let failed = json!({"outcome": "failed"});
             ledger.add(json!({"id": id.to_string(), "model": "`<!channel>&", "policy": failed}));
         }
+
         let monitor = restart(&ledger).await;
         assert_eq!(listed(&monitor).len(), cases::OPEN_MAX + 1);
         let [(_, body)] = receiver.deliver(&monitor).await.try_into().unwrap();
@@ -375,6 +385,7 @@ fn drift_unfairness_gaps_and_failures_become_findings() {
                 &json!([{"id": id.to_string(), "prediction": prediction}]),
             );
         }
+
         std::fs::create_dir(ledger.folder().join("groups")).unwrap();
         ledger.write("groups/all.csv", &groups);
         let analysis =
@@ -387,6 +398,7 @@ fn drift_unfairness_gaps_and_failures_become_findings() {
         for kind in [Kind::CheckFailed, Kind::RetentionFailed] {
             noted::<()>(ledger.folder(), kind, Err(anyhow::anyhow!("it broke"))).unwrap_err();
         }
+
         let monitor = restart(&ledger).await;
         let expected = [
             "check_failed - open",
@@ -396,6 +408,7 @@ fn drift_unfairness_gaps_and_failures_become_findings() {
             "retention_failed - open",
         ];
         assert_eq!(listed(&monitor), expected);
+
         let summaries: String = monitor
             .board()
             .all()

@@ -28,10 +28,12 @@ pub(crate) struct Event {
 
 impl Models {
     pub(crate) fn load(snapshot: &Snapshot) -> anyhow::Result<Self> {
-        let (mut approvals, mut events) = (Approvals::default(), Vec::new());
+        let mut approvals = Approvals::default();
+        let mut events = Vec::new();
         if snapshot.first != Seq(0) {
             approvals.set_partial();
         }
+
         for part in snapshot.parts() {
             if part.outline.may_have_kind(&["model"]) {
                 for line in block_in_place(|| lines(part))? {
@@ -39,6 +41,7 @@ impl Models {
                 }
             }
         }
+
         for event in &events {
             approvals.add(&event.entry);
         }
@@ -68,6 +71,7 @@ impl Event {
         let Subject::Model(model) = &entry.subject else {
             return None;
         };
+
         Some(Self {
             hash: sha256_parts(&[line.as_bytes()]),
             model: model.name.clone(),

@@ -109,6 +109,7 @@ impl Summaries {
                 ..Self::default()
             };
         }
+
         for part in snapshot.parts() {
             let head = self.heads.get(&part.seqs.start);
             if !head.is_some_and(|it| it.end == part.seqs.end && it.events == judge.events_seen()) {
@@ -117,6 +118,7 @@ impl Summaries {
                 yield_now().await;
             }
         }
+
         Ok(Verdicts {
             summaries: self,
             judge,
@@ -130,7 +132,8 @@ impl Summaries {
         snapshot: &Snapshot,
         part: &Segment,
     ) -> anyhow::Result<()> {
-        let (first, end) = (part.seqs.start, part.seqs.end);
+        let first = part.seqs.start;
+        let end = part.seqs.end;
         let name = name_of(first, "tally");
         let head = self.heads.remove(&first);
         let head = head.or_else(|| snapshot.derived.read(&name, &self.basis));
@@ -194,6 +197,7 @@ impl Head {
         let Some((seen, newer)) = judge.models.events.split_at_checked(self.events.0) else {
             return true;
         };
+
         let latest = |model: &str, version: Option<&str>| {
             let key = (model.to_owned(), version.map(str::to_owned));
             self.uses.get(&key)
@@ -239,16 +243,19 @@ impl Head {
         let Some(last_entry) = case.last().map(|entry| entry.seq.0) else {
             return;
         };
+
         let retracted = retraction::retracted(case);
         let records = case.iter().filter_map(|entry| Record::of(entry));
         let uses = records.filter(|record| record.is("decision") || record.is("inference"));
-        let (mut occurred, mut is_approved) = (None, true);
+        let mut occurred = None;
+        let mut is_approved = true;
         for used in uses
             .clone()
             .filter(|it| !retracted.contains_key(&it.entry.seq))
         {
             Span::include(&mut occurred, used.occurred().0);
         }
+
         let mut next = Some(0);
         while let Some(since) = next
             && let Some(judgement) = judge.case(case, Micros(since))
@@ -268,6 +275,7 @@ impl Head {
             self.count(row);
             rows.push(row);
         }
+
         for used in uses {
             let Some(model) = used.text("model") else {
                 continue;
@@ -315,7 +323,8 @@ fn cases_in(part: &Segment, seqs: &Range<u64>) -> anyhow::Result<Vec<String>> {
 impl Verdicts<'_> {
     /// Counts the cases whose decisions and calls overlap a period, or all.
     pub(crate) fn tally(&self, period: Option<Span>) -> anyhow::Result<Tally> {
-        let (period, mut changes) = (period.unwrap_or(ALL_TIME), BTreeMap::new());
+        let period = period.unwrap_or(ALL_TIME);
+        let mut changes = BTreeMap::new();
         let mut add =
             |answers: Answers, change: i64| *changes.entry(answers).or_insert(0) += change;
         for (part, head) in self.newest_first(period) {
@@ -328,6 +337,7 @@ impl Verdicts<'_> {
                 }
             }
         }
+
         let mut tally = Tally::default();
         for (answers, cases) in changes {
             let cases = u64::try_from(cases).map_err(|_| {
@@ -347,7 +357,8 @@ impl Verdicts<'_> {
         max: usize,
     ) -> anyhow::Result<String> {
         let period = period.unwrap_or(ALL_TIME);
-        let (mut records, mut retracted) = (BTreeSet::new(), HashSet::new());
+        let mut records = BTreeSet::new();
+        let mut retracted = HashSet::new();
         for (part, head) in self.newest_first(period) {
             if records.len() == max && records.first() >= Some(&part.seqs.end) {
                 break;
@@ -355,6 +366,7 @@ impl Verdicts<'_> {
             if !head.changes.keys().any(|it| it.has(question, answer)) {
                 continue;
             }
+
             let mut rows = self.rows(part, head, period)?;
             rows.retain(|row| row.answers.has(question, answer));
             let retractions = rows.iter().filter(|row| row.is_retracted);
@@ -368,6 +380,7 @@ impl Verdicts<'_> {
                 }
             }
         }
+
         if records.is_empty() {
             return Ok("SELECT decision FROM entries WHERE FALSE".to_owned());
         }
@@ -391,7 +404,8 @@ impl Verdicts<'_> {
 
     /// Returns the rows that apply now and overlap a period. A damaged file is rebuilt.
     fn rows(&self, part: &Segment, head: &Head, period: Span) -> anyhow::Result<Vec<Row>> {
-        let (first, as_of) = (part.seqs.start, self.judge.as_of.0);
+        let first = part.seqs.start;
+        let as_of = self.judge.as_of.0;
         let rebuild = || {
             let rows = Head::at(first).extend(self.judge, self.snapshot, part, head.end)?;
             self.summaries.store_rows(self.snapshot, first, head, &rows);

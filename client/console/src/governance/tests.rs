@@ -31,7 +31,8 @@ fn decide(ledger: &Ledger, decisions: &Value) {
 
 /// Updates the summaries, and returns the cases with each rating, from best to worst.
 async fn verdicts(ledger: &Ledger, replica: &Replica, summaries: &mut Summaries) -> [String; 4] {
-    let (tables, snapshot) = (tables(replica).await, replica.snapshot().unwrap());
+    let tables = tables(replica).await;
+    let snapshot = replica.snapshot().unwrap();
     let judge = Judge::load(&snapshot, ledger.folder()).unwrap();
     let all = summaries.update(&judge, &snapshot).await.unwrap();
     let mut verdicts = [const { String::new() }; 4];
@@ -55,7 +56,8 @@ async fn verdicts(ledger: &Ledger, replica: &Replica, summaries: &mut Summaries)
 
 /// Returns the tally of a process that has just started.
 async fn tally(ledger: &Ledger, replica: &Replica, period: Option<Span>) -> anyhow::Result<Tally> {
-    let (snapshot, mut summaries) = (replica.snapshot()?, Summaries::default());
+    let snapshot = replica.snapshot()?;
+    let mut summaries = Summaries::default();
     let judge = Judge::load(&snapshot, ledger.folder())?;
     summaries.update(&judge, &snapshot).await?.tally(period)
 }
@@ -82,6 +84,7 @@ fn follow_verdicts(is_stored: bool) {
             assert_eq!(found, expected, "{step}");
         };
         approve(&ledger, "model:m/1");
+
         let decisions = json!([
             {"id": "2021", "occurred": "2021-01-01"},
             {"id": "2023", "occurred": "2023-01-01"},
@@ -91,6 +94,7 @@ fn follow_verdicts(is_stored: bool) {
         ]);
         decide(&ledger, &decisions);
         ledger.add(json!({"id": "no-decision", "kind": "outcome"}));
+
         // A record of this kind would have a finding in any case.
         ledger.add(json!({"id": "candor.tenant", "kind": "candor.tenant", "policy": {"outcome": "failed"}}));
         expect(
@@ -136,7 +140,8 @@ fn follow_verdicts(is_stored: bool) {
 
         let [first, last] =
             ["2023-01-01", "2024-01-01"].map(|it| Micros::parse_typed(it).unwrap().0);
-        let (year, replica) = (Some(Span { first, last }), ledger.replica().await);
+        let year = Some(Span { first, last });
+        let replica = ledger.replica().await;
         let tally = tally(&ledger, &replica, year).await.unwrap();
         assert_eq!(
             Rating::ALL.map(|it| tally.count(Some(Question::Approved), it)),
@@ -153,11 +158,13 @@ fn an_approval_that_was_pruned_is_not_evidenced() {
         while ledger.end() < Seq(64) {
             ledger.add(json!({"id": "filler", "kind": "outcome"}));
         }
+
         decide(
             &ledger,
             &json!([{"id": "approved"}, {"id": "other", "model": "x"}]),
         );
-        let (replica, mut summaries) = (ledger.replica().await, Summaries::default());
+        let replica = ledger.replica().await;
+        let mut summaries = Summaries::default();
         assert_eq!(
             verdicts(&ledger, &replica, &mut summaries).await,
             ["approved", "", "", "other"]
@@ -219,13 +226,15 @@ fn an_erasure_reaches_the_findings_of_a_stored_case() {
         decide(&ledger, &json!([{"id": "a", "content": "why"}]));
         ledger.fill_segment();
         let reasons = async || {
-            let (replica, mut summaries) = (ledger.replica().await, Summaries::default());
+            let replica = ledger.replica().await;
+            let mut summaries = Summaries::default();
             let tables = tables(&replica).await;
             let judge = Judge::load(&tables.snapshot, ledger.folder()).unwrap();
             let all = summaries.update(&judge, &tables.snapshot).await.unwrap();
             let question = Question::Reconstructable;
             let tally = all.tally(None).unwrap();
             assert_eq!(tally.count(Some(question), Rating::Yes), 1);
+
             let cases = all.newest(None, Some(question), Rating::Yes, 9).unwrap();
             let found = judge.findings(&tables, (&cases, Vec::new()), |it| it.question == question);
             rows(&[found.await.unwrap()], "reason").concat()
@@ -250,6 +259,7 @@ fn retracted_records_leave_stored_verdicts_totals_and_views() {
         ]);
         decide(&ledger, &decisions);
         ledger.fill_segment();
+
         let state = async |replica: &Replica| {
             let verdicts = verdicts(&ledger, replica, &mut Summaries::default()).await;
             let tables = tables(replica).await;
@@ -270,6 +280,7 @@ fn retracted_records_leave_stored_verdicts_totals_and_views() {
             let listed = [first + at, first + 2, 1 << 40];
             ledger.add(json!({"id": id, "kind": "import_retraction", "retracted_entries": listed}));
         }
+
         decide(&ledger, &json!([{"id": "again"}]));
         ledger.seal();
         replica.refresh().await.unwrap();

@@ -85,6 +85,7 @@ impl<'g> Census<'g> {
                 tables.each_row(sql, Vec::new(), add).await?;
             }
         }
+
         for part in tables.snapshot.parts() {
             for (id, truth) in block_in_place(|| stored::truths(part))? {
                 census.unrecorded.remove(id.as_str());
@@ -92,6 +93,7 @@ impl<'g> Census<'g> {
                 census.truths.insert(hash(&[&id]), truth);
             }
         }
+
         for part in tables.snapshot.parts().rev() {
             let is_needed = filter.may_accept(part) || !census.unrecorded.is_empty();
             if is_needed && part.outline.may_have_kind(&["decision"]) {
@@ -120,18 +122,21 @@ impl<'g> Census<'g> {
             "prediction",
         ]
         .map(|it| rows.texts(it));
-        let (occurred, lines) = (rows.occurred(), line.map(|name| rows.texts(name)));
+        let occurred = rows.occurred();
+        let lines = line.map(|name| rows.texts(name));
         for (row, seq) in rows.seqs().iter().enumerate().rev() {
             let (Some("decision"), Some(id), Some(occurred)) =
                 (kinds.get(row), ids.get(row), occurred(row))
             else {
                 continue;
             };
+
             self.unrecorded.remove(id);
             let [model, version] = [models, versions].map(|it| it.get(row).unwrap_or_default());
             if !filter.accepts(model, occurred) || !self.seen.insert(hash(&[id, model, version])) {
                 continue;
             }
+
             let prediction = predictions.get(row).filter(|it| !it.trim().is_empty());
             let mut cell = Cell {
                 model: self.names.number(model),

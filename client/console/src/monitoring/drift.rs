@@ -77,7 +77,8 @@ pub(crate) fn measure(snapshot: &Snapshot, selection: &Selection) -> anyhow::Res
 }
 
 pub(crate) fn compare(snapshot: &Snapshot, selection: &Selection) -> anyhow::Result<Vec<Row>> {
-    let (filter, models) = (selection.filter(snapshot)?, Models::load(snapshot)?);
+    let filter = selection.filter(snapshot)?;
+    let models = Models::load(snapshot)?;
     block_in_place(|| rows(snapshot, &models, &filter))
 }
 
@@ -103,7 +104,8 @@ pub(crate) fn to_table(rows: &[Row]) -> anyhow::Result<RecordBatch> {
 }
 
 fn rows(snapshot: &Snapshot, models: &Models, filter: &Filter<'_>) -> anyhow::Result<Vec<Row>> {
-    let (mut names, mut all) = (Names::default(), BTreeMap::<_, Observed>::new());
+    let mut names = Names::default();
+    let mut all = BTreeMap::<_, Observed>::new();
     for part in snapshot.parts() {
         for (series, uses) in stored::uses(part, models, snapshot.first)? {
             let observed = all.entry(series.clone()).or_default();
@@ -116,6 +118,7 @@ fn rows(snapshot: &Snapshot, models: &Models, filter: &Filter<'_>) -> anyhow::Re
             }
         }
     }
+
     let mut rows = Vec::new();
     for (series, observed) in all {
         let reference = series.reference.map(|key| reference(models, key));
@@ -227,6 +230,7 @@ fn names_of_bins(reference: &Histogram) -> Vec<String> {
             .map(str::to_owned)
             .collect();
     };
+
     let between = edges
         .iter()
         .zip(edges.iter().skip(1))

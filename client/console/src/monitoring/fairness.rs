@@ -91,7 +91,8 @@ type Groups<'g> = BTreeMap<Option<&'g str>, Counts>;
 
 impl Analysis {
     pub(crate) async fn run(&self, tables: &Tables, client: &Client) -> anyhow::Result<Vec<Row>> {
-        let (filter, file) = (self.selection.filter(&tables.snapshot)?, self.file()?);
+        let filter = self.selection.filter(&tables.snapshot)?;
+        let file = self.file()?;
         let grouping = match (&file, &self.attribute) {
             (Some(groups), _) => Grouping::File(groups),
             (None, Some(attribute)) => Grouping::Field(attribute),
@@ -100,7 +101,9 @@ impl Analysis {
         let mut census = Census::take(tables, &filter, grouping).await?;
         let positives = self.positives(&census)?;
         self.read_groups(&mut census, client).await?;
-        let (sums, unrecorded) = (sums(&census, &positives), unrecorded(&census));
+
+        let sums = sums(&census, &positives);
+        let unrecorded = unrecorded(&census);
         let mut rows = Vec::new();
         for (slice, groups) in &sums {
             let mut parity = Parity::of(&results(groups), &unplaced(slice, &sums, &unrecorded));
@@ -131,6 +134,7 @@ impl Analysis {
         if positive_truth.is_empty() {
             positive_truth.extend(positive.iter().cloned().chain(TRUE_WORDS.map(String::from)));
         }
+
         let truths = census.cells.keys().filter_map(|cell| cell.truth);
         Ok(Positives {
             predictions: matching("prediction", &positive, predictions(), &census.names)?,
@@ -143,6 +147,7 @@ impl Analysis {
         let Some(attribute) = &self.attribute else {
             return Ok(());
         };
+
         ensure!(
             census.unread <= READS_MAX,
             "this would read the contents of {} decisions, more than the limit of {READS_MAX}: \
@@ -157,6 +162,7 @@ impl Analysis {
                 census.regroup(cell, group);
             }
         }
+
         ensure!(
             census.cells.keys().any(|cell| cell.group.is_some()),
             "no decision has a value of `{}`: check its name, and that it was not erased",
@@ -204,16 +210,15 @@ fn unrecorded<'f>(census: &Census<'f>) -> ByGroup<'f> {
 
 /// Counts the decisions by month, and in all months.
 fn sums<'n>(census: &'n Census<'_>, positives: &Positives) -> BTreeMap<Slice, Groups<'n>> {
-    let (names, mut sums) = (&census.names, BTreeMap::<Slice, Groups<'n>>::new());
+    let names = &census.names;
+    let mut sums = BTreeMap::<Slice, Groups<'n>>::new();
     for (cell, decisions) in census.cells.iter().filter(|(_, count)| **count > 0) {
         let is_selected = cell
             .prediction
             .map(|it| positives.predictions.contains(&it));
         let truth = cell.truth.map(|it| positives.truths.contains(&it));
-        let (counts, group) = (
-            Counts::of(*decisions, is_selected, truth),
-            cell.group.map(|it| names.get(it)),
-        );
+        let counts = Counts::of(*decisions, is_selected, truth);
+        let group = cell.group.map(|it| names.get(it));
         let all_months = Slice {
             model: names.get(cell.model).to_owned(),
             version: names.get(cell.version).to_owned(),
@@ -269,8 +274,10 @@ fn rows_of(slice: &Slice, groups: &Groups<'_>, parity: Parity) -> Vec<Row> {
         counts,
         parity,
     };
-    let (mut all, mut rows) = (Counts::default(), Vec::new());
-    let (mut not_shown, mut has_hidden) = (0, false);
+    let mut all = Counts::default();
+    let mut rows = Vec::new();
+    let mut not_shown = 0;
+    let mut has_hidden = false;
     for (group, counts) in groups {
         all.merge(*counts);
         if group.is_some() && counts.decisions >= GROUP_MIN {
@@ -280,6 +287,7 @@ fn rows_of(slice: &Slice, groups: &Groups<'_>, parity: Parity) -> Vec<Row> {
             has_hidden |= group.is_some() && counts.decisions > 0;
         }
     }
+
     // Subtracting the shown groups from these rates would leave those of the hidden ones.
     all.is_withheld = has_hidden && not_shown < GROUP_MIN;
     rows.insert(0, row(None, all, Some(parity)));

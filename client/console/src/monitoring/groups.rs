@@ -51,7 +51,8 @@ pub(super) fn from_file(
     id_column: &str,
     attribute: &str,
 ) -> anyhow::Result<HashMap<String, String>> {
-    let (mut groups, mut conflict) = (HashMap::new(), None);
+    let mut groups = HashMap::new();
+    let mut conflict = None;
     let add = |row: [Option<String>; 2]| {
         if let [Some(id), Some(group)] = row
             && let Some(former) = groups.insert(id.clone(), group.clone())
@@ -64,7 +65,8 @@ pub(super) fn from_file(
         || candor_records::file::read_columns(File::open(path)?, [id_column, attribute], add);
     read().with_context(|| format!("cannot read `{}`", path.display()))?;
     if let Some(id) = conflict {
-        let (path, id) = (path.display(), escaped(&id));
+        let path = path.display();
+        let id = escaped(&id);
         bail!("`{path}` has several values of `{attribute}` for the decision `{id}`");
     }
     Ok(groups)
@@ -78,7 +80,9 @@ pub(super) async fn from_contents(
     attribute: &str,
     progress: &Progress,
 ) -> anyhow::Result<BTreeMap<Seq, String>> {
-    let (mut groups, mut names, mut count) = (BTreeMap::new(), BTreeSet::new(), 0);
+    let mut groups = BTreeMap::new();
+    let mut names = BTreeSet::new();
+    let mut count = 0;
     progress.needed.store(records.len(), Ordering::Relaxed);
     let mut reader = Reader {
         client,
@@ -95,6 +99,7 @@ pub(super) async fn from_contents(
         }
         progress.read.store(count, Ordering::Relaxed);
     }
+
     ensure!(
         !groups.is_empty() || names.is_empty(),
         "the newest {count} decisions have no field `{}`; their erasable fields are: {}",
@@ -108,7 +113,8 @@ impl Reader<'_> {
     /// Returns the fields of at least one record. Reads that time out are repeated, because giving
     /// up would waste all earlier ones, which are in the ledger for good.
     async fn next_wave(&mut self) -> anyhow::Result<Vec<(Seq, Object)>> {
-        let (mut read, mut failed_waves) = (Vec::new(), 0);
+        let mut read = Vec::new();
+        let mut failed_waves = 0;
         while read.is_empty() {
             let wave: Vec<_> = self
                 .unread
@@ -125,11 +131,13 @@ impl Reader<'_> {
                     Err(error) => return Err(error).context(format!("cannot read entry {seq}")),
                 }
             }
+
             if started.elapsed() > WAVE_TIME {
                 self.wave_size = (self.wave_size / 2).max(WAVE_SIZES.0);
             } else if started.elapsed() < WAVE_TIME / 2 && !read.is_empty() {
                 self.wave_size = (self.wave_size * 2).min(WAVE_SIZES.1);
             }
+
             if read.is_empty() {
                 failed_waves += 1;
                 tokio::time::sleep(WAVE_TIME).await;

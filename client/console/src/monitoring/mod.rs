@@ -80,7 +80,8 @@ impl Selection {
                     .collect::<String>(),
             )
         };
-        let (first, last) = (bound("since", &self.since)?, bound("until", &self.until)?);
+        let first = bound("since", &self.since)?;
+        let last = bound("until", &self.until)?;
         let is_model = ["", model].contains(&self.model.trim());
         Ok(is_model && month.is_none_or(|month| (first.as_str()..=last.as_str()).contains(&month)))
     }

@@ -72,7 +72,8 @@ impl Parity {
     /// Compares the groups. `unplaced` has decisions that may or may not belong with them.
     pub(super) fn of(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Self {
         let rates = || shown(groups).map(|(_, it)| share(it.selected, it.known()));
-        let (lowest, highest) = (rates().fold(1.0, f64::min), rates().fold(0.0, f64::max));
+        let lowest = rates().fold(1.0, f64::min);
+        let highest = rates().fold(0.0, f64::max);
         let ratio = (rates().count() > 1 && highest > 0.0).then(|| lowest / highest);
         let all: u32 = groups.values().map(|it| it.all()).sum();
         Self {
@@ -103,6 +104,7 @@ fn is_met(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Result<bool, NoVerdic
     if lowest < FOUR_FIFTHS * highest {
         return Ok(false);
     }
+
     let mut with_unplaced = groups.clone();
     for (group, results) in unplaced {
         with_unplaced.entry(*group).or_default().unknown += results.all();
@@ -134,17 +136,16 @@ fn is_always_met(groups: &ByGroup<'_>) -> bool {
 
 /// Returns the decisions without a group, if they are enough to be a group of their own.
 fn possible_group(groups: &ByGroup<'_>) -> Option<Results> {
-    let (free, all) = (
-        *groups.get(&None)?,
-        groups.values().map(|it| it.all()).sum(),
-    );
+    let free = *groups.get(&None)?;
+    let all = groups.values().map(|it| it.all()).sum();
     (free.all() > STRAYS_MAX.0 || share(free.all(), all) > STRAYS_MAX.1).then_some(free)
 }
 
 /// Returns the bounds of each shown group, to which any decision without a group may belong.
 fn bounds(groups: &ByGroup<'_>) -> Vec<Bounds> {
     let free = groups.get(&None).copied().unwrap_or_default();
-    let (worst, best) = (free.rejected + free.unknown, free.selected + free.unknown);
+    let worst = free.rejected + free.unknown;
+    let best = free.selected + free.unknown;
     let bounds = shown(groups).map(|(_, it)| {
         let highest = share(it.selected + it.unknown + best, it.all() + best);
         (share(it.selected, it.all() + worst), highest)
@@ -214,6 +215,7 @@ mod tests {
                 }
             }
         }
+
         known.retain(|_, it| it.all() > 0);
         let rates = || known.values().map(|it| share(it.selected, it.all()));
         rates().fold(1.0, f64::min) >= 0.8 * rates().fold(0.0, f64::max) - 1e-9
@@ -221,7 +223,8 @@ mod tests {
 
     #[test]
     fn a_verdict_holds_whatever_is_unknown_and_says_nothing_about_a_hidden_group() {
-        let (mut random, mut standing) = (StdRng::seed_from_u64(54), [0, 0]);
+        let mut random = StdRng::seed_from_u64(54);
+        let mut standing = [0, 0];
         for _ in 0..3_000 {
             let mut groups = ByGroup::new();
             for (group, sizes, chance) in [
@@ -230,12 +233,14 @@ mod tests {
                 (Some("small"), 1..20, 0.3),
                 (None, 1..30, 0.3),
             ] {
-                let (size, rate) = (random.random_range(sizes), random.random_range(0.5..1.0));
+                let size = random.random_range(sizes);
+                let rate = random.random_range(0.5..1.0);
                 let unknown = random.random_range(0..8_u32).saturating_sub(4);
                 if random.random_bool(chance) {
                     groups.insert(group, results(&mut random, size, rate, unknown));
                 }
             }
+
             let parity = Parity::of(&groups, &ByGroup::new());
             if let Ok(is_met) = parity.is_met {
                 for _ in 0..20 {
@@ -249,6 +254,7 @@ mod tests {
                     *count += u32::from(parity.not_compared > 0);
                 }
             }
+
             if let Some(small) = groups.get_mut(&Some("small")) {
                 (small.selected, small.rejected) = (0, small.known());
                 assert_eq!(Parity::of(&groups, &ByGroup::new()).is_met, parity.is_met);

@@ -191,6 +191,7 @@ impl Saved {
             },
             progress: Arc::default(),
         };
+
         // If the result cannot be stored, or the console stops, the reads must not repeat at once.
         let may_read = self.groups.is_none();
         (stored.ran, stored.groups_changed) = (now().0, changed);
@@ -199,6 +200,7 @@ impl Saved {
             stored.error = Some("the last run has not finished".to_owned());
             self.store(snapshot, &stored)?;
         }
+
         let started = Instant::now();
         let tables = Engine::new(LIMITS)?
             .tables(snapshot, Some(client.tenant()), None)
@@ -210,6 +212,7 @@ impl Saved {
             }
             Err(error) => stored.error = Some(format!("{error:#}")),
         }
+
         if analysis.progress.read.load(Ordering::Relaxed) == 0 {
             stored.default_pause = (started.elapsed() * PAUSE.0).max(PAUSE.1);
         }

@@ -41,6 +41,7 @@ pub(super) fn truths(segment: &Segment) -> anyhow::Result<Vec<(String, String)>>
     if !segment.outline.may_have_kind(&["outcome"]) {
         return Ok(Vec::new());
     }
+
     segment.derive("truths", &(), || {
         let mut truths = Vec::new();
         segment.each_line(&["outcome"], |line| {
@@ -105,6 +106,7 @@ fn uses_of(record: Record<'_>, models: &Models) -> Vec<(Series, Use)> {
             uses.push((series(Some((approval.0, at))), one));
         }
     }
+
     let is_case = matches!(record.entry.subject, Subject::Decision(_));
     if uses.is_empty() && is_case && !plain.is_call {
         uses.push((series(None), plain));

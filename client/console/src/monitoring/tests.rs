@@ -58,6 +58,7 @@ fn rates_match_the_counts_and_too_few_decisions_evidence_nothing() {
             ledger.add(json!({"id": id, "model": model, "prediction": prediction, "band": band}));
             ledger.add(json!({"id": id, "kind": "outcome", "truth": truth}));
         }
+
         let tables = tables(&ledger.replica().await).await;
         let run = async |analysis: Analysis, columns: &str| {
             let mut found = analysis.run(&tables, &ledger.client).await?;
@@ -154,6 +155,7 @@ fn hidden_missing_or_foreign_decisions_that_could_change_a_yes_leave_it_not_evid
             }
             add(model, *count, change.clone());
         }
+
         let replica = ledger.replica().await;
         let run = async |analysis: Analysis| {
             let tables = tables(&replica).await;
@@ -169,6 +171,7 @@ fn hidden_missing_or_foreign_decisions_that_could_change_a_yes_leave_it_not_evid
                 "{model}"
             );
         }
+
         for (listed, expected) in [(40, "yes,0.9"), (59, "not_evidenced,0.9")] {
             let lines: Vec<_> = (0..listed).map(|id| format!("d{id},{}", id / 20)).collect();
             let file = format!("decision,band\n{}", lines.join("\n"));
@@ -178,6 +181,7 @@ fn hidden_missing_or_foreign_decisions_that_could_change_a_yes_leave_it_not_evid
             };
             assert_eq!(run(analysis).await, [expected; 2]);
         }
+
         replica.remove(Seq(64)).unwrap();
         let found = run(analysis("few", "ok", "band")).await;
         assert!(
@@ -215,6 +219,7 @@ fn drift_needs_500_records_an_earlier_reference_and_too_few_missing_values_to_ma
         add("2025-08-01", [260, 240, 100]);
         add("2025-09-01", [200, 299, 5]);
         ledger.add(json!({"id": "d", "model": "a", "occurred": "2025-06-01"}));
+
         let expected = [
             ",2025-06,1,0,not_evidenced",
             "prediction,2025-04,500,0,as_stated",

@@ -110,11 +110,13 @@ impl Replica {
         before: &Frontier,
         segments: &[Arc<Segment>],
     ) -> anyhow::Result<CheckResult> {
-        let (client, checkpoint) = (&self.client, &snapshot.checkpoint);
+        let client = &self.client;
+        let checkpoint = &snapshot.checkpoint;
         let Some(last) = segments.last().map(|last| Seq(last.seqs.end - 1)) else {
             let summary = "no stored entries to audit yet";
             return Ok(CheckResult::Valid(summary.to_owned()));
         };
+
         let genesis = client.receipt_under(Seq(0), checkpoint).await?;
         let genesis = genesis.receipt().context("the first entry is not sealed")?;
         let mut range = self.follower.pages(last, 1, checkpoint);
@@ -180,6 +182,7 @@ impl Rechecker {
             let _ = self.audit_window(replica, WINDOW_ENTRIES).await;
             self.audited = Instant::now();
         }
+
         snapshot.derived.write(PROGRESS_FILE, &(), &self.progress);
         Ok(match (replica.snapshot(), &self.violation) {
             (Err(corruption), _) => CheckResult::Invalid(format!("{corruption:#}")),
@@ -205,6 +208,7 @@ impl Rechecker {
             self.violation = Some(error);
             return Ok(false);
         }
+
         self.violation = None;
         // Windows overlap, so that every entry is compared with its predecessor.
         let next = window.last().filter(|_| !later.is_empty());

@@ -43,7 +43,8 @@ impl Columns {
 
     /// Returns `LEAST(occurred, time)`, by which pages and reports go.
     pub(crate) fn occurred(&self) -> impl Fn(usize) -> Option<Micros> + use<'_> {
-        let (stated, recorded) = (self.times("occurred"), self.times("time"));
+        let stated = self.times("occurred");
+        let recorded = self.times("time");
         move |row| stated(row).into_iter().chain(recorded(row)).min()
     }
 

@@ -53,12 +53,14 @@ impl Key {
     /// Combines the secrets of a `client.toml`: its token, private key and tenant key. Without any,
     /// the key is random, and so no file outlasts the process.
     pub(crate) fn of_config(path: &Path) -> anyhow::Result<Self> {
-        let (config, connection) = (Config::read(path)?, Connection::read(path)?);
+        let config = Config::read(path)?;
+        let connection = Connection::read(path)?;
         let private_key = connection.tls.and_then(|tls| tls.own).map(|own| own.key);
         let mut secrets = Vec::from_iter(config.token.map(String::into_bytes));
         if let Some(path) = private_key {
             secrets.push(fs::read(&path).with_context(|| format!("`{}`", path.display()))?);
         }
+
         // Not the ring's file, which is no secret if it is wrapped.
         let ring = config.tenant_key.map(KeyRing::from);
         secrets.extend(ring.map(|ring| ring.to_secret_text().as_bytes().to_vec()));
@@ -107,7 +109,8 @@ impl Derived {
 
     /// Stores a value. A failure only costs time later, so a read-only directory still works.
     pub(crate) fn write(&self, name: &str, basis: &impl Serialize, value: &impl Serialize) {
-        let (path, value) = (self.folder.join(name), encode(value));
+        let path = self.folder.join(name);
+        let value = encode(value);
         let tag = self.mac(name, basis, &value).finalize().into_bytes();
         let written = fs::create_dir_all(&self.folder)
             .and_then(|()| file::replace(&path, [tag.as_slice(), &value].concat()));

@@ -55,7 +55,8 @@ impl Filter {
 
     /// Returns whether the two may have a value in common.
     pub(super) fn intersects(&self, other: &Self) -> bool {
-        let (mut left, mut right) = (0, 0);
+        let mut left = 0;
+        let mut right = 0;
         while let Some((one, another)) = self.0.get(left).zip(other.0.get(right)) {
             let order = one.cmp(another);
             if order == Ordering::Equal {

@@ -95,6 +95,7 @@ impl Replica {
         if tree.size().0 != progress.tail.seqs.start {
             progress.tail = empty_tail(&self.store, tree.size().0);
         }
+
         let passed = TreeSize(progress.tail.seqs.end);
         let latest = self
             .follower
@@ -108,6 +109,7 @@ impl Replica {
             }
             progress.proved = tree;
         }
+
         while checkpoint.size().covers(Seq(progress.tail.seqs.end)) {
             self.fetch(progress, &checkpoint).await?;
         }
@@ -121,6 +123,7 @@ impl Replica {
             }
             progress.written = Some((Instant::now(), tail.seqs.end));
         }
+
         let first = progress.segments.first().unwrap_or(tail).seqs.start;
         let mut snapshot = Snapshot {
             first: Seq(first),
@@ -133,6 +136,7 @@ impl Replica {
         block_in_place(|| progress.retractions.apply(&mut snapshot))?;
         progress.segments = snapshot.segments.to_vec();
         progress.tail = Arc::clone(&snapshot.tail);
+
         // Publish atomically, so that no result includes entries beyond the checkpoint it cites.
         *self.published() = Some(snapshot);
         Ok(())
@@ -144,7 +148,8 @@ impl Replica {
         progress: &mut Progress,
         checkpoint: &Arc<VerifiedCheckpoint>,
     ) -> anyhow::Result<()> {
-        let (first, next) = (progress.tail.seqs.start, progress.tail.seqs.end);
+        let first = progress.tail.seqs.start;
+        let next = progress.tail.seqs.end;
         let end = first + self.store.entries;
         let mut pages = self.follower.pages(Seq(next), end - next, checkpoint);
         let mut rows = Vec::new();
@@ -153,12 +158,14 @@ impl Replica {
                 rows.push(Row::of(item)?);
             }
         }
+
         let batches = [progress.tail.all_rows()?, table(Seq(next), &rows)?];
         let all = concat_batches(&schema(), &batches)?;
         if next + u64::try_from(rows.len())? < end {
             progress.tail = Arc::new(Segment::tail(first, all, &self.store.derived));
             return Ok(());
         }
+
         let segment = self.store.add(&progress.proved, &all)?;
         progress.segments.push(Arc::new(segment));
         progress.proved = self.store.tree_after(&progress.segments);
@@ -281,7 +288,8 @@ pub(crate) fn format_time(time: Micros) -> String {
 
 /// Describes a checkpoint, noting if the entries before `first` were pruned.
 pub(crate) fn as_of(checkpoint: &VerifiedCheckpoint, first: Seq) -> String {
-    let (size, sealed) = (checkpoint.size(), format_time(checkpoint.sealed()));
+    let size = checkpoint.size();
+    let sealed = format_time(checkpoint.sealed());
     let removed = match first {
         Seq(0) => String::new(),
         first => format!(", excluding the first {first}, which were pruned from this replica"),

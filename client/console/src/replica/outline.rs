@@ -83,19 +83,24 @@ impl Outline {
                 outline.columns.insert(field.name().clone(), values);
             }
         }
+
         let rows = Columns(rows.clone());
-        let (recorded, occurred) = (rows.times("time"), rows.occurred());
-        let (tenants, kinds) = (rows.texts("tenant"), rows.texts("kind"));
+        let recorded = rows.times("time");
+        let occurred = rows.occurred();
+        let tenants = rows.texts("tenant");
+        let kinds = rows.texts("kind");
         let numbers = rows.column("source_seq");
         for (row, seq) in rows.seqs().iter().enumerate() {
             let Some((recorded, occurred)) = recorded(row).zip(occurred(row)) else {
                 continue;
             };
+
             Span::include(&mut outline.recorded, recorded.0);
             Span::include(&mut outline.occurred, occurred.0);
             if tenants.get(row) != Some(tenant) {
                 continue;
             }
+
             outline.own_first.get_or_insert(*seq);
             if let Some(kind @ ("decision" | "inference" | "review")) = kinds.get(row) {
                 Span::include(&mut outline.activity, occurred.0);

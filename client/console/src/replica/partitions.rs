@@ -87,6 +87,7 @@ fn link(original: &Path, link: &Path) -> io::Result<()> {
     if fs::symlink_metadata(link).is_ok_and(|meta| meta.ino() == inode) {
         return Ok(());
     }
+
     fs::create_dir_all(file::parent(link))?;
     // With this name, the next writer of the directory deletes what a crash leaves behind.
     let name = format!(
@@ -96,6 +97,7 @@ fn link(original: &Path, link: &Path) -> io::Result<()> {
     );
     let temporary = original.with_file_name(name);
     fs::hard_link(original, &temporary)?;
+
     let renamed = fs::rename(&temporary, link);
     // Renaming does nothing if another process has made the link in the meantime.
     remove_if_present(&temporary)?;

@@ -32,12 +32,14 @@ impl Retractions {
                 found.extend(part.derive("retractions", &snapshot.first.0, compute)?);
             }
         }
+
         if !found.is_empty() {
             found.extend(&*self.seqs);
             found.sort_unstable();
             found.dedup();
             self.seqs = found.into();
         }
+
         self.next = snapshot.tail.seqs.end;
         snapshot.retracted = Arc::clone(&self.seqs);
         if !self.seqs.is_empty() {
@@ -63,10 +65,13 @@ impl Retractions {
 /// Returns the records that a part's entries from `from` on retract.
 fn retracted_by(part: &Segment, from: u64, snapshot: &Snapshot) -> anyhow::Result<Vec<u64>> {
     let rows = part.read(&["kind"])?;
-    let (kinds, seqs) = (rows.texts("kind"), rows.seqs().iter().copied().enumerate());
+    let kinds = rows.texts("kind");
+    let seqs = rows.seqs().iter().copied().enumerate();
     let seqs = seqs.filter(|(row, seq)| *seq >= from && kinds.get(*row) == Some(KIND));
     let lines = part.lines_at(&seqs.map(|(_, seq)| seq).collect::<Vec<_>>())?;
-    let (mut retracted, mut round, mut listed) = (Vec::new(), Vec::new(), 0);
+    let mut retracted = Vec::new();
+    let mut round = Vec::new();
+    let mut listed = 0;
     for line in lines.texts("line").values() {
         let entry = Entry::parse(line.as_bytes())?;
         listed += Retraction::of(&entry).map_or(0, |it| it.listed().count());
@@ -90,7 +95,9 @@ fn covered(entries: &[Entry], snapshot: &Snapshot) -> anyhow::Result<Vec<u64>> {
     let mut seqs: Vec<_> = listed().map(|(_, seq)| seq).collect();
     seqs.sort_unstable();
     seqs.dedup();
-    let (lines, mut covered) = (snapshot.lines_at(seqs)?, Vec::new());
+
+    let lines = snapshot.lines_at(seqs)?;
+    let mut covered = Vec::new();
     for (retraction, seq) in listed() {
         if let Some(line) = lines.get(&seq)
             && retraction.covers(&Entry::parse(line.as_bytes())?)

@@ -172,6 +172,7 @@ impl Segment {
         let Some(file) = self.as_file() else {
             return Ok(());
         };
+
         let name = name_of(self.seqs.start, "stamp");
         let check = || {
             // Take the stamp before reading, so that a concurrent write invalidates it.
@@ -202,11 +203,13 @@ impl Segment {
         let Some(file) = self.as_file() else {
             return compute();
         };
+
         let name = name_of(self.seqs.start, name);
         let basis = (file.digest, basis, &self.retracted);
         if let Some(value) = self.derived.read(&name, &basis) {
             return Ok(value);
         }
+
         let value = compute()?;
         self.derived.write(&name, &basis, &value);
         Ok(value)
@@ -287,6 +290,7 @@ impl Segment {
                 if let Some(selection) = selection {
                     reader = reader.with_row_selection(selection);
                 }
+
                 let mut reader = reader.with_projection(mask).build()?;
                 let empty = || {
                     select(
@@ -305,14 +309,17 @@ impl Segment {
         let Some(file) = self.as_file() else {
             return Ok(true);
         };
+
         let mut caches = Keyed::ALL.iter().zip(&file.filters);
         let cache = caches.find(|(one, _)| one.column() == keyed.column());
         let (_, cache) = cache.expect("invariant: each filter has a cache");
         if let Some(filter) = cache.get() {
             return Ok(filter.intersects(values));
         }
+
         let filter = self.filter(keyed)?;
-        let (intersects, len) = (filter.intersects(values), filter.len());
+        let intersects = filter.intersects(values);
+        let len = filter.len();
         if CACHED_HASHES.load(Ordering::Relaxed) < CACHED_HASHES_MAX && cache.set(filter).is_ok() {
             CACHED_HASHES.fetch_add(len, Ordering::Relaxed);
         }
@@ -331,6 +338,7 @@ impl Segment {
                     others.extend(tenant::persons(&Entry::parse(line.as_bytes())?));
                 }
             }
+
             let rows = self.read_rows(&[column], None)?;
             let others = others.iter().map(String::as_str);
             Ok(Filter::of(rows.texts(column).values().chain(others)))
@@ -364,7 +372,9 @@ fn select(
     let Some(selection) = selection else {
         return Ok(rows);
     };
-    let (mut slices, mut offset) = (Vec::new(), 0);
+
+    let mut slices = Vec::new();
+    let mut offset = 0;
     for run in selection.iter() {
         if !run.skip {
             slices.push(rows.slice(offset, run.row_count));

@@ -58,7 +58,8 @@ impl Snapshot {
     /// Returns the lines of these entries, by sequence number.
     pub(crate) fn lines_at(&self, mut seqs: Vec<u64>) -> anyhow::Result<HashMap<u64, String>> {
         seqs.sort_unstable();
-        let (mut lines, mut rest) = (HashMap::with_capacity(seqs.len()), seqs.as_slice());
+        let mut lines = HashMap::with_capacity(seqs.len());
+        let mut rest = seqs.as_slice();
         for part in self.parts() {
             let own;
             (own, rest) = rest.split_at(rest.partition_point(|seq| *seq < part.seqs.end));

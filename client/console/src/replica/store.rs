@@ -76,7 +76,8 @@ impl Store {
         entries: u64,
     ) -> anyhow::Result<Self> {
         claim(folder, &ledger(origin, tenant))?;
-        let (segments, partitions) = (folder.join("segments"), Partitions::new(folder));
+        let segments = folder.join("segments");
+        let partitions = Partitions::new(folder);
         fs::create_dir_all(&segments).with_context(|| format!("`{}`", segments.display()))?;
         let mut store = Self {
             folder: segments,
@@ -93,6 +94,7 @@ impl Store {
             let rows = file.metadata().file_metadata().num_rows();
             store.entries = u64::try_from(rows)?.max(1);
         }
+
         if start > 0 {
             // A pruning may have been interrupted.
             store.delete_before(start)?;
@@ -127,6 +129,7 @@ impl Store {
         } else if segments.last().is_some_and(is_gone) || segments.iter().any(is_deleted) {
             segments.truncate(segments.iter().position(is_gone).unwrap_or(segments.len()));
         }
+
         while let Some(segment) = self.load(&self.tree_after(segments))? {
             segments.push(Arc::new(segment));
         }
@@ -140,6 +143,7 @@ impl Store {
         if !path.is_file() {
             return Ok(None);
         }
+
         let stated = fs::read_to_string(self.path(first, "sha256")).unwrap_or_default();
         let known: Option<Verified> = self
             .derived
@@ -150,6 +154,7 @@ impl Store {
             }
             return self.segment(first, known).map(Some);
         }
+
         let is_other = |file: &Schema| column_names(file) != column_names(&schema());
         if open_parquet(&path).is_ok_and(|file| is_other(file.schema())) {
             let folder = self.folder.display();
@@ -160,6 +165,7 @@ impl Store {
             remove_numbered(&self.folder, |other| other >= first)?;
             return Ok(None);
         }
+
         let verified = self.verify(before)?;
         eprintln!("verified {} stored entries", first + self.entries);
         self.keep(before, verified).map(Some)
@@ -194,7 +200,8 @@ impl Store {
     }
 
     fn segment(&self, first: u64, verified: Verified) -> anyhow::Result<Segment> {
-        let (path, seqs) = (self.path(first, "parquet"), first..first + self.entries);
+        let path = self.path(first, "parquet");
+        let seqs = first..first + self.entries;
         Segment::file(path, seqs, verified, &self.derived)
     }
 
@@ -223,6 +230,7 @@ impl Store {
             let is_derived = expected.columns() == batch.columns()
                 && column_names(expected.schema_ref()) == column_names(batch.schema_ref());
             ensure!(is_derived, "its columns do not match its entries");
+
             let is_full = batch.num_rows() == entries && batches.next().is_none();
             ensure!(is_full, "it does not have {entries} entries");
             self.describe(before, &batch, digest)
@@ -236,11 +244,13 @@ impl Store {
         rows: &RecordBatch,
         digest: [u8; 32],
     ) -> anyhow::Result<Verified> {
-        let (mut tree, mut last_leaf) = (before.clone(), [0; 32]);
+        let mut tree = before.clone();
+        let mut last_leaf = [0; 32];
         for leaf in stored_in(rows)?.iter().map(Stored::leaf) {
             tree.push(leaf);
             last_leaf = leaf.0;
         }
+
         Ok(Verified {
             digest,
             tree: nodes_of(&tree),
@@ -324,6 +334,7 @@ fn claim(folder: &Path, ledger: &str) -> anyhow::Result<()> {
     if folder.to_string_lossy().contains(['*', '?', '[']) {
         bail!("invalid directory `{display_path}`: the path must not contain `*`, `?` or `[`");
     }
+
     fs::create_dir_all(folder).with_context(|| format!("`{display_path}`"))?;
     let name = folder.join("ledger");
     match fs::read_to_string(&name) {

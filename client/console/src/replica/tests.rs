@@ -47,7 +47,8 @@ async fn checked(replica: &Replica) -> String {
 }
 
 async fn count(replica: &Replica, condition: &str) -> anyhow::Result<String> {
-    let (engine, snapshot) = (Engine::new(crate::REPORT_LIMITS)?, replica.snapshot()?);
+    let engine = Engine::new(crate::REPORT_LIMITS)?;
+    let snapshot = replica.snapshot()?;
     let tables = engine.tables(&snapshot, Some("acme"), None).await?;
     let sql = format!("SELECT COUNT(*) AS n FROM entries WHERE {condition}");
     Ok(rows(&tables.query(&sql, Vec::new(), None).await?, "n").concat())
@@ -87,6 +88,7 @@ fn a_field_fills_its_column_only_if_it_has_the_type_and_other_tenants_are_hashes
         ]);
         ledger.add_all(&json!({}), &records);
         ledger.erase("b", "why");
+
         let snapshot = ledger.replica().await.snapshot().unwrap();
         let engine = Engine::new(crate::REPORT_LIMITS).unwrap();
         let tables = engine.tables(&snapshot, None, None).await.unwrap();
@@ -112,14 +114,17 @@ fn an_interrupted_replica_resumes_to_the_same_bytes_and_has_each_entry_once() {
     with_ledger(async |ledger| {
         fill(&ledger);
         ledger.replica().await;
-        let (folder, complete) = (ledger.folder(), files(ledger.folder()));
+        let folder = ledger.folder();
+        let complete = files(ledger.folder());
         assert_eq!(complete.len(), 3 * 2 + 1);
+
         // The process died between a digest and its segment.
         for name in ["000000000128.parquet", "tail.parquet"] {
             fs::remove_file(folder.join("segments").join(name)).unwrap();
         }
         let replica = ledger.replica_in(folder).await;
         assert!(files(folder) == complete);
+
         let sql = "SELECT COUNT(*) AS n, COUNT(DISTINCT decision) AS ids FROM decisions";
         let counts = tables(&replica).await.query(sql, Vec::new(), None).await;
         assert_eq!(rows(&counts.unwrap(), "n,ids"), ["200,200"]);
@@ -162,10 +167,12 @@ fn a_changed_segment_is_detected_even_with_a_fitting_digest() {
                 .map(|it| Row::disclosed(line(it)).unwrap());
             table(Seq(64), &rows.collect::<Vec<_>>()).unwrap()
         };
-        let (genuine, rewritten) = (batch(64..128, "declined"), batch(64..128, "approved"));
+        let genuine = batch(64..128, "declined");
+        let rewritten = batch(64..128, "approved");
         let mut columns = genuine.columns().to_vec();
         let at = genuine.schema().index_of("prediction").unwrap();
         columns[at] = rewritten.column(at).clone();
+
         let other_column = RecordBatch::try_new(genuine.schema(), columns).unwrap();
         for (rows, expected) in [
             (other_column, "its columns do not match its entries"),
@@ -197,6 +204,7 @@ fn a_pruned_replica_stays_verifiable_and_says_what_it_lacks() {
         let segment = ledger.folder().join(SECOND_SEGMENT);
         let bytes = fs::read(&segment).unwrap();
         assert_eq!(replica.segment_end_before(Seq(63)), None);
+
         let until = replica.segment_end_before(Seq(191)).unwrap();
         replica.remove(until).unwrap();
         // The process died before it had deleted this one.
@@ -279,6 +287,7 @@ fn a_query_opens_only_the_segments_that_can_match() {
         ledger.fill_segment();
         ledger.advance(Duration::from_hours(48));
         ledger.fill_segment();
+
         let conditions = [
             "decision = 'a'",
             "decision IN ('a', 'w', 'x', 'y', 'z')",
@@ -306,6 +315,7 @@ fn a_query_opens_only_the_segments_that_can_match() {
                 );
             }
         }
+
         assert_contains(
             &error_of(count(&replica, "decision = 'filler'").await),
             "is corrupt",

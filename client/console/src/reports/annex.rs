@@ -35,6 +35,7 @@ impl Annexes<'_> {
         let title =
             "Cases that were recorded in the period, but state an earlier time and are not listed";
         let mut all = vec![Table::of(title, &[backdated.to_table()?])?];
+
         // The page's own judgements then leave something out.
         let is_partial = !bundle.withheld.models.is_empty() || bundle.withheld.older_cases > 0;
         if is_partial || !self.laws.is_empty() {
@@ -47,6 +48,7 @@ impl Annexes<'_> {
                 }
             }
         }
+
         for name in ["counts", "overrides", "waiting-for-review"] {
             all.push(Table::from_saved_query(self.tables, &saved::find(name)?).await?);
         }
@@ -63,15 +65,19 @@ impl Annexes<'_> {
     /// Returns the answers, and the findings to list: all for a person, and otherwise violations.
     /// Also registers the tables that the queries of laws use.
     pub(super) async fn judge_all(&mut self) -> anyhow::Result<(Tally, Vec<(String, Finding)>)> {
-        let (filter, explained) = (self.filter, &mut self.explained);
-        let (mut tally, mut listed) = (Tally::default(), Vec::new());
-        let (machines, mut interventions) = (Machines::load(self.tables).await?, Vec::new());
+        let filter = self.filter;
+        let explained = &mut self.explained;
+        let mut tally = Tally::default();
+        let mut listed = Vec::new();
+        let machines = Machines::load(self.tables).await?;
+        let mut interventions = Vec::new();
         let add = |id: &str, case: &[&Entry], mut judgement: Judgement| {
             interventions.extend(machines.interventions(case, &judgement));
             restrict(&mut judgement, &filter.withheld(case));
             if judgement.findings.is_empty() {
                 return;
             }
+
             tally.add(Summary::of(&judgement));
             explained.extend(explanations::visible(case));
             let findings = judgement.findings.into_iter().filter(|one| {
@@ -82,6 +88,7 @@ impl Annexes<'_> {
         };
         let cases = filter.query()?;
         self.judge.each_case(self.tables, cases, add).await?;
+
         let explained = seq_table(std::mem::take(&mut self.explained))?;
         self.tables.register("explained", explained)?;
         self.tables

@@ -43,8 +43,11 @@ impl Assembler<'_> {
         bundle.set_register(&basis.register);
         let mut wanted = self.replicated(basis.last).await?;
         wanted.extend(&basis.entries);
-        let (mut shown, mut read) = (BTreeSet::new(), BTreeSet::new());
-        let (mut cases, mut has_models) = (self.ids.to_vec(), false);
+        let mut shown = BTreeSet::new();
+        let mut read = BTreeSet::new();
+        let mut cases = self.ids.to_vec();
+        let mut has_models = false;
+
         // New entries can bring further cases into scope, and those bring models.
         let outline = loop {
             cases.retain(|id| !self.scope.is_period() && read.insert(id.clone()));
@@ -53,6 +56,7 @@ impl Assembler<'_> {
             if shown.len() > ENTRIES_MAX {
                 return Ok(None);
             }
+
             let spans = ranges(&wanted).into_iter();
             let spans = spans.map(|it| self.span(it, &wanted, &basis)).collect();
             bundle.spans.append(&mut concurrently(spans).await?);
@@ -63,6 +67,7 @@ impl Assembler<'_> {
             if is_settled && has_models {
                 break outline;
             }
+
             (wanted, cases) = (outline.lacking, outline.cases);
             if is_settled {
                 wanted = self.model_entries(&outline.models, &mut bundle).await?;
@@ -125,7 +130,8 @@ impl Assembler<'_> {
         bundle: &mut Bundle,
     ) -> anyhow::Result<BTreeSet<Seq>> {
         let named = used.iter().filter_map(|model| {
-            let (name, version) = (model.name.clone(), model.version.clone()?);
+            let name = model.name.clone();
+            let version = model.version.clone()?;
             let is_possible = Name::model(&name, Some(&version)).is_possible();
             is_possible.then_some(Subject::Model(Model { name, version }))
         });
@@ -138,11 +144,13 @@ impl Assembler<'_> {
         };
         let sql = "SELECT line FROM lifecycle";
         self.tables.each_entry(sql, Vec::new(), add).await?;
+
         let with_staff = self.args.disclose.contains(&Disclosure::Mandates);
         let is_private = |entry: &Entry| {
             self.scope.is_own(entry) == Some(false) || (!with_staff && person::names_staff(entry))
         };
-        let (mut seqs, mut approvers) = (BTreeSet::new(), BTreeSet::new());
+        let mut seqs = BTreeSet::new();
+        let mut approvers = BTreeSet::new();
         for trail in self.trails(subjects.into_iter().collect()).await? {
             let entries = trail.entries.iter().map(|event| &event.entry);
             let entries: Vec<_> = entries.filter(|it| it.seq.0 <= bundle.last).collect();
@@ -185,7 +193,8 @@ impl Assembler<'_> {
         let mut reader = self
             .client
             .range(first, last, Arc::clone(&basis.checkpoint))?;
-        let (mut lines, mut seq) = (Vec::new(), first);
+        let mut lines = Vec::new();
+        let mut seq = first;
         while let Some(page) = reader.page().await? {
             for item in page {
                 lines.push(match (item, wanted.contains(&seq)) {
@@ -210,13 +219,15 @@ impl Assembler<'_> {
         Basis { checkpoint, .. }: &Basis,
         shown: RangeInclusive<Seq>,
     ) -> anyhow::Result<()> {
-        let (client, mut options) = (self.client, AnchorOptions::default());
+        let client = self.client;
+        let mut options = AnchorOptions::default();
         let changes = client.membership_changes(checkpoint).await?;
         if matches!(bundle.completeness, Completeness::Index { .. })
             && !client.stored_heads(1).await?.is_empty()
         {
             options.wait = Some(self.args.wait());
         }
+
         let waited = client.outside_proofs(checkpoint, &changes, shown.clone(), &options);
         let proofs = match waited.await {
             Err(error @ Error::NotWitnessed { .. }) => {
@@ -228,6 +239,7 @@ impl Assembler<'_> {
             proofs => proofs?,
         };
         bundle.outside = proofs.render();
+
         let changes = changes.iter().map(|it| String::from_utf8(it.encode()));
         bundle.changes = changes.collect::<Result<_, _>>()?;
         Ok(())

@@ -15,6 +15,7 @@ impl CaseFilter {
         if !is_set(&self.since) || is_set(&self.case) || is_set(&self.person) {
             return Ok(tally);
         }
+
         let (selected, params) = self.query()?;
         let sql = format!(
             "SELECT decision FROM ledger

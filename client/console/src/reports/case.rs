@@ -34,6 +34,7 @@ pub(super) async fn fetch(
         let first = story.trail.entries.first().map(|event| event.entry.seq);
         write(folder, &evidence_file_name(id, first), &evidence)?;
     }
+
     let contents = story.contents.iter();
     let contents =
         contents.map(|((seq, role), it)| Content::new(*seq, role, &it.media_type, &it.value));
@@ -76,6 +77,7 @@ async fn read(
     if with_contents && !reads_all {
         person::read_contents(client, &mut story).await?;
     }
+
     let options = AnchorOptions::default();
     let file = client.anchor_evidence(evidence, &options).await?;
     Ok((story, file.render()))

@@ -103,6 +103,7 @@ impl Law {
         if tables.is_pruned() {
             table.remark += " The counts lack the entries that were pruned from the replica.";
         }
+
         table.columns = ["Section", "Requirement", "Evidence"]
             .map(str::to_owned)
             .into();
@@ -146,7 +147,8 @@ impl Duty {
         let batches = tables.query(&self.sql, Vec::new(), None).await?;
         let number = |name| anyhow::Ok(number(&batches, name)?.unwrap_or(0));
         let stated = self.stated.as_ref().map(|_| number("stated"));
-        let (found, stated) = (number("found")?, stated.transpose()?.unwrap_or(0));
+        let found = number("found")?;
+        let stated = stated.transpose()?.unwrap_or(0);
         let lacking = number("lacking")?;
         let answer = match (found > 0, stated > 0) {
             (false, false) => Some(self.none.as_deref().unwrap_or("Not evidenced.")),
@@ -164,6 +166,7 @@ impl Duty {
         let mut evidence = Vec::from_iter(answer.map(str::to_owned));
         evidence.extend(counts.filter_map(|(n, text)| Some(text?.replace("{}", &n.to_string()))));
         evidence.extend(self.limit.clone());
+
         let section = match &self.since {
             Some(since) => format!("{}, applicable from {since}", self.section),
             None => self.section.clone(),

@@ -238,8 +238,10 @@ impl CaseFilter {
 impl ReportArgs {
     /// Makes the report, and verifies it before anybody can send it.
     pub(crate) async fn report(&self, sources: &Sources<'_>) -> anyhow::Result<Report> {
-        let (client, snapshot) = (sources.client, sources.snapshot);
+        let client = sources.client;
+        let snapshot = sources.snapshot;
         let filter = &self.filter;
+
         // An unset variable in a script must not widen the scope.
         for (flag, value) in [
             ("person", &filter.person),
@@ -250,19 +252,23 @@ impl ReportArgs {
             let is_empty = value.as_ref().is_some_and(|it| it.trim().is_empty());
             ensure!(!is_empty, "`--{flag}` is empty");
         }
+
         self.filter.check_period()?;
         self.filter.resolve(client).await?;
         let laws = self.law.iter().map(|name| Law::load(name));
         let laws = laws.collect::<anyhow::Result<Vec<_>>>()?;
-        let (tenant, condition) = (Some(client.tenant()), Some(self.filter.scope()?));
+        let tenant = Some(client.tenant());
+        let condition = Some(self.filter.scope()?);
         let tables = sources.engine.tables(snapshot, tenant, condition).await?;
         let judge = Judge::load(snapshot, sources.folder)?;
-        let (scope, ids) = (self.filter.report_scope(), case_ids(&tables).await?);
+        let scope = self.filter.report_scope();
+        let ids = case_ids(&tables).await?;
         ensure!(
             !ids.is_empty(),
             "no records found for {scope}: check that the names are spelled as recorded and that \
              the tenant key is the same"
         );
+
         let assembler = Assembler {
             client,
             tables: &tables,
@@ -283,6 +289,7 @@ impl ReportArgs {
         };
         let backdated = self.filter.backdated(&tables, &judge).await?;
         annexes.add_to(&mut bundle, &backdated).await?;
+
         let remarks = &mut bundle.unverified.remarks;
         remarks.extend(remarks::tests(sources, &scope, &outline.models)?);
         remarks.extend(remarks::backdated(&backdated));
@@ -291,6 +298,7 @@ impl ReportArgs {
             warnings
                 .push("the report has no stored reasons; `--contents` includes them".to_owned());
         }
+
         warnings.extend(backdated::warning(&backdated));
         Ok(Report {
             html: tokio::task::block_in_place(|| render(&bundle, client))?,
@@ -308,7 +316,8 @@ impl ReportArgs {
         sources: &Sources<'_>,
         mut assembler: Assembler<'_>,
     ) -> anyhow::Result<(Bundle, Outline)> {
-        let (snapshot, ids) = (sources.snapshot, assembler.ids);
+        let snapshot = sources.snapshot;
+        let ids = assembler.ids;
         let request = (assembler.scope, self);
         let basis = Basis::request(sources, request).await?;
         let may_disclose = self.disclose.contains(&Disclosure::OtherCases);
@@ -344,10 +353,12 @@ impl ReportArgs {
         if self.evidence.is_some() {
             ids.extend(all);
         }
+
         let fetches = ids.into_iter();
         let fetches = fetches.map(|id| case::fetch(client, self, id, detailed.contains(id)));
         let fetches = fetches.collect();
-        let (mut explained, unverified) = (BTreeSet::new(), &mut bundle.unverified);
+        let mut explained = BTreeSet::new();
+        let unverified = &mut bundle.unverified;
         for details in concurrently(fetches).await?.into_iter().flatten() {
             explained.extend(details.explained);
             unverified.contents.extend(details.contents);
@@ -383,12 +394,14 @@ fn render(bundle: &Bundle, client: &Client) -> anyhow::Result<String> {
          or leave out the contents or the proof",
         html.len()
     );
-    let (expected, options) = (Expected::default(), AuditOptions::default());
+    let expected = Expected::default();
+    let options = AuditOptions::default();
     let verified = candor_report::verify(&html, bundle, client.policy(), &expected, &options);
     let findings = verified
         .map_err(|problem| anyhow!(problem))?
         .report
         .findings;
+
     // The recipient's policy may differ from this client's, so only contradictions count.
     match findings.iter().find(|it| it.fault >= Fault::NotUnderstood) {
         Some(finding) => Err(anyhow!("{finding}")).context("the report does not verify"),
@@ -410,6 +423,7 @@ fn warnings(bundle: &Bundle, outline: &Outline) -> Vec<String> {
             "the report has no proof of completeness: {reason}{remedy}"
         ));
     }
+
     if let older @ 1.. = bundle.withheld.older_cases {
         warnings.push(format!(
             "older cases that did not fit into the report: {older}"

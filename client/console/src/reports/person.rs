@@ -82,6 +82,7 @@ impl Person {
         if !case.iter().any(names_other) {
             return BTreeSet::new();
         }
+
         let own = case.iter().filter(|entry| is_own(entry));
         let contents = own.filter_map(|entry| Record::of(entry));
         let contents = contents.flat_map(|record| record.body.content.values());
@@ -103,7 +104,8 @@ pub(super) fn names_staff(entry: &Entry) -> bool {
 pub(super) async fn read_contents(client: &Client, story: &mut Story) -> anyhow::Result<()> {
     let entries = story.trail.entries.iter();
     for record in entries.filter_map(|event| Record::of(&event.entry)) {
-        let (seq, contents) = (record.entry.seq, &record.body.content);
+        let seq = record.entry.seq;
+        let contents = &record.body.content;
         let remaining = story.trail.remaining_contents(seq);
         let exists = |role: &str| {
             contents

@@ -49,16 +49,20 @@ impl Basis {
         sources: &Sources<'_>,
         (scope, args): (&Scope, &ReportArgs),
     ) -> anyhow::Result<Self> {
-        let (client, snapshot, config) = (sources.client, sources.snapshot, sources.config);
+        let client = sources.client;
+        let snapshot = sources.snapshot;
+        let config = sources.config;
         let without = |gap| Ok(Self::without_proof(snapshot, gap));
         if args.no_proof {
             return without(Gap::NotRequested);
         }
+
         let variable = std::env::var(INDEX_VARIABLE).ok();
         let variable = variable.filter(|address| !address.is_empty());
         let Some(address) = variable.or(Connection::read(config)?.index) else {
             return without(Gap::NoIndex);
         };
+
         let options = IndexOptions::new(address);
         let (events_after, before) = landmarks(sources, scope).await?;
         let IndexProofs {
@@ -78,6 +82,7 @@ impl Basis {
         {
             return without(Gap::Neighbours);
         }
+
         let of_register = ProvedRegister::entries(client.tenant(), &register);
         let records = runs.iter().map(|run| run.record).chain(of_register);
         let newest = records.clone().max().context("the index has no run")?;
@@ -111,6 +116,7 @@ async fn request_proofs(
         let request = (&Scope::groups(events_after)[..], events);
         return client.request_event_proofs(request, options).await;
     }
+
     let groups: &[By] = if scope.is_period() {
         &Scope::GROUPS
     } else {
@@ -120,7 +126,8 @@ async fn request_proofs(
         Some(_) => name.clone(),
         None => Leaf::conceal(client.tenant(), name),
     };
-    let (names, entries) = (scope.names(), Seq(0)..=Seq(u64::MAX));
+    let names = scope.names();
+    let entries = Seq(0)..=Seq(u64::MAX);
     let concealed: Vec<_> = names.iter().map(conceal).collect();
     match client
         .request_proofs((&concealed, groups), &entries, options)
@@ -148,8 +155,10 @@ async fn landmarks(
     if starts_rules_4(&sources.client.receipt(Seq(0)).await?.entry) {
         return Ok((Some(Seq(0)), None));
     }
+
     let tables = sources.engine.tables(sources.snapshot, None, None).await?;
-    let (mut start, mut before) = (None, None);
+    let mut start = None;
+    let mut before = None;
     let sql = "SELECT line FROM ledger WHERE op = 'ledger.rules' ORDER BY seq";
     let add = |entry: Entry| start = start.or(starts_rules_4(&entry).then_some(entry.seq));
     tables.each_entry(sql, Vec::new(), add).await?;
@@ -165,7 +174,8 @@ async fn landmarks(
 /// Returns whether a slice has another person's unkeyed pseudonym as a neighbour. It is hashed, but
 /// whoever guesses the name can confirm it.
 fn shows_guessable_person(tenant: &str, scope: &Scope, runs: &[RunProof]) -> bool {
-    let (group, names) = (Group::of(tenant, By::Person), scope.names());
+    let group = Group::of(tenant, By::Person);
+    let names = scope.names();
     let is_foreign = |leaf: &Leaf| {
         let is_own = |name| Leaf::new(tenant, name, leaf.seq()) == *leaf;
         leaf.group() == group

@@ -21,6 +21,7 @@ pub(super) fn tests(
     if !scope.is_period() {
         return Ok(Vec::new());
     }
+
     let selection = Selection {
         model: scope.model.clone().unwrap_or_default(),
         since: scope.since.clone().unwrap_or_default(),
@@ -28,7 +29,8 @@ pub(super) fn tests(
     };
     let results = measured(sources.snapshot, sources.folder, &selection)?;
     let remarks = results.into_iter().filter_map(|result| {
-        let (name, version) = (result.model, result.version);
+        let name = result.model;
+        let version = result.version;
         let model = Model { name, version };
         let is_selected = scope.version.iter().all(|it| *it == model.version);
         (is_selected && used.iter().any(|it| it.covers(&model))).then_some(())?;

@@ -225,6 +225,7 @@ impl Table {
                 rows.push(cells.collect());
             }
         }
+
         Ok(Self {
             title: title.to_owned(),
             heading: names.iter().map(|name| heading(name, &names)).collect(),

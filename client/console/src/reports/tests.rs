@@ -21,8 +21,10 @@ async fn evidence(ledger: &Ledger, case: &str, laws: &[&str]) -> BTreeMap<String
         case: Some(case.to_owned()),
         ..CaseFilter::default()
     };
-    let (engine, scope) = (Engine::new(crate::REPORT_LIMITS), filter.scope());
-    let (engine, scope) = (engine.unwrap(), Some(scope.unwrap()));
+    let engine = Engine::new(crate::REPORT_LIMITS);
+    let scope = filter.scope();
+    let engine = engine.unwrap();
+    let scope = Some(scope.unwrap());
     let tables = engine.tables(&snapshot, Some(TENANT), scope).await.unwrap();
     let judge = Judge::load(&snapshot, ledger.folder());
     let mut annexes = Annexes {
@@ -33,6 +35,7 @@ async fn evidence(ledger: &Ledger, case: &str, laws: &[&str]) -> BTreeMap<String
         explained: BTreeSet::new(),
     };
     annexes.judge_all().await.unwrap();
+
     let mut evidence = BTreeMap::new();
     for law in laws {
         let law = Law::load(Path::new(law)).unwrap();
@@ -61,6 +64,7 @@ fn only_a_timely_review_by_someone_else_evidences_a_human_intervention() {
             ledger.advance(Duration::from_hours(1));
             ledger.add_all(&review, &reviews);
         };
+
         // The first of them claims to be half an hour older than it is.
         let worthless = json!([
             {"id": "none", "occurred": "2025-05-14T10:30:00Z"},
@@ -110,6 +114,7 @@ fn a_law_table_counts_nothing_foreign_missing_or_stated_afterwards_as_evidence()
         ]);
         ledger.add_all(&imported, &records);
         ledger.erase("a", "why");
+
         let rows = evidence(&ledger, "a", &["eu-ai-act", "gdpr", "pci-dss", "soc-2"]).await;
         for (section, evidence) in &rows {
             let expected = match section.as_str() {
@@ -122,6 +127,7 @@ fn a_law_table_counts_nothing_foreign_missing_or_stated_afterwards_as_evidence()
             };
             assert!(evidence.starts_with(expected), "{section}: {evidence}");
         }
+
         let rows = evidence(&ledger, "b", &["eu-ai-act"]).await;
         for section in ["Article 12(1)", "Article 13(3)(b)", "Article 86(1)"] {
             let evidence = rows.get(section).unwrap();
@@ -149,6 +155,7 @@ fn the_added_laws_find_their_evidence_and_a_late_report_of_an_incident_is_a_gap(
             ledger.advance(Duration::from_hours(24 * days));
             ledger.add(json!({"id": id, "kind": "access", "reader": "authority", "reason_code": "serious_incident"}));
         }
+
         let laws = ["eu-ai-act", "colorado", "california", "iso-42001"];
         let rows = evidence(&ledger, "timely", &laws).await;
         let is_added = |section: &&String| {
@@ -167,6 +174,7 @@ fn the_added_laws_find_their_evidence_and_a_late_report_of_an_incident_is_a_gap(
                 "{section}: {text}"
             );
         }
+
         let rows = evidence(&ledger, "late", &laws).await;
         assert!(
             rows.get("Article 73")
@@ -190,8 +198,10 @@ fn a_period_counts_the_cases_that_a_stated_time_moves_out_of_it() {
             {"id": "moved", "occurred": "2001-01-01"},
         ]);
         ledger.add_all(&json!({"model": "m"}), &records);
+
         let replica = ledger.replica().await;
-        let (tables, snapshot) = (tables(&replica).await, replica.snapshot().unwrap());
+        let tables = tables(&replica).await;
+        let snapshot = replica.snapshot().unwrap();
         let judge = Judge::load(&snapshot, ledger.folder()).unwrap();
         let filter = CaseFilter {
             since: Some("2025-05-15".to_owned()),

@@ -27,6 +27,7 @@ pub(crate) fn governed(tally: &Tally, is_pruned: bool) -> Verdict {
         verdict.add_reason("No decisions or model calls are recorded.".to_owned(), None);
         return verdict;
     };
+
     let passed = matches!(answer, Rating::Yes | Rating::No).then_some(answer == Rating::Yes);
     let mut verdict = Verdict::new("Governed?", passed, &format!("{answer}."));
     let cases: u64 = counts.iter().map(|(_, count)| count).sum();

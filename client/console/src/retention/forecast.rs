@@ -57,7 +57,9 @@ impl Forecast {
         if rules.rule.is_empty() {
             return Ok(forecast);
         }
-        let (now, day) = (now(), DAY_MICROS);
+
+        let now = now();
+        let day = DAY_MICROS;
         let by = Micros(now.0 + LOOKAHEAD_DAYS * day);
         let sql = format!(
             "SELECT rule, COUNT(CASE WHEN is_due AND NOT is_held THEN 1 END) AS due,

@@ -179,6 +179,7 @@ impl Rules {
             let (Some(condition), (name, _)) = (&rule.condition, rule.days()?) else {
                 continue;
             };
+
             let sql = format!("SELECT subject FROM entries WHERE {condition}\n");
             let matches = tables.query(&sql, Vec::new(), Some(1)).await;
             let matches =
@@ -251,6 +252,7 @@ impl Rules {
             // omit a hold.
             record_removal(client, approver, "texts", total.try_into()?).await?;
         }
+
         let erased = futures::stream::iter(due).map(|due: DueRecord| async move {
             let is_erased = due.erase(client, approver).await;
             is_erased.with_context(|| format!("contents of entry {}", due.seq))
@@ -284,10 +286,12 @@ impl Rules {
         let Some(days) = self.replica_days else {
             return Ok(None);
         };
+
         let before = Micros(now().0.saturating_sub(u64::from(days) * DAY_MICROS));
         let before = vec![("before".to_owned(), before.to_string())];
         let mut end =
             number(&tables.query(&needed_from(), before, None).await?, "seq")?.unwrap_or(0);
+
         // Keep the lifecycle records of every model that a remaining decision uses, and all later
         // entries.
         loop {
@@ -301,14 +305,17 @@ impl Rules {
                 None => break,
             }
         }
+
         let Some(until) = replica.segment_end_before(Seq(end.try_into()?)) else {
             return Ok(None);
         };
+
         // The rest is later verified through the frontier of the pruned entries, so verify them
         // first.
         if let CheckResult::Invalid(error) = replica.check().await? {
             bail!(error);
         }
+
         record_removal(client, approver, "copy", until.0).await?;
         replica.remove(until)?;
         Ok(Some(until))
@@ -369,6 +376,7 @@ impl Rule {
             "invalid rule name `{name}`: use 1 to 100 letters, digits and `-` (it is \
                  recorded in the ledger as the erasure reason)"
         );
+
         let days = self.days.or(preset.map(|preset| preset.days));
         let days = days.with_context(|| format!("the rule `{name}` needs `days`"))?;
         if let Some(preset) = preset {
@@ -391,6 +399,7 @@ impl DueRecord {
         if trail.hold().is_some() {
             return Ok(false);
         }
+
         let reason = format!("retention:{}", self.rule);
         for digest in trail.remaining_contents(self.seq) {
             let options = ChangeOptions::default();
@@ -408,10 +417,9 @@ fn parse_due(batches: &[RecordBatch]) -> anyhow::Result<Vec<DueRecord>> {
         let [subjects, seqs, rules] = batch.columns() else {
             bail!("the retention query returned unexpected columns");
         };
-        let (subjects, rules) = (
-            cast(subjects, &DataType::Utf8)?,
-            cast(rules, &DataType::Utf8)?,
-        );
+
+        let subjects = cast(subjects, &DataType::Utf8)?;
+        let rules = cast(rules, &DataType::Utf8)?;
         let rows = subjects
             .as_string::<i32>()
             .iter()

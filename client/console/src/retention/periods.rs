@@ -14,7 +14,9 @@ pub(super) fn sql(rules: &[Rule]) -> anyhow::Result<String> {
     let periods = rules.iter().map(|rule| Ok((rule.days()?, rule)));
     let mut periods = periods.collect::<anyhow::Result<Vec<_>>>()?;
     periods.sort_by_key(|((_, days), _)| *days);
-    let (mut joins, mut minimums, mut maximums) = (String::new(), Vec::new(), Vec::new());
+    let mut joins = String::new();
+    let mut minimums = Vec::new();
+    let mut maximums = Vec::new();
     for (position, ((name, days), rule)) in periods.into_iter().enumerate() {
         let mut matches = "TRUE".to_owned();
         if let Some(condition) = &rule.condition {
@@ -26,12 +28,14 @@ pub(super) fn sql(rules: &[Rule]) -> anyhow::Result<String> {
                   ON {cases}.subject = r.subject"
             )?;
         }
+
         if rule.at_most {
             maximums.push((matches, name, days));
         } else {
             minimums.insert(0, (matches, name, days));
         }
     }
+
     Ok(format!(
         "SELECT *, GREATEST(minimum_end, maximum_end) AS until,
            CASE WHEN minimum IS NULL OR maximum_end > minimum_end THEN maximum ELSE minimum END AS rule
@@ -56,6 +60,8 @@ fn first_match(column: &str, start: &str, rules: &[(String, &str, u32)]) -> Stri
             "WHEN {matches} THEN {start} + INTERVAL '{days} days'"
         ));
     }
-    let (names, ends) = (names.join(" "), ends.join(" "));
+
+    let names = names.join(" ");
+    let ends = ends.join(" ");
     format!("CASE {names} END AS {column}, CASE {ends} END AS {column}_end")
 }

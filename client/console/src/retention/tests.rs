@@ -28,6 +28,7 @@ fn the_later_of_the_longest_minimum_and_the_shortest_maximum_applies() {
             )
         };
         ledger.write(FILE, &all.iter().map(rule).collect::<String>());
+
         let mut expected = Vec::new();
         for subset in 0..1 << all.len() {
             let chosen = all
@@ -35,6 +36,7 @@ fn the_later_of_the_longest_minimum_and_the_shortest_maximum_applies() {
                 .enumerate()
                 .filter(|(at, _)| subset >> at & 1 == 1);
             let names: String = chosen.map(|(_, (name, _))| *name).collect();
+
             // The rules match one record, and the content belongs to another of its case.
             let id = format!("case-{names}");
             ledger.add(json!({"id": id, "kind": "tool", "purpose": names}));
@@ -49,6 +51,7 @@ fn the_later_of_the_longest_minimum_and_the_shortest_maximum_applies() {
                 expected.push(format!("{id},{name},2025-05-{}T10:00:00Z", days + 14));
             }
         }
+
         let tables = tables(&ledger.replica().await).await;
         let rules = Rules::read(ledger.folder()).unwrap();
         let due = rules.due(&tables, time("2025-05-30"), None).await.unwrap();
@@ -73,6 +76,7 @@ fn no_stated_time_shortens_a_minimum_lengthens_a_maximum_or_lifts_a_hold() {
                 );
             }
         }
+
         let holds = json!([
             {"action": "lift", "occurred": "2100-01-01"},
             {"action": "set", "occurred": "2000-01-01"},
@@ -100,6 +104,7 @@ fn held_contents_are_marked_erased_ones_are_not_due_and_bad_rules_are_refused() 
         for id in ["due", "held", "lifted", "erased"] {
             ledger.add(json!({"id": id, "occurred": "2001-01-01", "content": id}));
         }
+
         ledger.add(json!({"id": "no-content", "occurred": "2001-01-01"}));
         ledger.erase("erased", "erased");
         // Nodes take any action but `lift` for a hold.
@@ -109,6 +114,7 @@ fn held_contents_are_marked_erased_ones_are_not_due_and_bad_rules_are_refused() 
             {"id": "lifted", "action": "lift"},
         ]);
         ledger.add_all(&json!({"kind": "hold", "by": "legal"}), &holds);
+
         let tables = tables(&ledger.replica().await).await;
         let forecast = async |text: &str| {
             ledger.write(FILE, text);

@@ -21,7 +21,8 @@ const TOKENS_MAX: usize = 1_500;
 const SELECTS_MAX: usize = 1_000;
 
 pub(super) fn check_complexity(sql: &str) -> anyhow::Result<()> {
-    let (mut count, mut follows_literal) = (0_usize, false);
+    let mut count = 0_usize;
+    let mut follows_literal = false;
     let mut tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize()?;
     tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
     for token in &tokens {
@@ -33,6 +34,7 @@ pub(super) fn check_complexity(sql: &str) -> anyhow::Result<()> {
         }
         follows_literal = is_literal;
     }
+
     ensure!(
         count <= TOKENS_MAX,
         "the query has {count} keywords, names and operators, more than the limit of \
@@ -52,7 +54,9 @@ fn expanded_selects(tokens: &[Token]) -> usize {
     // For each open parenthesis: the count before it, the name before it, and whether it defines
     // that name.
     let mut open = Vec::new();
-    let (mut count, mut name, mut follows_as) = (0_usize, String::new(), false);
+    let mut count = 0_usize;
+    let mut name = String::new();
+    let mut follows_as = false;
     for (at, token) in tokens.iter().enumerate() {
         let word = match token {
             Token::Word(word) => match word.keyword {
@@ -77,7 +81,8 @@ fn expanded_selects(tokens: &[Token]) -> usize {
                 continue;
             }
             Token::RParen => {
-                let (inner, is_definition) = (count, open.last().is_some_and(|last| last.2));
+                let inner = count;
+                let is_definition = open.last().is_some_and(|last| last.2);
                 (count, name, _) = open.pop().unwrap_or_default();
                 count = count.saturating_add(inner);
                 if is_definition {
@@ -89,6 +94,7 @@ fn expanded_selects(tokens: &[Token]) -> usize {
             _ => continue,
         };
         (name, follows_as) = (word.to_lowercase(), false);
+
         // In `name.column`, the name is not a table that is read.
         if tokens.get(at + 1) != Some(&Token::Period) {
             count = count.saturating_add(definitions.get(&name).copied().unwrap_or(0));

@@ -108,6 +108,7 @@ impl Engine {
         let context = SessionContext::new_with_state(state.build());
         context.register_udf(field::function());
         context.register_udf(persons::function());
+
         let retracted = retracted::function(Arc::clone(&snapshot.retracted));
         let is_retracted = retracted.call(vec![col("seq")]);
         context.register_udf(retracted);
@@ -115,6 +116,7 @@ impl Engine {
         if let Some(tenant) = tenant {
             entries = entries.filter(col("tenant").eq(lit(tenant)))?;
         }
+
         let all = entries.clone();
         context.register_table("ledger", all.clone().into_view())?;
         if let Some(scope) = scope {
@@ -128,6 +130,7 @@ impl Engine {
             let sql = "SELECT * FROM ledger WHERE seq IN (SELECT seq FROM report_scope)";
             entries = context.sql(sql).await?;
         }
+
         for (name, kind, _) in VIEWS {
             let from = if name == "lifecycle" { &all } else { &entries };
             let mut records = from.clone().filter(col("kind").eq(lit(kind)))?;
@@ -136,6 +139,7 @@ impl Engine {
             }
             context.register_table(name, records.into_view())?;
         }
+
         // Queries need the first entry to tell pruned data from missing data, and the time of the
         // checkpoint.
         let first = format!(
@@ -145,6 +149,7 @@ impl Engine {
         );
         context.register_table("copy", context.sql(&first).await?.into_view())?;
         context.register_table("entries", entries.into_view())?;
+
         // The output of these functions is not subject to the memory limit.
         for function in ["lpad", "repeat", "rpad"] {
             context.deregister_udf(function);
@@ -195,7 +200,8 @@ impl Tables {
             let mut result = planner::start(statement).await?;
             // An empty result still needs its schema, for the header.
             let empty = RecordBatch::new_empty(result.schema());
-            let (mut batches, mut bytes) = (Vec::new(), 0);
+            let mut batches = Vec::new();
+            let mut bytes = 0;
             while let Some(batch) = result.try_next().await? {
                 bytes += batch.get_array_memory_size();
                 if bytes > self.limits.memory_bytes {
@@ -204,6 +210,7 @@ impl Tables {
                 }
                 batches.push(batch);
             }
+
             if batches.is_empty() {
                 batches.push(empty);
             }
@@ -263,7 +270,8 @@ impl Tables {
         params: Vec<(String, String)>,
         max_rows: Option<usize>,
     ) -> impl Future<Output = datafusion::common::Result<DataFrame>> + Send + use<> {
-        let (context, sql) = (self.context.clone(), sql.to_owned());
+        let context = self.context.clone();
+        let sql = sql.to_owned();
         async move {
             let read_only = SQLOptions::new()
                 .with_allow_ddl(false)
@@ -273,6 +281,7 @@ impl Tables {
             if !params.is_empty() {
                 plan = plan.with_param_values(param_values(params))?;
             }
+
             let can_limit = !matches!(
                 plan.logical_plan(),
                 LogicalPlan::Analyze(_) | LogicalPlan::Explain(_) | LogicalPlan::Show(_)
@@ -287,7 +296,8 @@ impl Tables {
 
 /// Returns the entries of the files and of the tail.
 fn all_entries(context: &SessionContext, snapshot: &Snapshot) -> anyhow::Result<DataFrame> {
-    let (schema, tail) = (view_schema(), snapshot.tail.all_rows()?);
+    let schema = view_schema();
+    let tail = snapshot.tail.all_rows()?;
     let columns = tail.columns().iter().zip(schema.fields());
     let columns = columns.map(|(column, field)| cast(column, field.data_type()));
     let tail = RecordBatch::try_new(Arc::clone(&schema), columns.collect::<Result<_, _>>()?)?;
@@ -296,6 +306,7 @@ fn all_entries(context: &SessionContext, snapshot: &Snapshot) -> anyhow::Result<
     if snapshot.segments.is_empty() {
         return Ok(tail);
     }
+
     let all = Arc::clone(&snapshot.segments);
     let files = context.read_table(Arc::new(Segments { all, schema }))?;
     Ok(files.union(tail)?)

@@ -89,6 +89,7 @@ fn keep_text(text: &str) -> String {
         && text
             .bytes()
             .all(|it| it.is_ascii_digit() || b".-/:eE".contains(&it));
+
     // Longer numbers are shown with an exponent.
     let survives = text.len() <= 11 && text.parse().is_ok_and(|it: f64| it.to_string() == text);
     if is_numeric && !survives {
@@ -103,7 +104,8 @@ fn map_strings(
     batch: &RecordBatch,
     change: impl Fn(&str) -> String,
 ) -> anyhow::Result<RecordBatch> {
-    let (mut fields, mut columns) = (Vec::new(), Vec::<ArrayRef>::new());
+    let mut fields = Vec::new();
+    let mut columns = Vec::<ArrayRef>::new();
     for (field, column) in batch.schema().fields().iter().zip(batch.columns()) {
         let is_text = matches!(
             column.data_type(),
@@ -114,6 +116,7 @@ fn map_strings(
             columns.push(Arc::clone(column));
             continue;
         }
+
         let plain = cast(column, &DataType::Utf8)?;
         let strings = plain.as_string::<i32>().iter();
         let strings: StringArray = strings.map(|text| text.map(&change)).collect();

@@ -27,7 +27,8 @@ impl Tables {
     /// Returns those of the [`pseudonyms`] that a record names, and the number of such records.
     /// Only these belong in a URL: an unkeyed one would let readers of a log test names.
     pub(crate) async fn recorded(&self, pseudonyms: &str) -> anyhow::Result<(String, u64)> {
-        let (mut found, mut records) = (BTreeSet::new(), 0);
+        let mut found = BTreeSet::new();
+        let mut records = 0;
         let add = |entry: Entry| {
             let persons = tenant::persons(&entry).into_iter();
             found.extend(persons.filter(|one| pseudonyms.split(',').any(|it| it == one)));
@@ -42,7 +43,8 @@ impl Tables {
 
 /// Returns the SQL function `concerns(line, pseudonyms)`.
 pub(super) fn function() -> ScalarUDF {
-    let (inputs, output) = (vec![DataType::Utf8View; 2], DataType::Boolean);
+    let inputs = vec![DataType::Utf8View; 2];
+    let output = DataType::Boolean;
     let evaluate = Arc::new(evaluate);
     create_udf("concerns", inputs, output, Volatility::Immutable, evaluate)
 }

@@ -61,7 +61,8 @@ pub(super) async fn start(
     statement: impl Future<Output = Result<DataFrame>> + Send + 'static,
 ) -> anyhow::Result<SendableRecordBatchStream> {
     let permit = THREADS.acquire().await?;
-    let (waiting, runtime) = (Arc::new(()), Handle::current());
+    let waiting = Arc::new(());
+    let runtime = Handle::current();
     let caller = Arc::downgrade(&waiting);
     let (sender, planned) = oneshot::channel();
     let plan = async move {
@@ -80,6 +81,7 @@ pub(super) async fn start(
         CALLER.set(Some(caller));
         drop(sender.send(runtime.block_on(plan)));
     })?;
+
     let planned = planned.await.context("the query could not be planned")?;
     let (plan, context) = planned.map_err(|error| message_of(&error))?;
     Ok(execute_stream(plan, context)?)
@@ -105,6 +107,7 @@ fn filter_while_reading(state: &mut SessionState, plan: &LogicalPlan) -> Result<
         }
         Ok(TreeNodeRecursion::Continue)
     })?;
+
     let parquet = &mut state.config_mut().options_mut().execution.parquet;
     (parquet.pushdown_filters, parquet.reorder_filters) = (needs_lines, needs_lines);
     Ok(())

@@ -70,7 +70,8 @@ fn the_sql_reference_is_up_to_date() {
             .parameters()
             .map(|parameter| format!("`{}`: {}", parameter.name, parameter.description))
             .collect();
-        let (name, title) = (query.name, query.title());
+        let name = query.name;
+        let title = query.title();
         format!("| `{name}` | {title} | {} |", parameters.join("<br>"))
     });
     let page = PAGE

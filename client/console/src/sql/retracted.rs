@@ -9,7 +9,8 @@ use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf}
 
 /// `retracted` is in order.
 pub(super) fn function(retracted: Arc<[u64]>) -> ScalarUDF {
-    let (inputs, output) = (vec![DataType::UInt64], DataType::Boolean);
+    let inputs = vec![DataType::UInt64];
+    let output = DataType::Boolean;
     let evaluate = Arc::new(move |arguments: &[ColumnarValue]| evaluate(&retracted, arguments));
     create_udf("retracted", inputs, output, Volatility::Immutable, evaluate)
 }

@@ -126,6 +126,7 @@ impl SavedQuery {
                 bail!("the query `{}` has no parameter `{name}`", self.name);
             }
         }
+
         let bind = |Parameter { name, description }| {
             let value = params.iter().find(|(params, _)| params == name);
             let value = value.map_or("", |(_, value)| value.trim());

@@ -54,10 +54,8 @@ impl fmt::Debug for Segments {
 impl Segments {
     /// Returns the files that may have a match, after checking each.
     fn files(&self, filters: &[Expr]) -> anyhow::Result<Vec<ListingTableUrl>> {
-        let (test, mut files) = (
-            Test::All(filters.iter().map(Test::of).collect()),
-            Vec::new(),
-        );
+        let test = Test::All(filters.iter().map(Test::of).collect());
+        let mut files = Vec::new();
         for segment in self.all.iter() {
             if let Some(path) = segment.path()
                 && test.passes(segment)?
@@ -100,6 +98,7 @@ impl TableProvider for Segments {
             let schema = project_schema(&self.schema, projection.map(<[_]>::to_vec).as_ref())?;
             return Ok(Arc::new(EmptyExec::new(schema)));
         }
+
         let format = ParquetFormat::new().with_options(state.default_table_options().parquet);
         let config = ListingTableConfig::new_with_multi_paths(files)
             .with_listing_options(ListingOptions::new(Arc::new(format)))
@@ -166,6 +165,7 @@ impl<'e> Test<'e> {
             };
             return Some(Self::Any(values.iter().map(at).collect::<Option<_>>()?));
         };
+
         let name = column(left)?;
         let keyed = Keyed::ALL.into_iter().find(|one| one.column() == name);
         Some(match keyed {
@@ -191,7 +191,8 @@ impl<'e> Test<'e> {
             Self::OtherThan(name, value) => outline.may_have(name, |it| it != *value),
             Self::Key(keyed, values) => segment.may_have(*keyed, values)?,
             Self::Within(ordered, span) => {
-                let (first, last) = (segment.seqs.start, segment.seqs.end - 1);
+                let first = segment.seqs.start;
+                let last = segment.seqs.end - 1;
                 let own = match ordered {
                     Ordered::Seq => Some(Span { first, last }),
                     Ordered::Recorded => outline.recorded,

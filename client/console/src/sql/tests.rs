@@ -30,6 +30,7 @@ fn add_cases(ledger: &Ledger) {
     let credit =
         json!({"model": "credit", "model_version": "1", "policy": "p", "prediction": "no"});
     ledger.add_all(&credit, &decisions);
+
     let others = json!([
         {"id": "changed", "kind": "review", "action": "override", "prediction": "yes"},
         {"id": "waits", "kind": "review", "action": "confirm", "occurred": "2021-01-31"},
@@ -40,9 +41,11 @@ fn add_cases(ledger: &Ledger) {
     ]);
     ledger.add_all(&json!({}), &others);
     ledger.erase("early", "why");
+
     let rates = (0..20).map(|at| json!({"prediction": if at < 5 { "yes" } else { "no" }}));
     let common = json!({"id": "many", "model": "rates", "policy": "p", "occurred": "2024-01-01"});
     ledger.add_all(&common, &rates.collect());
+
     // No figure may count it.
     let wrong = json!([
         {"model": "x", "confidence": 0.1, "occurred": "2019-01-01", "source_id": "row"},
@@ -61,6 +64,7 @@ fn add_calls(ledger: &Ledger) {
     let call =
         json!({"id": "c", "kind": "inference", "model": "llm", "source": "g", "tokens": tokens});
     ledger.add_all(&call, &calls);
+
     let semantic = json!([
         {"span_id": "a", "semantic_result": "served", "cost_saved": 5},
         {"span_id": "b", "semantic_result": "shadow", "cost": 5},
@@ -76,12 +80,14 @@ fn add_calls(ledger: &Ledger) {
     ]);
     let desk = json!({"id": "s", "kind": "inference", "model": "desk", "workflow": "desk"});
     ledger.add_all(&desk, &semantic);
+
     let buffered = json!({"id": "b", "kind": "tool", "capture": "sdk", "source": "sdk"});
     ledger.add_all(
         &buffered,
         &json!([{"source_seq": 1}, {"source_seq": 3, "by": "other"}]),
     );
     ledger.advance(Duration::from_mins(11));
+
     // Its predecessors may still be on their way.
     ledger.add(json!({"id": "c", "kind": "api_call", "source": "g", "source_seq": 9}));
 }
@@ -133,6 +139,7 @@ fn every_saved_query_gives_the_known_result() {
             let result = tables.query(query.sql, params, None).await.unwrap();
             assert_eq!(rows(&result, columns).join(" "), expected, "{request}");
         }
+
         let cases = saved::find("cases").unwrap();
         for (person, expected) in [("bo", "waits"), ("cy", "waits"), ("di", "")] {
             let given = [("person".to_owned(), person.to_owned())];
@@ -140,6 +147,7 @@ fn every_saved_query_gives_the_known_result() {
             let result = tables.query(cases.sql, bound, None).await.unwrap();
             assert_eq!(rows(&result, "decision").join(" "), expected, "{person}");
         }
+
         for (name, param, expected) in [
             ("cases", "persn=ann", "has no parameter `persn`"),
             ("cases", "since=2021-02-30", "invalid `since`"),
@@ -157,16 +165,16 @@ fn a_statement_can_only_read_the_tables_and_within_limits() {
     with_ledger(async |ledger| {
         let replica = ledger.replica().await;
         let tables = tables(&replica).await;
-        let (file, copy) = (
-            ledger.write("a.csv", "a\n1\n"),
-            ledger.folder().join("b.csv"),
-        );
-        let (file, target) = (file.display(), copy.display());
+        let file = ledger.write("a.csv", "a\n1\n");
+        let copy = ledger.folder().join("b.csv");
+        let file = file.display();
+        let target = copy.display();
         let mut doubling = "WITH t0 AS (SELECT 1 AS n)".to_owned();
         for (last, next) in (0..40).zip(1..) {
             let union = format!("SELECT * FROM t{last} UNION SELECT * FROM t{last}");
             write!(doubling, ", t{next} AS ({union})").unwrap();
         }
+
         for (sql, expected) in [
             ("DROP VIEW decisions", "DDL not supported"),
             (
@@ -196,6 +204,7 @@ fn a_statement_can_only_read_the_tables_and_within_limits() {
             let error = error_of(tables.query(sql, Vec::new(), None).await);
             assert_eq!(error.matches(expected).count(), 1, "{error}");
         }
+
         assert!(!copy.exists());
 
         let terms: Vec<_> = (0..400).map(|at| format!("first_entry = {at}")).collect();
@@ -212,7 +221,8 @@ fn a_statement_can_only_read_the_tables_and_within_limits() {
             memory_bytes: 1 << 20,
             time: Duration::from_mins(10),
         };
-        let (engine, snapshot) = (Engine::new(limits).unwrap(), replica.snapshot().unwrap());
+        let engine = Engine::new(limits).unwrap();
+        let snapshot = replica.snapshot().unwrap();
         let small = engine.tables(&snapshot, None, None).await.unwrap();
         let large = small.query("SELECT * FROM range(1000000)", Vec::new(), None);
         assert_contains(&error_of(large.await), "exceeds 1 MiB");
@@ -235,6 +245,7 @@ fn recorded_and_typed_text_is_never_sql_a_pattern_or_a_formula() {
         for text in texts {
             ledger.add(json!({"id": "d", "prediction": text, "a": [{"b": text}]}));
         }
+
         let tables = tables(&ledger.replica().await).await;
         let sql = "SELECT field(line, 'a.0.b') AS text, -1 AS number FROM decisions ORDER BY seq";
         let csv = output::csv(&tables.query(sql, Vec::new(), None).await.unwrap()).unwrap();

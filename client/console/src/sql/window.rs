@@ -43,10 +43,12 @@ impl Tables {
         if let Source::Sql(sql, _) = &source {
             guard::check_complexity(sql)?;
         }
+
         let Window {
             sort, offset, rows, ..
         } = *window;
-        let (plan, filter) = (self.plan_of(&source), window.filter.to_owned());
+        let plan = self.plan_of(&source);
+        let filter = window.filter.to_owned();
         let batches = self.collect(async move {
             let plan = plan.await?;
             match plan.logical_plan() {
@@ -61,7 +63,9 @@ impl Tables {
         if shown < rows && (shown > 0 || offset == 0) {
             return Ok((batches, Some(offset + shown)));
         }
-        let (plan, filter) = (self.plan_of(&source), window.filter.to_owned());
+
+        let plan = self.plan_of(&source);
+        let filter = window.filter.to_owned();
         let total = self.collect(async move {
             filtered(plan.await?, &filter)?.aggregate(Vec::new(), vec![count(lit(1)).alias("rows")])
         });
@@ -79,7 +83,9 @@ impl Tables {
         source: Source<'_>,
         window: &Window<'_>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
-        let (plan, filter, sort) = (self.plan_of(&source), window.filter.to_owned(), window.sort);
+        let plan = self.plan_of(&source);
+        let filter = window.filter.to_owned();
+        let sort = window.sort;
         self.collect(async move { sorted(filtered(plan.await?, &filter)?, sort) })
             .await
     }
@@ -96,6 +102,7 @@ fn filtered(plan: DataFrame, text: &str) -> Result<DataFrame> {
     if text.is_empty() {
         return Ok(plan);
     }
+
     let literal = text
         .replace('\\', "\\\\")
         .replace('%', "\\%")
@@ -121,11 +128,13 @@ fn sorted(plan: DataFrame, sort: Option<(usize, bool)>) -> Result<DataFrame> {
     let Some((position, is_ascending)) = sort else {
         return Ok(plan);
     };
+
     let mut columns = plan.schema().columns();
     // The other columns break ties, so that no row is on two pages or on none.
     let Some(reordered) = columns.get_mut(..=position) else {
         return plan_err!("there is no column {} to sort by", position + 1);
     };
+
     reordered.rotate_right(1);
     let keys = columns.into_iter().map(Expr::Column);
     plan.sort(keys.map(|key| key.sort(is_ascending, false)).collect())

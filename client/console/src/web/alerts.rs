@@ -80,10 +80,8 @@ impl Console {
         self.update_findings().await;
         let mut last: Option<(Option<u64>, Instant)> = None;
         loop {
-            let (end, started) = (
-                self.replica.snapshot().ok().map(|it| it.tail.seqs.end),
-                Instant::now(),
-            );
+            let end = self.replica.snapshot().ok().map(|it| it.tail.seqs.end);
+            let started = Instant::now();
             if last.is_none_or(|(seen, time)| seen != end || time.elapsed() > IDLE_PAUSE) {
                 self.monitor.measure(&self.replica);
                 last = Some((end, started));
@@ -98,6 +96,7 @@ impl Console {
         if let Some((_, CheckResult::Invalid(error))) = health.checked {
             return Some(error);
         }
+
         let penalty = self.replica.client.endpoint_penalties().into_iter().next();
         let penalty =
             penalty.map(|it| format!("a node's response failed verification: {}", it.last));
@@ -120,6 +119,7 @@ impl Console {
         if checked.is_some_and(|time| time.elapsed() < TOKEN_LIFETIME) {
             return true;
         }
+
         let client = &self.replica.client;
         let is_allowed =
             match tokio::time::timeout(TOKEN_TIMEOUT, client.caller_as(Some(token))).await {
@@ -150,6 +150,7 @@ pub(super) async fn metrics(State(console): Shared, headers: HeaderMap) -> Respo
         )
             .into_response();
     }
+
     let message = "send a token with the right `metrics` as a bearer token\n";
     (
         StatusCode::UNAUTHORIZED,

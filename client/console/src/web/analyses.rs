@@ -23,7 +23,8 @@ pub(super) async fn change(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let (form, client) = (submission.fields.clone(), submission.user.client.clone());
+    let form = submission.fields.clone();
+    let client = submission.user.client.clone();
     let saved = definition(&form)?;
     let page = url("/fairness", &[("saved", &saved.name)]);
     let shared = Arc::clone(&console);
@@ -61,7 +62,8 @@ fn definition(form: &Fields) -> anyhow::Result<Saved> {
 }
 
 async fn add(console: &Console, client: &Client, saved: Saved) -> anyhow::Result<Outcome> {
-    let (mut all, name) = (Saved::read_all(&console.folder)?, saved.name.clone());
+    let mut all = Saved::read_all(&console.folder)?;
+    let name = saved.name.clone();
     let checked = saved.check().and_then(|()| {
         ensure!(
             all.iter().all(|other| other.name != name),
@@ -70,6 +72,7 @@ async fn add(console: &Console, client: &Client, saved: Saved) -> anyhow::Result
         Ok(())
     });
     checked.in_field("name")?;
+
     let fields = json!({ "analysis": name, "grouped_by": saved.attribute });
     let seq = record_task(client, "fairness_analysis_saved", fields)
         .await?

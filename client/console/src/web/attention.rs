@@ -92,7 +92,8 @@ pub(super) fn sort(findings: &mut [Standing<'_>]) {
 
 impl Item {
     pub(super) fn of(one: Standing<'_>) -> Self {
-        let (facts, state) = (&one.finding.facts, one.state());
+        let facts = &one.finding.facts;
+        let state = one.state();
         let closing = one
             .life
             .closed_by
@@ -145,7 +146,8 @@ impl Console {
             .webhooks()
             .into_iter()
             .filter_map(|(name, progress)| {
-                let (error, pending) = (progress.error?, progress.pending);
+                let error = progress.error?;
+                let pending = progress.pending;
                 Some(format!(
                     "The webhook {name} is failing: {error}. Findings that wait for it: {pending}."
                 ))
@@ -157,7 +159,8 @@ impl Console {
 
     pub(super) async fn attention(&self) -> Attention {
         self.update_findings().await;
-        let (problems, has_webhook) = (self.problems(), !self.monitor.webhooks().is_empty());
+        let problems = self.problems();
+        let has_webhook = !self.monitor.webhooks().is_empty();
         let has_analysis = Saved::read_all(&self.folder).is_ok_and(|all| !all.is_empty());
         let board = self.monitor.board();
         let mut open: Vec<_> = board.all().filter(Standing::is_open).collect();
@@ -165,10 +168,8 @@ impl Console {
         let by_kind =
             || open.chunk_by(|one, other| one.finding.facts.kind == other.finding.facts.kind);
         let kinds = by_kind().filter_map(|own| {
-            let (kind, count) = (
-                own.first()?.finding.facts.kind,
-                grouped(&own.len().to_string()),
-            );
+            let kind = own.first()?.finding.facts.kind;
+            let count = grouped(&own.len().to_string());
             Some((
                 kind,
                 count,
@@ -176,6 +177,7 @@ impl Console {
                 url("/findings", &[("kind", kind.name())]),
             ))
         });
+
         // The newest of each kind come first, so that violations do not crowd out drift.
         let mut ranked: Vec<_> = by_kind()
             .flat_map(|own| own.iter().enumerate().take(OVERVIEW_MAX))

@@ -42,7 +42,8 @@ impl BasePath {
     }
 
     fn in_header(&self, name: &HeaderName, value: &HeaderValue) -> Option<HeaderValue> {
-        let (base, value) = (&self.0, value.to_str().ok()?);
+        let base = &self.0;
+        let value = value.to_str().ok()?;
         let value = if name == header::LOCATION && value.starts_with('/') {
             format!("{base}{value}")
         } else if name == header::SET_COOKIE {
@@ -84,6 +85,7 @@ pub(super) async fn apply(
             }
         };
     }
+
     let response = next.run(request).await;
     if base.0.is_empty() {
         return response;
@@ -94,6 +96,7 @@ pub(super) async fn apply(
             *value = prefixed;
         }
     }
+
     let kind = parts.headers.get(header::CONTENT_TYPE);
     let is_html = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"));
     // A download must keep its bytes, or it would no longer verify.

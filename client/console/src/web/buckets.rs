@@ -70,7 +70,8 @@ impl Buckets {
             let time = Micros(start + at * width);
             let text = time.to_string();
             let part = |range: std::ops::Range<usize>| text.get(range).unwrap_or_default();
-            let (date, clock) = (part(0..10), part(11..16));
+            let date = part(0..10);
+            let clock = part(11..16);
             let day = part(8..10).trim_start_matches('0');
             let day = format!("{} {day}", month_name(month_of(time)));
             let (name, label) = match width {
@@ -103,6 +104,7 @@ impl Buckets {
             }
         };
         let periods: Vec<_> = (0..=(last - start) / width).map(period).collect();
+
         // A century can start before 1970.
         let start_of = |period: &Period| Micros::parse_typed(&format!("{}-01", period.name));
         let starts = periods.iter().map(|it| start_of(it).map_or(0, |it| it.0));

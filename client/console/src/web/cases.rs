@@ -88,13 +88,16 @@ pub(super) async fn page(State(console): Shared, user: User) -> Result<Response,
         // Programs get the records of the saved query, as they always have.
         return run_saved(State(console), user, Path("cases".to_owned())).await;
     }
+
     let mut selection = Selection::of(&console, &user, &frame).await?;
     if frame.param("format") == "excel" {
         return Ok(spreadsheet(&[selection.all_rows().await?], "cases")?);
     }
     let table = selection.table(&frame).await;
-    let (view, filter) = (selection.view, Filter::of(&frame));
+    let view = selection.view;
+    let filter = Filter::of(&frame);
     let table = table.map_err(|error| format!("{error:#}"));
+
     // What fails the list usually fails this too, and the list says why.
     let choices = filter.choices(&view.tables).await;
     let page = Page {
@@ -123,7 +126,8 @@ impl Selection {
             let judge = Judge::load(&view.snapshot, &console.folder)?;
             Self::new(view, judge, "TRUE".to_owned())
         };
-        let (case, person) = (frame.param("case").trim(), frame.param("person").trim());
+        let case = frame.param("case").trim();
+        let person = frame.param("person").trim();
         let person = match person {
             "" => String::new(),
             person => pseudonyms(&user.client, person).await?,
@@ -139,6 +143,7 @@ impl Selection {
              AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)",
             selection.condition
         );
+
         let named = [("case", case.to_owned()), ("person", person)];
         let named = named.map(|(name, value)| (name.to_owned(), value));
         selection.params = [frame.range.bounds()?, Filter::of(frame).params()].concat();
@@ -211,7 +216,8 @@ impl Selection {
 
     /// Returns the newest cases, in a time that does not grow with their number.
     async fn newest(&mut self) -> anyhow::Result<RecordBatch> {
-        let (tables, sql) = (&self.view.tables, self.sql(true));
+        let tables = &self.view.tables;
+        let sql = self.sql(true);
         let mut rows = joined(&tables.query(&sql, self.params.clone(), None).await?)?;
         if rows.num_rows() > 0 && number(&[rows.slice(0, 1)], "records")? == Some(RECORDS_MAX) {
             self.cut = Some(format!(
@@ -246,6 +252,7 @@ impl Selection {
         let found = || ids.iter().map(|id| judged.get(id?));
         let review = |own: Option<&(Rating, String)>| Cell::text(own.map_or("", |own| &own.1));
         table.insert_column(2, "review", found().map(review));
+
         let verdicts = found().map(|own| match own {
             Some((verdict, _)) => Cell::answer(verdict.name(), "no"),
             None => Cell::text("not judged"),
@@ -282,7 +289,8 @@ impl Selection {
     }
 
     async fn judged(&self, ids: ArrayRef) -> anyhow::Result<Judged> {
-        let (tables, mut judged) = (&self.view.tables, Judged::new());
+        let tables = &self.view.tables;
+        let mut judged = Judged::new();
         tables.register("listed", RecordBatch::try_from_iter([("decision", ids)])?)?;
         let add = |id: &str, entries: &[&Entry], judgement: Judgement| {
             judged.insert(id.to_owned(), (judgement.rating(), last_review(entries)));
@@ -305,6 +313,7 @@ fn last_review(entries: &[&Entry]) -> String {
     let Some(review) = records.rfind(|record| record.is("review")) else {
         return String::new();
     };
+
     let action = match review.text("action") {
         Some("confirm") => "confirmed",
         Some("use") => "used",

@@ -163,16 +163,20 @@ impl Chart {
     }
 
     fn marks(&self) -> Vec<Marks> {
-        let (top, count) = (self.scale().1, self.periods.len());
+        let top = self.scale().1;
+        let count = self.periods.len();
         let width = (self.width() * 0.75).min(10.0);
         let mut stacked = vec![0.0; count];
         let draw = |series: &Series| {
-            let (mut bars, mut lines, mut dots) = (Vec::new(), Vec::new(), Vec::new());
+            let mut bars = Vec::new();
+            let mut lines = Vec::new();
+            let mut dots = Vec::new();
             let point = |at: usize| Some((self.middle(at), y(series.at(at)?, top)));
             for (at, below) in stacked.iter_mut().enumerate() {
                 let Some(here) = point(at) else { continue };
                 if self.shape == Shape::Lines {
-                    let (before, after) = (at.checked_sub(1).and_then(point), point(at + 1));
+                    let before = at.checked_sub(1).and_then(point);
+                    let after = point(at + 1);
                     lines.extend(after.map(|after| (here, after)));
                     if count <= DOTS_MAX || before.or(after).is_none() {
                         dots.push(here);
@@ -182,6 +186,7 @@ impl Chart {
                     bars.push((here.0 - width / 2.0, 100.0 - *below, width, 100.0 - here.1));
                 }
             }
+
             Marks {
                 colour: series.colour,
                 bars,

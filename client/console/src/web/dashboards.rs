@@ -70,6 +70,7 @@ pub(super) async fn page(State(console): Shared, _: User, Path(name): Path<Strin
         let error = "Page not found.".to_owned();
         return Err(PageError::Status(StatusCode::NOT_FOUND, error));
     };
+
     let frame = Frame::current();
     let view = console.filtered_view(Filter::of(&frame)).await?;
     let tables: Vec<_> = dashboard

@@ -66,13 +66,12 @@ const MOVES_MAX: usize = 4;
 type Indexes = BTreeMap<String, BTreeMap<String, f64>>;
 
 pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
-    let (view, frame) = (console.view().await?, Frame::current());
+    let view = console.view().await?;
+    let frame = Frame::current();
     let selection = frame.range.selection(frame.param("model"));
     let compared = drift::compare(&view.snapshot, &selection)?;
-    let (moves, rows) = (
-        moves(&console.monitor.board(), &compared),
-        drift::to_table(&compared)?,
-    );
+    let moves = moves(&console.monitor.board(), &compared);
+    let rows = drift::to_table(&compared)?;
     let columns = indexes(&rows).zip(answers(&rows));
     let (indexes, [drifted, as_stated, open, stable]) =
         columns.context("the drift table lacks a column")?;
@@ -115,6 +114,7 @@ fn moves(board: &Board, rows: &[Row]) -> Vec<Move> {
             row,
         );
     }
+
     let mut latest: Vec<_> = latest.into_values().collect();
     latest.sort_by(|one, other| other.series.month.cmp(&one.series.month));
     latest
@@ -126,7 +126,8 @@ fn moves(board: &Board, rows: &[Row]) -> Vec<Move> {
 
 impl Move {
     fn of(board: &Board, row: &Row) -> Self {
-        let (series, percent) = (&row.series, |share| Unit::Percent.format(share));
+        let series = &row.series;
+        let percent = |share| Unit::Percent.format(share);
         let longest = row
             .shares
             .iter()
@@ -146,11 +147,9 @@ impl Move {
             .iter()
             .max_by(|a, b| (a.found - a.expected).total_cmp(&(b.found - b.expected)));
         let sentence = grown.map(|share| {
-            let (name, expected, found) = (
-                escaped(&share.name),
-                percent(share.expected),
-                percent(share.found),
-            );
+            let name = escaped(&share.name);
+            let expected = percent(share.expected);
+            let found = percent(share.found);
             format!("The largest rise is in “{name}”, from {expected} to {found} of the records.")
         });
         let id = drift_id(row);
@@ -196,7 +195,8 @@ fn indexes(rows: &RecordBatch) -> Option<Indexes> {
     let mut indexes = Indexes::new();
     for (row, psi) in values.iter().enumerate() {
         let Some(psi) = psi else { continue };
-        let (model, version) = (text("model", row)?, text("model_version", row)?);
+        let model = text("model", row)?;
+        let version = text("model_version", row)?;
         let name = format!("{model} {version}: {}", text("field", row)?);
         let months = indexes.entry(escaped(&name).to_string()).or_default();
         // A month has several rows if it has several categories or approvals.
@@ -216,6 +216,7 @@ fn chart(indexes: Indexes) -> Chart {
     let highest = |months: &BTreeMap<String, f64>| months.values().copied().fold(0.0, f64::max);
     let mut indexes = Vec::from_iter(indexes);
     indexes.sort_by(|left, right| highest(&right.1).total_cmp(&highest(&left.1)));
+
     let series = indexes.iter().zip(COLOURS).map(|((name, months), colour)| {
         let values = periods
             .iter()

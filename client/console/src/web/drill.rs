@@ -41,6 +41,7 @@ impl Drill {
                 result: None,
             };
         }
+
         let result = retrieve(console, user, &until).await;
         Self {
             until,
@@ -50,13 +51,16 @@ impl Drill {
 }
 
 async fn retrieve(console: &Console, user: &User, until: &str) -> anyhow::Result<Retrieval> {
-    let (started, view, query) = (Instant::now(), console.view().await?, saved::find("drill")?);
+    let started = Instant::now();
+    let view = console.view().await?;
+    let query = saved::find("drill")?;
     let params = vec![("until".to_owned(), until.to_owned())];
     let params = query.bind(&user.client, &params).await?;
     let cases = Table::of("", &view.tables.query(query.sql, params, None).await?)?;
     let Some(id) = cases.rows.into_iter().flatten().find_map(|cell| cell.case) else {
         anyhow::bail!("No decisions were made by that date. Choose a later one.");
     };
+
     let subject = Subject::Decision(id.clone());
     let story = user.client.story(&subject, false).await?;
     Ok(Retrieval {

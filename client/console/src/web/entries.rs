@@ -47,7 +47,8 @@ pub(super) struct EntryParams {
 }
 
 pub(super) async fn list(State(console): Shared, _: User) -> PageResult {
-    let (view, frame) = (console.view().await?, Frame::current());
+    let view = console.view().await?;
+    let frame = Frame::current();
     let subject = frame.param("subject");
     let mut params = frame.range.bounds()?;
     params.push(("subject".to_owned(), subject.to_owned()));
@@ -78,7 +79,8 @@ pub(super) async fn entry(user: User, Query(params): Query<EntryParams>) -> Page
     };
     let seq = Seq(params.seq.parse().map_err(invalid)?);
     let recorded = user.client.entry(seq).await?;
-    let (entry, subject) = (&recorded.entry, recorded.entry.subject.to_string());
+    let entry = &recorded.entry;
+    let subject = recorded.entry.subject.to_string();
     let link = |path, name, value: &str| Some(Frame::current().link(&url(path, &[(name, value)])));
     let lifecycle = match &entry.subject {
         Subject::Decision(id) => link("/case", "id", id),
@@ -95,6 +97,7 @@ pub(super) async fn entry(user: User, Query(params): Query<EntryParams>) -> Page
         let trace = record.text("trace_id");
         facts.extend(trace.map(|id| ("Trace", escaped(id).to_string(), link("/trace", "id", id))));
     }
+
     let json: serde_json::Value = serde_json::from_slice(&recorded.line)?;
     let json = serde_json::to_string_pretty(&json)?;
     let lines: Vec<_> = json.lines().map(|line| escaped(line).to_string()).collect();

@@ -127,7 +127,8 @@ pub(super) async fn page(
     user: User,
     Query(done): Query<Done>,
 ) -> Result<Response, PageError> {
-    let (view, frame) = (console.view().await?, Frame::current());
+    let view = console.view().await?;
+    let frame = Frame::current();
     let mut page = Page {
         files: group_files(&console.folder)?,
         guard: Some(Guard::new(&user)),
@@ -148,6 +149,7 @@ pub(super) async fn page(
         page.error = (!id.is_empty()).then(|| expired.to_owned());
         page.show_saved(&console.folder, &view, &frame).await?;
     }
+
     if page.tables.is_empty() && page.progress.is_none() {
         let predictions = view.list(Listing {
             id: "predictions",
@@ -172,6 +174,7 @@ pub(super) async fn start(
     if !form.groups.is_empty() && !group_files(&console.folder)?.contains(&form.groups) {
         return Err(anyhow!("there is no file `{}` in `{GROUPS_DIR}`", form.groups).into());
     }
+
     let range = Range::requested(&form.range, &form.since, &form.until)?;
     let view = console.view().await?;
     let (run, is_new) = console.analyses.add(Run {
@@ -212,6 +215,7 @@ impl Runs {
         if let Some(running) = runs.iter().find(is_busy) {
             return (Arc::clone(running), false);
         }
+
         let oldest = runs.iter().position(|run| run.result.get().is_some());
         if let Some(oldest) = oldest.filter(|_| runs.len() >= RUNS_MAX) {
             runs.remove(oldest);
@@ -298,12 +302,14 @@ impl Page {
             .iter()
             .map(|(stored, saved)| SavedItem::of(saved, stored, is_shown(saved)))
             .collect();
+
         let Some((stored, _)) = chosen else {
             return Ok(());
         };
         if stored.rows.is_empty() {
             return Ok(());
         }
+
         let label = match stored.since.as_str() {
             "" => "All time".to_owned(),
             since => format!("Since {since}"),
@@ -356,6 +362,7 @@ impl SavedItem {
                  Not evidenced: {open}. Met: {met}."
             ));
         }
+
         parts.extend(
             stored
                 .error
@@ -388,6 +395,7 @@ fn conclusions(rows: &[Row]) -> Vec<(&'static str, &'static str, String)> {
                 [lowest, highest].map(|rate| Unit::Percent.format(100.0 * rate));
             parts.push(format!("“{low}” got a positive prediction in {lowest} of decisions, and “{high}” in {highest}."));
         }
+
         parts.extend(
             is_met
                 .err()
@@ -402,6 +410,7 @@ fn conclusions(rows: &[Row]) -> Vec<(&'static str, &'static str, String)> {
         parts.extend(
             (!months.is_empty()).then(|| format!("Months that fail: {}.", months.join(", "))),
         );
+
         let is_open = |row: &&&Row| {
             row.slice.month.is_some() && row.parity.is_some_and(|it| it.is_met.is_err())
         };
@@ -437,11 +446,13 @@ fn group_files(folder: &Path) -> anyhow::Result<Vec<String>> {
 
 /// Makes one table for each combination of grouping by month and by group.
 async fn tables(view: &View, rows: &[Row], has_groups: bool) -> anyhow::Result<Vec<Table>> {
-    let (all, mut tables) = (to_table(rows)?, Vec::new());
+    let all = to_table(rows)?;
+    let mut tables = Vec::new();
     for (id, title, by_month, by_group) in LAYOUTS {
         if by_group && !has_groups {
             continue;
         }
+
         let is_own = |row: &Row| {
             Some(row.slice.month.is_some() == by_month && row.group.is_some() == by_group)
         };
@@ -496,6 +507,7 @@ fn comparisons(rows: &[Row]) -> Vec<Comparison> {
             series("False negative rate", "s1", Counts::false_negative_rate),
         ];
         series.retain(|one| one.values.iter().any(Option::is_some));
+
         let groups = rows.iter().filter_map(|row| row.group.as_deref());
         Comparison {
             title: "Rates by group".to_owned(),

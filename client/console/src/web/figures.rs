@@ -68,6 +68,7 @@ impl Figures {
             let add = |total| figures.add_total(&total);
             filtered_totals::each(&view.tables, span, grain, add).await?;
         }
+
         for (period, latencies) in std::mem::take(&mut figures.latencies) {
             figures.add_percentiles(["p50", "p95"], period, &latencies);
         }
@@ -122,6 +123,7 @@ impl Figures {
             let values = self.named.entry(name).or_default();
             add_to(values, &self.buckets, period, f64::from(uses));
         }
+
         let counts = [
             ("decisions", total.decisions),
             ("reviews", total.reviews),

@@ -13,7 +13,8 @@ pub(super) async fn each(
 ) -> anyhow::Result<()> {
     let columns = "CAST(LEAST(occurred, time) AS BIGINT) AS moment, kind, model, model_version,
         action, status, served_from, ROUND(latency_ms, 1) AS latency, cost, cost_saved";
-    let (first, last) = (span.first, span.last);
+    let first = span.first;
+    let last = span.last;
     let sql = format!(
         "SELECT MIN(moment), kind, concat_ws(' ', model, model_version), action, status, served_from, latency,
            COUNT(*), COUNT(COALESCE(cost, cost_saved)), SUM(cost), SUM(cost_saved)

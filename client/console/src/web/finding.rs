@@ -88,6 +88,7 @@ pub(super) async fn page(
                 "There is no such finding. Its cause may be long gone, or its entries were pruned.";
             return Err(PageError::Status(StatusCode::NOT_FOUND, error.to_owned()));
         };
+
         let newest = one
             .steps
             .iter()
@@ -112,6 +113,7 @@ pub(super) async fn page(
     {
         event.note = Some(note_of(&user.client, &event.step).await?);
     }
+
     render(&Page {
         form: StepForm::new(&console, &user, std::slice::from_ref(&item)),
         has_unread_notes: !is_asked && history.iter().any(|event| event.step.has_note),
@@ -184,7 +186,8 @@ pub(super) async fn change(
     submission: Submission,
 ) -> Result<Redirect, PageError> {
     console.update_findings_briefly().await;
-    let (form, client) = (submission.fields.clone(), submission.user.client.clone());
+    let form = submission.fields.clone();
+    let client = submission.user.client.clone();
     let drafts = drafts(&form)?;
     if drafts.iter().any(|it| it.action.closes())
         && !console.monitor.board().may_close(Frame::current().actor())
@@ -192,6 +195,7 @@ pub(super) async fn change(
         let error = "Only the `resolvers` in `alerts.toml` may close a finding, and you are not one of them.";
         return Err(PageError::Status(StatusCode::FORBIDDEN, error.to_owned()));
     }
+
     let page = match form.get("id") {
         "" => "/findings".to_owned(),
         id => url("/finding", &[("id", id)]),
@@ -220,6 +224,7 @@ fn selected(console: &Console, form: &Fields) -> anyhow::Result<Vec<Facts>> {
         all.len() <= COUNT_MAX,
         "Select at most {COUNT_MAX} findings."
     );
+
     // The letter keeps the value from being empty.
     let is_current = |facts: &Facts| form.get(&facts.id).strip_prefix('b') == Some(&facts.basis);
     anyhow::ensure!(
@@ -230,11 +235,9 @@ fn selected(console: &Console, form: &Fields) -> anyhow::Result<Vec<Facts>> {
 }
 
 fn drafts(form: &Fields) -> anyhow::Result<Vec<Draft>> {
-    let (owner, note, choice) = (
-        form.optional("owner"),
-        form.optional("note"),
-        form.get("step"),
-    );
+    let owner = form.optional("owner");
+    let note = form.optional("note");
+    let choice = form.get("step");
     if owner
         .as_ref()
         .is_some_and(|it| it.chars().count() > OWNER_MAX || shown(it) != *it)
@@ -244,6 +247,7 @@ fn drafts(form: &Fields) -> anyhow::Result<Vec<Draft>> {
             format!("Enter a name of at most {OWNER_MAX} ordinary characters."),
         ));
     }
+
     if note
         .as_ref()
         .is_some_and(|it| it.chars().count() > NOTE_MAX)
@@ -253,6 +257,7 @@ fn drafts(form: &Fields) -> anyhow::Result<Vec<Draft>> {
             format!("Shorten the note to {NOTE_MAX} characters."),
         ));
     }
+
     let remedy = Remedy::named(choice);
     let action = match choice {
         _ if remedy.is_some() => Some(Action::Resolve),
@@ -273,6 +278,7 @@ fn drafts(form: &Fields) -> anyhow::Result<Vec<Draft>> {
             "Enter a note that says what was done, and why.",
         ));
     }
+
     let assigned = owner.map(|owner| Draft {
         action: Action::Assign,
         owner: Some(owner),
@@ -292,18 +298,21 @@ fn drafts(form: &Fields) -> anyhow::Result<Vec<Draft>> {
 fn outcome_of(
     results: Vec<Result<candor_client::Recorded, candor_client::Error>>,
 ) -> anyhow::Result<Outcome> {
-    let (mut recorded, mut errors) = (Vec::new(), Vec::new());
+    let mut recorded = Vec::new();
+    let mut errors = Vec::new();
     for result in results {
         match result {
             Ok(one) => recorded.push(one.entry),
             Err(error) => errors.push(error),
         }
     }
+
     let Some(last) = recorded.last() else {
         return Err(errors
             .pop()
             .map_or_else(|| anyhow!("nothing was recorded"), anyhow::Error::from));
     };
+
     let place = match recorded.len() {
         1 => format!("entry {}", last.seq),
         count => format!("{count} entries, up to entry {}", last.seq),

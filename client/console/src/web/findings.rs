@@ -44,6 +44,7 @@ pub(super) async fn page(console: Shared, user: User, Query(done): Query<Done>) 
     if !frame.param("question").is_empty() || !frame.param("answer").is_empty() {
         return verdicts::page(&console).await;
     }
+
     console.update_findings().await;
     let list = List::of(&console, &frame);
     render(&Page {
@@ -65,10 +66,8 @@ impl List {
     fn of(console: &Console, frame: &Frame) -> Self {
         let named = |state: &State| state.name() == frame.param("state");
         let state = State::ALL.into_iter().find(named).unwrap_or(State::Open);
-        let (kind, text) = (
-            Kind::named(frame.param("kind")),
-            frame.param("text").trim().to_lowercase(),
-        );
+        let kind = Kind::named(frame.param("kind"));
+        let text = frame.param("text").trim().to_lowercase();
         let board = console.monitor.board();
         let is_asked = |one: &Standing<'_>| {
             kind.is_none_or(|it| it == one.finding.facts.kind) && mentions(one, &text)
@@ -89,6 +88,7 @@ impl List {
         });
         all.retain(|one| one.state() == state);
         sort(&mut all);
+
         let last = all.len().div_ceil(ROWS_ALONE).max(1);
         let page = frame.param("page").parse().unwrap_or(1).clamp(1, last);
         let shown = all.iter().skip((page - 1) * ROWS_ALONE).take(ROWS_ALONE);
@@ -108,7 +108,9 @@ fn mentions(one: &Standing<'_>, text: &str) -> bool {
     if text.is_empty() {
         return true;
     }
-    let (facts, model) = (&one.finding.facts, one.finding.facts.model_version());
+
+    let facts = &one.finding.facts;
+    let model = one.finding.facts.model_version();
     let names = [
         facts.case.as_deref(),
         model.as_deref(),

@@ -80,6 +80,7 @@ pub(super) async fn provide(State(console): Shared, request: Request, next: Next
     let Some(message) = error else {
         return FRAME.scope(Arc::new(frame), next.run(request)).await;
     };
+
     // Only a page can say that it shows all time instead.
     let is_page = request.method().is_safe() && frame.param("format").is_empty();
     let status = StatusCode::UNPROCESSABLE_ENTITY;
@@ -224,7 +225,8 @@ impl Frame {
     }
 
     fn requested_range(&self) -> anyhow::Result<Range> {
-        let (since, until) = (self.param("since"), self.param("until"));
+        let since = self.param("since");
+        let until = self.param("until");
         // On other pages, such as the drill, these names have a meaning of their own.
         if self.has_range() {
             return Range::requested(self.param("range"), since, until);

@@ -24,7 +24,8 @@ async fn live(State(console): Shared) -> (StatusCode, String) {
 
 /// Fails while the pages cannot show the ledger as it is.
 async fn ready(State(console): Shared) -> (StatusCode, String) {
-    let (mut problems, health) = (lasting_problems(&console), console.health());
+    let mut problems = lasting_problems(&console);
+    let health = console.health();
     if health.refresh_error.is_some() && problems.is_empty() {
         problems.push("the replica cannot be updated: see the log, or the page Integrity");
     }

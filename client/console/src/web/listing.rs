@@ -40,6 +40,7 @@ impl View {
                 format(column, cell, &self.currency);
             }
         }
+
         for heading in table.heading.iter_mut().filter(|it| *it == "decision") {
             "case".clone_into(heading);
         }
@@ -117,7 +118,8 @@ impl<'s> State<'s> {
     }
 
     fn url_with(&self, name: &str, value: &str) -> String {
-        let (mut params, name) = (self.without(name), format!("{}-{name}", self.id));
+        let mut params = self.without(name);
+        let name = format!("{}-{name}", self.id);
         params.push((&name, value));
         format!("{}#{}", url(&self.frame.path, &params), self.id)
     }
@@ -134,7 +136,8 @@ impl<'s> State<'s> {
                 order: is_ascending.map(|is| if is { "ascending" } else { "descending" }),
             }
         };
-        let (offset, rows) = (self.window.offset, self.window.rows);
+        let offset = self.window.offset;
+        let rows = self.window.rows;
         let end = offset + table.rows.len();
         let last_page = count.map_or(usize::MAX, |count| count.div_ceil(rows).max(1));
         let page_url = |page: usize| self.url_with("page", &page.to_string());

@@ -162,6 +162,7 @@ pub(crate) async fn serve(
     let bucket = options.bucket.take();
     let console = Arc::new(Console::new(options, link)?);
     let mut stop = std::pin::pin!(candor_runtime::stop_signal()?);
+
     // The first refresh can take hours. It writes files atomically, so it can stop at any point.
     tokio::select! {
         refreshed = console.replica.refresh() => refreshed?,
@@ -173,6 +174,7 @@ pub(crate) async fn serve(
         Some(code) => eprintln!("console     open {url}/sign-in?code={code}"),
         None => eprintln!("console     open {url}/ and sign in with a token"),
     }
+
     let mut background = start_background(&console, bucket);
     listener.serve(app(&console), stop).await;
     // A long read cannot be cancelled, and all writes are atomic.
@@ -188,6 +190,7 @@ fn start_background(console: &Arc<Console>, bucket: Option<Uploader>) -> JoinSet
     if let Some(bucket) = bucket {
         background.spawn(async move { upload.upload(bucket).await });
     }
+
     background.spawn(async move { prepare.prepare().await });
     background.spawn(async move { check.check().await });
     alerts::start(console, &mut background);

@@ -118,11 +118,9 @@ pub(super) async fn start(State(console): Shared) -> Result<Response, PageError>
     let provider =
         provider.context("single sign-on is not configured: start the console with `--oidc`")?;
     let discovery = provider.discover().await?;
-    let (state, nonce, verifier) = (
-        new_secret(),
-        new_secret(),
-        [new_secret(), new_secret()].concat(),
-    );
+    let state = new_secret();
+    let nonce = new_secret();
+    let verifier = [new_secret(), new_secret()].concat();
     let challenge = URL_SAFE_NO_PAD.encode(sha256_parts(&[verifier.as_bytes()]));
     let mut authorization_url = Url::parse(&discovery.authorization_endpoint)?;
     authorization_url
@@ -147,6 +145,7 @@ pub(super) async fn start(State(console): Shared) -> Result<Response, PageError>
             },
         );
     }
+
     // `Lax`, because the browser returns from another site.
     let secure = secure_attribute_at(&provider.settings.address);
     let cookie = format!("{COOKIE}={state}; HttpOnly; SameSite=Lax; Path=/sign-in{secure}");
@@ -196,6 +195,7 @@ impl Provider {
                 secret.with_context(|| format!("`{}`", file.display()))
             });
             settings.tokens = folder.join(&settings.tokens);
+
             let address = Url::parse(&settings.address).context("`address`")?;
             let http = candor_runtime::client::builder().timeout(TIMEOUT);
             anyhow::Ok(Self {
@@ -243,13 +243,12 @@ impl Provider {
             let description = params.error_description.unwrap_or_default();
             bail!("the identity provider rejected the sign-in: {error} {description}");
         }
+
         let discovery = self.discover().await?;
-        let (code, back) = (
-            params
-                .code
-                .context("the identity provider returned no authorization code")?,
-            self.redirect_uri(),
-        );
+        let code = params
+            .code
+            .context("the identity provider returned no authorization code")?;
+        let back = self.redirect_uri();
         let id = &self.settings.client_id;
         let mut form = vec![
             ("grant_type", "authorization_code"),
@@ -260,11 +259,13 @@ impl Provider {
         let mut request = self.http.post(discovery.token_endpoint);
         match &self.secret {
             Some(secret) => {
-                let (id, secret) = (urlencode_strict(id)?, urlencode_strict(secret)?);
+                let id = urlencode_strict(id)?;
+                let secret = urlencode_strict(secret)?;
                 request = request.basic_auth(id, Some(secret));
             }
             None => form.push(("client_id", id)),
         }
+
         let mut encoder = self.address.clone();
         encoder.query_pairs_mut().clear().extend_pairs(form);
         let request = request
@@ -282,10 +283,12 @@ impl Provider {
             "the ID token's nonce does not match this sign-in"
         );
         check_authorized_party(&claims, id)?;
+
         let claim = &self.settings.claim;
         let lacks_verification = claim == "email"
             && claims.get("email_verified").is_none()
             && !self.settings.assume_email_verified;
+
         // Many providers return further claims only from the userinfo endpoint.
         if (claims.get(claim).is_none() || lacks_verification)
             && let (Some(url), Some(token)) = (discovery.userinfo_endpoint, tokens.access_token)
@@ -297,6 +300,7 @@ impl Provider {
             );
             claims = userinfo;
         }
+
         let person = string_claim(&claims, claim)
             .with_context(|| format!("the identity provider did not return the claim `{claim}`"))?;
         if claim != "email" {
@@ -417,6 +421,7 @@ mod tests {
                 "{claims}"
             );
         }
+
         for (claims, is_assumed, is_accepted) in [
             (json!({"email_verified": "true"}), false, true),
             (json!({"email_verified": false}), true, false),

@@ -47,6 +47,7 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
             ..Page::default()
         });
     }
+
     let (view, _, tally) = console.judged(|all| all.tally(None)).await?;
     let frame = Frame::current();
     let figures = Figures::load(&view, &frame.range).await?;
@@ -102,12 +103,14 @@ pub(super) fn unaltered(console: &Console) -> Verdict {
         }
         verdict.add_reason(format!("The replica cannot be updated: {error}."), None);
     }
+
     if let Some(error) = health.upload_error {
         verdict.add_reason(
             format!("The latest segments could not be uploaded to the bucket: {error}."),
             None,
         );
     }
+
     for blamed in console.replica.client.endpoint_penalties() {
         verdict.passed = Some(false);
         "A node returned a response that failed verification.".clone_into(&mut verdict.answer);
@@ -191,6 +194,7 @@ fn numbered_complete(sums: &Numbering) -> Verdict {
         );
         return verdict;
     }
+
     let (passed, answer) = match (recorded < numbered || without_outcome > 0, other_actors > 0) {
         (true, _) => (Some(false), "No."),
         (false, true) => (None, "Not evidenced."),
@@ -201,6 +205,7 @@ fn numbered_complete(sums: &Numbering) -> Verdict {
         let text = "Several actors used the numbers of one source, so one may have filled a gap.";
         verdict.add_reason(text.to_owned(), None);
     }
+
     // Round down, so that a missing record never shows as 100 %.
     let share = 10_000 * recorded / numbered;
     let share = format!("{}.{:02}", share / 100, share % 100);

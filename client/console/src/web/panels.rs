@@ -294,6 +294,7 @@ impl Figures {
                 }
             }
         }
+
         self.chart(
             ("Use by model version", ""),
             Unit::Count,

@@ -17,7 +17,8 @@ impl Console {
     /// Prepares new entries forever, and says when it has first caught up. It is the page that
     /// reports an error.
     pub(super) async fn prepare(&self) {
-        let (mut prepared, mut next) = (None, 0);
+        let mut prepared = None;
+        let mut next = 0;
         loop {
             let snapshot = self.replica.snapshot().ok();
             let size = snapshot.map(|snapshot| snapshot.checkpoint.size());

@@ -65,6 +65,7 @@ impl Prices {
             let message = "Enter the currency as three letters, such as USD or EUR.";
             return Err(invalid("currency", message));
         }
+
         self.currency = currency;
         for at in (1_usize..).take_while(|at| form.has(&format!("model-{at}"))) {
             let [model, input, output] =
@@ -74,8 +75,10 @@ impl Prices {
                 self.model.remove(model);
                 continue;
             }
+
             let price = |field: &str| parse(form.get(field), model).in_field(field);
-            let (input, output) = (price(&input)?, price(&output)?);
+            let input = price(&input)?;
+            let output = price(&output)?;
             self.model.insert(model.to_owned(), Price { input, output });
         }
         Ok(())

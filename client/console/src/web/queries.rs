@@ -74,6 +74,7 @@ pub(super) async fn submit(
             };
         }
     }
+
     let params: Vec<_> = form
         .iter()
         .filter(|(name, _)| name != "page")
@@ -87,9 +88,11 @@ pub(super) async fn run_saved(
     user: User,
     Path(name): Path<String>,
 ) -> Result<Response, PageError> {
-    let (query, frame) = (saved::find(&name)?, Frame::current());
+    let query = saved::find(&name)?;
+    let frame = Frame::current();
     let is_range =
         |name: &str| name == "range" || (query.has_range() && RANGE_PARAMS.contains(&name));
+
     // A dashboard's filter applies to any query that has no parameter of that name.
     let is_filter = |name: &str| {
         ["model", "environment"].contains(&name) && query.parameters().all(|it| it.name != name)
@@ -98,6 +101,7 @@ pub(super) async fn run_saved(
     if !is_filter("model") {
         filter.model.clear();
     }
+
     let given = frame.params_except(|name| {
         is_range(name) || is_filter(name) || name == "format" || name.starts_with(RESULT)
     });
@@ -108,6 +112,7 @@ pub(super) async fn run_saved(
     if query.has_range() {
         params.extend(frame.range.bounds()?);
     }
+
     let view = console.filtered_view(filter).await?;
     if !frame.param("format").is_empty() {
         let source = Source::Sql(query.sql, query.bind(&user.client, &params).await?);
@@ -115,9 +120,11 @@ pub(super) async fn run_saved(
         if frame.param("format") == "excel" {
             return Ok(spreadsheet(&rows, &name)?);
         }
-        let (bytes, name) = (csv(&query.in_csv_order(&rows)?)?, format!("{name}.csv"));
+        let bytes = csv(&query.in_csv_order(&rows)?)?;
+        let name = format!("{name}.csv");
         return Ok(file(bytes, "text/csv; charset=utf-8", &name));
     }
+
     let fields = query
         .parameters()
         .filter(|parameter| !is_range(parameter.name));
@@ -157,7 +164,8 @@ pub(super) async fn run_saved(
 }
 
 pub(super) async fn sql(State(console): Shared, _: User) -> PageResult {
-    let (view, frame) = (console.view().await?, Frame::current());
+    let view = console.view().await?;
+    let frame = Frame::current();
     let sql = frame.param("sql");
     let listing = Listing {
         id: RESULT,
@@ -263,7 +271,8 @@ pub(super) fn file(bytes: Vec<u8>, content_type: &'static str, name: &str) -> Re
 
 /// Builds a response that downloads rows as CSV for Excel.
 pub(super) fn spreadsheet(rows: &[RecordBatch], name: &str) -> anyhow::Result<Response> {
-    let (bytes, name) = (output::spreadsheet(rows)?, format!("{name}.csv"));
+    let bytes = output::spreadsheet(rows)?;
+    let name = format!("{name}.csv");
     Ok(file(bytes, "text/csv; charset=utf-8", &name))
 }
 
@@ -285,7 +294,8 @@ impl View {
 
     /// Lists a saved query that needs no parameters, in the page's time range if both have one.
     pub(super) async fn table(&self, name: &str) -> anyhow::Result<Table> {
-        let (query, frame) = (saved::find(name)?, Frame::current());
+        let query = saved::find(name)?;
+        let frame = Frame::current();
         let is_ranged = query.has_range() && frame.has_range();
         let params = if is_ranged {
             frame.range.bounds()?

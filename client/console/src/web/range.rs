@@ -71,7 +71,8 @@ impl Range {
 
     /// Parses two dates or times. An empty one is unlimited.
     fn between(since: &str, until: &str) -> anyhow::Result<Self> {
-        let (since, until) = (since.trim(), until.trim());
+        let since = since.trim();
+        let until = until.trim();
         let label = match (since, until) {
             ("", "") => return Ok(Self::default()),
             (since, "") => format!("Since {since}"),

@@ -25,6 +25,7 @@ pub(super) async fn show_on_page(request: Request, next: Next) -> Response {
     if request.method() != Method::POST {
         return next.run(request).await;
     }
+
     let ((mut parts, mut body), sent) = (request.into_parts(), Sent::default());
     parts.extensions.insert(sent.clone());
     let request_with = |body| Request::from_parts(parts.clone(), body);
@@ -39,12 +40,14 @@ pub(super) async fn show_on_page(request: Request, next: Next) -> Response {
         }
         body = Body::from(bytes);
     }
+
     let response = next.clone().run(request_with(body)).await;
     let invalid = response.extensions().get::<Invalid>().cloned();
     let again = invalid.and_then(|invalid| page_request(parts, sent.0.get()?, invalid));
     let Some(again) = again else {
         return response;
     };
+
     let page = next.run(again).await;
     if page.status() != StatusCode::OK || page.headers().contains_key(header::CONTENT_DISPOSITION) {
         return response;

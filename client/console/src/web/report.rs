@@ -41,7 +41,8 @@ pub(super) async fn form_page(
     user: User,
     Query(chosen): Query<Chosen>,
 ) -> PageResult {
-    let (snapshot, tenant) = (console.replica.snapshot()?, Some(user.client.tenant()));
+    let snapshot = console.replica.snapshot()?;
+    let tenant = Some(user.client.tenant());
     let tables = console.engine.tables(&snapshot, tenant, None).await?;
     let mut models = Vec::new();
     let add = |[model]: [Option<&str>; 1]| {
@@ -63,7 +64,8 @@ pub(super) async fn report(
     user: User,
     Form(form): Form<Vec<(String, String)>>,
 ) -> Result<Response, PageError> {
-    let (mut args, laws) = (ReportArgs::default(), Law::built_in()?);
+    let mut args = ReportArgs::default();
+    let laws = Law::built_in()?;
     for (name, value) in form {
         let text = Some(value.trim().to_owned()).filter(|text| !text.is_empty());
         match name.as_str() {
@@ -87,6 +89,7 @@ pub(super) async fn report(
             _ => {}
         }
     }
+
     let filter = &args.filter;
     if filter.model_version.is_some() && filter.model.is_none() {
         return Err(invalid("model", "Enter the model that this version belongs to.").into());

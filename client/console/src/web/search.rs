@@ -73,6 +73,7 @@ pub(super) async fn search(
     if text.is_empty() {
         return Ok(render(&Page::default())?.into_response());
     }
+
     let view = console.view().await?;
     let seq = text
         .trim_start_matches("entry")
@@ -80,7 +81,8 @@ pub(super) async fn search(
     let seq = seq.parse::<u64>().ok();
     let seq = seq.filter(|seq| *seq < view.snapshot.checkpoint.size().0);
     let mut matches = Vec::from_iter(seq.map(|seq| Match::of("Entry", &seq.to_string(), "1")));
-    let (persons, mut error) = (pseudonyms(&user.client, text).await, None);
+    let persons = pseudonyms(&user.client, text).await;
+    let mut error = None;
     match persons {
         Ok(all) => {
             if let (recorded, records @ 1..) = view.tables.recorded(&all).await? {
@@ -89,6 +91,7 @@ pub(super) async fn search(
         }
         Err(cause) => error = Some(format!("{cause:#}")),
     }
+
     let params = [
         ("text", text.to_owned()),
         ("lower", text.to_lowercase()),
@@ -102,6 +105,7 @@ pub(super) async fn search(
     };
     let sql = SQL.replace("SHOWN", &super::internal::excluded());
     view.tables.each_row(&sql, params.into(), add).await?;
+
     let exact: Vec<_> = matches
         .iter()
         .filter(|one| one.what != "Similar case")
@@ -109,6 +113,7 @@ pub(super) async fn search(
     if let ([only], None) = (exact.as_slice(), &error) {
         return Ok(Redirect::to(&only.url).into_response());
     }
+
     let page = Page {
         text: escaped(text).to_string(),
         matches,

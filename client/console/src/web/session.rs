@@ -81,14 +81,17 @@ pub(super) async fn sign_in_page(
 ) -> Result<Response, PageError> {
     let is_valid = console.sessions.link.is_some() && params.code == console.sessions.link;
     if is_valid {
-        let (client, name) = (console.replica.client.clone(), own_name(&console));
-        let (caller, secure) = (caller(&client).await, secure_attribute(&headers));
+        let client = console.replica.client.clone();
+        let name = own_name(&console);
+        let caller = caller(&client).await;
+        let secure = secure_attribute(&headers);
         return Ok((
             console.sessions.open(client, caller, name, secure),
             Redirect::to(&return_to::page(&headers)),
         )
             .into_response());
     }
+
     let error = params
         .code
         .map(|_| "This sign-in link is invalid or from an earlier run of the console.".to_owned());
@@ -105,7 +108,8 @@ pub(super) async fn sign_in(
     headers: HeaderMap,
     Form(params): Form<TokenForm>,
 ) -> Result<Response, PageError> {
-    let (token, secure) = (params.token.trim(), secure_attribute(&headers));
+    let token = params.token.trim();
+    let secure = secure_attribute(&headers);
     match client(&console, token).await {
         Ok(client) => {
             let caller = caller(&client).await;
@@ -215,6 +219,7 @@ impl Sessions {
             };
             open.insert(secret.clone(), session);
         }
+
         // `Lax` lets an alert's link open a page. Requests with an effect must pass `origin` too.
         let cookie = format!("{COOKIE}={secret}; HttpOnly; SameSite=Lax; Path=/{secure}");
         AppendHeaders([cookie, return_to::forget(secure)].map(|it| (header::SET_COOKIE, it)))

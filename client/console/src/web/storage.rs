@@ -31,6 +31,7 @@ impl Storage {
             // Retention may have removed the file since.
             replica_bytes += tokio::fs::metadata(path).await.map_or(0, |file| file.len());
         }
+
         let node = match tokio::time::timeout(STATUS_TIMEOUT, client.node_status()).await {
             Ok(Ok(status)) => status
                 .storage

@@ -103,6 +103,7 @@ impl FromRequest<Arc<Console>> for Submission {
             (Fields::from_iter(pairs), None)
         };
         user.check_form(fields.get("token"))?;
+
         // Scripts send no ID, and mean each of their requests.
         if !fields.has("form") {
             fields.add("form".to_owned(), new_secret());
@@ -128,7 +129,8 @@ impl Submission {
         change: impl Future<Output = anyhow::Result<Outcome>> + Send + 'static,
     ) -> Result<Redirect, PageError> {
         let submitted = console.submissions.open(self);
-        let (console, client) = (Arc::clone(console), self.user.client.clone());
+        let console = Arc::clone(console);
+        let client = self.user.client.clone();
         let task = tokio::spawn(async move {
             submitted.outcome.get_or_try_init(|| change).await?;
             // The change is made. If the replica lags, pages say which checkpoint they show.
@@ -136,7 +138,9 @@ impl Submission {
             anyhow::Ok(())
         });
         task.await?.map_err(explain)?;
-        let (separator, key) = (if page.contains('?') { '&' } else { '?' }, &self.key);
+
+        let separator = if page.contains('?') { '&' } else { '?' };
+        let key = &self.key;
         Ok(Redirect::to(&format!("{page}{separator}done={key}")))
     }
 }

@@ -51,6 +51,7 @@ impl Browser {
         let Command::Serve { outside, .. } = Arguments::parse_from(["", "serve"]).command else {
             unreachable!("the command is `serve`");
         };
+
         let options = ServerOptions {
             replica: ledger.replica().await,
             folder: ledger.folder().to_owned(),
@@ -101,6 +102,7 @@ impl Browser {
         for (name, value) in &self.headers {
             request = request.header(*name, value);
         }
+
         let request = request.body(Body::from(form.to_owned())).unwrap();
         let response = app(&self.console).oneshot(request).await.unwrap();
         let (parts, body) = response.into_parts();
@@ -155,6 +157,7 @@ fn nothing_is_served_without_a_session_and_a_session_ends_with_its_token() {
                 }
             }
         }
+
         for path in ["/sign-in", "/sign-in?code=", "/sign-in?code=0000"] {
             assert_eq!(stranger.get(path).await.header("set-cookie"), "");
         }
@@ -175,7 +178,8 @@ fn nothing_is_served_without_a_session_and_a_session_ends_with_its_token() {
                 .ends_with("; Secure")
         );
 
-        let (leaves, stays) = (stranger.signed_in().await, stranger.signed_in().await);
+        let leaves = stranger.signed_in().await;
+        let stays = stranger.signed_in().await;
         leaves.post("/sign-out", "").await;
         assert!(!leaves.is_signed_in().await && stays.is_signed_in().await);
         stranger.console.sessions.age(Duration::from_hours(12));
@@ -199,7 +203,8 @@ fn a_change_needs_the_form_token_of_its_session_and_the_consoles_own_origin() {
     with_ledger(async |ledger| {
         ledger.add(json!({"id": "a", "kind": "inference", "model": "m"}));
         let stranger = Browser::new(&ledger).await;
-        let (user, other) = (stranger.signed_in().await, stranger.signed_in().await);
+        let user = stranger.signed_in().await;
+        let other = stranger.signed_in().await;
         let signed = format!("{FIELDS}&{}", user.hidden("token").await);
         let foreign = [
             user.with("origin", "http://localhost:1"),
@@ -219,6 +224,7 @@ fn a_change_needs_the_form_token_of_its_session_and_the_consoles_own_origin() {
                     .expect(403, "another page");
             }
         }
+
         for browser in &foreign {
             browser
                 .get("/case?id=a&contents=1")
@@ -226,6 +232,7 @@ fn a_change_needs_the_form_token_of_its_session_and_the_consoles_own_origin() {
                 .expect(403, "another page");
             assert!(browser.is_signed_in().await);
         }
+
         let own = user.with("origin", "http://localhost:7490");
         own.post("/savings", &signed)
             .await
@@ -238,7 +245,8 @@ fn an_invalid_form_or_address_is_refused_with_its_reason() {
     with_ledger(async |ledger| {
         ledger.add(json!({"id": "a", "kind": "inference", "model": "m"}));
         let user = Browser::new(&ledger).await.signed_in().await;
-        let (token, base) = (user.hidden("token").await, user.hidden("base").await);
+        let token = user.hidden("token").await;
+        let base = user.hidden("base").await;
         let review = "/case id=a&reviewer=r&form=1&prediction=";
         let access = "/access-request/answered person=ann&approver=dpo";
         let erase = "/erase/confirm person=bo@example.com&approver=dpo";
@@ -299,6 +307,7 @@ fn an_invalid_form_or_address_is_refused_with_its_reason() {
                 .await;
             page.expect(422, expected);
         }
+
         for (path, expected) in [
             ("/?range=soon", "invalid `range`"),
             ("/?since=2019-02-30", "invalid `since`"),
@@ -315,7 +324,8 @@ fn an_invalid_form_or_address_is_refused_with_its_reason() {
 #[test]
 fn recorded_and_typed_text_is_never_markup() {
     with_ledger(async |ledger| {
-        let (name, text) = ("\"><xss>", "\"><xss>\u{202e}");
+        let name = "\"><xss>";
+        let text = "\"><xss>\u{202e}";
         let common = json!({
             "id": name, "by": name, "model": name, "model_version": name, "trace_id": name,
             "prediction": text, "status": text, "action": text, "approver": text, "tool": text,
@@ -329,6 +339,7 @@ fn recorded_and_typed_text_is_never_markup() {
                 .into_iter()
                 .collect(),
         );
+
         let user = Browser::new(&ledger).await.signed_in().await;
         let mut pages = vec![("/search", user.post("/search", "q=%3Cxss%3E").await)];
         let paths = "/cases /findings /entries /entry?seq=3 /dashboards/reviews /dashboards/calls \
@@ -353,6 +364,7 @@ fn recorded_and_typed_text_is_never_markup() {
         for path in paths.split(' ').chain(typed.iter().map(String::as_str)) {
             pages.push((path, user.get(path).await));
         }
+
         for (path, Page { html, .. }) in pages {
             assert!(html.contains("&#60;xss&#62;"), "{path} lacks the text");
             assert!(
@@ -381,6 +393,7 @@ fn imported_history_is_not_green_and_a_second_person_is_found() {
             "id": "joint", "model": "m", "model_version": "1", "prediction": "no", "occurred": "2021-01-01",
             "person": ann, "candor_persons": [bo],
         }));
+
         let user = Browser::new(&ledger).await.signed_in().await;
         for (path, expected) in [
             (
@@ -392,6 +405,7 @@ fn imported_history_is_not_green_and_a_second_person_is_found() {
         ] {
             user.get(path).await.expect(200, expected);
         }
+
         let items = super::tasks::readiness::record_items(Arc::clone(&user.console));
         let items: Vec<_> = items
             .await
@@ -407,12 +421,14 @@ fn imported_history_is_not_green_and_a_second_person_is_found() {
         ] {
             assert_contains(&items, expected);
         }
+
         for (path, form) in [("/search", "q=bo"), ("/cases", "person=bo")] {
             let found = user.post(path, form).await;
             user.get(found.header("location"))
                 .await
                 .expect(200, "joint");
         }
+
         assert!(!user.get("/cases").await.html.contains("id=candor.tenant"));
         user.post("/search", "q=tenant")
             .await
@@ -437,9 +453,11 @@ fn former_routes_and_the_order_of_csv_columns_stay() {
             ),
             ("/sheets/calls", "/dashboards/calls"),
         ] {
-            let (former, current) = (user.get(former).await, user.get(current).await);
+            let former = user.get(former).await;
+            let current = user.get(current).await;
             assert_eq!((former.status, former.html), (200, current.html));
         }
+
         for (former, current) in [
             ("/sheets/cache", "/cache"),
             ("/savings?range=7d", "/cache?range=7d#savings"),
@@ -451,6 +469,7 @@ fn former_routes_and_the_order_of_csv_columns_stay() {
         ] {
             assert_eq!(user.get(former).await.header("location"), current);
         }
+
         let csv = user.get("/queries/model-changes?format=csv").await;
         csv.expect(
             200,
@@ -484,6 +503,7 @@ fn figures_come_from_stored_totals_and_are_exact_where_a_range_cuts_one() {
             page.expect(200, latency);
             page.expect(200, note);
         }
+
         ledger.damage_segment(0);
         let browser = Browser::new(&ledger).await.signed_in().await;
         browser.get("/").await.expect(200, "750 ms");
@@ -541,11 +561,13 @@ fn a_refused_form_comes_back_with_what_was_typed_and_the_error_beside_its_field(
         ] {
             page.expect(422, expected);
         }
+
         for other in ["//host/", "/cases?format=excel", "/unknown"] {
             let form = format!("{form}&page={other}");
             let page = user.post("/model/draft", &form).await;
             page.expect(422, "The request failed");
         }
+
         let page = user.get("/cases?since=2026-02-01&until=2026-01-01").await;
         page.expect(422, r#"value="2026-01-01"><span class="field-error">"#);
         let page = user.get("/cases?range=soon&format=excel").await;
@@ -561,6 +583,7 @@ fn a_prefix_reaches_every_link_and_cookie_and_signing_in_returns_to_the_page() {
         let proxied = direct.with("x-forwarded-prefix", "/audit/");
         let asked = proxied.with("accept", "text/html").get("/case?id=a").await;
         assert_eq!(asked.header("location"), "/audit/sign-in");
+
         let (cookie, attributes) = asked.header("set-cookie").split_once(';').unwrap();
         assert!(attributes.ends_with("Path=/audit"), "{attributes}");
         let away = format!("candor-console-page={}", hex::encode("//elsewhere/"));
@@ -569,6 +592,7 @@ fn a_prefix_reaches_every_link_and_cookie_and_signing_in_returns_to_the_page() {
             let signed_in = browser.post("/sign-in", "token=secret").await;
             assert_eq!(signed_in.header("location"), page);
         }
+
         let user = proxied.signed_in().await;
         for path in ["/", "/cases", "/cache", "/model?name=m&version=1"] {
             let html = user.get(path).await.html;
@@ -577,6 +601,7 @@ fn a_prefix_reaches_every_link_and_cookie_and_signing_in_returns_to_the_page() {
             assert_eq!(count("href=\"/"), count("href=\"/audit/"), "{path}");
             assert_eq!(count("action=\"/"), count("action=\"/audit/"), "{path}");
         }
+
         user.get("/cases").await.expect(200, " href=&#34;/x");
         for prefix in ["//host", "audit", "/a/../b", "/a\"b", "/a;b"] {
             let page = direct.with("x-forwarded-prefix", prefix).get("/").await;
@@ -597,6 +622,7 @@ fn cases_are_listed_once_with_their_verdicts_and_download_as_they_are_filtered()
                 {"id": "other", "model": null, "prediction": "approved"},
             ]),
         );
+
         let user = Browser::new(&ledger).await.signed_in().await;
         for (query, listed) in [
             ("", [1, 1]),
@@ -610,6 +636,7 @@ fn cases_are_listed_once_with_their_verdicts_and_download_as_they_are_filtered()
             assert_eq!(["007", "other"].map(count), listed, "{query}");
             assert_eq!(count("console-tasks"), 0);
         }
+
         let page = user.get("/cases?rows-filter=REFUS").await;
         page.expect(200, "/cases?rows-filter=REFUS&#38;format=excel");
         assert_eq!(
@@ -644,6 +671,7 @@ fn a_dashboard_filters_compares_names_the_currency_and_links_to_its_cases() {
                 {"id": "c", "kind": "review", "model": null, "action": "confirm"},
             ]),
         );
+
         let user = Browser::new(&ledger).await.signed_in().await;
         let march = "range=2025-03-01..2025-03-31";
         let own = format!("{march}&model=m&environment=prod");

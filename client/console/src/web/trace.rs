@@ -68,16 +68,19 @@ struct Step {
 }
 
 pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
-    let (view, frame) = (console.view().await?, Frame::current());
+    let view = console.view().await?;
+    let frame = Frame::current();
     let id = frame.param("id");
     let sql = format!(
         "SELECT line FROM entries WHERE trace_id = $id ORDER BY seq LIMIT {}",
         SPANS_MAX + 1
     );
-    let (params, mut entries) = (vec![("id".to_owned(), id.to_owned())], Vec::new());
+    let params = vec![("id".to_owned(), id.to_owned())];
+    let mut entries = Vec::new();
     view.tables
         .each_entry(&sql, params, |entry| entries.push(entry))
         .await?;
+
     let cases = entries.iter().filter_map(|entry| match &entry.subject {
         Subject::Decision(id) => Some((id.clone(), frame.link(&url("/case", &[("id", id)])))),
         _ => None,
@@ -174,6 +177,7 @@ fn note(record: Record<'_>) -> String {
     if record.field("same_call_as").is_some() {
         return "second report, not counted".to_owned();
     }
+
     let facts = [
         ("", "tokens.input", " tokens in"),
         ("", "tokens.output", " out"),
@@ -220,13 +224,15 @@ fn depth_first<'e>(records: &[Record<'e>]) -> Vec<(Record<'e>, usize)> {
         .iter()
         .filter_map(|one| key(*one, "span_id"))
         .collect();
-    let (mut children, mut pending) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+    let mut children = BTreeMap::<_, Vec<_>>::new();
+    let mut pending = Vec::new();
     for record in records.iter().rev().copied() {
         match key(record, "parent_span_id").filter(|parent| spans.contains(parent)) {
             Some(parent) => children.entry(parent).or_default().push(record),
             None => pending.push((record, 0)),
         }
     }
+
     let mut ordered = Vec::new();
     loop {
         while let Some((record, depth)) = pending.pop() {
@@ -238,6 +244,7 @@ fn depth_first<'e>(records: &[Record<'e>]) -> Vec<(Record<'e>, usize)> {
                     .map(|child| (child, DEPTH_MAX.min(depth + 1))),
             );
         }
+
         // Spans whose parents form a cycle have no root.
         let Some((_, orphans)) = children.pop_first() else {
             return ordered;

@@ -104,6 +104,7 @@ pub(super) fn sentence(reason: &str) -> String {
             text.push_str(&with_plain_times(part));
         }
     }
+
     if let Some(initial) = text.get_mut(..1) {
         initial.make_ascii_uppercase();
     }

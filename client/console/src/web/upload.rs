@@ -35,7 +35,8 @@ pub(super) async fn read(parts: &Parts, body: Body) -> anyhow::Result<(Fields, O
         .for_field(FIELD, BODY_BYTES_MAX);
     let constraints = Constraints::new().size_limit(limits);
     let mut form = Multipart::with_constraints(body.into_data_stream(), boundary, constraints);
-    let (mut fields, mut upload) = (Fields::default(), None);
+    let mut fields = Fields::default();
+    let mut upload = None;
     for _ in 0..=FIELDS_MAX {
         let Some(field) = form.next_field().await? else {
             return Ok((fields, upload));

@@ -153,6 +153,7 @@ pub(super) async fn page(console: &Console) -> PageResult {
     });
     let mut findings = findings.await?;
     mark_unusual(&mut findings, question);
+
     let total = tally.count(question, answer);
     let cut = (total > CASES_MAX.try_into()?)
         .then(|| (grouped(&CASES_MAX.to_string()), grouped(&total.to_string())));

@@ -75,6 +75,7 @@ async fn chat_completions(State(responses): Responses, body: Bytes) -> Response 
         let error = json!({ "error": { "message": "`messages` must end with a message whose `content` is a string" } });
         return (StatusCode::BAD_REQUEST, json_response(&error)).into_response();
     };
+
     let digest = Sha3_256::digest(prompt.as_bytes());
     let chosen = digest.iter().fold(0, |sum, byte| {
         (sum * 256 + usize::from(*byte)) % responses.len().max(1)
@@ -85,6 +86,7 @@ async fn chat_completions(State(responses): Responses, body: Bytes) -> Response 
     let Some(response) = exact.or_else(|| responses.get(chosen)) else {
         return StatusCode::NOT_FOUND.into_response();
     };
+
     let (input, output) = response.tokens;
     let usage = json!({ "prompt_tokens": input, "completion_tokens": output, "total_tokens": input + output });
     let id = format!("chatcmpl-{:016x}", rand::random::<u64>());
@@ -101,6 +103,7 @@ async fn chat_completions(State(responses): Responses, body: Bytes) -> Response 
             usage,
         ));
     }
+
     let event = |delta: Value, reason: Option<&str>| {
         let choice = json!({ "index": 0, "delta": delta, "finish_reason": reason });
         format!("data: {}\n\n", completion("chat.completion.chunk", choice))
@@ -119,6 +122,7 @@ async fn chat_completions(State(responses): Responses, body: Bytes) -> Response 
         );
         events.push(format!("data: {usage_chunk}\n\n"));
     }
+
     events.push("data: [DONE]\n\n".to_owned());
     let events = tokio_stream::iter(events.into_iter().map(Ok::<_, io::Error>));
     let events = events.throttle(WORD_DELAY);

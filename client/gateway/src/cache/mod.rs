@@ -150,18 +150,21 @@ impl Cache {
         if slot.is_refresh {
             return Ok(CacheLookup::Miss(Box::new(slot)));
         }
+
         let mut has_waited = self.in_flight.wait(flight).await;
         loop {
             let key = slot.key.fields_mut();
             if let Some(version) = self.version(route, &key.model_name) {
                 key.model_version = version;
             }
+
             match self.get(&slot.key).await? {
                 Some(cached) if max_age.is_none_or(|limit| age(&cached.provenance) <= limit) => {
                     return Ok(CacheLookup::Hit(Box::new(cached)));
                 }
                 stale => slot.is_refresh = stale.is_some(),
             }
+
             slot.leader = self.in_flight.lead(flight);
             // Wait only once: calls whose responses cannot be cached would run one after another.
             if slot.leader.is_some() || has_waited {
@@ -191,11 +194,13 @@ impl Cache {
         let Lookup::Hit(hit) = lookup.map_err(timed_out)?? else {
             return Ok(None);
         };
+
         let provenance = hit.provenance().clone();
         let media_type = provenance.media_type.split(';').next().unwrap_or_default();
         let Ok(media_type) = HeaderValue::try_from(media_type) else {
             return Ok(None);
         };
+
         Ok(Some(CachedResponse {
             media_type,
             value: hit.into_value(),
@@ -215,6 +220,7 @@ impl Cache {
         let Ok(_budget) = self.store_budget.try_acquire_many(kib.unwrap_or(u32::MAX)) else {
             return Ok(None);
         };
+
         // A refresh leaves the key empty for a moment, in which an identical call must not fill it.
         if slot.is_refresh && slot.leader.is_none() {
             slot.leader = self.in_flight.lead(slot.flight);
@@ -229,12 +235,15 @@ impl Cache {
             if let Some(observed) = observed {
                 key.model_version = self.versions.name(&key.model_name, observed);
             }
-            let (model, version) = (key.model_name.clone(), key.model_version.clone());
+
+            let model = key.model_name.clone();
+            let version = key.model_version.clone();
             let result = self.write(route, &slot, &response).await;
             let Some(observed) = observed.filter(|_| is_refused(&result, "model_superseded"))
             else {
                 return Ok(result?.map(|written| (written, version)));
             };
+
             self.versions.retire(&model, observed, &version);
             if steps == MAX_GENERATION_STEPS {
                 return result.map(|_| None);
@@ -309,10 +318,8 @@ impl Cache {
             name: encode_name(model),
             version: encode_name(version),
         };
-        let (from, to) = (
-            model_at(previous),
-            model_at(&self.versions.name(model, observed)),
-        );
+        let from = model_at(previous);
+        let to = model_at(&self.versions.name(model, observed));
         let reason = "the provider answers with another version";
         let superseded = self
             .client

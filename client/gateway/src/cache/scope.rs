@@ -89,6 +89,7 @@ pub(crate) fn scope(route: &Route, caller: &CallerKey, path: &str, request: &Par
     if settings.cache_scope == CacheScope::Credential {
         add(":caller", caller);
     }
+
     let mut query: Vec<_> = parameters(&request.uri).collect();
     query.retain(|pair| parameter_credential(pair).is_none());
     // Both sorts are stable, because the order of one name's values can matter.
@@ -96,6 +97,7 @@ pub(crate) fn scope(route: &Route, caller: &CallerKey, path: &str, request: &Par
     for pair in query {
         add(":query", pair.as_bytes());
     }
+
     let mut headers: Vec<_> = request.headers.iter().collect();
     headers.retain(|(name, _)| !is_ignored(name, &settings.cache_ignore_headers));
     headers.sort_by_key(|(name, _)| name.as_str());

@@ -26,6 +26,7 @@ impl SingleFlight {
         let Entry::Vacant(vacant) = flights.entry(fingerprint) else {
             return None;
         };
+
         let (done, followers) = watch::channel(());
         vacant.insert(followers);
         Some(Leader {
@@ -68,6 +69,7 @@ mod tests {
         let leader = flights.lead(fingerprint);
         assert!(leader.is_some() && flights.lead(fingerprint).is_none());
         assert!(flights.lead(Fingerprint([8; 32])).is_some());
+
         let followers: Vec<_> = (0..3)
             .map(|_| {
                 let flights = flights.clone();

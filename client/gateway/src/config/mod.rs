@@ -125,6 +125,7 @@ impl Settings {
         let keys = settings.mcp.iter_mut();
         keys.flat_map(|server| &mut server.key_file)
             .for_each(&resolve);
+
         let semantic = settings
             .routes
             .iter_mut()
@@ -163,6 +164,7 @@ impl Settings {
                 self.max_in_flight
             ));
         }
+
         mcp::validate(&self.mcp, self.auth.is_some())?;
         for (index, route) in self.routes.iter().enumerate() {
             route.validate()?;
@@ -175,6 +177,7 @@ impl Settings {
             {
                 return Err(format!("duplicate route name `{name}`"));
             }
+
             let judge = route
                 .semantic
                 .as_ref()
@@ -186,6 +189,7 @@ impl Settings {
                     "route `{name}`: `judge_route` `{judge}` is not one of the `routes`"
                 ));
             }
+
             if route.callers.is_some() && self.auth.is_none() {
                 return Err(format!(
                     "route `{name}` lists `callers`, but they are not authenticated: add an \
@@ -283,6 +287,7 @@ pub(crate) mod tests {
         });
         let example = describe(&defaults.collect::<Vec<_>>().join("\n"));
         assert_eq!(example, describe(MINIMAL));
+
         let words = example.split([' ', '{']);
         for key in words.filter_map(|word| word.strip_suffix(':')) {
             let forms = [format!("{key} = "), format!("{key}]")];
@@ -301,6 +306,7 @@ pub(crate) mod tests {
             assert!(old.contains(old_key), "{old_key}");
             new = new.replace(old_key, new_key);
         }
+
         assert_eq!(describe(old), describe(&new));
         for text in [old, &new, EXAMPLE] {
             let released = Settings::from(toml::from_str::<Config>(text).unwrap());
@@ -314,7 +320,8 @@ pub(crate) mod tests {
             let text = format!("listen = \"0.0.0.0:7480\"\n{MINIMAL}{tables}");
             toml::from_str::<Settings>(&text).unwrap().validate()
         };
-        let (tls, auth) = ("[tls]\ncertificate = \"c\"\nkey = \"k\"\n", "[auth]\n");
+        let tls = "[tls]\ncertificate = \"c\"\nkey = \"k\"\n";
+        let auth = "[auth]\n";
         for tables in ["", tls, auth] {
             assert!(validate(tables).unwrap_err().contains("beyond loopback"));
         }

@@ -145,6 +145,7 @@ impl RouteSettings {
                 "invalid route name `{name}`: expected 1 to 64 letters, digits, `-` or `_`"
             ));
         }
+
         self.upstream_url()?;
         let invalid = |key: &str, value: &str, problem: &str| {
             let value = value.escape_debug();
@@ -162,11 +163,13 @@ impl RouteSettings {
                 return invalid(key, value, &problem);
             }
         }
+
         for header in &self.cache_ignore_headers {
             if HeaderName::try_from(header).is_err() {
                 return invalid("cache_ignore_headers", header, "is not a header name");
             }
         }
+
         if self.identity.is_some() && self.key_file.is_some() {
             return Err(format!(
                 "route `{name}` has both `identity` and `key_file`: keep one"
@@ -182,6 +185,7 @@ impl RouteSettings {
                 "is neither `none` nor a provider of the list",
             );
         }
+
         if self.timeout_s == 0 {
             return invalid("timeout_s", "0", "must be at least 1");
         }
@@ -195,6 +199,7 @@ impl RouteSettings {
                 "leaves `[routes.semantic]` nothing to serve",
             );
         }
+
         semantic
             .validate()
             .map_err(|problem| format!("route `{name}`: {problem}"))

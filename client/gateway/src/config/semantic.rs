@@ -94,6 +94,7 @@ impl SemanticSettings {
         if self.judge_route.is_some() != self.judge_model.is_some() {
             return Err("set both `judge_route` and `judge_model`, or neither".to_owned());
         }
+
         for (key, value) in [
             ("threshold", self.threshold),
             ("margin", self.margin),
@@ -106,12 +107,14 @@ impl SemanticSettings {
                 ));
             }
         }
+
         if self.false_hit_budget >= 1.0 {
             return Ok(());
         }
         if self.check_rate == 0.0 || self.false_hit_budget == 0.0 {
             return Err("`check_rate` and `false_hit_budget` must be above 0".to_owned());
         }
+
         // With 95% confidence, n checks without a failure bound the rate by 1 - 0.05^(1/n).
         let needed = 0.05_f64.log(1.0 - self.false_hit_budget).ceil();
         if f64::from(self.block_checks) < needed || self.block_checks > BLOCK_CHECKS_MAX {

@@ -18,7 +18,8 @@ pub(super) fn describe(client: &Client, records: &[PendingRecord]) -> Vec<String
     let describe = |(record, number): (&PendingRecord, usize)| {
         let problem = problem_of(client, record)?;
         let span = field(record, "span_id").map(|id| format!(", span {id}"));
-        let (subject, span) = (&record.subject, span.unwrap_or_default());
+        let subject = &record.subject;
+        let span = span.unwrap_or_default();
         let text = format!("record {number} ({subject}{span}) becomes a dead letter: {problem}");
         let text: String = text.chars().take(MAX_CHARS).collect();
         Some(escaped(&text).to_string())
@@ -30,6 +31,7 @@ fn problem_of(client: &Client, record: &PendingRecord) -> Option<String> {
     if record.kind == KIND {
         return field(record, "problem");
     }
+
     let sizes = record.contents.iter();
     let content_bytes = sizes.map(|(_, _, base64)| base64.len() / 4 * 3).sum();
     let names = (record.subject.as_str(), record.kind.as_str());

@@ -61,7 +61,8 @@ fn record(call: &Map<String, Value>, store_content: bool) -> PendingRecord {
     };
     let occurred = text("startTime").and_then(|time| parse_time(&time, None).ok());
     let failed = text("status").is_some_and(|status| status != "success");
-    let (request, response) = (text("messages"), text("response"));
+    let request = text("messages");
+    let response = text("response");
     let payload = Value::Object(call.clone()).to_string();
     let id = digest(&payload);
     let error = call
@@ -125,6 +126,7 @@ mod tests {
         let parse = |body: String| parse(body.as_bytes(), false).unwrap().records;
         let records = parse(call.clone());
         assert_eq!(records[0].subject, "run-7");
+
         let fields: Value = serde_json::from_str(&records[0].record).unwrap();
         assert_eq!(
             (&fields["latency_ms"], &fields["operation"]),
@@ -136,6 +138,7 @@ mod tests {
             ["request_id", "provider_request_id", "observed_model"].map(|name| &fields[name]),
             ["mine", "req_1", "gpt-4o-2024-08-06"]
         );
+
         let twice = [records[0].clone(), records[0].clone()];
         assert_eq!(parse(format!("[{call}, null, {call}]")), twice);
         assert_eq!(parse(format!("{call}\n{call}")), twice);

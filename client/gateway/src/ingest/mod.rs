@@ -117,6 +117,7 @@ async fn ingest(
     for record in &mut records {
         name_sender(record, sender);
     }
+
     let invalid = dead_letters::describe(&gateway.client, &records);
     ingested.rejected.extend(invalid);
     gateway.ingest(source, records).await?;
@@ -162,6 +163,7 @@ async fn read_decompressed(
             return Err(ApiError::new(Api::Other, code, message));
         }
     }
+
     let limit = gateway.config.max_body_bytes;
     let mut decompressed = Vec::new();
     let decoder = flate2::read::MultiGzDecoder::new(&*body);

@@ -42,6 +42,7 @@ fn record(line: Map<String, Value>, as_typed: Option<Map<String, Value>>) -> Pen
             quote_respelled_numbers(raw).into(),
         );
     }
+
     let as_typed: Columns = unwrap_raw_line(as_typed).into_iter().collect();
     let mut line = unwrap_raw_line(line);
     // Drop the read time if the line has its own, so that a line that is read twice is still a
@@ -53,6 +54,7 @@ fn record(line: Map<String, Value>, as_typed: Option<Map<String, Value>>) -> Pen
     if line.contains_key(READ_TIME_FIELD) && has_time(&line) {
         line.remove(READ_TIME_FIELD);
     }
+
     let text = Value::Object(line.clone()).to_string();
     let id = digest(&text);
     let is_record = line.keys().any(|name| is_subject_column(name));
@@ -79,6 +81,7 @@ fn dead_letter(text: &str, id: &str, error: &str) -> PendingRecord {
     if let (Some(fields), Some(person)) = (fields.as_object_mut(), person) {
         fields.insert("person".to_owned(), person);
     }
+
     let ids = line.into_iter().filter(|(name, _)| is_subject_column(name));
     let subject = map(ids.collect(), None, "log", id).map(|record| record.subject);
     PendingRecord {
@@ -102,7 +105,9 @@ fn map(
     let Value::Object(line) = candor_records::json::parse(&Value::Object(line).to_string())? else {
         return Err("not a JSON object".to_owned());
     };
-    let (mut mapper, columns) = (Mapper::new(&mapping)?, line.into_iter().collect());
+
+    let mut mapper = Mapper::new(&mapping)?;
+    let columns = line.into_iter().collect();
     mapper.observe(&columns);
     let row = mapper.map_as_typed(columns, as_typed)?;
     let mut record = row
@@ -111,13 +116,16 @@ fn map(
         .next()
         .ok_or("the line has no record")?;
     record.normalise();
+
     // The gateway writes the record with its own token, which may have more rights than the sender.
     let text = |name: &str| record.fields.permanent.get(name).and_then(Value::as_str);
     if let Some(action) = privileged::action(&record.subject, &record.kind, text) {
         return Err(format!("{action} is not possible by ingestion"));
     }
+
     PrivacyPolicy::default().apply(&record.kind, &mut record.fields);
-    let (mut fields, erasable) = (record.fields.permanent, record.fields.erasable);
+    let mut fields = record.fields.permanent;
+    let erasable = record.fields.erasable;
     fields.insert("capture".to_owned(), "shipped".into());
     fields.insert("source_id".to_owned(), id.into());
     let erasable = (!erasable.is_empty())
@@ -157,10 +165,8 @@ mod tests {
                 r#"{{"date": {read_at}, "decisionId": "loan-17", "timestamp": "2026-03-31 14:05", "modelId": "m", "prediction": "approved"}}"#
             )
         };
-        let (first, again) = (
-            records(&line("1767225599.25")),
-            records(&line("1767229999.5")),
-        );
+        let first = records(&line("1767225599.25"));
+        let again = records(&line("1767229999.5"));
         assert_eq!(first, again);
         assert_eq!(
             (first[0].subject.as_str(), first[0].kind.as_str()),

@@ -182,6 +182,7 @@ async fn add(call: Call, request: AddRequest) -> Result<AddResponse, Problem> {
         let problem = format!("has {count} records: expected 1 to {MAX_RECORDS}");
         return Err(Problem::field("records", problem));
     }
+
     let (records, warnings) = build_all(&call.client, request.records)?;
     let (status, records) =
         if request.wait || request.evidence || !write::may_journal(&call, &records) {
@@ -210,7 +211,9 @@ fn build_all(
     client: &Client,
     inputs: Vec<RecordInput>,
 ) -> Result<(Vec<NewRecord>, Vec<String>), Problem> {
-    let (mut records, mut all_warnings, mut violations) = (Vec::new(), Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut all_warnings = Vec::new();
+    let mut violations = Vec::new();
     for (position, input) in inputs.into_iter().enumerate() {
         let names: BTreeMap<String, &RawValue> =
             serde_json::from_str(input.fields.get()).unwrap_or_default();
@@ -227,6 +230,7 @@ fn build_all(
             })),
         }
     }
+
     if !violations.is_empty() {
         return Err(Problem::invalid(violations));
     }
@@ -238,6 +242,7 @@ fn build(client: &Client, input: RecordInput) -> Result<NewRecord, Vec<Violation
     if input.contents.0.len() > MAX_CONTENTS {
         return Err(one("contents", format!("expected at most {MAX_CONTENTS}")));
     }
+
     let contents = input.contents.0.into_iter().map(decode);
     let contents: Vec<_> = contents.collect::<Result<_, _>>()?;
     let content_bytes = contents.iter().map(|(_, _, value)| value.len()).sum();
@@ -248,6 +253,7 @@ fn build(client: &Client, input: RecordInput) -> Result<NewRecord, Vec<Violation
         let problem = "only the gateway sets this field: remove it";
         return Err(one(format!("fields.{name}"), problem));
     }
+
     let contents = contents.into_iter();
     Ok(contents.fold(record, |record, (role, media_type, value)| {
         record.with(&role, &media_type, value)

@@ -59,6 +59,7 @@ impl Call {
             let detail = format!("the request body exceeds the limit of {MAX_BODY_BYTES} bytes");
             return Err(Problem::new(Code::TooLarge, detail));
         }
+
         let path = RawPathParams::from_request_parts(&mut parts, &()).await;
         Ok(Self {
             gateway,

@@ -164,6 +164,7 @@ fn erased_contents(trail: &AuditTrail) -> Vec<ContentName> {
         let Body::RecordAdd(record) = &event.entry.body else {
             continue;
         };
+
         let is_erased = |role: &str| {
             let content = record.content.get(role);
             content.is_some_and(|content| digests.contains(&content.digest))
@@ -206,16 +207,20 @@ async fn get_evidence(call: Call, query: EvidenceQuery) -> Result<Evidence, Prob
         }
         options = options.wait(Duration::from_secs(seconds.into()));
     }
-    let (client, subject) = (&call.client, call.subject()?);
+
+    let client = &call.client;
+    let subject = call.subject()?;
     check_size(client, &subject).await?;
     let name = subject.to_string();
     let trail = client.auditlog(&name).await;
     let mut trail = trail.map_err(|error| unknown_case(&subject, error))?;
+
     // The caller has probably just seen the newest entry, and expects it in the file.
     if let Some(newest) = trail.entries.last().filter(|it| it.path.is_none()) {
         client.receipt(newest.entry.seq).await?;
         trail = client.auditlog(&name).await?;
     }
+
     evidence::of_case(client, &trail, &options)
         .await
         .map(Evidence)
@@ -270,6 +275,7 @@ async fn read_content(call: Call, _: NoParameters) -> Result<Content, Problem> {
         let detail = "expected a record's `entry`, and one of the roles in its `contents`";
         return Err(Problem::new(Code::NotFound, detail));
     };
+
     let content = match call.client.read_content(Seq(entry), role).await {
         // The nodes have no code of their own for an erased content.
         Err(Error::Rejected { code, message, .. }) if code == "INVALID_FIELD" => {

@@ -109,11 +109,13 @@ async fn change_hold(call: Call, request: HoldRequest) -> Result<HoldResponse, P
     let (action, Name(approver)) = (request.action, request.approver);
     let reason_code = request.reason_code.map(|Name(code)| code);
     let fields = json!({ "action": action, "approver": approver, "reason_code": reason_code });
-    let (subject, fields) = (call.subject()?.to_string(), fields.to_string());
+    let subject = call.subject()?.to_string();
+    let fields = fields.to_string();
     let record = validated(&call.client, (&subject, "hold"), &fields, 0);
     let record = record.map_err(Problem::invalid)?;
     let outcome = write::directly(&call, vec![record]).await?.pop();
     let recorded = outcome.ok_or_else(Problem::internal)??;
+
     // The caller's own client, because the description tells of other records.
     let change = call.client.describe_hold(recorded).await;
     let waiting = change.waiting.iter().take(MAX_ITEMS);
@@ -194,10 +196,12 @@ async fn erase_case(call: Call, request: CaseErasureRequest) -> Result<Erasure, 
         let problem = format!("expected 1 to {CONTENTS_MAX} roles; omit it to erase all contents");
         return Err(Problem::field("roles", problem));
     }
+
     let roles = request.roles.into_iter().flatten();
     let roles: Vec<_> = roles.map(|Name(role)| role).collect();
     let subject = call.subject()?;
-    let (reason, approver) = (&request.reason.0, &request.approver.0);
+    let reason = &request.reason.0;
+    let approver = &request.approver.0;
     let erasure = call
         .client
         .erase_subject(&subject, &roles, reason, approver);
@@ -205,13 +209,16 @@ async fn erase_case(call: Call, request: CaseErasureRequest) -> Result<Erasure, 
 }
 
 async fn erase_person(call: Call, request: PersonErasureRequest) -> Result<Erasure, Problem> {
-    let (person, reason, approver) = (&request.person.0, &request.reason.0, &request.approver.0);
+    let person = &request.person.0;
+    let reason = &request.reason.0;
+    let approver = &request.approver.0;
     if names::normalise(person).is_empty() {
         return Err(Problem::new(
             Code::NotFound,
             "a blank `person` names nobody",
         ));
     }
+
     for (field, text) in [("reason", reason), ("approver", approver)] {
         if privacy::mentions(text, person) {
             let detail = "contains the person's identifier, and would stay in the ledger";
@@ -240,11 +247,13 @@ fn judge(erasure: &candor_client::Erasure) -> Result<Erasure, Problem> {
         let held: Vec<_> = held.map(ToString::to_string).collect();
         return partial(Code::LegalHold, held.join("; "));
     }
+
     if erased_count == 0 && erasure.remaining.is_empty() {
         let detail = "the ledger has nothing under this identifier; records that still wait in a \
                       journal will arrive without their contents";
         return Err(Problem::new(Code::NotFound, detail));
     }
+
     let erased = erasure.erased.iter().map(|value| Erased {
         entry: value.recorded.seq().0,
         subject: value.recorded.entry.subject.to_string(),

@@ -11,15 +11,21 @@ pub(super) async fn of_record(client: &Client, recorded: &Recorded) -> Result<St
         let detail = format!("entry {} is committed, but not sealed yet", recorded.seq());
         return Err(Problem::new(Code::Unavailable, detail));
     };
-    let (note, size) = (sealed.checkpoint.note().encode(), sealed.checkpoint.size());
-    let (line, from_n, to_n) = (String::from_utf8_lossy(&recorded.line), entry.n, entry.n);
+
+    let note = sealed.checkpoint.note().encode();
+    let size = sealed.checkpoint.size();
+    let line = String::from_utf8_lossy(&recorded.line);
+    let from_n = entry.n;
+    let to_n = entry.n;
     let mut builder =
         EvidenceBuilder::new(client.origin(), &entry.tenant, &entry.subject.to_string())
             .entry(&line, entry.seq, &sealed.path, (&note, size))
             .claim(Claim::SubjectLifecycle { from_n, to_n });
+
     // With these, a policy from before a change of members or keys verifies the file too.
     for change in client.membership_changes(&sealed.checkpoint).await? {
-        let (line, proof) = (String::from_utf8_lossy(&change.entry), &change.proof);
+        let line = String::from_utf8_lossy(&change.entry);
+        let proof = &change.proof;
         builder = builder.entry(
             &line,
             proof.index,

@@ -96,6 +96,7 @@ async fn find(call: Call, query: Query) -> Result<RecordPage, Problem> {
             format!("expected 1 to {MAX_LIMIT}"),
         ));
     }
+
     let (found, next) = search(&call.client, &query).await?;
     let found = found.iter().map(|it| (&it.entry, it.sealed.is_some()));
     let found: Vec<_> = found.collect();
@@ -107,11 +108,13 @@ async fn find(call: Call, query: Query) -> Result<RecordPage, Problem> {
 
 /// Returns the matches of one page, and the position before which the next one begins.
 async fn search(client: &Client, query: &Query) -> Result<(Vec<Recorded>, Option<Seq>), Error> {
-    let (search, mut found) = (query.search(), Vec::new());
+    let search = query.search();
+    let mut found = Vec::new();
     let is_blank = |person: &String| candor_records::names::normalise(person).is_empty();
     if search.person.as_ref().is_some_and(is_blank) {
         return Ok((found, None));
     }
+
     let start = query.cursor.as_ref().map(|Cursor(seq)| *seq);
     let is_ahead = |seq: &Seq| start.is_none_or(|start| *seq < start);
     let deadline = Instant::now() + SEARCH_TIME;
@@ -129,6 +132,7 @@ async fn search(client: &Client, query: &Query) -> Result<(Vec<Recorded>, Option
             }
             found.push(item);
         }
+
         let Some(next) = page.next else {
             return Ok((found, None));
         };

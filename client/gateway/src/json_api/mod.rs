@@ -52,7 +52,8 @@ fn operations() -> [Operation; 8] {
 
 /// Returns the routes of all operations and of their description.
 pub(crate) fn router(gateway: &Arc<Gateway>) -> Router {
-    let (operations, keys) = (operations(), Arc::new(Keys::default()));
+    let operations = operations();
+    let keys = Arc::new(Keys::default());
     let description = openapi::describe(PREFIX, &operations);
     let description = ([(header::CONTENT_TYPE, "application/json")], description);
     let description = get(move || std::future::ready(description.clone()));
@@ -68,6 +69,7 @@ pub(crate) fn router(gateway: &Arc<Gateway>) -> Router {
         };
         router = router.route(&path, on(method, handler));
     }
+
     router.method_not_allowed_fallback(|headers: HeaderMap, body: Body| async move {
         discard(&headers, body).await;
         let detail = "this path has other methods, which the header `Allow` lists";
@@ -133,6 +135,7 @@ mod tests {
         ] {
             assert!(claims(path), "{path}");
         }
+
         for path in ["/v1/models/candor", "/v1/projects/candor/locations/eu", ""] {
             assert!(!claims(path), "{path}");
         }

@@ -38,6 +38,7 @@ pub(super) fn describe(prefix: &str, operations: &[Operation]) -> String {
         let description = describe_operation(operation, &mut generator);
         methods.or_default().insert(method, description);
     }
+
     let description = format!(
         "Records AI decisions in a tamper-evident ledger, and proves them. Every request acts with \
          the rights of its token. A request body has at most {MAX_BODY_BYTES} bytes. Errors are \
@@ -81,6 +82,7 @@ fn describe_operation(operation: &Operation, generator: &mut SchemaGenerator) ->
         let content = json!({ "schema": (operation.input)(generator), "example": example });
         body = Some(json!({ "required": true, "content": { "application/json": content } }));
     }
+
     if declaration.takes_key {
         parameters.push(json!({
             "name": KEY_HEADER, "in": "header",
@@ -89,6 +91,7 @@ fn describe_operation(operation: &Operation, generator: &mut SchemaGenerator) ->
             "schema": { "type": "string", "pattern": NAME_PATTERN },
         }));
     }
+
     let mut description = json!({
         "operationId": declaration.id, "summary": declaration.summary,
         "description": declaration.description,
@@ -143,6 +146,7 @@ fn responses(operation: &Operation, generator: &mut SchemaGenerator) -> Map<Stri
         let line = format!("`{}`: {title}.", code.name());
         problems.entry(status).or_default().push(line);
     }
+
     let output = json!({ "application/json": { "schema": (operation.output)(generator) } });
     let details =
         json!({ problem::MEDIA_TYPE: { "schema": generator.subschema_for::<Details>() } });

@@ -104,6 +104,7 @@ fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
     let invalid = |error: String| Problem::new(Code::InvalidJson, format!("invalid JSON: {error}"));
     let text = str::from_utf8(body).map_err(|error| invalid(error.to_string()))?;
     let text = text.trim_start_matches('\u{feff}');
+
     // This parser rejects a repeated key, of which serde would drop a value in silence.
     if !candor_records::json::parse(text)
         .map_err(invalid)?
@@ -116,10 +117,12 @@ fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
 
 fn deserialize<'de, T: Deserialize<'de>>(source: impl Deserializer<'de>) -> Result<T, Problem> {
     serde_path_to_error::deserialize(source).map_err(|error| {
-        let (path, message) = (error.path().to_string(), error.inner().to_string());
+        let path = error.path().to_string();
+        let message = error.inner().to_string();
         let message = message
             .rsplit_once(" at line ")
             .map_or(&*message, |it| it.0);
+
         // The path of these errors ends at the object.
         let prefixes = ["missing field `", "duplicate field `"];
         let member = prefixes.iter().find_map(|it| message.strip_prefix(it));

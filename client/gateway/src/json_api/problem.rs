@@ -192,6 +192,7 @@ impl From<Error> for Problem {
             ),
             _ => (Code::Unavailable, "the cluster is unavailable: retry later"),
         };
+
         // These messages name nodes, so they are for the operator.
         tracing::warn!(problem = %error, "a request to the JSON API failed");
         Self::new(code, detail)
@@ -233,6 +234,7 @@ impl IntoResponse for Problem {
         let body = serde_json::to_string(&details).unwrap_or_default();
         let mut response = ([(header::CONTENT_TYPE, MEDIA_TYPE)], body).into_response();
         *response.status_mut() = StatusCode::from_u16(status).unwrap_or_default();
+
         let (name, value) = match status {
             401 => (header::WWW_AUTHENTICATE, "Bearer"),
             429 | 503 => (header::RETRY_AFTER, "1"),

@@ -40,6 +40,7 @@ impl Record {
         let Body::RecordAdd(record) = &entry.body else {
             return None;
         };
+
         let roles = record.content.keys().filter(|role| *role != KEY_ROLE);
         Some(Self {
             entry: entry.seq.0,

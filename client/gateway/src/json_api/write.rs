@@ -65,7 +65,8 @@ pub(super) fn may_journal(call: &Call, records: &[NewRecord]) -> bool {
 /// Flushes records to the journal, whose recorder skips those that the ledger has.
 pub(super) async fn journal(call: &Call, mut records: Vec<NewRecord>) -> Result<(), Problem> {
     // Without a key of their own, two equal requests would count as one.
-    let (key, random) = (key_of(call)?, hex::encode(rand::random::<[u8; 16]>()));
+    let key = key_of(call)?;
+    let random = hex::encode(rand::random::<[u8; 16]>());
     let sources = mark(call, key.as_ref().unwrap_or(&random), &mut records);
     let _turn = match &key {
         Some(key) => Some(take_turn(call, key, &sources, "journal").await?),
@@ -95,11 +96,13 @@ pub(super) async fn directly(
     let Some(key) = key_of(call)? else {
         return Ok(call.client.add_records(records, options).await);
     };
+
     let sources = mark(call, &key, &mut records);
     let turn = take_turn(call, &key, &sources, "directly").await?;
     if turn.is_repeat {
         catch_up(call.reader()).await?;
     }
+
     let searches = records.iter().zip(sources);
     let searches = searches.map(|(record, source)| find_earlier(call, record, source));
     let searches = stream::iter(searches.collect::<Vec<_>>()).buffered(CONCURRENCY);
@@ -142,6 +145,7 @@ fn mark(call: &Call, key: &str, records: &mut [NewRecord]) -> Vec<TaggedDigest> 
         let digest = TaggedDigest::sha3(sha3_256(identity.to_string().as_bytes()));
         let source_id = digest.to_string().into();
         record.record.insert(SOURCE_ID.to_owned(), source_id);
+
         // A `source_id` alone marks an import, which can be retracted. A retraction must have no
         // `capture`, and has the caller's own rights.
         if record.kind != retraction::KIND {
@@ -161,7 +165,8 @@ async fn take_turn(
 ) -> Result<Turn, Problem> {
     let digest = |value: serde_json::Value| sha3_256(value.to_string().as_bytes());
     let sources: Vec<_> = sources.iter().map(ToString::to_string).collect();
-    let (key, request) = (json!([call.caller.actor, key]), json!([way, sources]));
+    let key = json!([call.caller.actor, key]);
+    let request = json!([way, sources]);
     let turn = call.keys.turn(digest(key), digest(request)).await;
     turn.ok_or_else(|| {
         let detail = format!("this `{KEY_HEADER}` was used for another request: use a new one");

@@ -111,6 +111,7 @@ impl Server {
             let message = "the ledger is unavailable, so the call was not forwarded: retry later";
             return Err(unavailable(message));
         }
+
         let mut call = self.describe(request, context, &session);
         let mut start = call.fields.clone();
         start.insert("decision".to_owned(), call.decision.as_str().into());
@@ -243,7 +244,8 @@ impl Server {
 impl<'a> Outcome<'a> {
     /// Judges a response. Only a result in the form that the protocol defines is `ok`.
     pub(super) fn of(response: Message<'a>) -> Self {
-        let (result, error) = (response.at("/result"), response.at("/error"));
+        let result = response.at("/result");
+        let error = response.at("/error");
         let kind = at(result, "/resultType");
         let is_complete = (kind.is_null() || kind == "complete")
             && (at(result, "/content").is_array() || !at(result, "/structuredContent").is_null());

@@ -39,11 +39,13 @@ impl Catalog {
         if cursor.is_none() {
             self.tools.clear();
         }
+
         let follows = cursor.is_none() || cursor == self.next;
         if !follows || self.tools.len() + page.len() > TOOLS_MAX {
             *self = Self::default();
             return;
         }
+
         let digests = page
             .iter()
             .map(|tool| (hash(at(tool, "/name")), hash(tool)));
@@ -83,8 +85,10 @@ mod tests {
 
     #[test]
     fn the_digests_depend_on_the_definitions_but_not_on_pages_or_order() {
-        let (a, b) = (json!({"name": "a"}), json!({"name": "b"}));
-        let (mut catalog, name) = (Catalog::default(), json!("a"));
+        let a = json!({"name": "a"});
+        let b = json!({"name": "b"});
+        let mut catalog = Catalog::default();
+        let name = json!("a");
         catalog.add_page(None, &json!({"tools": [a, b]}));
         let first = catalog.offered(&name);
         assert!(first.tools.is_some() && first.tool.is_some());

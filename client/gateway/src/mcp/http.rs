@@ -158,6 +158,7 @@ async fn admit(
         let message = "an MCP route takes no query: put it into the server's `upstream`";
         return Err(error(ErrorCode::InvalidPath, message));
     }
+
     web_page::refuse(Api::Other, actor.as_deref(), &parts.headers, "call tools")?;
     check_headers(Api::Other, &parts.headers)?;
     let permit = Arc::clone(&gateway.permits).try_acquire_owned();
@@ -191,6 +192,7 @@ impl Admitted {
         if let Err(refusal) = session.on_client(&messages, &context).await {
             return drop(reply.send(refuse(&messages, &refusal)));
         }
+
         let is_listening =
             parts.method == Method::GET || messages.has_method("subscriptions/listen");
         let exchange = Exchange {
@@ -202,6 +204,7 @@ impl Admitted {
         let Some((response, reply)) = sent.await else {
             return;
         };
+
         let status = response.status();
         if let Some(id) = response.headers().get(SESSION_HEADER)
             && is_opening
@@ -250,6 +253,7 @@ impl Admitted {
             !CREDENTIAL_HEADERS.contains(&name.as_str())
                 || (route.key.is_none() && !is_candor_token(value.as_bytes()))
         });
+
         // The gateway has to read the response.
         let identity = HeaderValue::from_static("identity");
         headers.insert(header::ACCEPT_ENCODING, identity);
@@ -305,6 +309,7 @@ impl Route {
                 sessions.remove(&oldest);
             }
         }
+
         let (used, session) = sessions.entry(key).or_insert((Instant::now(), session));
         *used = Instant::now();
         Arc::clone(session)

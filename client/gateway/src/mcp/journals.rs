@@ -52,6 +52,7 @@ impl Journals {
             if backlog.open.is_empty() && backlog.waiting == 0 {
                 continue;
             }
+
             match open(&path).await {
                 Ok(journal) => {
                     let recorder = Recorder::new(client.clone(), Arc::clone(&journal));

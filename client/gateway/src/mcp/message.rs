@@ -121,7 +121,8 @@ pub(super) fn digest(value: &Value) -> TaggedDigest {
 fn without_lone_surrogates(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
-    let (mut repaired, mut rest) = (String::with_capacity(text.len()), &*text);
+    let mut repaired = String::with_capacity(text.len());
+    let mut rest = &*text;
     while let Some(start) = rest.find('\\') {
         let (before, escape) = rest.split_at(start);
         let (len, replacement) = match (unit(escape), escape.get(6..).and_then(unit)) {

@@ -103,6 +103,7 @@ impl Exchange<'_> {
             Outcome::failed(code.as_str())
         };
         self.session.end_exchange(self.number, &outcome).await;
+
         let refusal = Refusal::new(code, format!("the MCP server {problem}"));
         drop(reply.send(error_response(&messages, &refusal)));
         None
@@ -123,6 +124,7 @@ impl Exchange<'_> {
             is_resumable: false,
         };
         let result = relay.copy().await;
+
         // To a server of protocol 2026-07-28, the closed connection is the cancellation.
         drop(relay.response);
         let outcome = outcome_without_result(status, result.err());
@@ -131,6 +133,7 @@ impl Exchange<'_> {
         } else if self.session.has_open(self.number) {
             self.session.end_exchange_later(self.number, outcome);
         }
+
         if let Err(interruption) = result {
             tokio::time::sleep(FLUSH_DELAY).await;
             let error = Err(io::Error::other(interruption));
@@ -146,6 +149,7 @@ impl Relay<'_> {
         if media_type.starts_with("text/event-stream") {
             return self.copy_events().await;
         }
+
         let Exchange {
             session, number, ..
         } = self.exchange;
@@ -160,6 +164,7 @@ impl Relay<'_> {
             }
             self.send(body.into()).await?;
         }
+
         while let Some(chunk) = self.read().await? {
             self.send(chunk).await?;
         }

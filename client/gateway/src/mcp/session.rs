@@ -132,6 +132,7 @@ impl Session {
             call.round = call.round.saturating_add(1);
             return Ok(Request::Call(call));
         }
+
         self.require_room()?;
         let facts = {
             let state = locked(&self.state);
@@ -157,11 +158,13 @@ impl Session {
         let Some(id) = id else {
             return self.end([request], &Outcome::unknown("no_result")).await;
         };
+
         // Nobody can tell which of the two a response would belong to.
         if let Some(earlier) = self.take_request(exchange, id) {
             let outcome = Outcome::unknown("duplicate_id");
             return self.end([earlier, request], &outcome).await;
         }
+
         locked(&self.state).open.push(Open {
             exchange,
             awaits: Awaits::Response(digest(id)),
@@ -174,6 +177,7 @@ impl Session {
         if locked(&self.state).open.is_empty() {
             return;
         }
+
         let messages = Messages::parse(bytes).unwrap_or_default();
         for message in messages.iter() {
             // The server numbers its own requests, so their IDs collide with the client's.
@@ -191,7 +195,8 @@ impl Session {
 
     async fn on_result(self: &Arc<Self>, call: Box<Call>, response: Message<'_>) {
         let result = response.at("/result");
-        let (state, task) = (at(result, "/requestState"), at(result, "/task/taskId"));
+        let state = at(result, "/requestState");
+        let task = at(result, "/task/taskId");
         let (awaits, cause) = if at(result, "/resultType") == "input_required" {
             let awaits = Awaits::Input(call.identity, digest(state));
             (awaits, "input_required")
@@ -200,6 +205,7 @@ impl Session {
         } else {
             return self.server.end(*call, &Outcome::of(response)).await;
         };
+
         // The call outlives the exchange that brought it.
         let exchange = rand::random();
         locked(&self.state).open.push(Open {

@@ -103,9 +103,12 @@ pub async fn serve_stdio(
     let journals = Journals::new(&settings.folder, &settings.name, &client);
     let journal = journals.claim().await?;
     let recorder = Arc::new(Recorder::new(client.clone(), Arc::clone(&journal)));
+
     // Dropping a set ends its tasks.
-    let (mut background, mut abandoned) = (JoinSet::new(), JoinSet::new());
-    let (sender, stopping) = (Arc::clone(&recorder), CancellationToken::new());
+    let mut background = JoinSet::new();
+    let mut abandoned = JoinSet::new();
+    let sender = Arc::clone(&recorder);
+    let stopping = CancellationToken::new();
     background.spawn(async move { sender.run().await });
     abandoned.spawn(journals.send_abandoned(client.clone()));
     let signalled = stopping.clone();
@@ -113,6 +116,7 @@ pub async fn serve_stdio(
         stop.await;
         signalled.cancel();
     });
+
     let sink = Sink {
         client,
         journal: Arc::clone(&journal),
@@ -175,6 +179,7 @@ async fn run_server(
     } else {
         terminate(&mut child).await
     };
+
     // The server's last lines, or those of a process that it started, may still be on their way.
     stopping.run_until_cancelled(&mut responses).await;
     requests.abort();

@@ -96,6 +96,7 @@ mod tests {
             };
             assert_eq!(cost(usage, &rules), expected, "{observed:?}");
         }
+
         let mut deployed = MILLION_IN;
         (deployed.requested, deployed.observed) = (Some("big"), Some("gpt"));
         (deployed.is_deployment, deployed.service_tier) = (true, Some("flex"));

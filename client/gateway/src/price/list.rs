@@ -45,7 +45,9 @@ fn rows() -> impl Iterator<Item = Option<Row>> {
 impl Row {
     fn parse(line: &'static str) -> Option<Self> {
         let mut columns = line.split('\t');
-        let (section, since, above) = (columns.next()?, columns.next()?, columns.next()?);
+        let section = columns.next()?;
+        let since = columns.next()?;
+        let above = columns.next()?;
         let mut price = || columns.next()?.parse::<Price>().ok();
         let rule = PriceRule {
             model: String::new(),
@@ -94,12 +96,14 @@ pub(super) fn cost(usage: &Usage<'_>) -> Option<Money> {
         // Bedrock's price depends on the prefix of the requested name, such as `global.`.
         names.reverse();
     }
+
     let model = names.into_iter().find_map(|name| {
         let name = name.to_ascii_lowercase();
         let find = |section| (ROWS.iter()).find(|it| it.section == section && it.has_name(&name));
         sections.iter().copied().find_map(find)
     })?;
-    let (time, input) = (usage.occurred.to_string(), usage.tokens.input.unwrap_or(0));
+    let time = usage.occurred.to_string();
+    let input = usage.tokens.input.unwrap_or(0);
     let row = ROWS.iter().rfind(|row| {
         (row.section, row.names) == (model.section, model.names)
             && row.since <= time.as_str()

@@ -143,6 +143,7 @@ impl FromStr for Price {
         if !is_digits(integer) || !is_digits(fraction) || fraction.len() > PLACES {
             return Err(invalid());
         }
+
         let micros = format!("{integer}{fraction:0<PLACES$}")
             .parse()
             .map_err(|_| invalid())?;
@@ -205,6 +206,7 @@ mod tests {
         assert_eq!(cost(""), "0.000633");
         assert_eq!(cost("cache_write = 3.75"), "0.0007155");
         assert_eq!(cost("cache_write = 3.75\ncache_write_1h = 6"), "0.000738");
+
         let small = TokenUsage {
             input: Some(8),
             ..TokenUsage::default()

@@ -26,7 +26,8 @@ impl TokenUsage {
     /// Adds the tokens that a provider bills, but counts in neither its input nor its output.
     /// `total` is the provider's own sum.
     pub(crate) fn reconciled(mut self, total: Option<u64>) -> Self {
-        let (input, output) = (self.input.unwrap_or(0), self.output.unwrap_or(0));
+        let input = self.input.unwrap_or(0);
+        let output = self.output.unwrap_or(0);
         let reasoning = self.reasoning.unwrap_or(0);
         let cached = [self.provider_cached, self.cache_written].into_iter();
         let cached = cached.flatten().fold(0, u64::saturating_add);

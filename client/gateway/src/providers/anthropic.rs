@@ -34,6 +34,7 @@ impl Provider for Anthropic {
                 _ => Operation::Messages,
             });
         }
+
         let has_header = headers.contains_key("anthropic-version");
         match endpoint.resource() {
             ["messages"] => Some(Operation::Messages),
@@ -80,6 +81,7 @@ impl Provider for Anthropic {
                 conversation.add_result(Some(id), None, result(block));
             }
         }
+
         let checked = check_settings(body).and_then(|()| check_parts(messages, &INPUT_BLOCKS));
         RequestFacts {
             format: if body.enables("stream") {
@@ -107,7 +109,9 @@ impl Provider for Anthropic {
         if operation != Operation::Messages {
             return;
         }
-        let (index, delta) = (event.count("index").unwrap_or(0), event.at("delta"));
+
+        let index = event.count("index").unwrap_or(0);
+        let delta = event.at("delta");
         match event.kind() {
             "message_start" => read_message(event.at("message"), response),
             "content_block_start" => read_block(index, event.at("content_block"), response),
@@ -182,6 +186,7 @@ fn read_usage(usage: &Value, response: &mut ParsedResponse) {
     let total = |name: &str| sum(steps.iter().map(|step| step.count(name)));
     let hourly = |step: &Value| step.at("cache_creation").count("ephemeral_1h_input_tokens");
     response.billing.read_figures(usage);
+
     // The fast mode has a price of its own, whatever the tier.
     let speed = usage.text("speed").filter(|speed| *speed != "standard");
     response
@@ -191,6 +196,7 @@ fn read_usage(usage: &Value, response: &mut ParsedResponse) {
     response
         .billing
         .set_region(region.filter(|it| *it != "not_available"));
+
     let old = response.tokens;
     let old_cached = sum([old.provider_cached, old.cache_written]).unwrap_or(0);
     let uncached =

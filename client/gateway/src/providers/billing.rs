@@ -61,6 +61,7 @@ impl Billing {
             } else if value.is_object() {
                 self.read_below(&format!("{prefix}{name}."), value);
             }
+
             // Gemini lists the tokens of each modality.
             for item in object.list(name) {
                 if let Some(modality) = item.text("modality").filter(|it| *it != "TEXT") {

@@ -104,6 +104,7 @@ impl<'a> Endpoint<'a> {
         if let ["openai", "deployments", _, rest @ ..] | ["deployments", _, rest @ ..] = all {
             return rest;
         }
+
         let version = all.iter().position(|segment| is_version(segment));
         match all
             .get(version.map_or(0, |at| at + 1)..)

@@ -36,6 +36,7 @@ impl Provider for Gemini {
         if let Some((_, operation)) = model_and_operation(endpoint) {
             return Some(operation);
         }
+
         let has_version = endpoint
             .segments
             .iter()
@@ -206,10 +207,8 @@ fn conversation(contents: &[Value]) -> Conversation {
     let mut conversation = Conversation::default();
     for content in contents {
         for part in repeated(content, "parts") {
-            let (call, reply) = (
-                member(part, "functionCall"),
-                member(part, "functionResponse"),
-            );
+            let call = member(part, "functionCall");
+            let reply = member(part, "functionResponse");
             if call.is_object() {
                 conversation.add_call(call.text("id"), function_call(call));
             }
@@ -217,6 +216,7 @@ fn conversation(contents: &[Value]) -> Conversation {
                 conversation.add_result(reply.text("id"), reply.text("name"), result(reply));
             }
         }
+
         if content.text("role") != Some("model") {
             conversation.add_turn(content);
         }
@@ -241,6 +241,7 @@ fn read_content(body: &Value, response: &mut ParsedResponse) {
         response.fail(CONTENT_FILTER);
         response.update_choice(0, Some(reason));
     }
+
     for (position, candidate) in (0..).zip(body.list("candidates")) {
         let index = candidate.count("index").unwrap_or(position);
         for part in candidate.at("content").list("parts") {
@@ -253,6 +254,7 @@ fn read_content(body: &Value, response: &mut ParsedResponse) {
             reason.filter(|reason| *reason != "FINISH_REASON_UNSPECIFIED"),
         );
     }
+
     response.is_complete = response.has_finish_reasons();
     if response.is_complete {
         response.end();
@@ -264,6 +266,7 @@ fn read_part(index: u64, part: &Value, response: &mut ParsedResponse) {
     if !part.enables("thought") {
         response.add_text(index, part.text("text"));
     }
+
     for (key, value) in part
         .as_object()
         .into_iter()

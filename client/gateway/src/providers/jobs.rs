@@ -90,10 +90,8 @@ impl JobResults {
 fn of_batch(line: &[u8]) -> Option<JobResult> {
     memchr::memmem::find(line, b"\"custom_id\"")?;
     let line: Value = serde_json::from_slice(line).ok()?;
-    let (message, body) = (
-        line.at("result").at("message"),
-        line.at("response").at("body"),
-    );
+    let message = line.at("result").at("message");
+    let body = line.at("response").at("body");
     let mut result = match body.text("object") {
         _ if message.is_object() => read(&Anthropic, Operation::Messages, message, None),
         Some("chat.completion") => read(&OpenAi, Operation::Chat, body, None),
@@ -131,6 +129,7 @@ fn read(
     response.identify(request_id, None);
     let response = response.finalize();
     let times = ["completed_at", "created_at", "created"].into_iter();
+
     // Seconds, before the year 2500.
     let seconds = times
         .filter_map(|name| body.count(name))

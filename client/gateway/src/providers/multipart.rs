@@ -18,14 +18,18 @@ pub fn text_fields(content_type: &str, body: &[u8]) -> Option<Value> {
     {
         return None;
     }
+
     let delimiter = format!("\r\n--{}", parameter(content_type, "boundary")?);
-    let (mut fields, mut start) = (Map::new(), None);
+    let mut fields = Map::new();
+    let mut start = None;
+
     // A delimiter at the start of the body has no line break before it.
     let opening = delimiter.trim_ascii_start();
     let first = body
         .starts_with(opening.as_bytes())
         .then_some((0, opening.len()));
     let others = memmem::find_iter(body, delimiter.as_bytes()).map(|at| (at, at + delimiter.len()));
+
     // Text in a file, or before or after the form, is no field to the provider either.
     for (end, after) in first.into_iter().chain(others) {
         let rest = body.get(after..)?;
@@ -34,6 +38,7 @@ pub fn text_fields(content_type: &str, body: &[u8]) -> Option<Value> {
         if !is_last && unpadded.next().is_some_and(|byte| *byte != b'\r') {
             continue;
         }
+
         fields.extend(start.and_then(|start| text_field(body.get(start..end)?)));
         if is_last {
             break;

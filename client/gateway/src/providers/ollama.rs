@@ -90,6 +90,7 @@ fn conversation(messages: &[Value]) -> Conversation {
         for tool in message.list("tool_calls") {
             conversation.add_call(tool.text("id"), tool_call(tool));
         }
+
         let role = message
             .text("role")
             .unwrap_or_default()
@@ -125,6 +126,7 @@ fn read_generation(body: &Value, response: &mut ParsedResponse) {
     {
         response.add_tool_call(tool_call(tool));
     }
+
     if body.at("done") == true {
         response.update_choice(0, body.text("done_reason"));
         response.is_complete = true;

@@ -53,6 +53,7 @@ pub(super) fn check_settings(body: &Value) -> Result<(), &'static str> {
         !STATEFUL_FIELDS.iter().any(|name| body.enables(name)),
         STORED_STATE,
     )?;
+
     // `OpenRouter` searches the web for a model with this suffix.
     let is_online = body
         .text("model")

@@ -67,7 +67,8 @@ impl ParsedRequest {
         headers: &HeaderMap,
         mode: CacheMode,
     ) -> Self {
-        let (provider, operation) = (api.provider(), api.operation());
+        let provider = api.provider();
+        let operation = api.operation();
         let endpoint = Endpoint::new(path, query);
         let body = read_object(api, headers, bytes).unwrap_or_default();
         let facts = if operation.is_cacheable() && body.is_object() {

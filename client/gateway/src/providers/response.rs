@@ -258,6 +258,7 @@ impl ParsedResponse {
             Some((Finish::Error, reason)) => self.fail(reason),
             _ => {}
         }
+
         // Some servers repeat the reason, or follow it with a `stop` in their usage event.
         if let Some(choice) = self.choice(index)
             && let Some(reason) = finish_reason
@@ -396,6 +397,7 @@ impl ParsedResponse {
             self.finish_reasons.extend(choice.finish_reason);
             texts.extend(Some(choice.text).filter(|text| !text.is_empty()));
         }
+
         if self.text_bytes <= MAX_TEXT_BYTES {
             self.text = texts.join("\n\n");
         }

@@ -37,6 +37,7 @@ impl ParsedResponse {
             parser.push(body);
             return parser.finish().1;
         }
+
         let mut response = Self::default();
         let operation = api.operation();
         let is_json = essence(media_type).ends_with("json");
@@ -50,6 +51,7 @@ impl ParsedResponse {
             response.is_complete = true;
             return response;
         }
+
         match serde_json::from_slice(without_bom(body)) {
             Ok(body) => {
                 response.read_error(operation, &body);
@@ -104,6 +106,7 @@ impl StreamParser {
         };
         let mut response = ParsedResponse::default();
         response.progress = Progress::Streaming;
+
         // In an unknown format, only an error event or a broken connection can show a failure.
         response.is_complete = matches!(operation, Operation::Auxiliary | Operation::Unknown);
         Some(Self {
@@ -150,7 +153,8 @@ impl StreamParser {
             Framing::Sse => self.read_sse(&bytes),
             Framing::Lines => self.read_json(without_bom(&bytes).trim_ascii()),
             Framing::Messages => open_message(&bytes, &mut self.response).inspect(|event| {
-                let (provider, operation) = (self.api.provider(), self.api.operation());
+                let provider = self.api.provider();
+                let operation = self.api.operation();
                 self.response.read_error(operation, event);
                 provider.read_event(operation, event, &mut self.response);
             }),

@@ -149,6 +149,7 @@ impl Conversation {
         if self.ids.earlier.len().max(self.pending.len()) >= MAX_TOOL_CALLS {
             return;
         }
+
         let derived = (!call.has_own_id).then(|| self.ids.next(&call));
         let id = derived.unwrap_or(call.id);
         self.arguments.insert(id.clone(), call.arguments);

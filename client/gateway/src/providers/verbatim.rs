@@ -91,7 +91,8 @@ fn add_free_form(value: &RawValue, parts: &mut Vec<u8>) {
 
 fn add(name: &str, value: &RawValue, parts: &mut Vec<u8>) {
     parts.extend_from_slice(serde_json::Value::from(name).to_string().as_bytes());
-    let (mut is_in_string, mut is_escaped) = (false, false);
+    let mut is_in_string = false;
+    let mut is_escaped = false;
     for byte in value.get().bytes() {
         if is_in_string || !byte.is_ascii_whitespace() {
             parts.push(byte);

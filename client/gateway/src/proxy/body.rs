@@ -46,7 +46,9 @@ pub(crate) async fn read_body(
         discard(headers, body).await;
         return Err(api_error);
     }
-    let (mut chunks, mut buffered) = (body.into_data_stream(), Buffered::default());
+
+    let mut chunks = body.into_data_stream();
+    let mut buffered = Buffered::default();
     loop {
         let chunk = match tokio::time::timeout(CHUNK_TIMEOUT, chunks.next()).await {
             Ok(None) => return Ok(Bytes::from_owner(buffered)),
@@ -117,6 +119,7 @@ fn check_headers(gateway: &Gateway, api: Api, headers: &HeaderMap) -> Result<(),
     if size <= limit {
         return Ok(());
     }
+
     let message = format!(
         "the request headers have {size} bytes, over the limit of {limit} (`max_header_bytes`)"
     );

@@ -183,12 +183,14 @@ impl Call {
             semantic_role,
             permit,
         } = admission;
-        let (query, headers) = (request.uri.query(), &request.headers);
+        let query = request.uri.query();
+        let headers = &request.headers;
         let mut parsed =
             ParsedRequest::parse(api, &path, query, &body, headers, route.settings.cache);
         if route.has_other_weights() {
             parsed.bypass_reason.get_or_insert("checksum mismatch");
         }
+
         let credentials = credentials(headers, &request.uri);
         let caller = caller_key(actor.as_deref(), &credentials);
         let persons = persons_of(headers, parsed.user.as_deref()).into_iter();
@@ -272,6 +274,7 @@ impl Call {
         if let Some(reason) = self.parsed.bypass_reason.filter(|reason| *reason != "off") {
             set("x-candor-cache-reason", reason);
         }
+
         set("x-candor-decision", &self.trace.decision);
         set("x-request-id", &self.trace.span_id);
         set("request-id", &self.trace.span_id);
@@ -284,6 +287,7 @@ impl Call {
                 set("x-candor-similarity", &similarity);
             }
         }
+
         if let Some(provenance) = cached {
             set("x-candor-fingerprint", &provenance.fingerprint.to_string());
             set("x-candor-entry", &provenance.read_seq.to_string());

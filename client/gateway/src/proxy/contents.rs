@@ -27,7 +27,9 @@ pub(crate) struct Content<'a> {
 pub(crate) fn fit(mut contents: Vec<Content<'_>>) -> (Vec<(String, String, String)>, bool) {
     contents.retain(|content| !content.bytes.is_empty());
     contents.sort_by_key(|content| content.bytes.len());
-    let (mut space, mut is_complete, mut fitted) = (CONTENTS_BYTES_MAX, true, Vec::new());
+    let mut space = CONTENTS_BYTES_MAX;
+    let mut is_complete = true;
+    let mut fitted = Vec::new();
     for (index, content) in contents.iter().enumerate() {
         let share = space / (contents.len() - index);
         let mut bytes = Cow::Borrowed(content.bytes);
@@ -35,6 +37,7 @@ pub(crate) fn fit(mut contents: Vec<Content<'_>>) -> (Vec<(String, String, Strin
             is_complete = false;
             bytes = Cow::Owned(without_files(content.bytes, share));
         }
+
         space -= bytes.len();
         let value = STANDARD.encode(bytes);
         fitted.push((
@@ -57,12 +60,14 @@ fn without_files(bytes: &[u8], limit: usize) -> Vec<u8> {
         let backslashes = run.iter().rev().take_while(|byte| **byte == b'\\').count();
         let (file, rest) = run.split_at(run.len() - backslashes);
         if file.len() >= FILE_LEN_MIN && file.first().is_some_and(is_base64) {
-            let (len, digest) = (file.len(), TaggedDigest::sha3(sha3_256(file)));
+            let len = file.len();
+            let digest = TaggedDigest::sha3(sha3_256(file));
             kept.extend_from_slice(format!("[omitted: {len} characters, {digest}]").as_bytes());
             kept.extend_from_slice(rest);
         } else {
             kept.extend_from_slice(run);
         }
+
         if kept.len() > limit {
             break;
         }

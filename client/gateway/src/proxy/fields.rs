@@ -30,7 +30,9 @@ impl Call {
         credentials: &[Vec<u8>],
     ) -> Map<String, Value> {
         let header = |name| header_text(&self.request.headers, name);
-        let (route, api) = (&self.route.settings, self.parsed.api);
+        let route = &self.route.settings;
+        let api = self.parsed.api;
+
         // Computed here, so that the journal holds neither names nor keys.
         let user = self.parsed.user.as_deref();
         let user = user.map(|name| gateway.client.deferred_pseudonym(name));
@@ -93,10 +95,12 @@ impl Call {
         }));
         if self.parsed.api.is_inference() {
             fields.extend(self.inference_fields(outcome));
-            let (parsed, is_saved) = (&outcome.parsed, outcome.cached.is_some());
+            let parsed = &outcome.parsed;
+            let is_saved = outcome.cached.is_some();
             let usage = self.usage(parsed.model.as_deref(), outcome.tokens(), &parsed.billing);
             fields.extend(self.usage_fields(&usage, &parsed.billing, prices, is_saved));
         }
+
         if let Some((matcher, attempt)) = self.route.matcher.as_ref().zip(self.attempt.as_ref()) {
             fields.extend(non_null_fields(matcher.describe(attempt)));
         }
@@ -104,7 +108,8 @@ impl Call {
     }
 
     fn inference_fields(&self, outcome: &Outcome) -> Map<String, Value> {
-        let (parsed, cached) = (&outcome.parsed, outcome.cached.as_ref());
+        let parsed = &outcome.parsed;
+        let cached = outcome.cached.as_ref();
         let fingerprint = cached.map(|provenance| {
             let text = provenance.fingerprint.to_string();
             text.trim_start_matches("fingerprint:").to_owned()
@@ -167,7 +172,8 @@ impl Call {
             "provider_usage": (!billing.figures.is_empty() && !is_saved).then_some(&billing.figures),
         }));
         if usage.tokens.input.or(usage.tokens.output).is_some() {
-            let (cost, tokens) = (usage.cost(prices), usage.tokens.to_json());
+            let cost = usage.cost(prices);
+            let tokens = usage.tokens.to_json();
             let amount = cost.amount.map(|amount| amount.to_string());
             fields.insert("price_source".to_owned(), cost.source.into());
             fields.extend(non_null_fields(if is_saved {

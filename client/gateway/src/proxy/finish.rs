@@ -26,6 +26,7 @@ impl Call {
             let reported = outcome.parsed.system_fingerprint.as_deref();
             outcome.other_weights = self.route.check_weights(reported);
         }
+
         self.update_metrics(gateway, outcome);
         // Before `remember`, because some models reuse a tool call's ID in the next step.
         let mut records = self.returned_tools(gateway);
@@ -34,6 +35,7 @@ impl Call {
             .traces
             .remember(&self.caller, &outcome.parsed, &self.trace);
         self.expect_tool_calls(gateway, &outcome.parsed);
+
         let hosted = self.hosted_tools(gateway, &outcome.parsed);
         let results = self.record_job_results(gateway, outcome).await;
         let own = records.len();
@@ -47,6 +49,7 @@ impl Call {
             }
         };
         gateway.traces.reports().observe(&records);
+
         let ended = gateway.journal.end_or_amend(self.number, records, amend);
         let Err(error) = ended.await.and(results) else {
             return Ok(());
@@ -55,6 +58,7 @@ impl Call {
         if !is_required {
             return Ok(());
         }
+
         let message = "the provider responded, but the gateway cannot write to its journal, so the \
                        response is withheld";
         Err(ApiError::new(
@@ -72,6 +76,7 @@ impl Call {
         if !is_usable || route.settings.cache == CacheMode::Off {
             return;
         }
+
         let names = self.parsed.model.take().zip(outcome.parsed.model.clone());
         let change = names.and_then(|(model, observed)| {
             let previous = gateway.cache.observe(&route.settings, &model, &observed)?;
@@ -97,6 +102,7 @@ impl Call {
         if change.is_none() && write.is_none() && follow_up.is_none() {
             return;
         }
+
         tokio::spawn(async move {
             // First, because a refused write shows that the version needs a new generation.
             if let Some((slot, response)) = write {
@@ -112,6 +118,7 @@ impl Call {
                     *written = result.ok().flatten().map(Box::new);
                 }
             }
+
             if let Some(follow_up) = follow_up {
                 gateway.queue(follow_up);
             }
@@ -133,6 +140,7 @@ impl Call {
         if self.attempt.is_none() || !rate.is_some_and(rand::random_bool) {
             return;
         }
+
         let response = ModelResponse::Missing {
             path: self.path.clone(),
             request: Box::new(self.request.clone()),
@@ -181,6 +189,7 @@ impl Call {
         let mut fields = std::mem::take(&mut self.initial_fields);
         fields.extend(self.outcome_fields(outcome, &gateway.config.prices));
         let mut contents = Vec::new();
+
         // A judge's request quotes another call's response, which erasing that call would not reach.
         if self.route.settings.store_content
             && !matches!(self.semantic_role, Some(SemanticRole::Judge))
@@ -191,6 +200,7 @@ impl Call {
                 fields.insert("contents".to_owned(), "partial".into());
             }
         }
+
         PendingRecord {
             subject: self.trace.decision.clone(),
             kind: self.kind().to_owned(),
@@ -219,7 +229,8 @@ impl Call {
     }
 
     fn update_metrics(&self, gateway: &Gateway, outcome: &Outcome) {
-        let (route, cache) = (&self.route.settings.name, self.cache.as_str());
+        let route = &self.route.settings.name;
+        let cache = self.cache.as_str();
         let metrics = &gateway.metrics;
         let labels = [
             ("route", route.clone()),
@@ -228,6 +239,7 @@ impl Call {
             ("status", outcome.status.as_str().to_owned()),
         ];
         metrics.calls.get_or_create(&labels).inc();
+
         let labels = [("route", route.clone()), ("cache", cache.to_owned())];
         let seconds = self.started.elapsed().as_secs_f64();
         metrics.duration.get_or_create(&labels).observe(seconds);
@@ -238,6 +250,7 @@ impl Call {
             ];
             metrics.semantic_searches.get_or_create(&labels).inc();
         }
+
         let tokens = outcome.tokens();
         let kind = if outcome.cached.is_some() {
             "saved"

@@ -71,6 +71,7 @@ async fn admit(gateway: &Gateway, parts: &Parts) -> Result<Admission, ApiError> 
     if route.key.is_some() || route.identity.is_some() {
         web_page::refuse(api, actor.as_deref(), &parts.headers, "use a route's key")?;
     }
+
     check_path(api, route, &parts.method, path)?;
     check_headers(api, &parts.headers)?;
     let permit = gateway.take_permit(api)?;
@@ -114,6 +115,7 @@ pub(crate) fn check_headers(api: Api, headers: &HeaderMap) -> Result<(), ApiErro
                        messages: use the provider's HTTP API";
         return Err(ApiError::new(api, ErrorCode::WebSocket, message));
     }
+
     let Some(decision) = decision_of(headers) else {
         return Ok(());
     };
@@ -143,6 +145,7 @@ pub(super) async fn serve(
         let message = "the ledger is unavailable, so the call was not forwarded: retry later";
         return Err(unavailable(message));
     }
+
     let journaled = gateway.journal.begin(call.journal_start());
     let lookup = async {
         if is_cacheable && is_ready {

@@ -48,6 +48,7 @@ impl Call {
                 };
                 records.push(self.job_record(gateway, result, decision));
             }
+
             if !records.is_empty() {
                 gateway.journal.ingest(records).await?;
             }
@@ -59,6 +60,7 @@ impl Call {
         if result.is_batch {
             return Start::Unknown;
         }
+
         let search = Box::pin(gateway.client.find_by_id(&result.id));
         let page = tokio::time::timeout(SEARCH_TIMEOUT, search).await;
         let found = page.ok().and_then(Result::ok).map(|page| page.entries);
@@ -76,9 +78,11 @@ impl Call {
                 _ => {}
             }
         }
+
         if !matches!(start, Start::Unknown) {
             return start;
         }
+
         // The first call's record may still be in the journal.
         let reference = Reference {
             id: result.id.clone(),

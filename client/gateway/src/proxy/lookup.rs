@@ -30,7 +30,8 @@ async fn try_look_up(
     gateway: &Gateway,
     call: &Call,
 ) -> Result<(CacheLookup, Option<Attempt>), Error> {
-    let (settings, max_age) = (&call.route.settings, call.parsed.max_age);
+    let settings = &call.route.settings;
+    let max_age = call.parsed.max_age;
     let fields = fields(call)?;
     let prompt = match &call.route.matcher {
         Some(matcher) => {
@@ -43,12 +44,14 @@ async fn try_look_up(
         let key = CacheKey::Exact(fields);
         return Ok((gateway.cache.look_up(settings, key, max_age).await?, None));
     };
+
     // One entry serves both kinds of hit, so that one revocation or erasure ends both.
     let key = CacheKey::Canonical(prompt.fields.clone());
     let exact = gateway.cache.look_up(settings, key, max_age).await?;
     if matches!(exact, CacheLookup::Hit(_)) {
         return Ok((exact, None));
     }
+
     let version = gateway.cache.version(settings, &fields.fields.model_name);
     let mut attempt = matcher.search(&gateway.http, prompt, version).await;
     let similar = read_match(gateway, matcher, &mut attempt, max_age).await?;
@@ -69,6 +72,7 @@ async fn read_match(
     let Some(key) = attempt.canonical_key().filter(|_| may_serve) else {
         return Ok(None);
     };
+
     let cached = gateway.cache.get(&key).await?;
     if cached.is_none() {
         matcher.discard(attempt);

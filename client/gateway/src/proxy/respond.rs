@@ -34,6 +34,7 @@ pub(super) async fn serve_cached(
         ..Outcome::default()
     };
     call.end(gateway, &mut outcome).await?;
+
     let mut response = cached.value.into_response();
     let headers = response.headers_mut();
     call.add_headers(headers, outcome.cached.as_ref());
@@ -85,6 +86,7 @@ async fn return_response(
     if parser.is_some() || !should_buffer(&response, &outcome.media_type) {
         return Ok(relay(gateway, call, response, outcome, parser, Vec::new()));
     }
+
     outcome.first_byte = Some(call.started.elapsed());
     let mut body = Vec::new();
     loop {
@@ -104,15 +106,18 @@ async fn return_response(
                 return abandon(&gateway, call, outcome).await;
             }
         }
+
         if body.len() > MAX_JSON_BYTES {
             return Ok(relay(gateway, call, response, outcome, None, body));
         }
     }
+
     outcome.body = CapturedBody::new(&body);
     outcome.judge(api, ParsedResponse::parse(api, &outcome.media_type, &body));
     if let Some(results) = &mut outcome.job_results {
         results.push(&body);
     }
+
     call.end(&gateway, &mut outcome).await?;
     let mut reply = Response::new(body.into());
     *reply.status_mut() = response.status();

@@ -124,6 +124,7 @@ impl Relay {
             self.outcome.body.push(&chunk);
             return self.send(chunk).await;
         };
+
         for frame in parser.push(&chunk) {
             self.forward(frame).await?;
         }
@@ -167,7 +168,8 @@ impl Relay {
             Ok(()) => None,
             Err(Interruption::Caller) => {
                 self.outcome.interrupt(CALLER_DISCONNECTED);
-                let (api, code) = (self.call.parsed.api, ErrorCode::RequestInterrupted);
+                let api = self.call.parsed.api;
+                let code = ErrorCode::RequestInterrupted;
                 Some(ApiError::new(
                     api,
                     code,
@@ -189,12 +191,14 @@ impl Relay {
             let withheld = std::mem::take(&mut self.withheld);
             let _ = self.send(withheld.into()).await;
         }
+
         let Some(api_error) = failure else {
             return self.call.store(gateway, self.outcome);
         };
         if is_events && !has_own_error {
             let _ = self.send(api_error.to_event().into()).await;
         }
+
         let caller = self.caller;
         drop(self.call);
         // Otherwise the connection is aborted before the event is sent.
@@ -208,11 +212,13 @@ impl Relay {
     async fn conclude(&mut self, result: Result<(), Interruption>) -> Result<(), Interruption> {
         let api = self.call.parsed.api;
         let Some(parser) = self.parser.take() else {
-            let (media_type, body) = (&self.outcome.media_type, self.outcome.body.bytes());
+            let media_type = &self.outcome.media_type;
+            let body = self.outcome.body.bytes();
             let parsed = ParsedResponse::parse(api, media_type, body);
             self.outcome.judge(api, parsed);
             return result;
         };
+
         let (rest, parsed) = parser.finish();
         self.outcome.judge(api, parsed);
         // Some servers close the connection without a blank line after the last event or an error.
@@ -227,6 +233,7 @@ impl Relay {
             let api_error = ApiError::new(api, ErrorCode::UpstreamInterrupted, message);
             return Err(Interruption::Upstream(api_error));
         }
+
         match rest {
             Some(rest) => self.forward(rest).await,
             None => Ok(()),

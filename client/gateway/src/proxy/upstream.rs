@@ -57,7 +57,8 @@ pub(super) async fn send(
         parameter_credential(pair).is_none_or(|key| forwards_credential(call, &key))
     });
     let url = call.route.url(&call.path, &query, &call.request.headers);
-    let (method, mut headers) = (&call.request.method, request_headers(call));
+    let method = &call.request.method;
+    let mut headers = request_headers(call);
     if let Some(identity) = &call.route.identity {
         let authorized = identity.authorize((method, &url, &body), &mut headers);
         authorized.await.map_err(|error| {
@@ -66,6 +67,7 @@ pub(super) async fn send(
             ApiError::new(call.parsed.api, ErrorCode::NoIdentity, message)
         })?;
     }
+
     let request = http.request(method.clone(), url);
     let response = request.headers(headers).body(body).send();
     let (code, problem) = match tokio::time::timeout(read_timeout(call), response).await {
@@ -154,6 +156,7 @@ fn request_headers(call: &Call) -> HeaderMap {
             headers.remove(name);
         }
     }
+
     // The gateway has to read the response.
     headers.insert(
         header::ACCEPT_ENCODING,

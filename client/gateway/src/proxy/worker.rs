@@ -113,6 +113,7 @@ impl Caller<'_> {
             ..
         } = self.origin;
         let headers = &mut request.headers;
+
         // These name the caller's own request.
         for name in ["idempotency-key", "x-client-request-id", "x-request-id"] {
             headers.remove(name);
@@ -125,6 +126,7 @@ impl Caller<'_> {
         ] {
             headers.insert(name, HeaderValue::try_from(value).ok()?);
         }
+
         set_persons(headers, persons);
         let api = Api::detect(&request.method, &path, &request.headers);
         let admission = Admission {
@@ -159,7 +161,8 @@ impl Chat for Caller<'_> {
     async fn complete(&self, request: Value) -> Option<String> {
         let head = Request::post(JUDGE_PATH).header(header::CONTENT_TYPE, "application/json");
         let (head, ()) = head.body(()).ok()?.into_parts();
-        let (route, body) = (self.judge_route.clone()?, request.to_string().into());
+        let route = self.judge_route.clone()?;
+        let body = request.to_string().into();
         self.call(
             route,
             SemanticRole::Judge,

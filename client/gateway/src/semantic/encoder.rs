@@ -55,6 +55,7 @@ impl Encoder {
         if failed_at().is_some_and(|time| time.elapsed() < PAUSE) {
             return None;
         }
+
         let result = self.request(http, text).await;
         let result = result.inspect_err(|problem| {
             tracing::warn!(
@@ -73,6 +74,7 @@ impl Encoder {
         if let Some(key) = &self.key {
             request = request.bearer_auth(key);
         }
+
         let request = request
             .header(header::CONTENT_TYPE, "application/json")
             .body(body.to_string());
@@ -80,13 +82,15 @@ impl Encoder {
             .send()
             .await
             .and_then(reqwest::Response::error_for_status);
-        let (mut response, mut bytes) = (response.map_err(describe)?, Vec::new());
+        let mut response = response.map_err(describe)?;
+        let mut bytes = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(describe)? {
             bytes.extend_from_slice(&chunk);
             if bytes.len() > RESPONSE_BYTES_MAX {
                 return Err(format!("the response exceeds {RESPONSE_BYTES_MAX} bytes"));
             }
         }
+
         let parsed = serde_json::from_slice(&bytes);
         let Embeddings { data: [only] } =
             parsed.map_err(|_| "expected one embedding, as a list of numbers")?;

@@ -47,6 +47,7 @@ impl Gate {
         if has_passed && self.checks < size {
             return None;
         }
+
         self.is_open = has_passed;
         Some(Block {
             checks: std::mem::take(&mut self.checks),
@@ -60,7 +61,8 @@ impl Block {
     /// Returns the one-sided 95% Clopper-Pearson bound of the rate of wrong hits.
     pub(super) fn upper_bound(self) -> f64 {
         let failures = usize::try_from(self.failures).unwrap_or(usize::MAX);
-        let (mut low, mut high) = (0.0, 1.0);
+        let mut low = 0.0;
+        let mut high = 1.0;
         for _ in 0..40 {
             let rate = f64::midpoint(low, high);
             match distribution(self.checks, rate).nth(failures) {
@@ -76,7 +78,8 @@ impl Block {
 fn distribution(checks: u32, rate: f64) -> impl Iterator<Item = f64> {
     // In logarithms, because the first terms of a large block are too small for a float.
     let odds = rate.ln() - (-rate).ln_1p();
-    let (mut term, mut sum) = (f64::from(checks) * (-rate).ln_1p(), 0.0);
+    let mut term = f64::from(checks) * (-rate).ln_1p();
+    let mut sum = 0.0;
     (0..checks).map(move |failures| {
         sum += term.exp();
         term += odds + (f64::from(checks - failures) / f64::from(failures + 1)).ln();
@@ -108,6 +111,7 @@ mod tests {
                 block.upper_bound()
             );
         }
+
         let mut gate = Gate::new(0.03, 300);
         assert!((0..299).all(|check| gate.count(check < 3).is_none() && !gate.is_open));
         assert!(gate.count(false).is_some_and(|block| block.has_passed) && gate.is_open);

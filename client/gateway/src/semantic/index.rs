@@ -93,6 +93,7 @@ impl Vector {
         if self.0.len() != other.0.len() {
             return None;
         }
+
         // Independent sums let the compiler use SIMD.
         let ((left, left_rest), (right, right_rest)) =
             (self.0.as_chunks::<16>(), other.0.as_chunks::<16>());
@@ -102,6 +103,7 @@ impl Vector {
                 *sum += left * right;
             }
         }
+
         let rest = left_rest
             .iter()
             .zip(right_rest)
@@ -176,6 +178,7 @@ impl Index {
             let Some(similarity) = vector.similarity(&row.vector) else {
                 continue;
             };
+
             let is_nearer = |list: &[Neighbour], len: usize| {
                 list.get(len - 1)
                     .is_none_or(|last| similarity > last.similarity)
@@ -203,6 +206,7 @@ impl Neighbours {
             Some(known) => *known = new.clone(),
             None => self.groups.push(new.clone()),
         }
+
         self.prompts.push(new);
         for (list, len) in [(&mut self.prompts, 2), (&mut self.groups, GROUPS_MAX)] {
             list.sort_by(|left, right| right.similarity.total_cmp(&left.similarity));

@@ -75,6 +75,7 @@ pub(super) async fn compare(
     let (Some(model), Some(fresh), Some(stored)) = (model, &fresh.text, &stored.text) else {
         return Verdict::Differs;
     };
+
     let data = json!({ "question": question, "fresh_answer": fresh, "stored_answer": stored });
     // No temperature and no token limit: some reasoning models reject the first and starve on the second.
     let request = json!({ "model": model, "messages": [

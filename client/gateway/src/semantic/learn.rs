@@ -31,7 +31,8 @@ impl<C: Chat> Lesson<'_, C> {
     /// the given model version, also indexes the prompt.
     pub(crate) async fn learn(&self, response: &str, written: Option<(Attested, String)>) {
         let answer = JudgedResponse::new(response, self.matcher.settings.judge_model.is_some());
-        let (mut records, mut judged) = (Vec::new(), None);
+        let mut records = Vec::new();
+        let mut judged = None;
         if let Ok(found) = &self.attempt.result {
             let verdict = self.compare(&answer, &found.row).await;
             records.extend(self.check(found, verdict).await);
@@ -60,6 +61,7 @@ impl<C: Chat> Lesson<'_, C> {
                     break;
                 }
             }
+
             records.push(row.to_record(
                 self.origin,
                 &self.matcher.route,
@@ -67,6 +69,7 @@ impl<C: Chat> Lesson<'_, C> {
             ));
             self.matcher.index_mut().insert(Arc::new(row));
         }
+
         if !records.is_empty()
             && let Err(error) = self.journal.ingest(records).await
         {
@@ -95,6 +98,7 @@ impl<C: Chat> Lesson<'_, C> {
         let Body::Write(write) = &written.recorded.entry.body else {
             return None;
         };
+
         let prompt = &self.attempt.prompt;
         // Finding its group could show the judge a response that was erased in the meantime.
         let may_add = self.matcher.has_room() && self.matcher.freshness.is_current();
@@ -116,7 +120,8 @@ impl<C: Chat> Lesson<'_, C> {
 
     /// Acts on the verdict about a match, and returns the records of it.
     async fn check(&self, found: &Neighbour, verdict: Verdict) -> Vec<PendingRecord> {
-        let (matcher, row) = (self.matcher, &found.row);
+        let matcher = self.matcher;
+        let row = &found.row;
         // A match that nobody could judge is no evidence for the cache.
         let block = matcher.gate().count(verdict != Verdict::Agrees);
         if self.attempt.is_served && verdict == Verdict::Differs {
@@ -134,6 +139,7 @@ impl<C: Chat> Lesson<'_, C> {
                 tracing::warn!(problem = %error, "failed to revoke a wrong semantic hit");
             }
         }
+
         let check = json!({
             "fingerprint": digest(row.fingerprint),
             "judge": matcher.settings.judge_model.as_deref().unwrap_or("equality"),
@@ -170,6 +176,7 @@ impl<C: Chat> Lesson<'_, C> {
             mode,
             "a block of semantic checks has ended"
         );
+
         let origin = Origin {
             decision: matcher.decision(),
             persons: Vec::new(),

@@ -89,6 +89,7 @@ impl Matcher {
         }) else {
             return Ok(None);
         };
+
         let mut fields = fields.clone();
         fields.parameters = fields
             .parameters
@@ -105,6 +106,7 @@ impl Matcher {
                 .parameters
                 .with_digest_of("candor_person", persons.join(" ").as_bytes());
         }
+
         let scope = client.fingerprint(&scope)?;
         Ok(Some(Prompt {
             text,
@@ -178,6 +180,7 @@ impl Matcher {
                 Some(_) => {}
             }
         }
+
         let selected = selected?;
         if !matches!(nearest, [first, second] if first.row.group == second.row.group) {
             return Err("no_agreement");

@@ -28,6 +28,7 @@ fn text_of_turn(turn: &mut Value) -> Option<&mut String> {
     if turn.get("role").is_some_and(|role| role != "user") {
         return None;
     }
+
     let text = match turn.get_mut(name)? {
         Value::Array(parts) => match parts.as_mut_slice() {
             [part] => part.get_mut("text")?,

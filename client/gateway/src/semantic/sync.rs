@@ -87,7 +87,8 @@ pub(crate) async fn follow(matcher: Arc<Matcher>, client: Client, source: String
 
 impl Synchronizer {
     async fn follow_erasures(&self) {
-        let (ttl, decision) = (self.matcher.ttl, erasure_request::DECISION.to_owned());
+        let ttl = self.matcher.ttl;
+        let decision = erasure_request::DECISION.to_owned();
         let mut feed = Feed::new(erasure_request::KIND, Some(decision), ttl);
         let mut swept_at = Instant::now();
         loop {
@@ -124,12 +125,14 @@ impl Synchronizer {
 
     async fn follow_prompts(self: &Arc<Self>) {
         let mut feed = Feed::new(PROMPT, None, self.matcher.ttl);
-        let (mut loads, mut is_first) = (JoinSet::new(), true);
+        let mut loads = JoinSet::new();
+        let mut is_first = true;
         let encoder = self.matcher.settings.encoder();
         loop {
             while !self.matcher.freshness.is_current() {
                 sleep(RESUME_INTERVAL).await;
             }
+
             let round = feed.read(&self.client).await;
             for (entry, fields) in self.foreign(round.as_deref().unwrap_or_default()) {
                 if text(fields, "semantic_encoder") == Some(&encoder) {
@@ -137,10 +140,12 @@ impl Synchronizer {
                     loads.spawn(Arc::clone(self).load(entry.clone(), fields.clone(), is_first));
                 }
             }
+
             if round.is_ok() {
                 self.stop_awaiting(&mut is_first);
             }
             while loads.try_join_next().is_some() {}
+
             // New prompts only add matches, so serving does not depend on them.
             feed.finish(round, &Heartbeat::default()).await;
         }
@@ -187,6 +192,7 @@ impl Synchronizer {
         if !self.matcher.has_room() || time(fields, "expires") <= Some(now()) {
             return Ok(());
         }
+
         let row = match self.client.read_content(entry.seq, PROMPT).await {
             Ok(content) => Row::from_record(entry, fields, &content.value),
             Err(error) if error.fault() == Fault::Caller && error.code() != "RATE_LIMIT" => None,
@@ -212,10 +218,8 @@ impl Synchronizer {
     fn apply_check(&self, fields: &Object) -> Option<()> {
         let is_wrong_hit =
             text(fields, "verdict")? == "differs" && text(fields, "semantic_result")? == "served";
-        let (scope, response) = (
-            fingerprint(fields, "semantic_scope")?,
-            fingerprint(fields, "fingerprint")?,
-        );
+        let scope = fingerprint(fields, "semantic_scope")?;
+        let response = fingerprint(fields, "fingerprint")?;
         let until = time(fields, "occurred")?;
         is_wrong_hit.then(|| self.matcher.index_mut().remove(scope, response, until))
     }

@@ -57,6 +57,7 @@ impl Reports {
             let Some(span_id) = report.text("span_id") else {
                 continue;
             };
+
             let exact = [
                 report.id_key(None),
                 report.span_key("under", "parent_span_id"),
@@ -102,6 +103,7 @@ impl Reports {
             report.span_key("is", "span_id"),
             of_parent("under"),
         ];
+
         // A response with an ID of its own that the proxy has not seen is another call.
         let usage = report.usage_key().filter(|_| report.id_key(None).is_none());
         let mut index = self.index();

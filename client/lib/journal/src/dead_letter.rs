@@ -83,6 +83,7 @@ impl DeadLetter {
         if let Some((end, _)) = reason.char_indices().nth(REASON_CHARS_MAX) {
             reason.truncate(end);
         }
+
         Self {
             reason,
             received: received.to_string(),
@@ -232,7 +233,9 @@ impl DeadLetters {
         // The gateway creates both, so that they belong to it even if root runs `retry`.
         create_private_directory(&self.queued().path)?;
         sync_parent(&self.path)?;
-        let (path, temporary, bytes) = (self.file(id)?, self.temporary_file(), letter.to_bytes());
+        let path = self.file(id)?;
+        let temporary = self.temporary_file();
+        let bytes = letter.to_bytes();
         if !has_room(&self.path, len_of(&bytes)) {
             return Err(io::ErrorKind::StorageFull.into());
         }

@@ -23,6 +23,7 @@ impl Derived {
         let Subject::Decision(id) = subject else {
             return None;
         };
+
         let digest = TaggedDigest::parse(id).ok()?;
         let source_id = serde_json::from_str::<serde_json::Value>(&pending.record).ok();
         let source_id = source_id
@@ -31,6 +32,7 @@ impl Derived {
         if source_id != Some(&digest.to_string()) && digest != pending.digest() {
             return None;
         }
+
         let digests = client.under_each_key(digest).into_iter();
         let mut subjects = digests.map(|digest| Subject::Decision(hex::encode(digest.bytes)));
         Some(Self {

@@ -29,7 +29,8 @@ pub(crate) struct Reserve {
 impl Reserve {
     /// Opens the reserve as it is, because the disk may be full.
     pub(crate) fn open(folder: &Path) -> io::Result<Self> {
-        let (path, mut options) = (folder.join(RESERVE_FILE), OpenOptions::new());
+        let path = folder.join(RESERVE_FILE);
+        let mut options = OpenOptions::new();
         options.write(true).create(true).mode(FILE_MODE);
         let file = options.open(&path)?;
         let share = Space::of(folder).map(|space| space.total / RESERVE_DIVISOR);
@@ -46,6 +47,7 @@ impl Reserve {
         if self.len >= self.target {
             return Ok(());
         }
+
         // A file system may compress zeros to nothing.
         let mut block = vec![0_u8; 64 << 10];
         rand::fill(block.as_mut_slice());
@@ -131,7 +133,8 @@ pub(crate) fn sync(file: &File, location: &Path) -> io::Result<()> {
 /// Writes a file's bytes again after a failed flush. The kernel has marked them as written, so the
 /// next flush would otherwise succeed without them.
 pub(crate) fn rewrite(file: &File, location: &Path) -> io::Result<()> {
-    let (mut block, mut offset) = (vec![0; 64 << 10], 0);
+    let mut block = vec![0; 64 << 10];
+    let mut offset = 0;
     loop {
         let len = file.read_at(&mut block, offset)?;
         let (read, _) = block.split_at(len);

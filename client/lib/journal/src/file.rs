@@ -156,6 +156,7 @@ pub(crate) fn compact(path: &Path, recorded: &BTreeSet<u64>) -> io::Result<Size>
             out.write_all(line)?;
             out.write_all(b"\n")?;
         }
+
         // Without this line, a replay could take the missing numbers for damaged ones.
         let mut last = Vec::new();
         Event::Recorded(recorded.iter().copied().collect()).encode(&mut last);
@@ -166,17 +167,20 @@ pub(crate) fn compact(path: &Path, recorded: &BTreeSet<u64>) -> io::Result<Size>
 
 /// Copies the damaged lines of a file to a new file in `folder`, and returns that file's path.
 pub(crate) fn preserve_damaged(path: &Path, folder: &Path, name: &str) -> io::Result<PathBuf> {
-    let (mut lines, mut damaged) = (Lines::open(path)?, Vec::new());
+    let mut lines = Lines::open(path)?;
+    let mut damaged = Vec::new();
     while let Some(line) = lines.read()? {
         if decode::<Event>(line).is_none() {
             damaged.extend_from_slice(line);
             damaged.push(b'\n');
         }
     }
+
     let candidate = |number: u32| match number {
         1 => folder.join(name),
         _ => folder.join(format!("{name}-{number}")),
     };
+
     // Never overwrite another copy, and never fill the disk with those of repeated attempts.
     let is_usable = |copy: &PathBuf| !copy.exists() || fs::read(copy).is_ok_and(|it| it == damaged);
     let destination = (1..=u32::MAX).map(candidate).find(is_usable);

@@ -38,7 +38,8 @@ pub(crate) fn list(folder: &Path) -> io::Result<BTreeSet<PathBuf>> {
 /// works in place: there is no room for a copy.
 pub(crate) fn blank_except(path: &Path, batches: &BTreeSet<u64>) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
-    let (mut lines, mut offset) = (Lines::open(path)?, 0);
+    let mut lines = Lines::open(path)?;
+    let mut offset = 0;
     while let Some(line) = lines.read()? {
         let is_needed = matches!(decode::<Outline>(line),
             Some((_, Event::Finished(number, _) | Event::Ingested(number, _)))

@@ -109,6 +109,7 @@ impl DeadLetterKeeper {
             known: BTreeMap::new(),
             held: BTreeMap::new(),
         };
+
         // The first upkeep reports an error.
         let _ = keeper.scan();
         keeper
@@ -177,6 +178,7 @@ impl DeadLetterKeeper {
                 backoff: HELD_BACKOFF,
             });
         }
+
         let ids: BTreeSet<_> = self.files.ids()?.into_iter().collect();
         self.known.retain(|id, _| ids.contains(id));
         for id in ids {
@@ -207,6 +209,7 @@ impl DeadLetterKeeper {
         let Some(oldest) = records.map(|(_, since)| *since).min() else {
             return Ok(());
         };
+
         let guard = &mut sender.erasures;
         guard.refresh(oldest).await.map_err(io::Error::other)?;
         let mut result = Ok(());
@@ -233,6 +236,7 @@ impl DeadLetterKeeper {
             let Some((path, held)) = due.min_by_key(|(_, held)| held.attempted) else {
                 break;
             };
+
             held.attempted = Some((Instant::now(), held.backoff.next_delay()));
             let path = path.clone();
             let sizes = self.send_held(&path, sender).await?;
@@ -248,7 +252,8 @@ impl DeadLetterKeeper {
 
     /// Returns the sizes of the dead letters that are still held. If none is, deletes the segment.
     async fn send_held(&mut self, path: &Path, sender: &mut Sender) -> io::Result<Vec<u64>> {
-        let (mut batches, mut sizes) = (BTreeSet::new(), Vec::new());
+        let mut batches = BTreeSet::new();
+        let mut sizes = Vec::new();
         sender.clear_cache();
         let sending = segment::send(path, sender, false, |number, letter| {
             if self.store_without_limit(&letter).is_err() {
@@ -260,6 +265,7 @@ impl DeadLetterKeeper {
         if let Some(error) = attempt.error {
             return Err(io::Error::other(error));
         }
+
         if attempt.is_damaged {
             set_damage_aside(path, &self.journal.folder)?;
         }
@@ -293,6 +299,7 @@ impl DeadLetterKeeper {
             if let Some(error) = round.error {
                 return Err(io::Error::other(error));
             }
+
             if let Some((_, again)) = round.dead_letters.first() {
                 sender.clear_cache();
                 tracing::warn!(%id, "the ledger rejected a dead letter again");

@@ -109,7 +109,8 @@ impl SpoolRecord {
             ("source", json!(source)),
             ("source_seq", json!(number)),
         ] {
-            let (mut name, mut value) = (name.to_owned(), value);
+            let mut name = name.to_owned();
+            let mut value = value;
             while let Some(own) = fields.insert(name.clone(), value.clone()) {
                 if own.is_null() || (name == "capture" && own == value) {
                     break;
@@ -131,6 +132,7 @@ impl SpoolRecord {
                 format!("exceed the limit of {limit} bytes"),
             ));
         }
+
         for (role, ..) in &self.record.contents {
             if role == KEY_ROLE || record.contents.iter().any(|other| other.role == *role) {
                 return Err(invalid(
@@ -142,12 +144,14 @@ impl SpoolRecord {
                 return Err(invalid("contents", format!("have a role that {problem}")));
             }
         }
+
         let fields = Value::Object(client.ledger_fields(&record)).to_text();
         match candor_records::check_text(&record.kind, &record.schema, &fields) {
             Verdict::Fits | Verdict::NotChecked => Ok(()),
             Verdict::Differs(violations) => {
                 let violations: Vec<_> = violations.iter().map(ToString::to_string).collect();
-                let (schema, violations) = (&record.schema, violations.join("; "));
+                let schema = &record.schema;
+                let violations = violations.join("; ");
                 Err(invalid(
                     "record",
                     format!("does not match `{schema}`: {violations}"),
@@ -166,11 +170,13 @@ impl PendingRecord {
             Some(serde_json::Value::String(text)) => text,
             _ => default.to_owned(),
         };
-        let (subject, kind) = (take("decision", "unknown"), take("kind", "inference"));
+        let subject = take("decision", "unknown");
+        let kind = take("kind", "inference");
         fields.entry("source").or_insert(source.into());
         if kind == "inference" {
             fields.entry("model").or_insert("unknown".into());
         }
+
         fields.insert("source_seq".to_owned(), call.into());
         fields.insert("status".to_owned(), "incomplete".into());
         fields.insert("error_type".to_owned(), cause.into());
@@ -217,15 +223,18 @@ impl PendingRecord {
     /// There are four versions, to be tried in order, because the contents, the size, the persons or the
     /// subject may be the reason for the rejection. Each holds less than the one before.
     pub(crate) fn stand_in(&self, version: usize) -> Option<NewRecord> {
-        let (original, digest) = (self.original(), self.digest().to_string());
+        let original = self.original();
+        let digest = self.digest().to_string();
         let fallback = Subject::Decision(digest.trim_start_matches("sha3-256:").to_owned());
         let mut fields = self.identifying_fields();
+
         // Every record that has contents names all persons, so that each can erase them.
         if let Some(serde_json::Value::Array(persons)) = fields.get_mut(persons::FIELD)
             && version >= 2
         {
             persons.truncate(1);
         }
+
         fields.insert("original".to_owned(), digest.as_str().into());
         fields.insert("source_id".to_owned(), digest.into());
         let fields = serde_json::Value::Object(fields).to_string();
@@ -237,6 +246,7 @@ impl PendingRecord {
         {
             record.subject = subject;
         }
+
         if version < 2 {
             record = record.with("original", "application/json", original);
         }
@@ -262,7 +272,8 @@ impl PendingRecord {
         let digest = TaggedDigest::sha3(sha3_256(self.record.as_bytes()));
         fields.insert("source_id".to_owned(), digest.to_string().into());
         let stored = |content: &NewContent| {
-            let (role, media_type) = (content.role.clone(), content.media_type.clone());
+            let role = content.role.clone();
+            let media_type = content.media_type.clone();
             (role, media_type, STANDARD.encode(&content.value))
         };
         Self {

@@ -66,12 +66,14 @@ impl Recorder {
         if self.is_failing() {
             return false;
         }
+
         let mut last_check = self.last_check.lock().await;
         match *last_check {
             Some((at, true)) if at.elapsed() < AVAILABLE_TTL => return true,
             Some((at, false)) if at.elapsed() < UNAVAILABLE_TTL => return false,
             _ => {}
         }
+
         let options = GetOptions {
             timeout: Some(PROBE_TIMEOUT),
             ..GetOptions::default()
@@ -79,6 +81,7 @@ impl Recorder {
         let probe = Fingerprint(sha3_256(b"candor.gateway.is-ready"));
         let probed = self.client.look_up(probe, None, options).await;
         let is_available = probed.is_ok();
+
         // Callers only learn that the ledger is unavailable, although the cause may be a quota.
         let was_available = last_check.is_none_or(|(_, was_available)| was_available);
         if was_available && let Err(error) = probed {
@@ -107,6 +110,7 @@ impl Recorder {
                 letters.upkeep(sent.is_ok().then_some(&mut *sender)).await;
                 next_upkeep = Instant::now() + UPKEEP_INTERVAL;
             }
+
             match sent {
                 Ok(true) => {
                     is_in_sync = true;
@@ -146,6 +150,7 @@ impl Recorder {
         let Some(path) = self.journal.oldest_segment().await? else {
             return Ok(false);
         };
+
         let mut unstored = BTreeSet::new();
         let sending = segment::send(&path, sender, is_in_sync, |number, letter| {
             if letters.store(&letter).is_err() {
@@ -162,6 +167,7 @@ impl Recorder {
         if attempt.is_damaged {
             self.journal.repair(&path).await?;
         }
+
         // A probe may hold the lock for a while, and then has a result that is as recent.
         if attempt.error.is_none()
             && !attempt.recorded.is_empty()
@@ -169,6 +175,7 @@ impl Recorder {
         {
             *last_check = Some((Instant::now(), true));
         }
+
         // These lines have the only copy of a dead letter.
         attempt.recorded.retain(|number| !unstored.contains(number));
         let must_hold = !unstored.is_empty();

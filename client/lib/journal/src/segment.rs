@@ -38,12 +38,14 @@ pub(crate) async fn send(
     is_in_sync: bool,
     mut rejected: impl FnMut(u64, DeadLetter),
 ) -> io::Result<Attempt> {
-    let (mut lines, mut attempt) = (Lines::open(path)?, Attempt::default());
+    let mut lines = Lines::open(path)?;
+    let mut attempt = Attempt::default();
     loop {
         let batches = read_round(&mut lines, &mut attempt.is_damaged)?;
         if batches.is_empty() {
             return Ok(attempt);
         }
+
         let round = sender.send(&batches, is_in_sync).await;
         for (number, letter) in round.dead_letters {
             rejected(number, letter);
@@ -73,13 +75,16 @@ pub(crate) fn read_round(
     lines: &mut Lines,
     is_damaged: &mut bool,
 ) -> io::Result<Vec<PendingBatch>> {
-    let (mut batches, mut count, mut bytes) = (Vec::new(), 0, 0);
+    let mut batches = Vec::new();
+    let mut count = 0;
+    let mut bytes = 0;
     while count < ROUND_RECORDS && bytes < ROUND_BYTES {
         let Some(line) = lines.read()? else { break };
         let Some((since, event)) = decode::<Event>(line) else {
             *is_damaged = true;
             continue;
         };
+
         let (number, origin, schema, records) = match event {
             Event::Finished(number, records) => (number, Origin::Call, None, records),
             Event::Ingested(number, records) => (number, Origin::Redelivered, None, records),

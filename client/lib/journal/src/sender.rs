@@ -104,6 +104,7 @@ impl Sender {
             Err(error) => tracing::debug!(problem = %error, "failed to check for erasures"),
             Ok(()) => {}
         }
+
         if self.erasures.is_denied() && !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!(
                 "the token lacks the right `read`, so erasures do not reach records that wait here"
@@ -114,7 +115,8 @@ impl Sender {
     /// Sends the batches. `is_in_sync` means that none of them was sent before.
     pub(crate) async fn send(&mut self, batches: &[PendingBatch], is_in_sync: bool) -> Round {
         let mut items: Vec<_> = batches.iter().flat_map(Item::all_of).collect();
-        let (mut round, mut failed) = (Round::default(), BTreeSet::new());
+        let mut round = Round::default();
+        let mut failed = BTreeSet::new();
         while !items.is_empty() {
             let numbers: Vec<_> = items.iter().map(|item| item.batch.number).collect();
             items = match self.pass(items, is_in_sync, &mut round, &mut failed).await {
@@ -129,6 +131,7 @@ impl Sender {
                 self.clear_cache();
             }
         }
+
         let numbers = batches.iter().map(|batch| batch.number);
         round.recorded = numbers.filter(|number| !failed.contains(number)).collect();
         round
@@ -184,6 +187,7 @@ impl Sender {
                 _ => outgoing.push((item, record)),
             }
         }
+
         // If only searching fails, recording goes on, and `settle` catches up later.
         if let Some(oldest) = outgoing.iter().map(|(item, _)| item.since).min()
             && let Err(error) = self.erasures.refresh(oldest).await
@@ -191,6 +195,7 @@ impl Sender {
         {
             return Err(error);
         }
+
         for (item, record) in &mut outgoing {
             let waiting = WaitingRecord::new(record, item.since);
             let erased = self.erasures.erased_roles(&waiting).await?;
@@ -220,6 +225,7 @@ impl Sender {
         if uncertain.is_empty() {
             return Ok(outgoing);
         }
+
         let duplicates = self.duplicates.find_duplicates(&uncertain).await?;
         let mut duplicates = duplicates.into_iter();
         outgoing.retain(|(item, _)| {
@@ -229,6 +235,7 @@ impl Sender {
                 1 + item.earlier().len()
             };
             let is_duplicate = duplicates.by_ref().take(forms).filter(|it| *it).count() > 0;
+
             // The process may have died between adding the stand-in and storing the dead letter.
             if is_duplicate && !is_in_sync {
                 round.dead_letters.extend(item.dead_letter());
@@ -286,6 +293,7 @@ impl<'a> Item<'a> {
                 Err(reason) => self.reason = Some(reason),
             }
         }
+
         let version = *self.stand_in.get_or_insert(0);
         let record = self.pending.stand_in(version);
         let mut record = record.expect("invariant: `reduce` selects only versions that exist");
@@ -298,16 +306,19 @@ impl<'a> Item<'a> {
     }
 
     fn build_original(&mut self, client: &Client) -> Result<NewRecord, String> {
-        let (pending, schema) = (self.pending, self.batch.schema.clone());
+        let pending = self.pending;
+        let schema = self.batch.schema.clone();
         let schema = schema.unwrap_or_else(|| candor_records::schema_of(&pending.kind));
         let record = pending.to_new_record(&schema);
         let mut record = record.map_err(|error| error.to_string())?;
+
         // An erasure also covers the calls that were in flight.
         if self.batch.origin == Origin::Call
             && let Some(occurred) = record.record.get("occurred").and_then(Value::as_str)
         {
             self.since = Micros::parse(occurred).map_or(self.since, |time| time.min(self.since));
         }
+
         // A node would drop a message that is far too large, which looks like a network failure.
         if pending.record.len() > ENTRY_LEN_MAX {
             let len = Value::Object(client.ledger_fields(&record)).to_text().len();
@@ -337,6 +348,7 @@ impl<'a> Item<'a> {
             };
             self.left_out.push(record.contents.remove(at));
         }
+
         if self.left_out.is_empty() {
             return;
         }

@@ -176,6 +176,7 @@ mod tests {
         let mut cluster = setup.make().unwrap();
         assert_eq!(cluster.make_node().unwrap(), 4);
         cluster.no_panics().unwrap();
+
         let Same { files, .. } = folders::same(&[cluster.folder(1), cluster.folder(4)]).unwrap();
         assert_eq!(
             files,

@@ -46,6 +46,7 @@ pub(crate) async fn bootstrap_with_rules(
     for operator in operators {
         members.push(member_from_identity(operator.identity().await?)?);
     }
+
     let genesis = genesis(&members, keys, cluster_id, former, rules)?;
     let mut genesis_digest = String::new();
     for operator in operators {
@@ -53,6 +54,7 @@ pub(crate) async fn bootstrap_with_rules(
             .prepare_to_join(genesis.clone(), members.clone())
             .await?;
     }
+
     let first = operators
         .first()
         .context("a cluster needs at least one node")?;
@@ -97,6 +99,7 @@ fn genesis(
     };
     let mut members = members.iter().map(member).collect::<Result<Vec<_>, _>>()?;
     members.sort_by_key(|member| member.node);
+
     let genesis = Genesis {
         origin: keys.origin().to_owned(),
         cluster_id,

@@ -149,7 +149,8 @@ impl<W: Workload> Load<W> {
             }),
         };
         for (worker, client) in (0..).zip(clients.iter().cycle().take(workers)) {
-            let (progress, stop) = (Arc::clone(&load.progress), load.workers.stop());
+            let progress = Arc::clone(&load.progress);
+            let stop = load.workers.stop();
             let client = client.clone();
             let work = async move { progress.work(&client, worker, &stop).await };
             load.workers.spawn(work);
@@ -222,6 +223,7 @@ impl<W: Workload> Progress<W> {
             if stop.is_set() {
                 break;
             }
+
             let before = answers.len();
             let context = RoundContext {
                 client,

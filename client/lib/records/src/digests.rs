@@ -126,6 +126,7 @@ impl Walk<'_> {
         if hex.len() < 32 || !hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return None;
         }
+
         // Trace ids and UUIDs have 32 digits, and commits 40.
         let is_digest = || hex.len() >= 56 || names_a_hash(tag) || names_a_hash(path);
         let label = match self.shape.get(path) {
@@ -135,6 +136,7 @@ impl Walk<'_> {
             Some(Text::Name) => return None,
             Some(Text::Label) | None => is_digest().then_some(path)?,
         };
+
         // Untagged digests come from any algorithm, so their text is what is hashed.
         let tagged = (!tag.is_empty()).then(|| TaggedDigest::parse(text).ok());
         let of_text = || TaggedDigest::sha3(sha3_256(text.as_bytes()));
@@ -171,7 +173,8 @@ mod tests {
 
     #[test]
     fn digests_are_keyed_at_any_depth_but_ids_and_published_files_are_not() {
-        let (long, short) = ("ab".repeat(32), "ab".repeat(16));
+        let long = "ab".repeat(32);
+        let short = "ab".repeat(16);
         let fields = json!({
             "context": [{"source": long, "digest": short}], "credential_pseudonym": format!("sha3-256:{long}"),
             "input_hash": short, "params": {"stop": [format!("md5:{short}")]}, "scan": long,

@@ -132,6 +132,7 @@ pub(crate) static NAMES: LazyLock<BTreeMap<String, Match>> = LazyLock::new(|| {
     for (rank, word) in (10..).zip(PEOPLE) {
         add(format!("{word}id"), "person", rank, false);
     }
+
     for field in own {
         add(squash(field), field, 0, false);
     }
@@ -145,6 +146,7 @@ pub(crate) static NAMES: LazyLock<BTreeMap<String, Match>> = LazyLock::new(|| {
             add((*name).to_owned(), field, rank, rank > exact.len());
         }
     }
+
     for (name, field) in [
         ("prompt", "tokens.input"),
         ("input", "tokens.input"),
@@ -153,6 +155,7 @@ pub(crate) static NAMES: LazyLock<BTreeMap<String, Match>> = LazyLock::new(|| {
     ] {
         add(format!("{name}tokens"), field, 1, true);
     }
+
     add("trainingdataref".to_owned(), "training_data", 1, false);
     // A column called `decision` often holds the verdict, so `decision_id` takes precedence.
     add("decision".to_owned(), "decision", 2, false);
@@ -214,7 +217,8 @@ pub fn unknown_kind_warning(kind: &str) -> String {
 
 fn types_of(schema: &str) -> Types {
     let parse = |text| serde_json::from_str::<Value>(text).expect("invariant: a schema is JSON");
-    let (schema, common) = (parse(schema), parse(COMMON));
+    let schema = parse(schema);
+    let common = parse(COMMON);
     properties_of(&schema, &common)
         .map(|(name, property)| (name.clone(), field_type(property)))
         .collect()
@@ -251,6 +255,7 @@ fn field_type(property: &Value) -> FieldType {
                 .collect(),
         );
     }
+
     match definition(property) {
         Some("count") => FieldType::Count,
         Some("decimal") => FieldType::Decimal,
@@ -271,7 +276,8 @@ fn field_type(property: &Value) -> FieldType {
 
 /// Converts `Sales Region` or `salesRegion` to `sales_region`.
 pub(crate) fn snake_case(name: &str) -> String {
-    let (mut snake, mut after_lower) = (String::new(), false);
+    let mut snake = String::new();
+    let mut after_lower = false;
     for char in name.trim().chars() {
         let begins_word = !char.is_alphanumeric() || (char.is_uppercase() && after_lower);
         if begins_word && !snake.is_empty() && !snake.ends_with('_') {

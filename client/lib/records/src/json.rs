@@ -103,7 +103,9 @@ pub fn quote_long_numbers(text: &str) -> Cow<'_, str> {
 fn replace_tokens(text: &str, replacement: fn(&str) -> Option<String>) -> Cow<'_, str> {
     let is_token = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
     let bytes = text.as_bytes();
-    let (mut quoted, mut copied, mut at) = (String::new(), 0, 0);
+    let mut quoted = String::new();
+    let mut copied = 0;
+    let mut at = 0;
     while let Some(rest @ [first, ..]) = bytes.get(at..) {
         if *first == b'"' {
             at += string_len(rest);
@@ -116,6 +118,7 @@ fn replace_tokens(text: &str, replacement: fn(&str) -> Option<String>) -> Cow<'_
         }
         at = end.max(at + 1);
     }
+
     match copied {
         0 => text.into(),
         _ => (quoted + text.get(copied..).unwrap_or_default()).into(),

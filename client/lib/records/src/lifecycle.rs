@@ -38,6 +38,7 @@ pub fn check_model_event<'s>(
     if event == DOCUMENT_EVENT {
         return Ok(());
     }
+
     let steps = before.into_iter().filter(|event| *event != DOCUMENT_EVENT);
     let before: Vec<&str> = steps.collect();
     let last = before
@@ -49,6 +50,7 @@ pub fn check_model_event<'s>(
             _ => Ok(()),
         };
     };
+
     let expected = predecessors.join("` or `");
     match last {
         Some(last) if predecessors.contains(last) => Ok(()),
@@ -99,6 +101,7 @@ mod tests {
                 "{event}"
             );
         }
+
         assert!(check_model_event(lifecycle, "evaluation_completed").is_err());
         assert!(check_model_event(lifecycle, "deployed").is_err());
         assert!(check_model_event([], "deployed").is_err());

@@ -53,7 +53,8 @@ pub fn person(typed: &str, fold_case: bool) -> String {
 /// Returns the texts to search for: [`person`] under each setting that the tenant has had, and the
 /// spelling as it was typed, which earlier releases hashed.
 pub fn person_spellings(typed: &str, ever_folded: bool) -> Vec<String> {
-    let (folded, exact) = (person(typed, ever_folded), person(typed, false));
+    let folded = person(typed, ever_folded);
+    let exact = person(typed, false);
     distinct([folded, exact, typed.to_owned()])
 }
 

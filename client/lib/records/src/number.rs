@@ -43,6 +43,7 @@ pub(crate) fn normalize(text: &str, shift: i32) -> Option<String> {
     if !is_digits(&digits) || !(-EXPONENT_MAX..=EXPONENT_MAX).contains(&exponent) {
         return None;
     }
+
     let point = i32::try_from(integer.len()).ok()? + exponent + shift;
     let leading = "0".repeat(usize::try_from(-point).unwrap_or(0));
     let point = usize::try_from(point).unwrap_or(0);

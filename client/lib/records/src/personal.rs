@@ -166,6 +166,7 @@ fn is_iban(word: &str) -> bool {
     let Some((head, account)) = word.split_at_checked(4) else {
         return false;
     };
+
     let is_shaped = matches!(
         head.as_bytes(),
         [b'A'..=b'Z', b'A'..=b'Z', b'0'..=b'9', b'0'..=b'9']

@@ -25,6 +25,7 @@ pub fn of(value: &Value) -> Option<Vec<String>> {
     if let Some(items) = value.as_array() {
         return all(items);
     }
+
     let text = one(value)?;
     let spelled_out = list_in(&text).and_then(|items| all(&items));
     Some(spelled_out.unwrap_or_else(|| vec![text]))
@@ -67,6 +68,7 @@ pub(crate) fn gather(fields: &mut Map<String, Value>, more: Vec<String>) {
     let Some(mut persons) = fields.get(FIELD).map_or(Some(Vec::new()), of) else {
         return;
     };
+
     fields.retain(|name, value| {
         let listed = is_plural(name).then(|| of_plural(value)).flatten();
         listed.map(|listed| persons.extend(listed)).is_none()

@@ -151,6 +151,7 @@ impl PrivacyPolicy {
             fields.erasable = rest;
             fields.permanent.extend(promoted);
         }
+
         for (name, value) in mem::take(&mut fields.permanent) {
             let is_name = ACCOUNTABLE.contains(&name.as_str())
                 || fields::type_of(kind, &name) == Some(&FieldType::Name);
@@ -295,6 +296,7 @@ pub(crate) fn unique_name(fields: &Map<String, Value>, name: &str) -> String {
     if !fields.contains_key(name) {
         return name.to_owned();
     }
+
     // Starting from the size keeps a header of equal names linear.
     let mut names = [2, 3]
         .into_iter()
@@ -322,7 +324,8 @@ pub fn mentions(text: &str, person: &str) -> bool {
         let letters = text.chars().filter(|char| char.is_alphanumeric());
         letters.collect::<String>().to_lowercase()
     };
-    let (text, person) = (squash(text), squash(person));
+    let text = squash(text);
+    let person = squash(person);
     // A very short ID, such as `17`, is part of many innocent words.
     !text.is_empty() && (text == person || (person.len() > 3 && text.contains(&person)))
 }

@@ -97,6 +97,7 @@ fn alias_table() -> String {
         aliases.entry(found.field).or_default()[usize::from(found.is_loose)]
             .push((found.rank, format!("`{name}`")));
     }
+
     let mut table = ALIASES.to_owned();
     for (field, lists) in aliases {
         let [exact, loose] = lists.map(|mut list| {
@@ -117,12 +118,11 @@ fn the_record_fields_reference_is_up_to_date() {
     let mut page = INTRODUCTION.to_owned();
     for group in ["record", "use_of_a_model"] {
         let group = &common["$defs"][group];
-        let (title, table) = (
-            group["title"].as_str().unwrap(),
-            field_table(group, &common),
-        );
+        let title = group["title"].as_str().unwrap();
+        let table = field_table(group, &common);
         write!(page, "\n## {title}\n\n{table}").unwrap();
     }
+
     page.push_str("\n## Record kinds\n");
     for (kind, text) in SCHEMAS {
         let schema: Value = serde_json::from_str(text).unwrap();
@@ -139,12 +139,14 @@ fn the_record_fields_reference_is_up_to_date() {
             .iter()
             .map(link)
             .collect();
-        let (title, groups) = (schema["title"].as_str().unwrap(), groups.join(" and the "));
+        let title = schema["title"].as_str().unwrap();
+        let groups = groups.join(" and the ");
         write!(
             page,
             "\n### `{kind}`\n\n{title}. It also has the {groups}.\n\n"
         )
         .unwrap();
+
         let mut schema = schema.clone();
         inherit_required_fields(&mut schema, &common);
         page.push_str(&field_table(&schema, &common));

@@ -85,6 +85,7 @@ pub fn retracted(entries: &[&Entry]) -> BTreeMap<Seq, Seq> {
     if !entries.iter().any(|entry| is_retraction(entry)) {
         return retracted;
     }
+
     let by_seq: BTreeMap<_, _> = entries.iter().map(|entry| (entry.seq, *entry)).collect();
     for retraction in by_seq.values().filter_map(|entry| Retraction::of(entry)) {
         let listed = retraction.listed().filter_map(|seq| by_seq.get(&seq));

@@ -71,11 +71,13 @@ fn describe(path: &str, property: &Value, common: &Value, shape: &mut Shape) {
         _ => None,
     };
     shape.extend(text.map(|text| (path.to_owned(), text)));
+
     let defined = name.and_then(|name| common.get("$defs")?.get(name));
     let property = defined.unwrap_or(property);
     if let Some(items) = property.get("items") {
         describe(path, items, common, shape);
     }
+
     let members = property.get("properties").and_then(Value::as_object);
     for (name, member) in members.into_iter().flatten() {
         describe(&format!("{path}.{name}"), member, common, shape);

@@ -24,11 +24,13 @@ pub fn parse_subject(text: &str) -> Result<Subject, String> {
             .or_else(|error| unescaped().ok_or(error))
             .map_err(|error| error.to_string());
     }
+
     if text.is_empty() || text == "ledger" || has_prefix(["fingerprint:", "sha3-256:"]) {
         let expected = "expected a decision id, `decision:<id>` or `model:<name>/<version>`";
         return Err(format!("invalid subject `{}`: {expected}", escaped(text)));
     }
     let subject = Subject::Decision(text.to_owned());
+
     // Parse it again to reject characters that an id cannot contain.
     Subject::parse(&subject.to_string()).map_err(|error| error.to_string())
 }

@@ -59,6 +59,7 @@ impl Clock {
         {
             return reading(time, false);
         }
+
         let invalid = || match number::normalize(text, 0) {
             Some(_) => {
                 "is a number of unknown unit: pass `--unit occurred=s`, `ms`, `us`, `ns` or `excel`"
@@ -84,6 +85,7 @@ impl Clock {
                     .to_owned(),
             );
         };
+
         let local = date.to_datetime(time);
         let named = parse_zone(zone);
         let zoned = named
@@ -93,6 +95,7 @@ impl Clock {
         let time = zoned.unambiguous().map_err(|_| {
             "is skipped or repeated by daylight saving time: add an offset, or pass one as `--timezone`"
         })?;
+
         // `CST` and `IST` each name several zones, so an abbreviation needs `--timezone` to confirm it.
         if named.is_none()
             && !zone.is_empty()
@@ -123,6 +126,7 @@ impl Clock {
                 time.filter(|time| matches!(text.len(), 8 | 12 | 14) && time.year() < 2100)?;
             return Some((vec![time.date()], time.time(), ""));
         }
+
         let (date, clock, zone) = split(text);
         let mut dates: Vec<Date> = orders
             .iter()
@@ -136,6 +140,7 @@ impl Clock {
         let Some([first, second, third]) = numeric_parts(text) else {
             return self.date_with_month_name(text);
         };
+
         let (year, month, day) = match order {
             _ if first.len() == 4 => (first, second, third),
             DateOrder::DayFirst => (third, second, first),
@@ -216,6 +221,7 @@ pub(crate) fn parse_zone(text: &str) -> Option<TimeZone> {
     if text.contains('/') {
         return TimeZone::get(text).ok();
     }
+
     // Go prints `+0100 CET`.
     let (sign, digits) = offset
         .unwrap_or(text)
@@ -249,6 +255,7 @@ fn split(text: &str) -> (&str, &str, &str) {
     let Some((head, _)) = text.split_once(':') else {
         return (text, "", "");
     };
+
     let date = head.trim_end_matches(|char: char| char.is_ascii_digit());
     let rest = text.get(date.len()..).unwrap_or_default();
     let zone = rest
@@ -299,6 +306,7 @@ fn from_number(text: &str, unit: Option<&str>) -> Option<Timestamp> {
         (Some("ns"), _) | (None, 19) => -3,
         _ => return None,
     };
+
     // A spreadsheet's `1.77E+09` has lost the time.
     if text.contains('E') && text.len() < 15 {
         return None;
@@ -368,6 +376,7 @@ mod tests {
                 "{text}"
             );
         }
+
         assert_eq!(
             read("31.12.99", "UTC").as_deref(),
             Ok("1999-12-31T00:00:00")

@@ -33,9 +33,11 @@ pub fn parse(kind: &str, schema: &str, text: &str) -> Result<Map<String, Value>,
 /// Sets fields that were given as texts, as on a command line. Outside text fields, integers, `true`
 /// and `false` keep their type. Of a repeated field the last counts, but persons add up.
 pub fn set(kind: &str, schema: &str, fields: &mut Map<String, Value>, texts: &[(String, String)]) {
-    let (shape, mut given) = (shape::of(kind, schema), Map::new());
+    let shape = shape::of(kind, schema);
+    let mut given = Map::new();
     for (name, text) in texts {
-        let (is_plural, field) = (persons::is_plural(name), field_of(name));
+        let is_plural = persons::is_plural(name);
+        let field = field_of(name);
         let value = match text.parse::<i64>() {
             _ if is_plural || shape.contains_key(field) => text.as_str().into(),
             Ok(number) if number.to_string() == *text => number.into(),
@@ -73,6 +75,7 @@ pub fn check(fields: &Map<String, Value>) -> Result<(), String> {
             "has the field `{name}`, which only the SDK sets: remove it, and name persons in `person`"
         ));
     }
+
     match fields.get(persons::FIELD).map(persons::of) {
         Some(None) => Err(
             "has an invalid `person`: expected a string, an integer or a list of them".to_owned(),
@@ -182,7 +185,8 @@ mod tests {
 
     #[test]
     fn names_and_digests_have_one_spelling() {
-        let (upper, lower) = ("AB".repeat(32), "ab".repeat(32));
+        let upper = "AB".repeat(32);
+        let lower = "ab".repeat(32);
         let typed = json!({"model": " Zoe\u{308}\u{a0}", "input_hash": format!("{upper} "),
             "model_checksum": format!("SHA256:{upper}"), "context": [{"source": "s ", "digest": upper}]});
         let expected = json!({"model": "Zo\u{eb}", "input_hash": lower,
@@ -203,6 +207,7 @@ mod tests {
         ] {
             assert_eq!(read("decision", json, &[]), both, "{json}");
         }
+
         for name in ["person", "persons", "user_id"] {
             let texts = [(name, "Ann"), (name, "7")];
             assert_eq!(read("decision", "{}", &texts), both, "{name}");

@@ -86,6 +86,7 @@ fn type_of(property: &Value) -> String {
             members.iter().map(member).collect::<Vec<_>>().join("; ")
         );
     }
+
     match property["$ref"]
         .as_str()
         .and_then(|target| target.rsplit('/').next())
@@ -139,6 +140,7 @@ fn properties(kind: &str, schema: &mut Value, common: &Value) -> BTreeMap<String
             .unwrap()
             .push((*name).into());
     }
+
     let erasable: &[_] = match kind {
         "decision" => &["context_data", "features", "override_reason"],
         "model" => &["details"],
@@ -178,7 +180,8 @@ fn the_typescript_reference_of_the_clients_fields_is_up_to_date() {
                 "person" => "string | string[]".to_owned(),
                 _ => type_of(&property),
             };
-            let (title, mark) = (property["title"].as_str().unwrap(), mark(&schema, &field));
+            let title = property["title"].as_str().unwrap();
+            let mark = mark(&schema, &field);
             writeln!(text, "    /** {title}. */\n    {field}{mark}: {type_name};").unwrap();
         }
         text.push_str("  };\n");
@@ -209,13 +212,16 @@ fn the_typescript_reference_types_are_up_to_date_and_every_name_maps_back_to_its
             if field == "request_id" {
                 continue;
             }
+
             let renamed = NAMES.iter().find(|(own, _)| *own == field);
             let name = renamed.map_or_else(|| camel_case(&field), |(_, name)| (*name).to_owned());
             assert_eq!(
                 fields::lookup(&name).map_or("details", |found| found.field),
                 field
             );
-            let (title, mark) = (property["title"].as_str().unwrap(), mark(&schema, &field));
+
+            let title = property["title"].as_str().unwrap();
+            let mark = mark(&schema, &field);
             writeln!(
                 text,
                 "  /** {title}. */\n  {name}{mark}: {};",

@@ -30,6 +30,7 @@ pub fn about_fields(kind: &str, schema: &str, names: &[&str]) -> Vec<String> {
     if schema != schema_of(kind) {
         return Vec::new();
     }
+
     let is_given = |field: &str| {
         let mut known = names.iter().filter_map(|name| fields::lookup(name));
         known.any(|found| found.field == field && !found.is_loose)
@@ -55,6 +56,7 @@ pub fn intended_field(kind: &str, name: &str) -> Option<&'static str> {
     if has_meaning || !fields::is_known_kind(kind) {
         return None;
     }
+
     let typed: Vec<char> = squashed.chars().collect();
     let candidates = NAMES.iter().filter(|(known, found)| {
         !found.is_loose
@@ -72,11 +74,13 @@ fn is_one_typo_apart(mut one: &[char], mut other: &[char]) -> bool {
     {
         (one, other) = (rest, others);
     }
+
     while let ([rest @ .., last], [others @ .., same]) = (one, other)
         && last == same
     {
         (one, other) = (rest, others);
     }
+
     match (one, other) {
         ([_], [] | [_]) | ([], [_]) => true,
         ([first, second], swapped) => swapped == [*second, *first],
@@ -100,6 +104,7 @@ mod tests {
         ] {
             assert_eq!(intended_field("decision", name), Some(field), "{name}");
         }
+
         for name in [
             "confidence",
             "modelId",

@@ -14,7 +14,9 @@ fn scan(bytes: impl AsRef<[u8]>, mapping: &Mapping) -> Result<(Mapper, Vec<Row>)
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(bytes.as_ref()).unwrap();
     let reader = RowReader::open(file).map_err(|error| error.to_string())?;
-    let (mut mapper, mut rows, mut is_comma) = (Mapper::for_import(mapping)?, Vec::new(), true);
+    let mut mapper = Mapper::for_import(mapping)?;
+    let mut rows = Vec::new();
+    let mut is_comma = true;
     let read = reader.read(&mapper, &mut |row, layout| {
         is_comma = layout.separator.is_none_or(|separator| separator == b',');
         rows.push(row);
@@ -24,6 +26,7 @@ fn scan(bytes: impl AsRef<[u8]>, mapping: &Mapping) -> Result<(Mapper, Vec<Row>)
     if !is_comma {
         mapper.expect_either_decimal_mark();
     }
+
     if rows.iter().any(|row| row.json.is_some()) {
         mapper.expect_json();
     }
@@ -87,6 +90,7 @@ fn every_way_of_saving_a_table_gives_the_same_records() {
         expected[0],
         json!({"id": "a-1", "model": "m", "score": "0.915", "erasable": {"note": "très tard"}})
     );
+
     let objects = [
         r#"{"id": "a-1", "model": "m", "score": 0.915, "note": "très tard"}"#,
         r#"{"id": "a-2", "model": "m", "score": 9.5e-2, "note": NaN}"#,
@@ -117,6 +121,7 @@ fn every_way_of_saving_a_table_gives_the_same_records() {
             String::from_utf8_lossy(&bytes)
         );
     }
+
     let latin = b"id,model,score,note\na-1,m,0.915,tr\xe8s tard\na-2,m,0.095,\n";
     assert!(
         import(latin, "")
@@ -176,6 +181,7 @@ fn a_column_is_read_as_a_whole_and_ambiguity_names_its_option() {
         ),
         json!([4333, 12])
     );
+
     let local = column(
         "id,date,time\na,2026-07-01,12:00\n",
         "timezone = 'Europe/Berlin'",
@@ -207,6 +213,7 @@ fn a_name_that_means_something_else_loses_no_value_and_changes_none() {
     ];
     assert_eq!(import(text, "").unwrap(), expected);
     assert_eq!(column("id;user_id\na;7,0\n", "", "person"), json!(["7"]));
+
     let long = r#"{"decisionId": 20260301000000000000001, "amount": 1234567890123456.78}"#;
     let expected =
         json!({"id": "20260301000000000000001", "erasable": {"amount": "1234567890123456.78"}});
@@ -232,6 +239,7 @@ fn a_name_with_several_meanings_is_permanent_only_by_choice() {
         let expected = json!({"id": "1", "model": "m", "erasable": erasable});
         assert_eq!(import(rows, "").unwrap(), [expected], "{rows}");
     }
+
     let chosen = "permanent = ['purpose']\nmap = {score = 'probability', policy = 'policy_id'}";
     let record = import(&table, chosen).unwrap().remove(0);
     let fields = ["purpose", "score", "policy"].map(|name| &record[name]);
@@ -293,6 +301,7 @@ fn a_file_that_leaves_a_field_open_lists_the_options_that_settle_it() {
         assert_eq!(options(text, settled), "", "{text}");
         assert!(import(text, settled).unwrap()[0].is_object(), "{text}");
     }
+
     let dated = "id,model,applied_on,Decision Date\n7,m,2025-12-30,2026-01-02\n";
     assert_eq!(options(dated, ""), "");
     let expected = json!(["2026-01-02T00:00:00.000000Z"]);
@@ -306,6 +315,7 @@ fn ids_get_a_prefix_or_are_generated() {
         column(text, "id_prefix = 'a-'", "id"),
         json!(["a-7", "a-9"])
     );
+
     let generated = import(text, "id_prefix = 'a-'\ngenerate_ids = true").unwrap();
     let expected = json!({"id": "a-2", "prediction": "declined", "erasable": {"id": "9"}});
     assert_eq!(generated[1], expected);
@@ -372,6 +382,7 @@ fn every_preset_is_valid_and_a_failed_call_is_not_ok() {
             "{name}"
         );
     }
+
     let rows = r#"{"requestId": "r-1", "modelId": "arn:aws:bedrock:eu:123:inference-profile/m", "errorCode": "ThrottlingException", "accountId": "123"}"#;
     let record = import(rows, "preset = 'bedrock'").unwrap().remove(0);
     assert_eq!(
@@ -402,6 +413,7 @@ fn a_row_names_several_persons_in_a_list_or_in_several_columns() {
     ] {
         assert_eq!(import(rows, "").unwrap()[0]["person"], expected, "{rows}");
     }
+
     let record = import(
         "id,model,Candor Key\n1,m,0a1b2c3d\n",
         "permanent = ['candor_key']",
@@ -420,6 +432,7 @@ fn a_version_is_imported_as_it_was_written() {
     for (rows, mapping) in [(row.to_owned(), map.to_owned()), wrapped] {
         assert_eq!(import(rows, &mapping).unwrap()[0]["model_version"], "3.10");
     }
+
     let event = r#"{"event": "deployed", "model": "Zoe\u0308", "version": 2.0}"#;
     assert_eq!(
         import(event, "").unwrap()[0]["id"],
@@ -452,6 +465,7 @@ fn personal_data_that_a_caller_names_is_erasable_unless_it_is_listed() {
             *erasable
         );
     }
+
     let strict = PrivacyPolicy::strict(&["date_of_birth".to_owned(), "note".to_owned()]);
     assert_eq!(
         Value::from(explicit(&strict, &personal).permanent),

@@ -84,6 +84,7 @@ impl<'b> Selection<'b> {
         if is_layout_1 && (bundle.scope.is_narrowed() || bundle.events_after.is_some()) {
             return Err(unreadable("layout 1 has no such scope or proof"));
         }
+
         let mut selection = Self {
             bundle,
             entries,
@@ -105,11 +106,13 @@ impl<'b> Selection<'b> {
                 _ => {}
             }
         }
+
         let cases = cases.into_iter().map(|(id, case)| Case { id, ..case });
         (selection.cases, selection.other_cases) = cases.partition(|it| selection.is_in_scope(it));
         if !is_layout_1 {
             selection.mark_retracted();
         }
+
         selection.cases.sort_by_cached_key(Case::order);
         let used = selection.models();
         let is_used = |model: &Model| used.iter().any(|name| name.covers(model));
@@ -137,7 +140,8 @@ impl<'b> Selection<'b> {
         let cases = || self.cases.iter().filter(|it| !it.retracted.is_empty());
         let records: usize = cases().map(|case| case.retracted.len()).sum();
         let violating = cases().filter(|case| !case.retracted_violations.is_empty());
-        let (cases, violating) = (cases().count(), violating.count());
+        let cases = cases().count();
+        let violating = violating.count();
         (records > 0).then(|| {
             format!(
                 "records retracted as wrong imports: {records}; cases that they belong to: \
@@ -156,7 +160,8 @@ impl<'b> Selection<'b> {
 
     /// Returns the tenant's entries that the report accounts for.
     pub(crate) fn own_entries(&self) -> impl Iterator<Item = &'b Entry> + use<'b> {
-        let (bundle, entries) = (self.bundle, self.entries);
+        let bundle = self.bundle;
+        let entries = self.entries;
         let entries = entries.by_seq.range(..=Seq(bundle.last));
         let entries = entries.map(|(_, entry)| entry);
         entries.filter(move |entry| entry.tenant == bundle.tenant)
@@ -234,15 +239,18 @@ impl<'b> Selection<'b> {
 
     /// Applies the rule of the console's `cases.sql`.
     fn is_in_scope(&self, case: &Case<'_>) -> bool {
-        let (scope, is_layout_1) = (&self.bundle.scope, self.bundle.revision() == Revision::V1);
+        let scope = &self.bundle.scope;
+        let is_layout_1 = self.bundle.revision() == Revision::V1;
         if !is_layout_1 && (scope.is_period() || scope.is_narrowed()) {
             return case.entries.iter().any(|entry| self.selects(entry)) && self.names(case);
         }
+
         let is_housekeeping = |record: &Record<'_>| {
             let is_later = record.is(findings::KIND) || record.is(retraction::KIND);
             record.is("erasure") || record.is("removal") || (is_later && !is_layout_1)
         };
         let has_decision = case.records().any(|record| record.is("decision"));
+
         // A case without a decision record is dated by its other records.
         let dates_case = |record: &Record<'_>| {
             if has_decision {

@@ -25,6 +25,7 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
     let Completeness::Index { before, runs } = &bundle.completeness else {
         return Ok(BTreeSet::new());
     };
+
     let leaves = listed(selection, runs)?;
     if !bundle.scope.is_period() {
         return Ok(leaves.iter().map(|leaf| leaf.seq()).collect());
@@ -36,6 +37,7 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
         let problem = "the proof starts after this entry, which is not older than the period";
         return Err(Box::new(Finding::tampered("index-gap", seq, problem)));
     }
+
     let events_after = bundle.events_after.map(Seq);
     if let Some(seq) = events_after
         && !starts_rules_4(selection.entries.require(seq)?)
@@ -43,6 +45,7 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
         let problem = "the proof relies on rules 4, which this entry does not start";
         return Err(Box::new(Finding::tampered("index-gap", seq, problem)));
     }
+
     let of_group = |group| leaves.iter().filter(move |leaf| leaf.group() == group);
     let listed_under = |name: &Name| {
         let bounds = Leaf::bounds(&bundle.tenant, name, &(Seq(0)..=Seq(bundle.last)));
@@ -57,7 +60,8 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
     };
     let decisions = of_group(Group::of(&bundle.tenant, By::Decision));
     let decisions: Vec<_> = decisions.copied().collect();
-    let (mut required, mut of_decisions) = (BTreeSet::new(), BTreeSet::new());
+    let mut required = BTreeSet::new();
+    let mut of_decisions = BTreeSet::new();
     for case in decisions.chunk_by(|one, next| key(*one) == key(*next)) {
         let seqs = case.iter().map(|leaf| leaf.seq());
         if seqs.clone().any(may_match) {
@@ -65,6 +69,7 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
         }
         of_decisions.extend(seqs);
     }
+
     // A model's own events are among those that name it and no decision.
     for model in selection.models() {
         let name = match events_after {
@@ -78,11 +83,13 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
 
 /// Verifies the runs, and returns their leaves for the entries up to the report's last, in order.
 fn listed(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<Leaf>, Failure> {
-    let (bundle, last) = (selection.bundle, Seq(selection.bundle.last));
+    let bundle = selection.bundle;
+    let last = Seq(selection.bundle.last);
     let ends = (last, bundle.events_after.map(Seq));
     let bounds = bundle.scope.bounds(&bundle.tenant, ends, &selection.period);
     let names = bundle.scope.names();
-    let (mut listed, mut next) = (Vec::new(), Seq(0));
+    let mut listed = Vec::new();
+    let mut next = Seq(0);
     for proof in runs {
         let record = Seq(proof.record);
         let refuted = |code, problem: &str| Box::new(Finding::tampered(code, record, problem));
@@ -94,6 +101,7 @@ fn listed(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<Leaf>, Fa
         if proof.slices.len() != bounds.len() {
             return Err(unreadable("the index's slices do not fit the scope"));
         }
+
         for (at, (slice, bounds)) in proof.slices.iter().zip(&bounds).enumerate() {
             let slice = slice.unpack()?;
             let leaves = slice.verify(&run, bounds);
@@ -102,6 +110,7 @@ fn listed(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<Leaf>, Fa
                 let problem = "the report says that the tenant has no keyed pseudonym, but it has";
                 return Err(refuted("keyed-pseudonyms", problem));
             }
+
             // The last guard of a group has the greatest position.
             let is_entry =
                 |leaf: &&Leaf| leaf.seq() <= last && **leaf != leaf.group().first_guard();
@@ -109,6 +118,7 @@ fn listed(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<Leaf>, Fa
         }
         next = Seq(run.to.0 + 1);
     }
+
     // Ending within a run would drop the newest cases from a genuine report.
     if next.0 != last.0 + 1 {
         return Err(gap(next.min(last)));

@@ -9,16 +9,20 @@ use crate::scope::Expected;
 
 /// Compares the scope's names with the auditor's request, as for index evidence.
 pub(crate) fn of(selection: &Selection<'_>, expected: &Expected) -> Option<Coverage> {
-    let (bundle, entries, index) = (selection.bundle, selection.entries, &expected.index);
+    let bundle = selection.bundle;
+    let entries = selection.entries;
+    let index = &expected.index;
     bundle.scope.person.as_ref()?;
     let mut names = bundle.scope.names();
     let concealed = names.iter().map(|it| Leaf::conceal(&bundle.tenant, it));
     names.extend(concealed.collect::<Vec<_>>());
     names.sort();
     names.dedup();
+
     let mut shown = Shown::new(&bundle.tenant, &names);
     shown.register = entries.register.as_ref();
     shown.has_rules_4 = entries.by_seq.values().any(shows_rules_4);
+
     // The report is about all of its names, even if the auditor gave only one of them.
     let trusted = index.person.as_ref().map(|_| &*index.names);
     let person = index.person.as_ref();
@@ -27,7 +31,8 @@ pub(crate) fn of(selection: &Selection<'_>, expected: &Expected) -> Option<Cover
 
 /// Returns whether the scope has a keyed pseudonym that the auditor did not derive from the name.
 pub(crate) fn has_unchecked_pseudonym(bundle: &Bundle, expected: &Expected) -> bool {
-    let (scope, index) = (&bundle.scope, &expected.index);
+    let scope = &bundle.scope;
+    let index = &expected.index;
     let derived = index.person.as_ref();
     let derived = derived.map(|person| person.names(&bundle.tenant, true));
     let known = [derived.unwrap_or_default(), index.names.clone()].concat();

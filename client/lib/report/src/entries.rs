@@ -39,6 +39,7 @@ impl Entries {
                 entries.by_seq.insert(Seq(seq), parse(line, Seq(seq))?);
             }
         }
+
         if !bundle.register.is_empty() {
             entries.take_register(bundle)?;
         }
@@ -49,8 +50,10 @@ impl Entries {
         if bundle.scope.person.is_none() {
             return Err(unreadable("only a report on a person has a register"));
         }
+
         let runs = bundle.register.iter().map(RunSlices::unpack);
-        let (runs, tenant) = (runs.collect::<Result<Vec<_>, _>>()?, &bundle.tenant);
+        let runs = runs.collect::<Result<Vec<_>, _>>()?;
+        let tenant = &bundle.tenant;
         self.register = ProvedRegister::check(tenant, &runs, &self.by_seq, Seq(bundle.last))?;
         let listed = ProvedRegister::entries(tenant, &runs);
         self.by_seq.retain(|seq, entry| {
@@ -76,6 +79,7 @@ impl Entries {
         for line in span.lines.iter().map(String::as_bytes) {
             tree.push(parse_hidden(line).unwrap_or_else(|| leaf_hash(line)));
         }
+
         let (Checkpoint { size, root, .. }, path) = (&self.checkpoint, span.path.hashes()?);
         verify_consistency(tree.size(), &tree.root(), *size, root, &path)
             .map_err(|error| Box::new(refuted(error.to_string())))

@@ -24,13 +24,16 @@ pub(crate) fn judged(mut selection: Selection<'_>, revision: Revision) -> Select
         let is_withheld = |name: ModelName| models.iter().any(|model| name.covers(model));
         let has_withheld_approval = case.models().any(is_withheld);
         case.has_withheld_approval = has_withheld_approval;
-        let (entries, as_of) = (&case.entries, selection.as_of);
+        let entries = &case.entries;
+        let as_of = selection.as_of;
         let mut judgement = judge_under(revision, entries, &approvals, &approvers, as_of);
+
         // The other answers could rest on the records that are left out.
         if withheld.cases.contains(case.id) {
             let findings = &mut judgement.findings;
             findings.retain(|one| one.question == Question::Approved);
         }
+
         let is_judged = !has_withheld_approval && !judgement.findings.is_empty();
         case.judgement = (is_judged && !case.is_retracted).then_some(judgement);
         if !case.retracted.is_empty() && !has_withheld_approval {
@@ -38,6 +41,7 @@ pub(crate) fn judged(mut selection: Selection<'_>, revision: Revision) -> Select
                 retracted_violations(entries, &approvals, &approvers, as_of);
         }
     }
+
     if selection.bundle.revision() != Revision::V1 && selection.bundle.scope.is_period() {
         // Only the first cases are shown in detail.
         let is_exception = |case: &Case<'_>| {

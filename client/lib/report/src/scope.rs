@@ -72,6 +72,7 @@ impl Scope {
         let Some(person) = &self.person else {
             return Vec::from_iter(self.case.as_deref().map(Name::decision));
         };
+
         let keyed = self.pseudonym.as_deref().map(Name::person);
         let mut names = vec![
             keyed.unwrap_or_else(Name::any_keyed_person),
@@ -120,7 +121,8 @@ impl Scope {
     }
 
     pub(crate) fn selector(&self) -> Selector<'_> {
-        let (model, version) = (self.model.as_deref(), self.version.as_deref());
+        let model = self.model.as_deref();
+        let version = self.version.as_deref();
         Selector::new(model, version, self.category.as_deref())
     }
 
@@ -242,7 +244,8 @@ impl Expected {
     /// Returns a finding unless the scope is the requested one. A further condition in the report
     /// counts as a difference, because it would hide cases.
     pub(crate) fn compare(&self, scope: &Scope, is_same_person: bool) -> Option<Finding> {
-        let (asked, mut own) = (&self.index.names, scope.names());
+        let asked = &self.index.names;
+        let mut own = scope.names();
         own.extend(scope.case.as_deref().map(Name::decision));
         own.extend(scope.model_name());
         let period = self.period.clone().unwrap_or(ALL_TIME);
@@ -266,6 +269,7 @@ impl Expected {
             let problem = format!("this is a report on {scope}, which is not what you requested");
             return Some(other("other-scope", problem));
         }
+
         let problem = "the person has a keyed pseudonym, and nothing shows that it is this one: \
              supply the tenant key, or that pseudonym from a source that you trust";
         let is_unknown = asked.iter().any(|it| !is_met(it));

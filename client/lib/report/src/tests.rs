@@ -61,6 +61,7 @@ fn stored(layout: u32, name: &str) -> String {
         fs::write(file, &page).unwrap();
         return page;
     }
+
     let text = fs::read_to_string(file);
     // A checkout may have other line endings.
     text.unwrap().replace("\r\n", "\n")
@@ -68,7 +69,8 @@ fn stored(layout: u32, name: &str) -> String {
 
 fn verified(page: &str) -> Verification {
     let policy = Policy::parse(&fs::read_to_string(path("reports/policy")).unwrap()).unwrap();
-    let (bundle, options) = (Bundle::parse(page).unwrap(), AuditOptions::default());
+    let bundle = Bundle::parse(page).unwrap();
+    let options = AuditOptions::default();
     verify(page, &bundle, &policy, &Expected::default(), &options).unwrap()
 }
 
@@ -89,8 +91,11 @@ fn stored_reports_of_every_layout_verify() {
 
 #[test]
 fn a_yes_that_rests_on_stated_times_is_not_passed_on_in_silence() {
-    let (old, new) = (stored(1, "period"), stored(2, "period"));
-    let (older, newer) = (verified(&old), verified(&new));
+    let old = stored(1, "period");
+    let new = stored(2, "period");
+    let older = verified(&old);
+    let newer = verified(&new);
+
     // Layout 2 leaves out the case that has only an outcome, and lists violations first.
     let pairs = newer.cases.iter().map(|new| {
         let old = older.cases.iter().find(|old| old.id == new.id).unwrap();
@@ -120,7 +125,8 @@ fn a_yes_that_rests_on_stated_times_is_not_passed_on_in_silence() {
 #[test]
 fn layout_1_cannot_carry_a_scope_or_a_proof_that_it_would_not_check() {
     let bundle = Bundle::parse(&stored(1, "period")).unwrap();
-    let (mut narrowed, mut dated) = (bundle.clone(), bundle);
+    let mut narrowed = bundle.clone();
+    let mut dated = bundle;
     (narrowed.scope.category, dated.events_after) = (Some("loan".to_owned()), Some(0));
     assert!(narrowed.render().is_err() && dated.render().is_err());
 }
@@ -142,13 +148,15 @@ fn the_subject_that_a_page_prints_requests_exactly_its_scope() {
     let mut expected = Expected::default();
     expected.add_subject(&scope.to_subject()).unwrap();
     assert!(expected.compare(&scope, true).is_none());
+
     let changes: [fn(&mut Scope); 3] = [
         |it| it.version = None,
         |it| it.category = None,
         |it| (it.model, it.version) = (None, None),
     ];
     for change in changes {
-        let (mut wider, mut of_wider) = (scope.clone(), Expected::default());
+        let mut wider = scope.clone();
+        let mut of_wider = Expected::default();
         change(&mut wider);
         of_wider.add_subject(&wider.to_subject()).unwrap();
         assert!(expected.compare(&wider, true).is_some(), "{wider}");
@@ -171,6 +179,7 @@ fn an_edited_page_does_not_verify() {
         assert_eq!(codes, ["text-changed"], "{edited}");
         assert_eq!(report.outcome, Outcome::Tampered);
     }
+
     // A layout that this verifier does not know must not excuse an edit.
     let newer = page.replacen("{\"layout\":1,", "{\"layout\":1000,", 1);
     assert_eq!(verified(&newer).report.outcome.exit_code(), 3);
@@ -202,6 +211,7 @@ fn code_of(path: &Path) -> String {
         files.sort();
         return files.iter().map(|file| code_of(file)).collect();
     }
+
     let text = fs::read_to_string(path).unwrap();
     if let Ok(schema) = serde_json::from_str::<Value>(&text) {
         let shared = schema["$defs"].as_object().into_iter().flatten();
@@ -211,6 +221,7 @@ fn code_of(path: &Path) -> String {
         names.sort_unstable();
         return names.join(" ");
     }
+
     let lines = text.lines().take_while(|line| *line != "mod tests {");
     let is_code = |line: &&str| !line.starts_with("//") && !line.starts_with("use ");
     lines.map(str::trim).filter(is_code).collect()
@@ -228,6 +239,7 @@ fn a_timeline_by_itself_has_the_markup_of_a_report_and_escapes_contents() {
     };
     let alone = timeline_html(&of_case("decision:no-decision"));
     assert!(alone.contains("No decision is recorded."), "{alone}");
+
     let alone = timeline_html(&of_case("decision:second"));
     assert!(page.contains(&alone.replace("h2>", "h3>")), "{alone}");
 

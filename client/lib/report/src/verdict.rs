@@ -91,7 +91,8 @@ pub fn verify(
     let entries = Entries::of(bundle);
     let shown = entries.as_ref().ok().map(|entries| &entries.by_seq);
     let needed = shown.and_then(|shown| shown.last_key_value()?.0.size_including());
-    let (note, needed) = (bundle.note.as_bytes(), needed.unwrap_or(TreeSize(1)));
+    let note = bundle.note.as_bytes();
+    let needed = needed.unwrap_or(TreeSize(1));
     let mut signed = verify_checkpoint(note, &changes, &proofs, needed, policy, options);
     let mut findings = [&*signed.findings, &expected.index.replay_findings].concat();
 
@@ -113,16 +114,19 @@ pub fn verify(
         findings.extend(selection.unrelated().map(unrelated));
         findings.extend(compare_page(page, selection, &data));
     }
+
     let trusted = signed.checkpoint.is_some();
     let intact = intact(&findings, trusted);
     let own = shown.into_iter().flat_map(|shown| shown.values());
     let own = own.filter(|entry| entry.tenant == bundle.tenant && !is_register(entry));
-    let (outside, dates) = (&mut signed.outside, own.map(|it| (it.seq, it.time)));
+    let outside = &mut signed.outside;
+    let dates = own.map(|it| (it.seq, it.time));
     check_dates((outside, policy), &signed.note, dates, &mut findings);
     let coverage = selection.as_ref().and_then(|it| coverage::of(it, expected));
     let covered = coverage.as_ref();
     let other_questions = selection.as_ref().map(|it| unmet(it, expected, covered));
     findings.extend(other_questions.unwrap_or_default());
+
     let vouched = vouched(bundle, &signed, expected);
     if let Err(finding) = &vouched {
         findings.push((**finding).clone());
@@ -164,6 +168,7 @@ fn signed_parts(bundle: &Bundle) -> Result<(Vec<Receipt>, OutsideProofs), String
     if bundle.changes.len() > CHANGES_MAX {
         return Err(format!("`changes` has more than {CHANGES_MAX} receipts"));
     }
+
     let changes = bundle.changes.iter();
     let changes = changes.map(|text| Receipt::parse(text.as_bytes()));
     let changes = changes.collect::<Result<_, _>>();
@@ -189,6 +194,7 @@ fn check_listed(selection: &Selection<'_>) -> Result<(), Failure> {
         let problem = "the report counts another name's entries as the person's";
         return Err(Finding::new(Fault::Tampered, "entry-unrelated", "scope", problem).into());
     }
+
     if !is_indexed(&bundle.tenant) {
         return Err(unreadable("the tenant has no cases"));
     }
@@ -210,6 +216,7 @@ fn compare_page(page: &str, selection: &Selection<'_>, data: &str) -> Option<Fin
         let finding = Finding::new(Fault::NotUnderstood, "layout-unknown", "the page", problem);
         return Some(finding.diff(LATEST_LAYOUT, stated));
     }
+
     let rendered = page::render(selection, data);
     if rendered == page {
         return None;
@@ -236,7 +243,8 @@ fn unmet(
     expected: &Expected,
     coverage: Option<&Coverage>,
 ) -> Vec<Finding> {
-    let (bundle, index) = (selection.bundle, &expected.index);
+    let bundle = selection.bundle;
+    let index = &expected.index;
     let other = |code, place, problem| Finding::new(Fault::OtherQuestion, code, place, problem);
     let uncovered = coverage.map(|it| &*it.findings).unwrap_or_default();
     let is_same_person = uncovered.iter().all(|it| it.code != "other-name");
@@ -252,11 +260,13 @@ fn unmet(
             findings.push(finding.diff(quoted(wanted), quoted(found)));
         }
     }
+
     // Later entries can have the same time as the last one covered.
     if let Some(required) = index.until.filter(|time| selection.as_of <= *time) {
         let finding = other("range-not-covered", "range", "the report ends too early");
         findings.push(finding.diff(format_args!("a time after {required}"), selection.as_of));
     }
+
     let uses_models = !bundle.scope.is_period() && !selection.models().is_empty();
     if expected.require_complete && (uses_models || bundle.scope.person.is_some()) {
         let problem = "you require that no entry is missing, but this report cannot rule out later \
@@ -264,6 +274,7 @@ fn unmet(
         let fault = Fault::PolicyNotMet;
         findings.push(Finding::new(fault, "not-complete", "scope", problem));
     }
+
     let mut approvers = bundle.approvers.iter().flatten();
     let foreign = approvers.find(|actor| !expected.approvers.contains(actor));
     if let Some(actor) = foreign.filter(|_| !expected.approvers.is_empty()) {
@@ -303,6 +314,7 @@ fn vouched(
     if tree.is_some() && expected.index.replayed == tree {
         names.push("your own replay of the ledger".to_owned());
     }
+
     if names.is_empty() {
         let problem = "completeness is the operator's word: no checker in the policy has cosigned \
              this index, and you have not replayed the ledger";
@@ -312,6 +324,7 @@ fn vouched(
             problem.to_owned(),
         ));
     }
+
     Ok(format!(
         "the index was recomputed by {}",
         names.join(" and ")
@@ -348,7 +361,8 @@ fn tally(selection: &Selection<'_>) -> String {
     let counts = Rating::ALL.map(|rating| (selection.count(rating), rating.to_string()));
     let counts = counts.map(|(count, name)| format!("{count} {}", name.to_lowercase()));
     let retracted = selection.retractions().map(|it| format!("; {it}"));
-    let (answer, retracted) = (selection.governed(), retracted.unwrap_or_default());
+    let answer = selection.governed();
+    let retracted = retracted.unwrap_or_default();
     format!("{answer} ({}){retracted}", counts.join(", "))
 }
 
@@ -384,8 +398,11 @@ fn statements(
             page::count(stated, "case")
         );
     }
-    let (bundle, count) = (selection.bundle, page::count(selection.cases.len(), "case"));
-    let (tenant, as_of) = (quoted(&bundle.tenant), seconds(selection.as_of));
+
+    let bundle = selection.bundle;
+    let count = page::count(selection.cases.len(), "case");
+    let tenant = quoted(&bundle.tenant);
+    let as_of = seconds(selection.as_of);
     let verdict = |test: &Judgement, reason: &str| match test.verdict {
         Verdict::Proved => Judgement::new(Verdict::Proved, reason),
         _ => Judgement::new(Verdict::NotProved, "see the findings"),

@@ -11,6 +11,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     if remaining.is_empty() {
         return Err(format!("expected {EXPECTED}"));
     }
+
     while !remaining.is_empty() {
         let (digits, rest) = split(remaining, |c| c.is_ascii_digit());
         let (unit, rest) = split(rest, |c| c.is_ascii_alphabetic());
@@ -81,6 +82,7 @@ mod tests {
         ] {
             assert_eq!(parse(text).unwrap(), Duration::from_millis(ms), "{text}");
         }
+
         for text in [
             "",
             "h",

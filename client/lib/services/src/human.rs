@@ -8,7 +8,8 @@ pub struct HumanDuration(pub Duration);
 
 impl fmt::Display for HumanDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (s, us) = (self.0.as_secs(), self.0.subsec_micros());
+        let s = self.0.as_secs();
+        let us = self.0.subsec_micros();
         match s {
             0 if us < 1_000 => write!(f, "{us} us"),
             0 if us < 100_000 => write!(f, "{}.{} ms", us / 1_000, us / 100 % 10),
@@ -49,6 +50,7 @@ mod tests {
         ] {
             assert_eq!(Count(number).to_string(), text);
         }
+
         for (us, text) in [
             (850, "850 us"),
             (12_340, "12.3 ms"),

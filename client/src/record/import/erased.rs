@@ -56,9 +56,11 @@ impl Erasures {
                     next = None;
                     break;
                 }
+
                 newest = newest.max(Some(seq));
                 if let Some(request) = Request::of(&item.entry) {
-                    let (time, mut roles) = (request.time, request.roles);
+                    let time = request.time;
+                    let mut roles = request.roles;
                     if roles.is_empty() {
                         roles.push(KEY_ROLE.to_owned());
                     }
@@ -88,6 +90,7 @@ impl ImportCheck {
         if records.is_empty() {
             return Ok(Vec::new());
         }
+
         self.erasures.refresh(&self.client).await?;
         let mut redacted = Vec::with_capacity(records.len());
         for records in records.chunks_mut(READS_MAX) {
@@ -114,6 +117,7 @@ impl ImportCheck {
         if roles.contains(KEY_ROLE) || !self.case(record).iter().any(is_twin) {
             return Ok(roles);
         }
+
         // Erasures by digest, and those of releases before 0.1.0, leave no request.
         let subject = spell_subject(&record.subject);
         let trail = self.client.trail_or_empty(&subject).await?;
@@ -137,11 +141,14 @@ impl ImportCheck {
         if self.erasures.by_target.is_empty() {
             return BTreeSet::new();
         }
-        let (case, mut persons) = (self.case(record), self.pseudonyms(record));
+
+        let case = self.case(record);
+        let mut persons = self.pseudonyms(record);
         if persons.is_empty() {
             // Erasing a person also erases those records of their decisions that name nobody.
             persons.extend(case.iter().flat_map(SeenRecord::persons).map(str::to_owned));
         }
+
         let occurred = text(&record.record, "occurred").and_then(|it| Micros::parse(it).ok());
         let began = case.iter().find_map(|seen| seen.seq);
         let is_covered = |erased: &&Erased| {
@@ -157,7 +164,8 @@ impl ImportCheck {
 
 /// Returns whether the record had any content with one of these roles.
 fn remove_contents(record: &mut NewRecord, roles: &BTreeSet<String>) -> bool {
-    let (len, is_total) = (record.contents.len(), roles.contains(KEY_ROLE));
+    let len = record.contents.len();
+    let is_total = roles.contains(KEY_ROLE);
     let contents = &mut record.contents;
     contents.retain(|content| !is_total && !roles.contains(&content.role));
     contents.len() < len

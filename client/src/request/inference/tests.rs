@@ -67,10 +67,12 @@ fn every_field_counts_whether_known_or_not() {
                 }
             }
         }
+
         let mut more = request.clone();
         more["next_years_setting"] = json!(1);
         assert_ne!(key(&more.to_string()), original);
     }
+
     // The same text in a different field is a different request.
     let of = |rest: &str| key(&format!(r#"{{"model":"m",{rest}}}"#));
     let keys = [
@@ -106,6 +108,7 @@ fn formatting_and_ignored_fields_do_not_change_the_fingerprint() {
         for name in IGNORED_FIELDS {
             same[name] = json!({"any": 1});
         }
+
         same["cache_control"] = json!({"type": "ephemeral"});
         for path in [
             "/messages/0",
@@ -119,6 +122,7 @@ fn formatting_and_ignored_fields_do_not_change_the_fingerprint() {
         }
         assert_eq!(key(&same.to_string()), original);
     }
+
     // A tool argument with that name is not a cache marker.
     let mut tool = requests()[3].clone();
     tool["tools"][0]["input_schema"]["properties"] = json!({});
@@ -132,6 +136,7 @@ fn the_fields_are_those_that_a_caller_would_fill_in() {
     assert_eq!(derived.fields.temperature, "0.7");
     assert_eq!(derived.fields.top_p, "");
     assert_eq!(derived.fields.hardware_class, "undisclosed");
+
     let parameters = derived.parameters.to_text();
     for part in [
         r#""max_tokens":200"#,
@@ -140,6 +145,7 @@ fn the_fields_are_those_that_a_caller_would_fill_in() {
     ] {
         assert!(parameters.contains(part), "{parameters}");
     }
+
     assert_eq!(
         fields(&requests()[1].to_string()).fields.system_prompt_hash,
         ""

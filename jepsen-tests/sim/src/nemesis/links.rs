@@ -57,6 +57,7 @@ impl Links {
                 }
             }
         }
+
         sim.set_max_message_latency(latency);
         let pairs: BTreeSet<(u64, u64)> = want.keys().chain(self.pairs.keys()).copied().collect();
         for pair in pairs {

@@ -164,6 +164,7 @@ impl Nemesis {
                 machine.damaged = false;
                 self.end_damage(sim, node)?;
             }
+
             let Some(machine) = self.machines.get_mut(&node) else {
                 continue;
             };
@@ -180,6 +181,7 @@ impl Nemesis {
                     let after = self.rng.random_range(RESTART_AFTER_MS);
                     machine.restart_at = Some(at + Duration::from_millis(after));
                 }
+
                 self.stop(sim, node, None);
                 if !again {
                     self.lose(node);
@@ -235,6 +237,7 @@ impl Nemesis {
         let Some(effect) = self.choose(kind) else {
             return Ok(());
         };
+
         tracing::info!(kind = kind.name(), strike = ?effect, "begins");
         let nodes = effect.nodes(&self.machines);
         self.recorder.fault(kind.name(), Step::Start, &nodes);
@@ -244,6 +247,7 @@ impl Nemesis {
                 self.inject(sim, kind, *node)?;
             }
         }
+
         match kind {
             Kind::Power | Kind::PowerAll => self.begin_cut(sim, (kind, number), &nodes),
             Kind::HandOver => self
@@ -253,6 +257,7 @@ impl Nemesis {
             Kind::Calls => self.disturb_calls(true),
             _ => {}
         }
+
         self.active.insert((kind, number), (effect, nodes));
         self.disturb(sim);
         Ok(())
@@ -262,6 +267,7 @@ impl Nemesis {
         let Some((effect, nodes)) = self.active.remove(&(kind, number)) else {
             return Ok(());
         };
+
         tracing::info!(kind = kind.name(), strike = ?effect, "ends");
         if let Some((_, nodes)) = self.cuts.remove(&(kind, number)) {
             // The node did not write enough to trigger the cut, so cut now.
@@ -272,6 +278,7 @@ impl Nemesis {
                 self.heal(sim, kind, *node)?;
             }
         }
+
         if kind == Kind::Calls {
             self.disturb_calls(false);
         }
@@ -282,6 +289,7 @@ impl Nemesis {
             self.active.insert((kind, number), (effect, nodes));
             return Ok(());
         }
+
         self.disturb(sim);
         self.recorder.fault(kind.name(), Step::Stop, &nodes);
         Ok(())
@@ -507,6 +515,7 @@ impl Nemesis {
             let older = machine.lose_folder(peers_informed)?;
             tracing::info!(node, older, "lost its directory");
         }
+
         self.progress.observations.mark_impostor(node);
         self.progress.membership.lose(node);
         self.tally.nodes_lost += 1;
@@ -563,6 +572,7 @@ impl Nemesis {
         let Some(machine) = self.machines.get_mut(&node) else {
             return;
         };
+
         machine.restart_at = None;
         if !held_down && machine.start(sim) {
             self.moved_at = self.now;

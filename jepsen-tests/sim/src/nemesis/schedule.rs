@@ -24,7 +24,8 @@ pub(super) fn schedule(swarm: &Swarm, rng: &mut Rng) -> Vec<(Duration, Action)> 
     let mut actions = Vec::new();
     for kind in &swarm.faults {
         let (every, lasts) = recurrence(*kind);
-        let (mut at, mut number) = (WARM_UP_MS, 0);
+        let mut at = WARM_UP_MS;
+        let mut number = 0;
         loop {
             at += rng.random_range(every.clone()) / swarm.pace;
             let until = at + 1 + rng.random_range(lasts.clone()) / swarm.pace;

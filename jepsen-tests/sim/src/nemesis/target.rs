@@ -102,7 +102,8 @@ impl Nemesis {
             }
             Kind::OneWay => {
                 let two: Vec<u64> = hosts.into_iter().sample(&mut self.rng, 2);
-                let (from, to) = (*two.first()?, *two.last()?);
+                let from = *two.first()?;
+                let to = *two.last()?;
                 let (from, to) = if self.rng.random() {
                     (from, to)
                 } else {

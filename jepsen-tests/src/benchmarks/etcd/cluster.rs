@@ -76,6 +76,7 @@ impl Etcd {
             .map(|socket| Ok(format!("http://{}", socket.local_addr()?)))
             .collect::<anyhow::Result<_>>()?;
         drop(sockets);
+
         let (clients, peers) = urls.split_at(MEMBERS);
         let named = peers.iter().enumerate();
         let all: Vec<String> = named.map(|(at, url)| format!("e{at}={url}")).collect();
@@ -110,6 +111,7 @@ impl Etcd {
                 started => members.push(Member(started.context("cannot start etcd")?)),
             }
         }
+
         let connect = |url: &String| Ok(Endpoint::from_shared(url.clone())?.connect_lazy());
         let mut etcd = Self {
             members,
@@ -154,6 +156,7 @@ impl Etcd {
                     return Ok(at);
                 }
             }
+
             ensure!(
                 started_at.elapsed() < WAIT_TIMEOUT,
                 "timed out waiting for etcd to elect a leader"
@@ -191,7 +194,8 @@ where
 {
     let mut client = tonic::client::Grpc::new(channel.clone());
     client.ready().await?;
-    let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::default());
+    let path = PathAndQuery::from_static(path);
+    let codec = ProstCodec::default();
     let reply = client.unary(Request::new(request), path, codec).await?;
     Ok(reply.into_inner())
 }

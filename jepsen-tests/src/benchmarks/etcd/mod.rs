@@ -56,25 +56,26 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     if arguments.fill > 0 {
         plain = plain.sections("\n[verifier]\npause_s = 86400\n");
     }
+
     let plain = plain.bootstrap().await?;
     let max = arguments.measure.clients.iter().copied().max();
     let value = vec![b'x'; arguments.value_bytes];
     if arguments.watched {
         let programs = arguments.programs.as_deref().or(program.parent());
-        let (programs, interval) = (
-            programs.unwrap_or(Path::new(".")),
-            &arguments.anchor_interval,
-        );
+        let programs = programs.unwrap_or(Path::new("."));
+        let interval = &arguments.anchor_interval;
         let setup = Setup::new(&program).default_timers();
         let mut watched = watched::Watched::start(setup, programs, interval).await?;
         watched.confirm_work().await?;
         let mut pairs = systems::pairs(&plain, &watched, max.unwrap_or(1), &value).await?;
         pairs.retain(|[alone, _]| alone.name.contains(&arguments.only));
         arguments.measure.run(pairs.as_flattened()).await?;
+
         let size = watched.confirm_work().await?;
         println!("the watcher replayed {size} entries, recomputed their index and cosigned them");
         return Ok(());
     }
+
     let records = records::Records::new(&plain)?;
     records.fill(arguments.fill).await?;
     let secured = Setup::new(&program)

@@ -51,6 +51,7 @@ impl RawClient {
         });
         let reply = self.cache.clone().get(request).await?.into_inner();
         self.note_checkpoint(reply.checkpoint);
+
         let outcome = reply.result.and_then(|result| result.outcome);
         let is_hit = matches!(outcome, Some(get_result::Outcome::Hit(_)));
         ensure!(is_hit, "expected a hit, got {outcome:?}");
@@ -74,6 +75,7 @@ impl RawClient {
         let result = reply.result.context("the response has no result")?;
         let is_written = matches!(result.outcome, Some(set_result::Outcome::Written(_)));
         ensure!(is_written, "expected a write, got {:?}", result.outcome);
+
         let acknowledgement = result.recorded.map(|recorded| recorded.acknowledgement());
         ensure!(
             acknowledgement == Some(Acknowledgement::Sealed),

@@ -55,6 +55,7 @@ impl Records {
                 anyhow::Ok(())
             });
         }
+
         while let Some(result) = clients.join_next().await {
             result??;
         }

@@ -44,13 +44,15 @@ pub(super) async fn all(
             pids: etcd.pids(),
         });
     }
+
     for (cluster, get) in [(plain, "Candor get"), (secured, "Candor get, TLS")] {
         let clients = clients(cluster, most)?;
         let pids = pids(cluster)?;
         let first = clients.first().context("there is no client")?;
         store_results(first, value).await?;
         let mut row = |name, call: Arc<dyn Call>| {
-            let (is_baseline, pids) = (false, pids.clone());
+            let is_baseline = false;
+            let pids = pids.clone();
             systems.push(System {
                 name,
                 is_baseline,
@@ -58,6 +60,7 @@ pub(super) async fn all(
                 pids,
             });
         };
+
         // Like one program whose tasks share a client, as etcd's tasks share connections.
         row(get, Arc::new(Gets(vec![first.clone()])));
         if std::ptr::eq(cluster, plain) {

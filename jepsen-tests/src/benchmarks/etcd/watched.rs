@@ -76,7 +76,8 @@ impl Watched {
     ) -> anyhow::Result<Self> {
         let setup = setup.principal("_anchor", "anchor", &[Right::Anchor, Right::AuditAll]);
         let cluster = setup.bootstrap().await?;
-        let (directory, root) = (std::path::absolute(programs)?, cluster.root());
+        let directory = std::path::absolute(programs)?;
+        let root = cluster.root();
         let programs = Programs { directory, root };
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
 
@@ -89,6 +90,7 @@ impl Watched {
             .replace("service-a.token", "anchor.token")
             .replace("checkpoint.note", "anchor-checkpoint.note");
         fs::write(root.join("anchor-client.toml"), client)?;
+
         let config = format!(
             "client = \"anchor-client.toml\"\nstate = \"anchor-state\"\n\
              [heads]\nkey = \"head.key\"\ninterval = \"{interval}\"\n\
@@ -97,6 +99,7 @@ impl Watched {
              [index]\nenabled = true\ninterval = \"{interval}\"\n"
         );
         fs::write(root.join("anchor.toml"), config)?;
+
         let policy = programs.output("candor anchor policy --trust policy")?;
         fs::write(root.join("watcher-policy"), policy)?;
 

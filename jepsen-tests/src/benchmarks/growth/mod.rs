@@ -63,6 +63,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     if let Some(dir) = &arguments.dir {
         setup = setup.temp_dir_in(dir);
     }
+
     let mut cluster = setup.bootstrap().await?;
     let load_plan = LoadPlan {
         duration: Duration::from_mins(arguments.minutes),
@@ -83,6 +84,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     })?;
     print(&cluster, &load_plan, &grown)?;
     println!("\n`decide` only, on node 1's state:");
+
     let (_, _, fold) = state::open_all(&cluster.folder(1), &state)?;
     state::latencies(&fold, grown.subjects, |number| {
         Ok(fields(&new_name(number))
@@ -122,6 +124,7 @@ fn print(cluster: &Cluster, load_plan: &LoadPlan, grown: &Report) -> anyhow::Res
             state / grown.subjects.max(1)
         );
     }
+
     println!(
         "| time until a killed node is ready again | {:.1?} |",
         grown.started
@@ -133,6 +136,7 @@ fn print(cluster: &Cluster, load_plan: &LoadPlan, grown: &Report) -> anyhow::Res
             latency.p50, latency.p99
         );
     }
+
     println!(
         "| acknowledged and present | {} entries, one per request, plus {} from retried \
              gets; {} from requests without a response, {} internal; {} in total |",

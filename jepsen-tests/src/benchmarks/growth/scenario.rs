@@ -76,14 +76,17 @@ pub(super) async fn grow(cluster: &mut Cluster, load_plan: &LoadPlan) -> anyhow:
         })
         .collect::<anyhow::Result<_>>()?;
     lead(cluster, FIRST).await?;
+
     let mut run = Run::begin(cluster, load_plan, &clients, FIRST).await?;
 
     // 1. Run the load until the ledger is large enough.
     let mark = load_plan.entries * MARK_PERCENT / 100;
     run.grow(Duration::ZERO, mark).await?;
-    let (sample_count, before) = (run.samples.count(), run.usage(0, |_| true));
+    let sample_count = run.samples.count();
+    let before = run.usage(0, |_| true);
     run.grow(load_plan.duration, load_plan.entries).await?;
-    let (sustained, counts) = (run.samples.elapsed(), run.load.work().counts());
+    let sustained = run.samples.elapsed();
+    let counts = run.load.work().counts();
     let nodes = run.usage(0, |_| true);
     let later = run.usage(sample_count, |_| true);
     let purges = run.check_log(&nodes, 0).await?;
@@ -99,6 +102,7 @@ pub(super) async fn grow(cluster: &mut Cluster, load_plan: &LoadPlan) -> anyhow:
         ..
     } = run;
     acknowledged.extend(load.finish().await?);
+
     let entries = cluster.status(FIRST).await?.ledger_size;
 
     // 2. Kill and restart a node, then measure single gets.
@@ -181,6 +185,7 @@ async fn lookups(
         };
         acknowledged.extend(missed.entry.request_id);
     }
+
     took.sort_unstable();
     let [p50, p99] = [50, 99].map(|percent| percentile(&took, percent));
     Ok(Latency { p50, p99 })

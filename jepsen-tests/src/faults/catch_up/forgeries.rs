@@ -55,6 +55,7 @@ impl Forgeries {
             stale / FILE < full_files,
             "a ledger of {size} entries has too few files: raise `--entries`"
         );
+
         let folders = FORGERS.map(folder);
         let [one, two, three] = &folders;
         let mut patches = Vec::new();
@@ -109,6 +110,7 @@ impl Patch {
         if truncates {
             file.set_len(at + u64::try_from(bytes.len())?)?;
         }
+
         let path = path.to_owned();
         Ok(Self {
             path,
@@ -135,10 +137,12 @@ fn change_entry(folder: &Path, first: u64, patches: &mut Vec<Patch>) -> anyhow::
         let bytes = offsets.get(at..).and_then(<[u8]>::first_chunk);
         Ok(u64::from_le_bytes(*bytes.context("missing offset")?))
     };
-    let (start, end) = (end_of(FORGED_INDEX - 1)?, end_of(FORGED_INDEX)? - 1);
+    let start = end_of(FORGED_INDEX - 1)?;
+    let end = end_of(FORGED_INDEX)? - 1;
     let lines = lines(folder, first);
     let mut entry = vec![0; usize::try_from(end - start)?];
     open(&lines)?.read_exact_at(&mut entry, start)?;
+
     let byte = entry
         .get_mut(40)
         .context("the entry is shorter than 41 bytes")?;
@@ -169,6 +173,7 @@ fn put_older(folder: &Path, first: u64, patches: &mut Vec<Patch>) -> anyhow::Res
     ] {
         patches.push(Patch::make(&to, 0, &fs::read(from)?, true)?);
     }
+
     for level in 0..LEVELS {
         let bytes = (FILE >> level) * HASH;
         let mut hashes = vec![0; usize::try_from(bytes)?];

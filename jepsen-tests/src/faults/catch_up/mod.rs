@@ -93,19 +93,22 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     run.grow(Duration::ZERO, plan.absent_after).await?;
     let (away_at, away_index) = run.kill_absent().await?;
     run.grow(load_plan.duration, load_plan.entries).await?;
-    let (sustained, counts) = (run.samples.elapsed(), run.load.work().counts());
+    let sustained = run.samples.elapsed();
+    let counts = run.load.work().counts();
     let others = |node: u64| node != ABSENT;
     let entries = run.cluster.status(HONEST).await?.ledger_size;
     let nodes = run.usage(0, others);
     let purges = run.check_log(&nodes, away_index).await?;
 
     // 2. Restart it and add a new node. Both try the three forgers first.
-    let (phase, folder) = (run.samples.count(), |node| run.cluster.folder(node));
+    let phase = run.samples.count();
+    let folder = |node| run.cluster.folder(node);
     let forgeries = Forgeries::plant(folder, away_at, entries)?;
     run.load.work().set_pace(LIGHT_LOAD);
     run.elect_honest_node().await?;
     println!("restarting node {ABSENT}, down since entry {away_at}");
     run.cluster.spawn(ABSENT)?;
+
     let returned = run.catches_up(ABSENT, away_at, plan.kills).await?;
     run.check_forgeries_logged(ABSENT)?;
     run.wait_for_all_nodes().await?;
@@ -114,6 +117,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     println!("node {joining} joins");
     run.cluster.start(joining).await?;
     run.cluster.add_learner(joining).await?;
+
     let joined = run.catches_up(joining, 0, plan.kills).await?;
     run.check_forgeries_logged(joining)?;
     run.wait_for_all_nodes().await?;
@@ -130,12 +134,14 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     } = run;
     let counts_in_all = load.work().counts();
     acknowledged.extend(load.finish().await?);
+
     let descriptions = forgeries.descriptions.clone();
     forgeries.undo()?;
     for forger in FORGERS {
         cluster.stop(forger).await?;
         cluster.start_within(forger, load_plan.timeout).await?;
     }
+
     cluster.settle().await?;
     let ledgers = cluster.compare_ledgers()?;
     let ledger = cluster.folder(joining).join("ledger");

@@ -79,7 +79,8 @@ impl Run<'_> {
             base,
             ..CaughtUp::default()
         };
-        let (mut tip, mut printed_at) = (None, Instant::now());
+        let mut tip = None;
+        let mut printed_at = Instant::now();
         loop {
             ensure!(
                 started_at.elapsed() < self.load_plan.timeout,
@@ -118,6 +119,7 @@ impl Run<'_> {
             tip = self.tip(status.as_ref()).await.or(tip);
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+
         caught.ready = started_at.elapsed();
         caught.needed_bytes = self.ledger_bytes(node).saturating_sub(bytes_before);
         let text = self.cluster.log_text(node);
@@ -149,6 +151,7 @@ impl Run<'_> {
         if !due || percent >= TOO_LATE_PERCENT {
             return Ok(());
         }
+
         let leader = self.cluster.leader().await?;
         let Ok(status) = self.cluster.status(caught.node).await else {
             return Ok(());
@@ -156,9 +159,11 @@ impl Run<'_> {
         let Some(at) = status.catch_up.filter(|at| !at.installing) else {
             return Ok(());
         };
+
         self.cluster.kill(leader)?;
         self.cluster.spawn(leader)?;
-        let (done, total) = (at.entries_done, at.entries_total);
+        let done = at.entries_done;
+        let total = at.entries_total;
         println!(
             "  killed and restarted the leader, node {leader}: node {} has {done} of {total}",
             caught.node
@@ -228,12 +233,14 @@ impl CaughtUp {
             "only {} leaders could be killed in the middle of the fetch of node {node}: {self:?}",
             self.kills.len()
         );
+
         let again = self.begun_at.iter().skip(1);
         if let Some(from) = again.min()
             && self.kills.first().is_some_and(|kill| *from < kill.done)
         {
             bail!("node {node} restarted its fetch at {from}: {self:?}");
         }
+
         // Nothing may be fetched twice. Allow a page per forgery and leader, and for data that the
         // peers have dropped.
         let max = self.needed_bytes + self.needed_bytes / 50 + (8 << 20);

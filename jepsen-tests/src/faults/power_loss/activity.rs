@@ -91,6 +91,7 @@ impl Kind {
         let Some((_, name)) = name.split_once('/') else {
             return false;
         };
+
         match self {
             Self::Purge => name.starts_with("raft/") || name == "snapshot",
             Self::Install => ["incoming/", "ledger/", "raft/", "marker"]
@@ -165,6 +166,7 @@ impl Activity {
             leave_behind(cluster, absent, loads).await?;
             cluster.spawn(absent)?;
         }
+
         self.folders = watched.iter().map(|node| cluster.folder(*node)).collect();
         self.before = self.scan_all();
         Ok(())
@@ -307,6 +309,7 @@ async fn leave_behind(
             if purged.is_ok_and(|index| index > last) {
                 break;
             }
+
             ensure!(
                 Instant::now() < deadline,
                 "node {node} did not purge its log"

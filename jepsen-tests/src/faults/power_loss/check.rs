@@ -86,6 +86,7 @@ impl<'p> Checker<'p> {
         for node in cluster.nodes() {
             self.settled.compare_state(cluster, node)?;
         }
+
         self.settled.find_acknowledged()?;
         Ok(Checked {
             acknowledged: self.settled.acknowledged.len(),
@@ -100,6 +101,7 @@ impl<'p> Checker<'p> {
         let Some(replay) = self.replay else {
             return Ok(());
         };
+
         let report = replay.finish();
         ensure!(
             report.outcome == Outcome::Proved,
@@ -118,6 +120,7 @@ impl<'p> Checker<'p> {
             let size: u64 = name.to_string_lossy().parse()?;
             notes.insert(size, fs::read(folder.join(&name))?);
         }
+
         for (size, note) in &self.notes {
             let now = notes.get(size);
             let now = now.with_context(|| format!("the checkpoint of size {size} was lost"))?;
@@ -132,6 +135,7 @@ impl<'p> Checker<'p> {
         let Some(replay) = &mut self.replay else {
             return Ok(());
         };
+
         let newest = self.notes.keys().next_back().copied().unwrap_or(0);
         let until = usize::try_from(newest)?;
         for line in self.settled.lines.iter().take(until).skip(self.replayed) {
@@ -192,6 +196,7 @@ impl SettledLedger {
         if let Some(seq) = fork {
             bail!("fork: entry {seq} was settled before the cut and has changed");
         }
+
         for line in lines.iter().skip(self.lines.len()) {
             let entry = Entry::parse(line)?;
             let changes = evolve(&self.state, &entry, line)?;

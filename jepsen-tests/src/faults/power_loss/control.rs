@@ -29,6 +29,7 @@ impl Controls {
             file.write_all(&bytes(number))?;
             file.sync_all()?;
         }
+
         File::open(root)?.sync_all()?;
         Ok(Self {
             number,

@@ -154,6 +154,7 @@ impl Test {
                 let audits = number % AUDIT_EVERY == 0 || number + 1 == plan.cuts;
                 checker = Checker::new(policy, base.settled.clone(), audits);
             }
+
             let cut = self.cut(number, &clients, &mut checker).await;
             let mut cut = cut.with_context(|| format!("cut {number}"))?;
             cut.took = started_at.elapsed();
@@ -169,13 +170,15 @@ impl Test {
         checker: &mut Checker<'_>,
     ) -> anyhow::Result<Cut> {
         // 1. Run load until the activity is observed.
-        let (cluster, rng) = (&mut self.cluster, &mut self.rng);
+        let cluster = &mut self.cluster;
+        let rng = &mut self.rng;
         let mut activity = Activity::choose(self.kind, rng);
         let mut loads = vec![workload::start(&format!("cut {number}"), clients, 4)];
         if let Some((workers, task)) = activity.other_work() {
             let name = format!("{OTHER} {number}");
             loads.push(workload::start_with(&name, clients, workers, task));
         }
+
         activity.prepare(cluster, rng, &mut loads).await?;
         let controls = Controls::sync(self.disk.path(), number)?;
         let freezer = Freezer::of(&self.cluster)?;
@@ -191,6 +194,7 @@ impl Test {
         self.cluster.kill_all()?;
         let before = self.scan()?;
         self.disk.switch(image)?;
+
         let left = self.scan()?;
         let controls = controls.inspect(self.disk.path());
         ensure!(
@@ -205,6 +209,7 @@ impl Test {
         for load in &mut loads {
             load.wait_for(AFTERWARDS).await?;
         }
+
         for load in loads {
             acknowledged.extend(load.finish().await?);
         }
@@ -235,6 +240,7 @@ impl Test {
             let at = self.rng.random_range(0..sets.len());
             names.extend(sets.get(at).map(|name| (*name).clone()));
         }
+
         for (name, response) in names.iter().zip(get_all(client, &names).await?) {
             let Lookup::Hit(verified) = response else {
                 anyhow::bail!("the value of `{name}` was lost")
@@ -291,6 +297,7 @@ impl Test {
             if left == 0 {
                 break;
             }
+
             let count = left.min(GROW_BY);
             let names: Vec<String> = (0..count).map(|at| format!("grow {call}/{at}")).collect();
             for (name, response) in names.iter().zip(get_all(client, &names).await?) {
@@ -301,10 +308,12 @@ impl Test {
                     .entry
                     .request_id
                     .context("a miss has no request ID")?;
-                let (kind, name) = (RequestKind::Miss, name.clone());
+                let kind = RequestKind::Miss;
+                let name = name.clone();
                 acknowledged.push(Acknowledged { id, kind, name });
             }
         }
+
         self.cluster.settle().await?;
         self.cluster.stop_all().await?;
         let settled = SettledLedger::of(self.cluster.lines(1)?, acknowledged)?;

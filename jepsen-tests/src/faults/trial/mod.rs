@@ -151,6 +151,7 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Report> {
         Some(disk) => setup.folders_in(disk.path()),
         None => setup,
     };
+
     // Reserve a host for the node that joins.
     let network = plan
         .has(FaultClass::Network)
@@ -219,6 +220,7 @@ async fn drive(
         left: BTreeMap::new(),
     };
     nemesis.run(&schedule).await?;
+
     let left = std::mem::take(&mut nemesis.left);
     drop(nemesis);
     let healed_ns = u64::try_from(origin.elapsed().as_nanos())?;
@@ -226,6 +228,7 @@ async fn drive(
     if plan.bounds == Bounds::RELAXED {
         wait_for_responses(&recorder, plan.min_ok, healed_ns).await?;
     }
+
     clients.finish().await?;
     let leader_changes = observer.finish().await?;
 
@@ -237,6 +240,7 @@ async fn drive(
     let size = usize::try_from(size)?;
     wait_for_identical_ledgers(cluster).await?;
     cluster.check_no_panics()?;
+
     let recording = recorder.finish();
     // Truncate, because a ledger that is idle for long enough seals itself.
     let of_node = |node| {
@@ -263,7 +267,8 @@ async fn wait_for_responses(
     min_ok: u64,
     healed_ns: u64,
 ) -> anyhow::Result<()> {
-    let (mut fewest, mut progress_at) = (u64::MAX, Instant::now());
+    let mut fewest = u64::MAX;
+    let mut progress_at = Instant::now();
     while progress_at.elapsed() < WAIT_TIMEOUT {
         let missing = missing_responses(&recorder.operations()?, min_ok, healed_ns)?;
         if missing == 0 {
@@ -330,6 +335,7 @@ impl Plan {
             each.collect::<BTreeMap<String, u64>>()
         };
         let kinds = F::ALL.map(F::as_str);
+
         // With fewer than five nodes, two that are down can block all clients. In a short run, a
         // fault may be very brief or find no target.
         let is_long = self.faults >= LONG;
@@ -342,6 +348,7 @@ impl Plan {
             // One-off faults are deferred until possible, and may be very brief.
             faults.extend(of(&["corrupt", "join", "leave", "wipe"], 0));
         }
+
         if self.has(FaultClass::Machines) && is_long {
             faults.extend(of(&["clock", "disk-slow", "restart"], serves));
             faults.extend(of(&["disk-error"], 0));
@@ -350,6 +357,7 @@ impl Plan {
             // Hardly any request succeeds during a power cut, so only require that it happened.
             faults.extend(of(&["power", "power-one"], 0));
         }
+
         check::Plan {
             seed: self.seed,
             nodes: members,

@@ -89,11 +89,13 @@ impl Nemesis<'_> {
                 self.deferred.push(*action);
             }
         }
+
         let until = Instant::now() + END_TIMEOUT;
         while !self.deferred.is_empty() || !self.active.is_empty() || self.changes.is_busy() {
             if self.deferred.is_empty() && self.heal_all()? {
                 self.cluster.start_all().await?;
             }
+
             ensure!(
                 Instant::now() < until,
                 "faults did not end: {:?}, {:?}; membership change pending: {}",
@@ -104,6 +106,7 @@ impl Nemesis<'_> {
             self.poll().await?;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+
         self.cluster.start_all().await?;
         if let Some(disk) = &self.disk {
             ensure!(disk.faults()? == 0, "the copied file system is broken");
@@ -123,6 +126,7 @@ impl Nemesis<'_> {
             }
             self.recorder.fault(name.name(), Step::Stop, &[node]);
         }
+
         let damaged = self.active.iter().find_map(|(at, effect)| match effect {
             Effect::Damaged(node, passes) => Some((*at, *node, *passes)),
             _ => None,
@@ -141,6 +145,7 @@ impl Nemesis<'_> {
             self.active.remove(&at);
             self.recorder.fault(at.0.name(), Step::Stop, &[node]);
         }
+
         let starting = self.active.iter().find_map(|(at, effect)| match effect {
             Effect::Starting(nodes) => Some((*at, nodes.clone())),
             _ => None,
@@ -151,6 +156,7 @@ impl Nemesis<'_> {
             self.active.remove(&at);
             self.recorder.fault(at.0.name(), Step::Stop, &nodes);
         }
+
         for action in std::mem::take(&mut self.deferred) {
             if !self.perform(action).await? {
                 self.deferred.push(action);
@@ -190,6 +196,7 @@ impl Nemesis<'_> {
                 if down || self.has_damage() || self.changes.is_busy() {
                     return Ok(false);
                 }
+
                 let Some(node) = self.choose() else {
                     return Ok(false);
                 };
@@ -218,6 +225,7 @@ impl Nemesis<'_> {
             self.disturb();
             return Ok(true);
         }
+
         if matches!(kind, Kind::Corrupt | Kind::Power) && self.has_damage() {
             return Ok(false);
         }
@@ -226,6 +234,7 @@ impl Nemesis<'_> {
             self.active.insert((kind, number), Effect::Starting(nodes));
             return Ok(true);
         }
+
         let chosen = if kind == Kind::Restart {
             let at = usize::try_from(number)?;
             self.free().get(at).copied()
@@ -236,6 +245,7 @@ impl Nemesis<'_> {
             // Defer a one-off fault; the others recur anyway.
             return Ok(kind != Kind::Corrupt);
         };
+
         // The first fault of a kind is deferred until it is possible; later ones are skipped.
         match kind {
             Kind::Kill | Kind::Pause if !self.can_spare_one() && self.should_skip() => {
@@ -248,6 +258,7 @@ impl Nemesis<'_> {
             }
             _ => {}
         }
+
         let mut passes = 0;
         if kind == Kind::Corrupt {
             match passes_of(self.cluster, node).await {
@@ -255,6 +266,7 @@ impl Nemesis<'_> {
                 _ => return Ok(false),
             }
         }
+
         self.recorder.fault(kind.name(), Step::Start, &[node]);
         let effect = match kind {
             Kind::Corrupt => Effect::Damaged(node, passes),
@@ -268,6 +280,7 @@ impl Nemesis<'_> {
         if !matches!(kind, Kind::Clock | Kind::DiskSlow | Kind::Pause) {
             self.end_slow_disk(node);
         }
+
         Ok(match kind {
             Kind::Clock => {
                 let far = self.rng.random();
@@ -317,6 +330,7 @@ impl Nemesis<'_> {
             };
             ensure!(code == Some(0), "node {node} did not stop cleanly: {log}");
         }
+
         let nodes = effect.nodes();
         match effect {
             Effect::Damaged(..) | Effect::Starting(_) => {
@@ -358,6 +372,7 @@ impl Nemesis<'_> {
                 );
                 return Ok(true);
             }
+
             if syncs.is_none() {
                 return Ok(false);
             }
@@ -376,6 +391,7 @@ impl Nemesis<'_> {
                     .map(|it| folder.join(it)),
             );
         }
+
         let at = self.rng.random_range(0..files.len().max(1));
         let Some(file) = files.get(at) else {
             return Ok(false);
@@ -398,6 +414,7 @@ impl Nemesis<'_> {
         let Some(network) = &self.network else {
             return;
         };
+
         let mut all: BTreeMap<(u64, u64), Link> = BTreeMap::new();
         for effect in self.active.values() {
             if let Effect::Links(_, links) = effect {

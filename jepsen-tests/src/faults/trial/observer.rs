@@ -78,6 +78,7 @@ impl Poller {
             {
                 self.leaders.saw(status.term, self.node);
             }
+
             // A node that is down or paused serves no checkpoint.
             let note = tokio::time::timeout(PROBE_TIMEOUT, self.note()).await;
             if let Ok(Ok(note)) = note {

@@ -149,7 +149,8 @@ pub(super) fn schedule(
         .chain(of_the_network)
         .chain(of_machines);
     for Recurrence { kind, every, lasts } in recurrences {
-        let (mut at, mut number) = (WARM_UP_MS, 0);
+        let mut at = WARM_UP_MS;
+        let mut number = 0;
         loop {
             at += rng.random_range(every.clone());
             let until = at + rng.random_range(lasts.clone());
@@ -163,6 +164,7 @@ pub(super) fn schedule(
             at = at.max(until.saturating_sub(every.start));
         }
     }
+
     let mut at = WARM_UP_MS;
     loop {
         at += rng.random_range(TRANSFER_EVERY_MS);
@@ -171,6 +173,7 @@ pub(super) fn schedule(
         }
         actions.push((at, Action::Transfer));
     }
+
     actions.push((WARM_UP_MS, Action::Begin(Kind::Away, 0)));
     actions.push((end_ms * 45 / 100, Action::End(Kind::Away, 0)));
     let mut at_percent =
@@ -190,6 +193,7 @@ pub(super) fn schedule(
             actions.push((at + each / 2, Action::End(Kind::Restart, number)));
         }
     }
+
     if has(FaultClass::Power) {
         actions.push((at_percent(60, 80), Action::Begin(Kind::Power, 0)));
         for (number, from) in [(0, 20), (1, 54)] {
@@ -198,6 +202,7 @@ pub(super) fn schedule(
             actions.push((at + OUTAGE_MS, Action::End(Kind::PowerOne, number)));
         }
     }
+
     actions.sort_unstable();
     let actions = actions.into_iter();
     actions

@@ -78,7 +78,8 @@ mod tests {
             twice: 50,
             ..Link::default()
         };
-        let (mut lost, mut twice) = (0, 0);
+        let mut lost = 0;
+        let mut twice = 0;
         for _ in 0..10_000 {
             let arrivals = link.arrivals(&mut rng);
             lost += u32::from(arrivals[0].is_none());
@@ -87,6 +88,7 @@ mod tests {
                 assert!((20..=25).contains(&late.as_millis()), "{late:?}");
             }
         }
+
         assert!((900..1_100).contains(&lost), "{lost} lost");
         assert!((4_300..4_700).contains(&twice), "{twice} duplicated");
         assert_eq!(Link::CUT.arrivals(&mut rng), [None, None]);

@@ -72,6 +72,7 @@ impl Network {
         fs::create_dir_all(NAMES)?;
         run("mount", &["-t", "tmpfs", "none", NAMES], &[])?;
         run("ip", &["link", "set", "lo", "up"], &[])?;
+
         let mut devices = vec![(CLIENTS, device(None)?)];
         for node in 1..=nodes {
             let name = name(node);
@@ -79,6 +80,7 @@ impl Network {
             run("ip", &["-n", &name, "link", "set", "lo", "up"], &[])?;
             devices.push((node, device(Some(node))?));
         }
+
         for (host, _) in &devices {
             let namespace = name(*host);
             let within: &[&str] = if *host == CLIENTS {
@@ -94,6 +96,7 @@ impl Network {
                 run("ip", &[within, arguments].concat(), &[])?;
             }
         }
+
         let devices = devices
             .into_iter()
             .map(|(host, device)| Ok((host, AsyncDevice::new(device)?)))

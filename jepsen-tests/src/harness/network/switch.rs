@@ -90,6 +90,7 @@ impl Switch {
         let Some(device) = self.devices.get(&from) else {
             return;
         };
+
         let mut bytes = vec![0; PACKET_MAX];
         while let Ok(len) = device.recv(&mut bytes).await {
             let packet = bytes.get(..len).unwrap_or_default();
@@ -98,6 +99,7 @@ impl Switch {
             let Some(to) = to.filter(|to| is_ours && self.devices.contains_key(to)) else {
                 continue;
             };
+
             let arrivals = lock(&self.links).arrivals(from, to);
             let [first, second] = arrivals.map(|late| u64::from(late.is_some()));
             self.arrived.fetch_add(first, Ordering::Relaxed);
@@ -107,7 +109,8 @@ impl Switch {
                 if late.is_zero() {
                     self.deliver(to, packet).await;
                 } else {
-                    let (switch, packet) = (Arc::clone(&self), packet.to_vec());
+                    let switch = Arc::clone(&self);
+                    let packet = packet.to_vec();
                     tokio::spawn(async move {
                         tokio::time::sleep(late).await;
                         switch.deliver(to, &packet).await;

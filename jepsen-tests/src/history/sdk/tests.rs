@@ -37,7 +37,8 @@ fn id() -> RequestId {
 /// Returns every possible error, with its expected class for a change and for a lookup.
 #[expect(clippy::too_many_lines, reason = "a list")]
 fn errors() -> Vec<(Error, &'static str, &'static str)> {
-    let (fail, info) = ("fail", "info");
+    let fail = "fail";
+    let info = "info";
     let text = || "text".to_owned();
     let rejected = |code: &str| Error::Rejected {
         code: code.to_owned(),
@@ -217,7 +218,9 @@ fn every_response_refers_to_the_entry_that_backs_it() {
         expires: Micros(17),
         recorded: write.clone(),
     };
-    let (version, renewed, expires_us) = (3, true, 17);
+    let version = 3;
+    let renewed = true;
+    let expires_us = 17;
     let written = OpResult::Written {
         version,
         renewed,
@@ -226,6 +229,7 @@ fn every_response_refers_to_the_entry_that_backs_it() {
     let actual = response(Completion::of_set("acme", Ok(attested)), F::Set);
     assert_eq!(actual, own(written));
     assert!(actual.request.is_some());
+
     let revoked = || Revoked {
         version,
         output_hash: [7; 32],
@@ -233,16 +237,19 @@ fn every_response_refers_to_the_entry_that_backs_it() {
     };
     let actual = response(Completion::of_revoke("acme", Ok(revoked())), F::Revoke);
     assert_eq!(actual, own(OpResult::Revoked { version }));
+
     let actual = response(
         Completion::of_reinstate("acme", Ok(revoked())),
         F::Reinstate,
     );
     assert_eq!(actual, own(OpResult::Reinstated { version }));
+
     let actual = response(
         Completion::of_supersede("acme", Ok(write.clone())),
         F::Supersede,
     );
     assert_eq!(actual, own(OpResult::Superseded));
+
     let actual = response(Completion::of_attest("acme", Ok(write.clone())), F::Attest);
     assert_eq!(actual, own(OpResult::Attested));
     let actual = response(
@@ -299,6 +306,7 @@ fn a_lookup_refers_to_its_own_entry() {
     let Body::ReadMiss(miss) = &entry.body else {
         panic!("{entry:?}")
     };
+
     let missed = Missed {
         seq: entry.seq,
         reason: miss.reason.clone(),
@@ -309,6 +317,7 @@ fn a_lookup_refers_to_its_own_entry() {
     let OpResult::Missed(Miss::Superseded(by)) = &actual.result else {
         panic!("{actual:?}")
     };
+
     assert!(
         by.strip_prefix("acme/").is_some_and(|hex| hex.len() == 64),
         "{by}"

@@ -223,6 +223,7 @@ impl MockCluster {
         for (_, line) in &decision.entries {
             self.append(line.clone());
         }
+
         if let Some(seal) = &decision.seal {
             let text = self.checkpoint_text(seal.size.0, seal.time);
             self.notes.insert(seal.size.0, self.keys.sign(&text, 2));
@@ -296,6 +297,7 @@ impl MockCluster {
             }),
         };
         self.append(seal.encode());
+
         let text = self.checkpoint_text(self.size(), self.now);
         self.notes.insert(self.size(), self.keys.sign(&text, 2));
         at
@@ -340,6 +342,7 @@ impl MockCluster {
                 frontier.push(leaf);
                 continue;
             }
+
             let tenant = Entry::parse(line).unwrap().tenant;
             let item = if tenant.is_empty() || tenant == TENANT {
                 audit_v1::range_item::Item::Entry(line.clone().into())
@@ -348,6 +351,7 @@ impl MockCluster {
             };
             items.push(audit_v1::RangeItem { item: Some(item) });
         }
+
         let bytes = |hash: &NodeHash| hash.0.to_vec().into();
         audit_v1::ListRangeResponse {
             items,
@@ -363,6 +367,7 @@ impl MockCluster {
                 ..CheckpointProof::default()
             };
         }
+
         CheckpointProof {
             size,
             note: self.notes[&size].clone().into(),
@@ -372,7 +377,8 @@ impl MockCluster {
 
     /// Returns the consistency proof between two sizes, in either order, if this ledger has both.
     pub fn consistency(&self, one: u64, other: u64) -> Vec<bytes::Bytes> {
-        let (old, new) = (one.min(other), one.max(other));
+        let old = one.min(other);
+        let new = one.max(other);
         if old == 0 || new > self.size() {
             return Vec::new();
         }

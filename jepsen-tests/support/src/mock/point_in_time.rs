@@ -43,6 +43,7 @@ impl MockCluster {
             }),
         };
         self.enter("get_as_of", Some(&request))?;
+
         let read = match self.request(request) {
             Outcome::PastRead(read) => read,
             other => return Err(self.not_admitted(&other)),

@@ -100,6 +100,7 @@ impl MockCluster {
         if self.notes.contains_key(&known) && young(self, known) {
             return Some(known);
         }
+
         let newest = self.sealed_size();
         if young(self, newest) {
             return Some(newest);
@@ -143,6 +144,7 @@ impl MockCluster {
             }),
         };
         self.enter("get", Some(&request))?;
+
         let subject = Subject::Fingerprint(fingerprint);
         let wait = get.wait_for() == Acknowledgement::Sealed;
         let mut response = match self.request(request) {
@@ -277,6 +279,7 @@ impl MockCluster {
             other => return Err(self.not_admitted(&other)),
         };
         self.enter(&format!("{method} decided"), None)?;
+
         let sealed = wait_for != Acknowledgement::Committed && self.seals;
         let size = if !sealed {
             0
@@ -319,6 +322,7 @@ impl MockCluster {
             entries.push(self.proof(seq, size));
             next = self.entry(seq).subject_prev.map(|seq| seq.0);
         }
+
         let mut response = audit::ListLifecycleResponse {
             subject: subject.to_string(),
             entries,
@@ -411,6 +415,7 @@ fn refused_of(answer: Answer) -> audit::Refused {
     let Answer::Refused { state, refusal } = answer else {
         panic!("no refusal: {answer:?}")
     };
+
     let state = match state {
         State::Absent => audit::ResultState::Absent,
         State::Active => audit::ResultState::Active,
@@ -452,6 +457,7 @@ impl CacheService for Node {
         let mut cluster = lock(&self.0);
         cluster.lookups += 1;
         let batch = rpc.into_inner();
+
         // Apply all items first, then read them against one checkpoint. `known` is 0 so that the
         // note is included.
         cluster.seal();
@@ -606,7 +612,8 @@ impl CacheService for Node {
             name: model.name,
             version: model.version,
         };
-        let (from, to) = (rpc.from.unwrap(), rpc.to.unwrap());
+        let from = rpc.from.unwrap();
+        let to = rpc.to.unwrap();
         let supersede = rules::ModelSupersede {
             from: model(from.clone()),
             to: model(to.clone()),
@@ -728,6 +735,7 @@ impl AuditService for Node {
         if checkpoint.is_none() {
             return Err(cluster.refused(ErrorCode::NotSealed));
         }
+
         Ok(Response::new(audit::GetReceiptResponse {
             proof: Some(proof),
             checkpoint,
@@ -770,6 +778,7 @@ impl AuditService for Node {
             lie(&mut cluster, &mut checkpoint);
             cluster.lie_checkpoint = Some(lie);
         }
+
         Ok(Response::new(audit::GetCheckpointResponse {
             checkpoint: Some(checkpoint),
         }))

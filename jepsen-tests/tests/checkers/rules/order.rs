@@ -127,6 +127,7 @@ fn served_after_the_second_revocation() -> RunFiles {
     scenario.seal();
     scenario.invoke(1, &scenario.get("k4"));
     let mut run = scenario.stored();
+
     // The first revocation completes after the second, but before the lookup is invoked.
     let events = &mut run.history.events;
     let first = events.len() - 8;
@@ -135,6 +136,7 @@ fn served_after_the_second_revocation() -> RunFiles {
     let time_ns = events[at - 1].time_ns;
     events.insert(at, Event { time_ns, ..late });
     number(&mut run);
+
     let write_seq = run.chains[&1]
         .iter()
         .rposition(|line| line.contains("cache.write\""))

@@ -172,6 +172,7 @@ fn fault_after_the_first(run: &mut RunFiles, name: &str, step: Step, nodes: Vec<
         .unwrap();
     let mut fault = events[first].clone();
     assert_eq!(fault.process, Process::Nemesis);
+
     let name = name.to_owned();
     fault.kind = EventKind::Fault(Fault { name, step, nodes });
     events.insert(first + 1, fault);
@@ -184,6 +185,7 @@ fn time_out_last(run: &mut RunFiles, millis: u64) {
     let EventKind::Invoke(invocation) = &last.kind else {
         panic!("the last event must be an invocation")
     };
+
     let failure = OpError {
         f: invocation.f(),
         error: "UNAVAILABLE".to_owned(),

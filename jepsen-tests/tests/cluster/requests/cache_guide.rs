@@ -38,6 +38,7 @@ async fn the_guides_example_never_serves_a_response_made_with_another_max_tokens
         .find_map(|part| part.strip_prefix("rust\n"));
     let copied = include_str!("cache_guide.rs").contains(code.unwrap());
     assert!(copied, "the guide has another example: copy it here");
+
     let of_sdk = include_str!("../../../../client/src/lib.rs");
     assert!(
         of_sdk.contains("//! let fields = FieldsWithParameters::of_request(request, "),

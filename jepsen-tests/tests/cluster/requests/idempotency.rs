@@ -32,7 +32,8 @@ async fn a_set_whose_proof_cannot_be_read_is_not_reported_as_having_no_effect() 
         .unwrap();
     flip_bit(&notes.join(&note), 100).unwrap();
 
-    let (id, name) = (new_id(), "after the commit");
+    let id = new_id();
+    let name = "after the commit";
     let first = to_leader.set(&id, name, "output").await;
     let refused = code(&first.unwrap_err());
     let refused = ErrorCode::parse(&refused).unwrap();
@@ -53,9 +54,11 @@ async fn a_set_whose_proof_cannot_be_read_is_not_reported_as_having_no_effect() 
 async fn a_set_retried_across_a_leader_change_happens_once_and_its_id_serves_nothing_else() {
     let mut rng = Rng::seed_from_u64(seed());
     let mut cluster = new_cluster().await;
-    let (mut retried, mut lost) = (Vec::new(), 0);
+    let mut retried = Vec::new();
+    let mut lost = 0;
     for round in 0..6 {
-        let (id, name) = (new_id(), format!("round {round}"));
+        let id = new_id();
+        let name = format!("round {round}");
         let leader = cluster.leader().await.unwrap();
         let to_leader = Raw::new(&cluster, "service-a", leader);
         let first = if round == 0 {
@@ -66,7 +69,8 @@ async fn a_set_retried_across_a_leader_change_happens_once_and_its_id_serves_not
         } else {
             // The leader is killed while the request is in flight.
             let try_one = to_leader.clone();
-            let (its_id, its_name) = (id.clone(), name.clone());
+            let its_id = id.clone();
+            let its_name = name.clone();
             let first =
                 tokio::spawn(async move { try_one.set(&its_id, &its_name, "output").await });
             tokio::time::sleep(Duration::from_millis(rng.random_range(0..25))).await;
@@ -82,6 +86,7 @@ async fn a_set_retried_across_a_leader_change_happens_once_and_its_id_serves_not
             Ok(first) => assert_eq!((seq, replayed(&second)), (written(&first), true)),
             Err(_) => lost += 1,
         }
+
         let third = set_with_retries(&survivor, &id, &name, "output")
             .await
             .unwrap();
@@ -117,6 +122,7 @@ async fn a_set_retried_across_a_leader_change_happens_once_and_its_id_serves_not
             .collect();
         assert_eq!(recorded, [(Op::CacheWrite, *seq)], "{id}");
     }
+
     println!(
         "{} sets retried on another leader, {lost} of them without a first response: {} \
              entries",
@@ -134,10 +140,12 @@ async fn a_retried_set_triggers_no_seal() {
     let leader = cluster.leader().await.unwrap();
     let to_leader = Raw::new(&cluster, "service-a", leader);
 
-    let (id, name) = (new_id(), "once");
+    let id = new_id();
+    let name = "once";
     set_with_retries(&to_leader, &id, name, "output")
         .await
         .unwrap();
+
     // Wait until everything is sealed, so that the retry comes early in the next interval.
     cluster.settle().await.unwrap();
     let again = set_with_retries(&to_leader, &id, name, "output").await;

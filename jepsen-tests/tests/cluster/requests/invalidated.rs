@@ -32,6 +32,7 @@ async fn invalidated_results_are_never_served_and_every_attempt_is_recorded() {
     for name in ["old", "new", "wrong"] {
         client.set_attested(&fields(name), name, TTL).await.unwrap();
     }
+
     let short = Duration::from_millis(500);
     client
         .set_attested(&fields("short"), "short", short)
@@ -43,7 +44,9 @@ async fn invalidated_results_are_never_served_and_every_attempt_is_recorded() {
     let first = Raw::new(&cluster, "service-a", 1).get(&id, "wrong").await;
     assert!(matches!(first.unwrap().outcome, Some(Outcome::Hit(_))));
 
-    let (old, new, wrong) = (fingerprint("old"), fingerprint("new"), fingerprint("wrong"));
+    let old = fingerprint("old");
+    let new = fingerprint("new");
+    let wrong = fingerprint("wrong");
     client
         .supersede(old, new, "a better prompt", options)
         .await
@@ -54,6 +57,7 @@ async fn invalidated_results_are_never_served_and_every_attempt_is_recorded() {
         .await
         .unwrap();
     tokio::time::sleep(short).await;
+
     let missed = [
         (
             missed(&client, "old").await,
@@ -75,6 +79,7 @@ async fn invalidated_results_are_never_served_and_every_attempt_is_recorded() {
     else {
         panic!("a conflicting output was accepted: {conflict:?}");
     };
+
     assert_ne!(held, offered);
     let stored: Option<String> = client.get_verified(&fields("new")).await.unwrap();
     assert_eq!(stored.as_deref(), Some("new"));
@@ -93,6 +98,7 @@ async fn invalidated_results_are_never_served_and_every_attempt_is_recorded() {
         };
         assert_eq!(body.reason, reason);
     }
+
     let Body::WriteConflict(body) = &at(&entries, conflict).body else {
         panic!("entry {conflict} is not a conflict");
     };
@@ -128,6 +134,7 @@ async fn a_get_of_an_unsealed_write_waits_for_the_seal_or_reports_a_timeout() {
     let name = "unsealed";
     let set = client.set(&fields(name), name, TTL, options).await.unwrap();
     assert_eq!(set.recorded.sealed, None, "sealed too soon for this test");
+
     let write_seq = set.recorded.seq();
 
     // Neither the leader nor a follower, which forwards the request, returns the value.
@@ -143,6 +150,7 @@ async fn a_get_of_an_unsealed_write_waits_for_the_seal_or_reports_a_timeout() {
     let Lookup::Hit(verified) = client.get(&fields(name), long_timeout).await.unwrap() else {
         panic!("the write was lost");
     };
+
     assert_eq!(&verified.value()[..], name.as_bytes());
     assert!(verified.provenance().as_of.size.covers(write_seq));
     println!("waited {:.1?} for the seal", started.elapsed());
@@ -175,6 +183,7 @@ async fn get_with_short_timeout(cluster: &Cluster, node: u64, name: &str, write:
             Ok(response) => panic!("a get of an unsealed write returned {response:?}"),
         }
     }
+
     let is_withheld =
         |error: &Error| matches!(error, Error::Withheld { write_seq } if *write_seq == write);
     assert!(
@@ -197,7 +206,8 @@ async fn replay(cluster: &Cluster, id: &str) {
     let mut gets = JoinSet::new();
     for number in 0..REPLAYS {
         let permit = Arc::clone(&in_flight).acquire_owned().await.unwrap();
-        let (node, id) = (nodes[number % 3].clone(), id.to_owned());
+        let node = nodes[number % 3].clone();
+        let id = id.to_owned();
         gets.spawn(async move {
             let result = node.get(&id, "wrong").await.unwrap();
             drop(permit);
@@ -208,6 +218,7 @@ async fn replay(cluster: &Cluster, id: &str) {
             result.recorded.unwrap().seq
         });
     }
+
     let mut seqs = BTreeSet::new();
     while let Some(seq) = gets.join_next().await {
         assert!(seqs.insert(seq.unwrap()), "two responses share an entry");

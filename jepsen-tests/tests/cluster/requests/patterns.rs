@@ -40,11 +40,13 @@ async fn a_hidden_input_leaves_no_trace_that_could_confirm_a_guess() {
     let first = plain.set_attested(&score, "0.02", TTL).await.unwrap();
     let second = plain.set_attested(&score, "0.97", TTL).await.unwrap();
     assert_eq!((first.version, second.version), (1, 2), "each is a record");
+
     let refused = plain.get_verified::<String>(&score).await.unwrap_err();
     assert_eq!(refused.code(), "INVALID_FIELD");
     let raw = Raw::new(&cluster, "service-a", 1);
     let refused = raw.look_up(&new_id(), first.fingerprint, None).await;
     assert_eq!(code(&refused.unwrap_err()), "INVALID_FIELD");
+
     let trail = plain
         .auditlog(&first.fingerprint.to_string())
         .await
@@ -67,6 +69,7 @@ async fn a_hidden_input_leaves_no_trace_that_could_confirm_a_guess() {
     let request = request.with_parameters(context);
     let output = "It is slightly raised, which is common and mostly harmless.";
     keyed.set_attested(&request, output, TTL).await.unwrap();
+
     let read: Option<Verified<String>> = keyed.get_verified(&request).await.unwrap();
     assert_eq!(read.unwrap().value(), output);
 
@@ -76,7 +79,8 @@ async fn a_hidden_input_leaves_no_trace_that_could_confirm_a_guess() {
     let needles: Vec<_> = hidden.map(|input| (input, encodings_of(input))).collect();
     let [prompt, value] = [visible, "Paris, of course."].map(encodings_of);
     let files = files_of(&cluster);
-    let (mut seen_prompt, mut seen_value) = (BTreeSet::new(), BTreeSet::new());
+    let mut seen_prompt = BTreeSet::new();
+    let mut seen_value = BTreeSet::new();
     for node in cluster.nodes() {
         for (input, needles) in &needles {
             let log = cluster.log_text(node);
@@ -86,6 +90,7 @@ async fn a_hidden_input_leaves_no_trace_that_could_confirm_a_guess() {
             );
         }
     }
+
     for (node, path) in &files {
         let bytes = std::fs::read(path).unwrap();
         for (input, needles) in &needles {
@@ -95,6 +100,7 @@ async fn a_hidden_input_leaves_no_trace_that_could_confirm_a_guess() {
                 path.display()
             );
         }
+
         if holds(&bytes, &prompt) {
             seen_prompt.insert(*node);
         }
@@ -102,6 +108,7 @@ async fn a_hidden_input_leaves_no_trace_that_could_confirm_a_guess() {
             seen_value.insert(*node);
         }
     }
+
     let all: BTreeSet<u64> = cluster.nodes().collect();
     assert_eq!((seen_prompt, seen_value), (all.clone(), all));
     println!(

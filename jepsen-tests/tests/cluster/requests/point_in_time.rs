@@ -54,9 +54,11 @@ async fn observation(client: &Client, about: &FingerprintFields) -> Observation 
 /// Takes a result through miss, set, expiry, set, revocation, reinstatement, supersession and model
 /// supersession, with a get after each step.
 async fn run_lifecycle(client: &Client) -> Vec<Observation> {
-    let (about, other) = (fields("asked"), fields("other"));
+    let about = fields("asked");
+    let other = fields("other");
     let [one, two] = [&about, &other].map(|fields| client.fingerprint(fields).unwrap());
-    let (options, hash) = (ChangeOptions::default(), sha3_256(b"second"));
+    let options = ChangeOptions::default();
+    let hash = sha3_256(b"second");
     let mut all = vec![observation(client, &about).await];
     client.set_attested(&about, FIRST, SHORT).await.unwrap();
     all.push(observation(client, &about).await);
@@ -64,6 +66,7 @@ async fn run_lifecycle(client: &Client) -> Vec<Observation> {
     all.push(observation(client, &about).await);
     client.set_attested(&about, "second", TTL).await.unwrap();
     all.push(observation(client, &about).await);
+
     let revoked = client.revoke(one, hash, "wrong", options).await;
     revoked.unwrap();
     all.push(observation(client, &about).await);
@@ -76,6 +79,7 @@ async fn run_lifecycle(client: &Client) -> Vec<Observation> {
     all.push(observation(client, &other).await);
     client.supersede(one, two, "better", options).await.unwrap();
     all.push(observation(client, &about).await);
+
     let [from, to] = ["1", "2"].map(|version| Model {
         name: "model".to_owned(),
         version: version.to_owned(),
@@ -115,6 +119,7 @@ async fn look_up_each_step(inspector: &Client, all: &[Observation]) -> Vec<Histo
                 response.past().next.is_some(),
                 "the lookup itself must be an event"
             );
+
             let size = response.size().0;
             match moment {
                 Moment::After(seq) => assert_eq!(size, seq.0 + 1),
@@ -133,7 +138,8 @@ async fn look_up_each_step(inspector: &Client, all: &[Observation]) -> Vec<Histo
 /// fingerprints.
 async fn refuses(cluster: &Cluster, all: &[Observation], record: Fingerprint) {
     let [service, inspector, reader, other] = clients(cluster);
-    let (about, last) = (all[0].about, all.last().unwrap());
+    let about = all[0].about;
+    let last = all.last().unwrap();
     let refused = async |client: &Client, about, moment| match client
         .get_as_of(about, moment)
         .await
@@ -148,6 +154,7 @@ async fn refuses(cluster: &Cluster, all: &[Observation], record: Fingerprint) {
         refused(&reader, about, past).await,
         is("PERMISSION_DENIED", "")
     );
+
     let future = Moment::At(Micros(last.time.0 + 3_600_000_000));
     for (moment, field) in [
         (Moment::After(Seq(1_000_000)), "size"),
@@ -158,10 +165,12 @@ async fn refuses(cluster: &Cluster, all: &[Observation], record: Fingerprint) {
         let result = refused(&inspector, about, moment).await;
         assert_eq!(result, is("INVALID_FIELD", field), "{moment:?}");
     }
+
     assert_eq!(
         refused(&inspector, record, past).await,
         is("INVALID_FIELD", "fingerprint")
     );
+
     // Another tenant learns neither an entry's time nor that the results exist.
     assert_eq!(
         refused(&other, about, past).await,
@@ -171,6 +180,7 @@ async fn refuses(cluster: &Cluster, all: &[Observation], record: Fingerprint) {
         .get(&fields("asked"), GetOptions::default())
         .await
         .unwrap();
+
     let response = other.get_as_of(about, Moment::At(last.time)).await.unwrap();
     assert_eq!(response.then(), &Then::Nothing(MissReason::Absent));
     let never = service.fingerprint(&fields("never")).unwrap();
@@ -187,6 +197,7 @@ fn recorded(entries: &[Entry], responses: &[Historical]) {
         let Body::ReadAsOf(body) = &entry.body else {
             panic!("entry {} is {}", entry.seq, entry.op());
         };
+
         assert_eq!(*entry, response.read().entry);
         assert_eq!(
             (entry.tenant.as_str(), entry.actor.as_str()),
@@ -194,6 +205,7 @@ fn recorded(entries: &[Entry], responses: &[Historical]) {
         );
         assert_eq!(entry.subject, Subject::Fingerprint(response.fingerprint()));
         assert_eq!(body.as_of, response.size());
+
         let last = &entries[usize::try_from(body.as_of.0 - 1).unwrap()];
         match body.time {
             None => assert_eq!(response.time(), last.time),
@@ -227,6 +239,7 @@ async fn loses_the_first_value(cluster: &Cluster, inspector: &Client, observatio
         .nodes()
         .filter(|node| *node != leader)
         .for_each(damage);
+
     let response = inspector
         .get_as_of(observation.about, Moment::After(observation.seq))
         .await;
@@ -263,6 +276,7 @@ async fn auditors_get_past_results_by_size_and_time_and_each_lookup_is_recorded(
     cluster.settle().await.unwrap();
     cluster.compare_ledgers().unwrap();
     recorded(&cluster.entries(2).unwrap(), &responses);
+
     let first = all
         .iter()
         .find(|observation| observation.result.is_ok())

@@ -39,6 +39,7 @@ async fn ten_thousand_gets_by_eight_clients_leave_ten_thousand_entries_that_name
     for reader in 0..CLIENTS {
         setup = setup.principal(tenant(reader), &actor(reader), &[Right::Read]);
     }
+
     let mut cluster = setup.bootstrap().await.unwrap();
     set_every_other(&cluster).await;
 
@@ -53,6 +54,7 @@ async fn ten_thousand_gets_by_eight_clients_leave_ten_thousand_entries_that_name
         let rng = Rng::seed_from_u64(seed.wrapping_add(u64::try_from(reader).unwrap()));
         readers.spawn(read(client, reader, rng));
     }
+
     // Kill and restart the leader twice during the load.
     for _ in 0..2 {
         tokio::time::sleep(std::time::Duration::from_secs(3)).await;
@@ -60,6 +62,7 @@ async fn ten_thousand_gets_by_eight_clients_leave_ten_thousand_entries_that_name
         cluster.kill(leader).unwrap();
         cluster.start(leader).await.unwrap();
     }
+
     let mut completed = BTreeMap::new();
     while let Some(reader) = readers.join_next().await {
         for (id, actor, hit) in reader.unwrap() {
@@ -70,6 +73,7 @@ async fn ten_thousand_gets_by_eight_clients_leave_ten_thousand_entries_that_name
             );
         }
     }
+
     let took = started.elapsed();
     assert_eq!(completed.len(), GETS);
 
@@ -87,6 +91,7 @@ async fn ten_thousand_gets_by_eight_clients_leave_ten_thousand_entries_that_name
         assert_eq!(entry.op() == Op::CacheReadHit, *hit, "entry {}", entry.seq);
         ids.insert(id);
     }
+
     println!(
         "{GETS} gets by {CLIENTS} clients in {took:.1?}, {:.0} a second: {} distinct request ids in {} \
          read entries, {} of them hits",
@@ -141,6 +146,7 @@ async fn read(client: Client, reader: usize, mut rng: Rng) -> Vec<CompletedGet> 
             checked.collect::<Vec<_>>()
         });
     }
+
     let mut completed = Vec::new();
     while let Some(done) = gets.join_next().await {
         completed.extend(done.unwrap());

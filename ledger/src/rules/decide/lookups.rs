@@ -53,6 +53,7 @@ impl Lookups {
         else {
             return Ok(None);
         };
+
         if !self.admits(transaction, stamp, request) {
             return Ok(None);
         }
@@ -105,11 +106,13 @@ impl Lookups {
         stamp: &Stamp,
         request: &Request,
     ) -> bool {
-        let (tenant, actor) = (&request.tenant, &request.actor);
+        let tenant = &request.tenant;
+        let actor = &request.actor;
         let last = self.caller.as_ref();
         if last.is_some_and(|last| (&last.0, &last.1) == (tenant, actor)) {
             return true;
         }
+
         let admitted = transaction.log().is_some_and(|log| {
             log.rules == stamp.rules && request.validate(&log.origin, &log.params).is_ok()
         });
@@ -135,6 +138,7 @@ impl CachedRecord {
         if !matches!(record.pattern(), None | Some(Pattern::Exact)) {
             return Ok(None);
         }
+
         let held = match effective(view, tenant, &record, transaction.time())? {
             Effective::Absent => None,
             Effective::Active(held) => Some(held),

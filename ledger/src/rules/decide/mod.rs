@@ -52,6 +52,7 @@ pub fn decide<V: StateView>(
     if !RULES_KNOWN.contains(&stamp.rules) {
         return Err(DecideError::UnknownRules(stamp.rules));
     }
+
     let mut transaction = Transaction::new(view, stamp, items.len())?;
     let mut outcomes = Vec::with_capacity(items.len());
     let mut lookups = Lookups::default();
@@ -64,6 +65,7 @@ pub fn decide<V: StateView>(
             decide_item(&mut transaction, stamp, item)?
         });
     }
+
     lookups.flush(&mut transaction);
     let in_force = transaction
         .log()
@@ -91,6 +93,7 @@ fn decide_item<V: StateView>(
         let in_force = log.rules;
         return Ok(Outcome::RulesMismatch { in_force });
     }
+
     match item {
         Item::Admin(admin) => match judge_admin(log, admin) {
             Some(outcome) => Ok(outcome),
@@ -117,7 +120,8 @@ fn decide_genesis<V: StateView>(
     genesis: &Genesis,
 ) -> Result<Outcome, DecideError> {
     let refused = |problem| Ok(Outcome::ChangeRefused(ChangeError::Genesis(problem)));
-    let (named, stamped) = (genesis.rules, stamp.rules);
+    let named = genesis.rules;
+    let stamped = stamp.rules;
     if named != stamped {
         return refused(format!(
             "it specifies rules version `{named}`, but the command uses `{stamped}`"
@@ -126,6 +130,7 @@ fn decide_genesis<V: StateView>(
     if let Err(problem) = check_genesis(genesis) {
         return refused(problem);
     }
+
     let body = Body::Genesis(Box::new(genesis.clone()));
     let appended = transaction.append(Author::log(), body)?;
     Ok(Outcome::Done {
@@ -194,6 +199,7 @@ fn decide_request<V: StateView>(
         Operation::ReadContent(read) => return evaluation.read_content(read),
         _ => {}
     }
+
     let Some(draft) = request.draft() else {
         return Err(DecideError::Bug("a request without a draft".to_owned()));
     };
@@ -208,6 +214,7 @@ fn decide_request<V: StateView>(
     if let Some(outcome) = dedup_status.outcome(digest, evaluation.time) {
         return Ok(outcome);
     }
+
     if let Body::Erase(erase) = &draft
         && let view = evaluation.transaction.view()
         && let Some(hold) = forbids_erasure(view, log.rules, &request.tenant, &erase.digest)?
@@ -215,7 +222,9 @@ fn decide_request<V: StateView>(
         let problem = format!("belongs to {hold}");
         return Ok(Outcome::Malformed(RequestError::new("digest", problem)));
     }
-    let (view, subject) = (evaluation.transaction.view(), &evaluation.subject);
+
+    let view = evaluation.transaction.view();
+    let subject = &evaluation.subject;
     if let Some(breach) = breach_of(view, log.rules, &request.tenant, subject, &draft)? {
         return Ok(Outcome::Malformed(breach.into()));
     }
@@ -262,8 +271,10 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
         log: LogFacts,
         request: &'t Request,
     ) -> Result<Self, DecideError> {
-        let (subject, time) = (request.subject(), transaction.time());
-        let (view, tenant) = (transaction.view(), request.tenant.as_str());
+        let subject = request.subject();
+        let time = transaction.time();
+        let view = transaction.view();
+        let tenant = request.tenant.as_str();
         let record = match subject {
             Subject::Fingerprint(fingerprint) => get_result(view, tenant, fingerprint)?,
             _ => None,
@@ -287,6 +298,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
         if let Err(problem) = check_lookup(self.record.pattern(), get) {
             return Ok(Outcome::Malformed(problem));
         }
+
         match (self.now.miss(), &self.now) {
             (Some(reason), _) => {
                 let body = ReadMiss {
@@ -321,7 +333,8 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
 
     /// Only appends the entry. The caller has already found the content in the record.
     fn read_content(&mut self, read: &ReadContent) -> Result<Outcome, DecideError> {
-        let (view, tenant) = (self.transaction.view(), self.request.tenant.as_str());
+        let view = self.transaction.view();
+        let tenant = self.request.tenant.as_str();
         let problem = if !self.log.size.covers(read.seq) {
             RequestError::new("seq", "does not refer to an existing entry")
         } else if view.is_erased(tenant, &read.digest)? {
@@ -358,6 +371,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
             let left = entries_max.saturating_sub(1);
             tick::follow_cause(self.transaction, appended.seq, left)?;
         }
+
         let missing = || DecideError::Bug("an entry without a response".to_owned());
         Ok(Outcome::Answered(RecordedResponse {
             seq: appended.seq,
@@ -373,7 +387,8 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
         draft: Body,
         request: [u8; 32],
     ) -> Result<Result<Body, Refusal>, DecideError> {
-        let (view, tenant) = (self.transaction.view(), self.request.tenant.as_str());
+        let view = self.transaction.view();
+        let tenant = self.request.tenant.as_str();
         Ok(match draft {
             Body::Erase(mut body) => {
                 body.request = request;
@@ -445,7 +460,9 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
                 "a supersession without a result".to_owned(),
             ));
         };
-        let (view, tenant) = (self.transaction.view(), self.request.tenant.as_str());
+
+        let view = self.transaction.view();
+        let tenant = self.request.tenant.as_str();
         let version = judge_supersede(view, tenant, *fingerprint, &self.now, successor)?;
         body.by = SupersedeBy::Client {
             successor,
@@ -459,7 +476,8 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
     }
 
     fn judge_write(&mut self, mut body: Box<Write>) -> Result<Result<Body, Refusal>, DecideError> {
-        let (view, tenant) = (self.transaction.view(), self.request.tenant.as_str());
+        let view = self.transaction.view();
+        let tenant = self.request.tenant.as_str();
         if let Some(refusal) = refuse_fields(view, tenant, &body.fields, &body.told)? {
             return Ok(Err(refusal));
         }
@@ -467,6 +485,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
             self.erase_again(body.output_hash);
             return Ok(Err(refusal));
         }
+
         let pattern = body.fields.pattern();
         match judge_set(&self.record, &self.now, pattern, body.output_hash) {
             SetVerdict::Conflict(held) => {
@@ -481,6 +500,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
             SetVerdict::New(version) | SetVerdict::Renew(version) => body.version = version,
             SetVerdict::Refuse(refusal) => return Ok(Err(refusal)),
         }
+
         self.transaction.need_value(ValueName {
             tenant: tenant.to_owned(),
             output_hash: body.output_hash,
@@ -570,6 +590,7 @@ fn check_past(
         );
         return Err(RequestError::new("as_of", problem));
     }
+
     match moment.time {
         Some(time) if time > now => {
             let problem = format!("is `{time}`, after the ledger time `{now}`");

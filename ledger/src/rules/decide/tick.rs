@@ -28,6 +28,7 @@ pub(super) fn decide_tick<V: StateView>(
         ticked.superseded = ticked.superseded.saturating_add(followed);
         left = left.saturating_sub(followed);
     }
+
     while left > 0
         && let Some(overdue) = first_overdue(transaction)?
     {
@@ -35,6 +36,7 @@ pub(super) fn decide_tick<V: StateView>(
         ticked.expired = ticked.expired.saturating_add(1);
         left = left.saturating_sub(1);
     }
+
     let waiting = transaction.view().next(&Prefix::cascades(), None)?;
     ticked.more = waiting.is_some() || first_overdue(transaction)?.is_some();
     Ok(ticked)
@@ -55,7 +57,8 @@ pub(super) fn follow_cause<V: StateView>(
     let successor = superseded
         .ok_or_else(|| missing("the superseded model"))?
         .to;
-    let (within, mut followed) = (Prefix::by_model(&tenant, &model), 0_u64);
+    let within = Prefix::by_model(&tenant, &model);
+    let mut followed = 0_u64;
     while followed < left
         && let Some((Key::ByModel { fingerprint, .. }, _)) =
             transaction.view().next(&within, None)?

@@ -115,7 +115,8 @@ impl<'a, V: StateView> Transaction<'a, V> {
         author: Author<'_>,
         body: Body,
     ) -> Result<Appended, DecideError> {
-        let (before, request) = (self.before(&author)?, author.digest);
+        let before = self.before(&author)?;
+        let request = author.digest;
         let (entry, encoded) = self.compose(author, before, body);
         check_form(&entry, &encoded)?;
         let digests = Digests {
@@ -124,7 +125,9 @@ impl<'a, V: StateView> Transaction<'a, V> {
         };
         let Effects { edits, answer } = advance(&self.view, &mut self.log, &entry, &digests)?;
         self.view.edit(edits);
-        let (seq, time) = (entry.seq, entry.time);
+
+        let seq = entry.seq;
+        let time = entry.time;
         self.entries.push((entry, encoded));
         Ok(Appended { seq, time, answer })
     }
@@ -149,10 +152,12 @@ impl<'a, V: StateView> Transaction<'a, V> {
         };
         let before = Some(before).filter(|before| before.n > 0);
         let (entry, encoded) = self.compose(author, before, body);
-        let (seq, time) = (entry.seq, entry.time);
+        let seq = entry.seq;
+        let time = entry.time;
         if let Some(log) = &mut self.log {
             log.advance_past(seq, time, ChainHash::of(&encoded));
         }
+
         self.entries.push((entry, encoded));
         let answer = None;
         Appended { seq, time, answer }
@@ -211,6 +216,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
         else {
             return Ok(None);
         };
+
         let seal = Seal {
             keyset: keyset.id,
             prev_seal: last_seal,
@@ -231,6 +237,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
         if let Some(log) = self.log.filter(|_| !self.entries.is_empty()) {
             changes.put(Key::Log, Some(Record::Log(Box::new(log))));
         }
+
         Ruling {
             entries: self.entries,
             outcomes,

@@ -20,6 +20,7 @@ pub(super) fn first(entry: &Entry, head: ChainHash) -> Result<LogState, EvolveEr
             entry.op(),
         ));
     };
+
     let id = entry.request_id.map(|id| id.to_string());
     let first = entry.subject_prev.map(|seq| seq.to_string());
     let null = || "null".to_owned();
@@ -46,6 +47,7 @@ pub(super) fn first(entry: &Entry, head: ChainHash) -> Result<LogState, EvolveEr
             ));
         }
     }
+
     check_rules(entry, genesis.rules)?;
     let keys = check_genesis(genesis);
     let keys = keys.map_err(|error| broken(Seq(0), Rule::Genesis, "a valid genesis", error))?;
@@ -82,7 +84,8 @@ fn check_rules(entry: &Entry, rules: u32) -> Result<(), EvolveError> {
     if RULES_KNOWN.contains(&rules) {
         return Ok(());
     }
-    let (seq, what) = (entry.seq, format!("rules version `{rules}` is unknown"));
+    let seq = entry.seq;
+    let what = format!("rules version `{rules}` is unknown");
     Err(EvolveError::NotUnderstood { seq, what })
 }
 

@@ -89,6 +89,7 @@ pub(crate) fn advance<V: StateView>(
         *log = Some(log::first(entry, digests.head)?);
         return Ok(effects);
     };
+
     let step = Step {
         view,
         log,
@@ -127,13 +128,15 @@ impl<V: StateView> Step<'_, V> {
     /// Checks position, chain, time and lifecycle (INV-2). Returns the subject's record if the
     /// subject is a fingerprint.
     fn check_place(&self) -> Result<Option<ResultRecord>, EvolveError> {
-        let (log, entry) = (self.log, self.entry);
+        let log = self.log;
+        let entry = self.entry;
         self.require(Rule::Seq, &log.size.0, &entry.seq.0)?;
         self.require(Rule::Prev, &log.head, &entry.prev)?;
         if entry.time < log.time {
             let expected = format!("`{}` or later", log.time);
             return Err(self.broken(Rule::Time, expected, entry.time));
         }
+
         let (result, before) = match &entry.subject {
             Subject::Fingerprint(fingerprint) => {
                 let result = self.view.result(&entry.tenant, *fingerprint)?;
@@ -145,13 +148,15 @@ impl<V: StateView> Step<'_, V> {
         };
         let n = before.map_or(0, |before| before.n).saturating_add(1);
         self.require(Rule::Lifecycle, &n, &entry.n)?;
+
         let last = before.map(|before| before.last);
         self.require_seq(Rule::Lifecycle, last, entry.subject_prev)?;
         Ok(result)
     }
 
     fn check_operation(&self) -> Result<(), EvolveError> {
-        let (op, rules) = (self.entry.op(), self.log.rules);
+        let op = self.entry.op();
+        let rules = self.log.rules;
         if op.rules() <= rules {
             return Ok(());
         }
@@ -167,11 +172,13 @@ impl<V: StateView> Step<'_, V> {
             Body::Supersede(supersede) => matches!(supersede.by, SupersedeBy::Model { .. }),
             _ => false,
         };
-        let (actor, named) = (&self.entry.actor, self.entry.request_id.is_some());
+        let actor = &self.entry.actor;
+        let named = self.entry.request_id.is_some();
         if by_log != (actor == LOG_ACTOR) {
             let expected = if by_log { LOG_ACTOR } else { "a client" };
             return Err(self.broken(Rule::Actor, expected, actor));
         }
+
         let must_be_named = !by_log && !self.entry.op().is_of_the_log();
         if (by_log && named) || (must_be_named && !named) {
             let describe = |named| if named { "an id" } else { "null" };
@@ -181,12 +188,14 @@ impl<V: StateView> Step<'_, V> {
     }
 
     fn check_subject(&self) -> Result<(), EvolveError> {
-        let (tenant, subject) = (&self.entry.tenant, &self.entry.subject);
+        let tenant = &self.entry.tenant;
+        let subject = &self.entry.subject;
         let of_the_log = self.entry.op().is_of_the_log();
         if of_the_log != tenant.is_empty() {
             let expected = if of_the_log { "no tenant" } else { "a tenant" };
             return Err(self.broken(Rule::Subject, expected, format!("`{tenant}`")));
         }
+
         let (fits, expected) = match &self.entry.body {
             _ if of_the_log => (*subject == Subject::Ledger, "the ledger"),
             Body::RecordAdd(_) | Body::RecordRead(_) => (
@@ -219,7 +228,8 @@ impl<V: StateView> Step<'_, V> {
             Subject::Fingerprint(fingerprint) => self.change_result(*fingerprint, before, changes),
             subject => {
                 let answer = self.change_other(changes)?;
-                let (tenant, subject) = (self.entry.tenant.clone(), subject.clone());
+                let tenant = self.entry.tenant.clone();
+                let subject = subject.clone();
                 let lifecycle = Record::Lifecycle(self.lifecycle());
                 changes.put(Key::Subject { tenant, subject }, lifecycle);
                 Ok(answer)
@@ -240,6 +250,7 @@ impl<V: StateView> Step<'_, V> {
             changes.count(tenant, fingerprint, before, self.lifecycle());
             return Ok(answer);
         }
+
         let after = effect(&before, self.entry).ok_or_else(|| {
             let expected = "an entry that is valid in the current state";
             self.broken(Rule::State, expected, before.state())
@@ -265,6 +276,7 @@ impl<V: StateView> Step<'_, V> {
             let ResultStatus::Active(held) = &record.standing else {
                 return Vec::new();
             };
+
             let deadline = Key::Deadline {
                 deadline: held.deadline,
                 tenant: self.entry.tenant.clone(),
@@ -277,12 +289,14 @@ impl<V: StateView> Step<'_, V> {
             });
             [Some(deadline), by_model].into_iter().flatten().collect()
         };
-        let (before, after) = (keys(before), keys(after));
+        let before = keys(before);
+        let after = keys(after);
         for key in &before {
             if !after.contains(key) {
                 changes.delete(key.clone());
             }
         }
+
         for key in after {
             if !before.contains(&key) {
                 changes.put(key, Record::Present);
@@ -299,6 +313,7 @@ impl<V: StateView> Step<'_, V> {
         let Some(request_id) = self.entry.request_id else {
             return Err(self.broken(Rule::RequestId, "an id", "null"));
         };
+
         let request_key = RequestKey {
             tenant: &self.entry.tenant,
             actor: &self.entry.actor,
@@ -319,6 +334,7 @@ impl<V: StateView> Step<'_, V> {
                 return Err(self.broken(Rule::RequestId, expected, request_id));
             }
         }
+
         self.check_digest(digest)?;
         let record = RequestRecord {
             digest,
@@ -382,7 +398,8 @@ impl<V: StateView> Step<'_, V> {
         expected: [u8; 32],
         found: [u8; 32],
     ) -> Result<(), EvolveError> {
-        let (expected, found) = (TaggedDigest::sha3(expected), TaggedDigest::sha3(found));
+        let expected = TaggedDigest::sha3(expected);
+        let found = TaggedDigest::sha3(found);
         self.require(rule, &expected, &found)
     }
 

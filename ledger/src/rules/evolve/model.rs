@@ -35,7 +35,8 @@ impl<V: StateView> Step<'_, V> {
         let tenant = &self.entry.tenant;
         let refusal = refuse_model_supersede(self.view, tenant, &body.from, &body.to)?;
         self.refuse_none(refusal)?;
-        let (tenant, model) = (tenant.clone(), body.from.clone());
+        let tenant = tenant.clone();
+        let model = body.from.clone();
         let following = self.view.next(&Prefix::by_model(&tenant, &model), None)?;
         if following.is_some() {
             let cause = self.entry.seq;
@@ -45,6 +46,7 @@ impl<V: StateView> Step<'_, V> {
             };
             changes.put(Key::Cascade { cause }, Record::Cascade(cascade));
         }
+
         let superseded = ModelSuperseded {
             seq: self.entry.seq,
             to: body.to.clone(),
@@ -57,12 +59,15 @@ impl<V: StateView> Step<'_, V> {
     /// Checks an attestation's size and signature. Its root cannot be checked, because the state
     /// holds no tree.
     pub(super) fn attested(&self, attestation: &Attestation) -> Result<Response, EvolveError> {
-        let (size, seq) = (attestation.size.0, self.entry.seq.0);
+        let size = attestation.size.0;
+        let seq = self.entry.seq.0;
         if size > seq {
             let expected = format!("a size of at most `{seq}`");
             return Err(self.broken(Rule::Refusal, expected, size));
         }
-        let (tenant, subject) = (&self.entry.tenant, &self.entry.subject);
+
+        let tenant = &self.entry.tenant;
+        let subject = &self.entry.subject;
         if attestation.is_signed(&self.log.origin, tenant, subject) {
             Ok(Response::Attested)
         } else {

@@ -24,7 +24,8 @@ impl<V: StateView> Step<'_, V> {
                 let expected = format!("content of at most `{len_max}` bytes");
                 return Err(self.broken(Rule::Limit, expected, content.len));
             }
-            let (tenant, digest) = (&self.entry.tenant, content.digest);
+            let tenant = &self.entry.tenant;
+            let digest = content.digest;
             if self.view.finds_again() && !self.view.is_erased(tenant, &digest)? {
                 let tenant = tenant.clone();
                 changes.put(Key::Content { tenant, digest }, Record::Present);
@@ -71,6 +72,7 @@ impl<V: StateView> Step<'_, V> {
             let expected = "an entry that the tenant's register allows";
             return Err(self.broken(Rule::State, expected, format!("that {breach}")));
         }
+
         if self.log.rules >= RULES_V4
             && is_register(self.entry)
             && let Body::RecordAdd(add) = body
@@ -86,7 +88,8 @@ impl<V: StateView> Step<'_, V> {
 
     /// Marks a value as erased. Erasing it again is allowed and appends another entry.
     pub(super) fn erase(&self, body: &Erase, changes: &mut Edits) -> Response {
-        let (tenant, digest) = (self.entry.tenant.clone(), body.digest);
+        let tenant = self.entry.tenant.clone();
+        let digest = body.digest;
         changes.delete(Key::Content {
             tenant: tenant.clone(),
             digest,
@@ -103,8 +106,10 @@ impl<V: StateView> Step<'_, V> {
         if !self.view.finds_again() {
             return;
         }
+
         for (by, name) in names(self.entry) {
-            let (tenant, seq) = (self.entry.tenant.clone(), self.entry.seq);
+            let tenant = self.entry.tenant.clone();
+            let seq = self.entry.seq;
             let key = Key::Indexed {
                 tenant,
                 by,

@@ -34,7 +34,8 @@ impl<V: StateView> Step<'_, V> {
         refused: &Refused,
     ) -> Result<Response, EvolveError> {
         self.require(Rule::State, &effective.state(), &refused.state)?;
-        let (view, tenant) = (self.view, self.entry.tenant.as_str());
+        let view = self.view;
+        let tenant = self.entry.tenant.as_str();
         let found = &refused.refusal;
         let output_hash = output_of(found);
         let expected = match refused.asked {
@@ -55,12 +56,14 @@ impl<V: StateView> Step<'_, V> {
 
     /// Checks a refusal about a model or decision.
     pub(super) fn refused_other(&self, refused: &Refused) -> Result<Response, EvolveError> {
-        let (view, tenant) = (self.view, self.entry.tenant.as_str());
+        let view = self.view;
+        let tenant = self.entry.tenant.as_str();
         let state = state_of(view, tenant, &self.entry.subject)?;
         self.require(Rule::State, &state, &refused.state)?;
         let Subject::Model(model) = &self.entry.subject else {
             return self.require_refusal(self.size_ahead(&refused.refusal), refused);
         };
+
         let expected = match (refused.asked, &refused.refusal) {
             (Op::CacheVerify, found) => self.size_ahead(found),
             (
@@ -108,6 +111,7 @@ impl<V: StateView> Step<'_, V> {
                 if gone.is_some() {
                     return Ok(gone);
                 }
+
                 let erased = refuse_erased(self.view, &self.entry.tenant, output_of(found))?;
                 if erased.is_some() {
                     return Ok(erased);
@@ -139,6 +143,7 @@ impl<V: StateView> Step<'_, V> {
                 refusal: refused.refusal.clone(),
             });
         }
+
         let asked = refused.asked;
         let expected = match expected {
             None => format!("`{asked}` not to be refused for this reason"),

@@ -91,7 +91,8 @@ impl<V: StateView> Step<'_, V> {
 
     fn check_limits(&self, body: &Write) -> Result<(), EvolveError> {
         let params = &self.log.params;
-        let (len_max, ttl_ms_max) = (params.value_len_max, params.ttl_ms_max);
+        let len_max = params.value_len_max;
+        let ttl_ms_max = params.ttl_ms_max;
         if body.output_len > len_max {
             let expected = format!("output_len of at most `{len_max}`");
             return Err(self.broken(Rule::Limit, expected, body.output_len));
@@ -116,6 +117,7 @@ impl<V: StateView> Step<'_, V> {
             let expected = "a write that conflicts with an active result";
             return Err(self.broken(Rule::State, expected, now.state()));
         };
+
         self.require_digest(Rule::Output, held.output_hash, body.held)?;
         self.require(Rule::Version, &held.version, &body.version)?;
         self.require(Rule::WriteSeq, &held.write_seq, &body.write_seq)?;
@@ -139,13 +141,15 @@ impl<V: StateView> Step<'_, V> {
         let Effective::Active(held) = now else {
             return Err(self.broken(Rule::State, SubjectState::Active, now.state()));
         };
+
         self.require_digest(Rule::Output, held.output_hash, body.output_hash)?;
         self.require(Rule::Version, &held.version, &body.version)?;
         self.require(Rule::WriteSeq, &held.write_seq, &body.write_seq)?;
         let wanted = pattern == Some(Pattern::Semantic);
         if wanted != body.semantic.is_some() {
             let describe = |there| if there { "a similarity" } else { "none" };
-            let (expected, found) = (describe(wanted), describe(!wanted));
+            let expected = describe(wanted);
+            let found = describe(!wanted);
             return Err(self.broken(Rule::Semantic, expected, found));
         }
         Ok(None)
@@ -179,6 +183,7 @@ impl<V: StateView> Step<'_, V> {
             let expected = format!("1 to `{size}` entries");
             return Err(self.broken(Rule::AsOf, expected, body.as_of));
         }
+
         match body.time {
             Some(time) if time > self.entry.time => {
                 let expected = format!("`{}` or earlier", self.entry.time);
@@ -222,6 +227,7 @@ impl<V: StateView> Step<'_, V> {
         let SupersedeBy::Model { cause, successor } = &body.by else {
             return Err(self.broken(Rule::Cause, "a cause", "none"));
         };
+
         let key = Key::Cascade { cause: *cause };
         let tenant = self.entry.tenant.clone();
         let model = match self.view.get(&key)? {
@@ -242,6 +248,7 @@ impl<V: StateView> Step<'_, V> {
         if self.view.next(&within, Some(&own))?.is_none() {
             changes.delete(key);
         }
+
         let to = get_model_superseded(self.view, &self.entry.tenant, &model)?;
         let to = to.map_or_else(String::new, |to| to.to.to_string());
         self.require(Rule::Cause, &to, &successor.to_string())?;
@@ -265,11 +272,13 @@ impl<V: StateView> Step<'_, V> {
             let expected = format!("`{}` or later", held.deadline);
             return Err(self.broken(Rule::Deadline, expected, self.entry.time));
         }
+
         self.require(Rule::WriteSeq, &held.write_seq, &body.write_seq)?;
         if self.view.next(&Prefix::cascades(), None)?.is_some() {
             let expected = "pending model supersessions to be applied first";
             return Err(self.broken(Rule::Order, expected, self.entry.op()));
         }
+
         let due = self.view.next(&Prefix::deadlines(), None)?;
         let own = Key::Deadline {
             deadline: held.deadline,

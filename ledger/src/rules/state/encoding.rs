@@ -57,6 +57,7 @@ impl Record {
         if r.u8()? != RECORD_VERSION {
             return Err(r.refused("unknown version"));
         }
+
         let record = match r.u8()? {
             0x01 => Self::Log(Box::new(LogState::read(r)?)),
             0x10 => Self::Result(Box::new(ResultRecord::read(r)?)),
@@ -93,6 +94,7 @@ impl LogState {
         for member in &self.members {
             w.u64(member.node.0).raw(&member.cosigner);
         }
+
         w.u64(self.node_max.0);
         self.keyset.write(w);
         w.option(self.keyset_next.as_ref(), |w, keyset| keyset.write(w));

@@ -309,6 +309,7 @@ impl MemoryState {
         for fact in changes.hold_facts() {
             self.holds.add(fact);
         }
+
         for (bytes, (_, record)) in &changes.0 {
             let before = match record {
                 Some(record) => {

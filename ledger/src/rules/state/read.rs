@@ -64,7 +64,8 @@ pub fn get_lifecycle<V: StateView>(
         }
         Subject::Ledger => Ok(get_log(view)?.map(|log| log.lifecycle)),
         Subject::Decision(_) | Subject::Model(_) => {
-            let (tenant, subject) = (tenant.to_owned(), subject.clone());
+            let tenant = tenant.to_owned();
+            let subject = subject.clone();
             match view.get(&Key::Subject { tenant, subject })? {
                 None => Ok(None),
                 Some(Record::Lifecycle(lifecycle)) => Ok(Some(lifecycle)),
@@ -88,7 +89,8 @@ pub(in crate::rules) fn model_superseded_by_key<V: StateView + ?Sized>(
     tenant: &str,
     model: &Model,
 ) -> Result<Option<ModelSuperseded>, ViewError> {
-    let (tenant, model) = (tenant.to_owned(), model.clone());
+    let tenant = tenant.to_owned();
+    let model = model.clone();
     match view.get(&Key::ModelSuperseded { tenant, model })? {
         None => Ok(None),
         Some(Record::ModelSuperseded(superseded)) => Ok(Some(superseded)),
@@ -115,11 +117,13 @@ pub fn resolve_prefix<V: StateView>(
     hex_digits: &str,
     limit: usize,
 ) -> Result<Vec<Fingerprint>, ViewError> {
-    let (mut found, mut after) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut after = None;
     let whole = hex_digits.get(..hex_digits.len() & !1);
     let Some(head) = whole.and_then(|whole| hex::decode(whole).ok()) else {
         return Ok(found);
     };
+
     let within = Prefix::results(tenant, &head);
     while found.len() < limit
         && let Some((key, record)) = view.next(&within, after.as_ref())?
@@ -140,7 +144,8 @@ pub(in crate::rules) fn is_erased_by_key<V: StateView + ?Sized>(
     tenant: &str,
     digest: &[u8; 32],
 ) -> Result<bool, ViewError> {
-    let (tenant, digest) = (tenant.to_owned(), *digest);
+    let tenant = tenant.to_owned();
+    let digest = *digest;
     match view.get(&Key::Erased { tenant, digest })? {
         None => Ok(false),
         Some(Record::Erased(_)) => Ok(true),

@@ -46,7 +46,9 @@ pub fn changes<V: StateView + ?Sized>(
     view: &V,
     tenant: &str,
 ) -> Result<Vec<(Seq, Change)>, ViewError> {
-    let (within, mut after, mut changes) = (Prefix::register(tenant), None, Vec::new());
+    let within = Prefix::register(tenant);
+    let mut after = None;
+    let mut changes = Vec::new();
     while let Some((key, _)) = view.next(&within, after.as_ref())? {
         let (Key::Indexed { seq, .. }, Some((_, change))) = (&key, change_in(&key)) else {
             return Err(ViewError("a change of a register is invalid".to_owned()));

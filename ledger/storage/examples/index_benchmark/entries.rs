@@ -47,19 +47,22 @@ impl Entries {
         if self.size % ENTRIES_PER_SEAL == ENTRIES_PER_SEAL - 1 {
             return self.seal();
         }
+
         let entry = &mut self.decision;
         entry.subject = Subject::Decision(format!("loan-{}", self.size));
         if let Body::RecordAdd(body) = &mut entry.body {
             let person = pseudonym(self.size % self.persons);
             body.record.insert("person".to_owned(), person.into());
         }
+
         (entry.seq, entry.prev) = (Seq(self.size), self.head);
         self.size += 1;
         entry
     }
 
     pub(crate) fn seal(&mut self) -> &Entry {
-        let (keyset, prev_seal) = ([0; 32], None);
+        let keyset = [0; 32];
+        let prev_seal = None;
         self.other.body = Body::Seal(Seal { keyset, prev_seal });
         (self.other.tenant, self.other.subject) = (String::new(), Subject::Ledger);
         self.place();

@@ -42,6 +42,7 @@ pub(crate) fn run(count: u64, runs: u64) -> anyhow::Result<()> {
             both.builder.commit(run, record.seq)?;
         }
     }
+
     let summary = both.checker.summary();
     println!(
         "{} entries, {} leaves, {} runs",
@@ -54,6 +55,7 @@ pub(crate) fn run(count: u64, runs: u64) -> anyhow::Result<()> {
         }
         println!("{name}: {time:.1?}, {} MiB on disk", bytes >> 20);
     }
+
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     println!(

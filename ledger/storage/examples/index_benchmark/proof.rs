@@ -56,13 +56,15 @@ impl Ledger {
             sealed: seal.time,
         };
         let text = checkpoint.text();
-        let (mut members, mut node_lines) = (Vec::new(), BTreeMap::new());
+        let mut members = Vec::new();
+        let mut node_lines = BTreeMap::new();
         for seed in 1..=3 {
             let node = NodeId(seed.into());
             let key = CosignerKey::generate(ORIGIN, node, &mut |bytes| bytes.fill(10 + seed))?;
             node_lines.insert(node, key.sign(text.as_bytes(), seal.time.as_seconds())?);
             members.push(key.public().clone());
         }
+
         let log_lines = keys.sign(text.as_bytes(), &mut |bytes| bytes.fill(2))?;
         let note = assemble_note(&text, &log_lines, &node_lines).encode();
         Ok((
@@ -90,7 +92,8 @@ impl Ledger {
 }
 
 pub(crate) fn run(count: u64, runs: u64) -> anyhow::Result<()> {
-    let (dir, persons) = (tempfile::tempdir()?, count.div_ceil(10));
+    let dir = tempfile::tempdir()?;
+    let persons = count.div_ceil(10);
     let mut ledger = Ledger {
         builder: Builder::open(Directory::open(dir.path())?)?,
         tree: MemoryNodes::new(),
@@ -109,6 +112,7 @@ pub(crate) fn run(count: u64, runs: u64) -> anyhow::Result<()> {
             ledger.builder.commit(run, record.seq)?;
         }
     }
+
     let seal = entries.seal();
     ledger.push(seal)?;
     let (checkpoint, note, policy) = ledger.sign(seal)?;
@@ -123,7 +127,8 @@ pub(crate) fn run(count: u64, runs: u64) -> anyhow::Result<()> {
     for person in [0, persons] {
         let start = Instant::now();
         let text = ledger.prove(person, &note)?.render();
-        let (produced, start) = (start.elapsed(), Instant::now());
+        let produced = start.elapsed();
+        let start = Instant::now();
         let file = IndexEvidence::parse(text.as_bytes())?;
         let report = verify_index_evidence(&file, &policy, &expected, &AuditOptions::default());
         let verified = start.elapsed();
@@ -132,7 +137,9 @@ pub(crate) fn run(count: u64, runs: u64) -> anyhow::Result<()> {
             "{:?}",
             report.report.findings
         );
-        let (matches, len) = (report.matches.unwrap_or_default().len(), text.len());
+
+        let matches = report.matches.unwrap_or_default().len();
+        let len = text.len();
         println!(
             "{matches} matches: {len} bytes, produced in {produced:.1?}, verified in {verified:.1?}"
         );

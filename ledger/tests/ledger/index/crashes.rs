@@ -10,7 +10,8 @@ use candor_test_support::sample::{Sample, TENANT};
 
 /// Appends a seal without signing a checkpoint, which the index does not read.
 fn seal(sample: &mut Sample) {
-    let (keyset, prev_seal) = ([0; 32], None);
+    let keyset = [0; 32];
+    let prev_seal = None;
     sample.push("", Subject::Ledger, Body::Seal(Seal { keyset, prev_seal }));
 }
 
@@ -44,7 +45,8 @@ fn assert_proves(cover: &Cover, sample: &Sample, tenant: &str, name: &Name) {
     let mut listed = Vec::new();
     for proof in proofs.unwrap() {
         let record = &sample.entries[usize::try_from(proof.record.0).unwrap()];
-        let (run, slice) = (Run::of(record).unwrap().unwrap(), &proof.slices[0]);
+        let run = Run::of(record).unwrap().unwrap();
+        let slice = &proof.slices[0];
         let leaves = slice.verify(&run, &Leaf::bounds(tenant, name, &entries));
         listed.extend(leaves.unwrap().iter().map(|leaf| leaf.seq()));
         let own = Leaf::new(tenant, name, Seq(0)).group();
@@ -53,6 +55,7 @@ fn assert_proves(cover: &Cover, sample: &Sample, tenant: &str, name: &Name) {
             assert!(guards.contains(leaf), "a proof shows a foreign leaf");
         }
     }
+
     let matches = |entry: &&Entry| entry.tenant == tenant && names(entry).contains(name);
     let scanned = sample.entries.iter().filter(matches).map(|entry| entry.seq);
     assert_eq!(listed, scanned.collect::<Vec<_>>(), "{name} of {tenant}");
@@ -60,7 +63,8 @@ fn assert_proves(cover: &Cover, sample: &Sample, tenant: &str, name: &Name) {
 
 #[test]
 fn merged_runs_stay_few_and_prove_what_a_scan_finds() {
-    let (mut sample, disk) = (ledger("merges"), Disk::default());
+    let mut sample = ledger("merges");
+    let disk = Disk::default();
     let mut builder = Builder::open(disk.clone()).unwrap().with_sort_leaves(700);
     let mut most_runs = 0;
     for round in 0..24 {
@@ -74,6 +78,7 @@ fn merged_runs_stay_few_and_prove_what_a_scan_finds() {
         step(&mut builder, &mut sample).unwrap();
         most_runs = most_runs.max(builder.cover().runs().len());
     }
+
     assert!((3..=4).contains(&most_runs), "{most_runs}");
     assert_eq!(disk.file_count(), 3 + 2 * builder.cover().runs().len());
     for tenant in [TENANT, "rare", "unknown"] {
@@ -85,7 +90,9 @@ fn merged_runs_stay_few_and_prove_what_a_scan_finds() {
             assert_proves(builder.cover(), &sample, tenant, &name);
         }
     }
-    let (model, all) = ([Name::model("risk", None)], Seq(0)..=Seq(u64::MAX));
+
+    let model = [Name::model("risk", None)];
+    let all = Seq(0)..=Seq(u64::MAX);
     let refused = builder.cover().prove(TENANT, &model, &all, 9_599);
     assert!(matches!(
         refused,
@@ -136,6 +143,7 @@ fn a_power_failure_at_any_write_loses_no_record_and_makes_no_false_run() {
             break;
         }
     }
+
     check(&Disk::default(), &sample.entries).unwrap();
 
     let entries = &sample.entries[..90];
@@ -154,7 +162,8 @@ fn a_power_failure_at_any_write_loses_no_record_and_makes_no_false_run() {
 
 #[test]
 fn damaged_files_and_other_histories_never_become_a_root_or_an_accusation() {
-    let (mut sample, disk) = (ledger("damage"), Disk::default());
+    let mut sample = ledger("damage");
+    let disk = Disk::default();
     let mut builder = three_rounds(&disk, &mut sample).unwrap();
     let is_corrupt = |result| matches!(result, Err(IndexError::Corrupt(_)));
 
@@ -175,6 +184,7 @@ fn damaged_files_and_other_histories_never_become_a_root_or_an_accusation() {
         decide(&mut fork, "eve");
         seal(&mut fork);
     }
+
     let resumed = check(&checker_disk, &fork.entries);
     assert!(matches!(resumed, Err(IndexError::OtherHistory { .. })));
     let mut checker = Checker::open(Disk::default()).unwrap();

@@ -80,7 +80,8 @@ impl Storage for Disk {
 
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         self.change()?;
-        let (written, durable) = (bytes.to_vec(), bytes.to_vec());
+        let written = bytes.to_vec();
+        let durable = bytes.to_vec();
         let contents = Arc::new(Mutex::new(Contents { written, durable }));
         self.files.lock().unwrap().insert(name.to_owned(), contents);
         Ok(())

@@ -24,6 +24,7 @@ fn the_grammar_of_a_stated_time_is_the_one_that_the_format_specifies() {
             "{text}"
         );
     }
+
     for text in [
         "2026-05-14T10:00:00",
         "2026-05-14T10Z",

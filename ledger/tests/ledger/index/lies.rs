@@ -52,6 +52,7 @@ fn accused(ledger: &Indexed) -> Option<Seq> {
         let IndexError::FalseRun(finding) = error? else {
             panic!("not an accusation");
         };
+
         assert_eq!(
             (finding.code, finding.seq),
             ("index-false", Some(Seq(checker.size().0)))
@@ -76,12 +77,14 @@ fn completeness_and_absence_are_proved_only_under_a_checker_or_a_replay() {
         assert_eq!(judge(&ledger, &file), unchecked);
 
         // A witness has not recomputed anything, nor has a checker that stopped at the last run.
-        let (size, last_run) = (ledger.sample.sealed(), ledger.runs[1].0);
+        let size = ledger.sample.sealed();
+        let last_run = ledger.runs[1].0;
         file.outside.heads = vec![
             ledger.head("witness", size.0),
             ledger.head("checker", last_run.0),
         ];
         assert_eq!(judge(&ledger, &file), unchecked);
+
         let mut replayed = ExpectedIndex::default();
         replayed.replayed = Some((size, ledger.sample.nodes.root()));
         assert_eq!(
@@ -129,6 +132,7 @@ fn a_false_root_is_named_by_the_checker_and_never_proved_without_it() {
             falsify(&mut run.leaves, at);
         });
         assert_eq!(accused(&ledger), Some(ledger.runs[1].0), "{lie}");
+
         let mut file = ledger.file(&[person("ann")]);
         assert_ne!(judge(&ledger, &file).0, Outcome::Proved, "{lie}");
         // Whoever holds the receipts of all her records can refute the run without a replay.
@@ -144,7 +148,8 @@ fn a_false_root_is_named_by_the_checker_and_never_proved_without_it() {
 #[test]
 fn a_checker_names_a_run_with_a_false_range_date_or_form() {
     let honest = Indexed::honest();
-    let (last, run) = (&honest.runs[1].1, honest.runs[1].1.run(&honest.sample));
+    let last = &honest.runs[1].1;
+    let run = honest.runs[1].1.run(&honest.sample);
     let changes: [(&str, Value); 6] = [
         ("from", Value::number(last.from.0 + 1)),
         ("from", Value::number(0)),
@@ -154,7 +159,8 @@ fn a_checker_names_a_run_with_a_false_range_date_or_form() {
         ("tenant", "acme".into()),
     ];
     for (key, value) in changes {
-        let (mut ledger, mut fields) = (Indexed::honest(), run.to_record());
+        let mut ledger = Indexed::honest();
+        let mut fields = run.to_record();
         fields.insert(key.to_owned(), value);
         let record = record_run(&mut ledger.sample, fields);
         assert_eq!(accused(&ledger), Some(record), "{key}");
@@ -164,12 +170,14 @@ fn a_checker_names_a_run_with_a_false_range_date_or_form() {
 #[test]
 fn a_file_that_hides_part_of_a_true_index_is_refuted() {
     let ledger = Indexed::honest();
-    let (ann, run) = (person("ann"), &ledger.runs[1].1);
+    let ann = person("ann");
+    let run = &ledger.runs[1].1;
     let (honest, (start, end)) = (
         ledger.checked(ledger.file(&[person("ann")])),
         run.span(&ann),
     );
     assert_eq!(judge(&ledger, &honest), (Outcome::Proved, ""));
+
     let refuted = |code, change: &dyn Fn(&mut IndexEvidence)| {
         let mut file = honest.clone();
         change(&mut file);
@@ -183,6 +191,7 @@ fn a_file_that_hides_part_of_a_true_index_is_refuted() {
             file.runs[1].slices[0].leaves.remove(1 + at);
         });
     }
+
     // These slices have valid paths: without the first, without the last, and beside her leaves.
     for (start, end) in [
         (start + 2, end),
@@ -194,6 +203,7 @@ fn a_file_that_hides_part_of_a_true_index_is_refuted() {
             file.runs[1].slices[0] = run.slice(start, end);
         });
     }
+
     refuted("index-not-enclosed", &|file| {
         file.runs[1].slices[0] = run.slice_for(&person("bob"));
     });
@@ -225,7 +235,8 @@ fn a_true_answer_to_another_question_is_rejected() {
     };
     let other = |code| (Outcome::PolicyNotMet, code);
     let about_ann = [person("ann"), Name::any_keyed_person()];
-    let (file, expected) = (ledger.checked(ledger.file(&about_ann)), asking(&about_ann));
+    let file = ledger.checked(ledger.file(&about_ann));
+    let expected = asking(&about_ann);
     assert_eq!(judge_with(&ledger, &file, &expected), (Outcome::Proved, ""));
     assert_eq!(
         judge_with(&ledger, &file, &asking(&[person("bob")])),
@@ -239,6 +250,7 @@ fn a_true_answer_to_another_question_is_rejected() {
         verify(&ledger, &older, &expected).matches.unwrap(),
         ledger.of_ann[..1]
     );
+
     let mut recent = expected.clone();
     recent.until = Some(Micros(
         verify(&ledger, &file, &expected).until.unwrap().0 - 1,
@@ -249,7 +261,8 @@ fn a_true_answer_to_another_question_is_rejected() {
     );
     assert_eq!(judge_with(&ledger, &file, &recent), (Outcome::Proved, ""));
 
-    let (mut partial, mut lenient) = (file.clone(), expected.clone());
+    let mut partial = file.clone();
+    let mut lenient = expected.clone();
     (partial.from, lenient.allow_partial) = (ledger.of_ann[2], true);
     partial.runs.remove(0);
     assert_eq!(
@@ -268,6 +281,7 @@ fn a_true_answer_to_another_question_is_rejected() {
     let file = |names: &[Name]| ledger.checked(ledger.file(names));
     let denied = judge_with(&ledger, &file(&about_ann), &expected);
     assert_eq!(denied, (Outcome::Tampered, "keyed-pseudonyms"));
+
     let both = [person("ann"), Name::person(&keyed)];
     for names in [&both[..1], &both] {
         assert_eq!(
@@ -275,6 +289,7 @@ fn a_true_answer_to_another_question_is_rejected() {
             other("keyed-pseudonym-unknown")
         );
     }
+
     assert_eq!(
         verify(&ledger, &file(&both), &asking(&both))
             .matches

@@ -44,7 +44,9 @@ struct Ledger {
 
 impl Ledger {
     fn new() -> Self {
-        let (sample, runs, of_ann) = (indexed::ledger("persons"), Vec::new(), Vec::new());
+        let sample = indexed::ledger("persons");
+        let runs = Vec::new();
+        let of_ann = Vec::new();
         let disk = Disk::default();
         Self {
             indexed: Indexed {
@@ -68,6 +70,7 @@ impl Ledger {
         let sample = &mut ledger.indexed.sample;
         sample.push_by("operator", Subject::Ledger, rules);
         ledger.register(1);
+
         let cached = ledger.write(1, "ann");
         ledger.write(99, "bob");
         ledger.index();
@@ -81,7 +84,8 @@ impl Ledger {
     fn register(&mut self, number: u32) {
         let mut change = Change::default();
         (change.key, change.fold_case) = (Some(key(number)), Some(true));
-        let (sample, kind) = (&mut self.indexed.sample, (tenant::KIND, tenant::SCHEMA));
+        let sample = &mut self.indexed.sample;
+        let kind = (tenant::KIND, tenant::SCHEMA);
         indexed::add(sample, TENANT, tenant::DECISION, kind, change.to_object());
     }
 
@@ -119,20 +123,24 @@ impl Ledger {
         let Subject::Decision(id) = self.builder.subject() else {
             panic!("not a decision");
         };
-        let (kind, fields) = ((reserved::INDEX, RUN_SCHEMA), run.run().to_record());
+
+        let kind = (reserved::INDEX, RUN_SCHEMA);
+        let fields = run.run().to_record();
         let record = indexed::add(sample, reserved::TENANT, &id, kind, fields);
         sample.seal();
         self.builder.commit(run, record).unwrap();
     }
 
     fn file(&self, names: Vec<Name>, to: Option<Seq>) -> IndexEvidence {
-        let (sample, cover) = (&self.indexed.sample, self.builder.cover());
+        let sample = &self.indexed.sample;
+        let cover = self.builder.cover();
         let note = sample.notes[&sample.sealed().0].clone();
         let mut file = IndexEvidence::new(ORIGIN, TENANT, names, note);
         let all = Seq(0)..=cover.size().last().unwrap();
         file.to = to.unwrap_or(*all.end());
         let entries = file.from..=file.to;
         file.runs = cover.prove(TENANT, &file.names, &entries, 99).unwrap();
+
         let bounds = ProvedRegister::bounds(TENANT);
         file.register = cover.prove_between(&bounds, &all, 99).unwrap();
         let shown = sample
@@ -152,7 +160,8 @@ impl Ledger {
         let mut expected = ExpectedIndex::default();
         (expected.person, expected.allow_partial) = (person, true);
         let file = IndexEvidence::parse(file.render().as_bytes()).unwrap();
-        let (policy, options) = (self.indexed.policy(), AuditOptions::default());
+        let policy = self.indexed.policy();
+        let options = AuditOptions::default();
         verify_index_evidence(&file, &policy, &expected, &options)
     }
 }
@@ -167,7 +176,8 @@ fn assert_refused(report: &IndexReport, code: &str, words: &str) {
 
 #[test]
 fn a_proof_covers_every_key_and_spelling_and_counts_the_entries_that_name_no_key() {
-    let (ledger, ann) = (Ledger::upgraded(), person("Ann", 1..=10));
+    let ledger = Ledger::upgraded();
+    let ann = person("Ann", 1..=10);
     let mut checker = Checker::open(Disk::default()).unwrap();
     let mut entries = ledger.indexed.sample.entries.iter();
     entries.try_for_each(|entry| checker.push(entry)).unwrap();
@@ -178,6 +188,7 @@ fn a_proof_covers_every_key_and_spelling_and_counts_the_entries_that_name_no_key
     assert_eq!(report.report.findings, []);
     assert_eq!(report.matches.as_ref(), Some(&ledger.indexed.of_ann));
     assert!(report.statement.contains("4 entries under person `Ann`"));
+
     let keys = (1..=10)
         .map(|number| key(number).id)
         .collect::<Vec<_>>()
@@ -193,8 +204,10 @@ fn a_proof_covers_every_key_and_spelling_and_counts_the_entries_that_name_no_key
 
 #[test]
 fn a_key_or_spelling_that_is_left_out_is_named_and_nothing_is_proved() {
-    let (ledger, all) = (Ledger::upgraded(), || Some(person("Ann", 1..=10)));
-    let (whole, part) = (ledger.about(&all().unwrap()), person("Ann", 1..=9));
+    let ledger = Ledger::upgraded();
+    let all = || Some(person("Ann", 1..=10));
+    let whole = ledger.about(&all().unwrap());
+    let part = person("Ann", 1..=9);
     let verify = |file: &IndexEvidence, person| ledger.verify(file, person);
     let last = key(10).id;
     assert_refused(&verify(&whole, Some(part.clone())), "key-missing", &last);
@@ -203,6 +216,7 @@ fn a_key_or_spelling_that_is_left_out_is_named_and_nothing_is_proved() {
         "key-not-covered",
         &last,
     );
+
     let unasked = verify(&ledger.about(&person("ann", 1..=9)), None);
     assert_refused(&unasked, "key-not-covered", "only 9");
     let mut forged = part.clone();
@@ -222,7 +236,8 @@ fn a_key_or_spelling_that_is_left_out_is_named_and_nothing_is_proved() {
 
 #[test]
 fn a_file_cannot_leave_out_the_register_or_a_part_of_it() {
-    let (ledger, ann) = (Ledger::upgraded(), person("ann", [1]));
+    let ledger = Ledger::upgraded();
+    let ann = person("ann", [1]);
     let honest = ledger.about(&ann);
     let refused = |code, change: &dyn Fn(&mut IndexEvidence)| {
         let mut file = honest.clone();
@@ -237,6 +252,7 @@ fn a_file_cannot_leave_out_the_register_or_a_part_of_it() {
     refused("index-not-committed", &|file| {
         file.register[0].slices[0].leaves.remove(2);
     });
+
     // Each slice is genuine, and together they would count no entry without a key.
     refused("index-not-enclosed", &|file| {
         let slices = &mut file.register[0].slices;
@@ -264,6 +280,7 @@ fn a_file_from_before_rules_4_is_proved_and_says_what_it_does_not_show() {
     assert_eq!(ledger.builder.cover().runs().next().unwrap().leaves, 3 + 4);
     file.register.clear();
     assert_eq!(file.format(), INDEX_FORMAT);
+
     let report = ledger.verify(&file, Some(ann));
     assert_eq!(report.report.outcome, Outcome::Proved);
     assert_eq!(report.matches, Some(vec![own]));

@@ -27,18 +27,18 @@ fn names_runs_and_proofs_match_an_independent_implementation() {
         builder.push(&entry).unwrap();
         last = Some(entry);
     }
+
     assert_eq!(checker.summary().runs, 3);
 
     let record = last.unwrap();
-    let (stored, run) = (
-        builder.build().unwrap().unwrap(),
-        Run::of(&record).unwrap().unwrap(),
-    );
+    let stored = builder.build().unwrap().unwrap();
+    let run = Run::of(&record).unwrap().unwrap();
     assert_eq!(*stored.run(), run);
     builder.commit(stored, record.seq).unwrap();
     for vector in vectors["slices_of_the_last_run"].as_array().unwrap() {
         let [tenant, by, name] = ["tenant", "by", "name"].map(|key| vector[key].as_str().unwrap());
-        let (names, entries) = ([Name::parse(by, name).unwrap()], Seq(0)..=run.to);
+        let names = [Name::parse(by, name).unwrap()];
+        let entries = Seq(0)..=run.to;
         let proofs = builder.cover().prove(tenant, &names, &entries, 9).unwrap();
         let slice = &proofs[0].slices[0];
         let matches = slice.verify(&run, &Leaf::bounds(tenant, &names[0], &entries));

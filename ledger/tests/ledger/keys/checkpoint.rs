@@ -26,6 +26,7 @@ fn a_good_note_names_the_members_that_vouched() {
     assert!(verified.unknown.is_empty());
     assert!(verified.vouched.len() >= majority(3));
     assert_eq!([1, 2, 3, 4, 5, 6, 7].map(majority), [1, 2, 2, 3, 3, 4, 4]);
+
     // A verifier that knows no members only learns that two unknown keys signed.
     let verified = verify_note(&note, keys.key_set(), &[]).unwrap();
     assert_eq!((verified.vouched.len(), verified.unknown.len()), (0, 2));
@@ -36,7 +37,8 @@ fn a_good_note_names_the_members_that_vouched() {
 fn a_flipped_bit_in_any_signature_line_rejects_the_note() {
     let keys = log_keys("a");
     let note = good_note(&keys);
-    let (members, mut random) = (members(&[1, 2, 3]), bytes_from("flipped bits"));
+    let members = members(&[1, 2, 3]);
+    let mut random = bytes_from("flipped bits");
     for at in 0..note.signatures.len() {
         let len = note.signatures[at].blob.len();
         for _ in 0..24 {
@@ -52,11 +54,13 @@ fn a_flipped_bit_in_any_signature_line_rejects_the_note() {
                 assert!(named, "line {line}, byte {byte}, bit {bit}: {error}");
             }
         }
+
         for shorter in [0, 1, len - 1] {
             let mut forged = note.clone();
             forged.signatures[at].blob.truncate(shorter);
             assert!(verify_note(&forged, keys.key_set(), &members).is_err());
         }
+
         let mut forged = note.clone();
         forged.signatures[at].blob.push(0);
         assert!(verify_note(&forged, keys.key_set(), &members).is_err());
@@ -104,12 +108,14 @@ fn rejects_a_note_with_two_of_three_log_signatures() {
 
 #[test]
 fn rejects_a_note_with_one_signature_of_another_key_set() {
-    let (keys, other) = (log_keys("a"), log_keys("b"));
+    let keys = log_keys("a");
+    let other = log_keys("b");
     let text = checkpoint(&keys, 5, NodeHash([7; 32])).text();
     assert!(matches!(
         other.sign(text.as_bytes(), &mut bytes_from("hedge")),
         Err(SignError::NotOurs { .. })
     ));
+
     let foreign = good_note(&other);
     for at in 0..3 {
         // Under its own key id the foreign line is unknown, and ours is missing.
@@ -122,6 +128,7 @@ fn rejects_a_note_with_one_signature_of_another_key_set() {
         let error = verify_note(&note, keys.key_set(), &[]).unwrap_err();
         assert!(matches!(error, NoteError::BadSignature { .. }), "{error}");
     }
+
     // A complete note from another key set of the same log is rejected too.
     let error = verify_note(&foreign, keys.key_set(), &[]).unwrap_err();
     assert!(matches!(error, NoteError::KeySet { .. }), "{error}");
@@ -132,6 +139,7 @@ fn counts_members_and_keys_never_lines() {
     let keys = log_keys("a");
     let checkpoint = checkpoint(&keys, 5, NodeHash([7; 32]));
     let note = note_by(&keys, &[1], &checkpoint);
+
     // The same line twice, and a second valid line by the same key.
     let later = cosigner(1)
         .sign(note.text.as_bytes(), SEALED_S + 1)
@@ -145,6 +153,7 @@ fn counts_members_and_keys_never_lines() {
             "{error}"
         );
     }
+
     // One key under the names of two members: C2SP cosignatures do not sign the name.
     let mut shared = members(&[1, 2]);
     shared[1].key = shared[0].key;
@@ -153,6 +162,7 @@ fn counts_members_and_keys_never_lines() {
     line.name.clone_from(&shared[1].name);
     line.key_id = key_id(&line.name, KeyKind::Cosignature.note_type(), &shared[1].key);
     twice.signatures.push(line);
+
     let verified = verify_note(&twice, keys.key_set(), &shared).unwrap();
     assert_eq!(verified.vouched, [NodeId(1)]);
     // A member with two keys, during a change of its key, counts once.
@@ -167,17 +177,18 @@ fn counts_members_and_keys_never_lines() {
 fn swapped_names_vouch_for_nobody() {
     let keys = log_keys("a");
     let mut note = good_note(&keys);
-    let (one, two) = (
-        note.signatures[3].name.clone(),
-        note.signatures[4].name.clone(),
-    );
+    let one = note.signatures[3].name.clone();
+    let two = note.signatures[4].name.clone();
     note.signatures[3].name = two;
     note.signatures[4].name = one;
+
     // The key id covers the name, so with swapped names the ids match no key.
     let verified = verify_note(&note, keys.key_set(), &members(&[1, 2])).unwrap();
     assert_eq!((verified.vouched.len(), verified.unknown.len()), (0, 2));
+
     // With swapped ids as well, known keys fail.
-    let (one, two) = (note.signatures[3].key_id, note.signatures[4].key_id);
+    let one = note.signatures[3].key_id;
+    let two = note.signatures[4].key_id;
     note.signatures[3].key_id = two;
     note.signatures[4].key_id = one;
     let error = verify_note(&note, keys.key_set(), &members(&[1, 2])).unwrap_err();
@@ -185,9 +196,11 @@ fn swapped_names_vouch_for_nobody() {
         matches!(error, NoteError::BadSignature { line: 12, .. }),
         "{error}"
     );
+
     // The log's own lines with swapped key ids.
     let mut note = good_note(&keys);
-    let (first, second) = (note.signatures[0].key_id, note.signatures[1].key_id);
+    let first = note.signatures[0].key_id;
+    let second = note.signatures[1].key_id;
     note.signatures[0].key_id = second;
     note.signatures[1].key_id = first;
     assert!(verify_note(&note, keys.key_set(), &[]).is_err());
@@ -202,6 +215,7 @@ fn lines_of_unknown_keys_are_accepted_and_reported() {
         key_id,
         blob: vec![1; 2_432],
     };
+
     // Shares its name with a known key, or its id, but not both.
     let known = note.signatures[3].clone();
     let same_name = stranger(&known.name, [9; 4]);
@@ -235,6 +249,7 @@ fn a_member_with_an_invalid_key_cannot_cosign() {
         key_id: key_id(&broken.name, kind, &broken.key),
         blob: vec![0; 72],
     });
+
     let error = verify_note(&note, keys.key_set(), &[broken]).unwrap_err();
     assert!(
         matches!(error, NoteError::BadSignature { line: 14, .. }),
@@ -284,6 +299,7 @@ fn cosignature_times_before_the_seal_are_reported() {
     let verified = verify_note(&note, keys.key_set(), &members(&[1, 2])).unwrap();
     let early = |bound_ms| verified.early(bound_ms).collect::<Vec<_>>();
     assert_eq!(early(5_000), []);
+
     // Sealed a quarter of a second into its second, cosigned 4 whole seconds before.
     assert_eq!(early(4_250), []);
     assert_eq!(early(4_249), [(NodeId(2), SEALED_S - 4)]);
@@ -308,6 +324,7 @@ fn cosigners_sign_checkpoints_of_their_own_log_and_nothing_else() {
         let signed = keys.sign(text.as_bytes(), &mut bytes_from("hedge"));
         assert!(signed.is_err(), "{text}");
     }
+
     for name in [
         "log.example/audit/node/01",
         "log.example/audit/node/",
@@ -316,6 +333,7 @@ fn cosigners_sign_checkpoints_of_their_own_log_and_nothing_else() {
     ] {
         assert_eq!(parse_cosigner_name(name), None, "{name}");
     }
+
     assert_eq!(
         parse_cosigner_name("a/node/1/node/2"),
         Some(("a/node/1", NodeId(2)))

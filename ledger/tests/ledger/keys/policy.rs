@@ -60,6 +60,7 @@ fn a_policy_accepts_what_it_demands_and_names_who_signed() {
     let verdict = policy.check(&note);
     assert_eq!(verdict.refusals, []);
     assert_eq!(verdict.accepted(), Some(&checkpoint(&keys, 5, ROOT)));
+
     let vouched: Vec<_> = verdict
         .vouched
         .iter()
@@ -82,11 +83,13 @@ fn a_quorum_that_is_not_met_names_who_is_missing() {
         other => panic!("{other:?}"),
     };
     assert_eq!(missing(&good_note(&keys)), ["w.example/1", "w.example/2"]);
+
     let one_node = note_by(&keys, &[3], &checkpoint);
     assert_eq!(
         missing(&one_node),
         ["n1", "n2", "w.example/1", "w.example/2"]
     );
+
     let one_of_each = with_witness(one_node, "w.example/1");
     assert_eq!(missing(&one_of_each), ["n1", "n2"]);
     let refused = policy.check(&one_of_each);
@@ -95,9 +98,11 @@ fn a_quorum_that_is_not_met_names_who_is_missing() {
         refused.refusals[0].to_string(),
         "quorum `both` is not met without `n1`, `n2`"
     );
+
     // The verdict still reports that the log validly signed the checkpoint.
     assert!(refused.checkpoint.is_some());
     assert_eq!(refused.vouched.len(), 1);
+
     // A node that the policy does not name counts for nothing.
     let stranger = with_witness(note_by(&keys, &[3, 4], &checkpoint), "w.example/1");
     assert_eq!(missing(&stranger), ["n1", "n2"]);
@@ -124,6 +129,7 @@ fn a_known_key_that_fails_rejects_the_note_and_its_witnesses_with_it() {
         assert!(verdict.checkpoint.is_none() && verdict.accepted().is_none());
         assert!(verdict.vouched.is_empty() && verdict.witnessed.is_empty());
     }
+
     for (at, algorithm) in Algorithm::SUITE_1.into_iter().enumerate() {
         let mut two_of_three = note.clone();
         two_of_three.signatures.remove(at);
@@ -135,7 +141,9 @@ fn a_known_key_that_fails_rejects_the_note_and_its_witnesses_with_it() {
 
 #[test]
 fn key_sets_are_alternatives_and_never_mixed() {
-    let (old, new, other) = (log_keys("a"), log_keys("b"), log_keys("c"));
+    let old = log_keys("a");
+    let new = log_keys("b");
+    let other = log_keys("c");
     let policy = [
         "candor-policy v1",
         &keyset_line(&old),
@@ -148,6 +156,7 @@ fn key_sets_are_alternatives_and_never_mixed() {
         assert_eq!(verdict.accepted().unwrap().keyset, keys.key_set().id());
         assert_eq!(verdict.unknown.len(), 2);
     }
+
     let keyset = hex::encode(other.key_set().id());
     let origin = ORIGIN.to_owned();
     let refused = policy.check(&good_note(&other));
@@ -155,10 +164,12 @@ fn key_sets_are_alternatives_and_never_mixed() {
         refused.refusals,
         [Refusal::UnknownKeySet { origin, keyset }]
     );
+
     // Two lines of one set and the third of the other.
     let mut mixed = good_note(&old);
     mixed.signatures[2] = good_note(&new).signatures[2].clone();
     assert!(policy.check(&mixed).accepted().is_none());
+
     // All three of the old set, and a failing line of the new one beside them.
     let mut beside = good_note(&old);
     beside
@@ -187,6 +198,7 @@ fn nodes_of_another_log_say_nothing_about_this_one() {
     let policy = Policy::parse(&policy.join("\n")).unwrap();
     let mut note = good_note(&keys);
     note.signatures.push(foreign.sign(&note.text, SEALED_S));
+
     let verdict = policy.check(&note);
     assert!(verdict.vouched.is_empty());
     assert!(matches!(
@@ -229,12 +241,15 @@ fn a_verdict_reports_the_caveats_of_its_policy() {
     let both = [Caveat::OneMachine, Caveat::NotWitnessed];
     assert_eq!(caveats(&["quorum none".to_owned()], &[1, 2]), both);
     assert_eq!(caveats(&[node_line(1), "quorum n1".to_owned()], &[1]), both);
-    let (one, two) = (node_line(1), node_line(2));
+
+    let one = node_line(1);
+    let two = node_line(2);
     let any = ["group g any n1 n2", "quorum g"].map(str::to_owned);
     assert_eq!(
         caveats(&[&[one.clone(), two.clone()], &any[..]].concat(), &[1, 2]),
         both
     );
+
     let all = ["group g all n1 n2", "quorum g"].map(str::to_owned);
     let caveats = caveats(&[&[one, two], &all[..]].concat(), &[1, 2]);
     assert_eq!(caveats, [Caveat::NotWitnessed]);
@@ -257,6 +272,7 @@ fn required_nodes_is_the_cheapest_way_to_meet_the_quorum() {
     assert_eq!(lines(&["quorum n1"]), 1);
     assert_eq!(lines(&["quorum w/1"]), 0);
     assert_eq!(lines(&["group g 3 n1 n2 n3 n4 n5", "quorum g"]), 3);
+
     // A group that witnesses alone can meet needs no node.
     assert_eq!(lines(&["group g 2 n1 n2 w/1 w/2", "quorum g"]), 0);
     assert_eq!(lines(&["group g 3 n1 n2 w/1 w/2", "quorum g"]), 1);
@@ -267,6 +283,7 @@ fn required_nodes_is_the_cheapest_way_to_meet_the_quorum() {
         "quorum c",
     ];
     assert_eq!(lines(&nested), 2);
+
     let either = [
         "group a all n1 n2 n3",
         "group b all n4 n5 w/1",
@@ -287,6 +304,7 @@ fn distrusted_families_are_named_and_must_still_sign() {
         verdict.caveats,
         [Caveat::Distrusted(Algorithm::MlDsa65), Caveat::NotWitnessed]
     );
+
     let mut without = good_note(&keys);
     without.signatures.remove(1);
     assert!(policy.check(&without).accepted().is_none());
@@ -318,6 +336,7 @@ fn a_policy_reads_back_from_its_own_text() {
     assert_eq!(again, policy);
     assert_eq!(again.to_text(), written);
     assert!(!written.contains("# who"));
+
     let keys = log_keys("a");
     let cluster = Policy::for_cluster(keys.key_set(), &members(&[1, 2, 3])).unwrap();
     assert_eq!(Policy::parse(&cluster.to_text()).unwrap(), cluster);
@@ -327,6 +346,7 @@ fn a_policy_reads_back_from_its_own_text() {
             .to_text()
             .ends_with("group nodes 2 node-1 node-2 node-3\nquorum nodes\n")
     );
+
     let nobody = Policy::for_cluster(keys.key_set(), &[]).unwrap();
     assert!(nobody.to_text().ends_with("\nquorum none\n"));
     let twice = [members(&[1]), members(&[1])].concat();
@@ -362,7 +382,9 @@ fn problem(text: &str, line: usize) -> PolicyProblem {
 
 /// A policy with four valid lines, followed by these.
 fn base(lines: &[&str]) -> String {
-    let (keys, first, second) = (keyset_line(&log_keys("a")), node_line(1), node_line(2));
+    let keys = keyset_line(&log_keys("a"));
+    let first = node_line(1);
+    let second = node_line(2);
     [&["candor-policy v1", &keys, &first, &second], lines]
         .concat()
         .join("\n")
@@ -379,12 +401,14 @@ fn refuses_a_file_that_breaks_a_rule() {
     assert_eq!(problem("candor-policy v1\nquorum none", 3), P::NoKeySet);
     assert_eq!(problem(&base(&[]), 5), P::NoQuorum);
     assert_eq!(problem(&base(&["# \u{85}"]), 5), P::Control(0x85));
+
     let second = base(&["group g any n1", "group h any n1"]);
     assert_eq!(problem(&second, 6), P::AlreadyMember { name: "n1".into() });
     assert_eq!(
         problem(&base(&["quorum n1", "quorum none"]), 6),
         P::Second("quorum")
     );
+
     let pin = format!("pin {ORIGIN} 5 {}", "A".repeat(43) + "=");
     assert_eq!(problem(&base(&[&pin, &pin]), 6), P::Second("pin"));
     for keyset in [
@@ -402,7 +426,8 @@ fn refuses_a_file_that_breaks_a_rule() {
 #[test]
 fn refuses_a_line_that_breaks_a_rule_and_names_it() {
     use PolicyProblem as P;
-    let (keys, n1) = (keyset_line(&log_keys("a")), node_line(1));
+    let keys = keyset_line(&log_keys("a"));
+    let n1 = node_line(1);
     let [ed25519, ..] = log_keys("a").key_set().vkeys();
     for (line, want) in [
         (&*format!("log {ed25519}"), P::LogLine),
@@ -482,6 +507,7 @@ fn limits_hold_at_their_values() {
     lines.extend((0..POLICY_KEYS_MAX).map(|n| witness_line(&format!("w{n}"))));
     lines.extend((0..POLICY_GROUPS_MAX).map(|n| format!("group g{n} all w{n}")));
     lines.push("quorum g63".to_owned());
+
     let policy = Policy::parse(&lines.join("\n")).unwrap();
     assert_eq!(policy.keysets().len(), 64);
     assert_eq!(Policy::parse(&policy.to_text()).unwrap(), policy);
@@ -495,6 +521,7 @@ fn limits_hold_at_their_values() {
         let problem = Policy::parse(&text).unwrap_err().problem;
         assert_eq!(problem, PolicyProblem::TooMany { item, max });
     }
+
     let long = format!("{}\n# {}", lines.join("\n"), "x".repeat(POLICY_LEN_MAX));
     let error = Policy::parse(&long).unwrap_err();
     assert!(matches!(error.problem, PolicyProblem::TooLong { .. }));

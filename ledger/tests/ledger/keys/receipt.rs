@@ -19,6 +19,7 @@ fn receipt(index: u64) -> (Receipt, Policy) {
     for seq in 0..11 {
         nodes.push(leaf_hash(&entry(seq)));
     }
+
     let checkpoint = checkpoint(&keys, 11, nodes.root());
     let proof = TlogProof {
         index: Seq(index),
@@ -38,6 +39,7 @@ fn a_receipt_shows_its_entry_under_the_policy() {
         let read = Receipt::parse(&bytes).unwrap();
         assert_eq!(read, receipt);
         assert_eq!(read.encode(), bytes);
+
         let verified = read.verify(&policy).unwrap();
         assert_eq!(
             (verified.index, verified.checkpoint.size),
@@ -62,6 +64,7 @@ fn any_change_of_entry_index_or_path_is_refused() {
         random(&mut bit);
         refused(&|r| r.entry[at] ^= 1 << (bit[0] % 8));
     }
+
     for index in [3, 5, 11, u64::MAX] {
         refused(&|r| r.proof.index = Seq(index));
     }
@@ -71,6 +74,7 @@ fn any_change_of_entry_index_or_path_is_refused() {
             r.proof.path.remove(at);
         });
     }
+
     refused(&|r| r.proof.path.swap(0, 1));
     refused(&|r| r.proof.path.push(NodeHash([0; 32])));
     refused(&|r| r.entry.push(b' '));
@@ -89,6 +93,7 @@ fn a_checkpoint_that_the_policy_refuses_carries_no_receipt() {
         }
         other @ ReceiptError::Inclusion { .. } => panic!("{other}"),
     }
+
     let (mut receipt, policy) = receipt_of_other_log();
     assert!(matches!(
         receipt.verify(&policy),
@@ -132,6 +137,7 @@ fn rejects_non_canonical_proofs() {
     assert_eq!(line(&path, &path[4..]), 3);
     assert_eq!(line(&path, &format!("{path} ")), 3);
     assert_eq!(line(&path, &format!("{path}\r")), 3);
+
     let hashes = format!("{path}\n").repeat(PROOF_PATH_MAX);
     assert_eq!(line(&format!("{path}\n"), &hashes), 3 + PROOF_PATH_MAX);
     // Truncated anywhere before the last line feed.
@@ -141,6 +147,7 @@ fn rejects_non_canonical_proofs() {
             "cut at {end}"
         );
     }
+
     let crlf = text.replace('\n', "\r\n");
     assert!(Receipt::parse(crlf.as_bytes()).is_err());
     let empty = format!("\n{}", text.split_once('\n').unwrap().1);
@@ -148,6 +155,7 @@ fn rejects_non_canonical_proofs() {
         Receipt::parse(empty.as_bytes()),
         Err(ReceiptParseError::Entry)
     );
+
     let signature = text.replacen("\u{2014} ", "- ", 1);
     assert!(matches!(
         Receipt::parse(signature.as_bytes()),
@@ -167,6 +175,7 @@ fn limits_hold_at_their_values() {
         Receipt::parse(&receipt.encode()),
         Err(ReceiptParseError::Entry)
     );
+
     let long = [b"x\n".as_slice(), &vec![b'y'; PROOF_LEN_MAX + 1]].concat();
     let len = PROOF_LEN_MAX + 1;
     let error = ReceiptParseError::Proof(ProofParseError::TooLong { len });

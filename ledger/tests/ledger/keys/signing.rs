@@ -10,7 +10,9 @@ fn signing_is_hedged_where_the_family_can_and_verifies() {
     let keys = log_keys("a");
     let text = checkpoint(&keys, 5, NodeHash([7; 32])).text();
     let sign = |seed| keys.sign(text.as_bytes(), &mut bytes_from(seed)).unwrap();
-    let (once, again, other) = (sign("x"), sign("x"), sign("y"));
+    let once = sign("x");
+    let again = sign("x");
+    let other = sign("y");
     assert_eq!(once, again, "randomness comes from the caller alone");
     for (at, key) in keys.key_set().keys().iter().enumerate() {
         let hedged = key.kind().algorithm() != Algorithm::Ed25519;
@@ -22,11 +24,13 @@ fn signing_is_hedged_where_the_family_can_and_verifies() {
 
 #[test]
 fn key_files_round_trip_and_must_be_canonical() {
-    let (log, node) = (log_keys("a"), cosigner(7));
+    let log = log_keys("a");
+    let node = cosigner(7);
     let attest = AttestKey::generate(&mut bytes_from("attest")).unwrap();
     let text = log.to_secret_text();
     let read = SigningKeys::parse_secret_text(&text).ok().unwrap();
     assert_eq!(read.key_set(), log.key_set());
+
     let read = CosignerKey::parse_secret_text(&node.to_secret_text())
         .ok()
         .unwrap();
@@ -49,6 +53,7 @@ fn key_files_round_trip_and_must_be_canonical() {
         let named = matches!(error, KeyFileError::Line { line: l, .. } if l == line);
         assert!(named, "{to}: {error}");
     }
+
     for other in [
         text.replace('\n', "\r\n"),
         format!("{}\n", text.as_str()),
@@ -56,6 +61,7 @@ fn key_files_round_trip_and_must_be_canonical() {
     ] {
         assert_eq!(refused(&other), Some(KeyFileError::NotCanonical));
     }
+
     let other_origin = text.replacen(ORIGIN, "log.example/a b", 1);
     assert!(matches!(
         refused(&other_origin),
@@ -100,6 +106,7 @@ fn attest_keys_sign_attestations_only() {
         "candor.attest.v1\nlog.example/audit\nacme\nledger\n9\n\
          BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=\nproved\n"
     );
+
     let signature = key.sign(&statement).unwrap();
     key.public_key()
         .verify(statement.as_bytes(), &signature)
@@ -111,12 +118,14 @@ fn attest_keys_sign_attestations_only() {
 
 #[test]
 fn the_key_set_id_binds_origin_suite_and_every_key() {
-    let (keys, others) = (log_keys("a"), log_keys("b"));
+    let keys = log_keys("a");
+    let others = log_keys("b");
     let raw = |keys: &SigningKeys| {
         let keys = keys.key_set().keys().each_ref();
         keys.map(|key| key.public_key().as_bytes().to_vec())
     };
-    let (ours, theirs) = (raw(&keys), raw(&others));
+    let ours = raw(&keys);
+    let theirs = raw(&others);
     let id = |origin: &str, raw: &[Vec<u8>; 3]| {
         let raw = raw.each_ref().map(Vec::as_slice);
         KeySet::from_raw(origin, SUITE_1, raw).unwrap().id()
@@ -128,12 +137,14 @@ fn the_key_set_id_binds_origin_suite_and_every_key() {
         mixed[at].clone_from(&theirs[at]);
         assert_ne!(id(ORIGIN, &mixed), keys.key_set().id());
     }
+
     let vkeys = keys.key_set().vkeys();
     let [x, y, z] = vkeys.each_ref().map(String::as_str);
     assert_eq!(
         KeySet::from_vkeys(ORIGIN, 1, [x, y, z]).as_ref(),
         Ok(keys.key_set())
     );
+
     let order = KeySet::from_vkeys(ORIGIN, 1, [x, z, y]).unwrap_err();
     assert!(matches!(order, KeySetError::Order { position: 2, .. }));
     let name = KeySet::from_vkeys("log.example", 1, [x, y, z]).unwrap_err();

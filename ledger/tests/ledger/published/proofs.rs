@@ -12,7 +12,8 @@ fn inclusion_proofs_are_judged_as_their_authors_say() {
     let judged = judge("rfc6962/inclusion.json", 49, |case| {
         let size = TreeSize(case["treeSize"].as_u64().unwrap());
         let index = Seq(case["leafIdx"].as_u64().unwrap());
-        let (leaf, root) = (hash(&case["leafHash"])?, hash(&case["root"])?);
+        let leaf = hash(&case["leafHash"])?;
+        let root = hash(&case["root"])?;
         let path = path(&case["proof"])?;
         verify_inclusion(&leaf, index, size, &path, &root).ok()
     });
@@ -24,7 +25,8 @@ fn consistency_proofs_are_judged_as_their_authors_say() {
     let judged = judge("rfc6962/consistency.json", 49, |case| {
         let old = TreeSize(case["size1"].as_u64().unwrap());
         let new = TreeSize(case["size2"].as_u64().unwrap());
-        let (old_root, new_root) = (hash(&case["root1"])?, hash(&case["root2"])?);
+        let old_root = hash(&case["root1"])?;
+        let new_root = hash(&case["root2"])?;
         let path = path(&case["proof"])?;
         verify_consistency(old, &old_root, new, &new_root, &path).ok()
     });
@@ -34,7 +36,8 @@ fn consistency_proofs_are_judged_as_their_authors_say() {
 /// Runs every case of a file, compares with its `wantErr`, and counts verdicts.
 fn judge(file: &str, expected: usize, verify: fn(&Value) -> Option<()>) -> (usize, usize) {
     let cases = outside_cases(file, expected);
-    let (mut accepted, mut refused) = (0, 0);
+    let mut accepted = 0;
+    let mut refused = 0;
     for case in &cases {
         let good = verify(case).is_some();
         assert_eq!(good, !case["wantErr"].as_bool().unwrap(), "{case:#}");

@@ -25,7 +25,8 @@ fn slh_dsa_sha2_128f_cases_are_judged_as_nist_says() {
 /// be rejected with any bit flipped, and with another context.
 fn judge(algorithm: Algorithm, file: &str, expected: usize) -> (usize, usize) {
     let cases = outside_cases(file, expected);
-    let (mut accepted, mut refused) = (0, 0);
+    let mut accepted = 0;
+    let mut refused = 0;
     for case in &cases {
         let [message, context, signature] =
             ["message", "context", "signature"].map(|key| bytes(&case[key]));
@@ -55,6 +56,7 @@ fn refuses_changes(key: &PublicKey, message: &[u8], context: &[u8], signature: &
         let verdict = key.verify_with_context(message, context, &changed);
         assert!(verdict.is_err(), "byte {at} changed");
     }
+
     assert!(
         key.verify_with_context(message, &context[1..], signature)
             .is_err()

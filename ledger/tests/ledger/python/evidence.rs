@@ -30,7 +30,8 @@ fn an_independent_verifier_accepts_evidence_and_rejects_changes() {
         .unwrap();
     let check = |evidence: &Evidence| {
         let folder = tempfile::tempdir().unwrap();
-        let (file, policy) = (folder.path().join("evidence"), folder.path().join("policy"));
+        let file = folder.path().join("evidence");
+        let policy = folder.path().join("policy");
         std::fs::write(&file, evidence.render()).unwrap();
         std::fs::write(&policy, sample.policy().to_text()).unwrap();
         run(&python, &file, &policy)
@@ -42,6 +43,7 @@ fn an_independent_verifier_accepts_evidence_and_rejects_changes() {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
+
     let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
     let checkpoint = sample.checkpoint(sample.sealed());
     assert_eq!(printed["size"], checkpoint.size.0);

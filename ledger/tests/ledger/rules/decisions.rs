@@ -25,7 +25,8 @@ fn read(subject: Subject, seq: u64, text: &str) -> Operation {
 /// Returns the entries indexed under a name, in index order.
 fn found(world: &World, by: Index, name: &str) -> Vec<u64> {
     let within = Prefix::indexed(TENANT, by, name);
-    let (mut found, mut after) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut after = None;
     while let Some((key, _)) = world.state.next(&within, after.as_ref()).unwrap() {
         if let Key::Indexed { seq, .. } = &key {
             found.push(seq.0);
@@ -42,6 +43,7 @@ fn records_are_indexed_by_every_name_newest_first() {
         let outcome = world.ask(add(decision(id), &[]));
         assert!(matches!(outcome, Outcome::Answered(a) if a.answer == Response::Recorded));
     }
+
     for (by, name, expected) in [
         (Index::Decision, "loan/1", &[4, 2][..]),
         (Index::Decision, "loan/2", &[3]),
@@ -71,6 +73,7 @@ fn an_older_ledger_has_no_records_until_its_rules_are_changed() {
         let outcome = world.ask(operation);
         assert!(matches!(outcome, Outcome::Malformed(e) if e.field == "operation"));
     }
+
     let body = Body::Erase(Box::new(Erase {
         digest: [1; 32],
         reason: "x".to_owned(),
@@ -93,27 +96,32 @@ fn erased_bytes_are_not_stored_disclosed_or_accepted_again() {
         world.ask(read(decision("1"), 2, "a")),
         Outcome::ContentRead(_)
     ));
+
     let request = world.request(erase(decision("1"), "a"));
     let ruling = world.command(&[candor_ledger::rules::Item::Client(request)], false);
     assert_eq!(ruling.erased, [(TENANT.to_owned(), output("a"))]);
     let outcome = world.ask(read(decision("1"), 2, "a"));
     assert!(matches!(outcome, Outcome::Malformed(e) if e.field == "role"));
+
     let body = Body::RecordRead(Box::new(RecordRead {
         seq: Seq(2),
         role: "a".to_owned(),
         digest: output("a"),
     }));
     refuses(&world, decision("1"), body, Rule::State);
+
     // A record may still refer to them. It is accepted, and they stay erased.
     let request = world.request(add(decision("2"), &["a", "c"]));
     let ruling = world.command(&[candor_ledger::rules::Item::Client(request)], false);
     assert_eq!(ruling.values.len(), 1);
+
     // The requests carried the bytes again, so the request store must erase them again.
     let forgotten = [(TENANT.to_owned(), output("a"))];
     assert_eq!(ruling.erased, forgotten);
     let request = world.request(set(exact("prompt"), "a", 1_000));
     let ruling = world.command(&[candor_ledger::rules::Item::Client(request)], false);
     assert_eq!(ruling.erased, forgotten);
+
     let Some(Outcome::Answered(answered)) = ruling.outcomes.into_iter().next() else {
         panic!("no answer");
     };
@@ -130,15 +138,18 @@ fn an_output_is_erased_for_every_computation_of_the_tenant_and_expires_all_the_s
         ..Params::DEFAULT
     };
     let mut world = World::with(params).upgraded();
-    let (one, two) = (exact("one"), exact("two"));
+    let one = exact("one");
+    let two = exact("two");
     for fields in [&one, &two] {
         world.ask(set(fields.clone(), "same", 1_000));
     }
+
     world.ask(erase(subject(&one), "same"));
     for fields in [&one, &two] {
         let outcome = world.ask(get(fields.fingerprint()));
         assert!(matches!(outcome, Outcome::Miss(miss) if miss.reason.as_str() == "erased"));
     }
+
     world.wait(1_000);
     assert!(matches!(world.tick(), Outcome::Ticked(ticked) if ticked.expired == 2));
     world.check();

@@ -23,6 +23,7 @@ fn a_request_repeated_a_thousand_times_has_one_entry_and_one_response() {
     world.wait(10 * TTL_MS);
     let ruling = world.command(&again, false);
     assert!(ruling.entries.is_empty() && ruling.changes.is_empty());
+
     let expected = Outcome::Answered(RecordedResponse {
         replayed: true,
         ..first
@@ -33,8 +34,10 @@ fn a_request_repeated_a_thousand_times_has_one_entry_and_one_response() {
 #[test]
 fn every_kind_of_response_is_repeated_after_state_changes_and_a_replay() {
     let mut world = World::new();
-    let (one, two) = (exact("one"), exact("two"));
-    let (f1, f2) = (one.fingerprint(), two.fingerprint());
+    let one = exact("one");
+    let two = exact("two");
+    let f1 = one.fingerprint();
+    let f2 = two.fingerprint();
     let gone = model("checkpoint-9");
     let operations = [
         set(one.clone(), "Paris", TTL_MS),
@@ -56,6 +59,7 @@ fn every_kind_of_response_is_repeated_after_state_changes_and_a_replay() {
         let first = answered(world.send(request.clone()));
         sent.push((request, first));
     }
+
     let kinds: Vec<_> = sent.iter().map(|(_, a)| &a.answer).collect();
     assert!(matches!(kinds[1], Response::Written { renewed: true, .. }));
     assert!(matches!(kinds[2], Response::Conflict { .. }));
@@ -95,6 +99,7 @@ fn a_used_id_with_another_request_is_refused_without_an_entry() {
         };
         assert_eq!(world.send(reused), expected);
     }
+
     // The same id of another actor, or of another tenant, is another request.
     let of_other = |actor: &str, tenant: &str| Request {
         actor: actor.to_owned(),
@@ -122,10 +127,12 @@ fn beyond_the_window_a_retry_is_stale_and_the_ids_above_the_floor_are_new() {
     for random in [10, 20, 30] {
         assert!(!answered(world.send(request(random))).replayed);
     }
+
     assert!(
         answered(world.send(request(10))).replayed,
         "still remembered"
     );
+
     // The fourth id is the smallest: it takes effect, and is evicted at once.
     assert!(!answered(world.send(request(5))).replayed);
     let stale = |world: &World, floor| Outcome::RequestIdStale {
@@ -136,6 +143,7 @@ fn beyond_the_window_a_retry_is_stale_and_the_ids_above_the_floor_are_new() {
         let expected = stale(&world, 5);
         assert_eq!(world.send(request(random)), expected);
     }
+
     // The fifth evicts 10. 15 was never seen, but is above the floor.
     assert!(!answered(world.send(request(40))).replayed);
     let expected = stale(&world, 10);
@@ -158,6 +166,7 @@ fn a_smaller_window_fills_up_two_requests_at_a_time() {
     };
     let change = Change::Params(candor_ledger::entry::ParamsChange { params });
     world.command(&[admin(change)], false);
+
     let later: Vec<_> = (0..3).map(|_| send_set(&mut world)).collect();
     // 7 - 2, 6 - 2, 5 - 2: three remain, and the next one leaves two.
     let last = send_set(&mut world);
@@ -165,6 +174,7 @@ fn a_smaller_window_fills_up_two_requests_at_a_time() {
         let outcome = world.send(request.clone());
         assert!(matches!(outcome, Outcome::RequestIdStale { .. }));
     }
+
     for request in [&later[2], &last] {
         assert!(answered(world.send(request.clone())).replayed);
     }
@@ -195,6 +205,7 @@ fn a_lookup_is_decided_anew_each_time_and_leaves_its_own_entry() {
     let second = world.send(request);
     assert!(matches!(first, Outcome::Hit(_)), "{first:?}");
     assert!(matches!(second, Outcome::Miss(_)), "{second:?}");
+
     let [.., hit, miss] = world.entries.as_slice() else {
         panic!("two entries")
     };

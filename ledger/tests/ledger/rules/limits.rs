@@ -31,6 +31,7 @@ fn longest_set() -> Set {
         algorithm: DigestAlgorithm::HmacSha3_256,
         bytes: [0xff; 32],
     };
+
     // Quotes in a string inside a string inside the entry: the worst case for a parameter.
     let quotes = "\\\"".repeat((PARAMETERS_LEN_MAX - 8) / 2);
     Set {
@@ -65,15 +66,18 @@ fn longest_set() -> Set {
 #[test]
 fn the_largest_requests_fit_into_an_entry() {
     let mut world = World::new();
-    let (one, two) = (exact("one"), exact("two"));
+    let one = exact("one");
+    let two = exact("two");
     for text in ["one", "two"] {
         world.ask(set(exact(text), "x", 1_000_000));
     }
+
     let reason = "\u{1}".repeat(candor_ledger::entry::REASON_LEN_MAX);
     let mut supersede = supersede(one.fingerprint(), two.fingerprint());
     if let Operation::Supersede(args) = &mut supersede {
         args.reason.clone_from(&reason);
     }
+
     let mut revoke = revocation(two.fingerprint(), "x");
     revoke.reason.clone_from(&reason);
     let slashes = |other: &str| Model {
@@ -84,6 +88,7 @@ fn the_largest_requests_fit_into_an_entry() {
     if let Operation::ModelSupersede(args) = &mut model_supersede {
         args.reason.clone_from(&reason);
     }
+
     let again = model_supersede.clone();
     let attest = attest_by_anyone(Subject::Decision(longest('%')));
     let set = Operation::Set(Box::new(longest_set()));
@@ -104,6 +109,7 @@ fn the_largest_requests_fit_into_an_entry() {
         let [line] = &world.lines[before..] else {
             panic!("one entry")
         };
+
         let body = world.entries[before].body.to_object();
         let body = candor_ledger::canonical::Value::Object(body).to_bytes();
         assert!(body.len() <= BODY_LEN_MAX && line.len() - body.len() < 4 * 1024);
@@ -114,7 +120,8 @@ fn the_largest_requests_fit_into_an_entry() {
 #[test]
 fn requests_beyond_a_limit_are_malformed_and_leave_no_entry() {
     let mut world = World::new();
-    let (params, fingerprint) = (Params::DEFAULT, exact("one").fingerprint());
+    let params = Params::DEFAULT;
+    let fingerprint = exact("one").fingerprint();
     let with = |change: &dyn Fn(&mut Set)| {
         let Operation::Set(mut args) = set(exact("one"), "x", 1_000) else {
             panic!("a set")
@@ -124,12 +131,14 @@ fn requests_beyond_a_limit_are_malformed_and_leave_no_entry() {
     };
     let mut wordy = revocation(fingerprint, "x");
     wordy.reason = "x".repeat(candor_ledger::entry::REASON_LEN_MAX + 1);
+
     let mut unfounded = wordy.clone();
     unfounded.reason.clear();
     let mut forged = attest_by_anyone(Subject::Fingerprint(fingerprint));
     if let Operation::Attest(attest) = &mut forged {
         attest.size.0 = 2;
     }
+
     let huge = Model {
         version: "x".repeat(NAME_LEN_MAX + 1),
         ..model("x")
@@ -167,6 +176,7 @@ fn requests_beyond_a_limit_are_malformed_and_leave_no_entry() {
             other => panic!("{field}: {other:?}"),
         }
     }
+
     for (field, tenant, actor) in [
         ("tenant", "", "a"),
         ("tenant", "a b", "a"),
@@ -196,6 +206,7 @@ fn the_number_of_members_is_limited() {
     assert_eq!(decided.outcomes, [Outcome::Done { seq: Some(Seq(0)) }]);
     state.apply(&decided.changes);
     stamp.time = stamp.time.plus_millis(1);
+
     let join = Change::Member(MemberChange::Join(member(count + 1)));
     let decided = rules::decide(&state, &stamp, &[admin(join)], false).unwrap();
     let error = ChangeError::MembersMax(MEMBERS_MAX);
@@ -221,7 +232,8 @@ fn values_are_needed_for_what_may_be_served_and_for_nothing_else() {
     };
     let paris = vec![(output("Paris"), 5)];
     let set = |text| set(exact("one"), text, 1_000);
-    let (revoke, back) = (Operation::Revoke, Operation::Reinstate);
+    let revoke = Operation::Revoke;
+    let back = Operation::Reinstate;
     assert_eq!(needed(set("Paris"), 0), paris);
     assert_eq!(needed(set("Paris"), 0), paris);
     assert!(needed(set("London"), 0).is_empty(), "a conflict");
@@ -251,6 +263,7 @@ fn commands_under_rules_that_are_not_in_force_do_nothing() {
         [Outcome::NotInitialised, Outcome::NotInitialised]
     );
     assert!(decided.entries.is_empty() && decided.seal.is_none());
+
     let changes: [fn(&mut Genesis); 4] = [
         |g| g.rules = 2,
         |g| g.keys.suite = 2,

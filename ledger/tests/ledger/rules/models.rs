@@ -20,11 +20,13 @@ fn a_superseded_model_is_out_of_use_at_once_and_its_results_follow_within_bounds
         entries_per_operation_max: 10,
         ..Params::DEFAULT
     });
-    let (old, new) = (model("checkpoint-1"), model("checkpoint-2"));
+    let old = model("checkpoint-1");
+    let new = model("checkpoint-2");
     let mut prompts: Vec<_> = (0..25).map(|at| exact(&format!("prompt {at}"))).collect();
     for fields in &prompts {
         world.ask(set(fields.clone(), "Paris", TTL_MS));
     }
+
     let elsewhere = Request {
         tenant: "other".to_owned(),
         ..world.request(set(prompts[0].clone(), "Paris", TTL_MS))
@@ -34,6 +36,7 @@ fn a_superseded_model_is_out_of_use_at_once_and_its_results_follow_within_bounds
     world.ask(model_supersede(old.clone(), new.clone()));
     assert_eq!(world.entries.len(), size + 10, "itself and nine results");
     prompts.sort_by_key(FingerprintFields::fingerprint);
+
     let expected: Vec<_> = prompts.iter().map(FingerprintFields::fingerprint).collect();
 
     let reason = MissReason::Superseded(Subject::Model(new.clone()));
@@ -41,6 +44,7 @@ fn a_superseded_model_is_out_of_use_at_once_and_its_results_follow_within_bounds
         let outcome = world.ask(get(fields.fingerprint()));
         assert!(matches!(outcome, Outcome::Miss(miss) if miss.reason == reason));
     }
+
     let refused = answered(world.ask(set(exact("never seen"), "Paris", TTL_MS)));
     assert!(
         matches!(refused.answer, Response::Refused { refusal, .. } if refusal
@@ -56,6 +60,7 @@ fn a_superseded_model_is_out_of_use_at_once_and_its_results_follow_within_bounds
     for _ in 0..3 {
         ticks.push(world.tick());
     }
+
     let ticked = |superseded, expired, more| {
         Outcome::Ticked(TickSummary {
             superseded,
@@ -63,6 +68,7 @@ fn a_superseded_model_is_out_of_use_at_once_and_its_results_follow_within_bounds
             more,
         })
     };
+
     // The other tenant's result of the same model only expires.
     let expected_ticks = [
         ticked(10, 0, true),
@@ -70,6 +76,7 @@ fn a_superseded_model_is_out_of_use_at_once_and_its_results_follow_within_bounds
         ticked(0, 0, false),
     ];
     assert_eq!(ticks, expected_ticks);
+
     let followed = world.entries.iter().filter_map(|entry| match &entry.body {
         Body::Supersede(body) => Some((&body.by, &entry.subject)),
         _ => None,
@@ -96,12 +103,14 @@ fn models_are_superseded_once_and_without_cycles() {
         let answer = answered(world.ask(model_supersede(from.clone(), to.clone()))).answer;
         assert_eq!(answer, Response::ModelSuperseded);
     }
+
     let circle = refusal(&mut world, model_supersede(c, a.clone()));
     let successor = Subject::Model(a.clone());
     assert_eq!(circle, Refusal::SuccessorCircular { successor });
     let again = refusal(&mut world, model_supersede(a.clone(), model("d")));
     let successor = Subject::Model(b);
     assert_eq!(again, Refusal::Superseded { successor });
+
     let itself = world.ask(model_supersede(a.clone(), a));
     assert!(matches!(itself, Outcome::Malformed(error) if error.field == "to"));
     world.check();
@@ -116,20 +125,24 @@ fn the_chain_of_successors_is_limited() {
     for fields in &results {
         world.ask(set(fields.clone(), "Paris", TTL_MS));
     }
+
     let at = |index: usize| results[index].fingerprint();
     for index in 1..SUCCESSORS_MAX {
         world.ask(supersede(at(index), at(index + 1)));
     }
+
     // 64 results form a chain whose last is ACTIVE; one more exceeds the limit.
     let answer = answered(world.ask(supersede(at(SUCCESSORS_MAX + 1), at(1)))).answer;
     assert_eq!(answer, Response::Superseded { version: 1 });
     let last = answered(world.ask(supersede(at(SUCCESSORS_MAX), at(0)))).answer;
     assert_eq!(last, Response::Superseded { version: 1 });
+
     let successor = Subject::Fingerprint(at(1));
     let late = exact("late");
     world.ask(set(late.clone(), "Paris", TTL_MS));
     let refused = refusal(&mut world, supersede(late.fingerprint(), at(1)));
     assert_eq!(refused, Refusal::SuccessorChainTooLong { successor });
+
     // From the middle the chain is shorter, and forms a cycle.
     let circle = refusal(&mut world, supersede(at(0), at(2)));
     let successor = Subject::Fingerprint(at(2));
@@ -140,13 +153,15 @@ fn the_chain_of_successors_is_limited() {
 #[test]
 fn with_as_many_revoked_outputs_as_are_remembered_no_further_result_is_accepted() {
     let mut world = World::new();
-    let (fields, fingerprint) = (exact("one"), exact("one").fingerprint());
+    let fields = exact("one");
+    let fingerprint = exact("one").fingerprint();
     for at in 0..REVOKED_MAX {
         let output = format!("output {at}");
         world.ask(set(fields.clone(), &output, TTL_MS));
         let revoked = world.ask(Operation::Revoke(revocation(fingerprint, &output)));
         assert!(matches!(answered(revoked).answer, Response::Revoked { .. }));
     }
+
     let refused = refusal(&mut world, set(fields.clone(), "one more", TTL_MS));
     assert_eq!(refused, Refusal::RevokedLimit);
     world.ask(Operation::Reinstate(revocation(fingerprint, "output 7")));
@@ -160,7 +175,8 @@ fn with_as_many_revoked_outputs_as_are_remembered_no_further_result_is_accepted(
 #[test]
 fn a_reinstated_result_keeps_the_deadline_that_it_had() {
     let mut world = World::new();
-    let (fields, fingerprint) = (exact("one"), exact("one").fingerprint());
+    let fields = exact("one");
+    let fingerprint = exact("one").fingerprint();
     world.ask(set(fields, "Paris", TTL_MS));
     world.ask(Operation::Revoke(revocation(fingerprint, "Paris")));
     world.wait(TTL_MS - 1);
@@ -168,6 +184,7 @@ fn a_reinstated_result_keeps_the_deadline_that_it_had() {
     assert!(matches!(world.ask(get(fingerprint)), Outcome::Hit(_)));
     world.ask(Operation::Revoke(revocation(fingerprint, "Paris")));
     world.wait(1);
+
     let late = world.ask(Operation::Reinstate(revocation(fingerprint, "Paris")));
     let expected = Response::Reinstated {
         version: 1,
@@ -188,6 +205,7 @@ fn ticks_expire_by_deadline_and_a_renewal_moves_it() {
     world.ask(set(renewed.clone(), "x", 2 * TTL_MS));
     assert!(world.command(&[Item::Tick], false).entries.is_empty());
     world.wait(2 * TTL_MS);
+
     let size = world.entries.len();
     world.tick();
     let expired: Vec<_> = world.entries[size..].iter().map(|e| &e.subject).collect();
@@ -205,6 +223,7 @@ fn a_prefix_finds_the_fingerprints_that_share_it() {
     for fields in &all {
         world.ask(set(fields.clone(), "x", TTL_MS));
     }
+
     all.sort_by_key(FingerprintFields::fingerprint);
     let all: Vec<Fingerprint> = all.iter().map(FingerprintFields::fingerprint).collect();
     let resolve = |tenant, digits: &str, limit| {
@@ -222,6 +241,7 @@ fn a_prefix_finds_the_fingerprints_that_share_it() {
         }
         assert!(resolve("other", &hex, 100).is_empty());
     }
+
     for digits in ["xyz", "é", "A"] {
         assert!(resolve(TENANT, digits, 100).is_empty(), "{digits}");
     }

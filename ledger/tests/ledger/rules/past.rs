@@ -63,8 +63,10 @@ fn busy(random: &mut Random, all: &[FingerprintFields]) -> World {
         ..Params::DEFAULT
     });
     for _ in 0..STEPS {
-        let (one, other) = (random.below(all.len()), random.below(all.len()));
-        let (a, b) = (&all[one], all[other].fingerprint());
+        let one = random.below(all.len());
+        let other = random.below(all.len());
+        let a = &all[one];
+        let b = all[other].fingerprint();
         let text = ["x", "y", "z"][random.below(3)];
         let operation = match random.below(200) {
             0..50 => get(a.fingerprint()),
@@ -140,11 +142,13 @@ fn a_point_in_time_lookup_matches_a_replica_stopped_at_that_point() {
     for op in Op::ALL.into_iter().filter(of_results) {
         assert!(ops.contains(&op), "{op} never happened");
     }
+
     let mut questions: Vec<_> = (0..QUESTIONS)
         .map(|_| (random.below(world.lines.len()) + 1, random.below(all.len())))
         .collect();
     questions.sort_unstable();
-    let (mut replica, mut size) = (MemoryState::new(), 0);
+    let mut replica = MemoryState::new();
+    let mut size = 0;
     let mut seen = BTreeSet::new();
     for (at, one) in questions {
         while size < at {
@@ -152,6 +156,7 @@ fn a_point_in_time_lookup_matches_a_replica_stopped_at_that_point() {
             replica.apply(&changes.unwrap());
             size += 1;
         }
+
         let about = &all[one];
         let log = rules::log(&replica).unwrap().unwrap();
         let past = reconstruct(&world.entries, log.size, &subject(about)).unwrap();
@@ -168,6 +173,7 @@ fn a_point_in_time_lookup_matches_a_replica_stopped_at_that_point() {
         }
         seen.insert(past.state.state());
     }
+
     assert_eq!(
         seen.len(),
         5,
@@ -178,7 +184,8 @@ fn a_point_in_time_lookup_matches_a_replica_stopped_at_that_point() {
 #[test]
 fn a_point_in_time_lookup_rejects_gaps_and_foreign_or_later_entries() {
     let mut world = World::new();
-    let (one, other) = (exact_of("one", &model("v1")), exact_of("two", &model("v1")));
+    let one = exact_of("one", &model("v1"));
+    let other = exact_of("two", &model("v1"));
     for step in [
         set(one.clone(), "x", 1_000),
         set(other.clone(), "y", 1_000),
@@ -186,6 +193,7 @@ fn a_point_in_time_lookup_rejects_gaps_and_foreign_or_later_entries() {
     ] {
         world.ask(step);
     }
+
     world.ask(rules::Operation::Revoke(revocation(one.fingerprint(), "x")));
     world.ask(model_supersede(model("v1"), model("v2")));
     let entries = world.entries.clone();
@@ -201,6 +209,7 @@ fn a_point_in_time_lookup_rejects_gaps_and_foreign_or_later_entries() {
         past(6, &all, Some(&supersession)).unwrap().state,
         Effective::Revoked
     );
+
     let hole = |n, seq| Err(PastError::Hole { n, found: Seq(seq) });
     assert_eq!(past(6, &[&set_one, &revoked], None), hole(2, 4));
     assert_eq!(past(6, &[&hit], None), hole(1, 3));
@@ -208,6 +217,7 @@ fn a_point_in_time_lookup_rejects_gaps_and_foreign_or_later_entries() {
         past(6, &[&set_one, &set_two], None),
         Err(PastError::Foreign(Seq(2)))
     );
+
     let late = |seq, size| {
         Err(PastError::Late {
             seq: Seq(seq),

@@ -20,10 +20,12 @@ fn state() -> MemoryState {
     })
     .upgraded();
     let [one, two, three] = ["one", "two", "three"].map(exact);
-    let (f1, f2) = (one.fingerprint(), two.fingerprint());
+    let f1 = one.fingerprint();
+    let f2 = two.fingerprint();
     for fields in [&one, &two, &three, &exact("four"), &result_only()] {
         world.ask(set(fields.clone(), "x", 1_000));
     }
+
     world.ask(supersede(f1, f2));
     world.ask(supersede(f1, f2));
     world.ask(set(two.clone(), "y", 1_000));
@@ -59,6 +61,7 @@ fn records_and_keys_have_one_byte_form_and_no_other_bytes_are_read() {
                 assert_eq!(other.to_bytes(), flipped, "a second spelling, at {at}");
             }
         }
+
         let more = [&bytes[..], &[0]].concat();
         assert!(Record::from_bytes(&more).is_err());
         assert!(Key::from_bytes(&[key, &[0]].concat()).is_err());
@@ -75,6 +78,7 @@ fn the_digest_of_a_state_does_not_depend_on_its_history() {
     for (key, record) in &records {
         digest.add(key, &record.to_bytes());
     }
+
     assert_eq!(digest, state.digest());
     let (key, record) = records[0];
     digest.subtract(key, &record.to_bytes());
@@ -103,7 +107,8 @@ fn a_walk_finds_the_keys_of_its_prefix_in_order() {
         let wanted: Vec<_> = wanted
             .filter(|key| key.starts_with(within.as_bytes()))
             .collect();
-        let (mut found, mut after) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut after = None;
         while let Some((key, _)) = state.next(&within, after.as_ref()).unwrap() {
             found.push(key.to_bytes());
             after = Some(key);

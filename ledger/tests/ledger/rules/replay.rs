@@ -74,7 +74,8 @@ fn small() -> Params {
 }
 
 fn item(world: &mut World, (kind, one, other, number): Step) -> Item {
-    let (a, b) = (fields(one), fields(other));
+    let a = fields(one);
+    let b = fields(other);
     let text = ["x", "y", "z"][other % 3];
     let operation = match kind {
         0 | 1 => get(a.fingerprint()),
@@ -89,6 +90,7 @@ fn item(world: &mut World, (kind, one, other, number): Step) -> Item {
         }
     };
     let request = world.request(operation);
+
     // Some requests are repeated, or reuse another request's id.
     let random = number % 97;
     let request_id = crate::rules::support::request_id(world.now.as_millis(), random);
@@ -122,6 +124,7 @@ fn hit_is_active(world: &World, outcome: &Outcome) {
     let Outcome::Hit(hit) = outcome else {
         return;
     };
+
     assert!(hit.time < hit.held.deadline);
     let at = |seq: candor_ledger::ids::Seq| &world.entries[usize::try_from(seq.0).unwrap()];
     match &at(hit.held.write_seq).body {
@@ -136,8 +139,10 @@ fn hit_is_active(world: &World, outcome: &Outcome) {
 /// The indexes name exactly the results that are ACTIVE by their entries, and cascades exactly the
 /// superseded models that still have some.
 fn indexes_hold(state: &MemoryState) {
-    let (mut indexed, mut wanted) = (Vec::new(), Vec::new());
-    let (mut cascades, mut waiting) = (0, std::collections::BTreeSet::new());
+    let mut indexed = Vec::new();
+    let mut wanted = Vec::new();
+    let mut cascades = 0;
+    let mut waiting = std::collections::BTreeSet::new();
     for (key, record) in state.iter() {
         match (Key::from_bytes(key).unwrap(), record) {
             (key @ (Key::Deadline { .. } | Key::ByModel { .. }), Record::Present) => {
@@ -154,6 +159,7 @@ fn indexes_hold(state: &MemoryState) {
                 let rules::ResultStatus::Active(held) = &result.standing else {
                     continue;
                 };
+
                 let deadline = held.deadline;
                 wanted.push(Key::Deadline {
                     deadline,
@@ -163,6 +169,7 @@ fn indexes_hold(state: &MemoryState) {
                 let Some(model) = result.model().cloned() else {
                     continue;
                 };
+
                 let now = rules::effective(state, &tenant, result, held.written).unwrap();
                 if let Effective::Superseded(Subject::Model(_)) = now {
                     waiting.insert((tenant.clone(), model.name.clone(), model.version.clone()));
@@ -176,6 +183,7 @@ fn indexes_hold(state: &MemoryState) {
             _ => {}
         }
     }
+
     let sorted = |mut keys: Vec<Key>| {
         keys.sort_by_key(Key::to_bytes);
         keys

@@ -131,7 +131,8 @@ impl World {
 }
 
 pub(crate) fn replay(lines: &[Vec<u8>]) -> Result<MemoryState, rules::EvolveError> {
-    let (mut state, mut rest) = (MemoryState::new(), lines);
+    let mut state = MemoryState::new();
+    let mut rest = lines;
     let known = GENESES.lock().unwrap();
     if let Some(first) = known
         .iter()
@@ -139,6 +140,7 @@ pub(crate) fn replay(lines: &[Vec<u8>]) -> Result<MemoryState, rules::EvolveErro
     {
         (state, rest) = (first.state.clone(), &lines[1..]);
     }
+
     drop(known);
     let audited = audit(lines);
     for line in rest {
@@ -152,6 +154,7 @@ pub(crate) fn replay(lines: &[Vec<u8>]) -> Result<MemoryState, rules::EvolveErro
                     finding.seq.map(|seq| seq.0),
                     size.map_or(Some(0), |size| Some(size.0))
                 );
+
                 // The audit has its own messages for a wrong position or chain hash.
                 if finding.code == "rule-broken" {
                     assert_eq!(finding.problem, shown(&error.to_string()).to_string());
@@ -182,7 +185,9 @@ fn policy() -> &'static Policy {
     POLICY.get_or_init(|| {
         let genesis = genesis(Params::DEFAULT);
         let keys = genesis.keys.key_set(&genesis.origin).unwrap();
-        let (origin, suite, vkeys) = (keys.origin(), keys.suite(), keys.vkeys().join(" "));
+        let origin = keys.origin();
+        let suite = keys.suite();
+        let vkeys = keys.vkeys().join(" ");
         let text = format!("candor-policy v1\nkeyset {origin} {suite} {vkeys}\nquorum none\n");
         Policy::parse(&text).unwrap()
     })
@@ -205,6 +210,7 @@ fn begun(params: Params) -> (Entry, Vec<u8>, MemoryState) {
     if let Some(first) = known_one {
         return (first.entry.clone(), first.line.clone(), first.state.clone());
     }
+
     let item = Item::Genesis(Box::new(genesis(params)));
     let empty = MemoryState::new();
     let mut ruling = rules::decide(&empty, &stamp(START, 0), &[item], false).unwrap();
@@ -353,6 +359,7 @@ pub(crate) fn add(subject: Subject, contents: &[&str]) -> Operation {
     let Ok(Value::Object(record)) = canonical::parse(record.as_bytes()) else {
         panic!("no object");
     };
+
     let content = contents.iter().map(|text| {
         let content = Content {
             digest: output(text),

@@ -52,6 +52,7 @@ impl Case {
         };
         let successor = exact_of("other", &model("checkpoint-2"));
         world.ask(set(successor.clone(), "successor", 100 * TTL_MS));
+
         let mut case = Self {
             world,
             fields,
@@ -60,6 +61,7 @@ impl Case {
         if state != "ABSENT" {
             case.reach(state, &before);
         }
+
         let reached = case.state();
         let expected = match state {
             "OVERDUE" => "EXPIRED",
@@ -73,7 +75,8 @@ impl Case {
 
     /// Version 1 (output R) is revoked; the state applies to version 2 (output A).
     fn reach(&mut self, state: &str, before: &FingerprintFields) {
-        let (fields, fingerprint) = (self.fields.clone(), self.fields.fingerprint());
+        let fields = self.fields.clone();
+        let fingerprint = self.fields.fingerprint();
         let world = &mut self.world;
         world.ask(set(fields.clone(), "R", 100 * TTL_MS));
         world.ask(Operation::Revoke(revocation(fingerprint, "R")));
@@ -121,6 +124,7 @@ impl Case {
             assert!(shown.is_empty());
             shown.push("malformed".to_owned());
         }
+
         let after = self.state();
         let mut cell = shown.join(" + ");
         if cell.is_empty() {
@@ -133,7 +137,8 @@ impl Case {
     }
 
     fn operation(&self, operation: &str) -> Option<Operation> {
-        let (fields, fingerprint) = (self.fields.clone(), self.fields.fingerprint());
+        let fields = self.fields.clone();
+        let fingerprint = self.fields.fingerprint();
         Some(match operation {
             "get" => get(fingerprint),
             "get as of" => read_as_of(fingerprint, 1),
@@ -179,7 +184,8 @@ fn shown(entry: &Entry) -> String {
 
 /// Two computations of one model, the one with the greater fingerprint first.
 fn two_in_order() -> (FingerprintFields, FingerprintFields) {
-    let (one, other) = (exact("one"), exact("two"));
+    let one = exact("one");
+    let other = exact("two");
     if one.fingerprint() > other.fingerprint() {
         (one, other)
     } else {

@@ -45,6 +45,7 @@ fn commands_make_the_entries_of_the_vectors() {
                 let found = found.map(String::from_utf8_lossy);
                 assert_eq!(found.as_deref(), line.as_str(), "{place}");
             }
+
             let outcomes: Vec<_> = ruling.outcomes.iter().map(shown).collect();
             assert_eq!(json!(outcomes), expected["outcomes"], "{place}");
             replayed += outcomes
@@ -52,6 +53,7 @@ fn commands_make_the_entries_of_the_vectors() {
                 .filter(|o| o.starts_with("replayed"))
                 .count();
             assert_eq!(json!(ruling.size.0), expected["size"], "{place}");
+
             let head = ChainHash::parse(expected["head"].as_str().unwrap()).unwrap();
             assert_eq!(ruling.head, head, "{place}");
             lines.extend(ruling.entries.into_iter().map(|(_, line)| line));
@@ -116,6 +118,7 @@ fn item(item: &Value) -> Item {
     if !item["admin"].is_null() {
         return admin(&item["admin"]);
     }
+
     let json = &item["client"];
     Item::Client(Request {
         tenant: text(&json["tenant"]).to_owned(),
@@ -140,7 +143,8 @@ fn admin(json: &Value) -> Item {
 }
 
 fn operation(json: &Value) -> Operation {
-    let (op, about) = (text(&json["op"]), text(&json["subject"]));
+    let op = text(&json["op"]);
+    let about = text(&json["subject"]);
     if op == "get" {
         return Operation::Get(Get {
             fingerprint: Fingerprint::parse(about).unwrap(),
@@ -157,11 +161,13 @@ fn operation(json: &Value) -> Operation {
             moment,
         });
     }
+
     let mut args = json["args"].clone();
     args["request"] = json!(format!("sha3-256:{}", "00".repeat(32)));
     if !matches!(op, "model.supersede" | "cache.verify") {
         args["version"] = json!(0);
     }
+
     let fingerprint = || Fingerprint::parse(about).unwrap();
     match body(op, about, &args) {
         Body::ModelSupersede(body) => Operation::ModelSupersede(Box::new(ModelSupersede {

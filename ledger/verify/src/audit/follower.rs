@@ -119,7 +119,8 @@ impl PolicyFollower {
         heads: &[LinkedHead],
     ) -> Result<bool, FollowError> {
         self.follow_if(change, |policy, checkpoint| {
-            let (own, mut seen) = (Head::of(checkpoint), Observations::default());
+            let own = Head::of(checkpoint);
+            let mut seen = Observations::default();
             for linked in heads {
                 if let Ok(note) = Note::parse(linked.note.as_bytes())
                     && let Ok(verified) = policy.check_head(&note)
@@ -160,6 +161,7 @@ impl PolicyFollower {
         let Some(rotation) = rotation else {
             return Ok(false);
         };
+
         if self.policy.witnessed().is_some() && !is_witnessed(&self.policy, &rotation.checkpoint) {
             return Err(FollowError::NotWitnessed(rotation.seq));
         }
@@ -195,6 +197,7 @@ impl PolicyFollower {
         if is_listed(next.id()) && (!is_current || stated.keyset == next.id()) {
             return Ok(None);
         }
+
         // A membership change under the same checkpoint may have been applied first.
         let verified = change.verify(&self.policy).or_else(|problem| {
             let former = self.policy_with_former().former_at(stated.size);

@@ -70,6 +70,7 @@ impl TlogProof {
         if len > PROOF_LEN_MAX {
             return Err(ProofParseError::TooLong { len });
         }
+
         let wrong = |line, want| ProofParseError::Line { line, want };
         let end = bytes.windows(2).position(|pair| pair == b"\n\n");
         let (head, rest) = end
@@ -80,6 +81,7 @@ impl TlogProof {
         if lines.next() != Some(FIRST_LINE) {
             return Err(wrong(1, "`c2sp.org/tlog-proof@v1`"));
         }
+
         let index = lines
             .next()
             .and_then(|line| parse_decimal(line.strip_prefix("index ")?))
@@ -93,6 +95,7 @@ impl TlogProof {
             let hash = hash.ok_or(wrong(line, "a 32-byte hash in base64 (at most 64 hashes)"))?;
             path.push(NodeHash(hash));
         }
+
         let note = Note::parse(rest.get(2..).unwrap_or_default())?;
         Ok(Self {
             index: Seq(index),

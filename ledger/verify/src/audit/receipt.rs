@@ -118,7 +118,9 @@ impl Receipt {
         let Some(checkpoint) = verdict.accepted().cloned() else {
             return Err(ReceiptError::Policy(Box::new(verdict)));
         };
-        let (index, size) = (self.proof.index, checkpoint.size);
+
+        let index = self.proof.index;
+        let size = checkpoint.size;
         let leaf = leaf_hash(&self.entry);
         let path = &self.proof.path;
         verify_inclusion(&leaf, index, size, path, &checkpoint.root).map_err(|problem| {

@@ -129,6 +129,7 @@ impl Succession {
         if let Some(last) = self.last.filter(|last| *last >= seq) {
             return Err(SuccessionError::Order { seq, last });
         }
+
         let mut members = self.members.clone();
         let node = match body {
             MemberChange::Join(new) => {
@@ -148,13 +149,16 @@ impl Succession {
         if members == self.members {
             return Ok(false);
         }
+
         let verified = change
             .verify(&self.policy)
             .map_err(|problem| SuccessionError::NotProved { seq, problem })?;
-        let (quorum, min) = (majority(members.len()), self.quorum_min);
+        let quorum = majority(members.len());
+        let min = self.quorum_min;
         if quorum < min || members.is_empty() {
             return Err(SuccessionError::TooFew { seq, quorum, min });
         }
+
         let next = self.policy.with_members(&members);
         self.policy = next.ok_or(SuccessionError::NoRoom(node))?;
         let before = std::mem::replace(&mut self.members, members);

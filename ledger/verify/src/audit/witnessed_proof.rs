@@ -57,7 +57,9 @@ impl WitnessedProof {
     pub fn parse(text: &str) -> Result<Self, WitnessedProofError> {
         let mut parts = text.splitn(3, '\n');
         let mut part = || parts.next().unwrap_or_default();
-        let (first, extra, rest) = (part(), part(), part());
+        let first = part();
+        let extra = part();
+        let rest = part();
         let extra = extra.strip_prefix("extra ").and_then(parse_base64);
         Ok(Self {
             evidence: EvidenceFile::parse(&extra.ok_or(WitnessedProofError::Extra)?)?,
@@ -76,7 +78,8 @@ impl WitnessedProof {
     /// addition to the verdict on the evidence.
     pub fn mismatch(&self) -> Option<Finding> {
         let TlogProof { index, path, note } = &self.proof;
-        let (heads, encoded) = (&self.evidence.outside.heads, note.encode());
+        let heads = &self.evidence.outside.heads;
+        let encoded = note.encode();
         let head = Head::parse_prefix(&note.text).ok();
         let Some(head) = head.filter(|_| heads.iter().any(|it| it.note == encoded)) else {
             let problem = "the head is not the one in the evidence on the `extra` line";
@@ -87,6 +90,7 @@ impl WitnessedProof {
                 problem,
             ));
         };
+
         let is_included = self.evidence.evidence.entry(*index).is_some_and(|entry| {
             let leaf = leaf_hash(entry.line.as_bytes());
             verify_inclusion(&leaf, *index, head.size, path, &head.root).is_ok()

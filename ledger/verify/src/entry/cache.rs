@@ -441,7 +441,8 @@ impl Attestation {
     ///
     /// No part can contain LF, because names in a ledger never do.
     pub fn statement(&self, origin: &str, tenant: &str, subject: &Subject) -> String {
-        let (size, root) = (self.size, text::base64(&self.root));
+        let size = self.size;
+        let root = text::base64(&self.root);
         let result = self.result.as_str();
         format!("{ATTEST_CONTEXT}\n{origin}\n{tenant}\n{subject}\n{size}\n{root}\n{result}\n")
     }

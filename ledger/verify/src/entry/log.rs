@@ -233,6 +233,7 @@ impl LogKeys {
         if suite != u64::from(SUITE_1) {
             return Err(fields.not_understood("suite", &suite.to_string()));
         }
+
         let keys = fields.array("keys")?;
         let decode = |key: Value| text::parse_base64(key.as_str()?);
         let keys: Option<Vec<_>> = keys.into_iter().map(decode).collect();

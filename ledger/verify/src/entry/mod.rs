@@ -227,11 +227,13 @@ impl Entry {
         if bytes.len() > ENTRY_LEN_MAX {
             return Err(EntryError::TooLong { len: bytes.len() });
         }
+
         let mut fields = Fields::of_entry(canonical::parse_canonical(bytes)?)?;
         let version = fields.int("v")?;
         if version != u64::from(ENTRY_VERSION) {
             return Err(fields.not_understood("v", &version.to_string()));
         }
+
         let op = fields.text("op")?;
         let op = Op::parse(&op).ok_or_else(|| fields.not_understood("op", &op))?;
         let entry = Self {
@@ -343,6 +345,7 @@ impl Body {
         for key in keys {
             object.remove(key);
         }
+
         match record {
             Some(record) => object.write_with("record", |out| record.write(out), out),
             None => object.write(out),

@@ -217,6 +217,7 @@ fn read_contents(fields: &mut Fields, key: &str) -> Result<BTreeMap<String, Cont
     if let Some(problem) = none.or_else(|| contents_problem(count)) {
         return Err(fields.malformed(key, problem));
     }
+
     let bad_role = roles
         .keys()
         .find_map(|role| Some((role, name_problem(role)?)));

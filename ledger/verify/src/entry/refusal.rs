@@ -286,7 +286,8 @@ impl Refused {
     }
 
     pub(super) fn read(fields: &mut Fields) -> Result<Self, EntryError> {
-        let (asked, state) = (fields.text("asked")?, fields.text("state")?);
+        let asked = fields.text("asked")?;
+        let state = fields.text("state")?;
         Ok(Self {
             asked: Op::parse(&asked).ok_or_else(|| fields.not_understood("asked", &asked))?,
             state: SubjectState::parse(&state)

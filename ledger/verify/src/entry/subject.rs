@@ -50,6 +50,7 @@ impl Subject {
             let bytes = parse_hex(digits).ok_or_else(|| SubjectError(text.to_owned()))?;
             return Ok(Self::Fingerprint(Fingerprint(bytes)));
         }
+
         let subject = match text.split_once(':') {
             None if text == "ledger" => Some(Self::Ledger),
             Some(("decision", id)) => parse_part(id).map(Self::Decision),
@@ -131,6 +132,7 @@ mod tests {
             assert_eq!(subject.to_string(), text);
             assert_eq!(Subject::parse(text).unwrap(), subject);
         }
+
         assert_ne!(model("a/b", "c").to_string(), model("a", "b/c").to_string());
         for text in [
             "",

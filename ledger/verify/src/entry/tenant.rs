@@ -264,6 +264,7 @@ mod tests {
         ] {
             register.apply(&read(text).unwrap());
         }
+
         assert_eq!(register.keys().len(), 2);
         let usable = ["0000000a", "0000000b", "0000000c"].map(|id| register.is_usable(id));
         assert_eq!(usable, [false, true, false]);

@@ -77,7 +77,8 @@ impl Write {
             ("version", int(self.version)),
         ]);
         let semantic = SemanticMatch::optional_members(self.semantic.as_ref());
-        let (fields, metadata) = (self.fields.to_object(), self.told.to_object());
+        let fields = self.fields.to_object();
+        let metadata = self.told.to_object();
         fields.and(accepted).and(metadata).and(semantic)
     }
 

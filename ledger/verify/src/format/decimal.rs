@@ -130,6 +130,7 @@ impl<'a> Parts<'a> {
         if digits.is_empty() {
             return Some("0".to_owned());
         }
+
         // The position of the point, counted from the first digit of `digits`.
         let point = signed(self.whole.len())
             .checked_add(self.exponent)?
@@ -256,6 +257,7 @@ mod tests {
             assert_eq!(refused, DecimalError::NotANumber(text.to_owned()));
             assert!(Decimal::parse(text).is_err(), "{text:?}");
         }
+
         for text in [
             "1e18",
             "1e-18",
@@ -269,6 +271,7 @@ mod tests {
             let refused = Decimal::normalise(text).unwrap_err();
             assert_eq!(refused, DecimalError::TooManyDigits(text.to_owned()));
         }
+
         let len = TEXT_LEN_MAX + 1;
         let refused = Decimal::normalise(&"0".repeat(len)).unwrap_err();
         assert_eq!(refused, DecimalError::TooLong { len });

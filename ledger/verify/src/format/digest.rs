@@ -202,6 +202,7 @@ mod tests {
             hex,
             "FIPS 202 SHA3-256 of the empty string"
         );
+
         let parsed = TaggedDigest::parse(hex).unwrap();
         assert_eq!(parsed, TaggedDigest::sha3(sha3_256(b"")));
         assert_eq!(parsed.to_string(), format!("sha3-256:{hex}"));
@@ -209,6 +210,7 @@ mod tests {
             let text = format!("{tag}:{hex}");
             assert_eq!(TaggedDigest::parse(&text).unwrap().to_string(), text);
         }
+
         for text in [
             "",
             "md5:00",
@@ -218,6 +220,7 @@ mod tests {
         ] {
             assert!(TaggedDigest::parse(text).is_err(), "{text}");
         }
+
         let refused = TaggedDigest::parse(&"é".repeat(1_000_000)).unwrap_err();
         assert_eq!(refused.0, "é".repeat(79) + "...");
         assert!(

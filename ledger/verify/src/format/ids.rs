@@ -92,7 +92,8 @@ impl RequestId {
     #[doc(hidden)]
     pub fn read(text: &[u8; 36]) -> Option<Self> {
         let mut digits = [0; 32];
-        let (mut to, mut rest) = (digits.as_mut_slice(), text.as_slice());
+        let mut to = digits.as_mut_slice();
+        let mut rest = text.as_slice();
         for len in GROUPS {
             let (group, after) = rest.split_at_checked(len)?;
             let (place, left) = to.split_at_mut_checked(len)?;

@@ -31,9 +31,11 @@ pub fn read(bytes: &[u8]) -> Result<String, TextError> {
     if UTF_16_MARKS.iter().any(|mark| bytes.starts_with(mark)) || bytes.contains(&0) {
         return Err(TextError::Utf16);
     }
+
     let text = core::str::from_utf8(bytes).map_err(|error| TextError::NotUtf8 {
         valid_len: error.valid_up_to(),
     })?;
+
     // Allocate once: reallocating would leave copies of a secret in memory.
     let mut read = String::with_capacity(text.len() + 1);
     let text = text.strip_prefix(MARK).unwrap_or(text);
@@ -75,7 +77,9 @@ pub fn parse_hex<const N: usize>(text: impl AsRef<[u8]>) -> Option<[u8; N]> {
     if text.len() != 2 * N {
         return None;
     }
-    let (mut bytes, mut all) = ([0; N], 0);
+
+    let mut bytes = [0; N];
+    let mut all = 0;
     for (to, from) in bytes.chunks_mut(HEX_CHUNK / 2).zip(text.chunks(HEX_CHUNK)) {
         let mut digits = [b'0'; HEX_CHUNK];
         let (taken, _) = digits.split_at_mut(from.len());
@@ -84,6 +88,7 @@ pub fn parse_hex<const N: usize>(text: impl AsRef<[u8]>) -> Option<[u8; N]> {
             *digit = hex_digit(*digit);
             all |= *digit;
         }
+
         let (pairs, _) = digits.as_chunks();
         for (to, [high, low]) in to.iter_mut().zip(pairs) {
             *to = high << 4 | low;
@@ -98,7 +103,8 @@ const HEX_CHUNK: usize = 32;
 
 /// Returns a hex digit's value, or a value above 15 for any other character.
 fn hex_digit(char: u8) -> u8 {
-    let (digit, letter) = (char.wrapping_sub(b'0'), char.wrapping_sub(b'a'));
+    let digit = char.wrapping_sub(b'0');
+    let letter = char.wrapping_sub(b'a');
     let digit_or_none = if digit < 10 { digit } else { u8::MAX };
     if letter < 6 {
         letter + 10
@@ -127,6 +133,7 @@ mod tests {
         ] {
             assert_eq!(read(saved.as_bytes()).as_deref(), Ok("a b\n\nc\n"));
         }
+
         assert_eq!(read(b"").as_deref(), Ok(""));
         for utf_16 in [&b"\xff\xfea\0"[..], b"\xfe\xff\0a", b"a\0\n\0"] {
             assert_eq!(read(utf_16), Err(TextError::Utf16));
@@ -151,6 +158,7 @@ mod tests {
         ] {
             assert_eq!(parse_decimal(text), None, "{text:?}");
         }
+
         assert_eq!(parse_base64("AQI=").as_deref(), Some(&[1, 2][..]));
         for text in ["AQI", "AQJ=", "AQI==", "AQI=\n", " AQI=", "AQ-_", "=AQI"] {
             assert_eq!(parse_base64(text), None, "{text:?}");

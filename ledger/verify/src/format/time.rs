@@ -77,6 +77,7 @@ impl Micros {
         let seconds = micros / 1_000_000;
         let (year, month, day) = civil_from_days(seconds / 86_400);
         let of_day = seconds % 86_400;
+
         // Every entry has a time, and `write!` takes several times as long.
         let mut text = *b"0000-00-00T00:00:00.000000Z";
         #[rustfmt::skip]
@@ -118,6 +119,7 @@ fn read_typed(text: &str) -> Option<Micros> {
     let Some((day, time)) = text.split_once(['T', 't', ' ']) else {
         return Micros::parse(&format!("{text}T00:00:00.000000Z")).ok();
     };
+
     let (time, offset) = time.split_at(time.find(['Z', 'z', '+', '-'])?);
     let east = !offset.starts_with('-');
     let offset = match offset {
@@ -164,13 +166,17 @@ fn parse_fields(text: &str) -> Option<u64> {
     if text.len() != shape.len() || !text.bytes().zip(shape).all(fits) {
         return None;
     }
+
     let number = |from: usize, len: usize| {
         let digits = text.bytes().skip(from).take(len);
         digits.fold(0, |number, digit| number * 10 + u64::from(digit - b'0'))
     };
     let date = (number(0, 4), number(5, 2), number(8, 2));
-    let (hours, minutes, seconds) = (number(11, 2), number(14, 2), number(17, 2));
+    let hours = number(11, 2);
+    let minutes = number(14, 2);
+    let seconds = number(17, 2);
     let days = days_from_civil(date.0, date.1, date.2)?;
+
     // The round trip rejects June 31 and every other date that does not exist.
     let exists = civil_from_days(days) == date && hours < 24 && minutes < 60 && seconds < 60;
     let of_day = hours * 3_600 + minutes * 60 + seconds;
@@ -184,7 +190,8 @@ fn days_from_civil(year: u64, month: u64, day: u64) -> Option<u64> {
         return None;
     }
     let year = if month <= 2 { year - 1 } else { year };
-    let (era, of_era) = (year / 400, year % 400);
+    let era = year / 400;
+    let of_era = year % 400;
     let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
     let day_of_era = of_era * 365 + of_era / 4 - of_era / 100 + of_year;
     (era * 146_097 + day_of_era).checked_sub(719_468)
@@ -193,7 +200,8 @@ fn days_from_civil(year: u64, month: u64, day: u64) -> Option<u64> {
 /// The inverse of [`days_from_civil`].
 fn civil_from_days(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468;
-    let (era, of_era) = (days / 146_097, days % 146_097);
+    let era = days / 146_097;
+    let of_era = days % 146_097;
     let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
     let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let from_march = (5 * of_year + 2) / 153;

@@ -80,6 +80,7 @@ impl Frontier {
         if size > Self::SIZE_MAX {
             return Err(FrontierError::SizeTooLarge(size));
         }
+
         let expected = usize::try_from(size.0.count_ones()).expect("invariant: 64 is a usize");
         if nodes.len() != expected {
             let found = nodes.len();
@@ -89,6 +90,7 @@ impl Frontier {
                 found,
             });
         }
+
         Ok(Self {
             size: size.0,
             nodes,
@@ -116,8 +118,11 @@ impl Frontier {
     /// Within a level, nodes are reported in index order, so each level can be stored as an
     /// append-only list.
     pub fn push_with(&mut self, leaf: NodeHash, report: &mut impl FnMut(u8, u64, NodeHash)) {
-        let (mut level, mut index, mut hash) = (0, self.size, leaf);
+        let mut level = 0;
+        let mut index = self.size;
+        let mut hash = leaf;
         report(level, index, hash);
+
         // An odd index is the right child of a node that is complete now.
         while index & 1 == 1 {
             let left = self
@@ -127,6 +132,7 @@ impl Frontier {
             (level, index, hash) = (level + 1, index >> 1, node_hash(&left, &hash));
             report(level, index, hash);
         }
+
         self.nodes.push(hash);
         self.size = self
             .size

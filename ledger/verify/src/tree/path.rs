@@ -28,8 +28,10 @@ pub fn inclusion_path<N: Nodes + ?Sized>(
     if !size.covers(index) {
         return Err(PathError::IndexOutsideTree { index, size });
     }
+
     let mut path = Vec::new();
-    let (mut start, mut end) = (0, size.0);
+    let mut start = 0;
+    let mut end = size.0;
     while end - start > 1 {
         let middle = start + split(end - start);
         if index.0 < middle {
@@ -60,8 +62,10 @@ pub fn consistency_path<N: Nodes + ?Sized>(
     if old > new || (old.0 == 0 && new.0 > 0) {
         return Err(PathError::NoPath { old, new });
     }
+
     let mut path = Vec::new();
-    let (mut start, mut end) = (0, new.0);
+    let mut start = 0;
+    let mut end = new.0;
     while old.0 < end {
         let middle = start + split(end - start);
         if old.0 <= middle {
@@ -72,6 +76,7 @@ pub fn consistency_path<N: Nodes + ?Sized>(
             start = middle;
         }
     }
+
     // If `start` is 0, the remainder is the old tree itself, whose root the verifier already has.
     if start > 0 {
         path.push(range_root(nodes, start, end)?);

@@ -36,12 +36,14 @@ impl Definition {
         if let Some(hash) = self.known.get(&(start, end)) {
             return *hash;
         }
+
         let hash = match end - start {
             0 => NodeHash(sha256_parts(&[])),
             1 => NodeHash(sha256_parts(&[&[0], &entry(start)])),
             n => {
                 let middle = start + Self::k(n);
-                let (left, right) = (self.mth(start, middle), self.mth(middle, end));
+                let left = self.mth(start, middle);
+                let right = self.mth(middle, end);
                 NodeHash(sha256_parts(&[&[1], &left.0, &right.0]))
             }
         };
@@ -54,6 +56,7 @@ impl Definition {
         if n == 1 {
             return Vec::new();
         }
+
         let (k, middle) = (Self::k(n), start + Self::k(n));
         if m < k {
             let mut path = self.path(m, start, middle);
@@ -79,6 +82,7 @@ impl Definition {
                 vec![self.mth(start, end)]
             };
         }
+
         let (k, middle) = (Self::k(n), start + Self::k(n));
         if m <= k {
             let mut proof = self.subproof(m, start, middle, all_known);
@@ -121,6 +125,7 @@ fn every_root_and_path_up_to_the_bound_is_that_of_the_definition() {
             let leaf = leaf_hash(&entry(index.0));
             assert_eq!(verify_inclusion(&leaf, index, size, &path, &root), Ok(()));
         }
+
         for old in (1..=size.0).map(TreeSize) {
             let path = consistency_path(&nodes, old, size).unwrap();
             assert_eq!(path, definition.proof(old.0, size.0), "{old} to {size}");
@@ -153,6 +158,7 @@ fn a_proof_holds_for_one_position_and_one_size_alone() {
                     verify_inclusion(&leaf(index), Seq(other), TreeSize(size), &path, root(size));
                 assert!(verdict.is_err(), "{index} shown as {other} of {size}");
             }
+
             for other in (0..TRIED + 2).filter(|other| *other != size) {
                 let verdict = verify_inclusion(
                     &leaf(index),
@@ -164,6 +170,7 @@ fn a_proof_holds_for_one_position_and_one_size_alone() {
                 assert!(verdict.is_err(), "{index} of {size} shown as of {other}");
             }
         }
+
         for old in 1..size {
             let path = consistency_path(&nodes, TreeSize(old), TreeSize(size)).unwrap();
             let verify = |a: u64, b: u64| {
@@ -176,6 +183,7 @@ fn a_proof_holds_for_one_position_and_one_size_alone() {
                 );
                 assert!(verify(old, other).is_err(), "{old} to {size} as to {other}");
             }
+
             assert!(verify(size, old).is_err(), "backwards");
             let swapped =
                 verify_consistency(TreeSize(old), root(size), TreeSize(size), root(old), &path);
@@ -263,7 +271,8 @@ fn sizes_up_to_the_last_u64_neither_overflow_nor_panic() {
     let root = |size| root_at(&nodes, TreeSize(size)).unwrap();
     for &size in &numbers {
         for &other in &numbers {
-            let (index, tree) = (Seq(other), TreeSize(size));
+            let index = Seq(other);
+            let tree = TreeSize(size);
             match inclusion_path(&nodes, index, tree) {
                 Ok(mut path) => {
                     assert!(path.len() <= 64);
@@ -275,6 +284,7 @@ fn sizes_up_to_the_last_u64_neither_overflow_nor_panic() {
                 }
                 Err(error) => assert_eq!(error, PathError::IndexOutsideTree { index, size: tree }),
             }
+
             assert!(verify_inclusion(&leaf, index, tree, &[leaf; 65], &leaf).is_err());
             let old = TreeSize(other);
             match consistency_path(&nodes, old, tree) {
@@ -323,13 +333,16 @@ fn reading_touches_few_nodes_and_complete_ones_only() {
 #[test]
 fn refusals_name_what_is_wrong() {
     let nodes = tree_of(6);
-    let (leaf, root) = (leaf_hash(&entry(2)), nodes.root());
+    let leaf = leaf_hash(&entry(2));
+    let root = nodes.root();
     let path = inclusion_path(&nodes, Seq(2), TreeSize(6)).unwrap();
     let at = |index, path: &[NodeHash]| {
         verify_inclusion(&leaf, Seq(index), TreeSize(6), path, &root).unwrap_err()
     };
-    let (index, size) = (Seq(6), TreeSize(6));
+    let index = Seq(6);
+    let size = TreeSize(6);
     assert_eq!(at(6, &path), ProofError::IndexOutsideTree { index, size });
+
     let length = |expected, found| ProofError::PathLength { expected, found };
     assert_eq!(at(2, &path[1..]), length(3, 2));
     assert!(matches!(at(3, &path), ProofError::RootMismatch { expected, .. } if expected == root));
@@ -341,7 +354,9 @@ fn refusals_name_what_is_wrong() {
     };
     assert_eq!(from(3, old_root, 6, &path), Ok(()));
     assert_eq!(from(3, old_root, 6, &[]), Err(length(4, 0)));
-    let (old, new) = (TreeSize(7), TreeSize(6));
+
+    let old = TreeSize(7);
+    let new = TreeSize(6);
     assert_eq!(
         from(7, old_root, 6, &path),
         Err(ProofError::Shrinks { old, new })
@@ -350,17 +365,21 @@ fn refusals_name_what_is_wrong() {
         from(0, empty_root(), 6, &[]),
         Err(ProofError::FromEmpty { new })
     );
+
     let old_mismatch = from(3, leaf, 6, &path).unwrap_err();
     assert!(
         matches!(old_mismatch, ProofError::OldRootMismatch { expected, .. } if expected == leaf)
     );
     assert_eq!(from(6, root, 6, &[]), Ok(()));
     assert_eq!(from(6, root, 6, &[leaf]), Err(length(0, 1)));
+
     let empty = verify_consistency(TreeSize(0), &leaf, TreeSize(0), &leaf, &[]);
     assert!(empty.is_err(), "the empty tree has one root");
 
     let count = Frontier::from_nodes(TreeSize(6), vec![leaf]).unwrap_err();
-    let (size, expected, found) = (TreeSize(6), 2, 1);
+    let size = TreeSize(6);
+    let expected = 2;
+    let found = 1;
     assert_eq!(
         count,
         FrontierError::NodeCount {
@@ -384,7 +403,8 @@ fn agrees_with_an_independent_implementation() {
         their_roots.push(theirs.root());
         let size = TreeSize(index + 1);
         let ours = tree_of(size.0);
-        let (root, their_root) = (ours.root(), theirs.root());
+        let root = ours.root();
+        let their_root = theirs.root();
         assert_eq!(root.0[..], their_root.as_bytes()[..], "size {size}");
         for at in 0..size.0 {
             let path = inclusion_path(&ours, Seq(at), size).unwrap();
@@ -394,6 +414,7 @@ fn agrees_with_an_independent_implementation() {
             let proof = InclusionProof::from_digests(&digests);
             their_root.verify_inclusion(&entry(at), at, &proof).unwrap();
         }
+
         for old in 1..size.0 {
             let path = consistency_path(&ours, TreeSize(old), size).unwrap();
             let theirs = theirs.prove_consistency(usize::try_from(size.0 - old).unwrap());
@@ -416,13 +437,15 @@ fn a_batch_append_completes_the_same_nodes_as_single_appends() {
     for (start, end) in (0..=70).flat_map(|end| (0..=end).map(move |start| (start, end))) {
         let mut single = Frontier::new();
         leaves[..start].iter().for_each(|leaf| single.push(*leaf));
-        let (mut at_once, mut levels) = (single.clone(), BTreeMap::new());
+        let mut at_once = single.clone();
+        let mut levels = BTreeMap::new();
         for leaf in &leaves[start..end] {
             single.push_with(*leaf, &mut |level, index, hash| {
                 let (_, nodes) = levels.entry(level).or_insert((index, Vec::new()));
                 nodes.push(hash);
             });
         }
+
         let levels: Vec<_> = levels.into_values().collect();
         assert_eq!(at_once.extend(leaves[start..end].to_vec()), levels);
         assert_eq!(at_once, single);

@@ -52,6 +52,7 @@ pub fn verify_consistency(
     let (Some(old_last), Some(new_last)) = (old.last(), new.last()) else {
         return Err(ProofError::FromEmpty { new });
     };
+
     let climb = Climb::new(old_last, new_last).above_shared_right_edge();
     // The climb starts at the old tree's last complete subtree. If the old size is a power of two,
     // that is the entire old tree, whose root the verifier has. Otherwise it is the path's first
@@ -60,7 +61,8 @@ pub fn verify_consistency(
     check_length(path, climb.clone().count() + seeds)?;
     let start = path.iter().take(seeds).next().unwrap_or(old_root);
     let siblings = path.iter().skip(seeds);
-    let (mut older, mut newer) = (*start, *start);
+    let mut older = *start;
+    let mut newer = *start;
     for (sibling, side) in siblings.zip(climb) {
         newer = side.join(sibling, &newer);
         // Siblings on the right were appended after the old tree.
@@ -209,6 +211,7 @@ impl Iterator for Climb {
             *self = self.up(1);
             return Some(Side::Right);
         }
+
         // A left child that is last in its level has no sibling. It is promoted unchanged until it
         // becomes a right child.
         *self = self.up(self.at.trailing_zeros() + 1);

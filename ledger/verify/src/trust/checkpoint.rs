@@ -85,6 +85,7 @@ impl Checkpoint {
             parse_base64_32(line).map(NodeHash)
         })?;
         lines.next("`candor 1`", |line| (line == "candor 1").then_some(()))?;
+
         let chain = lines.next("`chain sha3-256 <base64>`", |line| {
             parse_base64_32(line.strip_prefix("chain sha3-256 ")?).map(ChainHash)
         })?;
@@ -135,7 +136,8 @@ impl CosignerPublic {
             signatures: vec![line.clone()],
         };
         if !self.names(line) {
-            let (name, kind) = (line.name.clone(), KeyKind::Cosignature);
+            let name = line.name.clone();
+            let kind = KeyKind::Cosignature;
             return Err(NoteError::BadSignature {
                 line: 1,
                 name,
@@ -286,11 +288,13 @@ pub fn check_cosigners(
         cosign_times: Vec::new(),
         unknown: Vec::new(),
     };
-    let (mut nodes, mut counted_keys) = (BTreeMap::new(), BTreeSet::new());
+    let mut nodes = BTreeMap::new();
+    let mut counted_keys = BTreeSet::new();
     for (line, signature) in note.lines() {
         if keys.keys().iter().any(|key| key.names(signature)) {
             continue;
         }
+
         if let Some(cosigner) = cosigners.iter().find(|c| c.names(signature)) {
             let time = check_cosignature(note, line, signature, cosigner)?;
             if counted_keys.insert(cosigner.key) {
@@ -301,6 +305,7 @@ pub fn check_cosigners(
             verified.unknown.push((name, signature.key_id));
         }
     }
+
     verified.vouched = nodes.keys().copied().collect();
     verified.cosign_times = nodes.into_iter().collect();
     Ok(verified)
@@ -361,6 +366,7 @@ fn check_log_lines(note: &Note, keys: &KeySet) -> Result<(), NoteError> {
             });
         }
     }
+
     for (line, signature) in note.lines() {
         if let Some(key) = keys.keys().iter().find(|key| key.names(signature)) {
             check_line(note, line, signature, key)?;

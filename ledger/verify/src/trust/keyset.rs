@@ -102,6 +102,7 @@ impl KeySet {
                 });
             }
         }
+
         let id = key_set_id(origin, suite, &keys);
         let keys = keys.map(|key| VerifierKey::for_log(origin, key));
         Ok(Self { keys, id })
@@ -221,6 +222,7 @@ fn log_key(
             });
         }
     }
+
     if key.name() != origin {
         return Err(KeySetError::OtherName {
             position,

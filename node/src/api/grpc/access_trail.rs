@@ -39,7 +39,8 @@ impl<E: Env> Api<E> {
     }
 
     async fn record_trail(&self, is_enabled: bool) {
-        let (env, node) = (&self.cluster.env, self.cluster.own.node);
+        let env = &self.cluster.env;
+        let node = self.cluster.own.node;
         let mut recorded = token_changes::recorded(env.disk(), &self.tokens.granted());
         let mut digest = None;
         loop {
@@ -50,6 +51,7 @@ impl<E: Env> Api<E> {
             if !is_enabled || !has_records {
                 continue;
             }
+
             let now = Some(self.tokens.digest());
             let is_changed = std::mem::replace(&mut digest, now) != now;
             let granted = is_changed.then(|| self.tokens.granted());
@@ -57,12 +59,14 @@ impl<E: Env> Api<E> {
             if let Some(granted) = &granted {
                 due.extend(token_changes::changes(node, &recorded, granted));
             }
+
             while let Some(event) = due.first() {
                 let pending = u64::try_from(due.len()).unwrap_or(u64::MAX);
                 self.cluster.metrics.trail_pending.set(pending);
                 self.record_with_retries(event).await;
                 due.remove(0);
             }
+
             self.cluster.metrics.trail_pending.set(0);
             if let Some(granted) = granted {
                 token_changes::save(env.disk(), &granted);
@@ -73,7 +77,8 @@ impl<E: Env> Api<E> {
 
     /// Records the summaries that are not due yet, with a single attempt. Called during shutdown.
     pub(crate) async fn flush_trail(&self, deadline: Instant) {
-        let (env, node) = (&self.cluster.env, self.cluster.own.node);
+        let env = &self.cluster.env;
+        let node = self.cluster.own.node;
         for event in self.trail.take_due(node, env.monotonic(), true) {
             let id = events::request_id(env);
             if let Err(error) = self
@@ -89,7 +94,8 @@ impl<E: Env> Api<E> {
     async fn record_with_retries(&self, event: &Event) {
         let env = &self.cluster.env;
         loop {
-            let (id, since) = (events::request_id(env), env.monotonic());
+            let id = events::request_id(env);
+            let since = env.monotonic();
             while env.monotonic() < since + REQUEST_ID_LIFETIME {
                 let deadline = env.monotonic() + RECORD_TIMEOUT;
                 match self
@@ -118,7 +124,8 @@ impl<E: Env> Api<E> {
         id: RequestId,
         deadline: Instant,
     ) -> Result<(), ApiError> {
-        let (tenant, actor) = (events::TENANT.to_owned(), actor.to_owned());
+        let tenant = events::TENANT.to_owned();
+        let actor = actor.to_owned();
         let call = Call {
             principal: Principal::forwarded(tenant, actor, vec![Right::Write]),
             deadline,
@@ -164,6 +171,7 @@ impl<E: Env> Api<E> {
             let message = "requires version 2 of the ledger's rules: run `candor cluster upgrade`";
             return Err(ApiError::field("operation", message));
         }
+
         let node = self.cluster.own.node;
         let token_ids = self.token_ids(&request)?;
         self.revoke_all(call, &token_ids).await?;
@@ -182,11 +190,13 @@ impl<E: Env> Api<E> {
         call: &Call,
         token_ids: &[String],
     ) -> Result<(), ApiError> {
-        let (node, granted) = (self.cluster.own.node, self.granted()?);
+        let node = self.cluster.own.node;
+        let granted = self.granted()?;
         for id in token_ids {
             if self.is_revoked(id)? {
                 continue;
             }
+
             let event = Event {
                 subject: events::revocation_of(id),
                 ..token_changes::event(events::TOKEN_REVOKED, node, id, granted.get(id))
@@ -212,6 +222,7 @@ impl<E: Env> Api<E> {
         if request.token.is_empty() == request.actor.is_empty() {
             return Err(ApiError::field("actor", "set either `token` or `actor`"));
         }
+
         let requested_id = token_id(&request.token);
         let matching = self.granted()?.into_iter().filter(|(id, granted)| {
             let is_tenant = request.tenant.is_empty() || granted.tenant == request.tenant;

@@ -60,7 +60,9 @@ impl<E: Env> Api<E> {
             .is_some_and(|it| it.line == line);
         if !is_repeated {
             self.admit_token(&directory, &principal)?;
-            let (token_id, tenant, actor) = (token_id.clone(), principal.tenant, principal.actor);
+            let token_id = token_id.clone();
+            let tenant = principal.tenant;
+            let actor = principal.actor;
             let change = Change::TokenCreated {
                 token_id,
                 tenant,
@@ -83,13 +85,13 @@ impl<E: Env> Api<E> {
         {
             return Err(ApiError::field("grant.expires", "is in the past"));
         }
-        let (id, tokens) = (
-            principal.token_id().unwrap_or_default(),
-            self.all_tokens(directory)?,
-        );
+
+        let id = principal.token_id().unwrap_or_default();
+        let tokens = self.all_tokens(directory)?;
         if tokens.iter().any(|token| token.id == id) || self.is_revoked(id)? {
             return Err(ApiError::field("token_hash", "belongs to another token"));
         }
+
         let is_counted =
             |token: &&Token| token.seq.is_some() && token.status() == TokenStatus::Active;
         if tokens.iter().filter(is_counted).count() >= TOKENS_MAX {
@@ -121,7 +123,8 @@ impl<E: Env> Api<E> {
             .grant
             .and_then(|it| it.expires);
         if time(present, "expires")?.is_none_or(|present| until < present) {
-            let (token_id, until) = (request.id.clone(), until.to_string());
+            let token_id = request.id.clone();
+            let until = until.to_string();
             directory = self
                 .record_change(call, &Change::TokenExpires { token_id, until })
                 .await?;
@@ -177,15 +180,15 @@ impl<E: Env> Api<E> {
     ) -> Result<ListTenantsResponse, ApiError> {
         self.cluster.require_up_to_date().await?;
         self.usage.want();
-        let (size, env) = (self.ledger.reader.size().0, &self.cluster.env);
+        let size = self.ledger.reader.size().0;
+        let env = &self.cluster.env;
         let deadline = call.deadline.min(env.monotonic() + COUNT_TIMEOUT);
         while self.usage.counts().size < size && env.monotonic() < deadline {
             tokio::time::sleep(COUNT_POLL).await;
         }
-        let (directory, counts) = (
-            self.directory.current(&self.ledger)?,
-            self.usage.counts().clone(),
-        );
+
+        let directory = self.directory.current(&self.ledger)?;
+        let counts = self.usage.counts().clone();
         let mut names = self.tenant_names(&directory);
         names.extend(counts.tenants.keys().cloned());
         let describe = |name: String| {
@@ -244,6 +247,7 @@ impl<E: Env> Api<E> {
         check_name("approver", &approver)?;
         let (_turn, directory) = self.begin_change().await?;
         self.require_tenant(&directory, &tenant)?;
+
         // Removal is final, and could otherwise lock out the operators or stop the backups.
         let is_wide = |right: &String| Right::parse(right).is_some_and(Right::is_cluster_wide);
         let blocks = |token: &Token| {
@@ -258,6 +262,7 @@ impl<E: Env> Api<E> {
             );
             return Err(ApiError::field("name", message));
         }
+
         self.record_change(call, &Change::TenantRemoved { tenant, approver })
             .await?;
         Ok(RemoveTenantResponse {})
@@ -280,10 +285,8 @@ impl<E: Env> Api<E> {
         call: &Call,
         change: &Change,
     ) -> Result<Arc<Directory>, ApiError> {
-        let (event, id) = (
-            change.to_event(self.cluster.own.node)?,
-            events::request_id(&self.cluster.env),
-        );
+        let event = change.to_event(self.cluster.own.node)?;
+        let id = events::request_id(&self.cluster.env);
         self.record_event(&call.principal.actor, &event, id, call.deadline)
             .await?;
         // After a change of leader, the event may have been recorded elsewhere.
@@ -374,6 +377,7 @@ fn line_of(request: &CreateTokenRequest) -> Result<String, ApiError> {
     if request.token_hash.len() != 32 {
         return Err(ApiError::field("token_hash", "expected 32 bytes"));
     }
+
     let grant = request.grant.clone().unwrap_or_default();
     check_name("grant.tenant", &grant.tenant)?;
     check_name("grant.actor", &grant.actor)?;
@@ -389,6 +393,7 @@ fn line_of(request: &CreateTokenRequest) -> Result<String, ApiError> {
     if rights.is_empty() {
         return Err(ApiError::field("grant.rights", "expected at least one"));
     }
+
     let rights = Vec::from_iter(rights).join(",");
     let words = [
         Some(hex::encode(&request.token_hash)),

@@ -66,13 +66,16 @@ mod tests {
     fn only_a_principal_at_its_limit_waits_for_the_hour_to_end() {
         let named =
             |actor: &str| Principal::forwarded("acme".to_owned(), actor.to_owned(), Vec::new());
-        let (subjects, one, other) = (NewSubjects::default(), named("one"), named("other"));
+        let subjects = NewSubjects::default();
+        let one = named("one");
+        let other = named("other");
         let start = Instant::now();
         let at = |minutes| start + Duration::from_mins(minutes);
         for minute in 0..3 {
             assert_eq!(subjects.wait(&one, 3, at(minute)), None);
             subjects.count(&one, at(minute));
         }
+
         assert_eq!(
             subjects.wait(&one, 3, at(10)),
             Some(Duration::from_mins(50))

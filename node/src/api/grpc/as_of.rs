@@ -72,6 +72,7 @@ impl<E: Env> Api<E> {
         let decided = [Ok(submitted.clone())];
         let covers = options.waits_for(&decided).max().unwrap_or(point.last);
         self.wait_for_seal(Some(covers), None, call.deadline).await;
+
         let anchor = self.anchor(options.known, &[covers], None)?;
         let anchor = anchor.filter(|anchor| anchor.size.covers(point.last));
         let anchor = anchor.ok_or_else(|| {
@@ -135,8 +136,10 @@ impl<E: Env> Api<E> {
             let message = format!("expected a time before {newest}, the time of the newest entry");
             return Err(ApiError::field("time", message));
         }
+
         // Binary search for the first later entry. Timestamps never decrease.
-        let (mut from, mut until) = (0, present.0);
+        let mut from = 0;
+        let mut until = present.0;
         while from < until {
             let middle = from.midpoint(until);
             if self.entry(call, Seq(middle)).await?.time <= time {
@@ -145,11 +148,13 @@ impl<E: Env> Api<E> {
                 until = middle;
             }
         }
+
         let Some(last) = TreeSize(from).last() else {
             let first = self.entry(call, Seq(0)).await?.time;
             let message = format!("the ledger begins at {first}");
             return Err(ApiError::field("time", message));
         };
+
         Ok(Moment {
             position: ReadAsOf {
                 as_of: TreeSize(from),
@@ -170,10 +175,13 @@ impl<E: Env> Api<E> {
         fingerprint: Fingerprint,
         point: &Moment,
     ) -> Result<Past, ApiError> {
-        let (tenant, size) = (call.principal.tenant.as_str(), point.position.as_of);
+        let tenant = call.principal.tenant.as_str();
+        let size = point.position.as_of;
         let subject = Subject::Fingerprint(fingerprint);
         let newest = rules::lifecycle(&*self.ledger.state.read(), tenant, &subject)?;
-        let (mut next, mut before, mut read) = (newest.map(|newest| newest.last), Vec::new(), 0);
+        let mut next = newest.map(|newest| newest.last);
+        let mut before = Vec::new();
+        let mut read = 0;
         while let Some(seq) = next {
             if size.covers(seq) {
                 before.push(seq);
@@ -181,12 +189,14 @@ impl<E: Env> Api<E> {
             next = self.entry(call, seq).await?.subject_prev;
             self.yield_periodically(call, &mut read).await?;
         }
+
         let mut replay = PastBuilder::new(size, point.time);
         for seq in before.into_iter().rev() {
             let event = self.entry(call, seq).await?;
             replay.event(&event).map_err(replay_error)?;
             self.yield_periodically(call, &mut read).await?;
         }
+
         let superseded_at = match replay.model() {
             None => None,
             Some(model) => records::model_superseded_by(&*self.ledger.state.read(), tenant, model)?,
@@ -250,6 +260,7 @@ impl<E: Env> Api<E> {
         if let Ok(Some(value)) = self.ledger.reader.fetch_value(tenant, output_hash).await {
             return Some(Bytes::from(value)).filter(matches_hash);
         }
+
         let status = self.cluster.consensus.status();
         let others = status.peers.keys().copied();
         let name = [(tenant.clone(), *output_hash)];
@@ -258,6 +269,7 @@ impl<E: Env> Api<E> {
                 .deadline
                 .saturating_duration_since(self.cluster.env.monotonic());
             let from = Source::member(node);
+
             // Use half of the remaining time, so that one stalled peer does not fail the request.
             let response = self
                 .cluster

@@ -122,11 +122,13 @@ impl<E: Env> Api<E> {
             None => return Err(ApiError::field("entry", "expected `seq` or `request_id`")),
         };
         self.require_entry(seq).await?;
+
         let line = self.readable(call, seq).await?;
         if !self.wait_for_seal(Some(seq), None, call.deadline).await {
             let message = format!("entry {seq} is committed and not sealed yet");
             return Err(ApiError::new(ErrorCode::NotSealed, message).with(error_metadata::SEQ, seq));
         }
+
         let known = TreeSize(request.known_size);
         let anchor = self.anchor(known, &[seq], None)?.ok_or_else(|| {
             ApiError::new(ErrorCode::UnknownCheckpoint, "no checkpoint exists yet")
@@ -142,7 +144,8 @@ impl<E: Env> Api<E> {
     fn seq_of(&self, call: &Call, text: &str) -> Result<Seq, ApiError> {
         let request_id = RequestId::parse(text)
             .map_err(|error| ApiError::field("request_id", error.to_string()))?;
-        let (tenant, actor) = (call.principal.tenant.clone(), call.principal.actor.clone());
+        let tenant = call.principal.tenant.clone();
+        let actor = call.principal.actor.clone();
         let view = self.ledger.state.read();
         let found = records::request_entry(&*view, &tenant, request_id, &actor)?;
         found.ok_or_else(|| {
@@ -187,11 +190,14 @@ impl<E: Env> Api<E> {
         if is_own {
             self.require_lifecycle_in_period(call, &subject).await?;
         }
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         while let Some(seq) = next {
             if !entries.is_empty() && self.is_too_late_for(call, seq) {
                 break;
             }
+
             let line = self.read_entry(call, seq).await?;
             let entry = Entry::parse(&line)
                 .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
@@ -204,6 +210,7 @@ impl<E: Env> Api<E> {
                     "the token belongs to another lifecycle",
                 ));
             }
+
             bytes += line.len();
             entries.push(self.proof(seq, Some(line), anchor.as_ref())?);
             next = entry.subject_prev;
@@ -211,6 +218,7 @@ impl<E: Env> Api<E> {
                 break;
             }
         }
+
         let next_page_token = page_token(anchor.as_ref(), next);
         let checkpoint = anchor
             .map(|anchor| self.checkpoint_proof(&anchor, known))
@@ -242,6 +250,7 @@ impl<E: Env> Api<E> {
                 "expected 8 to 64 lower-case hex digits",
             ));
         }
+
         self.cluster.require_up_to_date().await?;
         let view = self.ledger.state.read();
         let tenant = &call.principal.tenant;
@@ -268,6 +277,7 @@ impl<E: Env> Api<E> {
         if request.size == 0 && min_sealed.is_some() {
             self.wait_for_seal(None, min_sealed, call.deadline).await;
         }
+
         let anchor = match request.size {
             0 => self.anchor(TreeSize(0), &[], None)?,
             size => self.anchor_at(TreeSize(size))?,
@@ -298,6 +308,7 @@ impl<E: Env> Api<E> {
             let message = format!("expected 1 <= old_size <= new_size <= {sealed}");
             return Err(ApiError::field("new_size", message));
         }
+
         let path = self
             .ledger
             .reader
@@ -348,6 +359,7 @@ impl<E: Env> Api<E> {
             );
             return Err(ApiError::field("end", message));
         }
+
         let count = u64::try_from(count).unwrap_or(u64::MAX);
         let range = Seq(request.start)..Seq(request.end.min(request.start.saturating_add(count)));
         let page = u64::try_from(PAGE_BYTES_MAX).unwrap_or(u64::MAX);

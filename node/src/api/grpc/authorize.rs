@@ -62,6 +62,7 @@ impl<E: Env> Api<E> {
         if is_for_operators || !authorization.is_some_and(is_generated) {
             return false;
         }
+
         let applied = *self.ledger.applying.borrow();
         let Some(max_silence) = applied.max_silence else {
             return true;
@@ -102,6 +103,7 @@ impl<E: Env> Api<E> {
             let message = format!("the credential expired at {until}");
             return Err(ApiError::new(ErrorCode::Unauthenticated, message));
         }
+
         if directory.is_cut_off(&principal) {
             let message = format!("tenant `{}` was removed", principal.tenant);
             return Err(ApiError::new(ErrorCode::Unauthenticated, message));
@@ -133,6 +135,7 @@ impl<E: Env> Api<E> {
         ) {
             return;
         }
+
         tracing::warn!(
             call,
             tenant = principal.map(|it| &it.tenant),

@@ -27,7 +27,8 @@ impl<E: Env> Api<E> {
         _call: &Call,
         request: ListCheckpointsRequest,
     ) -> Result<ListCheckpointsResponse, ApiError> {
-        let (mut notes, mut bytes) = (Vec::new(), 0);
+        let mut notes = Vec::new();
+        let mut bytes = 0;
         let sizes = self.ledger.reader.checkpoints().into_iter();
         for size in sizes.filter(|size| *size > TreeSize(request.after_size)) {
             // The checkpoint may have been pruned in the meantime.
@@ -52,6 +53,7 @@ impl<E: Env> Api<E> {
             let message = format!("expected at most {VALUES_MAX}");
             return Err(ApiError::field("values", message));
         }
+
         let hash = |(at, name): (usize, &StoredValue)| {
             <[u8; 32]>::try_from(&name.output_hash[..]).map_err(|_| {
                 ApiError::field(format!("values[{at}].output_hash"), "expected 32 bytes")
@@ -77,6 +79,7 @@ impl<E: Env> Api<E> {
         if request.created.is_none() {
             return Err(ApiError::field("created", "expected a time"));
         }
+
         // A time in the future would silence the alerts until then.
         let now = self.cluster.env.wall();
         let seconds = |time: Option<_>, field: &'static str| {

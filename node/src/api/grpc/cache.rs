@@ -303,6 +303,7 @@ impl<E: Env> Api<E> {
             seq => self.wait_for_seal(seq, not_before, call.deadline).await,
         };
         let anchor = self.anchor(options.known, covers.as_slice(), not_before)?;
+
         // A miss needs no proof, but gets one if its entry was sealed before the response is built.
         let mut proved = covers.is_some();
         let mut results = Vec::with_capacity(decided.len());
@@ -357,9 +358,11 @@ impl<E: Env> Api<E> {
         let Some(anchor) = anchor.filter(|anchor| anchor.size.covers(write_seq)) else {
             return withheld(WithheldReason::WriteNotSealed);
         };
+
         if !covered {
             return withheld(WithheldReason::CheckpointTooOld);
         }
+
         // The reader verifies the value against its hash.
         let reader = &self.ledger.reader;
         let value = reader.fetch_served_value(&call.principal.tenant, &output_hash);
@@ -368,6 +371,7 @@ impl<E: Env> Api<E> {
             tracing::error!(%write_seq, "withheld a value that is missing or damaged on this node");
             return withheld(WithheldReason::ValueNotHere);
         };
+
         let is_known = call.known_writes.binary_search(&write_seq.0).is_ok();
         let write = (!is_known).then(|| self.proof(write_seq, write_line, Some(anchor)));
         Ok(get_result::Outcome::Hit(Hit {
@@ -387,7 +391,8 @@ impl<E: Env> Api<E> {
         options: &ProofOptions,
         at: fn(usize) -> At,
     ) -> Result<(Vec<Result<SetResult, ApiError>>, Option<CheckpointProof>), ApiError> {
-        let (log, len_max) = (self.log(), self.value_len_max());
+        let log = self.log();
+        let len_max = self.value_len_max();
         let queued = items.into_iter().enumerate().map(|(number, item)| {
             let at = at(number);
             let request_id = item.request_id.clone();

@@ -65,6 +65,7 @@ impl Call {
                 format!("expected at most {max_ms} ms"),
             ));
         }
+
         let remaining = time_to_respond(timeout).ok_or_else(|| {
             ApiError::new(
                 ErrorCode::DeadlinePassed,
@@ -89,6 +90,7 @@ impl Call {
         let Some(value) = metadata.get(header::NOT_AFTER) else {
             return Ok(self);
         };
+
         let end = value.to_str().ok().and_then(|it| Micros::parse(it).ok());
         let expected = "expected a time such as 2026-05-14T10:00:00.000000Z";
         let end = end.ok_or_else(|| ApiError::field(header::NOT_AFTER, expected))?;
@@ -143,6 +145,7 @@ pub(super) fn timeout(metadata: &MetadataMap) -> Result<Duration, ApiError> {
     if digits.len() > 8 || !digits.bytes().all(|b| b.is_ascii_digit()) {
         return Err(malformed());
     }
+
     let count: u64 = digits.parse().map_err(|_| malformed())?;
     Ok(match unit {
         "H" => Duration::from_hours(count),
@@ -175,6 +178,7 @@ mod tests {
         for good in ["5S", "900m"] {
             assert!(!admit(Some(good), Right::Read).unwrap().forwarded);
         }
+
         for (timeout, code) in [
             (None, ErrorCode::DeadlineMissing),
             (Some("1m"), ErrorCode::DeadlinePassed),

@@ -212,11 +212,13 @@ impl<E: Env> Api<E> {
         let invited = members.map(|it| (it.node_id, it.peer_address.clone()));
         let digest = self.cluster.prepare_genesis(&request.genesis)?;
         if !request.members.is_empty() {
-            let (disk, invitation) = (self.cluster.env.disk(), &self.cluster.own.invitation);
+            let disk = self.cluster.env.disk();
+            let invitation = &self.cluster.own.invitation;
             let stored = invitation.replace(disk, invited.collect());
             stored
                 .map_err(|error| ApiError::new(ErrorCode::BootstrapRefused, error.to_string()))?;
         }
+
         Ok(PrepareGenesisResponse {
             genesis_digest: TaggedDigest::sha3(digest).to_string(),
         })
@@ -250,6 +252,7 @@ impl<E: Env> Api<E> {
             .cluster
             .add(&call.principal.actor, member(&node)?)
             .await?;
+
         // The seal may need the new node's cosignature, which requires it to catch up first.
         // Promotion waits for that.
         let seal_deadline = self.cluster.env.monotonic() + JOIN_SEAL_WAIT;
@@ -304,12 +307,14 @@ impl<E: Env> Api<E> {
     /// which the previous members must have signed, so each change needs a checkpoint before the
     /// next is made.
     async fn wait_for_changes_sealed(&self, call: &Call) -> Result<(), ApiError> {
-        let (env, last) = (&self.cluster.env, self.ledger.reader.size().last());
+        let env = &self.cluster.env;
+        let last = self.ledger.reader.size().last();
         while env.monotonic() < call.deadline {
             let until = call.deadline.min(env.monotonic() + POLL_INTERVAL);
             if self.wait_for_seal(last, None, until).await {
                 return Ok(());
             }
+
             // Do not block: the operator's next change may be the one that restores the quorum.
             if self.lacks_cosigners()? {
                 tracing::warn!(
@@ -319,6 +324,7 @@ impl<E: Env> Api<E> {
                 return Ok(());
             }
         }
+
         let message = "the membership change is committed but not sealed, so clients cannot follow it \
                  yet: retry the call";
         Err(ApiError::new(ErrorCode::NotSealed, message))
@@ -400,6 +406,7 @@ fn member(node: &Node) -> Result<NewMember, ApiError> {
     if node.node_id == 0 {
         return Err(ApiError::field("node.node_id", "expected 1 or more"));
     }
+
     for (field, address) in [
         ("node.peer_address", &node.peer_address),
         ("node.client_address", &node.client_address),
@@ -412,6 +419,7 @@ fn member(node: &Node) -> Result<NewMember, ApiError> {
             return Err(ApiError::field(field, "expected `host:port`"));
         }
     }
+
     Ok(NewMember {
         node: NodeId(node.node_id),
         peer_address: node.peer_address.clone(),

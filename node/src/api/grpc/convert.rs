@@ -109,12 +109,14 @@ pub(super) fn set(
         let error = ApiError::at(ErrorCode::TooLarge, format!("{at}output"), message);
         return Err(error.with(candor_proto::error_metadata::LIMIT, value_len_max));
     }
+
     let output_hash = sha3_256(&item.output);
     if sha3(&item.output_hash, &format!("{at}output_hash"))? != output_hash {
         let message = "does not match the digest of `output`";
         let field = format!("{at}output_hash");
         return Err(ApiError::at(ErrorCode::OutputHashMismatch, field, message));
     }
+
     let fields = fields(item.fields, at)?;
     let claimed = fingerprint(&item.fingerprint, &format!("{at}fingerprint"))?;
     if claimed != fields.fingerprint() {
@@ -125,6 +127,7 @@ pub(super) fn set(
         let field = format!("{at}fingerprint");
         return Err(ApiError::at(ErrorCode::FingerprintMismatch, field, message));
     }
+
     let set = Set {
         fields,
         output_hash,

@@ -58,6 +58,7 @@ impl<E: Env> Api<E> {
         if *self.readiness.stopping.borrow() {
             alarms.push("the node is stopping".to_owned());
         }
+
         if self.cluster.own.keys.log.is_none() {
             let installed = self.cluster.env.disk().stat(LOG_KEY_PATH);
             alarms.push(
@@ -77,6 +78,7 @@ impl<E: Env> Api<E> {
             };
             alarms.push(alarm.to_owned());
         }
+
         if let Some(removed) = removed {
             alarms.push(removed.message);
         } else if status.voters.is_empty() {
@@ -88,6 +90,7 @@ impl<E: Env> Api<E> {
         } else if matches!(self.cluster.env.disk().stat(recovery::FILE), Ok(Some(_))) {
             alarms.push("no checkpoint yet since the single-node recovery".to_owned());
         }
+
         alarms.extend(self.clock_alarms());
         if self
             .certificate_lifetime()
@@ -95,11 +98,14 @@ impl<E: Env> Api<E> {
         {
             alarms.push("this node's certificate has expired".to_owned());
         }
+
         let catch_up = self.cluster.log.shelf.progress();
         if catch_up.stage != Stage::Idle {
-            let (done, total) = (catch_up.done, catch_up.total);
+            let done = catch_up.done;
+            let total = catch_up.total;
             alarms.push(format!("catching up: {done} of {total} entries fetched"));
         }
+
         let storage = *self.readiness.storage.borrow();
         if storage.room > Room::Enough {
             let free = storage.free;
@@ -111,6 +117,7 @@ impl<E: Env> Api<E> {
                 "the disk is nearly full ({free} bytes free): this node {effect}"
             ));
         }
+
         if storage.pace == Pace::Stalled {
             alarms.push("a disk write has stalled: this node records no new entries".to_owned());
         }
@@ -131,6 +138,7 @@ impl<E: Env> Api<E> {
         if is_member && !clock.lacks_majority && !clock.silent.is_empty() {
             alarms.push(self.describe_absence(&clock.silent));
         }
+
         alarms.extend(self.certificate_alarm());
         alarms.extend(self.archive_alarms());
         if self.cluster.own.key_store().is_configured_retired() {
@@ -138,6 +146,7 @@ impl<E: Env> Api<E> {
                  restart this node";
             alarms.push(alarm.to_owned());
         }
+
         let differing = self.token_files.differing();
         alarms.extend(differing.iter().map(|node| {
             format!("the token file of node {node} grants different access than this node's")
@@ -145,6 +154,7 @@ impl<E: Env> Api<E> {
         if self.readiness.storage.borrow().pace == Pace::Slow {
             alarms.push("the disk is slow: this node gives up leadership if it has it".to_owned());
         }
+
         let damages = self.ledger.reader.damages();
         let damages = damages.borrow();
         alarms.extend(damages.iter().filter_map(|damage| {
@@ -208,6 +218,7 @@ impl<E: Env> Api<E> {
         let mut alarms = Vec::new();
         let clock = self.readiness.clock.borrow().clone();
         let is_member = !self.cluster.own.introductions.is_removed();
+
         // Right after startup no peer has responded yet, which does not make it unreachable.
         if clock.lacks_majority && !clock.silent.is_empty() && is_member {
             let absence = self.describe_absence(&clock.silent);
@@ -218,6 +229,7 @@ impl<E: Env> Api<E> {
         {
             alarms.push("no majority agrees with this node's clock".to_owned());
         }
+
         if let Some(step_ms) = clock.step_ms {
             alarms.push(format!(
                 "the clock stepped by {:+} s: correct it, or run `candor cluster accept-clock`",
@@ -259,7 +271,8 @@ impl<E: Env> Api<E> {
 
     /// Updates the alarms that depend on elapsed time.
     pub(crate) fn update_alarms(&self) {
-        let (metrics, reports) = (&self.cluster.metrics, self.cluster.peers.reports());
+        let metrics = &self.cluster.metrics;
+        let reports = self.cluster.peers.reports();
         let own = self.tokens.digest();
         let digests = reports.tokens_digests().into_iter();
         let differing = digests.filter_map(|(node, digest)| (digest[..] != own).then_some(node));

@@ -38,7 +38,8 @@ impl<E: Env> Api<E> {
         _call: &Call,
         _request: GetKeysRequest,
     ) -> Result<GetKeysResponse, ApiError> {
-        let (log, store) = (self.log()?, self.cluster.own.key_store());
+        let log = self.log()?;
+        let store = self.cluster.own.key_store();
         let history = self.ledger.reader.key_history(&log)?;
         let keysets = history.iter().map(|named| LedgerKeySet {
             keyset_id: Bytes::copy_from_slice(&named.keys.id()),
@@ -88,7 +89,8 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: RotateKeysRequest,
     ) -> Result<RotateKeysResponse, ApiError> {
-        let (cluster, id) = (&self.cluster, keyset_id(&request.keyset_id)?);
+        let cluster = &self.cluster;
+        let id = keyset_id(&request.keyset_id)?;
         cluster.require_ready_leader().await?;
         let node = cluster.own.node;
         if request.skipped_nodes.contains(&node.0) {
@@ -96,6 +98,7 @@ impl<E: Env> Api<E> {
                 "node {node} is the leader and cannot be skipped: transfer leadership first"
             )));
         }
+
         let keys = cluster.held_keys(&id)?;
         let seq = match cluster.admit_keys(keys.key_set(), &request.authorization)? {
             Standing::Named(Seq(0)) => {
@@ -130,11 +133,13 @@ impl<E: Env> Api<E> {
         if let Some(node) = skipped.iter().find(|it| !status.peers.contains_key(it)) {
             return Err(refused(format!("this cluster has no node {node} to skip")));
         }
+
         let tested = status.voters.iter().filter(|it| !skipped.contains(it));
         if tested.count() < majority(status.voters.len()) {
             let message = "a majority of the voters must have the new keys: skip fewer nodes";
             return Err(refused(message));
         }
+
         // Earlier releases mishandle a handover checkpoint, and only these rules exclude them.
         if !skipped.is_empty() && self.log()?.rules < RULES_V3 {
             return Err(refused(
@@ -142,6 +147,7 @@ impl<E: Env> Api<E> {
                  it, or run `candor cluster upgrade` first",
             ));
         }
+
         let members = status.peers.keys().filter(|it| !skipped.contains(it));
         let tests = members.map(|node| self.test_member(call, *node, id));
         futures::future::try_join_all(tests).await.map(drop)
@@ -151,6 +157,7 @@ impl<E: Env> Api<E> {
         if node == self.cluster.own.node.0 {
             return self.cluster.test_keys(id).await;
         }
+
         let keyset_id = Bytes::copy_from_slice(id);
         let request = ForwardRequest {
             session: Bytes::new(),

@@ -161,6 +161,7 @@ impl<E: Env> Api<E> {
         if !self.cluster.own.introductions.is_removed() {
             return Ok(());
         }
+
         let node = self.cluster.own.node;
         let message = format!(
             "node {node} was removed from this cluster and its data is stale: use another \
@@ -207,6 +208,7 @@ impl<E: Env> Api<E> {
             let error = ApiError::new(ErrorCode::TooLarge, message);
             return Err(error.with(error_metadata::LIMIT, max_bytes));
         }
+
         let Some(rate) = rate else {
             return Ok(());
         };
@@ -230,7 +232,8 @@ impl<E: Env> Api<E> {
             forwarded: true,
             known_writes: Vec::new(),
         };
-        let (method, message) = (forwarded.method.as_str(), forwarded.message);
+        let method = forwarded.method.as_str();
+        let message = forwarded.message;
         let result = async {
             let mut result = self.forwarded_cache(method, &call, message.clone()).await;
             if result.is_none() {
@@ -242,6 +245,7 @@ impl<E: Env> Api<E> {
             if result.is_none() {
                 result = Box::pin(self.forwarded_search(method, &call, message.clone())).await;
             }
+
             if result.is_none() {
                 result = Box::pin(self.forwarded_tenant(method, &call, message.clone())).await;
             }
@@ -251,6 +255,7 @@ impl<E: Env> Api<E> {
             if result.is_none() {
                 result = Box::pin(self.forwarded_keys(method, &call, message)).await;
             }
+
             let unknown = || Err(ApiError::field("method", "cannot be forwarded"));
             let result = result.unwrap_or_else(unknown);
             result.map_err(|error| {
@@ -274,6 +279,7 @@ impl<E: Env> Api<E> {
             let reason = format!("the address of the leader, node {leader}, is not known yet");
             return Err(self.count(ApiError::new(ErrorCode::NoLeader, reason)));
         };
+
         let remaining = call
             .deadline
             .saturating_duration_since(self.cluster.env.monotonic());
@@ -286,6 +292,7 @@ impl<E: Env> Api<E> {
             message,
         };
         tracing::debug!(leader, "forwarding to the leader");
+
         let forwarded = tokio::select! {
             biased;
             forwarded = self.cluster.peers.forward(leader, &address, request, remaining) => forwarded,
@@ -357,6 +364,7 @@ impl<E: Env> Service<E> {
         let message = request.into_inner();
         api.enforce_quota(&call.principal, message.encoded_len(), now)
             .map_err(|error| span.in_scope(|| api.count(error)))?;
+
         let copy = message.clone();
         let available = match method.strip_prefix(CLUSTER_SERVICE_PREFIX) {
             Some("get_identity" | "get_status" | "prepare_genesis") => Ok(()),
@@ -368,17 +376,20 @@ impl<E: Env> Service<E> {
             Err(error) => error,
         };
         api.record_denial(method, Some(&call.principal), &error);
+
         let (Some(leader), ErrorCode::NotLeader, false) =
             (leader_of(&error), error.code, call.forwarded)
         else {
             return Err(span.in_scope(|| api.count(error)));
         };
+
         let message = Bytes::from(copy.encode_to_vec());
         let forwarding = api.forward_to_leader(leader, &call, method, message);
         let (reply, client_address) = forwarding.instrument(span).await?;
         let reply = R::decode(reply)
             .map_err(|_| Status::internal("cannot decode the leader's response"))?;
         let mut response = Response::new(reply);
+
         // Let the client contact the leader directly next time.
         if let Ok(client_address) = client_address.parse() {
             response

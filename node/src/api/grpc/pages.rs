@@ -22,6 +22,7 @@ impl<E: Env> Api<E> {
                 "the leader does not know the checkpoint of the first page",
             ));
         }
+
         let anchor = self.anchor_at(size)?;
         // All pages are proved against one checkpoint, which may be pruned between two requests.
         if anchor.is_none() && size > TreeSize(0) {

@@ -78,6 +78,7 @@ impl<E: Env> Api<E> {
         let Some(period) = &principal.period else {
             return Ok(());
         };
+
         let lifecycle = rules::lifecycle(&*self.ledger.state.read(), &principal.tenant, subject)?;
         let mut next = lifecycle.map(|it| it.last);
         while let Some(seq) = next {
@@ -85,7 +86,8 @@ impl<E: Env> Api<E> {
             let is_follow_up = entry.subject_prev.is_some()
                 && matches!(entry.body, Body::RecordRead(_) | Body::Erase(_));
             if !is_follow_up && !allows(principal, &entry) {
-                let (from, to) = (period.start(), period.end());
+                let from = period.start();
+                let to = period.end();
                 let message = format!(
                     "`{subject}` has entries outside this token's period, {from} to {to}: search \
                      for its records instead"

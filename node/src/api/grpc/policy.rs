@@ -53,6 +53,7 @@ impl<E: Env> Api<E> {
             if changes.is_empty() {
                 continue;
             }
+
             let note = reader.checkpoint(size)?;
             let Some(note) = note.and_then(|note| Note::parse(note.as_bytes()).ok()) else {
                 continue;
@@ -64,6 +65,7 @@ impl<E: Env> Api<E> {
                 if receipts.len() >= CHANGES_MAX {
                     return Ok((receipts, true));
                 }
+
                 let receipt = Receipt {
                     entry: reader.entry(seq)?,
                     proof: TlogProof {

@@ -86,7 +86,9 @@ impl<E: Env> Api<E> {
                 consistency: Vec::new(),
             });
         }
-        let (older, newer) = (known.min(anchor.size), known.max(anchor.size));
+
+        let older = known.min(anchor.size);
+        let newer = known.max(anchor.size);
         let path = if older == TreeSize(0) || newer > self.ledger.reader.size() {
             Vec::new()
         } else {

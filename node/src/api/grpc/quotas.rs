@@ -28,10 +28,12 @@ const SAVE_INTERVAL: Duration = Duration::from_mins(1);
 impl<E: Env> Api<E> {
     /// Refuses an operation that adds data for a tenant that is over its quota or was removed.
     pub(super) fn require_quota(&self, request: &Request) -> Result<(), ApiError> {
-        let (directory, name) = (self.directory.known(), &request.tenant);
+        let directory = self.directory.known();
+        let name = &request.tenant;
         let Some(tenant) = directory.tenants.get(name) else {
             return Ok(());
         };
+
         let used = || {
             self.usage
                 .counts()
@@ -56,6 +58,7 @@ impl<E: Env> Api<E> {
         if !adds_data(&request.operation) {
             return Ok(());
         }
+
         // A follower may not know the newest quota yet.
         self.cluster.require_leader()?;
         if is_repeated(&self.ledger.state.read(), request)? {
@@ -147,6 +150,7 @@ impl<E: Env> Api<E> {
                 .get_or_create(&label(tenant))
                 .set(used.bytes());
         }
+
         for (name, tenant) in &self.directory.known().tenants {
             if let (Some(quota), None) = (tenant.quota_bytes, tenant.removed) {
                 metrics.tenant_quota.get_or_create(&label(name)).set(quota);

@@ -41,7 +41,8 @@ impl<E: Env> Api<E> {
             Acknowledgement::Sealed,
         );
         let items = request.items.into_iter().enumerate();
-        let (log, len_max) = (self.log(), self.value_len_max());
+        let log = self.log();
+        let len_max = self.value_len_max();
         let queue = |number, item: RecordItem| {
             let at = At::Items(number);
             let request_id = item.request_id.clone();
@@ -50,6 +51,7 @@ impl<E: Env> Api<E> {
             self.authorize_record(call, &prepared.0)?;
             self.queue(call, &log, &request_id, prepared, options.stage, at)
         };
+
         // The caller sends a postponed record again, so later ones must not overtake it.
         let mut postponed: Option<ApiError> = None;
         let queued = items.map(|(number, item)| match &postponed {
@@ -70,6 +72,7 @@ impl<E: Env> Api<E> {
             })
             .collect();
         require_local_leader(&results)?;
+
         let results = results.into_iter().map(|result| match result {
             Ok(recorded) => AddResult {
                 recorded: Some(recorded),
@@ -91,11 +94,13 @@ impl<E: Env> Api<E> {
         let Operation::AddRecord(add) = operation else {
             return Ok(());
         };
+
         let text = |name: &str| add.record.get(name).and_then(Value::as_str);
         let action = privileged::action(&add.subject, &add.kind, text);
         let Some(action) = action.filter(|_| !call.principal.may(Right::Write)) else {
             return Ok(());
         };
+
         let message = format!("{action} requires the right `write`");
         let error = ApiError::new(ErrorCode::PermissionDenied, message);
         self.record_denial(BATCH_ADD, Some(&call.principal), &error);
@@ -145,6 +150,7 @@ impl<E: Env> Api<E> {
         if let Some(response) = self.reserved_content(call, &request, &entry, &line).await? {
             return Ok(response);
         }
+
         let record = match entry.body {
             Body::RecordAdd(record) if entry.tenant == call.principal.tenant => record,
             _ => {
@@ -173,6 +179,7 @@ impl<E: Env> Api<E> {
             let message = format!("entry {seq} is committed and not sealed yet");
             return Err(ApiError::new(ErrorCode::NotSealed, message).with(error_metadata::SEQ, seq));
         }
+
         let operation = Operation::ReadContent(Box::new(ReadContent {
             subject: entry.subject,
             seq,
@@ -193,6 +200,7 @@ impl<E: Env> Api<E> {
         if waits_for.is_some() {
             self.wait_for_seal(waits_for, None, call.deadline).await;
         }
+
         let covers = waits_for.unwrap_or(seq);
         let anchor = self.anchor(options.known, &[covers], None)?;
         let (recorded, _) = self.recorded(submitted, anchor.as_ref())?;
@@ -229,6 +237,7 @@ impl<E: Env> Api<E> {
             // Submitting reports the passed deadline.
             Err(_) => {}
         }
+
         let operation = Operation::Erase(Box::new(EraseValue {
             subject: convert::subject(&request.subject, "subject")?,
             digest,
@@ -278,6 +287,7 @@ fn record(
             let error = ApiError::at(ErrorCode::TooLarge, format!("{at}contents"), message);
             return Err(error.with(error_metadata::LIMIT, value_len_max));
         }
+
         let named = entry::Content {
             digest: sha3_256(&value),
             len,
@@ -288,12 +298,14 @@ fn record(
             return Err(ApiError::field(format!("{at}contents"), message));
         }
     }
+
     let mut values = BytesMut::new();
     let mut named = BTreeMap::new();
     for (role, (content, value)) in content {
         values.extend_from_slice(&value);
         named.insert(role, content);
     }
+
     let add = AddRecord {
         subject: convert::subject(&item.subject, &format!("{at}subject"))?,
         kind: item.kind,

@@ -51,7 +51,9 @@ impl<E: Env> Api<E> {
         let Operation::AddRecord(add) = operation else {
             return Ok(());
         };
-        let (kind, principal) = (&add.kind, &call.principal);
+
+        let kind = &add.kind;
+        let principal = &call.principal;
         let message = match (reserved::is_kind(kind), principal.may(Right::Anchor)) {
             (true, false) => format!("records of kind `{kind}` require the right `anchor`"),
             (false, true) => "the right `anchor` only adds records of reserved kinds".to_owned(),
@@ -78,6 +80,7 @@ impl<E: Env> Api<E> {
         if kind != reserved::TIMESTAMP {
             require_right(&call.principal, &[Right::Anchor])?;
         }
+
         let content = record.content.get(&request.role);
         let content = content.ok_or_else(|| ApiError::field("role", "no content has this role"))?;
         let value = self
@@ -89,7 +92,8 @@ impl<E: Env> Api<E> {
             let message = "the content is missing or damaged on this node";
             ApiError::new(ErrorCode::StorageDamaged, message)
         })?;
-        let (seq, known) = (Seq(request.seq), TreeSize(request.known_size));
+        let seq = Seq(request.seq);
+        let known = TreeSize(request.known_size);
         let anchor = self.anchor(known, &[seq], None)?;
         let record = self.proof(seq, Some(line.clone()), anchor.as_ref())?;
         let checkpoint = anchor.map(|anchor| self.checkpoint_proof(&anchor, known));

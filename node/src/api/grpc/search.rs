@@ -82,7 +82,8 @@ impl<E: Env> Api<E> {
         let searches = parse_batch(&request.searches)?;
         let known = TreeSize(request.known_size);
         let anchor = self.search_anchor(known).await?;
-        let (mut results, mut budget) = (Vec::new(), Budget::default());
+        let mut results = Vec::new();
+        let mut budget = Budget::default();
         for search in &searches {
             let page = self.search_page(call, search, None, anchor.as_ref(), &mut budget);
             let page = page.await?;
@@ -95,6 +96,7 @@ impl<E: Env> Api<E> {
                 break;
             }
         }
+
         let checkpoint = anchor.map(|anchor| self.checkpoint_proof(&anchor, known));
         Ok(BatchFindResponse {
             results,
@@ -120,7 +122,8 @@ impl<E: Env> Api<E> {
         anchor: Option<&Anchor>,
         budget: &mut Budget,
     ) -> Result<FindResult, ApiError> {
-        let (tenant, filters) = (&call.principal.tenant, &search.filters);
+        let tenant = &call.principal.tenant;
+        let filters = &search.filters;
         // Searches for duplicates mostly name new cases. The state's Bloom filter rules those out
         // without a scan of the index.
         if let Some(subject) = search.subject()
@@ -128,7 +131,9 @@ impl<E: Env> Api<E> {
         {
             return Ok(FindResult::default());
         }
-        let (mut entries, mut more) = (Vec::new(), true);
+
+        let mut entries = Vec::new();
+        let mut more = true;
         'page: while more {
             let seqs = self.indexed(tenant, filters, after)?;
             more = seqs.len() == INDEX_BATCH;
@@ -138,6 +143,7 @@ impl<E: Env> Api<E> {
                     more = true;
                     break 'page;
                 }
+
                 after = Some(seq);
                 budget.scanned += 1;
                 let line = self.read_entry(call, seq).await?;
@@ -153,6 +159,7 @@ impl<E: Env> Api<E> {
                 }
             }
         }
+
         Ok(FindResult {
             entries,
             next_page_token: page_token(anchor, after.filter(|_| more)),
@@ -169,6 +176,7 @@ impl<E: Env> Api<E> {
         let Some((by, name)) = filters.first() else {
             return Ok(Vec::new());
         };
+
         let prefix = Prefix::indexed(tenant, *by, name);
         let view = self.ledger.state.read();
         let mut last = after.map(|seq| Key::Indexed {
@@ -177,7 +185,8 @@ impl<E: Env> Api<E> {
             name: name.clone(),
             seq,
         });
-        let (mut seqs, mut batch) = (Vec::new(), INDEX_BATCH_FIRST);
+        let mut seqs = Vec::new();
+        let mut batch = INDEX_BATCH_FIRST;
         while seqs.len() < INDEX_BATCH {
             let limit = batch.min(INDEX_BATCH - seqs.len());
             let keys = view.keys(&prefix, last.as_ref(), limit)?;
@@ -204,6 +213,7 @@ fn parse_batch(requests: &[FindRequest]) -> Result<Vec<Search>, ApiError> {
         let error = ApiError::at(ErrorCode::TooLarge, "searches", expected());
         return Err(error.with(error_metadata::LIMIT, SEARCHES_MAX));
     }
+
     let parse = |(number, request): (usize, &FindRequest)| {
         let search = match request.page_token.as_str() {
             "" => Search::parse(request),
@@ -238,6 +248,7 @@ fn parse_filters(request: &FindRequest) -> Result<Vec<(Index, String)>, ApiError
     ];
     let filters = names.into_iter().filter(|(_, name)| !name.is_empty());
     let mut filters: Vec<_> = filters.collect();
+
     // Model lifecycle records are few, while one model may have made millions of decisions.
     if request.kind == "model" {
         filters.sort_by_key(|(by, _)| *by != Index::Kind);
@@ -246,6 +257,7 @@ fn parse_filters(request: &FindRequest) -> Result<Vec<(Index, String)>, ApiError
         let message = "expected a decision, trace, person, model, actor or kind";
         return Err(ApiError::field("decision", message));
     }
+
     match filters.iter().find(|(_, name)| name.contains('\0')) {
         None => Ok(filters),
         Some((by, _)) => Err(ApiError::field(by.as_str(), "contains a NUL byte")),

@@ -63,7 +63,8 @@ impl<E: Env> Api<E> {
         operation: Operation,
         waits_for: WaitsFor,
     ) -> Result<Submitted, ApiError> {
-        let (log, operation) = (self.log(), (operation, None));
+        let log = self.log();
+        let operation = (operation, None);
         let queued = self.queue(call, &log, request_id, operation, waits_for, At::Call)?;
         self.decided(call, queued, &mut BTreeSet::new()).await
     }
@@ -112,6 +113,7 @@ impl<E: Env> Api<E> {
             .map_err(|refused| {
                 ApiError::field(format!("{at}{}", refused.field), refused.problem)
             })?;
+
         let rules = request.operation.rules();
         if rules > log.rules {
             let message = format!(
@@ -121,6 +123,7 @@ impl<E: Env> Api<E> {
             );
             return Err(ApiError::field("operation", message));
         }
+
         self.validate(&request, log.rules, at)?;
         self.require_quota(&request)?;
         let now = self.cluster.env.monotonic();
@@ -130,9 +133,11 @@ impl<E: Env> Api<E> {
                 "the deadline has passed",
             ));
         }
+
         let subject = request.subject();
         let is_new = self.admit_subject(&call.principal, &subject, now)?;
         let op = convert::operation_name(&request.operation);
+
         // Each item of a batch is an operation with its own request ID.
         let span = tracing::debug_span!("operation", op, %request_id);
         let pending = match self.first_use_only(call, &request) {
@@ -176,9 +181,11 @@ impl<E: Env> Api<E> {
             let now = self.cluster.env.monotonic();
             self.new_subjects.count(&call.principal, now);
         }
+
         let ledger_time = applied.ledger_time;
         let seq = outcome::entry_of(&applied.outcome);
-        let (op, name) = (queued.op, outcome::name(&applied.outcome));
+        let op = queued.op;
+        let name = outcome::name(&applied.outcome);
         queued
             .span
             .in_scope(|| tracing::debug!(?seq, outcome = name, "decided"));
@@ -187,6 +194,7 @@ impl<E: Env> Api<E> {
             .get_or_create(&[("op", op), ("outcome", name)])
             .inc();
         reject_unrecorded(&applied.outcome, ledger_time, queued.at)?;
+
         let line = applied.line.map(|(_, line)| line);
         let mut submitted = Submitted {
             subject,
@@ -226,6 +234,7 @@ impl<E: Env> Api<E> {
         if self.ledger.state.read().knows(&principal.tenant, subject)? {
             return Ok(false);
         }
+
         let max = self.limits.subjects_per_hour;
         match self.new_subjects.wait(principal, max, now) {
             None => Ok(true),

@@ -34,6 +34,7 @@ impl<E: Env> Api<E> {
             let error = ApiError::new(ErrorCode::NotSealed, message);
             return Err(error.with(error_metadata::SEQ, last));
         }
+
         let known = TreeSize(request.known_size);
         let anchor = self.anchor(known, &seqs, None)?;
         let mut entries = Vec::with_capacity(seqs.len());
@@ -41,6 +42,7 @@ impl<E: Env> Api<E> {
             let line = self.read_entry(call, seq).await?;
             entries.push(self.proof(seq, Some(line), anchor.as_ref())?);
         }
+
         let checkpoint = anchor.map(|anchor| self.checkpoint_proof(&anchor, known));
         Ok(GetRegisterResponse {
             entries,
@@ -63,9 +65,11 @@ impl<E: Env> Api<E> {
         if add.kind != tenant::KIND || call.principal.may(Right::Write) {
             return None;
         }
+
         // The rules refuse an invalid change, with a better message.
         let change = Change::read(&add.record).ok()?;
-        let (state, request) = (self.ledger.state.clone(), request.clone());
+        let state = self.ledger.state.clone();
+        let request = request.clone();
         let is_new_ledger = self.cluster.genesis_rules() >= RULES_V4;
         let (precondition, refusal) = Precondition::new(move || {
             let state = state.read();

@@ -43,6 +43,7 @@ impl<E: Env> Api<E> {
             request.operation,
             Operation::AddRecord(_) | Operation::Set(_)
         );
+
         // Only nodes write the access trail, and they retry an event until it is recorded.
         if !is_write || request.tenant == events::TENANT {
             return Ok(());
@@ -61,6 +62,7 @@ impl<E: Env> Api<E> {
         let Err((field, problem)) = checks.operation(&request.operation) else {
             return Ok(());
         };
+
         // A follower may not know the tenant's settings yet.
         self.cluster.require_leader()?;
         if is_repeated(&self.ledger.state.read(), request)? {
@@ -99,6 +101,7 @@ impl Checks<'_> {
             );
             return refuse(field, problem);
         }
+
         check_persons(&add.record)?;
         self.schema(add)?;
         if add.schema == "candor.model/1" && !matches!(add.subject, Subject::Model(_)) {
@@ -124,8 +127,10 @@ impl Checks<'_> {
         let Verdict::Differs(violations) = check(&add.kind, &add.schema, &text) else {
             return Ok(());
         };
+
         let violations: Vec<_> = violations.iter().map(ToString::to_string).collect();
-        let (schema, violations) = (&add.schema, violations.join("; "));
+        let schema = &add.schema;
+        let violations = violations.join("; ");
         refuse(
             "record",
             format!("does not match schema `{schema}`: {violations}"),
@@ -156,6 +161,7 @@ impl Checks<'_> {
         if !requires_keys(self.register) {
             return Ok(());
         }
+
         let is_protected = is_under_a_usable_key(self.register, &set.media_type);
         require(is_protected, "media_type", NOT_KEYED)?;
         if let FingerprintFields::Exact(fields) | FingerprintFields::Semantic(fields) = &set.fields
@@ -168,6 +174,7 @@ impl Checks<'_> {
                 NOT_KEYED,
             )?;
         }
+
         let mut originals = set
             .semantic
             .iter()
@@ -193,6 +200,7 @@ fn check_persons(record: &Object) -> Checked {
         "record.person",
         NOT_A_PSEUDONYM,
     )?;
+
     let Some(others) = record.get(PERSONS_FIELD) else {
         return Ok(());
     };
@@ -212,6 +220,7 @@ fn check_aliases(record: &Object) -> Checked {
     if record.get("person").is_some() {
         return Ok(());
     }
+
     let alias = record.iter().find(|(name, value)| match value {
         Value::Str(_) | Value::Array(_) => *name == "persons" || is_person_alias(name),
         Value::Int(_) => is_person_alias(name),

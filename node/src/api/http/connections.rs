@@ -30,13 +30,16 @@ where
         .http2()
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_INTERVAL);
-    let (connections, stopping) = (TaskTracker::new(), CancellationToken::new());
+
+    let connections = TaskTracker::new();
+    let stopping = CancellationToken::new();
     let accepting = incoming.take_until(stop).for_each(|stream| {
         if let Ok(stream) = stream {
             let routes = Extension(stream.connect_info()).layer(routes.clone());
             let service = TowerToHyperService::new(routes);
             let connection = builder.serve_connection(TokioIo::new(stream), service);
-            let (connection, stopping) = (connection.into_owned(), stopping.clone());
+            let connection = connection.into_owned();
+            let stopping = stopping.clone();
             connections.spawn(async move {
                 let mut connection = pin!(connection);
                 // An error concerns only this client.
@@ -108,6 +111,7 @@ mod tests {
             server.serve_with_incoming(service, incoming).await.unwrap();
         };
         client.write_all(sent.as_bytes()).await.unwrap();
+
         let mut response = Vec::new();
         tokio::select! {
             () = serving => panic!("the server ended"),
@@ -122,10 +126,12 @@ mod tests {
                 assert!(is_closed(door, sent).await, "{door:?} {sent:?}");
             }
         }
+
         let half = "GET /livez HTTP/1.1\r\nhost: node\r\n";
         for sent in [half, &format!("{half}\r\n"), PREFACE] {
             assert!(is_closed(Door::Http, sent).await, "{sent:?}");
         }
+
         // The deadline ends with the preface: a peer's idle channel stays open.
         assert!(!is_closed(Door::Peers, PREFACE).await);
     }

@@ -62,6 +62,7 @@ async fn metrics<E: Env>(
     if is_secured && let Err(error) = authorize_request(&api, METRICS, &headers, &caller) {
         return error_response(&api, &error);
     }
+
     let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     (
         [(header::CONTENT_TYPE, content_type)],

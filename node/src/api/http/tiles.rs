@@ -109,6 +109,7 @@ async fn read_tile<E: Env>(
     if tile.kind == TileKind::Entries {
         authorize_request(api, ENTRY_TILES, headers, caller)?;
     }
+
     api.require_membership()?;
     // Serve only sealed entries, because no checkpoint covers the others yet.
     let reader = &api.ledger.reader;
@@ -118,6 +119,7 @@ async fn read_tile<E: Env>(
         let message = format!("the sealed tree of {sealed} entries has no `{tile}`");
         return Err(ApiError::new(ErrorCode::UnknownTile, message));
     };
+
     let mut bytes = Vec::new();
     match tile.kind {
         TileKind::Entries => {

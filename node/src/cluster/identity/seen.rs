@@ -55,6 +55,7 @@ impl SeenBoots {
         if slot.replace(boot_id.to_owned()).as_deref() == Some(boot_id) {
             return;
         }
+
         while self.0.len() > PEERS_MAX {
             self.0.pop_first();
         }

@@ -80,6 +80,7 @@ fn a_copy_is_ignored_after_an_earlier_release_updated_only_the_file() {
         .admit(2, "aa", &["b1".to_owned()], mark(1, 1))
         .unwrap();
     memory.save(&env).unwrap();
+
     let copies = [IDENTITY_PATH, PEERS_PATH].map(|path| format!("{path}.copy"));
     let old = copies
         .each_ref()
@@ -92,6 +93,7 @@ fn a_copy_is_ignored_after_an_earlier_release_updated_only_the_file() {
     for (copy, bytes) in copies.iter().zip(&old) {
         disk.write_durable(copy, bytes, FILE_MODE).unwrap();
     }
+
     let identity = Identity::start(&env, 3).unwrap();
     assert_eq!(identity.boot_ids[..2], between.boot_ids[..]);
     let loaded = KnownPeers::load(&env, &identity).unwrap();
@@ -110,6 +112,7 @@ fn a_peer_recognises_a_node_after_any_number_of_starts_that_it_did_not_see() {
         admitted
     };
     meet(1, &Identity::start(&env, 3).unwrap()).unwrap();
+
     // Node 1 is away while node 2 sees every start.
     for _ in 0..3 * BOOT_IDS_MAX {
         meet(2, &Identity::start(&env, 3).unwrap()).unwrap();

@@ -94,16 +94,19 @@ impl KeyStore {
         for keys in [primary].into_iter().chain(&configured.keys) {
             store.ring.insert(Arc::clone(keys));
         }
+
         for name in names(disk)? {
             let path = format!("{DIRECTORY}/{name}");
             if !path.ends_with(PLAIN) && !path.ends_with(ENCRYPTED) {
                 continue;
             }
+
             let mode = disk.stat(&path)?.map_or(0, |stat| stat.mode);
             if mode & 0o077 != 0 {
                 let message = format!("`{path}` has mode {mode:o}; it must be 600");
                 return Err(io::Error::other(message));
             }
+
             match store.read(disk, &path) {
                 Ok(keys) => {
                     store.lock().further.insert(keys.key_set().id());
@@ -124,6 +127,7 @@ impl KeyStore {
             // A previous process may have crashed before the file's name was durable.
             return disk.sync_dir(DIRECTORY);
         }
+
         let text = keys.to_secret_text();
         let (suffix, text) = match &self.protection {
             Protection::Plain => (PLAIN, text),
@@ -137,11 +141,13 @@ impl KeyStore {
         };
         let path = format!("{DIRECTORY}/{}{suffix}", stem(&id));
         disk.write_durable(&path, text.as_bytes(), MODE_SECRET)?;
+
         let stored = self.read(disk, &path)?;
         if stored.key_set() != keys.key_set() {
             let message = format!("`{path}` does not contain the keys that were written");
             return Err(io::Error::other(message));
         }
+
         files.further.insert(id);
         self.ring.insert(Arc::new(stored));
         Ok(())
@@ -165,6 +171,7 @@ impl KeyStore {
             disk.write_durable(LOG_KEY_PATH, keys.to_secret_text().as_bytes(), MODE_SECRET)?;
             files.primary = Some(*current);
         }
+
         // A previous process may have crashed before the replacement was durable.
         disk.sync_dir(DIRECTORY)?;
         let second_copy = (files.primary == Some(*current)).then_some(current);
@@ -176,6 +183,7 @@ impl KeyStore {
                 disk.remove_file(&format!("{DIRECTORY}/{name}"))?;
             }
         }
+
         disk.sync_dir(DIRECTORY)?;
         let is_retired = self.configured.is_some_and(|id| retired.contains(&id));
         self.is_configured_retired

@@ -93,6 +93,7 @@ async fn a_crash_at_any_step_of_the_first_starts_preserves_the_advertised_identi
     let log = SigningKeys::generate("log.example/acme", &mut fill).unwrap();
     disk.create_dir_all("keys").unwrap();
     disk.sync_dir("").unwrap();
+
     let text = log.to_secret_text();
     disk.write_durable(LOG_KEY_PATH, text.as_bytes(), MODE_SECRET)
         .unwrap();
@@ -112,10 +113,12 @@ async fn a_crash_at_any_step_of_the_first_starts_preserves_the_advertised_identi
         memory.admit(1, "aa", &["b1".to_owned()], mark).unwrap();
         memory.acknowledged(1, mark);
         memory.save(&env).unwrap();
+
         let (_, advertised) = advertised(&disk, 20 + life);
         seen.push((disk.history_len(), advertised));
         disk.kill();
     }
+
     let history = disk.history().unwrap();
     let pace = Pace {
         // A start takes 50 ms in this build, because it derives the log keys.
@@ -136,6 +139,7 @@ async fn a_crash_at_any_step_of_the_first_starts_preserves_the_advertised_identi
             assert_eq!(advertised.genesis, last.genesis, "{at:?}");
             assert!(advertised.acknowledged >= last.acknowledged, "{at:?}");
         }
+
         // The boot ID differs for each start. Everything else must be stable.
         Advertised {
             boot_id: String::new(),
@@ -161,7 +165,8 @@ fn a_changed_byte_in_the_genesis_is_repaired_from_the_ledger_even_if_it_still_pa
     let keys = Keys::load(&env, NODE).unwrap();
     let bytes = genesis(&keys);
     let stored = StoredGenesis::prepare(&env, &bytes, NODE, &keys).unwrap();
-    let (mut readable, mut unreadable) = (0, 0);
+    let mut readable = 0;
+    let mut unreadable = 0;
     for byte in (0..bytes.len()).step_by(13) {
         let damaged = disk.fork();
         damaged.flip_bit(FILE, byte, 0).unwrap();
@@ -186,7 +191,8 @@ fn installed_log_keys_cannot_be_replaced_by_different_ones() {
         let keys = SigningKeys::generate(origin, &mut fill).unwrap();
         keys.to_secret_text()
     };
-    let (ours, same_name) = (keys("log.example/acme"), keys("log.example/acme"));
+    let ours = keys("log.example/acme");
+    let same_name = keys("log.example/acme");
     let disk = SimDisk::new();
     let env = SimEnv::new(disk.clone(), 1);
     let error = install(&env, "no keys").unwrap_err().to_string();
@@ -198,6 +204,7 @@ fn installed_log_keys_cannot_be_replaced_by_different_ones() {
     let damaged = Keys::load(&env, NODE).err().unwrap().to_string();
     assert!(damaged.contains("candor keys install"), "{damaged}");
     install(&env, &ours).unwrap();
+
     // An operator copies the file with an editor.
     let saved = format!("\u{feff}{}", ours.replace('\n', "\r\n"));
     disk.write_durable(LOG_KEY_PATH, saved.as_bytes(), MODE_SECRET)

@@ -29,6 +29,7 @@ pub async fn watch_clocks<E: Env>(
     let mut leadership = cluster.consensus.leadership();
     let mut clocks = Clocks::default();
     let mut untrusted_since: Option<Instant> = None;
+
     // The condition last logged: too few members are reachable, or too few agree.
     let mut logged = None;
     let mut transferred_in_term = None;
@@ -56,6 +57,7 @@ pub async fn watch_clocks<E: Env>(
         {
             clocks.answered(peer, received, peer_time, sent, own);
         }
+
         // Before genesis there is nothing to timestamp.
         let max_skew = cluster
             .own
@@ -69,6 +71,7 @@ pub async fn watch_clocks<E: Env>(
         let clock_view = clock_view.with_step(step_ms);
         let before = view.send_replace(clock_view.clone());
         report_step(&cluster, before.step_ms, step_ms);
+
         // A node that is not a voting member has no majority to agree with.
         let is_member = status.voters.contains(&own) && !cluster.own.introductions.is_removed();
         if clock_view.verdict != ClockVerdict::Unsure || !is_member {
@@ -89,6 +92,7 @@ pub async fn watch_clocks<E: Env>(
                 }
             }
         }
+
         tokio::select! {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
             // A new leader needs a verdict before it timestamps anything, so poll immediately.

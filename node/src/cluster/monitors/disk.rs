@@ -39,6 +39,7 @@ pub async fn watch_storage<E: Env>(
             log_changes(before, now, &limits);
             storage.send_replace(now);
         }
+
         let is_leader = matches!(*leadership.borrow_and_update(), Leadership::Leader { .. });
         let clock = cluster.env.monotonic();
         let cooldown_over = |at: Instant| clock.saturating_duration_since(at) >= TRANSFER_COOLDOWN;
@@ -47,6 +48,7 @@ pub async fn watch_storage<E: Env>(
         } else if is_leader && transferred_at.is_none() {
             transferred_at = transfer_leadership(&cluster).await.then_some(clock);
         }
+
         tokio::select! {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
             _ = leadership.changed() => {}
@@ -75,7 +77,8 @@ fn room<E: Env>(cluster: &Cluster<E>, before: Storage, reserve: u64) -> Storage 
 }
 
 fn pace<E: Env>(cluster: &Cluster<E>, limits: &LimitsSection) -> Pace {
-    let (writes, now) = (cluster.log.wal.write_times(), cluster.env.monotonic());
+    let writes = cluster.log.wal.write_times();
+    let now = cluster.env.monotonic();
     let longest = writes.longest(now).as_micros();
     cluster
         .metrics
@@ -87,12 +90,14 @@ fn pace<E: Env>(cluster: &Cluster<E>, limits: &LimitsSection) -> Pace {
 }
 
 fn log_changes(before: Storage, now: Storage, limits: &LimitsSection) {
-    let (free, reserve) = (now.free, limits.disk_reserve_bytes);
+    let free = now.free;
+    let reserve = limits.disk_reserve_bytes;
     match now.room {
         room if room == before.room => {}
         Room::Enough => tracing::info!(free, "the disk has enough free space again"),
         room => tracing::error!(free, reserve, ?room, "the disk is nearly full"),
     }
+
     match now.pace {
         pace if pace == before.pace => {}
         Pace::Prompt => tracing::info!("disk writes are fast again"),

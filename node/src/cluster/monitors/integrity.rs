@@ -44,6 +44,7 @@ pub async fn watch_integrity<E: Env>(
     let mut could_sign = true;
     let mut applying = cluster.ledger.applying.clone();
     let mut installed = cluster.own.key_store().ring.changes();
+
     // The keys that sealing needs change only with a seal or a checkpoint.
     let seals = |status: &ApplyStatus| (status.last_seal, status.sealed);
     loop {
@@ -60,9 +61,12 @@ pub async fn watch_integrity<E: Env>(
                 .damages
                 .get_or_create(&[("kind", kind)])
                 .inc();
-            let (file, place, problem) = (&damage.file, damage.place, &damage.problem);
+            let file = &damage.file;
+            let place = damage.place;
+            let problem = &damage.problem;
             tracing::error!(kind, file, place, problem, "damage was found");
         }
+
         let is_ledger_damaged = ledger_damage(&current).is_some();
         if is_ledger_damaged {
             cluster.consensus.abstain(Abstention::Damage);
@@ -70,6 +74,7 @@ pub async fn watch_integrity<E: Env>(
             tracing::info!("the ledger's files are repaired; resuming normal operation");
             cluster.consensus.resume(Abstention::Damage);
         }
+
         let mismatched = cluster.mismatched_key();
         let can_sign = mismatched.is_none();
         if can_sign && !could_sign {
@@ -82,6 +87,7 @@ pub async fn watch_integrity<E: Env>(
             );
             cluster.consensus.abstain(Abstention::Keys);
         }
+
         could_sign = can_sign;
         let mut new = current.iter().filter(is_new);
         let new_value = new.any(|damage| damage.kind == DamageKind::Value);
@@ -90,6 +96,7 @@ pub async fn watch_integrity<E: Env>(
         if is_unfit || new_value {
             transfer_leadership(&cluster).await;
         }
+
         let must_retry = is_unfit && leads(&cluster) && has_others(&cluster);
         let sealed = async { applying.wait_for(|now| seals(now) != seen).await.is_ok() };
         tokio::select! {

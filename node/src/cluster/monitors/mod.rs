@@ -30,6 +30,7 @@ pub async fn transfer_leadership<E: Env>(cluster: &Cluster<E>) -> bool {
     if !leads(cluster) || !has_others(cluster) {
         return true;
     }
+
     let deadline = cluster.env.monotonic() + TRANSFER_TIMEOUT;
     match cluster.transfer(0, deadline).await {
         Ok((leader, _)) => tracing::info!(leader, "transferred leadership"),

@@ -114,6 +114,7 @@ async fn record<E: Env>(cluster: &Cluster<E>, removed: &[NodeId]) -> Result<(), 
     for node in first {
         cluster.remove(ACTOR, node.0).await?;
     }
+
     let own = &cluster.own;
     if let Some(key) = &own.keys.cosigner {
         let (peer_address, client_address) = own.addresses.clone();
@@ -125,6 +126,7 @@ async fn record<E: Env>(cluster: &Cluster<E>, removed: &[NodeId]) -> Result<(), 
         };
         cluster.join(ACTOR, &member).await?;
     }
+
     if let Some(node) = last {
         cluster.remove(ACTOR, node.0).await?;
     }

@@ -32,6 +32,7 @@ pub async fn watch_removal<E: Env>(cluster: Arc<Cluster<E>>, mut stopping: watch
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
+
     cluster.consensus.abstain(Abstention::Removal);
     let node = own.node;
     tracing::error!(%node, "this node was removed from this cluster and serves no requests: stop it");

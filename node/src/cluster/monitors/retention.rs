@@ -70,7 +70,9 @@ impl<E: Env> Retention<E> {
         if after_s == 0 {
             return;
         }
-        let (env, reader) = (&self.cluster.env, &self.cluster.ledger.reader);
+
+        let env = &self.cluster.env;
+        let reader = &self.cluster.ledger.reader;
         let mut bookmark = Bookmark::new(BOOKMARK, after_s, env.monotonic());
         let mut from = bookmark.load(env.disk(), reader.size()).unwrap_or_default();
         loop {
@@ -103,6 +105,7 @@ impl<E: Env> Retention<E> {
             }
             from = until;
         }
+
         if pass.removed > 0 {
             tracing::info!(removed = pass.removed, "deleted expired outputs");
         }
@@ -176,7 +179,8 @@ impl<E: Env> Retention<E> {
         size: TreeSize,
     ) -> Result<(Vec<Output>, TreeSize), ApiError> {
         tokio::task::yield_now().await;
-        let (reader, first) = (&self.cluster.ledger.reader, Seq(from.0));
+        let reader = &self.cluster.ledger.reader;
+        let first = Seq(from.0);
         if reader.archived_size().covers(first) {
             let (outputs, end) = reader.archived_outputs(first)?;
             let outputs = outputs.into_iter().map(|output| Output {
@@ -185,9 +189,11 @@ impl<E: Env> Retention<E> {
             });
             return Ok((outputs.collect(), TreeSize(end.0)));
         }
+
         let is_write = memchr::memmem::Finder::new(br#""op":"cache.write""#);
         let page = first..Seq(size.0.min(from.0 + PAGE_LEN));
-        let (mut outputs, mut end) = (Vec::new(), from);
+        let mut outputs = Vec::new();
+        let mut end = from;
         for line in reader.fetch_entries(page, PAGE_BYTES).await? {
             end.0 += 1;
             if is_write.find(&line).is_some()
@@ -216,7 +222,8 @@ impl<E: Env> Retention<E> {
 
     /// Returns whether a record has these bytes as a content, which stays until it is erased.
     fn is_content(&self, (tenant, digest): &(String, [u8; 32])) -> Result<bool, ApiError> {
-        let (tenant, digest) = (tenant.clone(), *digest);
+        let tenant = tenant.clone();
+        let digest = *digest;
         let state = self.cluster.ledger.state.read();
         Ok(state.get(&Key::Content { tenant, digest })?.is_some())
     }

@@ -33,6 +33,7 @@ pub(crate) async fn delete_retired_keys<E: Env>(cluster: Arc<Cluster<E>>) {
             tokio::time::sleep(RETRY_DELAY).await;
             continue;
         }
+
         let checkpoint = async { applying.wait_for(|now| now.sealed != sealed).await.is_ok() };
         tokio::select! {
             biased;
@@ -50,17 +51,21 @@ async fn delete_if_due<E: Env>(
     let Some(log) = rules::log(&*cluster.ledger.state.read())? else {
         return Ok(());
     };
-    let (current, mut held) = (log.keyset.id, cluster.own.key_store().ring.ids());
+
+    let current = log.keyset.id;
+    let mut held = cluster.own.key_store().ring.ids();
     let is_cleaned = matches!(cleaned, Some((id, ids)) if *id == current && *ids == held);
     if log.keyset.seq == Seq(0) || is_cleaned || !held.contains(&current) {
         return Ok(());
     }
+
     let mut earlier = cluster.ledger.reader.key_history(&log)?;
     earlier.retain(|named| named.seq < log.keyset.seq && named.keys.id() != current);
     let handover = earlier.last().and_then(|named| named.last_size);
     if handover.is_none_or(|handover| sealed <= handover) {
         return Ok(());
     }
+
     while cluster.log.shelf.durable_size() < sealed {
         tokio::time::sleep(MARKER_POLL_INTERVAL).await;
     }

@@ -42,6 +42,7 @@ pub(super) fn access_of(
     if claimed.addresses.iter().any(is_its_host) {
         return Ok(Access::Member);
     }
+
     match (certificate, claimed.addresses.first()) {
         (Some(certificate), Some(address)) => Err(format!(
             "the caller's certificate is for `{}`, but node {node} is at `{address}`",

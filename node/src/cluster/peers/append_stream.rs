@@ -52,6 +52,7 @@ impl AppendStream {
             *self.idle() = Some(stream);
             return Ok(Some(response));
         }
+
         let mut stream = match self.open().await {
             Err(status) if status.code() == Code::Unimplemented => return Ok(None),
             opened => opened?,

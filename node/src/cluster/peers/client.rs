@@ -269,6 +269,7 @@ impl<E: Env> Peers<E> {
         {
             return Ok(connection.clone());
         }
+
         let connection = self.dial(address)?;
         connections.insert((node, lane), connection.clone());
         Ok(connection)
@@ -322,6 +323,7 @@ impl<E: Env> Peers<E> {
         if let Some(session) = current.as_ref().filter(|session| Some(*session) != stale) {
             return Ok(session.clone());
         }
+
         *current = None;
         let request = HandshakeRequest {
             hello: Some(self.shared.own.hello()),
@@ -367,12 +369,14 @@ impl<E: Env> Connector<E> {
         let Some(tls) = &self.tls else {
             return Ok(Stream::Plain(stream));
         };
+
         let secured = tls.connect(host_of(address), stream).await;
         // A closed connection means that the peer is down or partitioned, not that its certificate
         // is bad.
         let failure = secured.as_ref().err();
         let failure = failure.filter(|error| !is_disconnect(error.kind()));
         let message = failure.map(ToString::to_string).unwrap_or_default();
+
         // Log each error once, although reconnects happen several times per second.
         let previous = std::mem::replace(&mut *lock(&self.tls_error), message.clone());
         if !message.is_empty() && message != previous {
@@ -517,6 +521,7 @@ mod tests {
         let (wal, _) = Wal::open(&env, "raft", Limits::default()).unwrap();
         let identity = Identity::start(&env, 1).unwrap();
         let own = Arc::new(HandshakeState::new(env.clone(), identity, None, wal).unwrap());
+
         // This listener accepts connections but never responds, like a partitioned machine.
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = silent.local_addr().unwrap().to_string();
@@ -543,6 +548,7 @@ mod tests {
             () = requests => unreachable!("the loop never ends"),
             () = tokio::time::sleep(Duration::from_mins(1)) => panic!("the connection was not closed"),
         };
+
         // A keepalive failure, which takes ten seconds, would give a different message.
         let ended = waited.unwrap_err();
         assert!(ended.message().contains("reconnecting"), "{ended:?}");

@@ -142,6 +142,7 @@ pub(super) async fn entries<D: Disk>(
         let nodes = nodes.map_err(to_status)?;
         path.extend(nodes.iter().map(|node| Bytes::copy_from_slice(&node.0)));
     }
+
     let mut lines = Vec::with_capacity(items.iter().map(|entry| entry.len() + 1).sum());
     for entry in items {
         lines.extend_from_slice(&entry);
@@ -208,6 +209,7 @@ fn parse_page(response: &FetchEntriesResponse) -> Result<Page, Status> {
         entries.push(response.lines.slice(at..at + entry.len()));
         at += line.len();
     }
+
     let hash = |bytes: &Bytes| <[u8; 32]>::try_from(&bytes[..]).map(NodeHash);
     let path: Result<Vec<NodeHash>, _> = response.path.iter().map(hash).collect();
     let path = path.map_err(|_| malformed())?;

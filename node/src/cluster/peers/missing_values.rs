@@ -25,6 +25,7 @@ impl<E: Env> Peers<E> {
                 if values.is_empty() {
                     break;
                 }
+
                 let count = values.len().min(missing.len());
                 for (name, value) in missing.drain(..count).zip(values) {
                     let value = value.as_deref().map(HashedValue::of);

@@ -169,6 +169,7 @@ impl<E: Env> HandshakeState<E> {
         let Some(committed) = status.committed else {
             return;
         };
+
         let mut inner = self.lock();
         let before = inner.memory.clone();
         for (node, peer) in &status.peers {
@@ -177,6 +178,7 @@ impl<E: Env> HandshakeState<E> {
                 inner.memory.acknowledged(*node, LogMark { term, index });
             }
         }
+
         if inner.memory == before {
             return;
         }
@@ -190,6 +192,7 @@ impl<E: Env> HandshakeState<E> {
         let inner = self.lock();
         let identity = &inner.identity;
         let bytes = |hex_text: &String| Bytes::from(hex::decode(hex_text).unwrap_or_default());
+
         // If the log cannot be read, claim nothing. The peer then rejects this node, which is safe.
         let last_log = last_on_disk(&self.wal).unwrap_or_default();
         Hello {
@@ -217,6 +220,7 @@ impl<E: Env> HandshakeState<E> {
                 found: hello.protocol,
             });
         }
+
         let inner = self.lock();
         let own_cluster = inner.identity.cluster_id.as_deref();
         let same_genesis = inner
@@ -244,6 +248,7 @@ impl<E: Env> HandshakeState<E> {
                 expected,
             });
         }
+
         if hello.node_id == inner.identity.node_id
             || hello.incarnation.len() != 16
             || hello.boot_ids.is_empty()
@@ -251,6 +256,7 @@ impl<E: Env> HandshakeState<E> {
         {
             return Err(HelloRefused::Malformed);
         }
+
         let incarnation = hex::encode(&hello.incarnation);
         let boot_ids: Vec<String> = hello.boot_ids.iter().map(hex::encode).collect();
         let last = hello
@@ -267,6 +273,7 @@ impl<E: Env> HandshakeState<E> {
         if inner.memory != before {
             inner.memory.save(&self.env)?;
         }
+
         let Inner { identity, seen, .. } = &mut *inner;
         let is_reply = expected.is_some();
         seen.note(self.env.disk(), hello.node_id, identity.boot_id(), is_reply);

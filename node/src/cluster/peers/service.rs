@@ -81,15 +81,18 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         let caller = caller_of(&request);
         reject_client(&caller)?;
         let request = request.into_inner();
-        let (hello, own) = (request.hello.unwrap_or_default(), self.own.hello());
+        let hello = request.hello.unwrap_or_default();
+        let own = self.own.hello();
         let reject = |message: String| log_rejection(&caller, Status::failed_precondition(message));
         if request.to != own.node_id {
             let message = format!("this is node {}, not {}", own.node_id, request.to);
             return Err(reject(message));
         }
+
         // Check the cluster first: a node of another cluster must not be told that it was removed.
         let checked = self.own.check_cluster(&hello);
         checked.map_err(|error| reject(error.to_string()))?;
+
         // Check access next, so that nothing is recorded about an unauthorized caller.
         let access = self.sessions.access_of(hello.node_id, &caller)?;
         let admitted = self.own.admit(&hello, None);
@@ -114,12 +117,15 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         &self,
         request: Request<Streaming<CallRequest>>,
     ) -> Result<Response<Self::TalkStream>, Status> {
-        let (sessions, caller) = (Arc::clone(&self.sessions), caller_of(&request));
+        let sessions = Arc::clone(&self.sessions);
+        let caller = caller_of(&request);
         reject_client(&caller)?;
         let responses = request.into_inner().then(move |request| {
-            let (sessions, caller) = (Arc::clone(&sessions), caller.clone());
+            let sessions = Arc::clone(&sessions);
+            let caller = caller.clone();
             async move { sessions.call(request?, &caller).await }
         });
+
         // End the stream on shutdown, because a shutdown waits for open calls.
         let mut stopping = self.stopping.clone();
         let stop = async move { stopping.wait_for(|stopping| *stopping).await.is_ok() };

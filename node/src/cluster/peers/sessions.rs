@@ -132,6 +132,7 @@ impl<H: PeerHandler> Sessions<H> {
             let status = Status::permission_denied("the session belongs to another node");
             return Err(log_rejection(caller, status));
         }
+
         let kind = u8::try_from(request.kind)
             .ok()
             .and_then(|number| RaftCall::try_from(number).ok())
@@ -155,6 +156,7 @@ impl<H: PeerHandler> Sessions<H> {
                 "unknown session: repeat the handshake",
             ));
         };
+
         match access {
             Access::Member => self.reject_removed(node, caller).map(|()| (node, access)),
             // The membership may have arrived since the handshake.
@@ -181,7 +183,8 @@ pub(super) fn reject_client(caller: &Caller) -> Result<(), Status> {
 
 /// Logs a rejection and returns its status.
 pub(super) fn log_rejection(caller: &Caller, status: Status) -> Status {
-    let (certificate, problem) = (names(caller), status.message());
+    let certificate = names(caller);
+    let problem = status.message();
     tracing::warn!(certificate, problem, "rejected a peer");
     status
 }

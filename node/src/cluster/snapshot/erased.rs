@@ -27,7 +27,8 @@ impl ErasurePurge {
     }
 
     async fn step<E: Env>(&mut self, cluster: &Cluster<E>) -> std::io::Result<()> {
-        let (disk, wal) = (cluster.env.disk(), &cluster.log.wal);
+        let disk = cluster.env.disk();
+        let wal = &cluster.log.wal;
         let exists = |path| disk.stat(path).map(|stat| stat.is_some());
         if self.has_rotated {
             if wal.left().is_none() {
@@ -36,11 +37,13 @@ impl ErasurePurge {
             }
             return Ok(());
         }
+
         if exists(ERASED)? {
             disk.rename(ERASED, ROTATED_FILE)?;
         } else if !exists(ROTATED_FILE)? {
             return Ok(());
         }
+
         wal.leave(u64::MAX).await?;
         self.has_rotated = true;
         Ok(())

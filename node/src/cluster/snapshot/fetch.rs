@@ -118,11 +118,13 @@ pub fn roster_provider<D: Disk>(
         let Ok(Some(log)) = rules::log(&*ledger.state.read()) else {
             return Some(roster);
         };
+
         let named = [Some(log.keyset), log.keyset_next];
         let keys = named.into_iter().flatten().filter_map(|name| {
             let keys = log_keys(&ledger.reader, &log.origin, name.seq);
             keys.ok().map(Arc::new)
         });
+
         // The notes that this node lacks may be older than a rotation that it has applied.
         let earlier = ledger.reader.key_history(&log).unwrap_or_default();
         let earlier = earlier.into_iter().map(|named| Arc::new(named.keys));
@@ -176,6 +178,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
                 }
                 continue;
             };
+
             match self.receive(&offer).await {
                 Ok(()) => return,
                 Err(Abort::Retry) => {}
@@ -193,9 +196,12 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
             self.shelf.forget(offer);
             return Err(Abort::Retry);
         };
+
         let (base, mut incoming) = self.open()?;
         let mut pool = SourcePool::of(offer, self.node);
-        let (from, node, size) = (incoming.size(), offer.from, manifest.size);
+        let from = incoming.size();
+        let node = offer.from;
+        let size = manifest.size;
         tracing::info!(%base, %from, to = %size, node, "a snapshot is offered; fetching");
         self.shelf.tell(|progress| {
             progress.stage = Stage::Fetching;
@@ -208,6 +214,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
             self.verify_prefix(offer, &mut incoming, base, &sealed, &mut pool)
                 .await?;
         }
+
         let mut adoption = Adoption::Continues;
         while incoming.size() < size {
             self.ensure_current(offer)?;
@@ -219,6 +226,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
                 self.next_page(&mut incoming, &sealed, &mut pool).await?;
             }
         }
+
         let roster = self.roster(&incoming, size);
         if let Err(error) = roster.verify_quorum(&manifest.note) {
             let from = offer.from;
@@ -227,6 +235,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
             self.shelf.forget(offer);
             return Err(Abort::Retry);
         }
+
         self.fetch_notes(offer, &incoming, &roster, &mut pool)
             .await?;
         self.ensure_current(offer)?;
@@ -296,7 +305,9 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
                 pool.avoid(node, UNAVAILABLE_SOURCE_PENALTY);
                 continue;
             };
-            let (size, root) = (incoming.size(), incoming.root());
+
+            let size = incoming.size();
+            let root = incoming.root();
             match verify_consistency(size, &root, sealed.size, &sealed.root, &page.path) {
                 Ok(()) => {
                     pool.current = Some(node);
@@ -305,6 +316,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
                 Err(_) => differ += 1,
             }
         }
+
         self.ensure_current(offer)?;
         if differ == 0 {
             return Err(Abort::Retry);
@@ -331,6 +343,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
             tokio::time::sleep(RETRY_DELAY).await;
             return Ok(());
         };
+
         self.shelf.tell(|progress| progress.source = Some(node));
         let range = Seq(incoming.size().0)..Seq(sealed.size.0);
         let page = match self.page(node, &address, range, sealed.size).await {
@@ -349,6 +362,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
             self.reject_source(pool, node);
             return Ok(());
         }
+
         incoming.append(&page.entries)?;
         let bytes: usize = page.entries.iter().map(|entry| entry.len() + 1).sum();
         self.shelf.tell(|progress| {
@@ -403,7 +417,8 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
         roster: &Roster,
         pool: &mut SourcePool,
     ) -> NoteLookup {
-        let (mut tried, mut lacking) = (Vec::new(), Vec::new());
+        let mut tried = Vec::new();
+        let mut lacking = Vec::new();
         while let Some((node, address)) = pool.next_except(&tried) {
             let note = self.sources.note(node, &address, size);
             match with_timeout(note).await {
@@ -423,6 +438,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
             }
             tried.push(node);
         }
+
         if lacking.contains(&leader) || lacking.len() > pool.addresses.len() / 2 {
             tracing::info!(%size, "the other nodes have pruned a checkpoint; skipping it");
             return NoteLookup::Dropped;
@@ -469,6 +485,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
             self.shelf.forget(offer);
             return Err(Abort::Retry);
         }
+
         let offers = self.shelf.offers();
         let current = offers.borrow();
         match current.as_ref() {

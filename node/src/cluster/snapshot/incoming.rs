@@ -60,6 +60,7 @@ impl<D: Disk> Incoming<D> {
             clear(disk)?;
             return Self::open(disk, ledger, base);
         }
+
         let first = match lines_file(disk)? {
             // Staged entries that the ledger has since archived are of no use.
             Some(first) if first <= base.0 && (first > archived || archived == 0) => first,
@@ -93,17 +94,21 @@ impl<D: Disk> Incoming<D> {
         let Some(mut frontier) = before_first_adoptable(ledger)? else {
             return Ok(None);
         };
-        let (mut head, mut admin_entries) = (None, Vec::new());
+
+        let mut head = None;
+        let mut admin_entries = Vec::new();
         while let Some(file) = adopted(disk, frontier.size())? {
             admin_entries.extend(admin_entries_of(&file.resident_entries()?));
             head = Some(file.head);
             frontier.extend(file.leaves);
         }
+
         let end = frontier.size().0;
         let lines_follow = lines_file(disk)?.is_none_or(|first| first == end);
         let Some(head) = head.filter(|_| lines_follow) else {
             return Ok(None);
         };
+
         let mut this = Self {
             disk: disk.clone(),
             file: disk.open(&path(end), OpenMode::Create)?,
@@ -253,6 +258,7 @@ pub(super) fn clear<D: Disk>(disk: &D) -> io::Result<()> {
     if disk.stat(FOLDER)?.is_none() {
         return Ok(());
     }
+
     for entry in disk.list(FOLDER)? {
         let path = format!("{FOLDER}/{}", entry.name);
         if entry.is_dir {
@@ -261,6 +267,7 @@ pub(super) fn clear<D: Disk>(disk: &D) -> io::Result<()> {
             disk.remove_file(&path)?;
         }
     }
+
     disk.sync_dir(FOLDER)?;
     disk.remove_dir_all(FOLDER)?;
     disk.sync_dir("")
@@ -349,6 +356,7 @@ impl<F: DiskFile> Iterator for Lines<F> {
                 self.at += end + 1;
                 return Some(Ok(line));
             }
+
             match self.fill() {
                 Ok(true) => {}
                 Ok(false) => return None,

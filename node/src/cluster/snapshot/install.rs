@@ -35,6 +35,7 @@ pub fn apply_staged<D: Disk>(
     if opened.marker.last_applied >= Some(manifest.at) {
         return Ok((opened, Some(manifest)));
     }
+
     // The previous process may have crashed before the manifest was durable. If it were lost after
     // the marker is written, nothing would show that the Raft log must be reset.
     disk.sync_dir(incoming::FOLDER)?;
@@ -78,6 +79,7 @@ fn install<D: Disk>(
     {
         opened.adopt(&file)?;
     }
+
     let lines = incoming::lines_from(disk, Seq(reader.size().0));
     let mut lines = lines.map_err(StoreError::from)?;
     let mut opened = opened.install(target, &mut lines, &|size| incoming::note(disk, size))?;

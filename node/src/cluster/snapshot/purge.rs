@@ -73,6 +73,7 @@ impl<E: Env> Purger<E> {
             if *self.stopping.borrow() {
                 return;
             }
+
             erased.advance(&self.cluster).await;
             let Some(newest) = self.cluster.log.shelf.newest_manifest() else {
                 continue;
@@ -90,6 +91,7 @@ impl<E: Env> Purger<E> {
             let Some(upto) = damaged.max(due) else {
                 continue;
             };
+
             // Store the manifest first: a purged log can only be opened with a snapshot at or after
             // its start.
             if let Err(error) = newest.store(self.cluster.env.disk(), FILE) {

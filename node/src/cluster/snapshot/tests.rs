@@ -107,6 +107,7 @@ fn a_snapshot_is_offered_once_both_markers_have_reached_it() {
     for size in [8, 16, 24] {
         shelf.sealed(manifest(size));
     }
+
     for (older, offered) in [
         (None, None),
         (Some(7), None),
@@ -117,6 +118,7 @@ fn a_snapshot_is_offered_once_both_markers_have_reached_it() {
         shelf.durable(older.map(pos), TreeSize(40));
         assert_eq!(newest(), offered.map(pos), "older marker at {older:?}");
     }
+
     // A start loads the stored manifest, unless its marker is behind it.
     manifest(24).store(&disk, FILE).unwrap();
     for (applied, is_loaded) in [(23, false), (24, true)] {
@@ -134,6 +136,7 @@ fn the_log_is_purged_up_to_the_snapshot_of_the_previous_purge() {
     assert_eq!(pace.due(230, 9), Some(6));
     assert_eq!(pace.due(329, 11), None);
     assert_eq!(pace.due(330, 12), Some(9));
+
     // Repeated restarts do not let the log grow without bound.
     assert_eq!(Schedule::new(100, 200).due(0, 3), Some(3));
     assert_eq!(Schedule::new(100, 150).due(0, 3), None);
@@ -171,6 +174,7 @@ async fn a_node_restarts_to_install_only_after_the_leader_knows_or_stops_polling
             early.is_err(),
             "the node restarted without notifying the leader"
         );
+
         let before = Instant::now();
         if leader_polls {
             assert_eq!(shelf.offered(1, offer.at, None), Receiving::Installing);
@@ -197,10 +201,12 @@ fn a_receiver_reports_its_progress_on_the_polled_snapshot() {
     );
     assert_eq!(poll(40, true), fetching);
     assert_eq!(poll(40, false), fetching);
+
     // A later snapshot from a new leader replaces the offer. An earlier one does not.
     assert_eq!(poll(80, false), Receiving::Unknown);
     assert_eq!(poll(80, true), fetching);
     assert_eq!(poll(40, true), fetching);
+
     // Fetching notes after the entries counts as progress.
     shelf.tell(|progress| progress.notes = 1);
     assert_ne!(poll(40, true), fetching);
@@ -218,6 +224,7 @@ async fn a_late_older_snapshot_does_not_replace_a_newer_one() {
         if let Some(held) = held {
             manifest(held).store(env.disk(), FILE).unwrap();
         }
+
         let late = manifest(late);
         install::finish(&env, &wal, &mut recovered, &late)
             .await

@@ -41,6 +41,7 @@ impl<E: Env> ValueFetcher<E> {
         if let Err(error) = self.erase() {
             tracing::error!(problem = %error, "cannot delete erased values; they may still be on this node");
         }
+
         let mut fetched = 0_u64;
         loop {
             self.repairer.set_catching_up(true);
@@ -98,6 +99,7 @@ impl<E: Env> ValueFetcher<E> {
                 let Some(last) = last else {
                     break;
                 };
+
                 after = Some(last);
                 tokio::task::yield_now().await;
                 while self.repairer.fetched_packs_to_move() > PACKS_AHEAD_MAX {
@@ -116,11 +118,13 @@ impl<E: Env> ValueFetcher<E> {
         after: Option<&Key>,
     ) -> Result<(Vec<ValueKey>, Option<Key>), ViewError> {
         let view = self.cluster.ledger.state.read();
-        let (mut names, mut last) = (Vec::new(), after.cloned());
+        let mut names = Vec::new();
+        let mut last = after.cloned();
         for _ in 0..PAGE {
             let Some((key, _)) = view.next(prefix, last.as_ref())? else {
                 return Ok((names, None));
             };
+
             let needed = match &key {
                 Key::Content { tenant, digest } => Some((tenant.clone(), *digest)),
                 Key::Deadline {

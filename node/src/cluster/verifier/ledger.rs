@@ -47,7 +47,8 @@ impl<E: Env> Verifier<E> {
 
     /// Reads the index of each archived file. The archiver rebuilds a damaged one.
     async fn verify_indexes(&self, pass: &mut Pass) -> Result<(), StoreError> {
-        let (reader, mut first) = (&self.cluster.ledger.reader, TreeSize(0));
+        let reader = &self.cluster.ledger.reader;
+        let mut first = TreeSize(0);
         while first < reader.archived_size() {
             match reader.archived_outputs(Seq(first.0)) {
                 Ok((outputs, _)) => pass.read(size_of_val(outputs.as_slice())).await,
@@ -71,6 +72,7 @@ impl<E: Env> Verifier<E> {
             pass.bookmark
                 .advance(env.disk(), walk.size(), env.monotonic());
             let until = self.repairer.file_end(walk.size()).min(pass.size);
+
             // The archiver verifies the objects, far less often.
             let is_archived = walk.size() < self.cluster.ledger.reader.archived_size();
             if is_archived && source == EntrySource::Local {
@@ -81,6 +83,7 @@ impl<E: Env> Verifier<E> {
                     continue;
                 }
             }
+
             let own = self.repairer.unchecked(walk.size(), until, PAGE_BYTES)?;
             if !is_archived && walk.size() < self.cluster.ledger.reader.archived_size() {
                 continue;
@@ -93,6 +96,7 @@ impl<E: Env> Verifier<E> {
                     continue;
                 }
             }
+
             let Some(next) = self.repair_from_peers(pass, &walk, until).await? else {
                 self.repairer
                     .report_mismatches(&walk, own.as_deref(), until);
@@ -100,6 +104,7 @@ impl<E: Env> Verifier<E> {
             };
             walk = next;
         }
+
         let matches_root = walk.root() == pass.root;
         if !matches_root {
             // Only a comparison with a peer can locate the bad entry. Until then, all entries are
@@ -125,6 +130,7 @@ impl<E: Env> Verifier<E> {
         if !self.config.heal {
             return Ok(None);
         }
+
         for node in self.sources() {
             let from = Source::member(node);
             let range = Seq(walk.size().0)..Seq(until.0);
@@ -148,9 +154,12 @@ impl<E: Env> Verifier<E> {
                 tracing::error!(node, from = %walk.size(), "a peer sent entries that do not match the signed checkpoint");
                 continue;
             }
+
             for place in self.repairer.repair(&stretch)? {
                 pass.found.extend(self.repairer.note(&place));
-                let (file, offset, seq) = (&place.file, place.offset, place.seq);
+                let file = &place.file;
+                let offset = place.offset;
+                let seq = place.seq;
                 tracing::warn!(file, offset, %seq, node, "repaired from a peer");
                 self.repaired(pass);
             }

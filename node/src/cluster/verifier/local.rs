@@ -29,6 +29,7 @@ impl<E: Env> Verifier<E> {
         if self.cluster.ledger.state.read().is_verified() {
             return;
         }
+
         let pause = Duration::from_secs(self.config.pause_s);
         tokio::time::sleep(STATE_CHECK_DELAY.min(pause)).await;
         let rate = self.config.bytes_per_second.max(1);
@@ -73,6 +74,7 @@ impl<E: Env> Verifier<E> {
             }
         };
         pass.left += 1;
+
         let new = self.repairer.report_log_damage(&file, offset, &problem);
         let is_new = new.is_some();
         pass.found.extend(new);

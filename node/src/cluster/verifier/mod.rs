@@ -129,6 +129,7 @@ impl<E: Env> Verifier<E> {
         let Some(mut pass) = self.begin(known).await? else {
             return Ok(0);
         };
+
         self.verify_ledger(&mut pass).await?;
         self.verify_notes(&mut pass).await?;
         self.verify_values(&mut pass).await?;
@@ -136,7 +137,9 @@ impl<E: Env> Verifier<E> {
         pass.bookmark.clear(self.cluster.env.disk())?;
         self.cluster.metrics.verifier_passes.inc();
         self.cluster.metrics.verifier_size.set(pass.size.0);
-        let (size, read, repaired) = (pass.size, pass.read, pass.repaired);
+        let size = pass.size;
+        let read = pass.read;
+        let repaired = pass.repaired;
         let took = pass.started.elapsed();
         tracing::info!(%size, read, repaired, left = pass.left, ?took, "verifier pass complete");
         if pass.left == 0 {
@@ -166,15 +169,18 @@ impl<E: Env> Verifier<E> {
         if let Err(StoreError::Damaged { .. }) = self.cluster.ledger.reader.checkpoint(size) {
             self.repair_note(size).await?;
         }
+
         // The note may have been pruned in the meantime, or no peer has it. The next pass uses a
         // later one.
         let Some(text) = self.cluster.ledger.reader.checkpoint(size)? else {
             return Ok(None);
         };
+
         let parsed = Note::parse(text.as_bytes()).ok();
         let checkpoint = parsed.and_then(|note| Checkpoint::parse(&note.text).ok());
         let env = &self.cluster.env;
         let bookmark = Bookmark::new(BOOKMARK, 0, env.monotonic());
+
         // Known damage may be anywhere, and is cleared only by a pass that has seen it.
         let resumes_at = bookmark.load(env.disk(), size).filter(|_| known.is_empty());
         let damages = self.cluster.ledger.reader.damages();
@@ -213,6 +219,7 @@ impl<E: Env> Verifier<E> {
         if !self.config.heal {
             return Ok(false);
         }
+
         for node in self.sources() {
             let from = Source::member(node);
             if let Ok(Some(note)) = self.cluster.peers.note(from, size, FETCH_TIMEOUT).await

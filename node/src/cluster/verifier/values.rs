@@ -43,6 +43,7 @@ impl<E: Env> Verifier<E> {
                     Err(error) => return Err(error),
                 }
             }
+
             self.fetch_values(pass, missing).await?;
             match last {
                 Some(last) => after = Some(last),
@@ -60,11 +61,13 @@ impl<E: Env> Verifier<E> {
     ) -> Result<(Vec<ValueKey>, Option<Key>), ViewError> {
         let cutoff = retention::cutoff(&self.values, self.cluster.ledger.applying.borrow().time);
         let state = self.cluster.ledger.state.read();
-        let (mut names, mut last) = (Vec::new(), None::<Key>);
+        let mut names = Vec::new();
+        let mut last = None::<Key>;
         for _ in 0..PAGE {
             let Some((key, record)) = state.next(prefix, last.as_ref().or(after))? else {
                 return Ok((names, None));
             };
+
             match (&key, &record) {
                 (Key::Result { tenant, .. }, Record::Result(result)) => {
                     for held in result.results().filter(|it| Some(it.deadline) >= cutoff) {
@@ -101,6 +104,7 @@ impl<E: Env> Verifier<E> {
         for _ in missing.len()..wanted {
             self.repaired(pass);
         }
+
         for (tenant, hash) in &missing {
             pass.left += 1;
             let hash = hex::encode(hash);

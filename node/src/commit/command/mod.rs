@@ -112,6 +112,7 @@ impl Command {
             VERSION => {}
             other => return Err(CommandError::Version(other)),
         }
+
         let command = match input.u8()? {
             BATCH => {
                 let stamp = Stamp {
@@ -124,6 +125,7 @@ impl Command {
                 if count > ITEMS_MAX {
                     return Err(input.refused("too many items").into());
                 }
+
                 let capacity = usize::try_from(count).unwrap_or_default().min(4_096);
                 let mut items = Vec::with_capacity(capacity);
                 for _ in 0..count {
@@ -132,6 +134,7 @@ impl Command {
                     let value = value.map(|value| bytes.slice_ref(value));
                     items.push(BatchItem { item, value });
                 }
+
                 Self::Batch(Batch {
                     stamp,
                     closes,

@@ -284,6 +284,7 @@ fn write_set(out: &mut Writer, set: &Set) {
             }
         }
     }
+
     out.raw(&set.output_hash).u64(set.output_len);
     out.text(&set.media_type).u64(set.ttl_ms);
     out.option(set.semantic.as_ref(), write_semantic);
@@ -349,6 +350,7 @@ fn write_metadata(out: &mut Writer, metadata: &Metadata) {
     ] {
         out.option(text.as_ref(), |out, text| out.text(text));
     }
+
     for digest in [metadata.model_checksum, metadata.person] {
         out.option(digest, |out, digest| out.text(&digest.to_string()));
     }

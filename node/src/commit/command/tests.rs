@@ -154,9 +154,11 @@ fn items() -> Vec<Item> {
         }),
         Change::Rules(RulesChange { rules: 2 }),
     ];
-    let (tenant, actor) = ("acme".to_owned(), "service-a".to_owned());
+    let tenant = "acme".to_owned();
+    let actor = "service-a".to_owned();
     let clients = operations().into_iter().map(|operation| {
-        let (tenant, actor) = (tenant.clone(), actor.clone());
+        let tenant = tenant.clone();
+        let actor = actor.clone();
         Item::Client(Request {
             tenant,
             actor,
@@ -202,6 +204,7 @@ fn every_item_round_trips_and_truncated_commands_are_rejected() {
     let Command::Batch(read) = Command::decode(&bytes).unwrap() else {
         panic!("a batch")
     };
+
     assert_eq!(
         (read.stamp.time, read.stamp.seed, read.stamp.rules),
         (Micros(17), [1; 32], 1)
@@ -211,12 +214,14 @@ fn every_item_round_trips_and_truncated_commands_are_rejected() {
     for (read, written) in read.items.iter().zip(&items) {
         assert_eq!((&read.item, &read.value), (&written.item, &written.value));
     }
+
     for length in 0..bytes.len() {
         assert!(
             Command::decode(&bytes.slice(..length)).is_err(),
             "truncated to {length} bytes"
         );
     }
+
     let longer = [&bytes[..], &[0]].concat();
     assert!(
         Command::decode(&Bytes::from(longer)).is_err(),

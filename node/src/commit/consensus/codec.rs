@@ -209,6 +209,7 @@ pub(super) fn decode_append<R: Reply>(
             next = entry.log_id.index.checked_add(1);
             entries.push(entry);
         }
+
         Ok(AppendEntriesRequest {
             vote,
             prev_log_id,
@@ -351,7 +352,8 @@ pub(super) fn decode_transfer<R: Reply>(
     bytes: Bytes,
 ) -> Result<TransferLeaderRequest<TypeConfig<R>>, CodecError> {
     decode(bytes, |input, _| {
-        let (from, to) = (read_vote(input)?, input.u64()?);
+        let from = read_vote(input)?;
+        let to = input.u64()?;
         let last_log_id = input.option(read_log_id)?;
         Ok(TransferLeaderRequest::new(from, to, last_log_id))
     })
@@ -457,6 +459,7 @@ fn put_membership(out: &mut Writer, membership: &Membership) {
             out.u64(*id);
         }
     }
+
     put_len16(out, membership.nodes().count());
     for (id, peer) in membership.nodes() {
         out.u64(*id);

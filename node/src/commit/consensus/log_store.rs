@@ -73,6 +73,7 @@ impl<D: Disk> LogStore<D> {
             // dropped.
             store.wal.truncate_after(None).await?;
         }
+
         *store.summary() = LogSummary {
             hard,
             committed,
@@ -110,6 +111,7 @@ impl<D: Disk> LogStore<D> {
         if range.is_empty() {
             return Ok(Vec::new());
         }
+
         let records = self.wal.read(range, bytes_max)?;
         let mut entries: Vec<Entry> = Vec::with_capacity(records.len());
         for (index, bytes) in records {
@@ -249,6 +251,7 @@ impl<R: Reply, D: Disk> RaftLogStorage<TypeConfig<R>> for LogStore<D> {
             last = Some(entry.log_id);
             records.push((entry.log_id.index, codec::encode_entry(&entry)));
         }
+
         let done = Box::new(move |result| done.io_completed(result));
         self.wal.append(records, done).await?;
         self.summary().last = last;
@@ -302,6 +305,7 @@ impl<D: Disk> Cursor<D> {
                 }
             }
         }
+
         let entry = self.page.pop_front()?;
         self.remaining.start = entry.log_id.index + 1;
         Some(Ok(entry))

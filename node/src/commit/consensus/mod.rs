@@ -239,6 +239,7 @@ impl<M: Machine> Consensus<M> {
         if *self.inner.health.borrow() != Health::Running {
             return Err(self.inner.stopped().await);
         }
+
         let (responder, outcome) = OneshotResponder::new_pair();
         let leader = LeaderId {
             term,
@@ -263,6 +264,7 @@ impl<M: Machine> Consensus<M> {
         if members.is_empty() {
             return Err(ChangeError::NoVoters);
         }
+
         self.inner
             .raft
             .initialize(members)
@@ -373,6 +375,7 @@ impl<M: Machine> Consensus<M> {
         if !status.voters.contains(&to) {
             return Err(ChangeError::UnknownMember(to));
         }
+
         if to == self.inner.node {
             return Ok(());
         }
@@ -427,6 +430,7 @@ impl<M: Machine> Consensus<M> {
                 tokio::time::sleep(SNAPSHOT_POLL_INTERVAL).await;
             }
         }
+
         if known() {
             raft.trigger().purge_log(upto).await.map_err(stopped)?;
         }
@@ -476,6 +480,7 @@ impl<M: Machine> Consensus<M> {
         if body.len() > PEER_MESSAGE_LEN_MAX {
             return Err(HandleError::TooLong(body.len()));
         }
+
         let raft = &self.inner.raft;
         match call {
             RaftCall::Append | RaftCall::Heartbeat => {
@@ -513,6 +518,7 @@ impl<M: Machine> Consensus<M> {
                 if to_self && !self.inner.abstains().is_empty() {
                     return Err(HandleError::Abstains);
                 }
+
                 let reply = raft.handle_transfer_leader(request).await;
                 Ok(codec::encode_transfer_response(
                     &reply.map_err(|_| HandleError::Stopped)?,
@@ -549,6 +555,7 @@ impl<M: Machine> Consensus<M> {
         if metrics.vote > offer.vote {
             return Ok(codec::encode_receiving(&metrics.vote, Receiving::Unknown));
         }
+
         *self.inner.last_heard() = Instant::now();
         let applied = metrics.last_applied.map(LogPos::from);
         let receiving = if applied >= Some(offer.at) {
@@ -605,6 +612,7 @@ pub fn last_on_disk<D: Disk>(wal: &Wal<D>) -> std::io::Result<Option<LogPos>> {
     let Some(index) = wal.durable_index() else {
         return Ok(purged.map(LogPos::from));
     };
+
     let newest = wal.read(index..index.saturating_add(1), u64::MAX)?.pop();
     let entry = newest
         .map(|(_, bytes)| codec::decode_entry(bytes))
@@ -654,6 +662,7 @@ pub async fn begin_log_after<D: Disk>(
     if hard.purged.map(LogPos::from) >= Some(at) {
         return Ok(());
     }
+
     let stored = wal.read(at.index..at.index.saturating_add(1), u64::MAX)?;
     let stored = stored
         .into_iter()
@@ -663,6 +672,7 @@ pub async fn begin_log_after<D: Disk>(
     if stored.map_err(invalid)?.iter().any(is_snapshot_entry) {
         return Ok(());
     }
+
     // Truncate first: a crash in between leaves an empty log, and the next call records the purge.
     wal.truncate_after(None).await?;
     let purged = Some(at.into());
@@ -745,6 +755,7 @@ fn check_log<D: Disk>(applied: Option<LogPos>, log: &LogStore<D>) -> Result<(), 
     if purged == Some(applied) {
         return Ok(());
     }
+
     let last = log.last().map(LogPos::from);
     if last.is_none_or(|last| last.index < applied.index) {
         return Err(StartError::LogBehind { applied, last });
@@ -763,6 +774,7 @@ fn check_members<'a>(
     if count > MEMBERS_MAX {
         return Err(ChangeError::TooManyMembers(count));
     }
+
     let longest = peers
         .into_iter()
         .map(|peer| peer.address.len())

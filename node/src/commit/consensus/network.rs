@@ -211,7 +211,9 @@ impl<T: PeerTransport> Link<T> {
         vote: &Vote,
         manifest: Bytes,
     ) -> Result<Vote, StreamingError<TypeConfig<R>>> {
-        let (mut offer, mut last, mut progressed_at) = (false, None, Instant::now());
+        let mut offer = false;
+        let mut last = None;
+        let mut progressed_at = Instant::now();
         loop {
             let sent_manifest = offer;
             let manifest = offer.then_some(&manifest);
@@ -238,6 +240,7 @@ impl<T: PeerTransport> Link<T> {
                 Err(e) if last.is_none() => return Err(e.into()),
                 Err(_) => {}
             }
+
             let stall = match last {
                 Some(Receiving::Installing) => INSTALL_STALL_MAX,
                 _ => SNAPSHOT_STALL_MAX,
@@ -350,6 +353,7 @@ impl<R: Reply, T: PeerTransport> RaftNetworkV2<TypeConfig<R>> for Link<T> {
             let reason = "this node has no snapshot to send yet";
             return Err(Unreachable::from_string(reason).into());
         };
+
         let mut transfer = SnapshotTransfer {
             at: at.into(),
             to: self.to,
@@ -457,6 +461,7 @@ mod tests {
         for append in [append(1, vec![]), append(2, vec![entry]), append(3, vec![])] {
             from_raft.unbounded_send(append).unwrap();
         }
+
         let mut next = async || {
             let append = sent.next().await.unwrap();
             (append.leader_commit.unwrap().index, append.entries.len())
@@ -466,6 +471,7 @@ mod tests {
             (2, 1),
             "the second append supersedes the first"
         );
+
         // The stream is still open, but no further append arrives.
         assert_eq!(next().await, (3, 0));
         drop(from_raft);

@@ -41,6 +41,7 @@ impl<M: Machine> Observer<M> {
                 opened = self.signals.opened.changed() => if opened.is_err() { break },
             }
         }
+
         // Consensus has stopped, so there is no known leader.
         self.publish(Leadership::None);
         let ended = self.metrics.borrow_watched().running_state.clone();
@@ -80,6 +81,7 @@ fn leadership<R: Reply>(
             since,
         };
     }
+
     match server.current_leader {
         Some(leader) if leader != node => Leadership::Follower {
             term: elected.term,

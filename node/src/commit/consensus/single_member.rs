@@ -28,9 +28,11 @@ pub async fn force_single_member<D: Disk>(
     if let Some(applied) = applied.filter(|_| recovered.last.is_none()) {
         begin_log_after(wal, recovered, applied).await?;
     }
+
     let last = last_on_disk(wal)?;
     let hard = wal.vote().map(codec::decode_hard_state).transpose();
     let hard = hard.map_err(invalid)?.unwrap_or_default();
+
     // Use a term above every term this node has seen, as if it had won that election.
     let voted = hard.vote.map_or(0, |vote| vote.leader_id.term);
     let term = voted.max(last.map_or(0, |last| last.term)) + 1;

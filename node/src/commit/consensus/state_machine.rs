@@ -63,6 +63,7 @@ impl<M: Machine> RaftMachine<M> {
                 "the membership is newer than the last applied entry",
             ));
         }
+
         let (opened, opened_rx) = watch::channel(None);
         let (failed, failed_rx) = watch::channel(None);
         let applied = last.map(LogId::from);
@@ -125,6 +126,7 @@ impl<M: Machine> RaftMachine<M> {
             let snapshot = Some(newest.manifest);
             return Ok(Some(Snapshot { meta, snapshot }));
         }
+
         let meta = SnapshotMeta {
             last_log_id: self.applied,
             last_membership: self.membership.clone(),

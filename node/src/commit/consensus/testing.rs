@@ -106,12 +106,14 @@ impl Snapshots for TestSnapshots {
         if !self.offers.load(Ordering::SeqCst) {
             return None;
         }
+
         let state = self.journal.state();
         let mut manifest = Vec::new();
         for command in &state.commands {
             manifest.extend_from_slice(command);
             manifest.push(b'\n');
         }
+
         Some(Snapshot {
             at: state.applied?,
             membership: state.membership.clone()?,
@@ -223,6 +225,7 @@ impl PeerTransport for TestTransport {
             );
             assert!(kind == RaftCall::Append || entries == 0);
         }
+
         let kind = RaftCall::try_from(u8::from(kind)).unwrap();
         self.power.check()?;
         self.network.check(self.node, to)?;
@@ -230,6 +233,7 @@ impl PeerTransport for TestTransport {
         let (target, power) = target.ok_or(PeerError::Unreachable("down".into()))?;
         let response = target.handle(kind, self.node, body).await;
         let response = response.map_err(|e| PeerError::Refused(e.to_string()))?;
+
         // The call has taken effect, but its response may be lost.
         power.check()?;
         self.network.check(to, self.node)?;
@@ -313,6 +317,7 @@ impl Cluster {
             ..TestSnapshots::default()
         };
         self.snapshots.insert(id, snapshots.clone());
+
         let snapshots = Arc::new(snapshots);
         let node = Consensus::start(
             &env,

@@ -33,6 +33,7 @@ async fn commands_are_applied_everywhere_in_the_order_they_were_submitted() {
     for command in &commands {
         proposals.push(leader.submit(command.clone(), term).await.unwrap());
     }
+
     let mut before = None;
     for (n, proposal) in (1..).zip(proposals) {
         let applied = proposal.outcome().await.unwrap();
@@ -40,6 +41,7 @@ async fn commands_are_applied_everywhere_in_the_order_they_were_submitted() {
         assert!(before < Some(applied.at));
         before = Some(applied.at);
     }
+
     assert_eq!(cluster.agree(ALL, 300).await, commands);
 
     // Proposing in another term or on another node appends nothing.
@@ -53,6 +55,7 @@ async fn commands_are_applied_everywhere_in_the_order_they_were_submitted() {
         let known = Some((me, Cluster::peer(me).address));
         assert_eq!(refused, ProposeError::NotLeader { leader: known });
     }
+
     let long = Bytes::from(vec![0; COMMAND_LEN_MAX + 1]);
     assert_eq!(
         leader.propose(long, term).await.unwrap_err(),
@@ -68,6 +71,7 @@ async fn commands_are_applied_everywhere_in_the_order_they_were_submitted() {
     );
     assert_eq!(status.voters, BTreeSet::from([1, 2, 3]));
     assert!(!status.changing && status.learners.is_empty());
+
     let result = cluster
         .node(1)
         .initialize(BTreeMap::from([(1, Cluster::peer(1))]))
@@ -103,6 +107,7 @@ async fn a_partitioned_leader_loses_nothing_it_acknowledged() {
             old.submit(command.clone(), term).await.unwrap(),
         ));
     }
+
     let sent = Some(before + 5);
     until("the followers have the proposals", || {
         let held = others
@@ -112,6 +117,7 @@ async fn a_partitioned_leader_loses_nothing_it_acknowledged() {
         (held == 2).then_some(())
     })
     .await;
+
     // Then isolate the leader, so that these proposals reach no other node.
     cluster.isolate(me);
     let lost = named("lost", 5);
@@ -128,6 +134,7 @@ async fn a_partitioned_leader_loses_nothing_it_acknowledged() {
     for (command, proposal) in proposals {
         waiting.push((command, Box::pin(proposal.outcome())));
     }
+
     for command in named("late", 600) {
         let proposal = old.submit(command.clone(), term).await.unwrap();
         let mut outcome: Outcome = Box::pin(proposal.outcome());
@@ -137,6 +144,7 @@ async fn a_partitioned_leader_loses_nothing_it_acknowledged() {
             Err(_) => waiting.push((command, outcome)),
         }
     }
+
     cluster.heal();
     cluster.propose_until_applied(ALL, "healed").await;
     let applied = cluster.settle(ALL).await;
@@ -152,6 +160,7 @@ async fn a_partitioned_leader_loses_nothing_it_acknowledged() {
             Err(e) => panic!("{e}"),
         }
     }
+
     assert!(
         reached.iter().all(|command| applied.contains(command)),
         "a majority had them"
@@ -175,6 +184,7 @@ async fn a_lagging_follower_catches_up_in_bounded_appends() {
     cluster.isolate(away);
     let mut lengths = vec![200 << 10; 40];
     lengths.extend([COMMAND_LEN_MAX, 0, 3 << 20, 1]);
+
     // More small entries than fit in one append.
     lengths.extend(vec![10; 2000]);
     let mut proposals = Vec::new();
@@ -182,6 +192,7 @@ async fn a_lagging_follower_catches_up_in_bounded_appends() {
         let command = Bytes::from(vec![b'x'; *len]);
         proposals.push(leader.submit(command, term).await.unwrap());
     }
+
     for proposal in proposals {
         proposal.outcome().await.unwrap();
     }
@@ -207,6 +218,7 @@ async fn nothing_is_acknowledged_before_a_majority_has_it_on_disk() {
     for id in &others {
         cluster.disk(*id).hold_syncs();
     }
+
     let before = cluster.last(me);
     let mut proposal = pin!(leader.propose(Bytes::from_static(b"held"), term));
     assert!(poll!(proposal.as_mut()).is_pending());
@@ -237,6 +249,7 @@ async fn nothing_is_acknowledged_before_a_majority_has_it_on_disk() {
     for id in ALL {
         cluster.crash(*id, &Crash::DropAll).await;
     }
+
     cluster.start(others[1]).await;
     assert!(
         cluster.last(others[1]) < Some(sent),
@@ -257,10 +270,12 @@ async fn a_power_cut_of_all_nodes_keeps_everything_acknowledged() {
             cluster.propose_until_applied(ALL, command.clone()).await;
             acknowledged.push(command);
         }
+
         // Node 1 keeps its state from this point. The others lose theirs and replay everything.
         let (leader, term) = cluster.leader(ALL).await;
         let saved = cluster.journal(1).state().clone();
         cluster.synced(&[1]).await;
+
         // These are in flight when the power fails.
         for command in named(&format!("maybe-{round}"), 10) {
             drop(leader.submit(command, term).await.unwrap());
@@ -270,6 +285,7 @@ async fn a_power_cut_of_all_nodes_keeps_everything_acknowledged() {
             println!("node {id} crashes with seed {seed}");
             cluster.crash(*id, &Crash::Seeded(seed)).await;
         }
+
         *cluster.journal(1).state() = saved;
         for id in ALL {
             cluster.start(*id).await;
@@ -289,6 +305,7 @@ async fn members_join_lead_and_leave() {
     for command in named("c", 50) {
         cluster.propose_until_applied(ALL, command.clone()).await;
     }
+
     let (leader, _) = cluster.leader(ALL).await;
     let me = leader.status().node;
 
@@ -301,6 +318,7 @@ async fn members_join_lead_and_leave() {
         elsewhere,
         Err(ChangeError::OtherAddress { node: me, address })
     );
+
     let follower = cluster.node(if me == 1 { 2 } else { 1 });
     let refused = follower.add_learner(4, Cluster::peer(4)).await;
     let known = Some((me, Cluster::peer(me).address));
@@ -372,6 +390,7 @@ async fn a_node_that_abstains_follows_and_is_never_elected() {
         leaders.next().copied()
     })
     .await;
+
     // It does not stand for election after a timeout either, but its vote still counts.
     let (last, _) = cluster.leader(&others).await;
     let down = last.status().node;
@@ -410,6 +429,7 @@ async fn a_state_machine_error_stops_only_its_own_node() {
     let Health::Failed(failure) = failed else {
         panic!("{failed:?}")
     };
+
     assert!(matches!(&failure, Failure::Machine { error, .. } if error.reason == "poisoned"));
     assert_eq!(
         cluster
@@ -419,6 +439,7 @@ async fn a_state_machine_error_stops_only_its_own_node() {
             .unwrap_err(),
         ProposeError::Fatal(failure)
     );
+
     let rest: Vec<u64> = ALL.iter().copied().filter(|id| *id != failing).collect();
     cluster.propose_until_applied(&rest, "without it").await;
     assert_eq!(cluster.agree(&rest, 2).await, ["poison", "without it"]);
@@ -466,6 +487,7 @@ async fn a_node_rejects_spoofed_and_malformed_messages() {
             }
         );
     }
+
     let transfer = openraft::raft::TransferLeaderRequest::new(vote, 1, None);
     let transfer = codec::encode_transfer::<u64>(&transfer);
     let refused = node
@@ -483,6 +505,7 @@ async fn a_node_rejects_spoofed_and_malformed_messages() {
         let refused = node.handle(call, 2, body.clone()).await.unwrap_err();
         assert!(matches!(refused, HandleError::Malformed(_)), "{refused}");
     }
+
     let long = Bytes::from(vec![0; PEER_MESSAGE_LEN_MAX + 1]);
     let refused = node.handle(RaftCall::Append, 2, long).await.unwrap_err();
     assert_eq!(refused, HandleError::TooLong(PEER_MESSAGE_LEN_MAX + 1));
@@ -507,12 +530,14 @@ async fn a_member_behind_the_purged_log_catches_up_from_a_snapshot() {
     for command in named("away", 20) {
         cluster.propose_until_applied(&others, command).await;
     }
+
     cluster.settle(&others).await;
     let upto = cluster.journal(me).state().applied.unwrap();
     for id in &others {
         cluster.snapshots[id].offer();
         cluster.node(*id).purge(upto.index).await.unwrap();
     }
+
     until("both logs are purged", || {
         let purged = |id: &u64| cluster.node(*id).status().purged >= Some(upto);
         others.iter().all(purged).then_some(())
@@ -527,6 +552,7 @@ async fn a_member_behind_the_purged_log_catches_up_from_a_snapshot() {
         .propose_until_applied(&others, "behind the snapshot")
         .await;
     cluster.heal();
+
     let (at, manifest) = until("a snapshot is offered", || {
         cluster.snapshots[&absent].received()
     })
@@ -546,9 +572,11 @@ async fn a_member_behind_the_purged_log_catches_up_from_a_snapshot() {
         assert!(hard.vote.is_some(), "the vote was lost");
         wal.close().await;
     }
+
     cluster.start(absent).await;
     cluster.propose_until_applied(ALL, "together").await;
     assert_eq!(cluster.agree(ALL, 23).await.last().unwrap(), "together");
+
     // Restart a node whose log begins after a snapshot, with and without a snapshot of its own.
     cluster.stop_one(absent).await;
     cluster.start(absent).await;

@@ -19,7 +19,8 @@ fn sealed(now: Instant, returned: u64) -> SealGroup {
 
 #[test]
 fn returning_callers_share_a_seal_and_wait_only_briefly_for_the_others() {
-    let (now, applying) = (Instant::now(), ApplyStatus::default());
+    let now = Instant::now();
+    let applying = ApplyStatus::default();
     let due = |group: &SealGroup| group.due_at(&applying) - now;
     assert_eq!(
         due(&sealed(now, CALLERS)),
@@ -41,7 +42,8 @@ fn returning_callers_share_a_seal_and_wait_only_briefly_for_the_others() {
 
 #[test]
 fn a_group_is_sealed_early_only_if_nobody_else_works_and_the_operator_allows_it() {
-    let (now, applying) = (Instant::now(), ApplyStatus::default());
+    let now = Instant::now();
+    let applying = ApplyStatus::default();
     let due = |group: &SealGroup| group.due_at(&applying) - now;
     let mut lone = SealGroup::new(SealingSection::default(), now);
     lone.add(true);
@@ -73,6 +75,7 @@ fn lookups_use_the_long_interval_and_the_ledger_caps_the_silence() {
     while group.remaining() > 0 {
         group.add(false);
     }
+
     assert_eq!(
         group.due_at(&applying),
         now,

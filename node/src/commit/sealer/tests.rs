@@ -64,6 +64,7 @@ fn a_node_cosigns_no_checkpoint_older_than_the_newest_it_knows() {
     ledger.put_checkpoint(&newer, &newer.text()).unwrap();
     assert_eq!(cosign(&older), CosignOutcome::Passed);
     assert!(matches!(cosign(&newer), CosignOutcome::Cosigned(_)));
+
     // A different root is still reported, because one of the two nodes has diverged.
     let other = Checkpoint {
         root: newer.root,

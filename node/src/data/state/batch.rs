@@ -44,12 +44,14 @@ impl FlushBatch {
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else {
             return Ok(());
         };
+
         let store = &first.store;
         if last.to.size > durable {
             let size = last.to.size;
             let ahead = format!("size `{size}` is ahead of the durable marker at `{durable}`");
             return Err(store.fail(StateStoreError(ahead)));
         }
+
         let mut previous = store.flushed_claim();
         for batch in batches {
             if batch.from != previous.replace(batch.to) {

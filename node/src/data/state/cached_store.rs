@@ -80,6 +80,7 @@ impl CachedStore {
         for (key, _) in &erased {
             self.add_key(key);
         }
+
         let has_all = erased.len() < CHECK_RECORDS;
         self.has_all_erased.store(has_all, Ordering::Release);
         Ok(())
@@ -98,6 +99,7 @@ impl CachedStore {
         if let Some(record) = lock(&self.cache).get(key) {
             return Ok(record);
         }
+
         let record = self.guarded(|store| {
             let stored = store.get(key)?;
             let record = stored.as_deref().map(|stored| verify_checksum(key, stored));
@@ -115,7 +117,8 @@ impl CachedStore {
         limit: usize,
     ) -> Result<Vec<Pair>, ViewError> {
         self.guarded(|store| {
-            let (mut pairs, mut unpacked) = (Vec::new(), Ok(()));
+            let mut pairs = Vec::new();
+            let mut unpacked = Ok(());
             let wanted = (from, Bound::Unbounded);
             store.visit_range(within, from, limit, &mut |key, stored| {
                 unpacked = unpack(key, stored, |key, record| {
@@ -162,6 +165,7 @@ impl CachedStore {
         for progress in scans {
             lock(&progress).correct(changes);
         }
+
         let mut flushed = lock(&self.flushed);
         (flushed.claim, flushed.is_writing) = (Some(*to), false);
         drop(flushed);
@@ -191,6 +195,7 @@ impl CachedStore {
         if flushed.is_writing {
             return Ok(Some(0));
         }
+
         let mut progress = lock(progress);
         let from = progress.last.as_deref();
         let from = from.map_or(Bound::Unbounded, Bound::Excluded);
@@ -201,6 +206,7 @@ impl CachedStore {
             progress.digest.add(&key, &record);
             progress.last = Some(key);
         }
+
         if bytes > 0 {
             return Ok(Some(bytes));
         }

@@ -106,6 +106,7 @@ impl Readers {
                     positions: Vec::with_capacity(CHECK_RECORDS),
                 });
             }
+
             if shared.reading == 0 {
                 return None;
             }
@@ -123,7 +124,8 @@ impl Readers {
 
 impl Reader<'_> {
     fn read(mut self, store: &dyn StateStore, cached: &CachedStore) {
-        let (from, mut visited) = (std::mem::take(&mut self.range.from), Ok(true));
+        let from = std::mem::take(&mut self.range.from);
+        let mut visited = Ok(true);
         let read = store.each(&from, &mut |key, stored| {
             visited = self.visit(key, stored, cached);
             matches!(visited, Ok(true))
@@ -154,6 +156,7 @@ impl Reader<'_> {
         if key <= &self.last[..] {
             return Err(StateStoreError("keys are out of order".to_owned()));
         }
+
         unpack(key, stored, |key, record| self.hasher.add(key, record))?;
         self.positions.extend(cached.positions(key));
         self.last.clear();

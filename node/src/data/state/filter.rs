@@ -112,6 +112,7 @@ mod tests {
         for at in 0..5_000 {
             filter.add(&key(at));
         }
+
         let others: Vec<_> = (5_000..10_000)
             .map(|at| filter.positions(&key(at)))
             .collect();

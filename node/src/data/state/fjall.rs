@@ -124,6 +124,7 @@ impl FjallStore {
                 None => tables.write_tombstone(&key[..])?,
             }
         }
+
         tables.finish()?;
         // Unlike a batch, an ingestion neither waits for merges that are behind nor reports that
         // one has failed.

@@ -70,6 +70,7 @@ impl LiveState {
             let digest = read_all(store.as_ref(), &state.store)?;
             state.store.compare(claim, digest)?;
         }
+
         let log = rules::log(&state).map_err(unreadable)?;
         let position = log.map_or((state.size, state.head), |log| (log.size, log.head));
         if position != (claim.size, claim.head) {
@@ -78,6 +79,7 @@ impl LiveState {
                 "the store claims {claim} but its records end at size `{size}`"
             )));
         }
+
         state.last_batch = Some(claim);
         (state.size, state.head, state.digest) = (claim.size, claim.head, claim.digest);
         Ok(state)
@@ -109,6 +111,7 @@ impl LiveState {
                 deltas.push(Delta { key, before, after });
             }
         }
+
         if let Some(Some(Record::Log(log))) = changes.get(&Key::Log) {
             (self.size, self.head) = (log.size, log.head);
         }
@@ -121,6 +124,7 @@ impl LiveState {
         {
             registers.remove(tenant);
         }
+
         let windows = self.windows.get_mut();
         let windows = windows.unwrap_or_else(PoisonError::into_inner);
         for delta in deltas {
@@ -274,6 +278,7 @@ impl LiveState {
         if !within.is_queue() {
             return Ok(self.merged(bytes, after, 1)?.0.pop());
         }
+
         loop {
             let windows = || self.windows.lock().unwrap_or_else(PoisonError::into_inner);
             let lookup = windows().next(bytes, after);
@@ -321,11 +326,13 @@ impl LiveState {
                         return Ok((pairs, false));
                     }
                 }
+
                 if !changed && push(&mut pairs, limit, &key, Some(&record)) {
                     return Ok((pairs, false));
                 }
                 from = Some(key);
             }
+
             if ends {
                 for (new, record) in buffer {
                     if push(&mut pairs, limit, &new, record.as_ref()) {
@@ -379,6 +386,7 @@ impl StateView for LiveState {
         if let Some(register) = registers().get(tenant) {
             return Ok(Arc::clone(register));
         }
+
         // Read without the lock: the state cannot change while it is borrowed.
         let register = Arc::new(register::read(self, tenant)?);
         registers().insert(tenant.to_owned(), Arc::clone(&register));

@@ -71,7 +71,8 @@ pub fn open<D: Disk>(
 ) -> Result<(LiveState, StateOrigin), StateError> {
     let (mut rebuild, origin) = match check(engine, limits, ledger, marker.size) {
         Ok(state) => {
-            let (durable, until) = (marker.size, marker.size);
+            let durable = marker.size;
+            let until = marker.size;
             let ledger = ledger.clone();
             let origin = StateOrigin::Loaded { size: state.size };
             let rebuild = Rebuild {
@@ -177,6 +178,7 @@ impl<D: Disk> Rebuild<D> {
             let entry = entry.map_err(|error| StateError::Entry { seq, error })?;
             entries.push((entry, line.as_ref()));
         }
+
         let entries = entries.iter().map(|(entry, line)| (entry, *line));
         let changes = evolve_all(&self.state, entries)?;
         self.state.apply(&changes)?;
@@ -213,10 +215,12 @@ fn check<D: Disk>(
             claim.size
         ));
     }
+
     let head = ledger.blocking(|| ledger.head_at(claim.size));
     let head = head.map_err(unreadable)?;
     if claim.head != head {
-        let (size, stored) = (claim.size, claim.head);
+        let size = claim.size;
+        let stored = claim.head;
         return refused(format!(
             "the chain head at size `{size}` is `{stored}`, but the ledger has `{head}`"
         ));

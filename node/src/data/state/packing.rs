@@ -48,11 +48,14 @@ pub(super) fn unpack(
         visit(key, record);
         return Ok(());
     };
-    let (mut reader, mut places) = (Reader::new("list of entries", distances), vec![place]);
+
+    let mut reader = Reader::new("list of entries", distances);
+    let mut places = vec![place];
     while reader.left() > 0 {
         place = place.wrapping_sub(reader.varint().map_err(unreadable)?);
         places.push(place);
     }
+
     let mut key = name.to_vec();
     for place in places.into_iter().rev() {
         key.truncate(name.len());
@@ -73,6 +76,7 @@ fn pack_list(changes: &[Delta]) -> Option<Change> {
         let stored = after.as_ref().map(|record| add_checksum(key, record));
         return Some((Arc::clone(key), stored));
     }
+
     let (mut list, (_, mut previous)) = (Writer::default(), split(key)?);
     list.u8(LIST);
     for (_, place) in newer.iter().rev().filter_map(new_index_key) {

@@ -94,6 +94,7 @@ impl StateStore for SledStore {
                     None => batch.remove(&key[..]),
                 }
             }
+
             if batches.peek().is_some() {
                 batch.remove(CLAIM);
             } else {
@@ -101,6 +102,7 @@ impl StateStore for SledStore {
             }
             catch_panic(|| self.db.apply_batch(std::mem::take(&mut batch)))?;
         }
+
         if changes.is_empty() {
             catch_panic(|| self.db.insert(CLAIM, claim.to_bytes()))?;
         }

@@ -119,6 +119,7 @@ fn items(at: u64, now: Micros) -> Vec<Item> {
     if at == 0 {
         return vec![Item::Genesis(Box::new(genesis()))];
     }
+
     let request = |number: u64, operation| {
         let mut id = [0; 16];
         id[..6].copy_from_slice(&now.as_millis().to_be_bytes()[2..]);
@@ -228,6 +229,7 @@ fn restore_files(disk: &RealDisk, files: &BTreeMap<String, Vec<u8>>) {
     if disk.stat("state").unwrap().is_some() {
         disk.remove_dir_all("state").unwrap();
     }
+
     for (path, bytes) in files {
         let (dir, _) = path.rsplit_once('/').unwrap();
         disk.create_dir_all(dir).unwrap();
@@ -258,6 +260,7 @@ fn a_restart_loads_the_store_replays_the_rest_and_reaches_the_same_state() {
     for kind in ENGINES {
         check_restarts(kind);
     }
+
     // A simulated disk persists nothing, and the state is still the same.
     let sim = SimDisk::new();
     let mut hot = Node::open(&sim, engine(&sim, StateEngine::Fjall), 0);
@@ -281,6 +284,7 @@ fn check_restarts(kind: StateEngine) {
         node.run(5);
         node.settle().unwrap();
         flushed_at = node.ledger.size();
+
         // Write a marker without flushing, so that the next start replays these entries.
         node.run(8);
         drop(node.mark());
@@ -322,6 +326,7 @@ fn check_replaced_stores(kind: StateEngine) {
     node.run(60);
     node.settle().unwrap();
     drop(node);
+
     let foreign = dump(&foreign, "state");
 
     for (files, origin) in [
@@ -336,6 +341,7 @@ fn check_replaced_stores(kind: StateEngine) {
             (StateOrigin::Rebuilt { .. }, None) => {}
             other => panic!("{other:?}"),
         }
+
         assert_eq!(node.digest(), digest_after(45));
         // The store is valid again.
         node.settle().unwrap();
@@ -400,6 +406,7 @@ fn flips(kind: StateEngine) -> u32 {
         node.run(10);
         node.settle().unwrap();
     }
+
     drop(node);
     let intact = dump(&disk, "state");
     let expected = digest_after(60);
@@ -436,17 +443,20 @@ fn sled_splits_a_large_flush_into_batches_and_is_valid_only_after_the_last() {
     node.settle().unwrap();
     node.run(9);
     node.settle().unwrap();
+
     let size = node.ledger.size();
     drop(node);
     let node = Node::open(&disk, small(7), 39);
     assert_eq!(node.origin, StateOrigin::Loaded { size });
     assert_eq!(node.digest(), digest_after(39));
     drop(node);
+
     // Between two batches there is no claim.
     wait_for_lock(&disk);
     let [dir] = &disk.list("state").unwrap()[..] else {
         panic!("more than one store");
     };
+
     let path = disk.real_path(&format!("state/{}", dir.name)).unwrap();
     let db = ::sled::open(path).unwrap();
     db.remove([0]).unwrap().unwrap();
@@ -529,7 +539,8 @@ impl StateStore for MockStore {
 
 #[test]
 fn a_store_that_does_not_match_the_ledger_is_rebuilt() {
-    let (disk, mock) = (SimDisk::new(), MockStore::default());
+    let disk = SimDisk::new();
+    let mock = MockStore::default();
     let mut node = Node::open(&disk, Box::new(mock.clone()), 0);
     node.run(25);
     node.settle().unwrap();
@@ -537,6 +548,7 @@ fn a_store_that_does_not_match_the_ledger_is_rebuilt() {
     let behind = disk.fork();
     node.run(10);
     node.settle().unwrap();
+
     let ahead = mock.0.lock().unwrap().clone();
     let claim = good.claim.unwrap();
     let with_claim = |claim| MockContents {
@@ -545,12 +557,14 @@ fn a_store_that_does_not_match_the_ledger_is_rebuilt() {
     };
     let mut fewer = good.clone();
     fewer.records.pop_last().unwrap();
+
     let mut stale = good.clone();
     for (key, record) in &mut stale.records {
         if let Some(later) = ahead.records.get(key).filter(|_| key[0] != 0x01) {
             record.clone_from(later);
         }
     }
+
     let mut garbled = good.clone();
     garbled.records.first_entry().unwrap().get_mut().push(0);
     let other_head = Claim {
@@ -587,19 +601,22 @@ fn a_store_that_does_not_match_the_ledger_is_rebuilt() {
 
 #[test]
 fn a_scan_detects_a_damaged_record_that_is_never_read() {
-    let (disk, mock) = (SimDisk::new(), MockStore::default());
+    let disk = SimDisk::new();
+    let mock = MockStore::default();
     let mut node = Node::open(&disk, Box::new(mock.clone()), 0);
     node.run(40);
     node.settle().unwrap();
     let mut scan = node.shared.read().scan_store();
     let bytes: usize = std::iter::from_fn(|| scan.step().unwrap()).sum();
     assert!(bytes > 10_000, "{bytes} bytes");
+
     let mut contents = mock.0.lock().unwrap();
     let (key, mut record) = contents.records.pop_last().unwrap();
     record[0] ^= 1;
     contents.records.insert(key, record);
     drop(contents);
     assert!(node.shared.read().failed().is_none());
+
     let mut scan = node.shared.read().scan_store();
     let error = std::iter::from_fn(|| scan.step().transpose()).find_map(Result::err);
     assert!(error.unwrap().0.contains("damaged"));
@@ -608,7 +625,8 @@ fn a_scan_detects_a_damaged_record_that_is_never_read() {
 
 #[tokio::test]
 async fn batches_are_flushed_in_order_after_the_marker_and_a_failure_forces_a_rebuild() {
-    let (disk, mock) = (SimDisk::new(), MockStore::default());
+    let disk = SimDisk::new();
+    let mock = MockStore::default();
     let mut node = Node::open(&disk, Box::new(mock.clone()), 0);
     node.run(5);
     let early = node.shared.take_batch();

@@ -65,6 +65,7 @@ impl Windows {
                 Some(_) => WindowLookup::Unknown,
             };
         };
+
         window.used = clock;
         let from = start(within, after);
         let mut keys = window
@@ -73,6 +74,7 @@ impl Windows {
         if let Some((key, record)) = keys.next() {
             return WindowLookup::Next(Some((Arc::clone(key), Arc::clone(record))));
         }
+
         match &window.until {
             Until::End => WindowLookup::Next(None),
             Until::Nowhere if after.is_none() => WindowLookup::Continue(None),
@@ -117,6 +119,7 @@ impl Windows {
         if at != from {
             return;
         }
+
         window.used = self.clock;
         window.keys.extend(pairs.iter().cloned());
         if exhausted {

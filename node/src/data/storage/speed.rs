@@ -54,12 +54,14 @@ mod tests {
         };
         let mut writes = WriteTimes::default();
         assert_eq!(pace(&writes, 0), DiskSpeed::Prompt);
+
         // Two slow writes may be chance, but a third one in progress is not.
         for (from, to) in [(0, 100), (100, 200)] {
             writes.begin(at(from));
             writes.end(at(to));
             assert_eq!(pace(&writes, to), DiskSpeed::Prompt);
         }
+
         writes.begin(at(300));
         assert_eq!(pace(&writes, 399), DiskSpeed::Prompt);
         assert_eq!(pace(&writes, 400), DiskSpeed::Slow);
@@ -67,9 +69,11 @@ mod tests {
         assert_eq!(pace(&writes, 1_300), DiskSpeed::Stalled);
         writes.end(at(1_400));
         assert_eq!(pace(&writes, 1_400), DiskSpeed::Slow);
+
         // Slow writes expire after a while,
         assert_eq!(pace(&writes, 30_100), DiskSpeed::Slow);
         assert_eq!(pace(&writes, 30_201), DiskSpeed::Prompt);
+
         // or once enough fast writes have followed.
         for ms in 2_000..2_006 {
             assert_eq!(pace(&writes, ms), DiskSpeed::Slow);

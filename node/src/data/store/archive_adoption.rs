@@ -73,7 +73,8 @@ impl AdoptedFile {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, FrameError> {
         let mut body = framed::decode(bytes, MAGIC, FORMAT)?;
         let first = TreeSize(body.varint()?);
-        let (root, head) = (NodeHash(body.array()?), ChainHash(body.array()?));
+        let root = NodeHash(body.array()?);
+        let head = ChainHash(body.array()?);
         let leaves = (0..body.varint()?).map(|_| body.array().map(NodeHash));
         let leaves = leaves.collect::<Result<_, _>>()?;
         let index = body.varint_bytes()?.to_vec();
@@ -114,8 +115,10 @@ impl<D: Disk> LedgerReader<D> {
         mut before: Frontier,
         root: NodeHash,
     ) -> Result<Option<(AdoptedFile, u64)>, ArchiveError> {
-        let (archived, first) = (&self.0.archived, before.size());
+        let archived = &self.0.archived;
+        let first = before.size();
         let stem = names::stem(first.0, &root);
+
         // The timeout grows with the range, so a short read finds an outage sooner.
         if archived.download(&stem, 0..1).await?.is_none() {
             return Ok(None);
@@ -124,9 +127,12 @@ impl<D: Disk> LedgerReader<D> {
         let Some(object) = archived.download(&stem, 0..len_max).await? else {
             return Ok(None);
         };
+
         // The index holds the seal after each change in any case, and no other seal is needed.
         let mut index = IndexBuilder::new(first.0, BTreeSet::new());
-        let (mut rest, mut leaves, mut head) = (&object[..], Vec::new(), ChainHash::EMPTY);
+        let mut rest = &object[..];
+        let mut leaves = Vec::new();
+        let mut head = ChainHash::EMPTY;
         while u64_of(leaves.len()) < archived.per_file {
             let block = rest;
             let Some(entries) = object::take_block(&mut rest) else {
@@ -137,10 +143,12 @@ impl<D: Disk> LedgerReader<D> {
             head = entries.last().map_or(head, |last| ChainHash::of(last));
             tokio::task::yield_now().await;
         }
+
         before.extend(leaves.clone());
         if !rest.is_empty() || (before.size(), before.root()) != (self.end_of_file(first), root) {
             return Err(archived.damaged(&stem, first.0, "was changed"));
         }
+
         // The node that uploaded it may have crashed before it was durable.
         let remote = archived.remote()?;
         archived.observe(remote, remote.objects.sync(&names::object(&stem)).await)?;
@@ -175,9 +183,13 @@ impl<D: Disk> OpenedLedger<D> {
         file: &AdoptedFile,
         leaves: &[NodeHash],
     ) -> Result<(), StoreError> {
-        let (ledger, stem, end) = (&mut self.ledger, file.stem(), file.end().0);
-        let (files, disk) = (&ledger.files, &ledger.files.disk);
+        let ledger = &mut self.ledger;
+        let stem = file.stem();
+        let end = file.end().0;
+        let files = &ledger.files;
+        let disk = &ledger.files.disk;
         let grown = ledger.tree.append_leaves(&files.dirty, leaves.to_vec())?;
+
         // This bounds the files held open for the marker.
         files.dirty.take().sync(disk)?;
         disk.create_dir_all(names::ARCHIVED)?;
@@ -190,6 +202,7 @@ impl<D: Disk> OpenedLedger<D> {
         });
         files.archived.size.store(end, Ordering::Release);
         ledger.entries = EntryWriter::new(disk.clone(), files.archived.per_file, end, 0);
+
         let mut published = write_locked(&files.published);
         (published.size, published.head, published.root) = (end, file.head, file.root);
         published.recent.extend(grown);

@@ -59,6 +59,7 @@ impl<D: Disk> Mover<D> {
                 None => break,
             }
         }
+
         if let Some(first) = missing {
             let problem = "is missing, so nothing more is archived";
             let stem = archived.stem(first);
@@ -90,16 +91,20 @@ impl<D: Disk> Mover<D> {
 
     /// Moves the oldest local file, which must be due, and returns its object's name. Cancel-safe.
     pub(crate) async fn move_next(&self) -> Result<String, StoreError> {
-        let (archived, first) = (self.archived(), self.archived().size());
+        let archived = self.archived();
+        let first = self.archived().size();
         let (leaves, root) = self.proved_leaves(first)?;
         let stem = names::stem(first, &root);
-        let (remote, name) = (archived.remote()?, names::object(&stem));
+        let remote = archived.remote()?;
+        let name = names::object(&stem);
+
         // Another node may have been first.
         if archived.download(&stem, 0..1).await?.is_none() {
             let object = self.compress(first).await?;
             let created = remote.objects.create(&name, object.into()).await;
             archived.observe(remote, created)?;
         }
+
         // Compression can add a little to the length.
         let local = self.0.0.disk.stat(&names::lines(first))?;
         let len_max = local.map_or(0, |stat| stat.len) * 2 + 4_096;
@@ -112,7 +117,8 @@ impl<D: Disk> Mover<D> {
     /// Downloads an archived file and compares it with the tree. Rewrites its index if that is
     /// damaged, or if the object was restored with a different compression. Cancel-safe.
     pub(crate) async fn verify(&self, first: u64) -> Result<(), StoreError> {
-        let (archived, disk) = (self.archived(), &self.0.0.disk);
+        let archived = self.archived();
+        let disk = &self.0.0.disk;
         let ((leaves, _), stem) = (self.proved_leaves(first)?, archived.stem(first));
         let len_max = match archived.read_index(disk, first) {
             Ok((index, _)) => index.object_len() * 2,
@@ -133,11 +139,14 @@ impl<D: Disk> Mover<D> {
     /// Returns the leaves of a complete file and the root at its end, after proving that they are
     /// part of the current tree.
     fn proved_leaves(&self, first: u64) -> Result<(Vec<NodeHash>, NodeHash), StoreError> {
-        let (reader, count) = (&self.0, self.archived().per_file);
+        let reader = &self.0;
+        let count = self.archived().per_file;
         let leaves = reader.hashes(0, first, usize::try_from(count).unwrap_or(usize::MAX))?;
         let mut frontier = reader.frontier(TreeSize(first))?;
         frontier.extend(leaves.clone());
-        let (end, root, tip) = (frontier.size(), frontier.root(), reader.tip());
+        let end = frontier.size();
+        let root = frontier.root();
+        let tip = reader.tip();
         let path = reader.consistency(end, tip.size)?;
         let proved = verify_consistency(end, &root, tip.size, &tip.root, &path).map_err(|_| {
             let file = names::nodes(0, first);
@@ -148,7 +157,8 @@ impl<D: Disk> Mover<D> {
     }
 
     async fn compress(&self, first: u64) -> Result<Vec<u8>, StoreError> {
-        let (mut next, end) = (first, first + self.archived().per_file);
+        let mut next = first;
+        let end = first + self.archived().per_file;
         let mut bytes = Vec::new();
         while next < end {
             let entries = self.0.entries(Seq(next)..Seq(end), object::BLOCK_BYTES)?;
@@ -174,7 +184,8 @@ impl<D: Disk> Mover<D> {
         let permanent = self.0.permanent_checkpoints().into_iter();
         let seals = permanent.filter_map(|size| Some(size.last()?.0));
         let mut index = IndexBuilder::new(first, seals.collect());
-        let (mut rest, mut leaves) = (&object[..], leaves);
+        let mut rest = &object[..];
+        let mut leaves = leaves;
         while !leaves.is_empty() {
             let before = rest;
             let entries = object::take_block(&mut rest);
@@ -186,10 +197,12 @@ impl<D: Disk> Mover<D> {
                 let seq = index.next_seq();
                 return Err(damaged(format!("was changed at or after entry {seq}")));
             };
+
             index.add(before.split_at(before.len() - rest.len()).0, &entries);
             leaves = later;
             tokio::task::yield_now().await;
         }
+
         if !rest.is_empty() {
             return Err(damaged("was changed after its last entry".to_owned()));
         }
@@ -199,7 +212,8 @@ impl<D: Disk> Mover<D> {
 
     /// Replaces a local file with its index.
     fn commit(&self, stem: String, first: u64, index: &[u8]) -> Result<(), StoreError> {
-        let (files, archived) = (&*self.0.0, self.archived());
+        let files = &*self.0.0;
+        let archived = self.archived();
         let disk = &files.disk;
         let no_marker_or_repair = locked(&files.repairing);
         disk.create_dir_all(names::ARCHIVED)?;
@@ -211,6 +225,7 @@ impl<D: Disk> Mover<D> {
             index_bytes: bytes_of(index),
             summary: None,
         });
+
         let end = first + archived.per_file;
         archived.size.store(end, Ordering::Release);
         drop(no_marker_or_repair);
@@ -221,6 +236,7 @@ impl<D: Disk> Mover<D> {
             0 => write_notice(disk)?,
             _ => disk.remove_file(&names::lines(first))?,
         }
+
         // The space is freed when the last handle is closed.
         files.entries.close(first);
         Ok(disk.sync_dir(names::ENTRIES)?)

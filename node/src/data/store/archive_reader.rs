@@ -69,7 +69,8 @@ impl<D: Disk> LedgerReader<D> {
     /// Returns the outputs that the file of an archived entry names, and the end of that file.
     /// Reads only its local index.
     pub(crate) fn archived_outputs(&self, seq: Seq) -> Result<(Vec<Output>, Seq), StoreError> {
-        let (archived, first) = (&self.0.archived, Seq(self.0.entries.first_of(seq.0)));
+        let archived = &self.0.archived;
+        let first = Seq(self.0.entries.first_of(seq.0));
         let (_, outputs) = self.report_damage(archived.read_index(&self.0.disk, first.0))?;
         Ok((outputs, Seq(first.0 + archived.per_file)))
     }
@@ -134,6 +135,7 @@ impl<D: Disk> LedgerFiles<D> {
         if let Some(entry) = index.resident.get(&from) {
             return Ok(vec![entry.clone()]);
         }
+
         let remote = self.archived.remote()?;
         let start = index.blocks.get(index.position(from));
         let start = start.map_or(from, |block| block.entries.start);
@@ -142,7 +144,8 @@ impl<D: Disk> LedgerFiles<D> {
             seq: from,
             is_scan: until > from + 1,
         })?;
-        let (mut run, mut bytes) = (Vec::new(), 0);
+        let mut run = Vec::new();
+        let mut bytes = 0;
         for (_, entry) in (start..until).zip(&*block).skip(usize_of(from - start)) {
             bytes += bytes_of(entry) + 1;
             if !run.is_empty() && bytes > bytes_max {
@@ -155,8 +158,10 @@ impl<D: Disk> LedgerFiles<D> {
 
     /// Fetches the block of an entry into the cache, and for a scan the next blocks too.
     async fn load(&self, seq: u64, is_scan: bool) -> Result<(), StoreError> {
-        let (archived, first) = (&self.archived, self.entries.first_of(seq));
-        let (remote, stem) = (archived.remote()?, archived.stem(first));
+        let archived = &self.archived;
+        let first = self.entries.first_of(seq);
+        let remote = archived.remote()?;
+        let stem = archived.stem(first);
         let index = archived.index(&self.disk, first)?;
         let at = index.position(seq);
         let count = if is_scan {
@@ -166,15 +171,18 @@ impl<D: Disk> LedgerFiles<D> {
         };
         let blocks: Vec<_> = index.blocks.iter().skip(at).take(count).collect();
         let (Some(wanted), Some(last)) = (blocks.first(), blocks.last()) else {
-            let (path, expected) = (names::index(&stem), "a block with this entry");
+            let path = names::index(&stem);
+            let expected = "a block with this entry";
             return Err(StoreError::damaged(path, seq, expected, "none"));
         };
+
         let turn = (archived.number(first) + at / SCAN_BLOCKS) % DOWNLOADS_MAX;
         let turn = remote.downloads.get(turn);
         let _turn = turn.expect("invariant: below the length").lock().await;
         if locked(&remote.blocks).get(&wanted.entries.start).is_some() {
             return Ok(());
         }
+
         let bytes = archived.download(&stem, wanted.bytes.start..last.bytes.end);
         let bytes = bytes.await?;
         let bytes = bytes.ok_or_else(|| archived.damaged(&stem, first, "is missing"))?;
@@ -194,9 +202,11 @@ impl<D: Disk> LedgerFiles<D> {
                 }
                 continue;
             };
+
             let weight = entries.iter().map(|it| it.len() + ENTRY_OVERHEAD).sum();
             let mut cache = locked(&remote.blocks);
             cache.insert(&block.entries.start, Arc::new(entries), weight);
+
             // Counts as a read, so that the next blocks cannot evict this one before its reader comes.
             cache.get(&block.entries.start);
         }

@@ -57,6 +57,7 @@ impl RetainedCheckpoints {
             self.by_size
                 .insert_mut(size, CheckpointMeta { for_good, ..newest });
         }
+
         self.keyset = checkpoint.keyset;
         let meta = CheckpointMeta {
             crc,

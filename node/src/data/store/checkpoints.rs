@@ -64,6 +64,7 @@ impl Checkpoints {
                 "the newest checkpoint has size `{newest}` and was sealed at `{sealed}`"
             )));
         }
+
         let path: Arc<str> = names::checkpoint(size.0).into();
         let file = Arc::new(disk.open(&path, OpenMode::Create)?);
         file.set_len(0)?;
@@ -145,6 +146,7 @@ impl Checkpoints {
             {
                 return Ok(Some((size, note.clone())));
             }
+
             // Retry if the checkpoint was dropped in the meantime.
             if let Some(note) = self.read(disk, size)? {
                 let note = Bytes::from(note);
@@ -164,6 +166,7 @@ impl Checkpoints {
         let Some(crc) = self.crc(size) else {
             return Ok(None);
         };
+
         let file = names::checkpoint(size.0);
         let bytes = disk.read(&file)?;
         // The checkpoint may have been dropped and deleted since the lookup.
@@ -178,6 +181,7 @@ impl Checkpoints {
                 )),
             };
         };
+
         let actual = crc32c::crc32c(&bytes);
         let note = String::from_utf8(bytes).ok().filter(|_| actual == crc);
         let damaged = || {

@@ -38,18 +38,15 @@ impl<D: Disk> LedgerFiles<D> {
     }
 
     fn find_node(&self, level: u8, index: u64) -> Result<StoreError, StoreError> {
-        let (stored, computed) = (
-            self.tree.stored_one(level, index)?,
-            self.recomputed(level, index)?,
-        );
+        let stored = self.tree.stored_one(level, index)?;
+        let computed = self.recomputed(level, index)?;
         let Some(below) = level.checked_sub(1) else {
             return Ok(self.diagnose_entry(index, &computed, &stored));
         };
+
         for child in [index * 2, index * 2 + 1] {
-            let (stored, computed) = (
-                self.tree.stored_one(below, child)?,
-                self.recomputed(below, child)?,
-            );
+            let stored = self.tree.stored_one(below, child)?;
+            let computed = self.recomputed(below, child)?;
             if stored != computed && below == 0 {
                 // The leaf matches neither its entry nor its parent, so it is damaged, unless both
                 // of those are.
@@ -61,6 +58,7 @@ impl<D: Disk> LedgerFiles<D> {
                 return self.find_node(below, child);
             }
         }
+
         Ok(self
             .tree
             .damaged(level, index, text(&computed), text(&stored)))

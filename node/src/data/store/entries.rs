@@ -93,6 +93,7 @@ impl<D: Disk> EntryWriter<D> {
         if at == 0 {
             (self.current, self.end) = (None, 0);
         }
+
         let len: usize = run.iter().map(|entry| entry.as_ref().len() + 1).sum();
         let mut lines = Vec::with_capacity(len);
         let mut offsets = Vec::with_capacity(run.len() * 8);
@@ -103,6 +104,7 @@ impl<D: Disk> EntryWriter<D> {
             end += bytes_of(entry.as_ref()) + 1;
             offsets.extend_from_slice(&end.to_le_bytes());
         }
+
         let start = self.end;
         let pair = self.pair(dirty)?;
         pair.lines.1.write_all_at(&lines, start)?;
@@ -249,6 +251,7 @@ impl<D: Disk> EntryFiles<D> {
             let expected = format!("`{bytes}` bytes of offsets");
             return Err(StoreError::damaged(&*pair.offsets.0, from, expected, found));
         }
+
         let mut ends = buffer.as_chunks().0.iter().copied().map(u64::from_le_bytes);
         let mut start = if at == 0 { Some(0) } else { ends.next() }.unwrap_or(0);
         let mut spans = Vec::new();
@@ -283,6 +286,7 @@ impl<D: Disk> EntryFiles<D> {
         let (Some(first), Some(last)) = (spans.first(), spans.last()) else {
             return Ok(Vec::new());
         };
+
         // Read one byte earlier, to check that the first line starts right after an LF.
         let start = first.start.saturating_sub(1);
         let bytes = self.bytes(from, start, last.end - start)?;
@@ -293,6 +297,7 @@ impl<D: Disk> EntryFiles<D> {
                 _ => return Err(ReadError::NoLine(from)),
             };
         }
+
         let mut entries = Vec::with_capacity(spans.len());
         for (seq, span) in (from..).zip(spans) {
             let (line, later) = rest

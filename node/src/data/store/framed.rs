@@ -41,6 +41,7 @@ pub(crate) fn decode(bytes: &[u8], magic: [u8; 8], format: u32) -> Result<Reader
     if sha3_256(checked) != *digest {
         return Err(FrameError::Damaged("its checksum is wrong"));
     }
+
     let mut file = Reader::new("file", checked);
     if file.array()? != magic {
         return Err(FrameError::Damaged("its magic number is wrong"));
@@ -49,6 +50,7 @@ pub(crate) fn decode(bytes: &[u8], magic: [u8; 8], format: u32) -> Result<Reader
     if actual != format {
         return Err(FrameError::Format(actual));
     }
+
     let body = file.bytes_le()?;
     file.finish()?;
     Ok(Reader::new("body", body))

@@ -74,6 +74,7 @@ impl<D: Disk> OpenedLedger<D> {
             let reason = format!("at size `{}` the root is `{:?}`", tip.size, tip.root);
             return Err(InstallError::Differs(reason));
         }
+
         let own = self.ledger.retained_checkpoints();
         for size in own.keys().filter(|size| !target.kept.contains_key(size)) {
             self.ledger.drop_checkpoint(TreeSize(*size));
@@ -88,6 +89,7 @@ impl<D: Disk> OpenedLedger<D> {
                 self.ledger.put_checkpoint(&checkpoint, &note)?;
             }
         }
+
         let membership = Some(target.membership.clone());
         let draft = self
             .ledger
@@ -114,6 +116,7 @@ impl<D: Disk> OpenedLedger<D> {
                 let reason = format!("the entries end at `{}`", self.ledger.size());
                 return Err(InstallError::Differs(reason));
             }
+
             let grown = self.ledger.append(&run)?.0;
             if grown - synced >= SYNC_ENTRIES {
                 let files = &self.ledger.files;

@@ -46,6 +46,7 @@ impl<D: Disk> LedgerReader<D> {
                 }
             }
         }
+
         let last_sizes = handovers.values().skip(1).copied().chain([None]);
         let sets = handovers.keys().zip(last_sizes).map(|(seq, last_size)| {
             Ok(NamedKeySet {
@@ -64,7 +65,9 @@ impl<D: Disk> LedgerReader<D> {
         if rotation == Seq(0) || sealed.covers(rotation) {
             return Ok(None);
         }
-        let (mut handover, mut next) = (None, log.last_seal);
+
+        let mut handover = None;
+        let mut next = log.last_seal;
         while let Some(seq) = next.filter(|seq| *seq > rotation) {
             let Body::Seal(seal) = self.parsed_entry(seq)?.body else {
                 break;
@@ -103,7 +106,9 @@ impl<D: Disk> LedgerReader<D> {
         let Some(seal) = size.last() else {
             return Ok(Vec::new());
         };
-        let (mut changes, mut next) = (Vec::new(), self.parsed_entry(seal)?.subject_prev);
+
+        let mut changes = Vec::new();
+        let mut next = self.parsed_entry(seal)?.subject_prev;
         while let Some(seq) = next {
             let entry = self.parsed_entry(seq)?;
             next = entry.subject_prev;

@@ -45,6 +45,7 @@ impl<D: Disk> Ledger<D> {
         for (seq, entry) in (size.0..).zip(entries) {
             entries::check(Seq(seq), entry.as_ref())?;
         }
+
         let Some(last) = entries.last() else {
             return Ok(size);
         };
@@ -78,6 +79,7 @@ impl<D: Disk> Ledger<D> {
                 size: appended,
             });
         }
+
         let permanent = match self.reader().changes_sealed_at(checkpoint.size) {
             Ok(changes) => !changes.is_empty(),
             // A seal that covers a change is in its file's index, and never needs the archive.

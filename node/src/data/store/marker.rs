@@ -122,6 +122,7 @@ impl Marker {
                 body.varint(u64::from(*number)).varint(*len);
             }
         }
+
         body.varint_count(self.tails.len());
         for tail in &self.tails {
             body.varint_bytes(tail.file.as_bytes());
@@ -147,14 +148,18 @@ impl Marker {
             keyset: body.array()?,
             ..CheckpointIndex::default()
         };
-        let (mut size, mut sealed) = (0_u64, 0_u64);
+        let mut size = 0_u64;
+        let mut sealed = 0_u64;
         for _ in 0..body.varint()? {
-            let (size_delta, crc, time_delta) = (body.varint()?, body.u32_le()?, body.varint()?);
+            let size_delta = body.varint()?;
+            let crc = body.u32_le()?;
+            let time_delta = body.varint()?;
             let sums = size
                 .checked_add(size_delta)
                 .zip(sealed.checked_add(time_delta / 2));
             (size, sealed) =
                 sums.ok_or_else(|| body.refused("checkpoint size or time overflows"))?;
+
             let note = CheckpointMeta {
                 crc,
                 sealed: Micros(sealed),
@@ -196,6 +201,7 @@ impl Marker {
                 index: body.u64_le()?,
             })
         })?;
+
         let membership = body.option(Reader::bytes_le)?;
         marker.membership = membership.map(Bytes::copy_from_slice);
         marker.sealed = TreeSize(body.u64_le()?);
@@ -210,6 +216,7 @@ impl Marker {
             }
             marker.packs.insert(tenant, packs);
         }
+
         for _ in 0..body.varint()? {
             marker.tails.push(Tail {
                 file: body.varint_text()?,

@@ -70,6 +70,7 @@ impl<D: Disk> MarkerWriter<D> {
         if self.stopped {
             return Err(StoreError::Stopped);
         }
+
         let mut next = draft.marker;
         if next.size < self.newest.size || next.last_applied < self.newest.last_applied {
             return Err(StoreError::BadMarker {
@@ -77,6 +78,7 @@ impl<D: Disk> MarkerWriter<D> {
                 durable: self.newest.size,
             });
         }
+
         next.generation = self.newest.generation + 1;
         next.checkpoints = draft.checkpoints.to_index();
         let LedgerFiles {
@@ -91,6 +93,7 @@ impl<D: Disk> MarkerWriter<D> {
         self.stopped = true;
         dirty.take().sync(disk)?;
         marker::write(disk, &next)?;
+
         // A crash here leaves unreferenced files, which the next start removes.
         checkpoints.unlink_dropped(disk, dirty, &next.checkpoints)?;
         self.stopped = false;
@@ -98,6 +101,7 @@ impl<D: Disk> MarkerWriter<D> {
         self.newest = next;
         self.lines_end = draft.lines_end;
         drop(no_repair);
+
         // The index is derived, so a failure loses nothing. The next marker tries again.
         if let Err(error) = self.files.values.maintain_index(&self.newest.packs) {
             tracing::error!(problem = %error, "cannot write the index of values");
@@ -114,6 +118,7 @@ impl<D: Disk> MarkerWriter<D> {
         if self.stopped {
             return Err(StoreError::Stopped);
         }
+
         let _no_repair = locked(&self.files.repairing);
         let tails = tails::of(&self.files, self.newest.size.0, self.lines_end)?;
         self.stopped = true;

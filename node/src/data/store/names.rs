@@ -80,6 +80,7 @@ pub(super) fn tenant_name(tenant: &str) -> String {
             }
         }
     }
+
     if escaped.len() > ESCAPED_BYTES_MAX {
         return format!("~{}", hex::encode(sha3_256(tenant.as_bytes())));
     }
@@ -100,6 +101,7 @@ mod tests {
         for a in &printable {
             tenants.extend(printable.iter().map(|b| format!("{a}{b}")));
         }
+
         tenants.extend(["%2e%2e", "acme", "Acme", "ac/me"].map(str::to_owned));
         tenants.extend([150, 199, 200, 201].map(|n| "x".repeat(n)));
         tenants.extend([66, 67, 128].map(|n| "X".repeat(n)));

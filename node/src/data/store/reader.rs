@@ -210,6 +210,7 @@ impl<D: Disk> LedgerReader<D> {
         let Ok(Body::Seal(seal)) = Entry::parse(&self.entry(last)?).map(|entry| entry.body) else {
             return Ok(Vec::new());
         };
+
         let before = seal.prev_seal.and_then(Seq::size_including);
         let from = Seq(before.unwrap_or_default().0);
         let mut changes = self.member_changes(from, last)?;
@@ -229,7 +230,8 @@ impl<D: Disk> LedgerReader<D> {
         from: Seq,
         last: Seq,
     ) -> Result<Vec<(Seq, MemberChange)>, StoreError> {
-        let (mut changes, mut next) = (Vec::new(), Some(last));
+        let mut changes = Vec::new();
+        let mut next = Some(last);
         while let Some(seq) = next.filter(|seq| *seq >= from) {
             let Ok(entry) = Entry::parse(&self.entry(seq)?) else {
                 break;
@@ -249,8 +251,10 @@ impl<D: Disk> LedgerReader<D> {
 
     fn read_entries(&self, range: Range<Seq>, bytes_max: u64) -> Result<Vec<Vec<u8>>, StoreError> {
         self.0.check_size(range.end.0)?;
-        let (mut from, until) = (range.start.0, range.end.0);
-        let (mut entries, mut bytes) = (Vec::new(), 0_u64);
+        let mut from = range.start.0;
+        let until = range.end.0;
+        let mut entries = Vec::new();
+        let mut bytes = 0_u64;
         while from < until {
             let remaining = bytes_max.saturating_sub(bytes);
             let run = match self.0.run(from, until, remaining) {
@@ -262,6 +266,7 @@ impl<D: Disk> LedgerReader<D> {
             if !entries.is_empty() && first > remaining {
                 break;
             }
+
             for entry in run {
                 (from, bytes) = (from + 1, bytes + bytes_of(&entry) + 1);
                 entries.push(entry);
@@ -352,6 +357,7 @@ impl<D: Disk> Nodes for LedgerFiles<D> {
         if let Some(node) = recent {
             return Ok(node);
         }
+
         let stored = self.tree.stored_one(level, index)?;
         // Proofs must not need the archive, so such a leaf is verified against its parent.
         if level == 0 && self.archived.holds(index) {

@@ -81,6 +81,7 @@ impl<D: Disk> Ledger<D> {
             older_applied,
             lost,
         } = slots;
+
         // Restore the tails last: they may cover blocks that were next to the repair and have grown
         // since.
         let mut restored: Vec<String> = redo::replay(&disk)?.into_iter().collect();
@@ -94,6 +95,7 @@ impl<D: Disk> Ledger<D> {
         let end = checked.entries()?;
         let frontier = checked.tree()?;
         checked.tolerate_damage(checked.genesis())?;
+
         // An older marker may reference checkpoints that a newer, now unreadable marker dropped.
         if lost.is_none() {
             checked.checkpoints()?;
@@ -104,6 +106,7 @@ impl<D: Disk> Ledger<D> {
         for damage in &values_damaged {
             files.registry.report(damage);
         }
+
         let files = Arc::new(files);
         let ledger = Ledger {
             entries: EntryWriter::new(disk.clone(), layout.entries_per_file, marker.size.0, end),
@@ -150,6 +153,7 @@ fn initialize<D: Disk>(disk: &D) -> Result<Slots, StoreError> {
             return Err(StoreError::MarkerLost { why });
         }
     }
+
     marker::write(disk, &Marker::empty(1))?;
     marker::write(disk, &Marker::empty(2))?;
     Ok(Slots {
@@ -205,7 +209,8 @@ impl<D: Disk> StartupCheck<'_, D> {
     /// Checks all local entry files, and the last entry against the chain head. Returns the end offset of
     /// the last line in the last file.
     fn entries(&self) -> Result<u64, StoreError> {
-        let (size, per_file) = (self.marker.size.0, self.layout.entries_per_file);
+        let size = self.marker.size.0;
+        let per_file = self.layout.entries_per_file;
         let lengths = lengths(&self.files.disk, names::ENTRIES)?;
         let archived = self.files.archived.size();
         for first in (archived..size).step_by(usize::try_from(per_file).unwrap_or(usize::MAX)) {
@@ -217,6 +222,7 @@ impl<D: Disk> StartupCheck<'_, D> {
             if (size - first) / per_file >= READ_FILES_MAX {
                 continue;
             }
+
             let Some(span) = self.tolerate_damage(self.files.entries.span(last))? else {
                 continue;
             };
@@ -236,11 +242,13 @@ impl<D: Disk> StartupCheck<'_, D> {
         let Some(last) = self.marker.size.last() else {
             return Ok(());
         };
+
         let entry = self.files.unchecked_run(last.0, last.0 + 1, 0)?.concat();
         let head = ChainHash::of(&entry);
         if head == self.marker.head {
             return Ok(());
         }
+
         let file = names::lines(self.files.entries.first_of(last.0));
         let expected = format!("an entry with hash `{}`", self.marker.head);
         Err(StoreError::damaged(
@@ -261,6 +269,7 @@ impl<D: Disk> StartupCheck<'_, D> {
         else {
             return Ok(0);
         };
+
         let lines = names::lines(self.files.entries.first_of(last.0));
         let tail = self.marker.tails.iter().find(|tail| tail.file == lines);
         match tail {
@@ -277,6 +286,7 @@ impl<D: Disk> StartupCheck<'_, D> {
             let seq = file.first << file.level;
             check_len(&lengths, &file.name(), seq, file.bytes(), file.full)?;
         }
+
         let mut nodes = Vec::new();
         let of_size = (0..tree::levels(size))
             .rev()
@@ -292,6 +302,7 @@ impl<D: Disk> StartupCheck<'_, D> {
             }
             nodes.push(stored);
         }
+
         match Frontier::from_nodes(self.marker.size, nodes) {
             Ok(frontier) if frontier.root() == self.marker.root => Ok(frontier),
             other => Err(self.root_mismatch(other.ok().map(|frontier| frontier.root()))),
@@ -301,7 +312,8 @@ impl<D: Disk> StartupCheck<'_, D> {
     /// Verifies the first entry against the root. Every checkpoint takes its origin from that
     /// entry, and its path runs through full files, for which the marker has no tail.
     fn genesis(&self) -> Result<(), StoreError> {
-        let (first, size) = (Seq(0), self.marker.size);
+        let first = Seq(0);
+        let size = self.marker.size;
         if !size.covers(first) {
             return Ok(());
         }
@@ -364,12 +376,14 @@ fn truncate_to_marker<D: Disk>(
     archived: u64,
     end: u64,
 ) -> Result<(), StoreError> {
-    let (size, per_file) = (marker.size.0, layout.entries_per_file);
+    let size = marker.size.0;
+    let per_file = layout.entries_per_file;
     let mut entries = BTreeMap::new();
     if archived > 0 {
         // It now holds a notice for earlier releases.
         entries.insert(names::lines(0), None);
     }
+
     for first in (archived..size).step_by(usize::try_from(per_file).unwrap_or(usize::MAX)) {
         let full = size - first >= per_file;
         let (lines, offsets) = if full {
@@ -380,6 +394,7 @@ fn truncate_to_marker<D: Disk>(
         entries.insert(names::lines(first), lines);
         entries.insert(names::offsets(first), Some(offsets * 8));
     }
+
     truncate_dir(disk, names::ENTRIES, &entries)?;
     let nodes = tree::files(size, per_file).map(|file| (file.name(), Some(file.bytes())));
     truncate_dir(disk, names::TREE, &nodes.collect())?;

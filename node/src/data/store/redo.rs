@@ -81,6 +81,7 @@ pub(super) fn replay<D: Disk>(disk: &D) -> Result<Option<String>, StoreError> {
     let Some(bytes) = disk.read(PATH)? else {
         return Ok(None);
     };
+
     let redo = Redo::decode(&bytes).ok();
     if let Some(redo) = &redo {
         redo.write(disk)?;

@@ -205,12 +205,14 @@ impl<D: Disk> Repairer<D> {
         if from.size().0.is_multiple_of(per_file) {
             to.line = 0;
         }
+
         let start = to.line;
         let mut ends = Vec::with_capacity(entries.len());
         for entry in entries {
             to.line += bytes_of(entry) + 1;
             ends.push(to.line);
         }
+
         let nodes = grow(&mut to.frontier, entries);
         Chunk {
             first: from.size().0,
@@ -279,10 +281,13 @@ impl<D: Disk> Repairer<D> {
         if self.0.checkpoints.crc(size) != Some(crc32c::crc32c(note.as_bytes())) {
             return Ok(false);
         }
-        let (disk, file) = (&self.0.disk, names::checkpoint(size.0));
+
+        let disk = &self.0.disk;
+        let file = names::checkpoint(size.0);
         if let Ok(Some(bytes)) = disk.read(&file) {
             self.0.quarantine(&file, 0, &bytes)?;
         }
+
         disk.write_durable(&file, note.as_bytes(), MODE_PUBLIC)
             .map_err(|problem| StoreError::NotRepaired { file, problem })?;
         Ok(true)
@@ -326,22 +331,26 @@ impl<D: Disk> Repairer<D> {
         let reader = LedgerReader::new(Arc::clone(&self.0));
         let mut from = cursor.size().0;
         if self.0.archived.holds(from) {
-            let (first, end) = (self.0.entries.first_of(from), self.file_end(cursor.size()));
+            let first = self.0.entries.first_of(from);
+            let end = self.file_end(cursor.size());
             let count = usize::try_from(end.0 - first).unwrap_or(usize::MAX);
             if reader.hashes(0, first, count).is_ok() {
                 // The leaves are intact, so a node above them is not.
                 let file = names::TREE.to_owned();
-                let (offset, seq) = (0, Seq(from));
+                let offset = 0;
+                let seq = Seq(from);
                 self.report(&Mismatch { file, offset, seq });
             }
             return;
         }
+
         while from < until.0 {
             match reader.entries(Seq(from)..Seq(until.0), u64::MAX) {
                 Ok(entries) => from += u64_of(entries.len()),
                 Err(_) => return,
             }
         }
+
         let Some(own) = own else { return };
         let chunk = self.chunk(cursor, own);
         for expected in chunk.derived() {
@@ -397,6 +406,7 @@ impl Chunk<'_> {
             bytes.extend_from_slice(entry);
             bytes.push(b'\n');
         }
+
         let first = self.first - self.first % self.per_file;
         ExpectedBytes {
             file: names::lines(first),
@@ -426,6 +436,7 @@ impl Chunk<'_> {
                     .or_insert_with(|| (at * NODE_BYTES, Vec::new()));
                 bytes.extend_from_slice(&node.0);
             }
+
             let level = *level;
             derived.extend(
                 by_file
@@ -477,6 +488,7 @@ impl<D: Disk> LedgerFiles<D> {
         if self.disk.stat(&expected.file)?.is_none() {
             return Ok(Some(expected.offset));
         }
+
         let mut actual = vec![0; expected.bytes.len()];
         let open = self.disk.open(&expected.file, OpenMode::Read)?;
         let read = open.read_at(&mut actual, expected.offset).unwrap_or(0);
@@ -484,6 +496,7 @@ impl<D: Disk> LedgerFiles<D> {
         if actual == expected.bytes {
             return Ok(None);
         }
+
         let same = actual
             .iter()
             .zip(&expected.bytes)
@@ -499,6 +512,7 @@ impl<D: Disk> LedgerFiles<D> {
         if self.is_archived(expected) {
             return Ok(());
         }
+
         let mut actual = vec![0; expected.bytes.len()];
         let open = self.disk.open(&expected.file, OpenMode::Read);
         let read = open.and_then(|open| open.read_at(&mut actual, expected.offset));
@@ -509,6 +523,7 @@ impl<D: Disk> LedgerFiles<D> {
             expected.offset,
             actual.get(..saved_len).unwrap_or_default(),
         )?;
+
         let redo = self.redo(expected, &actual);
         redo.begin(&self.disk)?;
         let written = redo.write(&self.disk).and_then(|()| redo::end(&self.disk));
@@ -522,12 +537,14 @@ impl<D: Disk> LedgerFiles<D> {
         let differs = |at: &usize| actual.get(*at) != expected.bytes.get(*at);
         let from = (0..len).find(differs).unwrap_or(0);
         let to = (0..len).rev().find(differs).map_or(len, |last| last + 1);
-        let (start, end) = (expected.offset + u64_of(from), expected.offset + u64_of(to));
+        let start = expected.offset + u64_of(from);
+        let end = expected.offset + u64_of(to);
         let bytes = expected.bytes.get(from..to).unwrap_or_default();
         let [before, after] = [
             start - start % BLOCK_BYTES..start,
             end..self.immutable_end(expected, end),
         ];
+
         // Omit unreadable neighbours: a torn write cannot make them worse.
         let [before, after] = [before, after].map(|range| {
             let mut bytes = vec![0; usize::try_from(range.end - range.start).unwrap_or(0)];

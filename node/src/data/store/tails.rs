@@ -57,6 +57,7 @@ fn read<D: Disk>(
             lengths.push((file.name(), file.bytes()));
         }
     }
+
     let first = files.entries.first_of(size);
     if let Some(last) = TreeSize(size).last()
         && last.0 >= first
@@ -64,6 +65,7 @@ fn read<D: Disk>(
         lengths.push((names::offsets(first), (size - first) * 8));
         lengths.push((names::lines(first), lines_end));
     }
+
     let mut tails = Vec::new();
     for (file, len) in lengths {
         let rest = len % BLOCK_BYTES;
@@ -80,6 +82,7 @@ fn read<D: Disk>(
                 let expected = format!("`{len}` bytes");
                 return Err(StoreError::damaged(file, size - 1, expected, actual));
             }
+
             tails.push(Tail {
                 file,
                 offset,
@@ -105,6 +108,7 @@ pub(super) fn restore<D: Disk>(disk: &D, tails: &[Tail]) -> Result<Vec<String>, 
         if stat.is_none_or(|stat| stat.len < offset + bytes_of(bytes)) {
             continue;
         }
+
         let open = disk.open(file, OpenMode::ReadWrite)?;
         let mut actual = vec![0; bytes.len()];
         // An unreadable block may still be writable.

@@ -93,6 +93,7 @@ fn read_all<D: Disk>(reader: &LedgerReader<D>) -> Result<(), StoreError> {
     while u64_of(actual.len()) < size {
         actual.extend(reader.entries(Seq(u64_of(actual.len()))..Seq(size), 500)?);
     }
+
     assert_eq!(actual, entries(0..size));
     let nodes = model(size);
     assert_eq!(tip.root, nodes.root());
@@ -104,13 +105,16 @@ fn read_all<D: Disk>(reader: &LedgerReader<D>) -> Result<(), StoreError> {
         let path = reader.inclusion(seq, tip.size)?;
         verify_inclusion(&leaf_hash(&entry(seq.0)), seq, tip.size, &path, &tip.root).unwrap();
     }
+
     let mut grown = MemoryNodes::new();
     for old in (1..=size).map(TreeSize) {
         grown.push(leaf_hash(&entry(old.0 - 1)));
-        let (path, root) = (reader.consistency(old, tip.size)?, reader.root_at(old)?);
+        let path = reader.consistency(old, tip.size)?;
+        let root = reader.root_at(old)?;
         assert_eq!(root, grown.root());
         verify_consistency(old, &root, tip.size, &tip.root, &path).unwrap();
     }
+
     for retained in reader.checkpoints() {
         assert_eq!(reader.checkpoint(retained)?, Some(note(retained.0)));
     }
@@ -133,6 +137,7 @@ fn reads_and_proves_every_entry_hot_and_cold() {
         assert_eq!(appended, TreeSize(size));
         read_all(&reader).unwrap();
     }
+
     for (range, bytes_max) in [(3..9, 1), (3..20, 700), (0..41, u64::MAX), (5..5, 9)] {
         let actual = reader
             .entries(Seq(range.start)..Seq(range.end), bytes_max)
@@ -141,11 +146,13 @@ fn reads_and_proves_every_entry_hot_and_cold() {
             actual,
             entries(range.start..range.start + u64_of(actual.len()))
         );
+
         let bytes: u64 = actual.iter().map(|entry| bytes_of(entry) + 1).sum();
         assert!(bytes <= bytes_max || actual.len() == 1, "{bytes}");
         let more = bytes + bytes_of(&entry(range.start + u64_of(actual.len()))) + 1;
         assert!(u64_of(actual.len()) == range.end - range.start || more > bytes_max);
     }
+
     let beyond = reader.entry(Seq(41)).unwrap_err();
     assert!(
         matches!(beyond, StoreError::Beyond { asked: 42, .. }),
@@ -173,6 +180,7 @@ fn nodes_with_equal_markers_have_equal_directories() {
     for size in [4, 9, 20] {
         put_checkpoint(&mut a.ledger, size).unwrap();
     }
+
     a.ledger.drop_checkpoint(TreeSize(4));
     a.markers.write(draft(&a.ledger, 9)).unwrap();
 
@@ -186,9 +194,11 @@ fn nodes_with_equal_markers_have_equal_directories() {
         if seq == 19 {
             assert!(b.ledger.drop_checkpoint(TreeSize(4)));
         }
+
         let (_, bytes) = value(seq);
         b.ledger.put_value("acme", HashedValue::of(&bytes)).unwrap();
         b.markers.write(draft(&b.ledger, seq)).unwrap();
+
         // Data that no marker covers is gone after the next start.
         b.ledger.append(&entries(seq + 1..seq + 12)).unwrap();
         put_checkpoint(&mut b.ledger, seq + 12).unwrap();
@@ -206,6 +216,7 @@ fn a_dropped_checkpoint_is_deleted_once_no_durable_marker_references_it() {
         put_checkpoint(&mut a.ledger, size).unwrap();
         put_checkpoint(&mut a.ledger, size).unwrap();
     }
+
     for (size, text) in [(30, "other"), (25, "older"), (31, "beyond")] {
         assert!(
             a.ledger
@@ -213,6 +224,7 @@ fn a_dropped_checkpoint_is_deleted_once_no_durable_marker_references_it() {
                 .is_err()
         );
     }
+
     let reader = a.ledger.reader();
     assert_eq!(reader.checkpoints(), [10, 20, 30].map(TreeSize));
     let early = draft(&a.ledger, 1);
@@ -248,6 +260,7 @@ fn invalid_entries_and_values_are_rejected_before_writing() {
             "{refused}"
         );
     }
+
     let (_, bytes) = value(3);
     assert!(a.ledger.put_value("", HashedValue::of(&bytes)).is_err());
     assert_eq!(before, dump(&disk, "ledger"));
@@ -270,6 +283,7 @@ fn every_65536_entries_offsets_and_nodes_of_a_level_fill_a_file() {
         let expected: Vec<Vec<u8>> = (from..from + 4).map(|n| n.to_string().into()).collect();
         assert_eq!(actual, expected);
     }
+
     let root = a.ledger.reader().tip().root;
     assert_eq!(reader.root_at(TreeSize(size)).unwrap(), root);
     for seq in [0, ENTRIES_PER_FILE - 1, ENTRIES_PER_FILE, size - 1] {
@@ -277,6 +291,7 @@ fn every_65536_entries_offsets_and_nodes_of_a_level_fill_a_file() {
         let leaf = leaf_hash(seq.to_string().as_bytes());
         verify_inclusion(&leaf, Seq(seq), TreeSize(size), &path, &root).unwrap();
     }
+
     let lengths = |dir| -> BTreeMap<String, u64> {
         let actual = disk.list(dir).unwrap().into_iter();
         actual.map(|entry| (entry.name, entry.len)).collect()
@@ -287,6 +302,7 @@ fn every_65536_entries_offsets_and_nodes_of_a_level_fill_a_file() {
     assert_eq!(entries["000000065536.offsets"], ENTRIES_PER_FILE * 8);
     assert_eq!(entries["000000131072.offsets"], 2 * 8);
     assert_eq!(entries["000000131072.jsonl"], 2 * 7);
+
     let tree = lengths("ledger/tree");
     assert_eq!(tree.len(), 3 + 2 + 16);
     assert_eq!(tree["00-000000000000"], ENTRIES_PER_FILE * 32);
@@ -308,12 +324,14 @@ fn an_erased_value_leaves_no_copy_and_cannot_be_stored_again() {
         let find = |pack: &Vec<u8>| pack.windows(bytes.len()).position(|part| part == bytes);
         packs.values().find_map(find)
     };
+
     // Damage its first byte, so that a second copy is written.
     let at = find_in_packs(&bytes).unwrap();
     let (path, _) = dump(&disk, "values").into_iter().next().unwrap();
     disk.flip_bit(&path, at, 0).unwrap();
     assert!(a.ledger.reader().value("acme", &hash).is_err());
     assert!(a.ledger.put_value("acme", HashedValue::of(&bytes)).unwrap());
+
     // Serving the value also caches it.
     let served = |ledger: &LedgerReader<_>| ledger.served_value("acme", &hash).unwrap();
     let reader = a.ledger.reader();
@@ -323,6 +341,7 @@ fn an_erased_value_leaves_no_copy_and_cannot_be_stored_again() {
     assert_eq!(find_in_packs(&bytes[1..]), None);
     assert!(!a.ledger.put_value("acme", HashedValue::of(&bytes)).unwrap());
     assert_eq!(find_in_packs(&bytes[1..]), None);
+
     // Erasing it again causes no fsync.
     let before = disk.syncs();
     assert!(!a.ledger.erase_value("acme", &hash).unwrap());
@@ -340,6 +359,7 @@ fn stores_a_value_once_per_tenant_and_finds_it_after_a_restart() {
             assert!(!a.ledger.put_value(tenant, HashedValue::of(&bytes)).unwrap());
         }
     }
+
     a.markers.write(draft(&a.ledger, 1)).unwrap();
     let (late, bytes) = value(20);
     a.ledger.put_value("acme", HashedValue::of(&bytes)).unwrap();
@@ -350,6 +370,7 @@ fn stores_a_value_once_per_tenant_and_finds_it_after_a_restart() {
             assert!(!ledger.has_value("other", &hash));
         }
     }
+
     assert_eq!(
         open(&disk).ledger.reader().value("acme", &late).unwrap(),
         None
@@ -425,6 +446,7 @@ async fn readers_and_markers_run_concurrently_with_appends() {
             drafts.send(draft(&ledger, seq)).unwrap();
         }
     }
+
     drop(drafts);
     for task in [marking, reading] {
         assert_eq!(task.join().await, TaskEnd::Finished);

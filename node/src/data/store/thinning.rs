@@ -56,6 +56,7 @@ impl Thinner {
         let Some(now) = retained.last().map(|(_, newest)| newest.sealed) else {
             return dropped;
         };
+
         let hourly = Pass {
             retained,
             now,
@@ -94,6 +95,7 @@ impl Pass<'_> {
                 dropped.insert(*size);
             }
         }
+
         // Reached only if every checkpoint is old enough, which the newest never is.
         from
     }

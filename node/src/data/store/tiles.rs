@@ -35,8 +35,10 @@ impl<D: Disk> LedgerFiles<D> {
         if count == 0 {
             return Ok(Vec::new());
         }
+
         let row = self.tree.stored(level, first, count)?;
-        let (mut at, mut rest) = (first, row.as_slice());
+        let mut at = first;
+        let mut rest = row.as_slice();
         while !rest.is_empty() {
             let height = block_height(at, rest.len());
             let (block, after) = rest.split_at(1 << height);

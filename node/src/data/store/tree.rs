@@ -142,7 +142,8 @@ impl<D: Disk> TreeWriter<D> {
         first: u64,
         nodes: &[NodeHash],
     ) -> Result<(), StoreError> {
-        let (mut index, mut rest) = (first, nodes);
+        let mut index = first;
+        let mut rest = nodes;
         while !rest.is_empty() {
             let at = index % self.per_file;
             let room = usize::try_from(self.per_file - at).unwrap_or(usize::MAX);
@@ -170,6 +171,7 @@ impl<D: Disk> TreeWriter<D> {
             dirty.dir(names::TREE);
             self.current.insert(level, Current { first, path, file });
         }
+
         Ok(self
             .current
             .get(&level)
@@ -214,7 +216,8 @@ impl<D: Disk> TreeFiles<D> {
         count: usize,
     ) -> Result<Vec<NodeHash>, StoreError> {
         let mut nodes = vec![[0; NODE_LEN]; count];
-        let (mut index, mut rest) = (first, nodes.as_mut_slice());
+        let mut index = first;
+        let mut rest = nodes.as_mut_slice();
         while !rest.is_empty() {
             let at = index % self.per_file;
             let room = usize::try_from(self.per_file - at).unwrap_or(usize::MAX);

@@ -101,6 +101,7 @@ mod tests {
             let used = cache.lock().iter().map(|used| used.bytes).sum::<usize>();
             assert!(used <= BYTES_MAX);
         }
+
         assert_eq!(cache.get("acme", &hash(50)), None);
         assert_eq!(cache.get("other", &hash(0)), None);
         cache.forget("acme", &hash(0));

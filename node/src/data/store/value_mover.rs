@@ -68,7 +68,8 @@ impl<D: Disk> ValueMover<D> {
     /// Checks that the archive is the one that this node has used. An empty mount point or a wrong
     /// prefix must not receive the next pack.
     async fn probe(&self) -> Result<(), StoreError> {
-        let (packs, mut found) = (self.archived_packs(), Ok(()));
+        let packs = self.archived_packs();
+        let mut found = Ok(());
         for pack in [packs.last(), packs.first()].into_iter().flatten() {
             found = self.0.download_values(pack.id, 0..1).await.map(drop);
             if found.is_ok() {
@@ -95,12 +96,14 @@ impl<D: Disk> ValueMover<D> {
             // What can still be read of it must not be deleted.
             files.values.packs.pin(&pack.tenant, pack.number);
         }
+
         let (object, rows) = encrypted?;
         let mut id = ObjectId::NONE;
         if !rows.is_empty() {
             random(&mut id.0);
             self.upload(id, object.into()).await?;
         }
+
         self.lock_out_earlier_releases(&pack.tenant)?;
         locked(&files.packs).finish_move(&files.values, id, rows)?;
         Ok(id.object())
@@ -112,7 +115,8 @@ impl<D: Disk> ValueMover<D> {
         random: Random<'_>,
     ) -> Result<(Vec<u8>, Vec<Row>), StoreError> {
         let values = &self.0.0.values;
-        let (mut object, mut rows) = (Vec::new(), Vec::new());
+        let mut object = Vec::new();
+        let mut rows = Vec::new();
         for frames in values
             .frames(&pack.tenant, pack.number)?
             .chunks(YIELD_EVERY)
@@ -138,7 +142,8 @@ impl<D: Disk> ValueMover<D> {
 
     /// Creates an object, and checks that it reads back unchanged.
     async fn upload(&self, id: ObjectId, object: Bytes) -> Result<(), StoreError> {
-        let (archived, name) = (&self.0.0.archived, id.object());
+        let archived = &self.0.0.archived;
+        let name = id.object();
         let remote = archived.remote()?;
         archived.observe(remote, remote.objects.create(&name, object.clone()).await)?;
         let mut start = 0;
@@ -165,7 +170,9 @@ impl<D: Disk> ValueMover<D> {
     /// Downloads an object and decrypts each of its values. Cancel-safe.
     pub(crate) async fn verify(&self, pack: &ArchivedPack) -> Result<(), StoreError> {
         let table = pack.id.table(&pack.tenant, pack.number);
-        let (mut start, mut bytes, mut verified) = (0, Bytes::new(), Ok(()));
+        let mut start = 0;
+        let mut bytes = Bytes::new();
+        let mut verified = Ok(());
         let mut end = 0;
         for row in self.0.0.values.packs.rows(&table)? {
             let range = row.range();

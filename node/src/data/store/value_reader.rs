@@ -124,6 +124,7 @@ impl<D: Disk> LedgerReader<D> {
             locked(&archived.health).damaged.remove(&alarm_key(id));
             return Ok(bytes);
         }
+
         let error = self.damaged_object(id, "is missing");
         archived.raise(alarm_key(id), &error);
         Err(error.into())
@@ -140,7 +141,8 @@ impl<D: Disk> LedgerReader<D> {
         let value = row.open(sealed).ok_or_else(|| {
             let slot = row.slot(pack.number);
             self.0.values.set_damaged(&pack.tenant, slot);
-            let (object, offset) = (pack.id.object(), row.range().start);
+            let object = pack.id.object();
+            let offset = row.range().start;
             StoreError::damaged(object, offset, "an encrypted value", "other bytes")
         });
         self.report_damage(value)

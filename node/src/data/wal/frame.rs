@@ -130,6 +130,7 @@ impl Header {
         if from.array()? != MAGIC {
             return Err(HeaderError::Bad);
         }
+
         let version = from.u16()?;
         if version != VERSION {
             return Err(HeaderError::Version(version));
@@ -184,6 +185,7 @@ pub fn put_record(body: &mut Vec<u8>, record: &Record) {
     body.put_u8(kind);
     body.put_u64(number);
     body.put_u32(u32::try_from(payload.len()).expect("invariant: a payload is bounded"));
+
     let head = body.get(start..).unwrap_or_default();
     let crc = crc32c::crc32c_append(crc32c::crc32c(head), payload);
     body.put_u32(crc);
@@ -206,7 +208,8 @@ pub fn records(body: &Bytes, count: u32) -> Option<Vec<(usize, Record)>> {
 /// because the record's checksum also covers the payload.
 pub(super) fn peek(head: &[u8; RECORD_HEADER_LEN]) -> Option<(usize, Option<u64>)> {
     let mut from = Reader::new("record", head);
-    let (kind, number) = (from.u8().ok()?, from.u64().ok()?);
+    let kind = from.u8().ok()?;
+    let number = from.u64().ok()?;
     let payload_len = usize::try_from(from.u32().ok()?).ok()?;
     Some((payload_len, (kind == ENTRY).then_some(number)))
 }
@@ -214,7 +217,8 @@ pub(super) fn peek(head: &[u8; RECORD_HEADER_LEN]) -> Option<(usize, Option<u64>
 /// Decodes the record at the start of `bytes`, and returns it with its length.
 pub(super) fn record(bytes: &Bytes) -> Option<(Record, usize)> {
     let mut from = Reader::new("record", bytes);
-    let (kind, number) = (from.u8().ok()?, from.u64().ok()?);
+    let kind = from.u8().ok()?;
+    let number = from.u64().ok()?;
     let payload_len = usize::try_from(from.u32().ok()?).ok()?;
     let crc = from.u32().ok()?;
     let payload = from.raw(payload_len).ok()?;
@@ -222,6 +226,7 @@ pub(super) fn record(bytes: &Bytes) -> Option<(Record, usize)> {
     if crc != crc32c::crc32c_append(crc32c::crc32c(head), payload) {
         return None;
     }
+
     let record = match kind {
         COMMITTED if number == 0 => Record::Committed(bytes.slice_ref(payload)),
         ENTRY => Record::Entry {
@@ -307,6 +312,7 @@ mod tests {
         for record in &written {
             put_record(&mut body, record);
         }
+
         let read = records(&Bytes::from(body.clone()), 5).unwrap();
         let read: Vec<Record> = read.into_iter().map(|(_, record)| record).collect();
         assert_eq!(read, written);

@@ -84,6 +84,7 @@ impl EntryIndex {
                 self.tail_bytes -= payload.len();
             }
         }
+
         if self.first == self.end {
             (self.first, self.end) = (0, 0);
         }
@@ -101,6 +102,7 @@ impl EntryIndex {
             self.locations.pop_front();
             self.first += 1;
         }
+
         while self.tail_first() < self.first {
             self.drop_tail_front();
         }

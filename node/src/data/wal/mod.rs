@@ -267,6 +267,7 @@ impl<D: Disk> Wal<D> {
             group: Group::default(),
         };
         writer.cover()?;
+
         let (sender, receiver) = unbounded_channel();
         let closer = QueueCloser(Arc::clone(&shared.space));
         let thread = env.lane("wal", move || async move {
@@ -307,6 +308,7 @@ impl<D: Disk> Wal<D> {
                 "entry `{first}` does not follow entry `{last:?}`"
             )));
         }
+
         let jobs = self.jobs()?;
         for (index, payload) in &records {
             state.entries.push(*index, payload.clone());
@@ -335,6 +337,7 @@ impl<D: Disk> Wal<D> {
                 "the vote is longer than {VOTE_LEN_MAX} bytes"
             )));
         }
+
         let (done, saved) = oneshot::channel();
         let vote = payload.clone();
         self.send(Job::Vote { payload, done })?;
@@ -391,6 +394,7 @@ impl<D: Disk> Wal<D> {
             if !has_entries && state.truncations.is_empty() {
                 return Ok(());
             }
+
             let jobs = self.jobs()?;
             state.entries.truncate(from);
             state.durable = state.durable.min(from.checked_sub(1));

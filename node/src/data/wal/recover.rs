@@ -100,6 +100,7 @@ pub(super) fn recover<D: Disk>(
     };
     let torn = scan.segments(&segments)?;
     scan.check_vote(vote.as_ref())?;
+
     let Scan {
         end,
         entries,
@@ -117,6 +118,7 @@ pub(super) fn recover<D: Disk>(
         files.remove(&segment);
         disk.remove_file(&segment_path(dir, segment))?;
     }
+
     let torn = torn.map(|(segment, offset)| discard_torn(disk, dir, &mut files, segment, offset));
     let torn = torn.transpose()?;
     let Previous {
@@ -125,6 +127,7 @@ pub(super) fn recover<D: Disk>(
     if let Some(last) = files.get_mut(&segment) {
         *last = rewrite(disk, &segment_path(dir, segment), &**last, len)?;
     }
+
     vote_file.rewrite()?;
     disk.sync_dir(dir)?;
     Ok(Recovery {
@@ -173,7 +176,8 @@ fn open_segments<D: Disk>(disk: &D, dir: &str) -> io::Result<BTreeMap<u64, Arc<D
 fn last_floor<F: DiskFile>(segments: &BTreeMap<u64, Arc<F>>) -> Result<u64, WalError> {
     for file in segments.values().rev() {
         let len = file.len()?;
-        let (mut offset, mut floor) = (0, None);
+        let mut offset = 0;
+        let mut floor = None;
         while let Ok(group) = read_group(&**file, offset, len)? {
             let floors = group
                 .records
@@ -185,6 +189,7 @@ fn last_floor<F: DiskFile>(segments: &BTreeMap<u64, Arc<F>>) -> Result<u64, WalE
             floor = floor.max(floors.max());
             offset += group.header.group_len();
         }
+
         if let Some(floor) = floor {
             return Ok(floor);
         }
@@ -266,6 +271,7 @@ impl Scan<'_> {
             }
             expected = self.end.sequence.saturating_add(1);
         }
+
         if last < floor && floor > 1 {
             return Err(self.corrupt(floor, 0, "this segment is missing"));
         }
@@ -284,6 +290,7 @@ impl Scan<'_> {
         let skims = !is_last && len >= self.limits.segment_bytes / 2;
         let skip_upto = self.applied.filter(|_| skims);
         let mut offset = 0;
+
         // An empty file is a segment whose first group was never written.
         while offset < len || len == 0 {
             let group = match skim_group(file, offset, len, skip_upto)? {
@@ -320,6 +327,7 @@ impl Scan<'_> {
         if self.durable_by_vote >= bad {
             return Ok(true);
         }
+
         let is_later = |header: &Header| {
             header.sequence > bad && self.end.log_id.is_none_or(|id| id == header.log_id)
         };
@@ -355,6 +363,7 @@ impl Scan<'_> {
         if log_id.is_some_and(|id| id != header.log_id) {
             return Err(self.corrupt(segment, offset, "the group belongs to another log"));
         }
+
         if !follows || header.votes < votes {
             return Err(self.corrupt(
                 segment,
@@ -389,6 +398,7 @@ impl Scan<'_> {
                 }
             }
         }
+
         self.end.log_id = Some(header.log_id);
         self.end.sequence = header.sequence;
         self.end.votes = header.votes;
@@ -458,6 +468,7 @@ fn skim_group<F: DiskFile>(
     {
         return Ok(Ok(Group { header, records }));
     }
+
     let body_len = usize::try_from(header.body_len).map_err(io::Error::other)?;
     let mut body = vec![0; body_len];
     let header_len = u64::try_from(HEADER_LEN).expect("invariant: 88 fits");
@@ -465,6 +476,7 @@ fn skim_group<F: DiskFile>(
     if crc32c::crc32c(&body) != header.body_crc {
         return Ok(Err(GroupError::Bad("the records are damaged")));
     }
+
     let records = frame::records(&Bytes::from(body), header.records);
     Ok(records
         .map(|records| records.into_iter().map(PlacedRecord::new).collect())

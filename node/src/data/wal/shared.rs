@@ -130,6 +130,7 @@ impl<D: Disk> SharedLog<D> {
                 Written::Truncate => drop(state.truncations.pop_front()),
             }
         }
+
         state.entries.evict(cache_bytes);
         state.counters.groups += 1;
         state.counters.syncs += 1;
@@ -180,6 +181,7 @@ impl<D: Disk> LogContents<D> {
             let len = u64::try_from(payload.len()).expect("invariant: a payload is bounded");
             return (len, PayloadSource::InMemory(payload));
         }
+
         let at = self
             .entries
             .location(index)

@@ -50,7 +50,9 @@ pub(super) fn records<F: DiskFile>(
     if body_len < count.saturating_mul(SKIP_BYTES_MIN) {
         return Ok(None);
     }
-    let (mut records, mut at) = (Vec::with_capacity(count), 0);
+
+    let mut records = Vec::with_capacity(count);
+    let mut at = 0;
     for _ in 0..count {
         let start = offset + u64::try_from(HEADER_LEN + at).map_err(io::Error::other)?;
         let Some((payload_len, record)) = record(file, start, body_len - at, applied)? else {
@@ -77,6 +79,7 @@ fn record<F: DiskFile>(
     let Some(payload_max) = len_max.checked_sub(RECORD_HEADER_LEN) else {
         return Ok(None);
     };
+
     let mut head = [0; RECORD_HEADER_LEN];
     file.read_exact_at(&mut head, start)?;
     let Some((len, index)) = frame::peek(&head).filter(|(len, _)| *len <= payload_max) else {
@@ -86,6 +89,7 @@ fn record<F: DiskFile>(
         let payload = Bytes::new();
         return Ok(Some((len, Record::Entry { index, payload })));
     }
+
     let mut bytes = vec![0; RECORD_HEADER_LEN + len];
     file.read_exact_at(&mut bytes, start)?;
     Ok(frame::record(&Bytes::from(bytes)).map(|(record, _)| (len, record)))

@@ -43,6 +43,7 @@ impl<D: Disk> Wal<D> {
             if segment > durable.segment {
                 return Ok(None);
             }
+
             if segment != cursor.segment {
                 cursor.enter(segment);
             }
@@ -54,6 +55,7 @@ impl<D: Disk> Wal<D> {
             if cursor.offset < end {
                 return self.verify_group(cursor, &*file, end).map(Some);
             }
+
             if segment == durable.segment {
                 return Ok(None);
             }

@@ -66,6 +66,7 @@ impl<D: Disk> VoteFile<D> {
         let Some(bytes) = self.disk.read(&self.path())? else {
             return Ok(None);
         };
+
         let mut newest: Option<Vote> = None;
         for (slot, number) in bytes.chunks(SLOT_LEN).zip([0, 1]) {
             let vote = self.slot(slot)?.filter(|vote| vote.number % 2 == number);
@@ -106,6 +107,7 @@ impl<D: Disk> VoteFile<D> {
         let Ok(Some(bytes)) = self.disk.read(&self.path()) else {
             return false;
         };
+
         let slot = |number: u64| {
             let at = usize::try_from(number % 2).map_or(0, |at| at * SLOT_LEN);
             let slot = bytes.get(at..)?;
@@ -176,8 +178,11 @@ impl Vote {
     }
 
     fn fields(bytes: &[u8], mut from: Reader<'_>) -> Result<Option<Self>, Malformed> {
-        let (log_id, number, sequence) = (from.array()?, from.u64()?, from.u64()?);
-        let (payload_len, crc) = (from.u32()?, from.u32()?);
+        let log_id = from.array()?;
+        let number = from.u64()?;
+        let sequence = from.u64()?;
+        let payload_len = from.u32()?;
+        let crc = from.u32()?;
         let payload = from.raw(usize::try_from(payload_len).unwrap_or(usize::MAX))?;
         let head = bytes.get(..SLOT_HEADER_LEN - 4).unwrap_or_default();
         let intact = crc == crc32c::crc32c_append(crc32c::crc32c(head), payload);

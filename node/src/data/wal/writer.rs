@@ -129,6 +129,7 @@ impl<E: Env> Writer<E> {
             let Some(job) = job else { break };
             self.or_exit(|writer| writer.gather(job, &mut jobs));
         }
+
         if !self.is_covered() || self.shared.has_hint() {
             self.or_exit(Self::flush);
         }
@@ -220,7 +221,8 @@ impl<E: Env> Writer<E> {
 
     fn write_vote(&mut self, payload: Bytes) -> io::Result<()> {
         let number = self.votes + 1;
-        let (log_id, sequence) = (self.log_id, self.end.sequence);
+        let log_id = self.log_id;
+        let sequence = self.end.sequence;
         let began = self.env.monotonic();
         self.shared.writes().begin(began);
         self.vote_file.write(&Vote {
@@ -229,6 +231,7 @@ impl<E: Env> Writer<E> {
             sequence,
             payload: payload.clone(),
         })?;
+
         let ended = self.env.monotonic();
         self.shared.writes().end(ended);
         self.votes = number;
@@ -244,6 +247,7 @@ impl<E: Env> Writer<E> {
         if self.shared.state().retired.is_some_and(is_retired) {
             return Ok(());
         }
+
         self.force_roll = true;
         self.flush()?;
         self.force_roll = false;
@@ -308,6 +312,7 @@ impl<E: Env> Writer<E> {
         };
         let began = self.env.monotonic();
         self.shared.writes().begin(began);
+
         let file = self.current_file(rolls, header.sequence)?;
         let segment = self
             .segment
@@ -317,6 +322,7 @@ impl<E: Env> Writer<E> {
         self.preallocate(&*file, start, header.group_len())?;
         file.write_all_at(&assemble(&header, &prefix, &group.body), start)?;
         file.sync_data()?;
+
         let ended = self.env.monotonic();
         self.shared.writes().end(ended);
 
@@ -331,6 +337,7 @@ impl<E: Env> Writer<E> {
         self.end.sequence = header.sequence;
         self.end.votes = header.votes;
         self.end.closed = group.changes.is_empty();
+
         let body_at = fits_u64(start).checked_add(fits(HEADER_LEN + prefix.len()));
         let body_at = body_at.expect("invariant: a segment is below 4 GiB");
         let changes = group
@@ -388,12 +395,14 @@ impl<E: Env> Writer<E> {
     /// Returns the records that precede the assembled ones: a new commit hint and, in a segment's
     /// first group, the floor and hint that must outlive the earlier segments.
     fn prefix(&mut self, rolls: bool, hint: Option<Bytes>) -> (Vec<u8>, u32) {
-        let (mut prefix, mut records) = (Vec::new(), 0);
+        let mut prefix = Vec::new();
+        let mut records = 0;
         if rolls {
             self.end.floor = self.end.floor.max(1);
             frame::put_record(&mut prefix, &Record::Floor(self.end.floor));
             records += 1;
         }
+
         let is_new = hint.is_some();
         self.committed = hint.or_else(|| self.committed.take());
         if let Some(hint) = self.committed.clone().filter(|_| is_new || rolls) {
@@ -411,6 +420,7 @@ impl<E: Env> Writer<E> {
         if let Some((_, file)) = self.segment.as_ref().filter(|_| !rolls) {
             return Ok(Arc::clone(file));
         }
+
         self.trim()?;
         let path = segment_path(&self.dir, sequence);
         let file = Arc::new(self.env.disk().open(&path, OpenMode::CreateNew)?);

@@ -198,6 +198,7 @@ impl SimDisk {
         if live.byte(inode, offset).is_none() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         for image in [live, durable] {
             for at in 0..len {
                 if let Some(byte) = image.byte(inode, offset + at) {
@@ -234,7 +235,8 @@ impl SimDisk {
     }
 
     fn opened(&self, state: &DiskState, inode: Inode, path: &str) -> SimFile {
-        let (disk, path) = (self.clone(), path.into());
+        let disk = self.clone();
+        let path = path.into();
         SimFile {
             disk,
             inode,
@@ -284,7 +286,8 @@ impl Disk for SimDisk {
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.state();
         let inode = state.live.present(from)?;
-        let (from, to) = (state.live.place(from)?, state.live.place(to)?);
+        let from = state.live.place(from)?;
+        let to = state.live.place(to)?;
         let mode = state.live.files.get(&inode).map(|file| file.mode);
         state.perform(Op::Rename {
             from,
@@ -305,6 +308,7 @@ impl Disk for SimDisk {
         let mut state = self.state();
         let top = state.live.dir(path)?;
         let mut open = vec![top];
+
         // As on a real disk, a crash in the middle leaves part of the tree.
         while let Some(dir) = open.pop() {
             for (name, inode) in state.live.dirs.get(&dir).cloned().unwrap_or_default() {
@@ -314,6 +318,7 @@ impl Disk for SimDisk {
                 state.perform(Op::Unlink { dir, name })?;
             }
         }
+
         if top != ROOT {
             let (dir, name) = state.live.place(path)?;
             state.perform(Op::Unlink { dir, name })?;
@@ -352,6 +357,7 @@ impl Disk for SimDisk {
         let Some(inode) = state.live.find(path)? else {
             return Ok(None);
         };
+
         Ok(Some(match state.live.files.get(&inode) {
             Some(file) => Stat {
                 len: length(file.bytes.len()),
@@ -395,7 +401,9 @@ impl Disk for SimDisk {
         if !state.locks.insert(path.to_owned()) {
             return Err(with_path(path, &io::ErrorKind::WouldBlock.into()));
         }
-        let (disk, path) = (self.clone(), path.to_owned());
+
+        let disk = self.clone();
+        let path = path.to_owned();
         Ok(SimLock {
             disk,
             path,
@@ -482,6 +490,7 @@ impl DiskFile for SimFile {
                 self.path
             )));
         }
+
         if let (Some(to), Some(from)) = (buf.get_mut(..read), held.get(..read)) {
             to.copy_from_slice(from);
         }
@@ -501,6 +510,7 @@ impl DiskFile for SimFile {
                 bytes,
             })?;
         }
+
         if fits < buf.len() {
             return Err(with_path(&self.path, &io::ErrorKind::StorageFull.into()));
         }

@@ -66,6 +66,7 @@ pub(crate) async fn every_crash<T: Debug + PartialEq>(
                 End::Crash(crash) => disk.crash(crash),
                 End::Killed => disk.kill(),
             }
+
             disk.record();
             let mut at = At {
                 step,
@@ -74,6 +75,7 @@ pub(crate) async fn every_crash<T: Debug + PartialEq>(
             };
             let result = check(&disk, &at).await;
             states += 1;
+
             let (count, of) = match at.end {
                 End::Killed => (step, pace.again_killed),
                 End::Crash(_) => (states, pace.again),
@@ -82,6 +84,7 @@ pub(crate) async fn every_crash<T: Debug + PartialEq>(
             let stride = recovery.len() / RECOVERY_STEPS_MAX + 1;
             let again = count.is_multiple_of(of) || pace.closely.contains(&step);
             let steps = if again { 0..recovery.len() } else { 0..0 };
+
             // After the last step, the recovered result must be durable.
             let end = (at.end == End::Killed || !steps.is_empty()).then_some(recovery.len());
             for inner in steps.step_by(stride).chain(end) {
@@ -123,6 +126,7 @@ fn crashes(pending: &[Pending], seed: usize, torn: usize) -> Vec<Crash> {
         let seed = u64::try_from(seed).unwrap_or(0) * 16;
         crashes.extend((seed..seed + 3).map(Crash::Seeded));
     }
+
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(u64::try_from(seed).unwrap_or(0));
     let writes: Vec<(usize, usize, usize)> = pending.iter().enumerate().filter_map(write).collect();
     for left in 0..torn.min(writes.len()) {
@@ -169,7 +173,8 @@ fn tears(offset: usize, len: usize) -> Vec<Tear> {
     let mut sectors = vec![first, first.midpoint(last), last];
     sectors.dedup();
     for sector in sectors {
-        let (start, end) = (border(sector), border(sector + 1));
+        let start = border(sector);
+        let end = border(sector + 1);
         let inside = start + (end - start) / 3;
         let bit = 1_u64.checked_shl(u32::try_from(sector - first).unwrap_or(64));
         let bit = bit.unwrap_or(0);

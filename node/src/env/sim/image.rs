@@ -137,7 +137,9 @@ impl Image {
         else {
             return;
         };
-        let (inode, offset) = (*inode, *offset);
+
+        let inode = *inode;
+        let offset = *offset;
         match tear {
             Tear::Garbage(kept) => {
                 self.write_part(inode, offset, bytes, 0, kept);

@@ -59,7 +59,8 @@ impl DiskState {
 
     /// Returns the state after the first `steps` steps of a history.
     pub(super) fn after(history: &History, steps: usize) -> Self {
-        let (durable, live) = (history.durable.clone(), history.live.clone());
+        let durable = history.durable.clone();
+        let live = history.live.clone();
         let mut state = Self::new(durable, live, history.pending.clone());
         for step in history.steps.iter().take(steps) {
             match step {
@@ -69,6 +70,7 @@ impl DiskState {
                 Step::SyncedFile(file) => state.settle(|op| op.touches_file(*file)),
             }
         }
+
         // Rebuild the state, so that the next inode accounts for those that the steps used.
         Self::new(state.durable, state.live, state.pending)
     }
@@ -155,6 +157,7 @@ impl DiskState {
             Some(left) => *left -= 1,
             None => {}
         }
+
         self.settle(chosen);
         if let Step::SyncedFile(file) = done
             && let Some(notified) = self.lost.get_mut(&file)

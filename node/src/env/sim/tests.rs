@@ -61,6 +61,7 @@ fn a_crash_keeps_the_selected_operations() {
     file.write_all_at(b"b", 1).unwrap();
     file.set_len(3).unwrap();
     assert_eq!(disk.pending().len(), 3);
+
     let subset = Crash::Subset(BTreeSet::from([1, 2]));
     assert_eq!(after(&disk, &Crash::DropAll).unwrap(), b"......");
     assert_eq!(after(&disk, &Crash::Prefix(1)).unwrap(), b"a.....");
@@ -88,11 +89,13 @@ fn a_torn_write_leaves_the_part_chosen() {
     );
     assert_eq!(runs(&torn(Tear::Tail(300))), [('.', 556), ('n', 724)]);
     assert_eq!(runs(&torn(Tear::Length)), [('.', 1024), ('\0', 256)]);
+
     // The write's sectors hold 256, 512 and 256 of its bytes.
     assert_eq!(
         runs(&torn(Tear::Sectors(0b101))),
         [('.', 256), ('n', 256), ('.', 512), ('n', 256)]
     );
+
     let garbage = torn(Tear::Garbage(300));
     assert_eq!(garbage.len(), 1024);
     assert!(
@@ -119,6 +122,7 @@ fn a_failed_sync_loses_data_that_stays_visible() {
     disk.fail_sync_after(0);
     assert!(file.sync_data().is_err());
     assert_eq!(disk.read("file").unwrap().unwrap(), b"new");
+
     // The process that saw the failure knows that the data is lost. After a successful retry or a
     // restart, it does not.
     assert!(!disk.has_unsynced("").unwrap());
@@ -142,6 +146,7 @@ fn injected_faults_affect_only_their_target() {
     assert_eq!(disk.read("file").unwrap().unwrap(), b"AbcDEFGH");
     assert_eq!(after(&disk, &Crash::DropAll).unwrap(), b"Abcdef");
     disk.damage_read("file", 4).unwrap();
+
     let mut buf = [0; 4];
     file.read_exact_at(&mut buf, 0).unwrap();
     assert!(file.read_at(&mut buf, 1).is_err());
@@ -155,6 +160,7 @@ fn the_history_reconstructs_the_disk_at_every_step() {
         file.write_all_at(byte, 0).unwrap();
         file.sync_data().unwrap();
     }
+
     let history = disk.history().unwrap();
     let kept = |steps, crash| after(&history.disk_after(steps), &crash).unwrap();
     assert_eq!(history.len(), 6);

@@ -43,7 +43,9 @@ fn shared() -> &'static Sample {
 impl Fixture {
     /// Writes the shared ledger, and evidence for a write and a hit in it.
     fn new() -> Self {
-        let (sample, write, hit) = (shared(), Seq(2), Seq(3));
+        let sample = shared();
+        let write = Seq(2);
+        let hit = Seq(3);
         let evidence = sample
             .evidence(TENANT, &fingerprint("what?").to_string(), &[write, hit])
             .value(OUTPUT)
@@ -152,6 +154,7 @@ fn evidence_is_verified_without_a_network() {
         "this test needs a network namespace, but creating one failed: {}",
         String::from_utf8_lossy(&namespace.stderr)
     );
+
     let ours = fs::read_link("/proc/self/ns/net").unwrap();
     let namespace = text(&namespace);
     assert_ne!(
@@ -159,12 +162,14 @@ fn evidence_is_verified_without_a_network() {
         ours.to_str(),
         "still in the test's network namespace"
     );
+
     let mut routes = namespace.lines().skip(1);
     let is_heading = |line: &str| line.starts_with("Iface");
     assert!(
         routes.all(is_heading),
         "the namespace has a route:\n{namespace}"
     );
+
     let subject = fingerprint("what?");
     let program = env!("CARGO_BIN_EXE_candor-audit");
     let verify = format!("{program} verify evidence.json --trust policy --subject {subject}");
@@ -193,6 +198,7 @@ fn valid_evidence_exits_0_and_the_details_name_keys_claims_and_tests() {
         "proved"
     );
     assert_eq!(report["tests"]["complete"]["verdict"], "not-proved");
+
     // A bare digest means a fingerprint.
     let bare = subject.strip_prefix("fingerprint:").unwrap();
     assert_eq!(fixture.verify(&["--subject", bare])["exit_code"], 0);
@@ -203,6 +209,7 @@ fn valid_evidence_exits_0_and_the_details_name_keys_claims_and_tests() {
         output.stderr.is_empty(),
         "progress must be shown only on a terminal"
     );
+
     let screen = text(&output);
     let keyset = hex::encode(fixture.sample.keys.key_set().id());
     for expected in [
@@ -230,6 +237,7 @@ fn changed_evidence_exits_1_and_names_the_entry() {
     let evidence = fs::read_to_string(&path).unwrap();
     fs::write(&path, evidence.replacen("text/plain", "text/plein", 1)).unwrap();
     assert_tampered(&fixture.verify(&[]), "entry-not-committed", 2);
+
     let screen = text(&fixture.run(&["verify", "evidence.json", "--trust", "policy"]));
     assert!(
         screen.starts_with("problem       entry 2: the entry does not match the checkpoint"),
@@ -316,6 +324,7 @@ fn conditions_that_are_not_met_exit_4() {
         assert_eq!(report["exit_code"], 4, "{report:#}");
         assert_eq!(first(&report).0, code);
     }
+
     let other = Sample::new("somebody else").policy().to_text();
     fs::write(fixture.path("policy"), other).unwrap();
     let report = fixture.verify(&[]);
@@ -323,6 +332,7 @@ fn conditions_that_are_not_met_exit_4() {
         (report["exit_code"].as_i64(), first(&report).0),
         (Some(4), "keyset-not-named")
     );
+
     let report = fixture.ledger(&[]);
     assert_eq!(
         (report["exit_code"].as_i64(), first(&report).0),
@@ -340,6 +350,7 @@ fn untrusted_text_cannot_imitate_a_verdict() {
     let verify = ["verify", "evidence.json", "--trust", "policy"];
     let outputs = [&[][..], &["--verbose"]].map(|more| fixture.run(&[&verify, more].concat()));
     assert!(outputs.iter().all(|it| it.status.code() == Some(1)));
+
     let screen = outputs.map(|output| text(&output)).concat();
     assert!(
         !screen
@@ -372,6 +383,7 @@ fn a_distrusted_algorithm_and_a_policy_without_quorum_are_reported() {
         screen.contains("one compromised machine could have made this"),
         "{screen}"
     );
+
     let screen = text(&fixture.run(&["policy", "--check", "policy"]));
     assert!(
         screen.contains("one compromised machine could make"),
@@ -393,6 +405,7 @@ fn a_policy_is_shown_and_exported_with_a_warning() {
         hex::encode(fixture.sample.keys.key_set().id())
     );
     assert_eq!(report["required_nodes"], 2);
+
     let export = fixture.run(&["policy", "--export-c2sp", "policy"]);
     assert_eq!(export.status.code(), Some(0));
     assert!(text(&export).contains("\nlog ") || text(&export).starts_with("log "));
@@ -413,6 +426,7 @@ fn an_untouched_ledger_exits_0_from_either_folder_and_since_an_older_checkpoint(
     for test in ["tamper_evident", "independently_verifiable", "complete"] {
         assert_eq!(report["tests"][test]["verdict"], "proved");
     }
+
     let report = fixture.json(&["ledger", "node/ledger", "--trust", "policy"]);
     assert_eq!(report["exit_code"], 0, "{report:#}");
     let screen = text(&fixture.run(&["ledger", "node", "--trust", "policy", "--verbose"]));
@@ -475,11 +489,13 @@ fn a_rolled_back_ledger_exits_1_with_since() {
     let fixture = Fixture::new();
     let newest = "node/ledger/checkpoints/0000000000000299";
     fs::copy(fixture.path(newest), fixture.path("kept")).unwrap();
+
     // A restored backup: truncated to size 5, but internally consistent.
     let mut older = Sample::empty("desk");
     for entry in fixture.sample.entries.iter().take(5) {
         older.push_entry(entry.clone());
     }
+
     older.notes = fixture
         .sample
         .notes
@@ -502,6 +518,7 @@ fn a_well_signed_ledger_with_a_hit_on_a_revoked_result_exits_1() {
     sample.seal();
     let fixture = Fixture::with(Box::leak(Box::new(sample)));
     assert_tampered(&fixture.ledger(&[]), "rule-broken", hit.0);
+
     let screen = text(&fixture.run(&["ledger", "node", "--trust", "policy"]));
     assert!(
         screen.contains("rule broken by the cluster at seq `4`"),
@@ -539,6 +556,7 @@ fn damaged_derived_files_exit_1_and_are_named() {
             "{report:#}"
         );
     }
+
     let fixture = Fixture::new();
     fs::remove_file(fixture.path("node/ledger/entries/000000000000.offsets")).unwrap();
     let report = fixture.ledger(&[]);
@@ -567,6 +585,7 @@ fn missing_checkpoints_are_reported_and_a_torn_tail_is_tolerated() {
     });
     let report = fixture.ledger(&[]);
     assert_eq!(report["exit_code"], 0, "{report:#}");
+
     let caveats = report["caveats"].to_string();
     assert!(caveats.contains("entry 299 is truncated"), "{caveats}");
 
@@ -587,6 +606,7 @@ fn completions_list_the_commands_and_are_valid_bash() {
     let mut bash = Command::new("bash");
     bash.args(["-n", "completions"])
         .current_dir(fixture.folder.path());
+
     // Not every machine has bash.
     if let Ok(read) = bash.output() {
         let output_text = String::from_utf8_lossy(&read.stderr).into_owned();
@@ -610,6 +630,7 @@ fn records_are_validated_up_to_the_first_tampered_entry() {
     assert_eq!(report["exit_code"], 0, "{report:#}");
     assert_eq!(seqs(&report["records"]["differ"]), differ);
     assert_eq!(seqs(&report["records"]["erased"]), [305]);
+
     let output_text = text(&fixture.run(&["ledger", "node", "--trust", "policy", "--verbose"]));
     for expected in [
         "286 records valid, 15 invalid, 1 not checked",
@@ -656,7 +677,8 @@ fn files_that_a_node_extends_during_the_audit_are_not_tampering() {
             audit.join().unwrap()
         })
     };
-    let (entries, leaves) = ("entries/000000000256.jsonl", "tree/00-000000000256");
+    let entries = "entries/000000000256.jsonl";
+    let leaves = "tree/00-000000000256";
     let running = audit(&[entries, "entries/000000000256.offsets", leaves]);
     assert_eq!(running["outcome"], "proved", "{running:#}");
     assert_tampered(&audit(&[leaves]), "derived-file-differs", 299);

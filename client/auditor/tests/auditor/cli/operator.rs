@@ -111,10 +111,8 @@ fn a_verdict_has_at_most_eight_lines_and_none_denies_another() {
     let policy = with_witnesses(&sample.pinned_policy());
     let files = Files::new(&sample, loan, &[], &[&head(&sample, &[("a", 0), ("c", 0)])]);
     for input in INPUTS {
-        let (short, long) = (
-            files.run(input, &policy, &[]),
-            files.run(input, &policy, &["-v"]),
-        );
+        let short = files.run(input, &policy, &[]);
+        let long = files.run(input, &policy, &["-v"]);
         assert!(
             short.lines().count() <= 8 && short.starts_with("question"),
             "{short}"
@@ -127,12 +125,14 @@ fn a_verdict_has_at_most_eight_lines_and_none_denies_another() {
                 "{text}"
             );
         }
+
         let failed = files.run(input, &Sample::new("other").policy(), &[]);
         assert!(
             failed.lines().count() <= 8 && failed.starts_with("problem"),
             "{failed}"
         );
     }
+
     let subject = sample.entries[3].subject.to_string();
     let stated = ["--subject", &subject, "--tenant", "acme"];
     for (flags, is_chosen) in [
@@ -170,6 +170,7 @@ fn the_operator_alone_cannot_make_a_witnessed_file_younger() {
     verdicts(&fresh, &[&head(&fresh, &[("a", 0), ("b", 0)])], PROVED);
     verdicts(&decided(-DAY), &[], (4, "time-ahead"));
     verdicts(&old, &[], too_old);
+
     // The old state is cosigned again.
     verdicts(&old, &[&head(&old, &[("a", DAY), ("b", DAY)])], too_old);
     // A new checkpoint is put on top of it, and one of the two witnesses helps.
@@ -184,6 +185,7 @@ fn a_clock_that_is_ahead_of_enough_witnesses_is_a_finding() {
     let mut sample = aged(0);
     let loan = decide(&mut sample, b"declined");
     let policy = with_witnesses(&sample.pinned_policy());
+
     // The head covers the entry, but not the checkpoint of the files.
     let heads = [(-DAY, -DAY), (-200, -200), (-DAY, 0)];
     let heads = heads.map(|(a, b)| head(&sample, &[("a", a), ("b", b)]));
@@ -205,6 +207,7 @@ fn backdating_is_a_finding_only_if_a_slow_anchor_cannot_explain_it() {
         let late = [("a", 30 * DAY), ("b", 30 * DAY)];
         let loan = decide(&mut sample, b"declined");
         let head = head(&sample, &late);
+
         // An honest ledger stores a late cosignature at a late time.
         sample.move_clock(if waits { 30 * DAY } else { 0 });
         let record = Object::from([("note", base64(head.as_bytes()).into())]);
@@ -218,6 +221,7 @@ fn backdating_is_a_finding_only_if_a_slow_anchor_cannot_explain_it() {
             let gap = &files.report(input, &policy, &[])["outside"]["clock_gap"];
             assert_eq!(gap["source"], "a, b", "{input:?}");
         }
+
         let text = files.run(INPUTS[0], &policy, &[]);
         assert!(
             text.contains("first outside time is 30 days later"),
@@ -254,6 +258,7 @@ fn a_second_ledger_with_the_same_keys_is_refused_under_a_pinned_genesis() {
         let warning = "the operator alone could have made this ledger";
         assert!(printed.contains(warning), "{printed}");
     }
+
     let pinned = genuine.pinned_policy();
     forgery.expect(&pinned, &[], [(1, "history-rewritten"); 3]);
     Files::new(&genuine, loan, &[], &[]).expect(&pinned, &[], [PROVED; 3]);
@@ -261,11 +266,13 @@ fn a_second_ledger_with_the_same_keys_is_refused_under_a_pinned_genesis() {
 
 #[test]
 fn a_fork_after_the_genesis_is_refused_by_witnesses_alone() {
-    let (mut genuine, mut fork) = (Sample::new("bank"), Sample::new("bank"));
+    let mut genuine = Sample::new("bank");
+    let mut fork = Sample::new("bank");
     let before = genuine.head(genuine.sealed(), &["a", "b"]);
     let loan = decide(&mut genuine, b"declined");
     decide(&mut fork, b"approved");
-    let (policy, size) = (with_witnesses(&genuine.policy()), genuine.sealed());
+    let policy = with_witnesses(&genuine.policy());
+    let size = genuine.sealed();
     let head = genuine.head(size, &["a", "c"]);
 
     let honest = Files::new(&genuine, loan, &[], &[&head]);
@@ -307,6 +314,7 @@ fn a_ledger_is_witnessed_by_the_heads_that_it_stores_except_for_its_newest_entri
         let record = Object::from([("note", note.into())]);
         sample.record_of(reserved::TENANT, "decision:head", reserved::HEAD, record);
     }
+
     sample.seal();
     let audit = |sample: &Sample, more: &[&str]| {
         Files::new(sample, loan, &[], &[]).report(INPUTS[2], &policy, more)
@@ -321,12 +329,14 @@ fn a_ledger_is_witnessed_by_the_heads_that_it_stores_except_for_its_newest_entri
         verdict(&audit(&sample, &["--max-unwitnessed", "1m"])),
         (4, "not-witnessed")
     );
+
     let report = audit(&sample, &["--max-unwitnessed", "5m"]);
     assert_eq!(verdict(&report), PROVED);
     assert_eq!(
         report["outside"]["summary"][0],
         "the entries below 6 are witnessed by a, b; the operator alone could have made the later ones"
     );
+
     // The log was silent for two minutes, and must seal every minute.
     let silences = report["outside"]["silences"].as_array().unwrap();
     assert_eq!(
@@ -338,10 +348,12 @@ fn a_ledger_is_witnessed_by_the_heads_that_it_stores_except_for_its_newest_entri
 
 #[test]
 fn a_saved_checkpoint_exposes_a_fork_in_evidence_and_exports() {
-    let (mut genuine, mut fork) = (Sample::new("bank"), Sample::new("bank"));
+    let mut genuine = Sample::new("bank");
+    let mut fork = Sample::new("bank");
     decide(&mut genuine, b"declined");
     decide(&mut fork, b"approved");
-    let (policy, saved) = (genuine.policy(), genuine.notes[&genuine.sealed().0].clone());
+    let policy = genuine.policy();
+    let saved = genuine.notes[&genuine.sealed().0].clone();
     let files = |sample: &mut Sample| {
         sample.seal();
         let loan = sample.write("loan-19", b"approved");
@@ -352,6 +364,7 @@ fn a_saved_checkpoint_exposes_a_fork_in_evidence_and_exports() {
     };
     let since = ["--since", "saved"];
     files(&mut genuine).0.expect(&policy, &since, [PROVED; 3]);
+
     let (forgery, loan) = files(&mut fork);
     let rewritten = (1, "history-rewritten");
     forgery.expect(&policy, &since, [rewritten; 3]);
@@ -371,6 +384,7 @@ fn the_first_policy_follows_two_rotations_and_retired_keys_are_refused() {
     files.write("saved", &sample.notes[&8]);
     files.expect(&first, &["--since", "saved"], [PROVED; 3]);
     files.expect(&with_witnesses(&first), &[], [PROVED; 3]);
+
     let unknown = (4, "keyset-not-named");
     // A policy that names only the current keys skips the receipts, but cannot replay the past.
     files.expect(&sample.policy(), &[], [PROVED, PROVED, unknown]);
@@ -387,6 +401,7 @@ fn the_first_policy_follows_two_rotations_and_retired_keys_are_refused() {
         &[],
         [unknown, unknown, (4, "not-witnessed")],
     );
+
     let lenient = files.report(
         INPUTS[2],
         &with_witnesses(&first),
@@ -399,7 +414,8 @@ fn the_first_policy_follows_two_rotations_and_retired_keys_are_refused() {
     decide(&mut late, b"declined");
     let loan = late.write("loan-19", b"approved");
     late.seal();
-    let (old, new) = (late.keys.key_set().id(), Sample::empty("second"));
+    let old = late.keys.key_set().id();
+    let new = Sample::empty("second");
     let retired = first
         .with_rotation(&old, TreeSize(5), new.keys.key_set())
         .unwrap();

@@ -132,7 +132,8 @@ fn a_forged_report_is_refused_although_its_text_fits_its_data() {
 fn a_genuine_report_on_something_else_is_refused() {
     let year = "--subject=period:2001-01-01..2001-12-31";
     let shorter = |data: &mut Value| data["scope"]["until"] = json!("2001-03-31");
-    let (period, person) = (stored("period"), stored("person"));
+    let period = stored("period");
+    let person = stored("person");
     assert_eq!(audit(&period, &[year, "--approver=service-a"]).0, 0);
     for (page, option, code) in [
         (

@@ -90,6 +90,7 @@ impl Node {
         {
             return Err(refused(ErrorCode::PermissionDenied));
         }
+
         if let Some(code) = state.broken {
             return Err(refused(code));
         }
@@ -202,6 +203,7 @@ fn the_audit_over_grpc_is_the_audit_of_the_folder() {
     let reader = ["--token-file", "token"];
     let (status, online, stderr) = fixture.audit(&url, &reader);
     assert_eq!(status, 0, "{online:#} {stderr}");
+
     let folder = fixture.assert_as_folder(&online);
     // Unsealed entries are out of scope, and a thinned checkpoint is not a finding.
     {
@@ -210,12 +212,14 @@ fn the_audit_over_grpc_is_the_audit_of_the_folder() {
         state.lines.push(last);
         state.notes.pop_first();
     }
+
     let (status, report, _) = fixture.audit(&url, &reader);
     assert_eq!(
         (status, &report["size"]),
         (0, &folder["size"]),
         "{report:#}"
     );
+
     // Without the right there is no verdict, and the error names the required right.
     for (more, code) in [
         (&["--token-file", "tenants"][..], "PERMISSION_DENIED"),
@@ -228,6 +232,7 @@ fn the_audit_over_grpc_is_the_audit_of_the_folder() {
             "{stderr}"
         );
     }
+
     state.lock().unwrap().broken = Some(ErrorCode::EntryNotFound);
     let (status, _, stderr) = fixture.audit(&url, &reader);
     assert!(
@@ -251,21 +256,25 @@ fn modified_omitted_truncated_and_stale_data_is_detected() {
         fixture.audit_tampered(changed, &[]),
         (1, "chain-broken".to_owned(), Some(20))
     );
+
     let omitted = |state: &mut NodeState| drop(state.lines.remove(20));
     assert_eq!(
         fixture.audit_tampered(omitted, &[]),
         (1, "entry-out-of-order".to_owned(), Some(20))
     );
+
     let swapped = |state: &mut NodeState| state.lines.swap(30, 31);
     assert_eq!(
         fixture.audit_tampered(swapped, &[]),
         (1, "entry-out-of-order".to_owned(), Some(30))
     );
+
     let cut = |state: &mut NodeState| state.lines.truncate(33);
     assert_eq!(
         fixture.audit_tampered(cut, &[]),
         (1, "entries-missing".to_owned(), Some(33))
     );
+
     // No later entry links to the last one, so only its checkpoint reveals the change.
     let last = |state: &mut NodeState| {
         let line = String::from_utf8(state.lines.pop().unwrap()).unwrap();
@@ -274,6 +283,7 @@ fn modified_omitted_truncated_and_stale_data_is_detected() {
             .push(line.replacen("\"nonce\":\"", "\"nonce\":\"A", 1).into());
     };
     assert_eq!(fixture.audit_tampered(last, &[]).0, 1);
+
     let forged = |size: u64| {
         move |state: &mut NodeState| {
             let note = state.notes.get_mut(&size).unwrap();
@@ -288,6 +298,7 @@ fn modified_omitted_truncated_and_stale_data_is_detected() {
             "{size}"
         );
     }
+
     // A checkpoint of another size replaces the requested one.
     let other = |state: &mut NodeState| {
         let newest = state.newest().clone();
@@ -297,17 +308,20 @@ fn modified_omitted_truncated_and_stale_data_is_detected() {
         fixture.audit_tampered(other, &[]).1,
         "checkpoint-without-seal"
     );
+
     // An old state of the log, complete and correctly signed.
     let stale = |state: &mut NodeState| {
         state.notes.retain(|size, _| *size == first);
         state.lines.truncate(usize::try_from(first).unwrap());
     };
     assert_eq!(fixture.audit_tampered(stale, &[]).0, 0);
+
     let since = format!("note-{sealed}");
     assert_eq!(
         fixture.audit_tampered(stale, &["--since", &since]).1,
         "rolled-back"
     );
+
     let (status, code, _) = fixture.audit_tampered(stale, &["--max-age", "1d"]);
     assert_eq!((status, &*code), (4, "too-old"));
     let no_note = |state: &mut NodeState| state.newest().clear();
@@ -339,9 +353,11 @@ fn no_flipped_bit_of_a_response_is_accepted() {
             let seq = number(0) % tampered.lines.len();
             (format!("entry {seq}"), &mut tampered.lines[seq])
         };
-        let (at, bit) = (number(2) % bytes.len(), number(4) % 8);
+        let at = number(2) % bytes.len();
+        let bit = number(4) % 8;
         bytes[at] ^= 1 << bit;
         *state.lock().unwrap() = tampered;
+
         let (status, report, _) = fixture.audit(&url, &["--token-file", "token"]);
         assert_ne!(status, 0, "{what}, byte {at}, bit {bit}: {report:#}");
         assert_ne!(report["outcome"], "proved");

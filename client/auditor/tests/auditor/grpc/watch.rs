@@ -54,7 +54,8 @@ fn head_key() -> HeadKey {
 
 impl Outsider {
     fn of(sample: &Sample) -> Self {
-        let (dir, keys) = (tempfile::tempdir().unwrap(), Value::Null);
+        let dir = tempfile::tempdir().unwrap();
+        let keys = Value::Null;
         let head = format!("head {}\n", head_key().verifier_key());
         let policy = sample.policy().with_lines(&head).unwrap();
         fs::write(dir.path().join("policy"), policy.to_text()).unwrap();
@@ -228,6 +229,7 @@ fn a_wrong_ledger_clock_is_reported_but_is_no_misbehaviour() {
     let next_day = behind.entries[0].time.as_seconds() + 86_400;
     note.signatures
         .push(key.cosign(&note.text, next_day).unwrap());
+
     let record = Object::from([("note", base64(note.encode().as_bytes()).into())]);
     behind.record_of(reserved::TENANT, "decision:head", reserved::HEAD, record);
     behind.seal();
@@ -244,7 +246,8 @@ fn a_wrong_ledger_clock_is_reported_but_is_no_misbehaviour() {
 
 #[test]
 fn the_checker_cosigns_only_what_it_replayed_and_nothing_after_a_fork() {
-    let (first, grown) = (history(&["a"]), history(&["a", "declined", "c"]));
+    let first = history(&["a"]);
+    let grown = history(&["a", "declined", "c"]);
     let outsider = Outsider::of(&first);
     let (url, node) = serve(NodeState::of(&first));
     let arguments = [&FOLLOW[..], &[&url]].concat();
@@ -291,6 +294,7 @@ fn the_checker_cosigns_only_what_it_replayed_and_nothing_after_a_fork() {
     *node.lock().unwrap() = NodeState::of(&grown);
     let watcher = outsider.start(&arguments);
     assert_eq!(watcher.post(&request(&grown, 8, 8)).0, 422);
+
     let alarm = format!("candor_watch_misbehaviour{{origin=\"{ORIGIN}\"}} 1");
     assert!(watcher.get("metrics").contains(&alarm));
 
@@ -306,7 +310,8 @@ fn the_checker_cosigns_only_what_it_replayed_and_nothing_after_a_fork() {
 
 #[test]
 fn a_head_or_an_older_checkpoint_of_another_history_is_a_fork() {
-    let (genuine, forged) = (history(&["declined", "b"]), history(&["approved"]));
+    let genuine = history(&["declined", "b"]);
+    let forged = history(&["approved"]);
     let outsider = Outsider::of(&genuine);
     outsider.assert_follows(&genuine);
     let (status, _) = outsider.once(NodeState::of(&history(&["declined"])));
@@ -327,7 +332,8 @@ fn a_head_or_an_older_checkpoint_of_another_history_is_a_fork() {
 
 #[test]
 fn entries_and_checkpoints_that_the_log_did_not_sign_change_nothing() {
-    let (genuine, mut forged) = (history(&["a", "declined"]), history(&["a", "approved"]));
+    let genuine = history(&["a", "declined"]);
+    let mut forged = history(&["a", "approved"]);
     let outsider = Outsider::of(&genuine);
     outsider.assert_follows(&history(&["a"]));
     let mut wrong_entries = NodeState::of(&genuine);
@@ -352,7 +358,8 @@ fn changed(output: &str, mut at_each_stage: impl FnMut(&Sample)) -> Sample {
     let mut sample = Sample::new("watch");
     for new in 4..=6 {
         let key = CosignerKey::generate(ORIGIN, NodeId(new), &mut bytes_from(&new.to_string()));
-        let (key, node) = (key.unwrap(), NodeId(new));
+        let key = key.unwrap();
+        let node = NodeId(new);
         let join = MemberChange::Join(Member {
             node,
             cosigner: key.public().key,
@@ -362,10 +369,12 @@ fn changed(output: &str, mut at_each_stage: impl FnMut(&Sample)) -> Sample {
             sample.push_by("operator", Subject::Ledger, Body::Member(change));
             sample.seal_by(&[new - 2, new - 1, new]);
         }
+
         if new > 4 {
             let next =
                 SigningKeys::generate(ORIGIN, &mut bytes_from(&format!("set {new}"))).unwrap();
-            let (keys, reason) = (LogKeys::of(next.key_set()), "scheduled".to_owned());
+            let keys = LogKeys::of(next.key_set());
+            let reason = "scheduled".to_owned();
             sample.push_by(
                 "operator",
                 Subject::Ledger,
@@ -377,6 +386,7 @@ fn changed(output: &str, mut at_each_stage: impl FnMut(&Sample)) -> Sample {
             at_each_stage(&sample);
         }
     }
+
     sample.write("last", output.as_bytes());
     sample.seal_by(&[5, 6]);
     sample
@@ -408,12 +418,14 @@ fn a_recovery_is_followed_only_under_a_policy_that_names_the_new_members() {
         sample.push_by("recovery", Subject::Ledger, Body::Member(change));
     };
     let join = |sample: &mut Sample, id: u64| {
-        let (node, mut random) = (NodeId(id), bytes_from(&id.to_string()));
+        let node = NodeId(id);
+        let mut random = bytes_from(&id.to_string());
         let key = CosignerKey::generate(ORIGIN, node, &mut random).unwrap();
         let cosigner = key.public().key;
         sample.cosigners.push(key);
         MemberChange::Join(Member { node, cosigner })
     };
+
     // A stored change from before the loss must not overrule the new policy.
     let fourth = join(&mut sample, 4);
     change(&mut sample, fourth);
@@ -428,6 +440,7 @@ fn a_recovery_is_followed_only_under_a_policy_that_names_the_new_members() {
     for lost in 2..=4 {
         change(&mut sample, MemberChange::Leave(NodeId(lost)));
     }
+
     sample.seal_by(&[5]);
     assert_eq!(outsider.once(NodeState::of(&sample)).0, 4);
 
@@ -438,13 +451,15 @@ fn a_recovery_is_followed_only_under_a_policy_that_names_the_new_members() {
         fs::write(outsider.dir.path().join("policy"), text).unwrap();
         outsider.assert_follows(&sample);
     }
+
     sample.write("forged", b"signed by the lost nodes");
     sample.seal_by(&[1, 2, 3, 4]);
     assert_eq!(outsider.once(NodeState::of(&sample)).0, 4);
 }
 
 fn digest(operation: Operation) -> [u8; 32] {
-    let (tenant, actor) = (TENANT.to_owned(), "alice".to_owned());
+    let tenant = TENANT.to_owned();
+    let actor = "alice".to_owned();
     let request = Request {
         tenant,
         actor,
@@ -537,8 +552,10 @@ fn the_saved_state_knows_which_of_a_tenants_keys_are_retired() {
     };
     let id = |field| Object::from([(field, "0000000a".into())]);
     let check = format!("hmac-sha3-256:{}", "ab".repeat(32));
-    let (register, key) = ("candor.tenant", id("key").with("check", Some(check.into())));
+    let register = "candor.tenant";
+    let key = id("key").with("check", Some(check.into()));
     add(&mut sample, register, register, key);
+
     let outsider = Outsider::of(&sample);
     outsider.assert_follows(&sample);
     add(&mut sample, "1", "note", id("candor_key"));
@@ -559,6 +576,7 @@ fn a_broken_rule_is_named_with_its_entry_and_a_full_audit_confirms_it() {
                 Body::Rules(RulesChange { rules }),
             );
         }
+
         record(&mut sample, "decision", "none");
         record(&mut sample, "hold", "set");
         record(&mut sample, "hold", last_action);
@@ -571,6 +589,7 @@ fn a_broken_rule_is_named_with_its_entry_and_a_full_audit_confirms_it() {
     };
     let (outsider, lifted, _) = held("lift");
     outsider.assert_follows(&lifted);
+
     let (outsider, broken, seq) = held("set");
     outsider.assert_accuses(&broken, "under a legal hold");
     let signed = format!("the log signed entry {seq};");
@@ -586,6 +605,7 @@ fn a_broken_rule_is_named_with_its_entry_and_a_full_audit_confirms_it() {
         "note",
     ];
     outsider.run(&save);
+
     let url = serve(NodeState::of(&broken)).0;
     let audit = [
         "ledger",
@@ -615,6 +635,7 @@ fn an_index_that_omits_a_record_is_named() {
         let mut run = PlainRun::of(&sample, Seq(0));
         run.leaves
             .retain(|leaf| Some(leaf.seq()) != omitted.map(|at: usize| records[at]));
+
         let fields = run.run(&sample).to_record();
         let seq = indexed::record_run(&mut sample, fields);
         sample.seal();
@@ -627,7 +648,8 @@ fn an_index_that_omits_a_record_is_named() {
 
 #[test]
 fn other_logs_are_witnessed_as_the_protocol_specifies() {
-    let (log, fork) = (history(&["a", "b", "c"]), history(&["x", "b", "c"]));
+    let log = history(&["a", "b", "c"]);
+    let fork = history(&["x", "b", "c"]);
     let outsider = Outsider::of(&log);
     let key = head_key().verifier_key().to_string();
     let list = format!("\u{feff}# A list\r\nlogs/v0\r\n\r\nvkey {key}\r\nqpd 24\r\ncontact me\r\n");
@@ -639,6 +661,7 @@ fn other_logs_are_witnessed_as_the_protocol_specifies() {
         (status, outsider.signers(&head(&log, 3), &lines)),
         (200, vec!["witness"])
     );
+
     let latest = format!("{}/checkpoint", origin_hash());
     assert_eq!(watcher.get(&latest), head(&log, 3).encode() + &lines);
 
@@ -666,6 +689,7 @@ fn other_logs_are_witnessed_as_the_protocol_specifies() {
     ] {
         assert_eq!(watcher.post(&body).0, status, "{body}");
     }
+
     assert!(
         fs::metadata(outsider.proof()).is_err(),
         "a wrong path proves nothing"
@@ -679,6 +703,7 @@ fn other_logs_are_witnessed_as_the_protocol_specifies() {
             .0,
         1
     );
+
     let stranger = stranger.verifier_key().to_string();
     assert_eq!(
         outsider

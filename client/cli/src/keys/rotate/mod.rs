@@ -66,6 +66,7 @@ pub(super) fn run(args: &RotateArgs, output: Output) -> anyhow::Result<ExitCode>
     if !(1..=REASON_LEN_MAX).contains(&args.reason.len()) {
         return Err(Usage(format!("`--reason` must have 1 to {REASON_LEN_MAX} bytes")).into());
     }
+
     let cluster = args.cluster.clone().resolve()?;
     session::block_on(async {
         let rotation = prepare(args, &cluster).await?;
@@ -106,6 +107,7 @@ async fn prepare<'a>(args: &'a RotateArgs, cluster: &'a Cluster) -> anyhow::Resu
             "`--current` and `--next` have the same keys: name a new file for `--next`"
         );
     }
+
     if !next.as_ref().is_some_and(|next| is_named(&view, next)) {
         require_in_force(args, current.as_ref(), &view)?;
     }
@@ -113,8 +115,10 @@ async fn prepare<'a>(args: &'a RotateArgs, cluster: &'a Cluster) -> anyhow::Resu
         Some(next) => next,
         None => files::create(&args.next, &view.origin, passphrase, &wrapping)?,
     };
+
     // Checked here too, so that the secret keys of another log are not sent to this one.
-    let (path, origin) = (args.next.display(), next.key_set().origin());
+    let path = args.next.display();
+    let origin = next.key_set().origin();
     ensure!(
         origin == view.origin,
         "`{path}` has keys for the log `{origin}`, but this log is `{}`",
@@ -138,7 +142,9 @@ fn require_in_force(
         let error = "a new rotation requires `--current`, the file with the log keys in force";
         return Err(Usage(error.to_owned()).into());
     };
-    let (id, newest) = (current.key_set().id(), view.keysets.last());
+
+    let id = current.key_set().id();
+    let newest = view.keysets.last();
     let in_force = &newest.context("the node reported no key set")?.keyset_id;
     ensure!(
         *in_force == id[..],
@@ -185,6 +191,7 @@ fn report(
     let mut nodes: Vec<_> = members.iter().map(state).chain(skipped).collect();
     nodes.sort_unstable();
     nodes.dedup();
+
     let (keyset, RotateKeysResponse { seq, handover_size }) = (TaggedDigest::sha3(next), rotated);
     let states = nodes.iter();
     let states = states.map(|(node, (state, _))| json!({ "node_id": node, "state": state }));

@@ -83,7 +83,8 @@ pub(super) async fn survey(cluster: &Cluster, skipped: &[u64]) -> anyhow::Result
     let asked = nodes.filter(|node| !skipped.contains(&node.node_id));
     let asked = asked.map(async |node| {
         let keys = quick.to(&node.client_address)?.keys().await;
-        let (id, address) = (node.node_id, &node.client_address);
+        let id = node.node_id;
+        let address = &node.client_address;
         ensure!(
             keys.as_ref().ok().is_none_or(|keys| keys.node_id == id),
             "a different node is running at `{address}`, the address of node {id}"
@@ -156,6 +157,7 @@ impl Rotation<'_> {
         });
         let installed = join_all(installations).await;
         installed.into_iter().collect::<anyhow::Result<()>>()?;
+
         let quick = with_timeout(self.cluster, LEADER_TIMEOUT);
         let leader = quick.leader().await;
         let leader = leader.map_err(|error| NotYet(error.to_string()))?;
@@ -203,7 +205,8 @@ impl Rotation<'_> {
 
     /// Waits until the members that respond have deleted the retired keys. Returns their last views.
     pub(super) async fn wait_for_deletion(&self) -> anyhow::Result<Vec<Member>> {
-        let (deadline, next) = (Instant::now() + DELETION_TIMEOUT, self.next.key_set().id());
+        let deadline = Instant::now() + DELETION_TIMEOUT;
+        let next = self.next.key_set().id();
         loop {
             let survey = async || survey(self.cluster, self.skipped).await;
             let members = retry(deadline, survey).await?;

@@ -77,6 +77,7 @@ fn read(inputs: &[Input], sender: &mpsc::Sender<Batch>) -> anyhow::Result<()> {
     for (file, input) in inputs.iter().enumerate() {
         input.each_row(|row, mapped| batcher.add_row(file, row, mapped))?;
     }
+
     let _ = batcher.add_events();
     let _ = batcher.send();
     Ok(())
@@ -105,6 +106,7 @@ impl Batcher<'_> {
                 self.add(record, origin)?;
             }
         }
+
         if self.events.records.len() >= MODEL_EVENTS_MAX || self.events.bytes >= 8 * BATCH_BYTES {
             self.add_events()?;
         }

@@ -110,6 +110,7 @@ impl Checker {
         if self.withheld == Some(origin.position) {
             return Fate::Withheld;
         }
+
         let Choices { on_change, merge } = self.choices;
         if !merge && let Some(conflict) = self.ledger.conflict(record, file) {
             self.withheld = Some(origin.position);
@@ -140,7 +141,9 @@ impl Checker {
         let Some((input, row)) = input.zip(origin.row.as_ref()) else {
             return false;
         };
-        let (separator, released) = (input.layout.separator, self.as_released(origin));
+
+        let separator = input.layout.separator;
+        let released = self.as_released(origin);
         let mut spellings = [record].into_iter().chain(&released);
         released.iter().any(|it| self.ledger.find(it, file).0)
             || spellings.any(|record| {
@@ -166,7 +169,8 @@ fn describe_conflict(record: &NewRecord, conflict: &RowConflict) -> String {
         || "another person".to_owned(),
         |model| format!("the model `{model}`"),
     );
-    let (subject, place) = (&record.subject, place_of(conflict.entry));
+    let subject = &record.subject;
+    let place = place_of(conflict.entry);
     format!("`{subject}` has {other} in {place}")
 }
 
@@ -176,7 +180,8 @@ fn describe_change(record: &NewRecord, change: &RowChange) -> String {
     } else {
         format!("`{}`", change.fields.join("`, `"))
     };
-    let (subject, place) = (&record.subject, place_of(change.entry));
+    let subject = &record.subject;
+    let place = place_of(change.entry);
     format!("`{subject}` is not added again: it differs from {place} in {what}")
 }
 

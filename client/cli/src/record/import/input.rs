@@ -35,7 +35,8 @@ impl Input {
         let (reader, is_copy) = open(path)?;
         let header_finder = Mapper::new(mapping).map_err(|error| anyhow!(error))?;
         let mut mapper = Mapper::for_import(mapping).map_err(|error| anyhow!(error))?;
-        let (mut rows, mut layout) = (0, Layout::default());
+        let mut rows = 0;
+        let mut layout = Layout::default();
         reader.read(&header_finder, &mut |row, detected| {
             rows += 1;
             layout = detected;
@@ -50,6 +51,7 @@ impl Input {
         if layout.separator.is_some_and(|separator| separator != b',') {
             mapper.expect_either_decimal_mark();
         }
+
         if rows > 0 {
             mapper.check().map_err(|error| anyhow!(error))?;
         }
@@ -80,7 +82,8 @@ impl Input {
         let mut number = 0;
         let read = reader.read(&self.mapper, &mut |row, _| {
             number += 1;
-            let (columns, as_typed) = (row.columns.clone(), row.as_typed.as_ref());
+            let columns = row.columns.clone();
+            let as_typed = row.as_typed.as_ref();
             let mapped = columns.and_then(|it| self.mapper.map_numbered(it, as_typed, number));
             visit(row, mapped)
         });
@@ -132,6 +135,7 @@ fn parquet_to_json(file: File) -> anyhow::Result<File> {
             .take()
             .context("no output from `candor-console`")?,
     );
+
     // A copy that is too large has closed the pipe, and has the better error.
     if !child.wait()?.success() && copy.is_ok() {
         bail!("it is not a valid Parquet file");

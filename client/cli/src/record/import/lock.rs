@@ -104,6 +104,7 @@ impl ImportLock {
             drop(stop);
             let _ = task.await;
         }
+
         match self
             .holder
             .set(Duration::from_millis(1), WaitFor::Sealed)
@@ -134,6 +135,7 @@ impl Holder {
             if is_waiting && !was_waiting {
                 eprintln!("waiting for another import of this tenant to finish");
             }
+
             let is_held = matches!(&*status.borrow(), Ok(Some(lease)) if lease.is_usable());
             if renewed.is_ok() || !is_held {
                 drop(status.send_replace(renewed));

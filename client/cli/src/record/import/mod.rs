@@ -66,11 +66,13 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
                        `--id-prefix` of its own";
         return Err(Usage(problem.to_owned()).into());
     }
+
     // A broken file is found before anything becomes permanent.
     let inputs = Input::scan_all(&args.files, &mapping)?;
     if let Some(path) = &args.save_mapping {
         write_file(path, mapping.to_toml().as_bytes())?;
     }
+
     session::block_on(async {
         if args.dry_run {
             return preview::run(&inputs, &mapping, &args.connection, output);

@@ -32,7 +32,8 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let (mut batches, reader) = batch::start(inputs);
     let progress = output::progress_bar(summary.rows, "rows checked");
-    let (mut files, none_added) = (BTreeMap::<usize, Findings>::new(), BTreeMap::new());
+    let mut files = BTreeMap::<usize, Findings>::new();
+    let none_added = BTreeMap::new();
     while let Some(mut batch) = batches.recv().await {
         summary.note(std::mem::take(&mut batch.tally.notes));
         let fates = loop {
@@ -48,6 +49,7 @@ pub(super) async fn run(
         }
         progress.inc(batch.tally.rows);
     }
+
     progress.finish_and_clear();
     reader.await??;
     for (file, input) in inputs.iter().enumerate() {
@@ -89,6 +91,7 @@ impl Findings {
             summary.describe_line(*position),
             escaped(&conflict.problem)
         );
+
         // One prefix for both rows would not keep them apart.
         let apart = match (conflict.is_with_ledger, files) {
             (false, 1) => "--generate-ids --id-prefix PREFIX",

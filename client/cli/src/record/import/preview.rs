@@ -78,6 +78,7 @@ pub(super) fn run(
             ControlFlow::Continue(())
         })?;
     }
+
     let fields = json!({ "dry_run": true, "valid": summary.added, "columns": preview.to_json() });
     let head = format!(
         "dry run: {} rows, {} valid records",
@@ -191,6 +192,7 @@ impl Preview {
             ];
             table.add_row(cells.map(|cell| escaped(cell).to_string()));
         }
+
         let mut text = Lines::default();
         if !self.samples.is_empty() {
             text.push(table.trim_fmt());

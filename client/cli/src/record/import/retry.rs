@@ -81,9 +81,11 @@ mod tests {
         let down = Error::Unavailable {
             last: String::new(),
         };
-        let (mut retries, start) = (Retries::new(), Instant::now());
+        let mut retries = Retries::new();
+        let start = Instant::now();
         assert_eq!(retries.reason_to_wait(&down, start), None);
         retries.note_progress();
+
         let mut waits = |error: &Error, minutes| {
             let now = start + Duration::from_mins(minutes);
             retries.reason_to_wait(error, now).is_some()

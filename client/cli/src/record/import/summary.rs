@@ -195,6 +195,7 @@ impl Summary {
                 "{count} added without contents, because an erasure covers them"
             ));
         }
+
         if self.changed.count > 0 && self.rejects_changes {
             tail.push(CHANGE_OPTIONS.to_owned());
         }
@@ -203,6 +204,7 @@ impl Summary {
                 "entries {first} to {last}; `candor record retract` undoes an import"
             ));
         }
+
         self.print_with(
             output,
             fields,
@@ -235,6 +237,7 @@ impl Summary {
         if let Some(fields) = fields.as_object_mut() {
             fields.extend(common.map(|(name, value)| (name.to_owned(), value)));
         }
+
         output.print(fields, || {
             if self.has_questions() {
                 self.write_questions(&mut text);
@@ -243,6 +246,7 @@ impl Summary {
             }
             text.into_text()
         })?;
+
         // A filter that excludes every row is probably a mistake, such as the wrong preset.
         let is_complete = self.rejected.count == 0
             && (self.changed.count == 0 || !self.rejects_changes)
@@ -258,12 +262,14 @@ impl Summary {
     fn write_questions(&self, text: &mut Lines) {
         for (file, question) in self.questions.iter().take(PRINTED_MAX) {
             let name = self.name_of(*file).map(|name| format!("{name}: "));
-            let (name, problem) = (name.unwrap_or_default(), &question.problem);
+            let name = name.unwrap_or_default();
+            let problem = &question.problem;
             text.push(format_args!("{name}{problem}; pass one of"));
             for option in &question.options {
                 text.push(format_args!("    {option}"));
             }
         }
+
         if self.questions.len() > PRINTED_MAX {
             text.push(MORE);
         }
@@ -280,6 +286,7 @@ impl Summary {
                 text.push(MORE);
             }
         }
+
         let count = |rows, what| match rows {
             0 => String::new(),
             rows => format!(", {} {what}", Count(rows)),

@@ -67,7 +67,8 @@ pub(super) async fn run(
     inputs: Arc<[Input]>,
     choices: Choices,
 ) -> anyhow::Result<Summary> {
-    let (mut lock, mut retries) = (ImportLock::start(client), Retries::new());
+    let mut lock = ImportLock::start(client);
+    let mut retries = Retries::new();
     let mut summary = Summary::new(&inputs);
     summary.rejects_changes = choices.on_change == OnChange::Reject;
     let version = loop {
@@ -78,6 +79,7 @@ pub(super) async fn run(
     };
     retries.note_progress();
     summary.restart_clock();
+
     let mut checker = Checker::new(client, &inputs, choices);
     let outcome = preflight::run(&inputs, &mut checker, &mut retries, &mut summary).await;
     if outcome.is_err() || summary.has_questions() {
@@ -85,6 +87,7 @@ pub(super) async fn run(
         let _ = lock.release().await;
         return outcome.map(|()| summary);
     }
+
     let (unread, reader) = batch::start(&inputs);
     let upload = Upload {
         client,
@@ -111,6 +114,7 @@ impl Upload<'_> {
             let _ = self.lock.release().await;
             return Err(self.stopped(error));
         }
+
         while let Err(error) = self.lock.release().await {
             let paused = self.retries.pause(error).await;
             paused.context("the records are committed, but not sealed yet")?;
@@ -175,6 +179,7 @@ impl Upload<'_> {
         if let Some((_, batch)) = self.postponed.pop_first() {
             return Some(batch);
         }
+
         let mut batch = self.unread.recv().await?;
         let tally = mem::take(&mut batch.tally);
         self.progress.inc(tally.rows);
@@ -197,6 +202,7 @@ impl Upload<'_> {
             // It is about to forget the records in flight, so they must be in the ledger first.
             self.finish(write.take()).await?;
         }
+
         let fates = checker.check(batch, &self.summary.first_entries).await?;
         let all = mem::replace(batch, Batch::numbered(batch.number));
         for ((record, origin), fate) in all.records.into_iter().zip(all.origins).zip(fates) {
@@ -218,6 +224,7 @@ impl Upload<'_> {
             }
             self.retries.note_progress();
         }
+
         let redacted = checker.ledger.redact(&mut batch.records).await?;
         for (origin, is_redacted) in batch.origins.iter_mut().zip(redacted) {
             origin.is_redacted |= is_redacted;
@@ -247,10 +254,12 @@ impl Upload<'_> {
         let Some(write) = write else {
             return Ok(());
         };
+
         let done = write.task.await;
         let (records, outcomes) = done.expect("invariant: a write is not cancelled");
-        let (mut failed, mut first_error, mut is_open) =
-            (Batch::numbered(write.batch.number), None, false);
+        let mut failed = Batch::numbered(write.batch.number);
+        let mut first_error = None;
+        let mut is_open = false;
         let sent = records.into_iter().zip(write.batch.origins);
         for ((record, mut origin), outcome) in sent.zip(outcomes) {
             match outcome {
@@ -270,6 +279,7 @@ impl Upload<'_> {
             }
             self.retries.note_progress();
         }
+
         if is_open {
             // Until then a lost request can still arrive, and no search would have seen it.
             tokio::time::sleep_until(write.lease.over_by).await;

@@ -13,7 +13,8 @@ async fn a_narrow_token_reads_nothing_beyond_its_rights_or_its_period() {
     let late = shell.decide("reopened", "client.toml");
     let writer = cluster.client("service-a").unwrap();
     let time = async |seq| writer.entry(Seq(seq)).await.unwrap().entry.time;
-    let (from, to) = (time(within).await, time(reopened).await);
+    let from = time(within).await;
+    let to = time(reopened).await;
     shell.token("bot", "--rights gateway");
     shell.token("clerk", "--rights entries");
     shell.token(
@@ -31,6 +32,7 @@ async fn a_narrow_token_reads_nothing_beyond_its_rights_or_its_period() {
             "PERMISSION_DENIED",
         );
     }
+
     shell.run("record show early --config clerk/client.toml");
     shell.run("export --out entries --config clerk/client.toml");
     shell.refused(
@@ -58,6 +60,7 @@ async fn a_narrow_token_reads_nothing_beyond_its_rights_or_its_period() {
                 "{found}"
             );
         }
+
         for id in ["early", "reopened"] {
             shell.refused(
                 &format!("record show {id} --config {config}"),
@@ -65,6 +68,7 @@ async fn a_narrow_token_reads_nothing_beyond_its_rights_or_its_period() {
             );
         }
     }
+
     check_reads_by_position(&shell, [early, within, late]).await;
 
     let export = "export --out period --config examiner/client.toml";
@@ -91,6 +95,7 @@ async fn check_reads_by_position(shell: &Shell, [early, within, late]: [u64; 3])
         let content = examiner.read_content(seq, "prompt").await;
         assert_eq!(content.unwrap_err().code(), "ENTRY_NOT_FOUND");
     }
+
     assert_eq!(
         examiner.resolve("01234567").await.unwrap_err().code(),
         "PERMISSION_DENIED"
@@ -106,6 +111,7 @@ async fn check_reads_by_position(shell: &Shell, [early, within, late]: [u64; 3])
             "{seq}"
         );
     }
+
     let followed = Follower::new(examiner).latest(TreeSize(0), drop).await;
     assert!(
         followed

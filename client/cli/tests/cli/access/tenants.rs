@@ -52,6 +52,7 @@ async fn a_full_tenant_adds_nothing_but_can_erase_and_a_removed_one_keeps_only_w
     shell.run(&format!(
         "erase erased --reason gdpr-17 --approver dpo --config {GLOBEX}"
     ));
+
     // The console records this before it erases by a retention rule.
     shell.run(&format!(
         "record add retention --kind removal --field approver=dpo --field entries=1 --config {GLOBEX}"
@@ -96,7 +97,9 @@ fn check_removal(cluster: &Cluster, shell: &Shell, held: u64) {
     shell.run(&remove("second"));
     shell.run("audit export second --trust policy --tenant globex");
     assert!(!shell.read("second/entries.jsonl").contains("neighbour"));
-    let (mut stored, mut erased) = (BTreeSet::new(), BTreeSet::new());
+
+    let mut stored = BTreeSet::new();
+    let mut erased = BTreeSet::new();
     for (_, entry) in own_entries(shell, "second") {
         stored.extend(contents_of(&entry).iter().map(|it| it.digest));
         match entry.body {
@@ -105,6 +108,7 @@ fn check_removal(cluster: &Cluster, shell: &Shell, held: u64) {
             _ => {}
         }
     }
+
     assert!(stored.len() >= 5 && stored == erased);
     assert_eq!(
         shell.admin("token list --tenant globex")["tokens"],

@@ -25,6 +25,7 @@ async fn tokens_and_quotas_reach_every_node_and_come_back_from_the_ledger_alone(
             "tenant quota initech {node}GiB --config {admin} --token-file root.token"
         ));
     }
+
     let used = shell.admin("tenant usage initech")["used_bytes"].clone();
     let backup = shell
         .read("client.toml")
@@ -45,6 +46,7 @@ async fn tokens_and_quotas_reach_every_node_and_come_back_from_the_ledger_alone(
         "token whoami --config client.toml --token-file service-b.token",
         "revoked",
     );
+
     let verdicts = [
         ("app", "initech"),
         ("old", "expired at"),
@@ -63,6 +65,7 @@ async fn tokens_and_quotas_reach_every_node_and_come_back_from_the_ledger_alone(
     for node in 1..=3 {
         check(&cluster, node);
     }
+
     check_newcomer(&mut cluster, &shell).await;
     cluster.settle().await.unwrap();
     cluster.stop_all().await.unwrap();
@@ -80,6 +83,7 @@ async fn tokens_and_quotas_reach_every_node_and_come_back_from_the_ledger_alone(
     cluster.start(node).await.unwrap();
     shell.until(&format!("health --config node-{node}.toml"), "ready\n");
     check(&cluster, node);
+
     let late = shell.at_node(&cluster, "late/client.toml", node);
     shell.refused(&format!("token whoami --config {late}"), "unknown token");
     let admin = shell.at_node(&cluster, "client.toml", node);
@@ -115,6 +119,7 @@ async fn a_refused_command_grants_nothing_and_leaves_no_file() {
         shell.refused(&format!("{create} {flags}"), expected);
         assert!(!shell.0.join("app").exists(), "{flags}");
     }
+
     for (command, expected) in [
         ("token create --actor a --out node-1", "cannot create"),
         ("token revoke 0123456789abcdef", "no token has the ID"),
@@ -137,6 +142,7 @@ async fn a_refused_command_grants_nothing_and_leaves_no_file() {
     ] {
         shell.refused(&format!("{command} {ADMIN}"), expected);
     }
+
     shell.refused(
         "token create --actor a --config client.toml",
         "the right `admin`",

@@ -70,7 +70,8 @@ async fn cluster_after_two_runs() -> Cluster {
 #[tokio::test(flavor = "multi_thread")]
 async fn any_damaged_file_is_named_by_a_verification_and_repaired_by_the_next_run() {
     let cluster = cluster_after_two_runs().await;
-    let (root, mut rng) = (cluster.root(), StdRng::seed_from_u64(56));
+    let root = cluster.root();
+    let mut rng = StdRng::seed_from_u64(56);
     let mut paths = files(&root.join("before"));
     paths.sort();
     assert!(paths.len() >= 12, "{paths:?}");
@@ -78,12 +79,14 @@ async fn any_damaged_file_is_named_by_a_verification_and_repaired_by_the_next_ru
         reset(root, "before");
         let name = Path::new("copy").join(path.strip_prefix(root.join("before")).unwrap());
         let mut bytes = fs::read(path).unwrap();
-        let (at, kind) = (rng.random_range(0..bytes.len()), rng.random_range(0..3));
+        let at = rng.random_range(0..bytes.len());
+        let kind = rng.random_range(0..3);
         if kind == 0 {
             bytes.truncate(at);
         } else {
             bytes[at] ^= 1;
         }
+
         match kind {
             2 => fs::remove_file(root.join(&name)).unwrap(),
             _ => fs::write(root.join(&name), bytes).unwrap(),
@@ -91,6 +94,7 @@ async fn any_damaged_file_is_named_by_a_verification_and_repaired_by_the_next_ru
         let name = format!("`{}`", name.display());
         let case = format!("{name}, damage {kind} at {at}");
         assert!(refused(root, VERIFY).contains(&name), "{case}");
+
         let text = check_next_run(root, 6, &case);
         assert!(text.contains(&format!("repaired: {name}")), "{text}");
         run(root, VERIFY);
@@ -128,6 +132,7 @@ async fn an_older_generation_is_restored_without_what_was_erased_since() {
     fs::write(abandoned.join("lock"), "").unwrap();
     run(root, &format!("{CREATE} --rehearse-every 1d --scratch ."));
     assert!(!abandoned.exists());
+
     let newest = restore(root, "");
     let restored = |seed| is_on_disk(&root.join("restored/values"), &output(seed));
     assert!(restore(root, " --generation 1") < newest);
@@ -149,6 +154,7 @@ async fn an_older_generation_is_restored_without_what_was_erased_since() {
     let list = run(root, "backup list copy --output json");
     let list: serde_json::Value = serde_json::from_str(&list).unwrap();
     let kept = list["generations"].as_array().unwrap().iter();
+
     // One more may be kept as the last of a day that ended meanwhile.
     let kept: Vec<_> = kept.map(|it| it["generation"].as_u64().unwrap()).collect();
     assert!(kept.ends_with(&[3, 4]) && kept.len() < 4, "{list}");
@@ -159,19 +165,24 @@ async fn an_older_generation_is_restored_without_what_was_erased_since() {
 async fn what_cannot_be_repaired_fails_the_run_and_is_named() {
     let sections = "[values]\nremove_expired_after_s = 1\n[sealing]\nmax_silence_ms = 1000\n";
     let cluster = start(1, sections).await;
-    let (root, client) = (cluster.root(), cluster.client("service-a").unwrap());
-    let (brief, text) = (fields(0), output(0));
+    let root = cluster.root();
+    let client = cluster.client("service-a").unwrap();
+    let brief = fields(0);
+    let text = output(0);
     let set = client.set_attested(&brief, &text, Duration::from_secs(10));
     set.await.unwrap();
     run(root, CREATE);
+
     let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT * 2;
     while !cluster.log_text(1).contains("deleted expired outputs") {
         assert!(tokio::time::Instant::now() < deadline);
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     let file = files(&root.join("copy/values")).pop().unwrap();
     fs::remove_file(&file).unwrap();
-    let (text, name) = (refused(root, CREATE), file.strip_prefix(root).unwrap());
+    let text = refused(root, CREATE);
+    let name = file.strip_prefix(root).unwrap();
     assert!(text.contains(name.to_str().unwrap()), "{text}");
     for command in [VERIFY, CREATE] {
         assert!(run(root, command).contains("1 output is missing"));
@@ -197,11 +208,13 @@ fn write_format_1(root: &Path, outputs: std::ops::Range<u64>) {
     };
     let mut paths = files(&root.join("node-1/ledger/checkpoints"));
     paths.sort();
+
     let mut notes = Writer::default();
     notes.varint_count(paths.len());
     for path in &paths {
         notes.varint_bytes(&fs::read(path).unwrap());
     }
+
     let newest = paths.last().unwrap().file_name().unwrap();
     let size: usize = newest.to_str().unwrap().parse().unwrap();
     let entries = fs::read_to_string(root.join("node-1").join(ENTRIES)).unwrap();
@@ -226,7 +239,8 @@ fn write_format_1(root: &Path, outputs: std::ops::Range<u64>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_of_format_1_restores_and_the_next_run_repairs_and_continues_it() {
     let cluster = start(1, "").await;
-    let (root, client) = (cluster.root(), cluster.client("service-a").unwrap());
+    let root = cluster.root();
+    let client = cluster.client("service-a").unwrap();
     write(&client, 0..3).await;
     cluster.settle().await.unwrap();
     write_format_1(root, 0..3);

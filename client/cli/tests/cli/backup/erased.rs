@@ -21,7 +21,8 @@ fn fingerprint(cluster: &Cluster, seed: u64) -> String {
 }
 
 pub(super) fn erase(cluster: &Cluster, seed: u64) {
-    let (root, subject) = (cluster.root(), fingerprint(cluster, seed));
+    let root = cluster.root();
+    let subject = fingerprint(cluster, seed);
     let flags = "--reason gdpr-17 --approver officer --config client.toml";
     run(root, &format!("erase {subject} {flags}"));
 }
@@ -69,6 +70,7 @@ async fn a_restore_applies_the_erasures_and_revocations_of_a_later_source() {
             &output(0)
         ));
     }
+
     let no_source = refused(&root, &format!("{restore} unused --reapply-from logs"));
     assert!(
         no_source.contains("is not a node's data directory"),
@@ -86,11 +88,13 @@ async fn a_restore_applies_the_erasures_and_revocations_of_a_later_source() {
     );
     cluster.start(node).await.unwrap();
     ready(&root, node).await;
+
     let client = client_of(&cluster, node);
     for seed in [0, 1] {
         let found: Option<String> = client.get_verified(&fields(seed)).await.unwrap();
         assert_eq!(found, None, "{seed}");
     }
+
     assert_cached(&client, 2..3).await;
     let entries = root.join(format!("node-{node}/ledger/entries"));
     for event in ["restore", "token_revoked"] {
@@ -110,12 +114,14 @@ async fn an_expired_output_is_removed_unless_another_result_shares_it() {
     let client = cluster.client("service-a").unwrap();
     write(&client, 1..2).await;
     for (seed, same_as) in [(10, 1), (0, 0)] {
-        let (fields, output) = (fields(seed), output(same_as));
+        let fields = fields(seed);
+        let output = output(same_as);
         client
             .set_attested(&fields, &output, Duration::from_secs(1))
             .await
             .unwrap();
     }
+
     let values = cluster.root().join("node-1/values");
     assert!(is_on_disk(&values, &output(0)));
     let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
@@ -127,6 +133,7 @@ async fn an_expired_output_is_removed_unless_another_result_shares_it() {
         );
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     // Unlike an erased output, it can be stored again.
     write(&client, 0..1).await;
     assert_cached(&client, 0..2).await;

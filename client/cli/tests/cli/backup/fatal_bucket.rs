@@ -23,12 +23,15 @@ pub(super) fn kill_at(step: usize, mut command: Command, root: &Path) -> bool {
         ("AWS_ALLOW_HTTP", "true"),
         ("AWS_DISABLE_BULK_DELETE", "true"),
     ]);
-    let (mut child, mut changes) = (KillOnDrop(command.spawn().unwrap()), 0);
+
+    let mut child = KillOnDrop(command.spawn().unwrap());
+    let mut changes = 0;
     loop {
         if let Some(status) = child.0.try_wait().unwrap() {
             assert!(status.success());
             return false;
         }
+
         let mut stream = match listener.accept() {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 std::thread::sleep(Duration::from_millis(1));
@@ -43,6 +46,7 @@ pub(super) fn kill_at(step: usize, mut command: Command, root: &Path) -> bool {
             drop(child);
             return true;
         }
+
         let head = format!(
             "HTTP/1.1 {status} -\r\nconnection: close\r\netag: \"1\"\r\ncontent-length: {}\r\n\r\n",
             body.len()
@@ -60,7 +64,8 @@ struct Request {
 impl Request {
     fn read(stream: &TcpStream) -> Self {
         stream.set_nonblocking(false).unwrap();
-        let (mut reader, mut head) = (BufReader::new(stream), String::new());
+        let mut reader = BufReader::new(stream);
+        let mut head = String::new();
         while reader.read_line(&mut head).unwrap() > "\r\n".len() {}
         let length = |line: &str| line.strip_prefix("content-length: ")?.parse().ok();
         let mut body = vec![0; head.lines().find_map(length).unwrap_or(0)];
@@ -77,6 +82,7 @@ impl Request {
         if let Some((_, prefix)) = self.target.split_once("prefix=") {
             return (200, list(root, &prefix.replace("%2F", "/")).into_bytes());
         }
+
         let path = root.join(self.target.strip_prefix("/bucket/").unwrap());
         match self.method.as_str() {
             "GET" => fs::read(path).map_or((404, Vec::new()), |body| (200, body)),

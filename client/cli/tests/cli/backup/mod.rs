@@ -29,7 +29,8 @@ fn output(seed: u64) -> String {
 
 async fn write(client: &Client, seeds: std::ops::Range<u64>) {
     for seed in seeds {
-        let (fields, output) = (fields(seed), output(seed));
+        let fields = fields(seed);
+        let output = output(seed);
         let set = client.set_attested(&fields, &output, HOUR).await;
         set.unwrap();
     }
@@ -94,7 +95,8 @@ async fn a_backup_under_load_is_complete() {
     write(&client, 0..20).await;
     let stop = Arc::new(AtomicBool::new(false));
     let writing = tokio::spawn({
-        let (client, stop) = (Arc::clone(&client), Arc::clone(&stop));
+        let client = Arc::clone(&client);
+        let stop = Arc::clone(&stop);
         async move {
             let mut seed = 1_000;
             while !stop.load(Ordering::Relaxed) {
@@ -104,11 +106,14 @@ async fn a_backup_under_load_is_complete() {
         }
     });
     let create = "backup create copy --config backup.toml";
+
     // Five of these fill a file.
     for seed in 100..106 {
-        let (fields, long) = (fields(seed), output(seed).repeat(7_000));
+        let fields = fields(seed);
+        let long = output(seed).repeat(7_000);
         client.set_attested(&fields, &long, HOUR).await.unwrap();
     }
+
     let first = tokio::task::block_in_place(|| run(root, create));
     write(&client, 20..40).await;
     let second = tokio::task::block_in_place(|| run(root, create));
@@ -149,6 +154,7 @@ async fn ready(root: &Path, node: u64) {
         if health.status.success() {
             return;
         }
+
         assert!(
             tokio::time::Instant::now() < deadline,
             "{}",
@@ -170,7 +176,8 @@ async fn wait_for_log(cluster: &Cluster, node: u64, words: &str) {
 
 /// Builds a client that uses only this node, with the node's current trust policy.
 fn client_of(cluster: &Cluster, node: u64) -> Client {
-    let (root, at) = (cluster.root(), cluster.client_address(node));
+    let root = cluster.root();
+    let at = cluster.client_address(node);
     let policy = format!("cluster --node {at} --token-file operator.token policy --out policy.new");
     tokio::task::block_in_place(|| run(root, &policy));
     let client = format!(
@@ -210,6 +217,7 @@ async fn a_restored_node_serves_old_results_accepts_writes_and_adds_a_member() {
     run(&root, &restore);
     let early = refused(&root, &format!("node --config node-{node}.toml"));
     assert!(early.contains("candor node recover"), "{early}");
+
     // Only the marker's name tells an interrupted restore from this one.
     let marker = |name: &str| root.join(format!("node-{node}/{name}"));
     fs::rename(marker("restored"), marker("restoring")).unwrap();
@@ -235,6 +243,7 @@ async fn a_restored_node_serves_old_results_accepts_writes_and_adds_a_member() {
     write(&client, 20..30).await;
     assert_cached(&client, 0..30).await;
     client_of(&cluster, node);
+
     // The write returns once both nodes have cosigned a checkpoint, which the audit requires.
     write(&client, 30..31).await;
     cluster.stop_all().await.unwrap();
@@ -253,6 +262,7 @@ async fn after_quorum_loss_one_node_recovers_and_a_removed_one_is_rejected() {
     run(&root, recover);
     cluster.start(2).await.unwrap();
     ready(&root, 2).await;
+
     let client = client_of(&cluster, 2);
     assert_cached(&client, 0..20).await;
     write(&client, 20..30).await;

@@ -36,6 +36,7 @@ async fn one_policy_verifies_evidence_from_before_and_after_two_quick_replacemen
         cluster.operator(3).unwrap().remove_node(old).await.unwrap();
         cluster.kill(old).unwrap();
     }
+
     save_proofs("after");
     let policy = "cluster --config client.toml policy --trust policy";
     run(&root, &format!("{policy} --out followed"));

@@ -72,7 +72,8 @@ impl Store {
             .with_allow_http(true)
             .build()
             .unwrap();
-        let (verb, file) = (method.parse().unwrap(), file.into());
+        let verb = method.parse().unwrap();
+        let file = file.into();
         let signed = bucket.signed_url(verb, &file, TIMEOUT).await;
         let signed = signed.unwrap().to_string();
         let path = signed.strip_prefix(&endpoint).unwrap();
@@ -82,13 +83,15 @@ impl Store {
     /// Sends a request and returns the raw response, or `None` if the server is not listening yet.
     fn request(&self, method: &str, path: &str, body: &[u8]) -> Option<Vec<u8>> {
         let mut stream = TcpStream::connect(&self.address).ok()?;
-        let (host, length) = (&self.address, body.len());
+        let host = &self.address;
+        let length = body.len();
         let head = format!(
             "{method} {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n"
         );
         stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
         let mut response = Vec::new();
         stream.read_to_end(&mut response).unwrap();
+
         let status = String::from_utf8_lossy(&response[..12]).into_owned();
         assert_eq!(status, "HTTP/1.1 200", "{method} {path}");
         Some(response)
@@ -103,6 +106,7 @@ impl Store {
                 command.env_remove(name);
             }
         }
+
         command
             .env("AWS_ACCESS_KEY_ID", KEY)
             .env("AWS_SECRET_ACCESS_KEY", KEY)
@@ -144,6 +148,7 @@ async fn a_backup_in_a_bucket_is_created_restored_and_checked_for_corruption() {
     tokio::task::block_in_place(|| run("backup create s3://backups/candor --config backup.toml"));
     run(verify);
     run("backup restore --from s3://backups/candor --folder restored --trust policy");
+
     let audit = Installed::copy()
         .auditor(root)
         .args(["ledger", "restored", "--trust", "policy"])
@@ -164,6 +169,7 @@ async fn a_backup_in_a_bucket_is_created_restored_and_checked_for_corruption() {
     let mut changed = response[body..].to_vec();
     changed[100] ^= 1;
     store.signed_request("PUT", file, &changed).await;
+
     let refused = store.candor(root, verify);
     let text = output_text(&refused);
     assert!(

@@ -62,9 +62,8 @@ fn start(folder: &Path, base: u16) -> KillOnDrop {
         .stdout(log(folder, "out"))
         .stderr(log(folder, "err"));
     let mut dev = KillOnDrop(command.spawn().unwrap());
-    let (deadline, errors) = (Instant::now() + TIMEOUT, || {
-        fs::read_to_string(folder.join("err")).unwrap()
-    });
+    let deadline = Instant::now() + TIMEOUT;
+    let errors = || fs::read_to_string(folder.join("err")).unwrap();
     while !errors().contains("serving;") {
         let is_running = dev.0.try_wait().unwrap().is_none();
         assert!(is_running && Instant::now() < deadline, "{}", errors());
@@ -76,7 +75,8 @@ fn start(folder: &Path, base: u16) -> KillOnDrop {
 #[test]
 fn a_sound_installation_is_healthy_and_each_fault_is_named() {
     let temp_dir = tempfile::tempdir().unwrap();
-    let (folder, base) = (temp_dir.path(), free_ports(80));
+    let folder = temp_dir.path();
+    let base = free_ports(80);
     let dev = start(folder, base);
     let expect = |flags: &str, status, words: &[&str]| {
         expect(folder, format!("{USUAL} {flags}").trim_end(), status, words);
@@ -104,6 +104,7 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
             'to = \"../anchors\"' > daily.toml
         candor anchor --config daily.toml --once",
     );
+
     let watcher = format!("http://127.0.0.1:{}/livez", base + 70);
     expect(&format!("--anchors anchors --url {watcher}"), 0, &[]);
     expect(

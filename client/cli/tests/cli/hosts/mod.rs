@@ -72,6 +72,7 @@ fn four_commands_lead_from_nothing_to_a_call_that_is_shown_anchored_and_backed_u
     let anchor = network.until(&anchors, "ledger.example.net/audit\n");
     let anchored: u64 = anchor.lines().nth(1).unwrap().parse().unwrap();
     assert!(anchored > seq, "entry {seq} is not in {anchor}");
+
     let find = format!("candor record find {TENANT} --model gpt-4o-mini --evidence found.json");
     network.until(&find, "has exactly 1 entr");
     let restore = "candor backup restore --from /var/lib/candor-backup/backup \
@@ -79,6 +80,7 @@ fn four_commands_lead_from_nothing_to_a_call_that_is_shown_anchored_and_backed_u
     let wait = "flock /var/lib/candor-backup.service.lock true";
     let search = "grep -rl gpt-4o-mini /var/cache/restored/ledger";
     network.run(&format!("ssh {three} '{wait} && {restore} && {search}'"));
+
     // Nothing has failed, but without a witness the check is incomplete.
     let report = network.run("candor doctor || [ $? = 3 ]");
     assert!(report.contains("backup was restored on trial"), "{report}");
@@ -95,6 +97,7 @@ fn four_commands_lead_from_nothing_to_a_call_that_is_shown_anchored_and_backed_u
     let read = format!("{as_gateway} cat /etc/candor/log.key /etc/candor/tls/node.key");
     let denied = network.run(&format!("! ssh {one} '{read}'"));
     assert_eq!(denied.matches("Permission denied").count(), 2, "{denied}");
+
     let refused = network.run(&format!("! ssh {one} $PWD/deployment/hosts/{two}/install"));
     assert!(refused.contains("but this machine is node-1"), "{refused}");
 
@@ -111,7 +114,8 @@ fn four_commands_lead_from_nothing_to_a_call_that_is_shown_anchored_and_backed_u
 
 /// Stores results until `end` is set, and returns the acknowledged ones.
 fn store(network: &Network, end: &Arc<AtomicBool>) -> thread::JoinHandle<Vec<u32>> {
-    let (end, prompt) = (Arc::clone(end), key(0).replacen('0', "$NUMBER", 1));
+    let end = Arc::clone(end);
+    let prompt = key(0).replacen('0', "$NUMBER", 1);
     let mut command = network.command(&format!("echo $NUMBER | candor set {TENANT} {prompt}"));
     thread::spawn(move || {
         let stored = |number: &u32| {
@@ -139,15 +143,14 @@ fn the_documented_cluster_survives_a_lost_host_and_scales_to_five_nodes_and_back
     network.run(&format!(
         "echo invented > openai.key\n{init}{deploy}{start}"
     ));
+
     let end = Arc::new(AtomicBool::new(false));
     let storing = store(&network, &end);
 
-    let (replace, grow, add, remove) = (
-        documented("candor init --replace node-2.example.net=node-4.example.net"),
-        documented("candor init node-4.example.net"),
-        documented("candor cluster add node-4.example.net:7401"),
-        documented("candor cluster remove 2"),
-    );
+    let replace = documented("candor init --replace node-2.example.net=node-4.example.net");
+    let grow = documented("candor init node-4.example.net");
+    let add = documented("candor cluster add node-4.example.net:7401");
+    let remove = documented("candor cluster remove 2");
     let transfer = "candor cluster transfer 3";
     network.until(transfer, "node 3 is the leader");
     network.lose(2);
@@ -156,6 +159,7 @@ fn the_documented_cluster_survives_a_lost_host_and_scales_to_five_nodes_and_back
         network.run(&format!("{deploy}{}\ndeploy {}", this(init), host(id)));
         network.until(&this(add), &format!("node {id} is now a voter"));
     }
+
     network.until(remove, "removed node 2");
     for id in [5, 6] {
         network.until(transfer, "node 3 is the leader");
@@ -164,6 +168,7 @@ fn the_documented_cluster_survives_a_lost_host_and_scales_to_five_nodes_and_back
         network.run(&format!("candor init --remove {}", host(id)));
         network.lose(id);
     }
+
     end.store(true, Ordering::Relaxed);
     let acknowledged = storing.join().unwrap();
     assert!(acknowledged.len() > 3, "{acknowledged:?}");

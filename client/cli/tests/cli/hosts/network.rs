@@ -49,7 +49,8 @@ impl Network {
     /// Boots machines that have `candor`, and the programs in `others` from the same directory.
     pub(crate) fn new(count: usize, others: &[&str]) -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let (process, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+        let process = std::process::id();
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let mut network = Self {
             name: format!("cnd{}x{number}", process % 100_000),
             count,
@@ -63,6 +64,7 @@ impl Network {
             fs::write(network.path(name), text).unwrap();
             fs::set_permissions(network.path(name), fs::Permissions::from_mode(0o755)).unwrap();
         }
+
         let mut programs = vec![network.path("systemctl")];
         for name in ["candor"].iter().chain(others) {
             let path = Path::new(env!("CARGO_BIN_EXE_candor")).with_file_name(name);
@@ -72,6 +74,7 @@ impl Network {
             );
             programs.push(path);
         }
+
         for machine in 1..=count {
             network.boot(machine, &programs);
         }
@@ -85,11 +88,13 @@ impl Network {
         )];
         let mut hosts = vec!["127.0.0.1 localhost".to_owned()];
         for machine in 0..=self.count {
-            let (at, mut address) = (self.namespace(machine), OPERATOR_ADDRESS.to_owned());
+            let at = self.namespace(machine);
+            let mut address = OPERATOR_ADDRESS.to_owned();
             if machine != 0 {
                 address = format!("10.77.0.{machine}");
                 hosts.push(format!("{address} {}", host(machine)));
             }
+
             // The bridge is in the root namespace. Its end of each veth pair is named after the machine.
             lines.push(format!(
                 "ip netns add {at}; ip link add {at} type veth peer name eth0 netns {at}\n\
@@ -97,6 +102,7 @@ impl Network {
                  ip -n {at} addr add {address}/24 dev eth0; ip -n {at} link set eth0 up"
             ));
         }
+
         fs::write(self.path("hosts"), hosts.join("\n") + "\n").unwrap();
         lines.push(format!(
             "install -D hosts /etc/netns/{}/hosts",
@@ -133,7 +139,8 @@ impl Network {
     /// Builds a shell command for the operator's machine, from which `ssh` reaches the others.
     pub(crate) fn command(&self, script: &str) -> Command {
         let programs = Path::new(env!("CARGO_BIN_EXE_candor")).parent().unwrap();
-        let (tools, path) = (self.path("bin"), std::env::var("PATH").unwrap());
+        let tools = self.path("bin");
+        let path = std::env::var("PATH").unwrap();
         let mut command = Command::new("ip");
         command
             .args(["netns", "exec", &self.namespace(0), "sh", "-ec", script])

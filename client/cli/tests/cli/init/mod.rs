@@ -83,6 +83,7 @@ fn each_process_gets_only_its_own_secrets_and_rights() {
         deployment.copies_of("tenant/tenant.key"),
         ["console", "gateway"].map(|role| format!("hosts/ai/{role}/tenant.key"))
     );
+
     let is_own = |name: &&String| {
         let ends = ["/token", "operator.token", "ca.key", "tls.key", "node.key"];
         ends.iter().any(|end| name.ends_with(end))
@@ -91,6 +92,7 @@ fn each_process_gets_only_its_own_secrets_and_rights() {
     for name in files.keys().filter(is_own) {
         assert_eq!(deployment.copies_of(name), [""; 0], "{name}");
     }
+
     let grants = files["hosts/n2/node/tokens"].lines();
     let grants: Vec<_> = grants.map(|line| line.split_once(' ').unwrap().1).collect();
     let expected = [
@@ -106,6 +108,7 @@ fn each_process_gets_only_its_own_secrets_and_rights() {
     ];
     assert_eq!(grants, expected);
     assert!(files["hosts/ai/gateway/client.toml"].contains("permanent_fields = []"));
+
     let root = deployment.0.path().join("deployment");
     for name in files.keys().filter(|name| !name.ends_with("policy")) {
         assert_eq!(mode(&root.join(name)) & 0o077, 0, "{name}");
@@ -144,12 +147,14 @@ fn later_runs_lose_no_secret_and_no_edit_and_reuse_no_node_id() {
     ] {
         assert!(text.contains(expected), "{expected}: {text}");
     }
+
     let now = deployment.files();
     assert!(now["hosts/n3/node/node.toml"].contains("id = 4\n"));
     assert!(now["hosts/n4/node/node.toml"].contains("id = 5\n"));
     assert!(now["hosts/ai2/gateway/client.toml"].contains("https://n4:7401"));
     assert_eq!(now[edited], "# mine\n");
     assert!(now[&format!("proposed/{edited}")].contains("https://n4:7401"));
+
     let key = "hosts/n3/node/tls/node.key";
     assert_ne!(now[key], first[key]);
     assert_eq!(now[&format!("retired/1/{key}")], first[key]);
@@ -164,7 +169,8 @@ fn later_runs_lose_no_secret_and_no_edit_and_reuse_no_node_id() {
     // A changed key reaches its copies, and the earlier one is not lost.
     deployment.write("tenant/tenant.key", "wrapped by a KMS\n");
     deployment.run("init");
-    let (now, copy) = (deployment.files(), "hosts/ai2/gateway/tenant.key");
+    let now = deployment.files();
+    let copy = "hosts/ai2/gateway/tenant.key";
     assert_eq!(now[copy], "wrapped by a KMS\n");
     assert_eq!(
         now[&format!("retired/2/{copy}")],
@@ -213,6 +219,7 @@ fn invalid_input_or_a_missing_key_changes_nothing() {
     ] {
         refuses(words, 2, expected);
     }
+
     assert!(!deployment.0.path().join("elsewhere").exists());
     shell(deployment.0.path(), "mv deployment/offline safe");
     refuses("--replace n1", 1, "bring it back");
@@ -244,6 +251,7 @@ fn the_next_run_finishes_an_interrupted_one_and_reports_its_changes() {
             assert!(*secrets.entry(name).or_insert(text.clone()) == text);
         }
     }
+
     deployment.write("operator/policy", "keyset log.example/a 1 keys\n");
     deployment.run("init");
     let files = deployment.files();
@@ -256,6 +264,7 @@ fn the_next_run_finishes_an_interrupted_one_and_reports_its_changes() {
     for expected in ["n1 n2 logs n4 ai2", "cluster remove 3", "cluster add n4"] {
         assert!(text.contains(expected), "{expected}: {text}");
     }
+
     // No file of an interrupted run counts as an edit, but the operator's own certificate does.
     deployment.write("hosts/ai2/gateway/tls.crt", "from a public CA\n");
     let text = deployment.run("init --renew");

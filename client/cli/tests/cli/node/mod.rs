@@ -68,6 +68,7 @@ fn sighup_reloads_the_tokens_and_the_log_filter() {
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     };
     configure("info");
+
     let old = token();
     let mut node = start(folder);
     let http = first + 3;
@@ -117,10 +118,12 @@ fn a_node_loads_its_configured_log_keys_waits_quietly_and_reports_readiness() {
         code == Some(1) && text.contains("the node at 127.0.0.1:"),
         "{text}"
     );
+
     let _node = start(folder);
     wait_until("the reason why the node is not ready", || {
         health() == (Some(1), "the cluster is not initialised\n".to_owned())
     });
+
     // Wait longer than the node tolerates a suspect clock, as an operator typing commands would.
     sleep(Duration::from_secs(4));
     let client = first + 1;

@@ -60,8 +60,10 @@ async fn two_rotations_under_load_survive_killed_leaders_and_the_first_policy_ve
     run(&cluster, "evidence decision:loan-1 --out old.json");
     run(&cluster, "receipt 0 --out old.receipt");
     run(&cluster, "export --out old-export");
+
     let clients = [cluster.client("service-a").unwrap()];
-    let (pacer, gate) = (Pacer::new(Duration::from_millis(40)), Arc::default());
+    let pacer = Pacer::new(Duration::from_millis(40));
+    let gate = Arc::default();
     let mut load = Load::start(&clients, 4, Records { pacer, gate });
     load.wait_for(8).await.unwrap();
 
@@ -78,6 +80,7 @@ async fn two_rotations_under_load_survive_killed_leaders_and_the_first_policy_ve
         let seq = usize::try_from(recorded.seq().0).unwrap();
         assert_eq!(lines[seq], recorded.line);
     }
+
     let entries = cluster.entries(LATE).unwrap();
     let rotations = entries.iter().filter(|it| matches!(it.body, Body::Keys(_)));
     assert_eq!(rotations.count(), 2);
@@ -121,9 +124,11 @@ fn configure_keys(cluster: &Cluster, node: u64, lines: &str) {
 
 /// Kills the leader when one node has the keys, when all have them, and after the entry.
 async fn first_rotation(cluster: &mut Cluster, load: &mut Load<Records>) {
-    let (current, next) = (keys(cluster, "log.key"), generate(cluster, "second.key"));
+    let current = keys(cluster, "log.key");
+    let next = generate(cluster, "second.key");
     let leader = cluster.leader().await.unwrap();
     let operator = cluster.operator(leader).unwrap();
+
     // The token alone, or with keys of the caller's choice, installs nothing.
     let refused = operator.install_keys(installation(&next, &next)).await;
     assert_eq!(refused.unwrap_err().code(), "PERMISSION_DENIED");
@@ -172,10 +177,12 @@ async fn add_late_node(cluster: &mut Cluster) {
 /// Kills the leader between the handover's seal and its checkpoint, and as soon as the new keys have
 /// signed.
 async fn second_rotation(cluster: &mut Cluster, load: &mut Load<Records>) {
-    let (current, next) = (keys(cluster, "second.key"), generate(cluster, "third.key"));
+    let current = keys(cluster, "second.key");
+    let next = generate(cluster, "third.key");
     for node in 1..LATE {
         install(cluster, node, &current, &next).await;
     }
+
     // Two of four members can commit, since the learner has no vote, but cannot seal. The pause
     // ensures that the handover is the seal that gets stuck.
     let paused = Arc::clone(&load.work().gate).write_owned().await;
@@ -321,6 +328,7 @@ async fn retired_keys_are_refused(cluster: &Cluster, client: &Client) {
         assert!(policy.check(&forge("second.key")).accepted().is_none());
         assert!(policy.check(&forge("log.key")).accepted().is_none());
     }
+
     // These start from the first policy.
     fs::write(
         cluster.root().join("forged.note"),
@@ -352,7 +360,8 @@ fn only_the_keys_in_force_are_on_disk(cluster: &Cluster) {
         (file, line.unwrap().to_owned())
     };
     let secrets = ["log.key", "second.key", "third.key"].map(secret);
-    let (mut plain, mut encrypted) = (Vec::new(), Vec::new());
+    let mut plain = Vec::new();
+    let mut encrypted = Vec::new();
     for path in directories::list_files(cluster.root()).unwrap() {
         let name = path.to_str().unwrap().to_owned();
         let bytes = fs::read(cluster.root().join(&path)).unwrap_or_default();
@@ -367,6 +376,7 @@ fn only_the_keys_in_force_are_on_disk(cluster: &Cluster) {
                 .map(|(node, _)| node.to_owned()),
         );
     }
+
     let expected = [
         "node-1/keys/log.key third.key",
         "node-3/keys/log.key third.key",
@@ -390,7 +400,8 @@ async fn start_rotation(
 ) -> (u64, JoinHandle<()>) {
     until(async || {
         let leader = cluster.leader().await.ok()?;
-        let (operator, request) = (cluster.operator(leader).ok()?, request.clone());
+        let operator = cluster.operator(leader).ok()?;
+        let request = request.clone();
         let rotating = tokio::spawn(async move { drop(operator.rotate_keys(request).await) });
         loop {
             let has_ended = rotating.is_finished();

@@ -54,13 +54,15 @@ fn configure_client(folder: &Path, port: u16, more: &str) {
 #[test]
 fn wrapped_keys_are_used_and_rotated_without_ever_reaching_the_disk() {
     let temp_dir = tempfile::tempdir().unwrap();
-    let (folder, first) = (temp_dir.path(), free_ports(3));
+    let folder = temp_dir.path();
+    let first = free_ports(3);
     create_wrapped_keys(folder);
     configure(
         folder,
         first,
         &format!("log = \"log.kms\"\nunwrap_command = {ROT13}"),
     );
+
     let ring = format!("tenant_key_file = \"ring.kms\"\ntenant_key_unwrap_command = {ROT13}");
     let with_wrap = |wrap: &str| {
         let settings = format!("{ring}\ntenant_key_wrap_command = {wrap}");
@@ -89,6 +91,7 @@ fn wrapped_keys_are_used_and_rotated_without_ever_reaching_the_disk() {
     assert_eq!(fs::read(folder.join("ring.kms")).unwrap(), before);
     with_wrap(ROT13);
     run(folder, "keys tenant rotate");
+
     let commands = format!("--unwrap-command {ROT13} --wrap-command {ROT13}");
     run(
         folder,
@@ -106,6 +109,7 @@ fn wrapped_keys_are_used_and_rotated_without_ever_reaching_the_disk() {
         folder,
         "record add second --field model=m --field person=ann",
     );
+
     let found = run(folder, "record find --person ann");
     assert!(found.contains("2 found"), "{found}");
     let plain = shell(folder, "grep -rlE '^candor-(log|tenant)-key' .");
@@ -162,6 +166,7 @@ fn a_command_that_fails_is_named_and_its_error_has_no_secret() {
         &format!("tenant_key_file = \"../ring.kms\"\n{unwrap}"),
     );
     shell(folder, "mkdir .candor-dev && mv client.toml .candor-dev");
+
     let output = candor(folder).args(["keys", "tenant", "show"]).output();
     let text = output_text(&output.unwrap());
     assert!(text.contains("is not run from"), "{text}");

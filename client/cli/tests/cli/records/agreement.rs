@@ -94,6 +94,7 @@ async fn search_erasure_and_proof_agree_on_every_record_that_is_accepted() {
         "--evidence",
         "proof.json",
     ]);
+
     let replay = format!("grpc://{}", cluster.client_address(1));
     let verify = |keys: &[&str]| {
         let mut command = candor(root);
@@ -108,6 +109,7 @@ async fn search_erasure_and_proof_agree_on_every_record_that_is_accepted() {
     let (status, text) = verify(&["first.key"]);
     assert_eq!(status, Some(4), "{text}");
     assert_contains(&text, &[&format!("registered key {}", ids[1])]);
+
     let (status, text) = verify(&["first.key", "both.key"]);
     assert_eq!(status, Some(0), "{text}");
     assert_contains(&text, &[&ids.join(", "), "name no key: 0"]);
@@ -116,10 +118,8 @@ async fn search_erasure_and_proof_agree_on_every_record_that_is_accepted() {
 impl Tenant<'_> {
     async fn round(&mut self) {
         for way in [Way::Ingestion, Way::Sdk, Way::Add, Way::Import, Way::Grpc] {
-            let (first, count) = (
-                self.random.random_range(0..4),
-                self.random.random_range(1..=3),
-            );
+            let first = self.random.random_range(0..4);
+            let count = self.random.random_range(1..=3);
             let persons = (first..first + count)
                 .map(|at| at % SPELLINGS.len())
                 .collect::<Vec<_>>();
@@ -134,10 +134,12 @@ impl Tenant<'_> {
                 subjects.insert(format!("decision:{id}"));
             }
         }
+
         // No search could be sure to find this one, so it must not get in.
         let clear = json!({"model": "m", "person": SPELLINGS[0][1]});
         let id = self.next_id();
         assert!(!self.add_by_grpc(&id, &clear).await);
+
         // Searches see only what is sealed.
         self.json(&["record", "add", "barrier", "--field=model=m"]);
 
@@ -152,6 +154,7 @@ impl Tenant<'_> {
                 expected,
                 "the proof for {typed:?}"
             );
+
             let erase = [
                 "erase",
                 "--person",
@@ -213,6 +216,7 @@ impl Tenant<'_> {
                 if all.len() > 1 {
                     fields["candor_persons"] = json!(all[1..]);
                 }
+
                 if let Some(ring) = client.key_ring() {
                     fields["candor_key"] = json!(ring.ids().last());
                 }
@@ -222,13 +226,15 @@ impl Tenant<'_> {
     }
 
     fn ingest(&self, id: &str, line: &str) {
-        let (root, port) = (self.root(), free_ports(1) + 1);
+        let root = self.root();
+        let port = free_ports(1) + 1;
         let config = format!(
             "listen = \"127.0.0.1:{port}\"\nclient = \"{}\"\n\
              [[routes]]\nname = \"unused\"\nupstream = \"http://127.0.0.1:{port}/unused\"\n",
             self.config
         );
         fs::write(root.join("gateway.toml"), config).unwrap();
+
         let mut command = candor(root);
         command.args(["gateway", "--config", "gateway.toml"]);
         let _gateway = KillOnDrop(command.stderr(log(root, "gateway.log")).spawn().unwrap());
@@ -237,6 +243,7 @@ impl Tenant<'_> {
             "POST /v1/ingest/records HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\n"
         );
         write!(stream, "{head}Content-Length: {}\r\n\r\n{line}", line.len()).unwrap();
+
         let mut response = String::new();
         stream.read_to_string(&mut response).unwrap();
         assert_contains(&response, &["200 OK", r#"{"refused":[]}"#]);
@@ -267,6 +274,7 @@ impl Tenant<'_> {
         let bearer = format!("Bearer {}", token.trim()).parse().unwrap();
         request.metadata_mut().insert("authorization", bearer);
         request.set_timeout(Duration::from_secs(30));
+
         let address = format!("http://{}", self.cluster.client_address(1));
         let channel = tonic::transport::Endpoint::new(address)
             .unwrap()

@@ -80,6 +80,7 @@ async fn results_that_the_nodes_do_not_index_are_found_or_declared_missing() {
     leader.upgrade_rules().await.unwrap();
     let all = vec![before, set(root, "a", "loan-17")];
     assert_eq!(results(root, "reader"), (all[1..].to_vec(), true, false));
+
     let text = run(root, "auditlog decision:loan-17 --config reader.toml");
     assert!(text.contains("INCOMPLETE"), "{text}");
     for actor in ["service-a", "outsider"] {
@@ -94,6 +95,7 @@ async fn results_that_the_nodes_do_not_index_are_found_or_declared_missing() {
         anchor.replace("\"acme\"", "\"_anchor\""),
     )
     .unwrap();
+
     let index = format!("[index]\nlisten = \"127.0.0.1:{port}\"\n");
     let anchor = format!("client = \"as-anchor.toml\"\nstate = \"anchor\"\n{index}");
     fs::write(root.join("anchor.toml"), anchor).unwrap();

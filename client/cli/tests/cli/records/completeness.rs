@@ -29,7 +29,8 @@ pub(super) async fn cluster(rules: u32) -> (Cluster, u16) {
         .principal("rival", "rival", &[Right::Read, Right::Write])
         .principal("acme", "appender", &[Right::Append]);
     let cluster = setup.bootstrap().await.unwrap();
-    let (root, port) = (cluster.root(), free_ports(1) + 1);
+    let root = cluster.root();
+    let port = free_ports(1) + 1;
     let client = fs::read_to_string(root.join("client.toml")).unwrap();
     let client = format!("index = \"http://127.0.0.1:{port}\"\n{client}");
     for (actor, tenant) in [
@@ -42,6 +43,7 @@ pub(super) async fn cluster(rules: u32) -> (Cluster, u16) {
             .replace("\"acme\"", &format!("\"{tenant}\""));
         fs::write(root.join(format!("{actor}-client.toml")), own).unwrap();
     }
+
     fs::write(root.join("client.toml"), &client).unwrap();
     fs::write(
         root.join("keyed.toml"),
@@ -52,6 +54,7 @@ pub(super) async fn cluster(rules: u32) -> (Cluster, u16) {
         root,
         "keys generate --purpose tenant --tenant acme --out tenant.key",
     );
+
     let anchor = "client = \"anchor-client.toml\"\nstate = \"anchor\"\n[index]\n";
     fs::write(
         root.join("anchor.toml"),
@@ -84,7 +87,8 @@ fn switch_to_tls(root: &Path, port: u16) {
 pub(super) fn start_anchor(root: &Path, port: u16) -> KillOnDrop {
     let mut anchor = candor(root);
     let anchor = anchor.arg("anchor").stderr(log(root, "anchor.log")).spawn();
-    let (anchor, start) = (KillOnDrop(anchor.unwrap()), Instant::now());
+    let anchor = KillOnDrop(anchor.unwrap());
+    let start = Instant::now();
     while TcpStream::connect(("127.0.0.1", port)).is_err() {
         let log = fs::read_to_string(root.join("anchor.log")).unwrap();
         assert!(start.elapsed() < WAIT_TIMEOUT, "{log}");
@@ -183,6 +187,7 @@ async fn all_entries_under_a_name_are_proved_to_its_tenant_alone() {
         &format!("erase {person} --reason gdpr-17 --approver dpo --config keyed.toml"),
     );
     switch_to_tls(root, port);
+
     let _anchor = start_anchor(root, port);
     let keyless = run_failing(root, &format!("record find {person} --evidence proof.json"));
     assert_contains(&keyless, &["tenant_key_file"]);
@@ -191,6 +196,7 @@ async fn all_entries_under_a_name_are_proved_to_its_tenant_alone() {
         ["decision:1", "decision:5"]
     );
     verify(root, &person, 4, &["keyed-pseudonym-unknown"]);
+
     let keyed = format!("{person} --tenant-key tenant.key {replay}");
     verify(root, &keyed, 0, &["exactly 2 entries", "gdpr-17"]);
 
@@ -216,6 +222,7 @@ fn other_names_are_found(root: &Path) {
     );
     assert_eq!(find(root, "--model risk --entries 1..").len(), 3);
     verify(root, "--model risk", 4, &["range-not-covered"]);
+
     let two = run_failing(
         root,
         "record find --decision 1 --kind review --evidence proof.json",
@@ -263,12 +270,11 @@ async fn record_a_false_run(cluster: &Cluster) {
         .map(|it| Entry::parse(it.line.as_bytes()).unwrap());
     let mut run = entries.find_map(|entry| Run::of(&entry)).unwrap().unwrap();
     (run.leaves, run.root) = (0, empty_root());
-    let (anchor, subject) = (
-        cluster.client("anchor").unwrap(),
-        Subject::Decision("index".into()),
-    );
+    let anchor = cluster.client("anchor").unwrap();
+    let subject = Subject::Decision("index".into());
     let added = anchor.add_reserved(subject, reserved::INDEX, run.to_record(), Vec::new());
     let added = added.await.unwrap().seq();
+
     // The audits that follow read node 1, which may lag.
     cluster
         .client_builder("anchor", 1)

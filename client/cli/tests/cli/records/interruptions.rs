@@ -16,7 +16,8 @@ const LOG: &str = "import.log";
 
 /// Starts to import `rows.csv`.
 fn start_import(root: &Path) -> KillOnDrop {
-    let (mut import, log) = (candor(root), log(root, LOG));
+    let mut import = candor(root);
+    let log = log(root, LOG);
     import.args(["record", "import", "rows.csv", "--config", "client.toml"]);
     import.args(["--map", "outcome.truth=repaid"]);
     import.stderr(log.try_clone().unwrap()).stdout(log);
@@ -47,7 +48,8 @@ async fn subjects(client: &Client, kind: &str) -> Vec<String> {
         kind: Some(kind.to_owned()),
         ..Search::default()
     };
-    let (mut page, mut all) = (client.find_records(&search).await.unwrap(), Vec::new());
+    let mut page = client.find_records(&search).await.unwrap();
+    let mut all = Vec::new();
     loop {
         all.extend(page.entries.iter().map(|it| it.entry.subject.to_string()));
         let Some(next) = page.next else {
@@ -76,6 +78,7 @@ async fn a_throttled_import_waits_and_goes_on_in_order_after_the_leader_is_kille
     let cases = write_rows(root, 400);
     let import = start_import(root);
     wait_until(root, async || log_text(root).contains("is throttled")).await;
+
     // A batch has 128 cases of two records. Each case counts once, so two batches are admitted.
     assert_eq!(subjects(&client, "decision").await, cases[..256]);
 
@@ -90,7 +93,8 @@ async fn a_throttled_import_waits_and_goes_on_in_order_after_the_leader_is_kille
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_that_is_suspended_beyond_its_lease_repeats_nothing_that_another_added() {
     let cluster = cluster().await;
-    let (root, client) = (cluster.root(), cluster.client("service-a").unwrap());
+    let root = cluster.root();
+    let client = cluster.client("service-a").unwrap();
     let cases = write_rows(root, 640);
     let import = start_import(root);
     let signal = |name| {
@@ -99,6 +103,7 @@ async fn an_import_that_is_suspended_beyond_its_lease_repeats_nothing_that_anoth
     };
     wait_until(root, async || client.auditlog("decision:c0").await.is_ok()).await;
     signal("STOP");
+
     let other = run(root, "record import rows.csv --map outcome.truth=repaid");
     assert_contains(&other, &["waiting for another import"]);
     assert!(!other.starts_with("0 added"), "{other}");

@@ -136,6 +136,7 @@ fn calls_are_found_by_any_id(root: &Path) {
         );
         assert!(!shown.contains("data:"), "{shown}");
     }
+
     assert_eq!(roles(root, "mine --raw"), ["answer", "answer_text"]);
     let both = [
         "is the response_id of entry",
@@ -197,6 +198,7 @@ async fn dead_letters_are_retried_erased_and_dropped(root: &Path, journal: &Jour
     for text in ["Quillfeather", &STANDARD.encode("Quillfeather"), "anna"] {
         assert_eq!(find_text(&root.join("gateway"), text), None, "{text}");
     }
+
     run(root, "record add barrier --field model=m");
     assert_contains(
         &run(root, "record find --decision invalid --kind inference"),
@@ -209,7 +211,8 @@ async fn no_record_stops_the_recorder_and_none_brings_erased_contents_back() {
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor"));
     let setup = setup.principal("acme", "logger", &[Right::Append]);
     let cluster = setup.bootstrap().await.unwrap();
-    let (root, client) = (cluster.root(), cluster.client("service-a").unwrap());
+    let root = cluster.root();
+    let client = cluster.client("service-a").unwrap();
     let (request, read_seq) = hit(&client).await;
     let journal = Arc::new(Journal::open(&root.join("gateway")).unwrap());
     fill(root, &journal, read_seq).await;
@@ -242,6 +245,7 @@ async fn no_record_stops_the_recorder_and_none_brings_erased_contents_back() {
     ] {
         assert_eq!(roles(root, decision).len(), count, "{decision}");
     }
+
     wait_until("the answer that `served` got is erased", || {
         json(
             root,

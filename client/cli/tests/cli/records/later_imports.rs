@@ -23,12 +23,14 @@ async fn a_later_file_neither_merges_with_other_decisions_nor_undoes_an_erasure(
         "0,2024-01-05,homes,no,,a\n1,2024-01-05,homes,no,,b\n",
     );
     write("others.csv", "1,2024-01-05,cards,yes,c-9,Ash\n");
+
     let together = run_failing(root, "record import march.csv homes.csv");
     assert_contains(
         &together,
         &["the model `cards` in an earlier row", "--id-prefix"],
     );
     assert_contains(&run(root, "record import march.csv"), &["2 added"]);
+
     let others = run_failing(root, "record import others.csv");
     assert_contains(
         &others,
@@ -52,6 +54,7 @@ async fn a_later_file_neither_merges_with_other_decisions_nor_undoes_an_erasure(
         "1 added without contents",
     ];
     assert_contains(&run_failing(root, "record import april.csv"), &parts);
+
     let added = run(
         root,
         "record import april.csv --on-change add --permanent nickname",
@@ -77,6 +80,7 @@ async fn an_import_is_retracted_once_by_a_writer_and_can_then_be_repeated() {
     let config = config.replace("service-a.token", "appender.token");
     fs::write(root.join("appender.toml"), config).unwrap();
     fs::write(root.join("rows.csv"), "id,repaid\n1,yes\n2,no\n").unwrap();
+
     let import = "record import rows.csv --map outcome.truth=repaid --set model=";
     let output = command(root, &format!("{import}wrong --output json")).stdout;
     let output: Value = serde_json::from_slice(&output).unwrap();
@@ -91,6 +95,7 @@ async fn an_import_is_retracted_once_by_a_writer_and_can_then_be_repeated() {
     run_failing(root, &format!("record retract 1 {last} {why}"));
     let unnamed = format!("record retract {first} {last} --dry-run --reason a\tb");
     assert_contains(&run_failing(root, &unnamed), &["--reason"]);
+
     let planned = run(root, &format!("{retract} --dry-run"));
     assert_contains(&planned, &["4 would be retracted"]);
     assert_contains(
@@ -99,6 +104,7 @@ async fn an_import_is_retracted_once_by_a_writer_and_can_then_be_repeated() {
     );
     assert_contains(&run(root, &retract), &["0 retracted, 4 already"]);
     run(root, "export --out export");
+
     let audited = command(root, "audit mandates export --trust policy");
     let parts = [
         "2 cases with a violation were retracted",
@@ -129,6 +135,7 @@ async fn a_corrected_import_shows_its_model_once_and_an_erasure_names_the_retrac
         format!(r#"{{"bounds": {bounds}}}"#),
     )
     .unwrap();
+
     let approved = command(root, "mandate approve m/1 mandate.json").stderr;
     assert_contains(&String::from_utf8_lossy(&approved), &["from 0 to 1"]);
     fs::write(root.join("rows.csv"), "id,holder,broker\n1,p-7,b-2\n").unwrap();

@@ -77,6 +77,7 @@ fn verify_evidence(root: &Path, evidence: &str) -> String {
     for name in [evidence, "policy"] {
         fs::copy(root.join(name), empty.path().join(name)).unwrap();
     }
+
     let verify = ["verify", evidence, "--trust", "policy", "--verbose"];
     let audit = Installed::copy()
         .auditor(empty.path())
@@ -114,6 +115,7 @@ async fn a_decision_is_shown_by_its_id_and_proved_to_outsiders() {
     ] {
         run(root, &format!("record add loan-17 {record}"));
     }
+
     let timeline = run(root, "record show loan-17 --contents --evidence loan.json");
     let parts = [
         "declined, by model credit-risk 4.2.0",
@@ -137,6 +139,7 @@ async fn a_decision_is_shown_by_its_id_and_proved_to_outsiders() {
     let page = fs::read_to_string(root.join("loan.html")).unwrap();
     assert_contains(&page, &["u-4 overrode the decision: approved", "alert(1)"]);
     assert!(!page.contains("<script"), "{page}");
+
     let (_, evidence) = page.split_once("base64,").unwrap();
     let evidence = STANDARD
         .decode(evidence.split('"').next().unwrap())
@@ -177,6 +180,7 @@ async fn every_step_of_an_agent_run_is_shown_by_its_id_and_proved_to_outsiders()
     let lines = steps.map(|step| format!(r#"{{"decision": "run-3", {step}}}"#));
     fs::write(root.join("run.jsonl"), lines.join("\n")).unwrap();
     assert_contains(&run(root, "record import run.jsonl"), &["6 added"]);
+
     let timeline = run(root, "record show run-3 --contents --evidence run.json");
     let parts = [
         "ask-for-papers, by model small 7",
@@ -243,6 +247,7 @@ async fn a_table_imports_as_the_same_records_in_every_format_without_duplicates(
         };
         assert!(text.contains(expected), "{format_name}: {text}");
     }
+
     let odd = "decision_id,timestamp,model,confidence\nodd-1,01/02/2026,m,0.5\nodd-2,2026-02-01,m,high\n\
                odd-3,2026-02-01,m,0.5\n";
     fs::write(root.join("odd.csv"), odd).unwrap();
@@ -256,6 +261,7 @@ async fn a_table_imports_as_the_same_records_in_every_format_without_duplicates(
     ] {
         assert!(text.contains(part), "no `{part}` in {text}");
     }
+
     fs::write(
         root.join("odd.json"),
         r#"[{"decision_id": "odd-4", "score": 1e999}, 5, "a, b"]"#,
@@ -265,6 +271,7 @@ async fn a_table_imports_as_the_same_records_in_every_format_without_duplicates(
     for part in ["0 added", "item 1: ", "item 2: ", "item 3: "] {
         assert!(text.contains(part), "no `{part}` in {text}");
     }
+
     let found = run(root, "record find --model credit-risk");
     assert!(found.contains("2 found"), "{found}");
 
@@ -277,6 +284,7 @@ async fn a_table_imports_as_the_same_records_in_every_format_without_duplicates(
         let imported = run(root, "record import published.jsonl");
         assert!(imported.contains(text), "{imported}");
     }
+
     let timeline = run(root, "record show pay-1 --contents");
     for part in [
         "training data: cards-2025",
@@ -337,6 +345,7 @@ async fn pagination_continues_after_the_client_has_seen_a_newer_checkpoint() {
     {
         added.unwrap();
     }
+
     let search = Search {
         decision: Some("loan-1".to_owned()),
         ..Search::default()
@@ -362,11 +371,13 @@ async fn erased_values_are_on_no_node_and_in_no_backup_and_old_proofs_stay_valid
         &root,
         "record add loan-9 --field model=m --content prompt=prompt",
     );
+
     let search = Search {
         decision: Some("loan-9".to_owned()),
         ..Search::default()
     };
     let seq = client.find_records(&search).await.unwrap().entries[0].seq();
+
     // Once the key is erased, no copy of the encrypted contents can be read.
     let key = client.read_content(seq, "key").await.unwrap().value;
     let secret = std::str::from_utf8(&key).unwrap().lines().last().unwrap();
@@ -392,9 +403,11 @@ async fn erased_values_are_on_no_node_and_in_no_backup_and_old_proofs_stay_valid
         run(&root, &erase);
         assert_contains(&run_failing(&root, &erase), &["has nothing left to erase"]);
     }
+
     cluster.start(3).await.unwrap();
     write_until_erased(&cluster, &client, PLANTED).await;
     write_until_erased(&cluster, &client, secret).await;
+
     // Both the updated backup and a new one omit the erased values.
     for location in ["copy", "new"] {
         let text = run(

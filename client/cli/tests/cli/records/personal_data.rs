@@ -67,6 +67,7 @@ fn assert_only_labels_are_in_plain_text(root: &Path, input_hash: &str) {
             "{text}"
         );
     }
+
     for text in ["manual review", "refusé", "north", "b-7"] {
         assert!(
             find_text(&root.join("node-1/ledger"), text).is_some(),
@@ -92,6 +93,7 @@ async fn a_person_is_erased_across_a_new_tenant_key_except_under_a_hold() {
         &run(root, "record import people.csv"),
         &["0 added, 3 already"],
     );
+
     let input_hash = "ab".repeat(32);
     let fields = format!(
         "--field modelId=m --field userId=C-9 --field branch=b-7 --field hobby=falconry --field inputHash={input_hash}"
@@ -132,12 +134,14 @@ async fn a_person_is_erased_across_a_new_tenant_key_except_under_a_hold() {
         &run_failing(root, names_them),
         &["would stay in the ledger"],
     );
+
     let erase = "erase --person C-9 --reason gdpr-17 --approver dpo";
     assert_contains(
         &run_failing(root, erase),
         &["the output of entry", "loans%2F2: under a legal hold"],
     );
     assert_eq!(client.get_verified::<String>(&request).await.unwrap(), None);
+
     let contents =
         |id: &str| json(root, &format!("record show {id} --contents"))["contents"].to_string();
     assert_eq!([contents("loans/1"), contents("deadbeef42")], ["[]", "[]"]);
@@ -172,6 +176,7 @@ async fn two_imports_at_once_and_an_import_after_an_earlier_release_add_each_row
     )
     .unwrap();
     earlier.record.insert("region".to_owned(), "north".into());
+
     let client = cluster.client("service-a").unwrap();
     client
         .add_record(earlier, candor_client::ChangeOptions::default())

@@ -70,6 +70,7 @@ async fn after_two_rotations_one_erasure_reaches_the_contents_under_all_three_ke
     let import = "record import rows.csv --config ring.toml";
     fs::write(root.join("rows.csv"), "decision_id,model,person\n7,m,Cy\n").unwrap();
     assert_contains(&run(root, import), &["1 added"]);
+
     let first = snapshot(root, "first");
     let mut records = vec![add(&first, "1", &["Ann"]).await.unwrap()];
     run(root, "keys tenant rotate --config ring.toml");
@@ -78,11 +79,13 @@ async fn after_two_rotations_one_erasure_reaches_the_contents_under_all_three_ke
     run(root, "keys tenant rotate --config ring.toml");
     let third = client(root, "ring");
     records.push(add(&third, "3", &["ann"]).await.unwrap());
+
     let other = add(&third, "4", &["bob"]).await.unwrap();
     for (record, writer) in records.iter().zip([&first, &second, &third]) {
         assert_eq!(tenant::key_id(&record.entry), Some(&*key_id(writer)));
         assert!(is_readable(&third, record).await);
     }
+
     let Body::RecordAdd(stored) = &other.entry.body else {
         panic!("{other:?}");
     };
@@ -99,6 +102,7 @@ async fn after_two_rotations_one_erasure_reaches_the_contents_under_all_three_ke
     configure(root, "au");
     let find = "record find --person ann --config au.toml";
     assert_contains(&run(root, find), &["3 found"]);
+
     let auditor = client(root, "au");
     assert!(!is_readable(&auditor, &other).await);
     assert_contains(&add(&auditor, "5", &[]).await.unwrap_err(), &["auditor"]);
@@ -108,6 +112,7 @@ async fn after_two_rotations_one_erasure_reaches_the_contents_under_all_three_ke
     for record in &records {
         assert!(!is_readable(&third, record).await, "{erased}");
     }
+
     assert!(is_readable(&third, &other).await);
 
     // The request also reaches what waits at a gateway that has only the oldest key.
@@ -127,10 +132,12 @@ async fn a_key_that_is_unregistered_retired_or_missing_is_named() {
     let root = cluster.root();
     generate(root, "ring");
     generate(root, "stray");
-    let (first, stray) = (snapshot(root, "first"), client(root, "stray"));
+    let first = snapshot(root, "first");
+    let stray = client(root, "stray");
     let own = add(&first, "1", &["ann"]).await.unwrap();
     let refusal = add(&stray, "2", &["ann"]).await.unwrap_err();
     assert_contains(&refusal, &[&key_id(&stray), "is not registered"]);
+
     let keyless = cluster.client("service-a").unwrap();
     let refusal = add(&keyless, "2", &[]).await.unwrap_err();
     assert_contains(&refusal, &[&key_id(&first), "has none"]);
@@ -142,6 +149,7 @@ async fn a_key_that_is_unregistered_retired_or_missing_is_named() {
     assert_contains(&run_failing(root, &erase), &["erased     prompt", &lost]);
     assert!(!is_readable(&first, &own).await && is_readable(&stray, &foreign).await);
     assert_contains(&run(root, &format!("{erase} {lost}")), &["which is lost"]);
+
     let rotate = "keys tenant rotate --config";
     assert_contains(
         &run_failing(root, &format!("{rotate} first.toml")),
@@ -153,6 +161,7 @@ async fn a_key_that_is_unregistered_retired_or_missing_is_named() {
     let next = key_id(&client(root, "next"));
     fs::rename(root.join("next.key"), root.join("ring.key.next")).unwrap();
     assert_contains(&run(root, &format!("{rotate} ring.toml")), &[&next]);
+
     let mode = fs::metadata(root.join("ring.key")).unwrap().permissions();
     assert_eq!(mode.mode() & 0o777, 0o600);
     assert!(!root.join("ring.key.next").exists());
@@ -174,6 +183,7 @@ async fn pages_are_newest_first_across_keys_and_settings_of_case() {
     run(root, "keys tenant rotate --config ring.toml");
     run(root, "keys tenant set --fold-case false --config ring.toml");
     let new = client(root, "ring");
+
     // Each client fills more than one page, and their entries alternate.
     for writer in [&old, &new, &old, &new] {
         let mut record = record("1", &["Ann"]);
@@ -181,6 +191,7 @@ async fn pages_are_newest_first_across_keys_and_settings_of_case() {
         let added = writer.add_records(vec![record; 300], ChangeOptions::default());
         expected.extend(added.await.into_iter().map(|it| it.unwrap().seq()));
     }
+
     expected.sort_unstable_by(|one, other| other.cmp(one));
 
     let search = Search {

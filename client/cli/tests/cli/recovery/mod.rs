@@ -43,6 +43,7 @@ impl Site {
             archive: tempfile::tempdir().unwrap(),
         };
         fs::set_permissions(site.archive.path(), Permissions::from_mode(0o777)).unwrap();
+
         let init = init.replace("--services", &format!("--anchor {services} --backup"));
         site.run(&format!("echo invented > openai.key\n{init}"));
         site.configure_archive();
@@ -148,6 +149,7 @@ fn change_and_lose(site: &mut Site) {
         candor erase erased {TENANT} --reason gdpr-17 --approver dpo"
     ));
     site.record("rotated");
+
     // Nobody outside may see more than the last backup has.
     site.run("services 'systemctl stop candor-anchor.service'");
     site.stop_watcher();
@@ -214,11 +216,13 @@ fn recover_and_check(mut site: Site) {
             "{verdict}"
         );
     }
+
     assert_eq!(
         site.refused("candor verify new.json --trust first.policy")
             .0,
         4
     );
+
     let policy = site.run("cat auditor.policy");
     assert!(
         policy.contains("\ngroup nodes 2 node-4 node-5 node-6\n"),

@@ -12,7 +12,8 @@ use super::{Cluster, TIMEOUT, start_cluster};
 
 /// Writes `<name>.toml`, a client configuration for one node with the given credential lines.
 fn configure_client(cluster: &Cluster, name: &str, node: usize, tenant: &str, credential: &str) {
-    let (host, port) = (cluster.host(node), cluster.port);
+    let host = cluster.host(node);
+    let port = cluster.port;
     let text = format!(
         "endpoints = [\"https://{host}:{port}\"]\ntenant = \"{tenant}\"\npolicy_file = \"policy\"\n\
          ca_file = \"certs/ca.crt\"\n{credential}\n"
@@ -39,6 +40,7 @@ fn a_token_is_revoked_on_every_node_and_access_leaves_a_trail() {
         "_cluster",
         "token_file = \"officer.token\"",
     );
+
     let trail = |cluster: &Cluster, expected: &str| {
         cluster.until(
             "record find --kind cluster_event --config officer.toml --output json",
@@ -63,11 +65,13 @@ fn a_token_is_revoked_on_every_node_and_access_leaves_a_trail() {
             "was revoked for the whole cluster",
         );
     }
+
     trail(&cluster, "token_revoked");
     trail(&cluster, "get_checkpoint");
     let logs = cluster.logs();
     let is_denial = |line: &str| line.contains("denied") && line.contains("actor=\"service\"");
     assert!(logs.lines().any(is_denial), "{logs}");
+
     let mistyped = cluster.refused("cluster --config client.toml revoke-token --actor servise");
     assert!(mistyped.contains("not in the token file"), "{mistyped}");
 
@@ -101,6 +105,7 @@ fn with_a_client_ca_only_its_certificates_identify_clients() {
         );
         configure_client(&cluster, name, 1, "acme", &files);
     }
+
     cluster.until(
         "checkpoint --config before.toml",
         "ledger.example.com/audit",
@@ -118,8 +123,10 @@ fn with_a_client_ca_only_its_certificates_identify_clients() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_certificate_has_expired_is_not_ready() {
     let cluster = start_cluster(6);
-    let (host, at) = (cluster.host(1), |name: &str| cluster.folder().join(name));
+    let host = cluster.host(1);
+    let at = |name: &str| cluster.folder().join(name);
     let read = |name: &str| fs::read_to_string(at(name)).unwrap();
+
     // Keep this connection open, because a new one would be rejected after the expiry.
     let files = TlsFiles::new(at("certs/ca.crt"), None, None).unwrap();
     let stream = TcpStream::connect((host.as_str(), cluster.port + 2))
@@ -138,7 +145,8 @@ async fn a_node_whose_certificate_has_expired_is_not_ready() {
     let signed = params.signed_by(&key_of(&format!("certs/{host}/node.key")), &ca.unwrap());
     fs::write(at(&format!("certs/{host}/node.crt")), signed.unwrap().pem()).unwrap();
 
-    let (mut replies, deadline) = (String::new(), Instant::now() + TIMEOUT);
+    let mut replies = String::new();
+    let deadline = Instant::now() + TIMEOUT;
     while !replies.contains("certificate has expired") {
         assert!(Instant::now() < deadline, "{replies}");
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -161,6 +169,7 @@ fn a_node_signs_with_encrypted_keys_and_leaves_no_plain_copy() {
         fs::write(&path, text).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     }
+
     cluster.run("keys encrypt log.key --passphrase-file passphrase --out log.age");
     let plain = cluster.folder().join("node-1/keys/log.key");
     fs::remove_file(&plain).unwrap();

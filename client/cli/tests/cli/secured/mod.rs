@@ -63,7 +63,8 @@ impl Cluster {
     /// Configures node `id` to listen on the address of `host`, with the certificate of the host
     /// `certificate`.
     fn configure(&self, id: usize, host: usize, certificate: usize) {
-        let (port, host) = (self.port, self.host(host));
+        let port = self.port;
+        let host = self.host(host);
         let certificate = self.host(certificate);
         let text = format!(
             "[log]\nfilter = \"warn\"\n[node]\nid = {id}\nfolder = \"node-{id}\"\n[keys]\ntokens = \"tokens\"\n\
@@ -129,6 +130,7 @@ fn start_cluster(network: u8) -> Cluster {
             "keys token --file tokens --tenant acme --actor {actor} --rights {rights} --out {actor}.token"
         ));
     }
+
     let port = cluster.port;
     let endpoints = [one, two, three].map(|host| format!("\"https://{host}:{port}\""));
     let client = format!(
@@ -167,6 +169,7 @@ fn a_tls_cluster_serves_moves_a_member_and_rejects_untrusted_connections() {
     let get = format!("get --config client.toml --timeout 2s {KEY}");
     let refused = cluster.refused(&format!("{get} --ca theirs/ca.crt"));
     assert!(refused.contains("not signed by a trusted CA"), "{refused}");
+
     let port = cluster.port;
     let status = "cluster --token-file operator.token --timeout 2s status";
     let refused = cluster.refused(&format!("{status} --node https://127.0.0.1:{port}"));
@@ -182,6 +185,7 @@ fn a_tls_cluster_serves_moves_a_member_and_rejects_untrusted_connections() {
     cluster.run("certs client 127.0.0.4");
     let config = fs::read_to_string(cluster.config(3)).unwrap();
     fs::write(cluster.config(3), config.replace("3/node.", "4/client.")).unwrap();
+
     let refused = cluster.refused("config check node-3.toml");
     assert!(refused.contains("no subject alternative name"), "{refused}");
     cluster.run("certs issue 127.0.0.4");
@@ -191,6 +195,7 @@ fn a_tls_cluster_serves_moves_a_member_and_rejects_untrusted_connections() {
         &format!("cluster --config client.toml move 127.0.0.4:{port}"),
         "node 3 is at 127.0.0.4",
     );
+
     // The moved node is needed for a majority.
     cluster.nodes[0] = None;
     cluster.until(&format!("get --config client.toml {KEY}"), "4");
@@ -204,13 +209,15 @@ fn certificates_and_their_authority_are_rotated_while_every_request_succeeds() {
     let [one, two, three] = [1, 2, 3].map(|host| cluster.host(host));
     cluster.run(&format!("certs init --folder next {one} {two} {three}"));
     let at = |name: &str| cluster.folder().join(name);
-    let (old, new) = (at("certs/ca.crt"), at("next/ca.crt"));
+    let old = at("certs/ca.crt");
+    let new = at("next/ca.crt");
     let [old_pem, new_pem] = [&old, &new].map(|path| fs::read_to_string(path).unwrap());
     let replace = |path: &Path, text: &str| {
         let temporary = path.with_extension("new");
         fs::write(&temporary, text).unwrap();
         fs::rename(&temporary, path).unwrap();
     };
+
     // Each command opens new connections to the nodes it uses.
     let send_requests = |phase: &str| {
         for _ in 0..12 {
@@ -228,6 +235,7 @@ fn certificates_and_their_authority_are_rotated_while_every_request_succeeds() {
             send_requests("while certificates are rotated");
         }
     }
+
     replace(&old, &new_pem);
     send_requests("with only the new authority");
 

@@ -34,11 +34,13 @@ impl Caller {
             file("key"),
         );
         let tls = Arc::new(Tls::client(files.unwrap()).unwrap());
-        let (host, port) = (cluster.host(1), cluster.port + 1);
+        let host = cluster.host(1);
+        let port = cluster.port + 1;
         let endpoint = Endpoint::from_shared(format!("http://{host}:{port}")).unwrap();
         Self(
             endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-                let (tls, host) = (Arc::clone(&tls), host.clone());
+                let tls = Arc::clone(&tls);
+                let host = host.clone();
                 async move {
                     let stream = TcpStream::connect((host.as_str(), port)).await?;
                     tls.connect(&host, stream).await.map(TokioIo::new)
@@ -124,6 +126,7 @@ async fn the_peer_port_rejects_every_request_from_a_non_member() {
     cluster.run("cluster --config client.toml transfer 1");
     cluster.run("cluster --config client.toml remove 3");
     cluster.run(&format!("certs issue {}", cluster.host(9)));
+
     // One CA for nodes and clients, and a client whose name is a member's host.
     cluster.run("certs client app");
     cluster.run(&format!("certs client {}", cluster.host(2)));
@@ -138,6 +141,7 @@ async fn the_peer_port_rejects_every_request_from_a_non_member() {
         .filter(|name| *name != "Handshake")
         .collect();
     assert!(rpcs.len() >= 10, "{rpcs:?}");
+
     let member = Caller::new(&cluster, node(2).as_deref());
     let session = member.handshake(hello(&cluster, 2, 2)).await.unwrap();
     for rpc in &rpcs {
@@ -167,12 +171,14 @@ async fn the_peer_port_rejects_every_request_from_a_non_member() {
                 "{credential} got a session as node {number}"
             );
         }
+
         for rpc in &rpcs {
             for session in [Bytes::new(), session.clone()] {
                 assert!(!caller.is_served(rpc, session).await, "{credential}: {rpc}");
             }
         }
     }
+
     let logs = cluster.logs();
     for refusal in [
         "`app` is a client certificate",

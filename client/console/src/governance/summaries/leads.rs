@@ -51,11 +51,14 @@ impl Verdicts<'_> {
         if marks.notice != notice {
             marks.parts.clear();
         }
-        let (as_of, mut leads) = (self.judge.as_of.0, Leads::default());
+
+        let as_of = self.judge.as_of.0;
+        let mut leads = Leads::default();
         for part in self.snapshot.parts() {
             let Some(head) = self.summaries.heads.get(&part.seqs.start) else {
                 continue;
             };
+
             let mark = marks.parts.get(&part.seqs.start);
             if mark.is_some_and(|it| it.head == head.id && it.wake.is_none_or(|at| as_of < at)) {
                 continue;
@@ -69,6 +72,7 @@ impl Verdicts<'_> {
             leads
                 .renewed
                 .extend(seen.is_none().then(|| part.seqs.clone()));
+
             let mut wake = None;
             for (at, row) in rows.iter().enumerate() {
                 let is_new = at >= seen.unwrap_or(0);
@@ -80,6 +84,7 @@ impl Verdicts<'_> {
                     }
                 }
             }
+
             let mark = Mark {
                 head: head.id,
                 rows: rows.len(),
@@ -88,6 +93,7 @@ impl Verdicts<'_> {
             };
             marks.parts.insert(part.seqs.start, mark);
         }
+
         marks
             .parts
             .retain(|first, _| *first >= self.snapshot.first.0);

@@ -56,7 +56,8 @@ impl Lead {
             .collect();
         let of_kind =
             |kind| -> Vec<_> { records.iter().copied().filter(|it| it.is(kind)).collect() };
-        let (decisions, calls) = (of_kind("decision"), of_kind("inference"));
+        let decisions = of_kind("decision");
+        let calls = of_kind("inference");
         let mut sentences = last(decisions.iter().copied().map(decided).collect());
         sentences.extend(called(&calls, of_kind("tool").len()));
         for (heading, before) in [("Human review", "Review"), ("Outcome", "Outcome")] {
@@ -66,6 +67,7 @@ impl Lead {
             let steps = steps.map(|(_, what, time)| format!("{before} on {time}: {what}."));
             sentences.extend(last(steps.collect()));
         }
+
         if !decisions.is_empty() && of_kind("review").is_empty() {
             sentences.push("No human review is recorded.".to_owned());
         }
@@ -94,6 +96,7 @@ fn headline(decisions: &[Record<'_>], review: Option<Record<'_>>, calls: usize) 
             calls => format!("{}, and no decision", counted(calls, "model call")),
         };
     };
+
     let review = review.filter(|review| review.entry.seq > decision.entry.seq);
     let result = text(*decision, "prediction");
     let instead = review.and_then(|review| text(review, "prediction"));
@@ -155,7 +158,8 @@ fn called(calls: &[Record<'_>], tools: usize) -> Option<String> {
 
 /// Returns the name of a record's model version, and the URL of its page.
 fn model(record: &Record<'_>) -> Option<(String, String)> {
-    let (name, version) = (record.text("model")?, record.text("model_version"));
+    let name = record.text("model")?;
+    let version = record.text("model_version");
     let params = [("name", name), ("version", version.unwrap_or_default())];
     let name = match version {
         Some(version) => format!("{} version {}", escaped(name), escaped(version)),
@@ -166,7 +170,8 @@ fn model(record: &Record<'_>) -> Option<(String, String)> {
 
 impl Verdict {
     fn of(judgement: &Judgement) -> Option<Self> {
-        let (rating, findings) = (judgement.rating(), || judgement.findings.iter());
+        let rating = judgement.rating();
+        let findings = || judgement.findings.iter();
         let answer = |question| {
             let own = findings().filter(|one| one.question == question);
             (question, judgement.rating_of(question), reasons(own))
@@ -175,6 +180,7 @@ impl Verdict {
             one.question.is_binding() && one.rating() == rating && rating != Rating::Yes
         });
         let mut reasons = reasons(deciding);
+
         // One late approval gives such a reason to every question.
         let is_alike = rating.is_as_stated();
         reasons.truncate(if is_alike { 1 } else { SENTENCES_MAX });
@@ -212,7 +218,8 @@ fn class(rating: impl Borrow<Rating>, is_binding: bool) -> &'static str {
 
 /// Turns reasons into sentences, worst first. The calls of one case often share a reason.
 fn reasons<'f>(findings: impl Iterator<Item = &'f Finding>) -> Vec<Reason> {
-    let (mut findings, mut seen) = (findings.collect::<Vec<_>>(), BTreeSet::new());
+    let mut findings = findings.collect::<Vec<_>>();
+    let mut seen = BTreeSet::new();
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.rating()));
     findings.retain(|finding| seen.insert(finding.reason.clone()));
     let reason = |finding: &Finding| (sentence(&finding.reason), finding.entry);

@@ -79,6 +79,7 @@ pub(super) async fn timeline(
     if let Some(page) = proper_page(&story) {
         return Ok(Redirect::to(&page).into_response());
     }
+
     let trail = &story.trail;
     let entries = || trail.entries.iter().map(|event| &event.entry);
     let tree = Tree::of_case(entries());
@@ -123,7 +124,8 @@ fn proper_page(story: &Story) -> Option<String> {
 
 /// Returns a case's evidence, with the heads and time stamps that the ledger has.
 async fn anchored(client: &Client, story: &Story) -> anyhow::Result<EvidenceFile> {
-    let (evidence, options) = (story.trail.evidence(&[])?, AnchorOptions::default());
+    let evidence = story.trail.evidence(&[])?;
+    let options = AnchorOptions::default();
     Ok(client.anchor_evidence(evidence, &options).await?)
 }
 

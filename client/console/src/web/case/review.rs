@@ -25,11 +25,13 @@ pub(in crate::web) async fn record(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let (form, client) = (&submission.fields, submission.user.client.clone());
+    let form = &submission.fields;
+    let client = submission.user.client.clone();
     let record = record_of(form)?;
     let change = async move {
         let entry = client.add_record(record, ChangeOptions::default()).await?;
-        let (seq, actor) = (entry.seq(), &entry.entry.actor);
+        let seq = entry.seq();
+        let actor = &entry.entry.actor;
         let text = format!("The review is recorded in entry {seq}, under the actor {actor}.");
         Ok(Outcome::new(Status::Ok, text))
     };
@@ -39,7 +41,8 @@ pub(in crate::web) async fn record(
 
 /// The reason is stored as erasable content.
 fn record_of(form: &Fields) -> anyhow::Result<NewRecord> {
-    let (action, reason) = (form.get("action"), form.optional("reason"));
+    let action = form.get("action");
+    let reason = form.optional("reason");
     if ACTIONS.iter().all(|(name, _)| *name != action) {
         return Err(invalid("action", "Select an action."));
     }
@@ -50,6 +53,7 @@ fn record_of(form: &Fields) -> anyhow::Result<NewRecord> {
         let message = "An override requires the new decision.";
         return Err(invalid("prediction", message));
     }
+
     let fields = serde_json::json!({
         "action": action, "reviewer": form.word("reviewer")?, "prediction": form.optional("prediction"),
         "reason_code": form.has("contested").then_some("contested"),

@@ -62,6 +62,7 @@ impl Timeline {
             let read = (content.media_type.as_str(), &*content.value);
             all.contents.insert((*seq, role.as_str()), read);
         }
+
         let chapters = all.chapters_with_provenance();
         // The steps are all that some cases have, and they hold the prompts.
         let leads = chapters.first().is_some_and(|first| first.heading == STEPS);

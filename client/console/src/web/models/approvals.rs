@@ -94,6 +94,7 @@ impl Approval {
             let time = format_time(event.occurred());
             problems.push((name, format!("The version was {name} on {time}.")));
         }
+
         let until = self.mandate.as_ref().and_then(|mandate| mandate.until);
         if let Some(until) = until.filter(|until| *until < now()) {
             problems.push(("expired", format!("It ended on {}.", format_time(until))));
@@ -102,6 +103,7 @@ impl Approval {
             let text = format!("The latest evaluation of {} failed.", shown(metric));
             problems.push(("evaluation failed", text));
         }
+
         let documents = events.iter().filter_map(|event| Document::of(event.entry));
         let kinds: Vec<_> = documents.map(|document| document.kind).collect();
         let required = self.mandate.iter().flat_map(Mandate::required_documents);
@@ -110,6 +112,7 @@ impl Approval {
             let text = format!("A required document is not recorded: {title}.");
             problems.push(("document missing", text));
         }
+
         if !accepted.contains(&self.actor) {
             let text = format!("{} is not in the console's list of approvers.", self.actor);
             problems.push(("approver not listed", text));

@@ -74,6 +74,7 @@ pub(super) fn shelves(lifecycle: &[Entry], required: &[&str]) -> Vec<Shelf> {
             kinds.push(kind);
         }
     }
+
     let shelf = |kind: &str| {
         let own = documents.iter().filter(|document| document.kind == kind);
         Shelf {
@@ -114,7 +115,8 @@ pub(super) async fn add(
     let client = submission.user.client.clone();
     let change = async move {
         let entry = client.add_record(record, ChangeOptions::default()).await?;
-        let (seq, actor) = (entry.seq(), &entry.entry.actor);
+        let seq = entry.seq();
+        let actor = &entry.entry.actor;
         let text = format!("The document is recorded in entry {seq}, under the actor {actor}.");
         Ok(Outcome::new(Status::Ok, text))
     };
@@ -129,6 +131,7 @@ fn record_of(subject: Subject, form: &Fields, upload: Option<Upload>) -> anyhow:
             "Enter an address that starts with https://.",
         ));
     }
+
     let file = upload.map(file_of).transpose()?;
     let stated = form.optional("digest").map(|text| text.to_lowercase());
     let digest = match (&file, stated) {

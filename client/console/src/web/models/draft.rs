@@ -73,7 +73,8 @@ pub(super) async fn save(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let (form, client) = (submission.fields.clone(), submission.user.client.clone());
+    let form = submission.fields.clone();
+    let client = submission.user.client.clone();
     let ((subject, page), proposal) = (named_in(&form)?, Proposal::of(&form)?);
     approval(&client, &subject, &proposal)?;
     let shared = Arc::clone(&console);
@@ -89,7 +90,8 @@ pub(super) async fn save(
             drafted_by: entry.actor,
             drafted_at: format_time(entry.time),
         };
-        let (path, bytes) = (path(folder, &subject), serde_json::to_vec_pretty(&draft)?);
+        let path = path(folder, &subject);
+        let bytes = serde_json::to_vec_pretty(&draft)?;
         let written = std::fs::create_dir_all(folder.join(DIRECTORY))
             .and_then(|()| file::replace(&path, bytes));
         written.with_context(|| format!("cannot write `{}`", path.display()))?;
@@ -103,11 +105,13 @@ pub(super) async fn approve(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let (form, client) = (submission.fields.clone(), submission.user.client.clone());
+    let form = submission.fields.clone();
+    let client = submission.user.client.clone();
     let (subject, page) = named_in(&form)?;
     if form.get("confirmed") != "yes" {
         return Err(invalid("confirmed", "Confirm that you approve these terms.").into());
     }
+
     let shared = Arc::clone(&console);
     let change = async move {
         let (folder, _changing) = (&shared.folder, shared.tasks.settings.lock().await);
@@ -116,7 +120,8 @@ pub(super) async fn approve(
         require_approver(&client, &approvers(folder)?).await?;
         let record = approval(&client, &subject, &draft.proposal)?;
         let entry = client.add_record(record, ChangeOptions::default()).await?;
-        let (seq, actor) = (entry.seq(), &entry.entry.actor);
+        let seq = entry.seq();
+        let actor = &entry.entry.actor;
         let text = format!("The mandate is approved in entry {seq}, under the actor {actor}.");
         Ok(match std::fs::remove_file(path(folder, &subject)) {
             Ok(()) => Outcome::new(Status::Ok, text),
@@ -133,7 +138,8 @@ pub(super) async fn discard(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let (form, client) = (submission.fields.clone(), submission.user.client.clone());
+    let form = submission.fields.clone();
+    let client = submission.user.client.clone();
     let ((subject, page), shared) = (named_in(&form)?, Arc::clone(&console));
     let change = async move {
         let (folder, _changing) = (&shared.folder, shared.tasks.settings.lock().await);
@@ -167,6 +173,7 @@ fn approval(client: &Client, subject: &Subject, proposal: &Proposal) -> anyhow::
     if mandate.until.is_some_and(|until| until < now()) {
         return Err(invalid("until", "The last day is in the past."));
     }
+
     let fields = json!({
         "event": "deployment_approved", "artifact": proposal.artifact, "mandate": terms,
     });

@@ -97,6 +97,7 @@ async fn versions(view: &View, accepted: &[String]) -> anyhow::Result<Table> {
     if view.filter.environment.is_empty() {
         uses.extend(lifecycles.keys().map(|version| (version.clone(), [0, 0])));
     }
+
     let add = |row: [Option<&str>; 4]| {
         let [model, version, decisions, calls] = row.map(Option::unwrap_or_default);
         let counts = [decisions.parse()?, calls.parse()?];
@@ -105,6 +106,7 @@ async fn versions(view: &View, accepted: &[String]) -> anyhow::Result<Table> {
     };
     let bounds = Frame::current().range.bounds()?;
     view.tables.each_row(USES_SQL, bounds, add).await?;
+
     let states = uses.keys().map(|version| {
         let events = lifecycles.get(version).map(Vec::as_slice);
         approvals::state(&approvals::current(events.unwrap_or_default(), accepted))
@@ -134,10 +136,8 @@ async fn versions(view: &View, accepted: &[String]) -> anyhow::Result<Table> {
 /// Reads the lifecycles of one model's versions, or of all if the name is empty.
 async fn lifecycles(tables: &Tables, name: &str) -> anyhow::Result<Lifecycles> {
     let sql = "SELECT line FROM lifecycle WHERE $model = '' OR model = $model ORDER BY seq";
-    let (params, mut all) = (
-        vec![("model".to_owned(), name.to_owned())],
-        Lifecycles::new(),
-    );
+    let params = vec![("model".to_owned(), name.to_owned())];
+    let mut all = Lifecycles::new();
     let add = |entry: Entry| {
         if let Subject::Model(model) = &entry.subject {
             let version = (model.name.clone(), model.version.clone());
@@ -150,14 +150,16 @@ async fn lifecycles(tables: &Tables, name: &str) -> anyhow::Result<Lifecycles> {
 
 /// Returns the subject of a model version, if the ledger can have it.
 fn subject_of(name: &str, version: &str) -> anyhow::Result<Subject> {
-    let (name, version) = (name.to_owned(), version.to_owned());
+    let name = name.to_owned();
+    let version = version.to_owned();
     let subject = Subject::Model(Model { name, version });
     Ok(Subject::parse(&subject.to_string())?)
 }
 
 /// Returns the model version that a form names, and the URL of its page.
 fn named_in(form: &Fields) -> anyhow::Result<(Subject, String)> {
-    let (name, version) = (form.get("name"), form.get("version"));
+    let name = form.get("name");
+    let version = form.get("version");
     let subject = subject_of(name, version).in_field("version")?;
     Ok((subject, page_of(name, version)))
 }

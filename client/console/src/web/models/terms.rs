@@ -39,6 +39,7 @@ impl Proposal {
             end.map_err(|_| invalid("until", "Enter a date such as 2027-12-31."))?;
             terms.insert("until".to_owned(), until.into());
         }
+
         prepend(&mut terms, "bounds", bounds(form)?);
         prepend(&mut terms, "authorities", authorities(form));
         let outcome = hours(form, "outcome-hours")?;
@@ -49,11 +50,13 @@ impl Proposal {
         prepend(&mut requires, "documents", form.all("document").to_vec());
         put_object(&mut terms, "requires", requires);
         Mandate::parse(&terms.clone().into()).in_field("other")?;
+
         let artifact = form.optional("artifact");
         if let Some(artifact) = &artifact {
             let expected = "Enter a digest such as sha-256: and 64 hex digits.";
             TaggedDigest::parse_tagged(artifact).ok_or_else(|| invalid("artifact", expected))?;
         }
+
         Ok(Self {
             mandate: terms,
             artifact,
@@ -62,7 +65,8 @@ impl Proposal {
 
     /// Returns the form from which [`Self::of`] reads the same terms.
     pub(super) fn to_form(&self) -> Fields {
-        let (mut terms, mut form) = (self.mandate.clone(), Fields::default());
+        let mut terms = self.mandate.clone();
+        let mut form = Fields::default();
         let mut set = |name: &str, value: String| form.add(name.to_owned(), value);
         set("artifact", self.artifact.clone().unwrap_or_default());
         for name in ["category", "until"] {
@@ -71,6 +75,7 @@ impl Proposal {
                 set(name, value);
             }
         }
+
         let mut requires = take_object(&mut terms, "requires");
         let taken = [
             take(&mut terms, "bounds", results_of),
@@ -81,6 +86,7 @@ impl Proposal {
         for (name, value) in taken.into_iter().flatten().flatten() {
             set(name, value);
         }
+
         if let Some(fields) = requires.get("fields").and_then(joined) {
             requires.remove("fields");
             set("fields", fields);
@@ -90,6 +96,7 @@ impl Proposal {
                 set("document", kind.to_owned());
             }
         }
+
         put_object(&mut terms, "requires", requires);
         if !terms.is_empty() {
             set("other", Value::from(terms).to_string());
@@ -105,6 +112,7 @@ fn other_terms(text: &str) -> Result<Object, String> {
     if text.len() > JSON_BYTES_MAX {
         return Err(format!("The terms exceed {JSON_BYTES_MAX} bytes."));
     }
+
     let problem = |error: &str| format!("These terms are invalid: {}.", escaped(error));
     let json = candor_records::json::parse(text).map_err(|error| problem(&error))?;
     // It also shows that each member which the inputs add to has the expected type.
@@ -113,15 +121,18 @@ fn other_terms(text: &str) -> Result<Object, String> {
 }
 
 fn bounds(form: &Fields) -> anyhow::Result<Vec<Value>> {
-    let (mut bounds, results) = (Vec::new(), list(form.get("results")));
+    let mut bounds = Vec::new();
+    let results = list(form.get("results"));
     if !results.is_empty() {
         bounds.push(json!({"field": "prediction", "one_of": results}));
     }
+
     let review = hours(form, "review-hours")?;
     let Some(confidence) = form.optional("confidence") else {
         let message = "Enter the confidence below which a review is required.";
         return review.map_or(Ok(bounds), |_| Err(invalid("confidence", message)));
     };
+
     let min = confidence.parse::<f64>().ok();
     let min = min.filter(|min| (0.0..=1.0).contains(min));
     let min =
@@ -134,7 +145,8 @@ fn bounds(form: &Fields) -> anyhow::Result<Vec<Value>> {
 }
 
 fn authorities(form: &Fields) -> Option<Value> {
-    let (decide, review) = (list(form.get("decide")), list(form.get("review")));
+    let decide = list(form.get("decide"));
+    let review = list(form.get("review"));
     let name = form.optional("authority");
     let is_stated = name.is_some() || !decide.is_empty() || !review.is_empty();
     let name = name.as_deref().unwrap_or(AUTHORITY);

@@ -76,12 +76,14 @@ pub(super) async fn page(
     user: User,
     Query(done): Query<Done>,
 ) -> PageResult {
-    let (frame, view) = (Frame::current(), console.view().await?);
+    let frame = Frame::current();
+    let view = console.view().await?;
     let name = frame.param("name").trim().to_owned();
     if name.is_empty() {
         let error = "The address names no model.".to_owned();
         return Err(PageError::Status(StatusCode::NOT_FOUND, error));
     }
+
     let versions = versions(&view.tables, &name).await?;
     let version = match frame.param("version").trim() {
         "" => versions.first().cloned().unwrap_or_default(),
@@ -89,7 +91,8 @@ pub(super) async fn page(
     };
     let mut lifecycles = lifecycles(&view.tables, &name).await?;
     let lifecycle = lifecycles.remove(&(name.clone(), version.clone()));
-    let (lifecycle, accepted) = (lifecycle.unwrap_or_default(), approvers(&console.folder)?);
+    let lifecycle = lifecycle.unwrap_or_default();
+    let accepted = approvers(&console.folder)?;
     let approvals = approvals::current(&lifecycle, &accepted);
     let draft = match subject_of(&name, &version) {
         Ok(subject) => Draft::read(&console.folder, &subject)?,
@@ -116,7 +119,8 @@ pub(super) async fn page(
 
 /// Returns a model's versions, beginning with the one that has the newest record.
 async fn versions(tables: &Tables, name: &str) -> anyhow::Result<Vec<String>> {
-    let (params, mut all) = (vec![("name".to_owned(), name.to_owned())], Vec::new());
+    let params = vec![("name".to_owned(), name.to_owned())];
+    let mut all = Vec::new();
     let add = |[version]: [Option<&str>; 1]| {
         all.extend(version.map(str::to_owned));
         Ok(())
@@ -148,6 +152,7 @@ async fn tables(view: &View, name: &str, version: &str) -> anyhow::Result<Vec<Ta
             empty: "",
         };
         let table = view.list(listing).await?;
+
         // A filter without matches has a text of its own.
         if !table.rows.is_empty() || !table.empty.is_empty() {
             tables.push(table);

@@ -132,7 +132,8 @@ pub(super) async fn close_request(
     submission: Submission,
 ) -> Result<Redirect, PageError> {
     let record = record_of(&submission)?;
-    let (form, client) = (&submission.fields, submission.user.client.clone());
+    let form = &submission.fields;
+    let client = submission.user.client.clone();
     if form.get("what") == "nothing-held" {
         let held = Held::of(&console.view().await?.tables, &client, form.get("person")).await?;
         if held.has_data {
@@ -140,10 +141,12 @@ pub(super) async fn close_request(
             return Err(invalid("what", error).into());
         }
     }
+
     let client = client.with_permanent_fields(&["received".to_owned()]);
     let change = async move {
         let entry = client.add_record(record, ChangeOptions::default()).await?;
-        let (seq, actor) = (entry.seq(), &entry.entry.actor);
+        let seq = entry.seq();
+        let actor = &entry.entry.actor;
         let text = format!("The answer is recorded in entry {seq}, under the actor {actor}.");
         Ok(Outcome::new(Status::Ok, text))
     };
@@ -152,11 +155,13 @@ pub(super) async fn close_request(
 
 fn record_of(submission: &Submission) -> anyhow::Result<NewRecord> {
     let form = &submission.fields;
-    let (person, what) = (form.get("person"), form.get("what"));
+    let person = form.get("person");
+    let what = form.get("what");
     ensure!(!person.is_empty(), "Enter the person's identifier.");
     if !["report", "report-with-contents", "nothing-held", "refused"].contains(&what) {
         return Err(invalid("what", "Choose what the person was sent."));
     }
+
     let received = Micros::parse_typed(form.get("received"));
     let received = received.map_err(|_| invalid("received", "Enter a date such as 2026-05-14."))?;
     // The officer's day may be ahead of UTC.
@@ -164,6 +169,7 @@ fn record_of(submission: &Submission) -> anyhow::Result<NewRecord> {
         let message = "The request cannot have been received in the future.";
         return Err(invalid("received", message));
     }
+
     let fields = serde_json::json!({
         "approver": form.word_without("approver", person)?, "person": person, "reader": "data-subject",
         "reason_code": REASON, "received": day(received), "what": what,
@@ -193,6 +199,7 @@ async fn closed_requests(
         let Subject::Decision(id) = &record.entry.subject else {
             return None;
         };
+
         Some(ClosedRequest {
             id: id.clone(),
             time: format_time(record.entry.time),
@@ -215,6 +222,7 @@ impl Held {
         tables
             .each_row(CASES_SQL, params, |row| held.add(row))
             .await?;
+
         let search = Search {
             person: Some(person.to_owned()),
             ..Search::default()
@@ -224,6 +232,7 @@ impl Held {
         let writes = entries.filter(|entry| matches!(entry.body, Body::Write(_)));
         let answers: BTreeSet<_> = writes.map(|entry| &entry.subject).collect();
         let more = if found.next.is_some() { " or more" } else { "" };
+
         // The replica can lag behind the ledger, or be pruned.
         let is_answer = |it: Record<'_>| it.is("access") && it.text("reason_code") == Some(REASON);
         let mut records = found.entries.iter().filter_map(|it| Record::of(&it.entry));
@@ -245,7 +254,9 @@ impl Held {
             answers,
             recorded,
         ] = row;
-        let (records, stored, erased) = (count(records)?, count(stored)?, count(erased)?);
+        let records = count(records)?;
+        let stored = count(stored)?;
+        let erased = count(erased)?;
         self.has_data |= count(answers)? < records;
         self.case_count += 1;
         self.records += records;

@@ -144,8 +144,10 @@ pub(super) async fn page(
         PageError::Status(StatusCode::NOT_FOUND, error)
     };
     let fingerprint = Fingerprint::parse(&fingerprint).map_err(|_| not_found())?;
-    let (view, client) = (console.view().await?, &user.client);
-    let (tables, hex) = (&view.tables, fingerprint.to_hex());
+    let view = console.view().await?;
+    let client = &user.client;
+    let tables = &view.tables;
+    let hex = fingerprint.to_hex();
     let bound = vec![
         ("subject".to_owned(), fingerprint.to_string()),
         ("pattern".to_owned(), format!("%{hex}%")),
@@ -159,6 +161,7 @@ pub(super) async fn page(
         let name = format!("{name}.csv");
         return Ok(file(csv(&served)?, "text/csv; charset=utf-8", &name));
     }
+
     let condition = format!("subject = '{fingerprint}'");
     let (mut answers, history, served) = tokio::try_join!(
         CachedOutput::find(tables, client, &condition),
@@ -167,6 +170,7 @@ pub(super) async fn page(
     )?;
     let mut served = Table::of("Who was served this answer", &served)?;
     served.csv_url = Some(format!("/cached-answers/{hex}?format=excel"));
+
     let page = AnswerPage {
         outcome: done.outcome(&console, &user),
         answer: answers.pop().ok_or_else(not_found)?,
@@ -182,8 +186,10 @@ pub(super) async fn revoke(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let (form, client) = (&submission.fields, submission.user.client.clone());
+    let form = &submission.fields;
+    let client = submission.user.client.clone();
     let fingerprint = Fingerprint::parse(form.get("fingerprint"))?;
+
     // The output that the user saw, and not one that has replaced it since.
     let output: [u8; 32] = hex::FromHex::from_hex(form.get("output"))?;
     let reason = REASONS.iter().find(|(code, _)| *code == form.get("reason"));
@@ -202,7 +208,8 @@ pub(super) async fn revoke(
             ))?,
             revoked => revoked?.recorded.entry,
         };
-        let (seq, actor) = (entry.seq, entry.actor);
+        let seq = entry.seq;
+        let actor = entry.actor;
         let text = format!(
             "The answer is revoked, and will not be served again. Recorded in entry {seq}, under \
              the actor {actor}. Those who were served it are not notified."
@@ -217,7 +224,8 @@ pub(super) async fn revoke(
 /// that text.
 async fn search(client: &Client, query: &str) -> anyhow::Result<String> {
     ensure!(query.len() <= 500, "The search is longer than 500 bytes.");
-    let (text, all) = (Some(query.to_owned()), Search::default);
+    let text = Some(query.to_owned());
+    let all = Search::default;
     let mut searches = vec![Search {
         person: text.clone(),
         ..all()
@@ -234,6 +242,7 @@ async fn search(client: &Client, query: &str) -> anyhow::Result<String> {
             },
         ]);
     }
+
     let pages = try_join_all(searches.iter().map(|search| client.find_records(search))).await?;
     let found = pages.iter().flat_map(|page| &page.entries);
     let found: BTreeSet<_> = found.filter_map(|it| fingerprint_of(&it.entry)).collect();
@@ -242,6 +251,7 @@ async fn search(client: &Client, query: &str) -> anyhow::Result<String> {
     if !subjects.is_empty() {
         conditions.push(format!("subject IN ({})", subjects.join(", ")));
     }
+
     let digits = query.rsplit(':').next().unwrap_or(query).to_lowercase();
     if digits.len() >= 8 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         conditions.push(format!("subject LIKE 'fingerprint:sha3-256:{digits}%'"));
@@ -309,21 +319,25 @@ impl CachedOutput {
              GROUP BY subject HAVING written IS NOT NULL ORDER BY written DESC LIMIT {}",
             LISTED_MAX + 1
         );
-        let (mut seqs, mut rows) = (Vec::new(), Vec::new());
+        let mut seqs = Vec::new();
+        let mut rows = Vec::new();
         let add = |row: [Option<&str>; 6]| {
             let [written, hits, last_hit, revoked, reinstated, superseded] = row;
-            let (written, revoked) = (count(written)?, count(revoked)?);
+            let written = count(written)?;
+            let revoked = count(revoked)?;
             let change = if revoked > written.max(count(reinstated)?) {
                 Some("Revoked")
             } else {
                 (count(superseded)? > written).then_some("Superseded")
             };
             seqs.push(written);
+
             let last_hit = last_hit.map(|at| time(Some(at)).map(format_time));
             rows.push((count(hits)?, last_hit.transpose()?, change));
             Ok(())
         };
         tables.each_row(&sql, Vec::new(), add).await?;
+
         let mut answers = Vec::new();
         for (entry, (hits, last_hit, change)) in entries(client, seqs).await?.iter().zip(rows) {
             let answer = Self::of(entry).context("the replica names a write that is none")?;
@@ -343,6 +357,7 @@ impl CachedOutput {
         else {
             return None;
         };
+
         let fields = write.fields.fields();
         let field = |names: &[&str]| {
             let found = fields.iter().find(|(name, _)| names.contains(name));
@@ -372,6 +387,7 @@ impl CachedOutput {
         if answers.is_empty() {
             return Ok(());
         }
+
         let outputs: Vec<_> = answers
             .iter()
             .map(|it| format!("'{}'", it.output))

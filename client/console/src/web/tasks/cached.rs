@@ -45,13 +45,16 @@ impl<T: Send + Sync + 'static> Cached<T> {
         key: String,
         compute: impl Future<Output = anyhow::Result<T>> + Send + 'static,
     ) -> anyhow::Result<Dated<T>> {
-        let (asked, slot, own_key) = (now(), Arc::clone(&self.0), key.clone());
+        let asked = now();
+        let slot = Arc::clone(&self.0);
+        let own_key = key.clone();
         let mut task = tokio::spawn(async move {
             let _computing = slot.computing.lock().await;
             // Requests that waited together share one computation.
             if let Some(shared) = slot.since(&own_key, asked, false) {
                 return Ok(shared);
             }
+
             let time = now();
             let result = compute.await.map(Arc::new);
             let dated = |value| Dated {
@@ -67,6 +70,7 @@ impl<T: Send + Sync + 'static> Cached<T> {
         if let Ok(result) = tokio::time::timeout(WAIT, &mut task).await {
             return result?;
         }
+
         let oldest = Micros(asked.0.saturating_sub(AGE_MAX_MICROS));
         match self.0.since(&key, oldest, true) {
             Some(earlier) => Ok(earlier),

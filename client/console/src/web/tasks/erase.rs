@@ -69,6 +69,7 @@ pub(super) async fn page(
         let found = found.context("This identifier has too many cases for a preview")?;
         preview = Some(Preview::of(found?)?);
     }
+
     render(&Page {
         outcome: done.outcome(&console, &user),
         person: person.clone(),
@@ -82,7 +83,8 @@ pub(super) async fn confirm(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let (form, client) = (&submission.fields, submission.user.client.clone());
+    let form = &submission.fields;
+    let client = submission.user.client.clone();
     let person = form.optional("person");
     let person = person.context("Enter the person's identifier.")?;
     form.require_confirmation()?;
@@ -134,7 +136,9 @@ fn outcome(erasure: &Erasure, client: &Client) -> Outcome {
     };
     let erased = erasure.erased.iter().map(|value| {
         let entry = &value.recorded.entry;
-        let (name, what, seq) = (name(&entry.subject), &value.description, entry.seq);
+        let name = name(&entry.subject);
+        let what = &value.description;
+        let seq = entry.seq;
         format!("{name}: {what}, erased in entry {seq}")
     });
     let details = vec![
@@ -216,6 +220,7 @@ impl Preview {
                 .erased
                 .push(description);
         }
+
         for item in found.remaining {
             let row = subjects.entry(item.subject).or_default();
             match item.reason {
@@ -223,6 +228,7 @@ impl Preview {
                 _ => row.stays.push(item.description),
             }
         }
+
         let mut rows = Vec::new();
         for (subject, row) in subjects {
             let url = match &subject {
@@ -238,6 +244,7 @@ impl Preview {
             let name = name(&subject);
             rows.push(Row { name, url, ..row });
         }
+
         rows.sort_by_key(|row| row.hold.is_none());
         let held = rows.iter().filter(|row| row.hold.is_some()).count();
         let subjects = rows.len();

@@ -128,10 +128,8 @@ pub(super) async fn record_task(
         fields.insert("task".to_owned(), task.into());
         names.extend(fields.keys().cloned());
     }
-    let (subject, schema) = (
-        Subject::Decision(TASKS_CASE.to_owned()),
-        candor_records::schema_of(KIND),
-    );
+    let subject = Subject::Decision(TASKS_CASE.to_owned());
+    let schema = candor_records::schema_of(KIND);
     let record = NewRecord::new(subject, KIND, &schema, &fields.to_string())?;
     let client = client.clone().with_permanent_fields(&names);
     Ok(client.add_record(record, ChangeOptions::default()).await?)

@@ -114,6 +114,7 @@ async fn groups(console: &Arc<Console>) -> (Groups, Option<Micros>) {
         })),
         Err(error) => integrity.push(Item::of("Witnesses and anchors", Err(error))),
     }
+
     let records = match records {
         Ok(records) => records.value.to_vec(),
         Err(error) => vec![Item::of("The records can be judged", Err(error))],
@@ -220,7 +221,8 @@ fn pinned_policy(console: &Console) -> Item {
     let client = &console.replica.client;
     let check = match client.policy().genesis(client.origin()) {
         Some(leaf) => {
-            let (origin, leaf) = (client.origin(), hex::encode(leaf.0));
+            let origin = client.origin();
+            let leaf = hex::encode(leaf.0);
             let text =
                 format!("The console's policy pins the first entry of {origin} ({leaf:.16}).");
             (Status::Ok, text)
@@ -243,6 +245,7 @@ async fn tenant_key(console: &Console) -> anyhow::Result<Check> {
             test likely names against pseudonyms.";
         return Ok((Status::Attention, text.to_owned()));
     };
+
     let register = tokio::time::timeout(REGISTER_TIMEOUT, client.register()).await??;
     let register = register.unwrap_or_default();
     if let Some(key) = register.keys().iter().find(|key| !ring.holds(key)) {
@@ -252,6 +255,7 @@ async fn tenant_key(console: &Console) -> anyhow::Result<Check> {
         );
         return Ok((Status::Failed, text));
     }
+
     let tables = console.view().await?.tables;
     let sql = "SELECT COUNT(*) AS records FROM entries WHERE person NOT LIKE 'hmac-%'";
     let unkeyed = number(&tables.query(sql, Vec::new(), None).await?, "records")?;
@@ -259,6 +263,7 @@ async fn tenant_key(console: &Console) -> anyhow::Result<Check> {
         let text = format!("Records that name a person without the tenant key: {unkeyed}.");
         return Ok((Status::Attention, text));
     }
+
     let (status, text) = if register.is_strict() && !register.keys().is_empty() {
         (
             Status::Ok,
@@ -303,12 +308,15 @@ fn retention_schedule(console: &Console) -> anyhow::Result<Check> {
         let text = "The console's schedule is off. It cannot see jobs that run elsewhere.";
         return Ok((Status::Attention, text.to_owned()));
     };
-    let (by, next) = (&schedule.enabled_by, format_time(schedule.next));
+
+    let by = &schedule.enabled_by;
+    let next = format_time(schedule.next);
     let on = format!("Switched on by {by}; the next run is at {next}.");
     let rows = console.tasks.runs.rows(&state);
     Ok(match rows.iter().find(|row| row.is_scheduled) {
         Some(last) => {
-            let (started, result) = (&last.started, &last.result);
+            let started = &last.started;
+            let result = &last.result;
             (
                 last.status,
                 format!("{on} The last one started at {started}. {result}"),
@@ -329,7 +337,8 @@ fn approver_list(console: &Console) -> anyhow::Result<Check> {
 }
 
 async fn mandates(tables: &Tables, judge: &Judge) -> anyhow::Result<Check> {
-    let (mut versions, mut without) = (0_usize, Vec::new());
+    let mut versions = 0_usize;
+    let mut without = Vec::new();
     let add = |[model, version, actor, mandate]: [Option<&str>; 4]| {
         versions += 1;
         let is_accepted = judge.approvers.iter().any(|it| Some(it.as_str()) == actor);
@@ -343,6 +352,7 @@ async fn mandates(tables: &Tables, judge: &Judge) -> anyhow::Result<Check> {
         Ok(())
     };
     tables.each_row(MANDATES_SQL, Vec::new(), add).await?;
+
     let all = counted(versions, "model version");
     Ok(match without.len() {
         _ if versions == 0 => (Status::Unknown, "No decision is recorded.".to_owned()),
@@ -383,12 +393,14 @@ async fn reviews(
          FROM (\n{}\n) AS waiting",
         saved::find("waiting-for-review")?.sql
     );
-    let (mut waiting, mut old) = (0, 0);
+    let mut waiting = 0;
+    let mut old = 0;
     let set = |[all, overdue]: [Option<&str>; 2]| {
         (waiting, old) = (count(all)?, count(overdue)?);
         Ok(())
     };
     tables.each_row(&sql, Vec::new(), set).await?;
+
     let caveats = review_caveats(tables, tally).await?;
     let status = match (old > 0 || missed > 0, caveats.is_empty()) {
         (true, _) => Status::Failed,
@@ -418,6 +430,7 @@ async fn review_caveats(tables: &Tables, tally: &Tally) -> anyhow::Result<Vec<St
             "Reviewed only according to the actor that decided: {own}."
         ));
     }
+
     if let stated @ 1.. = cases(Rating::AsStated) {
         caveats.push(format!(
             "Within bounds only as stated afterwards: {stated}."
@@ -428,6 +441,7 @@ async fn review_caveats(tables: &Tables, tally: &Tally) -> anyhow::Result<Vec<St
             "Not known to be within bounds, so a review may be needed: {open}."
         ));
     }
+
     if cases(Rating::No) > CASES_MAX.try_into()? {
         caveats.push(format!(
             "Only the newest {CASES_MAX} cases beyond their bounds were searched."
@@ -444,11 +458,9 @@ fn first_decision(tables: &Tables) -> anyhow::Result<Option<(String, Micros)>> {
     let parts = tables.snapshot.parts();
     for part in parts.filter(|part| part.outline.may_have_kind(&["decision"])) {
         let rows = block_in_place(|| part.read(&["decision", "kind", "time"]))?;
-        let (ids, kinds, times) = (
-            rows.texts("decision"),
-            rows.texts("kind"),
-            rows.times("time"),
-        );
+        let ids = rows.texts("decision");
+        let kinds = rows.texts("kind");
+        let times = rows.times("time");
         let mut decisions = (0..rows.len()).filter(|row| kinds.get(*row) == Some("decision"));
         if let Some((id, time)) = decisions.find_map(|row| ids.get(row).zip(times(row))) {
             return Ok(Some((id.to_owned(), time)));
@@ -462,8 +474,11 @@ async fn drill(console: &Console, tables: &Tables) -> anyhow::Result<Check> {
     let Some((id, recorded)) = first_decision(tables)? else {
         return Ok((Status::Unknown, "No decision is recorded.".to_owned()));
     };
-    let (subject, started) = (Subject::Decision(id.clone()), Instant::now());
-    let (id, recorded) = (shown(Some(&id)), with_age(recorded));
+
+    let subject = Subject::Decision(id.clone());
+    let started = Instant::now();
+    let id = shown(Some(&id));
+    let recorded = with_age(recorded);
     Ok(match console.replica.client.story(&subject, false).await {
         Ok(_) => {
             let millis = started.elapsed().as_millis();
@@ -488,7 +503,8 @@ async fn backup(console: &Console) -> anyhow::Result<Check> {
         .tables(&snapshot, Some("_cluster"), None)
         .await?;
     let sql = "SELECT COUNT(*) AS events, MAX(CASE WHEN event = 'backup' THEN time END) AS last FROM entries";
-    let (mut events, mut last) = (0, None);
+    let mut events = 0;
+    let mut last = None;
     let set = |[all, newest]: [Option<&str>; 2]| {
         (events, last) = (count(all)?, newest.map(|it| time(Some(it))).transpose()?);
         Ok(())

@@ -102,9 +102,11 @@ pub(super) async fn hold_case(
 
 async fn change_hold(client: Client, form: Fields) -> anyhow::Result<Outcome> {
     let subject = candor_records::parse_subject(form.get("id")).in_field("id")?;
-    let (id, approver) = (shown(Some(form.get("id"))), form.word("approver")?);
+    let id = shown(Some(form.get("id")));
+    let approver = form.word("approver")?;
     let reason = form.optional("reason").map(|_| form.word("reason"));
     let reason = reason.transpose()?;
+
     // This fails unless the case exists: a hold on a mistyped ID would protect nothing.
     let trail = match client.auditlog(&subject.to_string()).await {
         Err(error) if error.code() == "UNKNOWN_FINGERPRINT" => {
@@ -144,7 +146,8 @@ async fn change_hold(client: Client, form: Fields) -> anyhow::Result<Outcome> {
             ));
         }
     };
-    let (seq, actor) = (change.recorded.seq(), &change.recorded.entry.actor);
+    let seq = change.recorded.seq();
+    let actor = &change.recorded.entry.actor;
     let waiting = change.waiting.iter().map(ToString::to_string).collect();
     Ok(Outcome {
         status,
@@ -160,7 +163,8 @@ pub(super) async fn forecast(
     console: &Arc<Console>,
     rules: &Rules,
 ) -> anyhow::Result<Dated<Forecast>> {
-    let (shared, own_rules) = (Arc::clone(console), rules.clone());
+    let shared = Arc::clone(console);
+    let own_rules = rules.clone();
     let compute = async move { Forecast::of(&own_rules, &shared.view().await?.tables).await };
     console.tasks.forecast.get(rules.digest()?, compute).await
 }
@@ -175,6 +179,7 @@ impl Plan {
             let period = format!("{bound} {}", counted(days, "day"));
             rows.push([name.to_owned(), period, shown(rule.condition.as_deref())]);
         }
+
         let records = &forecast.value.records;
         let table = || Table::of("Due now or within 90 days", records);
         Ok(Self {

@@ -74,7 +74,8 @@ pub(super) async fn change(
     submission: Submission,
 ) -> Result<Response, PageError> {
     let form = &submission.fields;
-    let (rows, base) = (Row::all_of(form), form.get("base").to_owned());
+    let rows = Row::all_of(form);
+    let base = form.get("base").to_owned();
     let rules = parse(&rows, form.get("replica-days"));
     if let Ok(rules) = &rules
         && form.get("save") == rules.digest()?
@@ -84,6 +85,7 @@ pub(super) async fn change(
         let saved = submission.once(&console, "/retention", change).await?;
         return Ok(saved.into_response());
     }
+
     let days = form.get("replica-days").to_owned();
     let mut page = Page::new(&console, &submission.user, rows, days, base);
     match async { Plan::of(&console, &rules?).await }.await {
@@ -94,6 +96,7 @@ pub(super) async fn change(
             page.error = Some(format!("{error:#}"));
         }
     }
+
     let status = match page.error {
         Some(_) => StatusCode::UNPROCESSABLE_ENTITY,
         None => StatusCode::OK,
@@ -111,12 +114,14 @@ async fn save(
     // A posted digest does not prove that the conditions were ever checked.
     super::retention::forecast(&console, &rules).await?;
     let (folder, _changing) = (&console.folder, console.tasks.settings.lock().await);
-    let (former, text) = (stored(folder)?, rules.to_toml()?);
+    let former = stored(folder)?;
+    let text = rules.to_toml()?;
     ensure!(
         digest(&former) == base,
         "Someone changed the rules while you edited them, and nothing was saved. Open the editor \
          again."
     );
+
     let history = folder.join(HISTORY);
     let unwritable = || format!("cannot write to `{}`", folder.display());
     std::fs::create_dir_all(&history).with_context(unwritable)?;
@@ -126,19 +131,23 @@ async fn save(
             file::replace(&path, version).with_context(unwritable)?;
         }
     }
+
     // Conditions stay out of the ledger, because they may name a person.
     let mut periods = Vec::new();
     for rule in &rules.rule {
         let ((name, days), bound) = (rule.days()?, if rule.at_most { "<=" } else { ">=" });
         periods.push(format!("{name}{bound}{days}d"));
     }
+
     let fields = serde_json::json!({
         "periods": periods, "replica_days": rules.replica_days, "rules_sha256": rules.digest()?,
     });
+
     // In this order, no rule ever takes effect without its record.
     let entry = record_task(&client, "retention_rules_saved", fields).await?;
     file::replace(&folder.join(FILE), text.as_bytes()).with_context(unwritable)?;
-    let (seq, actor) = (entry.seq(), &entry.entry.actor);
+    let seq = entry.seq();
+    let actor = &entry.entry.actor;
     let text = format!("The rules are saved. Recorded in entry {seq}, under the actor {actor}.");
     Ok(Outcome::new(Status::Ok, text))
 }
@@ -175,6 +184,7 @@ fn parse_days(text: &str) -> anyhow::Result<Option<u32>> {
     if text.is_empty() {
         return Ok(None);
     }
+
     let days = text.parse().ok().filter(|days| *days <= DAYS_MAX);
     let invalid = || {
         anyhow!(

@@ -70,9 +70,11 @@ pub(super) async fn run_now(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let (form, client) = (&submission.fields, submission.user.client.clone());
+    let form = &submission.fields;
+    let client = submission.user.client.clone();
     form.require_confirmation()?;
-    let (approver, rules) = (form.word("approver")?, form.get("rules").to_owned());
+    let approver = form.word("approver")?;
+    let rules = form.get("rules").to_owned();
     let shared = Arc::clone(&console);
     let change = async move {
         require_erase_right(&client).await?;
@@ -89,6 +91,7 @@ pub(super) async fn run_now(
             let text = "The run has started. Reload this page to follow it under Runs.";
             return Ok(Outcome::new(Status::Attention, text.to_owned()));
         };
+
         let row = RunRow::of(&run??, None);
         let text = format!("{}. {}", row.state, row.result);
         Ok(Outcome::new(row.status, text))
@@ -101,7 +104,8 @@ pub(super) async fn switch(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let (form, client) = (submission.fields.clone(), submission.user.client.clone());
+    let form = submission.fields.clone();
+    let client = submission.user.client.clone();
     let shared = Arc::clone(&console);
     let change = async move {
         require_erase_right(&client).await?;
@@ -124,6 +128,7 @@ async fn switch_on(console: &Console, client: &Client, form: &Fields) -> anyhow:
     let hour = form.get("hour").parse().ok().filter(|hour: &u8| *hour < 24);
     let hour = hour.context("Choose an hour from 0 to 23.")?;
     require_same_rules(&Rules::read(&console.folder)?, form.get("rules"))?;
+
     let own = &console.replica.client;
     require_erase_right(own).await.map_err(|error| {
         anyhow!(
@@ -133,10 +138,12 @@ async fn switch_on(console: &Console, client: &Client, form: &Fields) -> anyhow:
     })?;
     let fields = json!({ "approver": approver, "every_days": every_days, "hour_utc": hour });
     let enabled = record_task(client, "retention_schedule_on", fields).await?;
+
     // This record shows whose token will erase.
     let fields = json!({ "enabled_in": enabled.seq().0 });
     let accepted = record_task(own, "retention_schedule_accepted", fields).await?;
-    let (seq, next) = (enabled.seq(), next_hour(now(), hour));
+    let seq = enabled.seq();
+    let next = next_hour(now(), hour);
     let schedule = Schedule {
         every_days,
         hour,
@@ -148,6 +155,7 @@ async fn switch_on(console: &Console, client: &Client, form: &Fields) -> anyhow:
         next,
     };
     update(console, |state| state.schedule = Some(schedule))?;
+
     let next = format_time(next);
     let text = format!("The schedule is on, and first runs at {next}. Recorded in entry {seq}.");
     Ok(Outcome::new(Status::Ok, text))
@@ -159,7 +167,8 @@ async fn switch_off(console: &Console, client: &Client) -> anyhow::Result<Outcom
     let entry = record_task(client, "retention_schedule_off", json!({})).await;
     let entry =
         entry.map_err(|error| anyhow!("The schedule is off, but not recorded: {error:#}"))?;
-    let (seq, actor) = (entry.seq(), &entry.entry.actor);
+    let seq = entry.seq();
+    let actor = &entry.entry.actor;
     let text = format!("The schedule is off. Recorded in entry {seq}, under the actor {actor}.");
     Ok(Outcome::new(Status::Ok, text))
 }
@@ -198,11 +207,13 @@ async fn run_if_due(console: &Arc<Console>) -> anyhow::Result<()> {
     if due()?.is_none() {
         return Ok(());
     }
+
     let running = Arc::clone(&console.tasks.runs.running).lock_owned().await;
     // It may have been switched off during a user's run.
     let Some(schedule) = due()? else {
         return Ok(());
     };
+
     let job = Job {
         console: Arc::clone(console),
         client: console.replica.client.clone(),
@@ -242,29 +253,36 @@ impl Job {
     }
 
     async fn erase(&self, run: &mut Run) -> anyhow::Result<()> {
-        let (console, client, approver) = (&self.console, &self.client, &self.approver);
+        let console = &self.console;
+        let client = &self.client;
+        let approver = &self.approver;
         if let Some((_, CheckResult::Invalid(error))) = console.health().checked {
             bail!("the replica failed its check: {error}");
         }
+
         let rules = Rules::read(&console.folder)?;
         ensure!(!rules.is_empty(), "there are no retention rules");
         if let Some(digest) = &self.confirmed_rules {
             require_same_rules(&rules, digest)?;
         }
+
         let fields = json!({
             "approver": approver, "rules_sha256": rules.digest()?, "scheduled": run.is_scheduled,
         });
         let recorded = record_task(client, "retention_run", fields).await?;
         run.actor = recorded.entry.actor;
+
         // A missing record could be the one that makes a longer rule apply.
         let replicated = replicate(Arc::clone(console), client.clone());
         let replicated = tokio::time::timeout(REPLICATION_TIMEOUT, replicated).await;
         replicated.context("the replica is behind the ledger")??;
-        let (snapshot, engine) = (console.replica.snapshot()?, Engine::new(LIMITS)?);
+        let snapshot = console.replica.snapshot()?;
+        let engine = Engine::new(LIMITS)?;
         let tables = engine
             .tables(&snapshot, Some(client.tenant()), None)
             .await?;
         rules.check(&tables).await?;
+
         let progress = |done, total| console.tasks.runs.set_progress(Some((done, total)));
         let outcome = rules.erase(&tables, client, approver, progress).await?;
         (run.erased, run.held) = (outcome.records, outcome.held);

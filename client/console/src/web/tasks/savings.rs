@@ -84,10 +84,8 @@ struct Total {
 
 impl Savings {
     pub(super) async fn load(console: &Console, view: &View, user: &User) -> anyhow::Result<Self> {
-        let (prices, range) = (
-            Prices::read(&console.folder)?,
-            Frame::current().range.clone(),
-        );
+        let prices = Prices::read(&console.folder)?;
+        let range = Frame::current().range.clone();
         let mut rows = usage(view, &range, &prices).await?;
         let mut total = Total::of(&rows);
         let set_reads = |[reads, calls]: [Option<&str>; 2]| {
@@ -96,6 +94,7 @@ impl Savings {
         };
         let period = range.bounds()?;
         view.tables.each_row(READS_SQL, period, set_reads).await?;
+
         let mut previous = None;
         if let Some(range) = range.previous() {
             previous = Some(Total::of(&usage(view, &range, &prices).await?));
@@ -180,7 +179,8 @@ pub(super) async fn save(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let (form, client) = (submission.fields.clone(), submission.user.client.clone());
+    let form = submission.fields.clone();
+    let client = submission.user.client.clone();
     let shared = Arc::clone(&console);
     let change = async move {
         let _changing = shared.tasks.settings.lock().await;
@@ -191,13 +191,15 @@ pub(super) async fn save(
              page."
         );
         prices.apply(&form)?;
+
         // Negotiated prices are confidential, so the ledger gets only their digest.
         let fields = serde_json::json!({
             "priced_models": prices.model.len(), "prices_sha256": prices.digest()?,
         });
         let entry = record_task(&client, "prices_saved", fields).await?;
         prices.write(&shared.folder)?;
-        let (seq, actor) = (entry.seq(), &entry.entry.actor);
+        let seq = entry.seq();
+        let actor = &entry.entry.actor;
         let text =
             format!("The prices are saved. Recorded in entry {seq}, under the actor {actor}.");
         Ok(Outcome::new(Status::Ok, text))

@@ -73,7 +73,9 @@ pub(super) async fn check(console: &Arc<Console>) -> anyhow::Result<Dated<Outsid
 
 impl Checker<'_> {
     async fn run(&self) -> Outside {
-        let (mut witnesses, mut stamps, mut anchors) = (Vec::new(), Vec::new(), Vec::new());
+        let mut witnesses = Vec::new();
+        let mut stamps = Vec::new();
+        let mut anchors = Vec::new();
         let (cosigned, stamped, anchored) = tokio::join!(
             self.witnesses(&mut witnesses),
             self.timestamps(&mut stamps),
@@ -131,7 +133,8 @@ impl Checker<'_> {
     }
 
     async fn witnesses(&self, items: &mut Vec<Item>) -> anyhow::Result<Check> {
-        let (listed, mut heads) = (self.policy.witnesses(), Vec::new());
+        let listed = self.policy.witnesses();
+        let mut heads = Vec::new();
         for limit in HEAD_PAGES {
             heads = self.client.stored_heads(limit).await?;
             let is_found = |witness| newest_of(&heads, witness).is_some();
@@ -139,7 +142,9 @@ impl Checker<'_> {
                 break;
             }
         }
-        let (newest, mut recent) = (self.newest().await?, Observations::default());
+
+        let newest = self.newest().await?;
+        let mut recent = Observations::default();
         for witness in &listed {
             let check = match newest_of(&heads, witness) {
                 Some(stored) => self.witness(witness, stored, &newest, &mut recent).await?,
@@ -150,6 +155,7 @@ impl Checker<'_> {
             };
             items.push(Item::new(&shown(Some(&witness.name)), check));
         }
+
         let worst = items.iter().map(|item| item.status).max();
         let lines = heads.iter().flat_map(|stored| &stored.note.signatures);
         let others = lines.filter(|line| {
@@ -162,6 +168,7 @@ impl Checker<'_> {
                 (Status::Unknown, text.to_owned()),
             ));
         }
+
         let text = |status, text: &str| (status, text.to_owned());
         Ok(match (worst, recent.witnessed(&self.policy)) {
             (None, _) => text(
@@ -204,30 +211,33 @@ impl Checker<'_> {
         let Some(own) = cosignatures.find(|one| one.name == witness.name) else {
             return Ok((Status::Failed, "Its cosignature is invalid.".to_owned()));
         };
-        let (head, entries) = (&verified.head, grouped(verified.head.size.0));
+
+        let head = &verified.head;
+        let entries = grouped(verified.head.size.0);
         if !self.extends(newest, head).await? {
             return Ok((
                 Status::Failed,
                 format!("Its head of {entries} entries {FORKED}."),
             ));
         }
+
         let role = if witness.is_checker {
             "Replayed and cosigned"
         } else {
             "Cosigned"
         };
-        let (time, now) = (
-            Micros::from_millis(own.time_unix_s.saturating_mul(1_000)),
-            now(),
-        );
+        let time = Micros::from_millis(own.time_unix_s.saturating_mul(1_000));
+        let now = now();
         if own.time_unix_s == 0 || time > now.plus_millis(SKEW_MAX_MILLIS) {
             let text = format!("{role} {entries} entries, but states no time or a future one.");
             return Ok((Status::Attention, text));
         }
+
         let text = format!("{role} {entries} entries, {}.", with_age(time));
         if time.plus_millis(AGE_MAX_MILLIS) < now {
             return Ok((Status::Attention, text));
         }
+
         // An operator could have an old head cosigned again and again.
         let check = self.pass_if_covered(head, text).await?;
         if check.0.is_ok() {
@@ -241,6 +251,7 @@ impl Checker<'_> {
             let text = "No time stamp is stored. Only the operator's clock dates the entries.";
             return Ok((Status::Attention, text.to_owned()));
         };
+
         let names: Vec<_> = stamp.authorities().collect();
         for name in names {
             items.push(Item::new(
@@ -248,6 +259,7 @@ impl Checker<'_> {
                 self.token(&stamp, name).await?,
             ));
         }
+
         let has = |status| items.iter().find(|item| item.status == status);
         let found = has(Status::Failed)
             .or(has(Status::Ok))
@@ -277,6 +289,7 @@ impl Checker<'_> {
             let text = format!("Its checkpoint of {entries} entries {FORKED}.");
             return Ok((Status::Failed, text));
         }
+
         let text = format!("Stamped {entries} entries, {}.", with_age(verified.time));
         // An idle ledger gets no new token, so a token's own age says nothing.
         self.pass_if_covered(&tree, text).await
@@ -285,7 +298,8 @@ impl Checker<'_> {
     /// Passes unless an entry after the tree has waited too long for a newer one.
     async fn pass_if_covered(&self, tree: &Head, text: String) -> anyhow::Result<Check> {
         let sql = format!("SELECT MIN(time) FROM entries WHERE seq >= {}", tree.size);
-        let (view, mut waiting) = (self.console.view().await?, None);
+        let view = self.console.view().await?;
+        let mut waiting = None;
         let set = |[first]: [Option<&str>; 1]| {
             waiting = first.map(|first| time(Some(first))).transpose()?;
             Ok(())
@@ -306,6 +320,7 @@ impl Checker<'_> {
             let text = "The console was given no location, so it cannot tell whether any exist.";
             return Ok((Status::Unknown, text.to_owned()));
         };
+
         let authorities = self.policy.timestamp_authorities().to_vec();
         let read = move || Anchors::inspect(&location, &authorities, now());
         let anchors = tokio::task::spawn_blocking(read).await?;
@@ -318,6 +333,7 @@ impl Checker<'_> {
             let text = format!("{}: {}.", finding.place, shown(Some(&finding.problem)));
             items.push(Item::new(finding.code, (status, text)));
         }
+
         let newest = &self.newest().await?;
         let trees = anchors.checkpoints.iter();
         let trees: Vec<_> = trees
@@ -331,6 +347,7 @@ impl Checker<'_> {
             let check = (Status::Failed, format!("{place} {FORKED}."));
             items.push(Item::new("anchor-inconsistent", check));
         }
+
         let Some((_, last)) = anchors.checkpoints.last() else {
             return Ok((Status::Attention, "The location has no anchor.".to_owned()));
         };

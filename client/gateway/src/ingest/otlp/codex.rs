@@ -75,6 +75,7 @@ fn response(event: &Event<'_>) -> Option<Draft> {
     if let Some(error) = attributes.text(&["error.message"]) {
         return Some(model_call(event, "error").with_error(Some(error)));
     }
+
     let tokens = TokenUsage {
         input: Some(attributes.count(&["input_token_count"])?),
         output: attributes.count(&["output_token_count"]),
@@ -83,6 +84,7 @@ fn response(event: &Event<'_>) -> Option<Draft> {
         cache_written_1h: None,
         reasoning: attributes.count(&["reasoning_token_count"]),
     };
+
     // Despite its name, this is the total.
     let total = attributes.count(&["tool_token_count"]);
     Some(model_call(event, "ok").with_tokens(tokens.reconciled(total)))

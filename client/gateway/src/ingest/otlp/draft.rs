@@ -110,6 +110,7 @@ impl Draft {
         if self.tokens.input.or(self.tokens.output).is_none() {
             return;
         }
+
         let occurred = self.text("occurred").map(Micros::parse);
         let usage = Usage {
             provider: self.text("provider"),

@@ -126,6 +126,7 @@ fn tool_names(attributes: &Attributes) -> Vec<String> {
     if !names.is_empty() {
         return names;
     }
+
     let spread = attributes.under("llm.output_messages.");
     let mut spread: Vec<_> = spread
         .chain(attributes.under("gen_ai.completion."))
@@ -133,6 +134,7 @@ fn tool_names(attributes: &Attributes) -> Vec<String> {
             name.contains(".tool_calls.") && name.rsplit('.').next() == Some("name")
         })
         .collect();
+
     // As text, the index 10 comes before 2.
     spread.sort_by_key(|(name, _)| name.len());
     let names = spread.into_iter();

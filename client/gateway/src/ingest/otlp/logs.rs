@@ -16,7 +16,8 @@ const MODEL_CALL: &str = "gen_ai.client.inference.operation.details";
 
 /// Returns the records of an export, and the reason for each log record that is rejected.
 pub(super) fn convert(request: ExportLogsServiceRequest) -> (Vec<Draft>, Vec<String>) {
-    let (mut drafts, mut rejected) = (Vec::new(), Vec::new());
+    let mut drafts = Vec::new();
+    let mut rejected = Vec::new();
     for group in request.resource_logs {
         let resource = Attributes::of_resource(group.resource);
         for scope in group.scope_logs {
@@ -45,6 +46,7 @@ fn records(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft>, String> 
         attributes: &attributes,
     };
     let source = resource.word(&["service.name"]);
+
     // A span reports its own call, and Gemini CLI has an event of its own for each.
     let is_only_report = !is_id(&log.span_id, 8) && source.as_deref() != Some("gemini-cli");
     let (agent, drafts) = match prefix {
@@ -56,12 +58,14 @@ fn records(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft>, String> 
     if drafts.is_empty() {
         return Ok(drafts);
     }
+
     let run = attributes.word(&["conversation.id", "session.id", "gen_ai.conversation.id"]);
     if agent.is_some() && run.is_none() {
         return Err(format!(
             "event `{name}` has no valid `conversation.id` or `session.id`"
         ));
     }
+
     let decision = [&attributes, resource].map(|it| it.text(&["candor.decision"]));
     let decision = decision.into_iter().flatten().next().or(run.clone());
     let whole = attributes.gathered("").unwrap_or_default();

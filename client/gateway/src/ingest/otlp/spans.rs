@@ -46,7 +46,8 @@ struct Parsed {
 
 /// Returns the records of an export, and the reason for each span that is rejected.
 pub(super) fn convert(request: ExportTraceServiceRequest) -> (Vec<Draft>, Vec<String>) {
-    let (mut drafts, mut rejected) = (Vec::new(), Vec::new());
+    let mut drafts = Vec::new();
+    let mut rejected = Vec::new();
     for group in request.resource_spans {
         let resource = Attributes::of_resource(group.resource);
         let spans = group.scope_spans.into_iter().flat_map(|scope| scope.spans);
@@ -62,6 +63,7 @@ pub(super) fn convert(request: ExportTraceServiceRequest) -> (Vec<Draft>, Vec<St
             let Some(mut draft) = one.draft(&resource) else {
                 continue;
             };
+
             // Programs often name the person only on the span of the whole request.
             let lineage = std::iter::successors(Some(one), |child| {
                 let parent = (&child.span.trace_id, &child.span.parent_span_id);
@@ -100,6 +102,7 @@ impl Parsed {
         if is_coding_agent || !attributes.has_any_under(&AI_PREFIXES) {
             return None;
         }
+
         let operation = attributes.text(&OPERATIONS).map(|it| it.to_lowercase());
         let draft = self.of_kind(operation.as_deref())?;
         let status = span.status.as_ref();
@@ -107,7 +110,8 @@ impl Parsed {
         let error_type = attributes.text(&["error.type"]);
         let error_type = error_type.or_else(|| failure.map(|_| "other".to_owned()));
         let message = failure.map(|status| status.message.clone());
-        let (start, end) = (span.start_time_unix_nano, span.end_time_unix_nano);
+        let start = span.start_time_unix_nano;
+        let end = span.end_time_unix_nano;
         let trace_id = hex::encode(&span.trace_id);
         let mut draft = draft
             .with_error(message.filter(|text| !text.is_empty()))
@@ -124,6 +128,7 @@ impl Parsed {
                 "status": if error_type.is_some() { "error" } else { "ok" },
                 "trace_id": trace_id,
             }));
+
         // A span that is sent again is recognised within its subject, so this must never change.
         draft.subject = attributes.text(&["candor.decision"]).unwrap_or(trace_id);
         Some(draft)

@@ -81,13 +81,16 @@ fn each_span_gets_its_own_kind_and_the_person_of_its_parent_in_both_encodings() 
         json!({ "openinference.span.kind": "AGENT", "agent.name": "clerk", "user.id": "ann" });
     let mut spans = vec![span(1, 0, &root), span(0, 0, &root)];
     spans.extend((2..).zip(&children).map(|(id, child)| span(id, 1, child)));
-    let (body, reports) = (traces(&spans), Reports::default());
+
+    let body = traces(&spans);
+    let reports = Reports::default();
     let found = records(Signal::Traces, &body, &reports);
     let kinds = "agent inference tool retrieval prompt_template guardrail agent_step";
     assert_eq!(column(&found, "kind"), kinds);
     assert_eq!(column(&found, "person"), "ann ann ann ann ann bob ann");
     assert_eq!(column(&found, "status"), "ok refused error ok ok ok ok");
     assert_eq!(column(&found, "model"), "- m - - - - -");
+
     let request: ExportTraceServiceRequest = serde_json::from_str(&body).unwrap();
     let binary = parse(
         Signal::Traces,
@@ -113,6 +116,7 @@ fn a_call_counts_once_and_a_similar_call_still_counts() {
         proxied(json!({ "model": "m", "span_id": "by-parent", "trace_id": TRACE, "parent_span_id": format!("{:016x}", 2) })),
         proxied(json!({ "model": "m", "span_id": "by-usage", "tokens": { "input": 8 }, "occurred": "2025-12-31T23:59:59.300000Z" })),
     ]);
+
     let call = |tokens: u64, id: &str| json!({ "gen_ai.request.model": "m", "gen_ai.usage.input_tokens": tokens, "gen_ai.response.id": id });
     let server = json!({ "mcp.method.name": "tools/call", "gen_ai.operation.name": "execute_tool", "gen_ai.tool.name": "echo" });
     let body = traces(&[

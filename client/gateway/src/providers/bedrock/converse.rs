@@ -10,7 +10,8 @@ use crate::providers::tools::{Conversation, ToolCall, ToolResult};
 pub(super) fn conversation(messages: &[Value]) -> Conversation {
     let mut conversation = Conversation::default();
     for block in messages.iter().flat_map(|message| message.list("content")) {
-        let (call, reply) = (block.at("toolUse"), block.at("toolResult"));
+        let call = block.at("toolUse");
+        let reply = block.at("toolResult");
         conversation.note_arguments(call.text("toolUseId"), call.get("input"));
         if let Some(id) = reply.text("toolUseId") {
             conversation.add_result(Some(id), None, result(reply));
@@ -40,11 +41,13 @@ pub(super) fn read_event(event: &Value, response: &mut ParsedResponse) {
             None => response.add_text(0, delta.text("text")),
         }
     }
+
     if let Some(payload) = event.get("messageStop") {
         response.update_choice(0, payload.text("stopReason"));
         response.is_complete = response.has_finish_reasons();
         response.end();
     }
+
     // It follows the end of the message.
     if let Some(payload) = event.get("metadata") {
         read_metadata(payload, response);
@@ -84,11 +87,13 @@ fn read_metadata(body: &Value, response: &mut ParsedResponse) {
         reasoning: None,
     });
     response.billing.read_figures(usage);
+
     let latency = body.at("performanceConfig").text("latency");
     let tier = latency.filter(|latency| *latency != "standard");
     response
         .billing
         .set_tier(tier.or(body.at("serviceTier").text("type")));
+
     // A prompt router names the model that it chose.
     let router = body.at("trace").at("promptRouter");
     response.identify(None, router.text("invokedModelId"));

@@ -58,6 +58,7 @@ pub(in crate::providers) fn encode(headers: &[(&str, &str)], payload: &[u8]) -> 
         let len = u16::try_from(value.len()).unwrap_or(u16::MAX);
         encoded.extend(len.to_be_bytes().into_iter().chain(value.bytes()));
     }
+
     let lengths = [
         PRELUDE_BYTES + encoded.len() + payload.len() + 4,
         encoded.len(),

@@ -105,6 +105,7 @@ impl Provider for Bedrock {
         if let Some(error) = header("x-amzn-errortype") {
             response.name_error(error.split(':').next().unwrap_or(error));
         }
+
         let tier = header("x-amzn-bedrock-service-tier");
         response.billing.set_tier(tier);
         let count = |kind: &str| {
@@ -125,6 +126,7 @@ impl Provider for Bedrock {
             converse::read_event(event, response);
             read_other_family(event, response);
         }
+
         read_guardrail(event, response);
         // Bedrock adds these to the last chunk of every model.
         let metrics = event.at("amazon-bedrock-invocationMetrics");
@@ -152,6 +154,7 @@ pub(super) fn open_message(bytes: &[u8], response: &mut ParsedResponse) -> Optio
         response.end();
         return None;
     }
+
     let event = event_of(&message);
     if event.is_none() {
         response.fail("invalid_json");

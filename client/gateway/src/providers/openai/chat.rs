@@ -96,6 +96,7 @@ pub(super) fn read(body: &Value, response: &mut ParsedResponse) {
         if choice.has("error") {
             response.fail_with(choice.at("error"));
         }
+
         response.add_text(index, choice.text("text"));
         if choice.has("delta") {
             read_message(index, choice.at("delta"), response);
@@ -110,6 +111,7 @@ pub(super) fn read(body: &Value, response: &mut ParsedResponse) {
         }
         response.update_choice(index, choice.text("finish_reason"));
     }
+
     // Some servers omit `[DONE]`, and clients treat such a stream as complete.
     response.is_complete = response.has_finish_reasons();
 }
@@ -163,6 +165,7 @@ fn read_tool_delta(choice: u64, tool: &Value, response: &mut ParsedResponse) {
     let Some(call) = response.tool_call_at(position).filter(is_continued) else {
         return response.add_tool_call(piece);
     };
+
     if call.name.is_empty() {
         call.name = piece.name;
     }

@@ -60,12 +60,14 @@ pub(super) fn read_request(body: &Value) -> RequestFacts {
     for item in items.iter().filter(|item| !is_result(item)) {
         conversation.note_arguments(call_id(item), item.first_of(&ARGUMENTS));
     }
+
     for item in items
         .iter()
         .filter(|item| is_result(item) || item.kind() == "mcp_call")
     {
         conversation.add_result(call_id(item), None, result(item));
     }
+
     RequestFacts {
         format: if body.enables("stream") {
             ResponseFormat::Sse
@@ -85,6 +87,7 @@ pub(super) fn read_body(body: &Value, response: &mut ParsedResponse) {
     for (index, item) in (0..).zip(body.list("output")) {
         read_item(index, item, response);
     }
+
     if body.has("error") {
         response.fail_with(body.at("error"));
     }

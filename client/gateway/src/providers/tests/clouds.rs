@@ -76,6 +76,7 @@ fn each_model_family_of_bedrock_is_judged_by_its_own_format() {
             "{body}"
         );
     }
+
     let metrics = json!({"inputTokenCount": 7, "outputTokenCount": 2});
     let last = json!({"invented": 1, "amazon-bedrock-invocationMetrics": metrics});
     let chunk = event("chunk", json!({"bytes": STANDARD.encode(last.to_string())}));

@@ -36,7 +36,8 @@ fn api(path: &str) -> Api {
 /// Parses a request to a route that caches deterministic calls. `target` may have a query.
 fn request(target: &str, body: &Value) -> ParsedRequest {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let (body, headers) = (body.to_string(), HeaderMap::new());
+    let body = body.to_string();
+    let headers = HeaderMap::new();
     let mode = CacheMode::Deterministic;
     ParsedRequest::parse(
         api(path),

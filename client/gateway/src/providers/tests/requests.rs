@@ -59,6 +59,7 @@ fn listings_uploads_token_counts_and_unknown_requests_are_not_inferences() {
         let read = Api::detect(&Method::GET, path, &HeaderMap::new());
         assert!(!api(path).is_known() && !api(path).is_inference() && !read.is_known());
     }
+
     for path in [
         "/v1/files",
         "/v1/messages/count_tokens",
@@ -72,6 +73,7 @@ fn listings_uploads_token_counts_and_unknown_requests_are_not_inferences() {
     ] {
         assert!(!api(path).is_inference(), "{path}");
     }
+
     for (path, sent, expected) in [
         ("/v1/models/llama3:latest", "accept", "authorization"),
         (CHAT, "accept", "authorization"),
@@ -99,6 +101,7 @@ fn the_model_and_user_are_found_in_paths_bodies_and_forms() {
         model("/v1/rerank", json!({"model": "my model"})),
         "my%20model"
     );
+
     let user = request(MESSAGES, &json!({"metadata": {"user_id": "Jörg"}})).user;
     assert_eq!(user.as_deref(), Some("Jörg"));
 
@@ -116,7 +119,8 @@ fn the_model_and_user_are_found_in_paths_bodies_and_forms() {
     ];
     let content_type = "multipart/form-data; boundary=\"b\"".parse().unwrap();
     let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, content_type)]);
-    let (path, body) = ("/v1/audio/transcriptions", form.concat());
+    let path = "/v1/audio/transcriptions";
+    let body = form.concat();
     let parsed = ParsedRequest::parse(
         api(path),
         path,
@@ -166,11 +170,10 @@ fn only_settings_that_the_provider_honors_make_a_call_deterministic() {
 
 #[test]
 fn only_known_tools_and_embedded_content_are_cacheable() {
-    let (hosted, stored) = (
-        "uses tools that run elsewhere",
-        "depends on what is stored elsewhere",
-    );
-    let (external, unknown) = ("refers to files or sounds", "has unknown content");
+    let hosted = "uses tools that run elsewhere";
+    let stored = "depends on what is stored elsewhere";
+    let external = "refers to files or sounds";
+    let unknown = "has unknown content";
     let tool = |kind: &str| json!({"tools": [{"type": kind}]});
     let part = |part: Value| json!({"messages": [{"role": "user", "content": [part]}]});
     let image = |url: &str| part(json!({"type": "image_url", "image_url": {"url": url}}));
@@ -239,6 +242,7 @@ fn only_known_tools_and_embedded_content_are_cacheable() {
             "{path} {more}"
         );
     }
+
     assert_eq!(
         request(CHAT, &json!([])).bypass_reason,
         Some("not understood")
@@ -289,15 +293,18 @@ fn the_cache_key_covers_the_path_the_format_and_the_body() {
 fn the_cache_key_keeps_what_a_model_reads_in_order_and_what_a_provider_echoes() {
     let key = |path: &str, members: &str| {
         let body = format!(r#"{{"model": "m", "store": false, {members}}}"#);
-        let (body, headers) = (body.as_bytes(), HeaderMap::new());
+        let body = body.as_bytes();
+        let headers = HeaderMap::new();
         let parsed = ParsedRequest::parse(api(path), path, None, body, &headers, CacheMode::All);
         assert_eq!(parsed.bypass_reason, None, "{members}");
         parsed.cache_fields(body, "v", "h").unwrap()
     };
     let schema = r#""messages": [], "response_format": {"properties": @}"#;
     let tool = r#""messages": [{"role": "a", "content": [{"type": "tool_use", "input": @}]}]"#;
-    let (user, metadata) = (r#""input": "", "user": @"#, r#""input": "", "metadata": @"#);
-    let (ordered, reversed) = (r#"{"a": 1, "b": 2}"#, r#"{"b": 2, "a": 1}"#);
+    let user = r#""input": "", "user": @"#;
+    let metadata = r#""input": "", "metadata": @"#;
+    let ordered = r#"{"a": 1, "b": 2}"#;
+    let reversed = r#"{"b": 2, "a": 1}"#;
     for (path, members, first, second, is_shared) in [
         (CHAT, schema, ordered, reversed, false),
         (CHAT, schema, ordered, r#"{"a":1,"b":2}"#, true),
@@ -361,6 +368,7 @@ fn usage_is_requested_only_where_the_provider_accepts_the_option() {
     for path in [OLLAMA, MESSAGES, RESPONSES] {
         assert_eq!(amend(path, stream), None, "{path}");
     }
+
     for body in [r#"{"stream": false}"#, expected] {
         assert_eq!(amend(CHAT, body), None, "{body}");
     }

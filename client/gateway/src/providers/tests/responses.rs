@@ -248,7 +248,8 @@ fn only_finished_responses_of_known_types_are_cacheable() {
             candidate(json!([part, {"text": "hi"}]), Some("STOP")),
         )
     };
-    let (unknown, incomplete) = (Err("has unknown output"), Err("incomplete"));
+    let unknown = Err("has unknown output");
+    let incomplete = Err("incomplete");
     let cases = [
         (
             chat(json!({"reasoning_content": "hm", "provider_specific_fields": {"a": null}})),
@@ -316,11 +317,13 @@ fn every_usage_shape_counts_each_token_once() {
         "cache_read_input_tokens": 100, "cache_creation_input_tokens": 10,
     });
     assert_eq!(usage(CHAT, litellm), [111, 5, 100, 10, 0]);
+
     let responses = json!({
         "input_tokens": 111, "input_tokens_details": {"cached_tokens": 100, "cache_write_tokens": 10},
         "output_tokens": 5, "output_tokens_details": {"reasoning_tokens": 3},
     });
     assert_eq!(usage(RESPONSES, responses), [111, 5, 100, 10, 3]);
+
     let anthropic = json!({
         "input_tokens": 1, "cache_read_input_tokens": 100, "cache_creation_input_tokens": 10,
         "cache_creation": {"ephemeral_1h_input_tokens": 4}, "output_tokens": 1,
@@ -340,11 +343,13 @@ fn every_usage_shape_counts_each_token_once() {
         assert_eq!(tokens(&response), [111, 5, 100, 10, 0]);
         assert_eq!(response.tokens.cache_written_1h, Some(4));
     }
+
     let gemini = json!({"usageMetadata": {
         "promptTokenCount": 110, "toolUsePromptTokenCount": 1, "cachedContentTokenCount": 100,
         "candidatesTokenCount": 2, "thoughtsTokenCount": 3,
     }});
     assert_eq!(tokens(&buffered(GEMINI, gemini)), [111, 5, 100, 0, 3]);
+
     let ollama =
         json!({"prompt_eval_count": 111, "prompt_eval_cached_count": 100, "eval_count": 5});
     assert_eq!(tokens(&buffered(OLLAMA, ollama)), [111, 5, 100, 0, 0]);
@@ -372,11 +377,13 @@ fn odd_values_still_fit_the_record_schema() {
         assert!((1..=200).contains(&name.len()), "{name}");
         assert!(name.bytes().all(|byte| byte.is_ascii_graphic()), "{name}");
     }
+
     assert_ne!(response.tool_calls[0].id, response.tool_calls[1].id);
     assert_eq!(
         (response.tokens.input, response.tokens.output),
         (None, None)
     );
+
     let max = (1_u64 << 53) - 1;
     let huge = json!({"usage": {"input_tokens": max, "cache_read_input_tokens": max}});
     assert_eq!(buffered(MESSAGES, huge).tokens.input, Some(max));

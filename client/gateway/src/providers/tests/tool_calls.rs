@@ -78,10 +78,12 @@ fn every_call_of_the_responses_api_is_recorded_and_finds_its_result() {
         ] {
             assert_eq!(calls(&response), [["c1", name, arguments]]);
         }
+
         let output = json!({"type": format!("{kind}_output"), "call_id": "c1", "output": "42"});
         let found = results(RESPONSES, json!({"input": [item, output]}));
         assert_eq!(found, [("c1".to_owned(), result("42", false))], "{kind}");
     }
+
     let exit = json!([{"outcome": {"type": "exit", "exit_code": 1}}]);
     let failures = json!({"input": [
         {"type": "shell_call_output", "call_id": "a", "output": exit},
@@ -133,6 +135,7 @@ fn tools_that_the_provider_runs_come_with_their_result() {
             .collect();
         assert_eq!(found, [(name, Some(result("42", false)))]);
     }
+
     let grounded = json!({"candidates": [{"groundingMetadata": {"webSearchQueries": ["q"]}}]});
     assert_eq!(
         calls(&buffered(GEMINI, grounded))[0][1..],
@@ -164,6 +167,7 @@ fn streamed_arguments_are_joined() {
             ["c3", "f", "{}"]
         ]
     );
+
     let block = json!({"type": "tool_use", "id": "c1", "name": "f", "input": {}});
     let piece = |text: &str| json!({"type": "content_block_delta", "index": 2, "delta": {"partial_json": text}});
     let start = json!({"type": "content_block_start", "index": 2, "content_block": block});
@@ -178,6 +182,7 @@ fn results_are_found_by_their_ids() {
         results(CHAT, chat),
         [("c1".to_owned(), result("42", false))]
     );
+
     let block =
         json!({"type": "tool_result", "tool_use_id": "t", "content": "no", "is_error": true});
     let message = json!({"messages": [{"role": "user", "content": [block]}]});

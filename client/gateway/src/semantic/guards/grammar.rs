@@ -72,13 +72,15 @@ fn changes_aspect(first: &[Word], second: &[Word]) -> bool {
 
 impl Class {
     fn differs(&self, first: &[Word], second: &[Word], overlap: Overlap) -> bool {
-        let (mut left, mut right) = (self.marks(first), self.marks(second));
+        let mut left = self.marks(first);
+        let mut right = self.marks(second);
         self.cancel(&mut left, &mut right, |a, b| a.head == b.head);
         let is_replaced = |a: &Mark<'_>| right.iter().any(|b| a.is_replaced_by(b, overlap));
         let is_compared = *self == PREPOSITIONS || (self.is_local && overlap >= Overlap::Half);
         if is_compared && left.iter().any(is_replaced) {
             return true;
         }
+
         // A particle may move to the end: "turn on the light", "turn the light on".
         self.cancel(&mut left, &mut right, |a, b| {
             let is_particle = *self == PREPOSITIONS && a.head.and(b.head).is_none();
@@ -88,6 +90,7 @@ impl Class {
         for marks in [&mut left, &mut right] {
             marks.retain(|mark| !is_in(IMPLIED, mark.word));
         }
+
         let has_stated = !left.is_empty() || !right.is_empty();
         let is_strong = |mark: &Mark<'_>| !is_in(WEAK, mark.word);
         match overlap {
@@ -106,11 +109,13 @@ impl Class {
     }
 
     fn marks<'a>(&self, words: &'a [Word]) -> Vec<Mark<'a>> {
-        let (mut marks, mut has_auxiliary) = (Vec::new(), false);
+        let mut marks = Vec::new();
+        let mut has_auxiliary = false;
         for (index, word) in words.iter().enumerate() {
             let (before, rest) = words.split_at(index);
             let next = rest.get(1).map_or("", |next| &next.text);
             has_auxiliary |= is_auxiliary(&word.text);
+
             // Word order and endings can do the job of a function word.
             let word = match word.text.as_str() {
                 "^" if is_auxiliary(next) => "whether",
@@ -135,16 +140,19 @@ impl Class {
         right: &mut Vec<Mark<'a>>,
         may_pair: impl Fn(&Mark<'a>, &Mark<'a>) -> bool,
     ) {
-        let (mut head, mut start) = (None, 0);
+        let mut head = None;
+        let mut start = 0;
         left.retain(|a| {
             if std::mem::replace(&mut head, a.head) != a.head {
                 start = 0;
             }
+
             let groups = || self.groups.split(',').filter(|group| is_in(group, a.word));
             let is_pair = |b: &Mark<'a>| may_pair(a, b) && groups().any(|it| is_in(it, b.word));
             let Some(offset) = right.iter().skip(start).position(is_pair) else {
                 return true;
             };
+
             start += offset;
             right.remove(start);
             false

@@ -23,9 +23,11 @@ pub(super) fn is_readable(prompt: &str) -> bool {
 
 /// Returns the reason why the response to one prompt must not be served for the other.
 pub(super) fn refusal(first: &str, second: &str) -> Option<&'static str> {
-    let (first, second) = (Text::parse(first), Text::parse(second));
+    let first = Text::parse(first);
+    let second = Text::parse(second);
     let has_same_notation = first.notation == second.notation;
-    let (first, second) = (first.words, second.words);
+    let first = first.words;
+    let second = second.words;
     if !has_same_notation {
         Some("numbers_differ")
     } else if grammar::is_negated(&first) != grammar::is_negated(&second) {
@@ -55,6 +57,7 @@ fn has_swap(first: &[Word], second: &[Word]) -> bool {
         let (position, _): (usize, _) = positions.next()?;
         positions.next().is_none().then_some(position)
     };
+
     // The words that occur once in each prompt, with their positions in the second.
     let shared = first.iter().filter_map(|word| {
         only_position(first, word.stem())?;

@@ -65,6 +65,7 @@ fn negations_names_swaps_and_replaced_words_are_refused() {
         Is vitamin A safe? | Is vitamin safe?
         is plan a cheaper | is plan b cheaper",
     );
+
     let swaps = "trains from york to leeds | trains from leeds to york
         Is price > cost? | Is cost > price?";
     assert_all(Some("order_differs"), swaps);

@@ -55,9 +55,11 @@ impl Text {
         };
         for (index, &(chunk, punctuation)) in chunks.iter().enumerate() {
             let beside = |index: Option<usize>| Some(chunks.get(index?)?.0);
-            let (before, after) = (beside(index.checked_sub(1)), beside(Some(index + 1)));
+            let before = beside(index.checked_sub(1));
+            let after = beside(Some(index + 1));
             let follows_number = before.is_some_and(|it| it.ends_with(char::is_numeric));
             let is_operand = is_letter(chunk) && [before, after].into_iter().any(is_operator);
+
             // The case of a unit matters, as in `Mb` and `MB`.
             let is_unit = follows_number && chunk.len() <= 2 && !is_function_word(chunk);
             let lower = chunk.to_lowercase();
@@ -66,6 +68,7 @@ impl Text {
             } else if lower.split('-').any(|word| is_in(NUMBERS, word)) {
                 text.push_notation(&lower);
             }
+
             text.push_words(chunk);
             // An initial, as in "George W. Bush", ends no sentence.
             let ends_sentence = punctuation.contains(['.', '?', '!', ':']) && !is_letter(chunk);
@@ -74,9 +77,11 @@ impl Text {
                 text.words.push(Word::plain("^"));
             }
         }
+
         for (phrase, plain) in REWRITES {
             text.rewrite(phrase, plain);
         }
+
         // Only of a sum does this ask for the value, and not for a price.
         if content(&text.words).all(|stem| !stem.contains(char::is_alphabetic)) {
             text.rewrite("how much is", "what is");
@@ -100,6 +105,7 @@ impl Text {
             let word = piece.trim_end_matches(|char| !is_inner(char));
             let starts_sentence = self.words.last().is_some_and(|last| last.text == "^");
             let is_capital = word.starts_with(char::is_uppercase) && !starts_sentence;
+
             // `US` and the `A` of a vitamin are no function words.
             let is_acronym = is_capital && word != "I" && !word.contains(char::is_lowercase);
             for part in expand(&word.to_lowercase()).split_whitespace() {
@@ -107,6 +113,7 @@ impl Text {
                 word.is_name = is_acronym || (word.is_content && (is_capital || is_variable(part)));
                 self.words.push(word);
             }
+
             let symbol = piece.trim_start_matches(is_inner);
             if !is_joined && !symbol.is_empty() {
                 self.words.push(Word::plain(symbol));
@@ -148,6 +155,7 @@ fn trim_prose(chunk: &str) -> (&str, &str) {
     if word.is_empty() {
         return (if chunk == "," { "" } else { chunk }, "");
     }
+
     // After a number, a variable or a symbol these are operators or units: `5!`, `f'`, `6"`.
     let last = word.rsplit(|char: char| !char.is_alphabetic()).next();
     if last.is_none_or(|last| last.chars().count() <= 1) {

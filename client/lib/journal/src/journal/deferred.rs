@@ -28,6 +28,7 @@ pub(super) fn split(operation: &Operation) -> Option<(Operation, Operation)> {
     let (_, Event::Finished(call, mut records)) = decode::<Event>(line.trim_ascii_end())? else {
         return None;
     };
+
     // An erasure covers a call from its start.
     let occurred = records.iter().filter_map(PendingRecord::occurred).min();
     let since: Micros = occurred.unwrap_or_else(now);
@@ -36,8 +37,11 @@ pub(super) fn split(operation: &Operation) -> Option<(Operation, Operation)> {
     if contents.is_empty() {
         return None;
     }
-    let (mut outcome, mut rest) = (Vec::new(), Vec::new());
+
+    let mut outcome = Vec::new();
+    let mut rest = Vec::new();
     Event::Finished(call, records).encode(&mut outcome);
+
     // Ingested batches count up from the middle of the range, so this number is free.
     Event::Ingested(u64::MAX - call, contents).encode_at(since, &mut rest);
     Some((Operation::End(call, outcome), Operation::Ingest(rest, 1)))

@@ -122,8 +122,10 @@ impl Journal {
             ..State::default()
         }));
         let changed = Arc::new(Notify::new());
+
         // The new segment comes first: it keeps what only the damaged lines reveal.
-        let (shared, notify) = (Arc::clone(&state), Arc::clone(&changed));
+        let shared = Arc::clone(&state);
+        let notify = Arc::clone(&changed);
         let writer = Writer::create(folder, &name, (last + 1, replay.next), shared, notify)?;
         for mut segment in replay.segments {
             let path = segment_path(folder, segment.number);
@@ -136,6 +138,7 @@ impl Journal {
             }
             locked(&state).push_sealed(segment.number, segment.size);
         }
+
         let dead_letters = DeadLetters::of(folder).ids()?.len();
         let (jobs, receiver) = mpsc::channel();
         let writer = std::thread::Builder::new()
@@ -173,6 +176,7 @@ impl Journal {
                 _ => {}
             }
         }
+
         let error = "no gateway journal in this directory: pass the `folder` from the gateway's \
                      configuration";
         Err(io::Error::new(io::ErrorKind::NotFound, error))
@@ -261,6 +265,7 @@ impl Journal {
         if let Event::Finished(_, records) = &mut event {
             amend(records);
         }
+
         let mut line = Vec::new();
         event.encode(&mut line);
         self.write(Operation::Defer(call, line)).await?;
@@ -284,7 +289,9 @@ impl Journal {
     /// Returns any I/O error, and `StorageFull` if the journal [is full](Self::is_full).
     pub async fn ingest(&self, records: Vec<PendingRecord>) -> io::Result<()> {
         self.require_space()?;
-        let (mut lines, mut count) = (Vec::with_capacity(stored_len(&records)), 0);
+        let mut lines = Vec::with_capacity(stored_len(&records));
+        let mut count = 0;
+
         // The recorder holds whole batches in memory, so a large request becomes several.
         let mut records = records.into_iter().peekable();
         while records.peek().is_some() {

@@ -61,6 +61,7 @@ impl Replay {
         for entry in fs::read_dir(folder)? {
             numbers.extend(entry?.file_name().to_str().and_then(segment_number));
         }
+
         numbers.sort_unstable();
         let mut replay = Self {
             name: None,
@@ -73,6 +74,7 @@ impl Replay {
         for number in numbers {
             replay.read(folder, number)?;
         }
+
         // Damaged lines at the end may have assigned numbers, which must not be reused.
         for _ in 0..replay.trailing_damaged {
             replay.open.insert(replay.next, UNKNOWN.to_owned());
@@ -83,7 +85,8 @@ impl Replay {
 
     fn read(&mut self, folder: &Path, number: u64) -> io::Result<()> {
         let mut lines = Lines::open(&segment_path(folder, number))?;
-        let (mut pending, mut segment) = (BTreeSet::new(), Scanned::default());
+        let mut pending = BTreeSet::new();
+        let mut segment = Scanned::default();
         while let Some(line) = lines.read()? {
             segment.size.bytes += len_of(line) + 1;
             // Without a checksum, only decoding the records shows whether they are intact.
@@ -94,6 +97,7 @@ impl Replay {
                 self.trailing_damaged += 1;
                 continue;
             };
+
             match &event {
                 Event::Finished(batch, _) | Event::Ingested(batch, _) => {
                     pending.insert(*batch);
@@ -106,6 +110,7 @@ impl Replay {
             }
             self.apply(event);
         }
+
         (segment.number, segment.size.batches) = (number, pending.len());
         self.segments.push(segment);
         Ok(())

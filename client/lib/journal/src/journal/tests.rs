@@ -20,7 +20,8 @@ fn records_for(decision: &str) -> Vec<PendingRecord> {
 async fn drain(journal: &Journal) -> Vec<PendingRecord> {
     let mut records = Vec::new();
     while let Some(path) = journal.oldest_segment().await.unwrap() {
-        let (mut lines, mut is_damaged) = (Lines::open(&path).unwrap(), false);
+        let mut lines = Lines::open(&path).unwrap();
+        let mut is_damaged = false;
         let batches = read_round(&mut lines, &mut is_damaged).unwrap();
         records.extend(batches.into_iter().flat_map(|batch| batch.records));
         if is_damaged {
@@ -52,6 +53,7 @@ async fn the_journal_recovers_from_a_crash_and_never_reuses_a_number() {
     for call in 1..=4 {
         assert_eq!(journal.begin(format!("call {call}")).await.unwrap(), call);
     }
+
     for (call, decision) in [(1, "first"), (2, "second")] {
         journal.end(call, records_for(decision)).await.unwrap();
     }
@@ -61,6 +63,7 @@ async fn the_journal_recovers_from_a_crash_and_never_reuses_a_number() {
     journal.compact_oldest(&oldest, &[1].into()).unwrap();
     assert!(!stored_text(folder).contains("first"));
     drop(journal);
+
     // Simulate a crash in the middle of a line.
     let newest = segment_path(folder, 2);
     let torn = fs::read_to_string(&newest).unwrap() + r#"["0badcafe",1,{"ended":[4,[{"subj"#;
@@ -105,6 +108,7 @@ async fn a_journal_of_the_first_release_opens_and_loses_its_recorded_lines() {
 {"recorded":[8]}
 "#;
     fs::write(folder.join("calls.jsonl"), lines).unwrap();
+
     let expected = Backlog {
         open: BTreeMap::from([(7, "open".to_owned())]),
         waiting: 2,
@@ -127,6 +131,7 @@ async fn a_changed_byte_is_detected_and_its_call_is_still_reported() {
     for call in ["first", "second", "third", "last"] {
         journal.begin(call.to_owned()).await.unwrap();
     }
+
     drop(journal);
     // Both lines are still valid JSON.
     replace_in(&segment_path(folder, 1), "second", "sec0nd");
@@ -137,6 +142,7 @@ async fn a_changed_byte_is_detected_and_its_call_is_still_reported() {
     let expected = [(1, "first"), (2, UNKNOWN), (3, "third"), (4, UNKNOWN)];
     let expected = expected.map(|(call, fields)| (call, fields.to_owned()));
     assert_eq!(journal.backlog().open, expected.into());
+
     let preserved = fs::read_to_string(folder.join(DAMAGED_FILE)).unwrap();
     assert!(preserved.contains("sec0nd") && !preserved.contains("third"));
 
@@ -148,6 +154,7 @@ async fn a_changed_byte_is_detected_and_its_call_is_still_reported() {
     journal.end(call, records_for("approved")).await.unwrap();
     journal.end(1, records_for("intact")).await.unwrap();
     replace_in(&segment_path(folder, 3), "approved", "declined");
+
     let records = drain(&journal).await;
     let subjects: Vec<_> = records.iter().map(|record| &record.subject).collect();
     assert_eq!(subjects, ["intact", "d"]);
@@ -167,6 +174,7 @@ async fn a_full_journal_refuses_new_work_and_ends_open_calls() {
         .ingest(records_for(&"x".repeat(1_000)))
         .await
         .unwrap();
+
     let refused = [
         journal.begin("{}".to_owned()).await.unwrap_err().kind(),
         journal.ingest(records_for("y")).await.unwrap_err().kind(),
@@ -184,6 +192,7 @@ async fn a_full_disk_refuses_new_work_and_the_reserve_ends_open_calls() {
     for fields in ["{}", r#"{"decision":"d","kind":"api_call"}"#] {
         journal.begin(fields.to_owned()).await.unwrap();
     }
+
     disk.fill(10);
     // All three may share one write.
     let (begun, ingested, ended) = tokio::join!(
@@ -192,6 +201,7 @@ async fn a_full_disk_refuses_new_work_and_the_reserve_ends_open_calls() {
         journal.end(1, records_for("ended")),
     );
     ended.unwrap();
+
     let refused = [begun.unwrap_err().kind(), ingested.unwrap_err().kind()];
     assert_eq!(refused, [io::ErrorKind::StorageFull; 2]);
     drop(journal);
@@ -214,6 +224,7 @@ async fn an_outcome_whose_flush_fails_is_stored_once_when_the_disk_recovers() {
     for _ in 0..3 {
         journal.begin("{}".to_owned()).await.unwrap();
     }
+
     disk.fail_sync();
     journal.begin("{}".to_owned()).await.unwrap_err();
     let amend = |records: &mut [PendingRecord]| records[0].subject = "withheld".to_owned();

@@ -113,7 +113,9 @@ impl ActiveSegment {
         for (call, fields) in open {
             Event::Started(call, fields).encode(&mut bytes);
         }
-        let (path, len) = (segment_path(folder, number), len_of(&bytes));
+
+        let path = segment_path(folder, number);
+        let len = len_of(&bytes);
         // Records leave the journal only once their segment is sealed, which frees space.
         let created = reserve.spend_on(len, || {
             let mut options = OpenOptions::new();
@@ -151,6 +153,7 @@ impl ActiveSegment {
         if !self.has_debris {
             return Ok(());
         }
+
         self.file.set_len(self.len)?;
         disk::sync(&self.file, &self.path)?;
         // In a replay, the next segment would reopen the calls that end in this one from now on.
@@ -173,8 +176,10 @@ impl Writer {
         state: Arc<Mutex<State>>,
         changed: Arc<Notify>,
     ) -> io::Result<Self> {
-        let (header, mut reserve) = (Event::Header(name.to_owned(), next), Reserve::open(folder)?);
+        let header = Event::Header(name.to_owned(), next);
+        let mut reserve = Reserve::open(folder)?;
         let segment = ActiveSegment::create(folder, number, &header, &state, &mut reserve)?;
+
         // On a full disk the journal still opens, so that it can be sent. New work gets the error.
         let _ = reserve.refill();
         let writer = Self {
@@ -200,6 +205,7 @@ impl Writer {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
+
             if !self.deferred.is_empty() && retried.elapsed() >= RETRY_INTERVAL {
                 self.write_deferred(SPLIT_AFTER);
                 retried = Instant::now();
@@ -211,6 +217,7 @@ impl Writer {
             }
             self.changed.notify_one();
         }
+
         self.write_deferred(Duration::ZERO);
         if !self.deferred.is_empty() {
             tracing::error!(
@@ -228,7 +235,8 @@ impl Writer {
         for Job { operation, done } in chores {
             let result = match operation {
                 Operation::Defer(call, line) => {
-                    let (operation, since) = (Operation::End(call, line), Instant::now());
+                    let operation = Operation::End(call, line);
+                    let since = Instant::now();
                     self.deferred.push(Deferred { operation, since });
                     locked(&self.state).deferred = self.deferred.len();
                     Ok(())
@@ -252,6 +260,7 @@ impl Writer {
             }
             return;
         }
+
         jobs.sort_by_key(|job| job.operation.is_new_work());
         for Job { operation, done } in jobs {
             let result = self.write(&[&operation]).map_err(|error| {
@@ -265,8 +274,12 @@ impl Writer {
     /// Writes all operations or none, and returns the call number of each. Outcomes alone may use
     /// the reserve.
     fn write(&mut self, operations: &[&Operation]) -> io::Result<Vec<u64>> {
-        let (mut bytes, mut batches, mut next) = (Vec::new(), 0, self.next);
-        let (mut numbers, mut started, mut ended) = (Vec::new(), Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut batches = 0;
+        let mut next = self.next;
+        let mut numbers = Vec::new();
+        let mut started = Vec::new();
+        let mut ended = Vec::new();
         for operation in operations {
             numbers.push(match operation {
                 Operation::Begin(fields) => {
@@ -289,6 +302,7 @@ impl Writer {
                 Operation::Defer(..) | Operation::Seal | Operation::Repair => 0,
             });
         }
+
         if operations.iter().any(|operation| operation.is_new_work()) {
             self.admit()?;
             self.segment.append(&bytes)?;
@@ -296,6 +310,7 @@ impl Writer {
             let append = || self.segment.append(&bytes);
             self.reserve.spend_on(len_of(&bytes), append)?;
         }
+
         self.next = next;
         let mut state = locked(&self.state);
         state.open.extend(started);
@@ -331,6 +346,7 @@ impl Writer {
             if may_fit && self.write(&[&operation]).is_ok() {
                 continue;
             }
+
             let parts = (since.elapsed() >= split_after).then(|| split(&operation));
             let operation = match parts.flatten() {
                 Some((outcome, contents)) if self.write(&[&outcome]).is_ok() => contents,
@@ -351,7 +367,8 @@ impl Writer {
 
     fn seal(&mut self) -> io::Result<()> {
         self.segment.remove_debris()?;
-        let (sealed, state) = (self.segment.number, &self.state);
+        let sealed = self.segment.number;
+        let state = &self.state;
         let header = Event::Header(self.name.clone(), self.next);
         let next =
             ActiveSegment::create(&self.folder, sealed + 1, &header, state, &mut self.reserve);

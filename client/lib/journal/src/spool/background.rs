@@ -70,6 +70,7 @@ impl Shared {
         if locked(&self.progress).is_closed {
             return Ok(());
         }
+
         self.directory.adopt(|path, len| {
             let mut progress = locked(&self.progress);
             progress.bytes_of_others = progress.bytes_of_others.saturating_sub(len);
@@ -80,6 +81,7 @@ impl Shared {
             });
             self.changed.notify_all();
         })?;
+
         let bytes = self.directory.bytes_of_others()?;
         locked(&self.progress).bytes_of_others = bytes;
         Ok(())
@@ -97,10 +99,12 @@ impl Shared {
             let results = files.iter().map(|file| disk::rewrite(file, root));
             result = results.fold(result, Result::and);
         }
+
         drop(progress);
         if files.is_empty() {
             return Ok(());
         }
+
         // Flush the others even if one fails.
         let results = files.iter().map(|file| disk::sync(file, root));
         result = results.fold(result.and(self.directory.sync()), Result::and);
@@ -132,6 +136,7 @@ impl Shared {
                 result = self.directory.sync_parents();
                 has_durable_name = result.is_ok();
             }
+
             // The count comes second, so that it shows the loss of what missed the flush.
             let result = result.and(self.sync()).and(self.sync_source());
             if let Err(error) = result.and(self.adopt()) {
@@ -155,6 +160,7 @@ impl Shared {
             if progress.queue.front().is_none() {
                 progress.queue.close_segment();
             }
+
             let front = progress.queue.front().cloned();
             drop(progress);
             if self.until_stopped(runtime, sender.settle()).is_none() {
@@ -165,6 +171,7 @@ impl Shared {
             let Some(result) = self.until_stopped(runtime, sending) else {
                 return;
             };
+
             let error = match result {
                 Ok(error) => error,
                 Err(_) if matches!(segment.path.try_exists(), Ok(false)) => {
@@ -205,6 +212,7 @@ impl Shared {
             file.set_len(segment.len)?;
             segment.has_debris = false;
         }
+
         // Otherwise a power failure could give the numbers of sent records to later ones.
         self.sync_source()?;
         let is_in_sync = mark_as_sending(&mut segment.path)?;
@@ -226,6 +234,7 @@ impl Shared {
                 copy.display()
             ));
         }
+
         if attempt.error.is_none() {
             remove_segment(&segment.path)?;
         } else if attempt.needs_compaction() {

@@ -50,11 +50,14 @@ impl Directory {
             let now = SystemTime::now()
                 .duration_since(UNIX_EPOCH)
                 .unwrap_or_default();
+
             // Forked processes draw the same random numbers, and containers share process IDs.
-            let (process, random) = (std::process::id(), rand::random::<u32>());
+            let process = std::process::id();
+            let random = rand::random::<u32>();
             let id = format!("{:017}-{process}-{random:08x}", now.as_micros());
             let path = root.join(format!("{prefix}{id}"));
             create_private_directory(&path)?;
+
             // Until it is locked, another spool may take the directory over and remove it.
             if let Some(lock) = try_lock(&path)? {
                 let user = lock.metadata()?.uid();
@@ -104,9 +107,11 @@ impl Directory {
             let Some(lock) = try_lock(&sibling)? else {
                 continue;
             };
+
             let moved = self
                 .settle_source(&sibling)
                 .and_then(|()| self.move_segments(&sibling, &mut adopted));
+
             // Closing would not release a lock that a child inherited in the meantime.
             lock.unlock()?;
             moved?;
@@ -160,7 +165,8 @@ impl Directory {
 
     /// Must precede the takeover of a subdirectory, after which its segments are sent and gone.
     fn settle_source(&self, dead: &Path) -> io::Result<()> {
-        let (name, mut segments) = (name_of(dead), list(dead)?);
+        let name = name_of(dead);
+        let mut segments = list(dead)?;
         // The others were taken over, and belong to sources that were settled then.
         let id = name.trim_start_matches(&self.prefix);
         segments.retain(|path| has_prefix(path, id));
@@ -169,7 +175,8 @@ impl Directory {
 
     /// Lists the files of this user's sources for the same destination.
     fn sources(&self) -> io::Result<Vec<PathBuf>> {
-        let (prefix, mut paths) = (self.source_prefix(), list(&self.root)?);
+        let prefix = self.source_prefix();
+        let mut paths = list(&self.root)?;
         let is_own = |metadata: fs::Metadata| metadata.is_file() && metadata.uid() == self.user;
         paths.retain(|path| has_prefix(path, &prefix) && path.symlink_metadata().is_ok_and(is_own));
         Ok(paths)
@@ -185,7 +192,8 @@ impl Directory {
                 let file = File::open(&path)?;
                 // Its owner may have died before flushing it.
                 file.sync_data()?;
-                let (destination, len) = (self.path.join(name), file.metadata()?.len());
+                let destination = self.path.join(name);
+                let len = file.metadata()?.len();
                 fs::rename(&path, &destination)?;
                 adopted(destination, len);
             } else {

@@ -128,7 +128,8 @@ impl Spool {
             path: path.to_owned(),
             error,
         };
-        let (directory, mut progress) = (directory.map_err(io_error)?, Progress::default());
+        let directory = directory.map_err(io_error)?;
+        let mut progress = Progress::default();
         let source = match directory.other_destination().map_err(io_error) {
             Ok(None) => take_over(&directory, &mut progress.queue).map_err(io_error),
             Ok(Some(path)) => Err(SpoolError::OtherDestination { path }),
@@ -161,7 +162,10 @@ impl Spool {
         for record in &records {
             record.validate(&self.client)?;
         }
-        let (count, mut lines, mut used) = (records.len(), Vec::new(), 0);
+
+        let count = records.len();
+        let mut lines = Vec::new();
+        let mut used = 0;
         let mut source = locked(&self.shared.source);
         for mut record in records {
             let mut number = source.next() + used;
@@ -173,6 +177,7 @@ impl Spool {
             }
             Event::Spooled(number, record).encode(&mut lines);
         }
+
         let written = self.write(&lines, count);
         if used > 0 && !matches!(written, Err(SpoolError::Closed)) {
             source.advance(used);
@@ -201,6 +206,7 @@ impl Spool {
                 cause: progress.error.clone(),
             });
         }
+
         let end = progress.queue.end();
         let written = progress.queue.append(&self.shared.directory, lines, count);
         if progress.queue.end() > end {
@@ -240,9 +246,11 @@ impl Spool {
 
     /// Describes the records that are not yet in the ledger, and why.
     pub fn describe_backlog(&self) -> String {
-        let (status, root) = (self.status(), self.shared.directory.root.display());
+        let status = self.status();
+        let root = self.shared.directory.root.display();
         let cause = status.error.map(|error| format!(": {error}"));
-        let (bytes, cause) = (status.pending_bytes, cause.unwrap_or_default());
+        let bytes = status.pending_bytes;
+        let cause = cause.unwrap_or_default();
         format!("{bytes} bytes in `{root}` are not yet in the ledger{cause}")
     }
 
@@ -262,6 +270,7 @@ impl Spool {
             // A panic was already printed, and the records are still on disk.
             let _ = thread.join();
         }
+
         let _takeover = locked(&self.shared.takeover);
         let synced = self.shared.sync();
         let released = locked(&self.shared.source).release();
@@ -287,7 +296,8 @@ impl Spool {
         let mut threads = locked(&self.threads);
         let shared = Arc::clone(&self.shared);
         threads.push(builder("spool-disk").spawn(move || shared.run_maintenance())?);
-        let (shared, sender) = (Arc::clone(&self.shared), Sender::new(self.client.clone()));
+        let shared = Arc::clone(&self.shared);
+        let sender = Sender::new(self.client.clone());
         threads.push(builder("spool-sender").spawn(move || shared.run_sender(sender, &runtime))?);
         Ok(())
     }

@@ -49,6 +49,7 @@ impl Source {
             let Some(file) = try_lock(open(path)?)? else {
                 continue;
             };
+
             // The segments of an owner that still has its subdirectory may hold further numbers.
             let is_free = |state: &State| {
                 state.owner == NOBODY || !path.with_file_name(&state.owner).exists()
@@ -58,6 +59,7 @@ impl Source {
                 None => file.unlock()?,
             }
         }
+
         let mut path = stem.as_os_str().to_owned();
         // Forked processes draw the same random numbers, but their subdirectories differ.
         let name = candor_ledger::digest::sha3_256(owner.as_bytes());
@@ -65,6 +67,7 @@ impl Source {
         let mut options = OpenOptions::new();
         options.read(true).write(true).mode(FILE_MODE);
         let file = options.create_new(true).open(&path)?;
+
         // Another spool holds the lock only to find that the file is empty.
         file.lock()?;
         Self::own(Path::new(&path), file, 1, owner)
@@ -116,6 +119,7 @@ impl Source {
         let owner = owner.to_owned();
         let state = State { next, owner };
         state.write(&file)?;
+
         // Segments may survive a power failure, and must then be known to have these numbers.
         file.sync_data()?;
         let name = path.to_string_lossy();
@@ -145,7 +149,8 @@ pub(super) fn settle(files: &[PathBuf], owner: &str, segments: &[PathBuf]) -> io
 
 fn last_number(segments: &[PathBuf]) -> io::Result<u64> {
     for path in segments.iter().rev() {
-        let (mut lines, mut last) = (Lines::open(path)?, 0);
+        let mut lines = Lines::open(path)?;
+        let mut last = 0;
         while let Some(line) = lines.read()? {
             if let Some((_, Event::Spooled(number @ ..FIRST_INGEST_NUMBER, _))) =
                 decode::<Outline>(line)
@@ -153,6 +158,7 @@ fn last_number(segments: &[PathBuf]) -> io::Result<u64> {
                 last = number.max(last);
             }
         }
+
         if last > 0 {
             return Ok(last);
         }
@@ -172,10 +178,12 @@ impl State {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
             read => read?,
         }
+
         let text = String::from_utf8_lossy(&bytes);
         let mut words = text.split_whitespace().skip(1);
         let state = words.next().zip(words.next()).and_then(|(next, owner)| {
-            let (next, owner) = (next.parse().ok()?, owner.to_owned());
+            let next = next.parse().ok()?;
+            let owner = owner.to_owned();
             Some(Self { next, owner })
         });
         let inode = file.metadata()?.ino();

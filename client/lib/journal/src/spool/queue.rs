@@ -74,6 +74,7 @@ impl Queue {
             }
             return Err(error);
         }
+
         let len = u64::try_from(lines.len()).unwrap_or(u64::MAX);
         open.segment.len += len;
         open.records += records;
@@ -85,6 +86,7 @@ impl Queue {
         {
             self.unsynced.push(Arc::clone(&open.file));
         }
+
         if open.records >= ROUND_RECORDS || open.segment.len >= SEGMENT_BYTES {
             self.close_segment();
         }

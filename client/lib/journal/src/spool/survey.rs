@@ -44,11 +44,13 @@ impl SpoolSurvey {
     /// # Errors
     /// Fails if the directory cannot be read, or has other files and none of a spool.
     pub fn of(root: &Path) -> io::Result<Self> {
-        let (paths, mut survey) = (list(root)?, Self::default());
+        let paths = list(root)?;
+        let mut survey = Self::default();
         let is_of_spool = |it: &PathBuf| has_prefix(it, PREFIX) || has_prefix(it, SOURCE_PREFIX);
         if !paths.is_empty() && !paths.iter().any(is_of_spool) {
             return Err(io::Error::other("no program has used it as a spool"));
         }
+
         for path in paths {
             if has_prefix(&path, PREFIX) {
                 unless_gone(survey.add_subdirectory(&path))?;
@@ -73,6 +75,7 @@ impl SpoolSurvey {
             }
             return Ok(());
         }
+
         // The lock is dropped at once, because it keeps other processes from taking over.
         let is_abandoned = candor_storage::file::try_lock(File::open(path)?)?.is_some();
         let backlog = if is_abandoned {
@@ -89,7 +92,8 @@ impl SpoolSurvey {
 
 impl SpoolBacklog {
     fn add_segment(&mut self, path: &Path) -> io::Result<()> {
-        let (len, mut lines) = (path.metadata()?.len(), Lines::open(path)?);
+        let len = path.metadata()?.len();
+        let mut lines = Lines::open(path)?;
         self.bytes += len;
         while let Some(line) = lines.read()? {
             match decode::<Outline>(line) {

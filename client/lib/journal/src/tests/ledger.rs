@@ -35,7 +35,8 @@ pub(super) struct Ledger {
 impl Ledger {
     pub(super) async fn new() -> Self {
         let keys = SigningKeys::generate("test.example/ledger", &mut |bytes| rand::fill(bytes));
-        let (keys, folder) = (keys.unwrap(), tempfile::tempdir().unwrap());
+        let keys = keys.unwrap();
+        let folder = tempfile::tempdir().unwrap();
         let key_file = folder.path().join(LOG_KEY_PATH);
         create_private_directory(key_file.parent().unwrap()).unwrap();
         create_secret(&key_file, keys.to_secret_text().as_bytes()).unwrap();
@@ -46,6 +47,7 @@ impl Ledger {
             running: None,
         };
         ledger.start();
+
         let operator = Operator::new(&ledger.uri(), Some(TOKEN), TIMEOUT).unwrap();
         let node = eventually(|| operator.identity()).await.node.unwrap();
         let genesis = Genesis {
@@ -60,7 +62,8 @@ impl Ledger {
             params: Params::DEFAULT,
             former: None,
         };
-        let (genesis, members) = (Value::Object(genesis.to_object()).to_bytes(), vec![node]);
+        let genesis = Value::Object(genesis.to_object()).to_bytes();
+        let members = vec![node];
         let genesis_digest = operator
             .prepare_to_join(genesis, members.clone())
             .await
@@ -85,10 +88,8 @@ impl Ledger {
         );
         let rights = [Right::Read, Right::Write, Right::Audit, Right::Operate];
         let tokens = Tokens::parse(&token_line(TOKEN, "acme", "gateway", &rights)).unwrap();
-        let (config, env) = (
-            Config::parse(&config).unwrap(),
-            RealEnv::open(self.folder.path()).unwrap(),
-        );
+        let config = Config::parse(&config).unwrap();
+        let env = RealEnv::open(self.folder.path()).unwrap();
         let (stop, stopped) = oneshot::channel();
         let node =
             candor_node::node::run(env, config, tokens, async { stopped.await.unwrap_or(()) });
@@ -157,7 +158,8 @@ impl Ledger {
 
     pub(super) async fn erase(&self, decision: &str, roles: &[&str]) {
         let roles: Vec<_> = roles.iter().map(ToString::to_string).collect();
-        let (client, subject) = (self.client(), Subject::Decision(decision.to_owned()));
+        let client = self.client();
+        let subject = Subject::Decision(decision.to_owned());
         client
             .erase_subject(&subject, &roles, "gdpr-17", "dpo")
             .await

@@ -78,7 +78,8 @@ fn outcome(call: u64, decision: &str, status: &str, request: &str) -> Vec<Pendin
 
 /// Whether any file has the start of this text, in the clear or in base64.
 fn has(disk: &Disk, text: &str) -> bool {
-    let (stored, text) = (stored_text(disk.path()), &text[..9]);
+    let stored = stored_text(disk.path());
+    let text = &text[..9];
     stored.contains(text) || stored.contains(&content("", text).2)
 }
 
@@ -93,7 +94,8 @@ fn id_of(letters: &DeadLetters, decision: &str) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_record_is_added_once_despite_a_crash_an_outage_and_a_second_delivery() {
-    let (mut ledger, disk) = (Ledger::new().await, Disk::new());
+    let mut ledger = Ledger::new().await;
+    let disk = Disk::new();
     let mut gateway = Gateway::open(&disk);
     gateway.call("before", "ok", "a").await;
     gateway.call("rejected", INVALID, "a").await;
@@ -102,6 +104,7 @@ async fn each_record_is_added_once_despite_a_crash_an_outage_and_a_second_delive
     gateway.record(ledger.client());
     gateway.drain().await;
     gateway.kill().await;
+
     // The process died after the ledger had the records, but before it changed any file.
     fs::write(segment, lines).unwrap();
     fs::remove_dir_all(disk.path().join("dead-letters")).unwrap();
@@ -116,6 +119,7 @@ async fn each_record_is_added_once_despite_a_crash_an_outage_and_a_second_delive
             .unwrap(),
     );
     gateway.call("during", "ok", "a").await;
+
     // The gateway makes such a record of a log line that it cannot convert.
     let unconverted = PendingRecord {
         subject: "unconverted".to_owned(),
@@ -127,6 +131,7 @@ async fn each_record_is_added_once_despite_a_crash_an_outage_and_a_second_delive
         let records = [outcome(0, "shipped", "ok", "a"), vec![unconverted.clone()]];
         gateway.journal.ingest(records.concat()).await.unwrap();
     }
+
     until("an attempt fails", || recorder.is_failing()).await;
     assert!(!recorder.is_ready().await);
     assert_eq!(gateway.journal.pending_count(), 5);
@@ -141,6 +146,7 @@ async fn each_record_is_added_once_despite_a_crash_an_outage_and_a_second_delive
             "{decision}"
         );
     }
+
     assert_eq!(
         ledger.records("rejected").await,
         ["unfit contents original"]
@@ -157,13 +163,16 @@ async fn each_record_is_added_once_despite_a_crash_an_outage_and_a_second_delive
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_letters_are_retried_and_erasures_reach_them_and_waiting_records() {
-    let (mut ledger, disk) = (Ledger::new().await, Disk::new());
-    let (mut gateway, letters) = (Gateway::open(&disk), DeadLetters::of(disk.path()));
+    let mut ledger = Ledger::new().await;
+    let disk = Disk::new();
+    let mut gateway = Gateway::open(&disk);
+    let letters = DeadLetters::of(disk.path());
     for decision in ["corrected", "unchanged", "erased", "redacted"] {
         gateway
             .call(decision, INVALID, &format!("{decision} secret"))
             .await;
     }
+
     gateway.call("waiting", "ok", "a").await;
     ledger.erase("waiting", &["request"]).await;
     gateway.call("waiting", "ok", "a").await;
@@ -190,6 +199,7 @@ async fn dead_letters_are_retried_and_erasures_reach_them_and_waiting_records() 
         !has(&disk, "erased secret") && !has(&disk, "redacted secret")
     })
     .await;
+
     let rest = letters
         .read(&id_of(&letters, "redacted").unwrap())
         .unwrap()
@@ -201,6 +211,7 @@ async fn dead_letters_are_retried_and_erasures_reach_them_and_waiting_records() 
     for id in [&corrected, &unchanged] {
         letters.retry(id).unwrap();
     }
+
     until("both are sent", || {
         letters.queued().ids().unwrap().is_empty()
     })
@@ -220,8 +231,10 @@ async fn dead_letters_are_retried_and_erasures_reach_them_and_waiting_records() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_letter_that_the_disk_refuses_is_held_and_blocks_nothing() {
-    let (mut ledger, disk) = (Ledger::new().await, Disk::new());
-    let (mut gateway, letters) = (Gateway::open(&disk), DeadLetters::of(disk.path()));
+    let mut ledger = Ledger::new().await;
+    let disk = Disk::new();
+    let mut gateway = Gateway::open(&disk);
+    let letters = DeadLetters::of(disk.path());
     let [kept, erased] = ["only copy ", "forget me "].map(|text| text.repeat(RESERVE_BYTES / 10));
     gateway.call("kept", INVALID, &kept).await;
     gateway.call("recorded", "ok", "in the ledger").await;
@@ -261,12 +274,14 @@ async fn a_dead_letter_that_the_disk_refuses_is_held_and_blocks_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_are_recorded_while_the_disk_is_full_and_large_contents_follow() {
-    let (mut ledger, disk) = (Ledger::new().await, Disk::new());
+    let mut ledger = Ledger::new().await;
+    let disk = Disk::new();
     let mut gateway = Gateway::open(&disk);
     let journal = Arc::clone(&gateway.journal);
     for _ in 0..2 {
         journal.begin("{}".to_owned()).await.unwrap();
     }
+
     disk.fill(0);
     gateway.record(ledger.client());
     journal
@@ -294,7 +309,8 @@ async fn calls_are_recorded_while_the_disk_is_full_and_large_contents_follow() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_derived_decision_id_is_keyed_and_a_line_from_before_the_key_is_still_a_duplicate() {
-    let (mut ledger, disk) = (Ledger::new().await, Disk::new());
+    let mut ledger = Ledger::new().await;
+    let disk = Disk::new();
     let [old, new] = ["old", "new"].map(|line| TaggedDigest::sha3(sha3_256(line.as_bytes())));
     let line = |digest: TaggedDigest| PendingRecord {
         subject: hex::encode(digest.bytes),
@@ -306,12 +322,14 @@ async fn a_derived_decision_id_is_keyed_and_a_line_from_before_the_key_is_still_
     let [old_keyed, new_keyed] = [old, new].map(|digest| key.pseudonym("person", digest));
     let keyed = ledger.builder().tenant_key(key).build().unwrap();
     for (client, lines) in [(ledger.client(), vec![old]), (keyed, vec![old, new, new])] {
-        let (mut gateway, lines) = (Gateway::open(&disk), lines.into_iter().map(line));
+        let mut gateway = Gateway::open(&disk);
+        let lines = lines.into_iter().map(line);
         gateway.journal.ingest(lines.collect()).await.unwrap();
         gateway.record(client);
         gateway.drain().await;
         gateway.kill().await;
     }
+
     for (id, count) in [(old, 1), (old_keyed, 0), (new, 0), (new_keyed, 1)] {
         assert_eq!(ledger.records(&hex::encode(id.bytes)).await.len(), count);
     }

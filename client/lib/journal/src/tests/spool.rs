@@ -15,7 +15,8 @@ fn open(disk: &Disk, ledger: &Ledger) -> Spool {
 }
 
 fn record(decision: &str, bytes: usize) -> SpoolRecord {
-    let (kind, schema) = ("decision".to_owned(), "candor.decision/1".to_owned());
+    let kind = "decision".to_owned();
+    let schema = "candor.decision/1".to_owned();
     let record = SpoolRecord::new(
         decision.to_owned(),
         kind,
@@ -31,7 +32,8 @@ fn record(decision: &str, bytes: usize) -> SpoolRecord {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_spool_hands_over_exactly_what_it_accepted_whatever_its_disk_does() {
-    let (mut ledger, disk) = (Ledger::new().await, Disk::new());
+    let mut ledger = Ledger::new().await;
+    let disk = Disk::new();
     ledger.stop().await;
     let spool = open(&disk, &ledger);
     spool
@@ -42,6 +44,7 @@ async fn a_spool_hands_over_exactly_what_it_accepted_whatever_its_disk_does() {
         matches!(refused, Err(SpoolError::Full { .. })),
         "{refused:?}"
     );
+
     // The first line fits, and the second is torn.
     disk.fill(1_000);
     let refused = spool.append(vec![record("refused", 1), record("refused", 2_000)]);
@@ -55,6 +58,7 @@ async fn a_spool_hands_over_exactly_what_it_accepted_whatever_its_disk_does() {
             .is_some_and(|it| it.contains("failed to flush"))
     };
     until("the failed flush is reported", is_reported).await;
+
     // The records are still not durable.
     block_in_place(|| spool.close()).unwrap_err();
     disk.repair();
@@ -75,6 +79,7 @@ async fn a_spool_hands_over_exactly_what_it_accepted_whatever_its_disk_does() {
     for (decision, count) in [("first", 1), ("last", 1), ("refused", 0), ("dam4ged", 0)] {
         assert_eq!(ledger.records(decision).await.len(), count, "{decision}");
     }
+
     assert_eq!(successor.status().pending_bytes, 0);
     // One line is the file that counts the numbers.
     let preserved = stored_text(disk.path());
@@ -114,7 +119,8 @@ async fn numbers(ledger: &Ledger, decision: &str) -> Vec<Vec<u64>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_record_leaves_a_gap_and_a_restart_or_a_second_process_does_not() {
-    let (mut ledger, disk) = (Ledger::new().await, Disk::new());
+    let mut ledger = Ledger::new().await;
+    let disk = Disk::new();
     let add = |spool: &Spool, bytes| spool.append(vec![record("d", bytes)]);
     ledger.stop().await;
     let spool = open(&disk, &ledger);
@@ -131,6 +137,7 @@ async fn a_lost_record_leaves_a_gap_and_a_restart_or_a_second_process_does_not()
     spool
         .append(vec![record("d", 1), record("", 1)])
         .unwrap_err();
+
     // The process dies after it has written number 4, and before it has counted it.
     let counted = fs::read(&sources[0]).unwrap();
     add(&spool, 1).unwrap();
@@ -138,10 +145,12 @@ async fn a_lost_record_leaves_a_gap_and_a_restart_or_a_second_process_does_not()
     fs::write(&sources[0], counted).unwrap();
 
     ledger.start();
-    let (first, second) = (open(&disk, &ledger), open(&disk, &ledger));
+    let first = open(&disk, &ledger);
+    let second = open(&disk, &ledger);
     for spool in [&first, &second, &first, &second] {
         add(spool, 1).unwrap();
     }
+
     drain(first);
     drain(second);
     assert_eq!(numbers(&ledger, "d").await, [vec![1, 2], vec![2, 4, 5, 6]]);
@@ -151,6 +160,7 @@ async fn a_lost_record_leaves_a_gap_and_a_restart_or_a_second_process_does_not()
     for path in source_files(&disk) {
         fs::copy(&path, copy.path().join(path.file_name().unwrap())).unwrap();
     }
+
     let spool = open(&copy, &ledger);
     add(&spool, 1).unwrap();
     drain(spool);
@@ -160,13 +170,15 @@ async fn a_lost_record_leaves_a_gap_and_a_restart_or_a_second_process_does_not()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_or_repeated_record_leaves_no_gap_and_its_own_source_is_kept() {
-    let (mut ledger, disk) = (Ledger::new().await, Disk::new());
+    let mut ledger = Ledger::new().await;
+    let disk = Disk::new();
     let spool = Spool::open(disk.path(), 1 << 20, ledger.client(), Handle::current()).unwrap();
     let mut own = record("d", 1);
     let fields = json!({"model": "m", "source": "crm", "source_seq": 9, "capture": "server"});
     own.record.record = fields.to_string();
     let mut repeated = record("d", 1);
     repeated.deduplicate = true;
+
     let with_part = |record: SpoolRecord, part| {
         record.with(format!("part-{part}"), "text/plain".to_owned(), b"")
     };
@@ -175,6 +187,7 @@ async fn a_rejected_or_repeated_record_leaves_no_gap_and_its_own_source_is_kept(
     spool.append(records).unwrap();
     drain(spool);
     assert_eq!(numbers(&ledger, "d").await, [vec![], vec![1, 2, 3]]);
+
     let all = ledger.fields("d").await;
     let names = [
         "capture",

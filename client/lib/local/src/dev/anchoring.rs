@@ -64,13 +64,15 @@ impl Anchoring {
         auditor: &Auditor,
     ) -> anyhow::Result<Self> {
         let address = |offset| format!("127.0.0.1:{}", folder.base_port().saturating_add(offset));
-        let (watcher, index) = (address(WATCHER_PORT_OFFSET), address(INDEX_PORT_OFFSET));
+        let watcher = address(WATCHER_PORT_OFFSET);
+        let index = address(INDEX_PORT_OFFSET);
         let anchor = folder.path("anchor.toml");
         if !anchor.exists() {
             let checker = write_witnessed_policy(folder, cluster, auditor).await?;
             write_client_configs(folder, &index)?;
             fs::write(&anchor, anchor_config(&watcher, &checker, &index))?;
         }
+
         let watcher = Watcher {
             program: std::env::current_exe()?,
             root: cluster.root().to_owned(),
@@ -130,6 +132,7 @@ async fn write_witnessed_policy(
         let key = HeadKey::generate(origin, &mut fill_random)?;
         write_secret(&head_file, &key.to_secret_text())?;
     }
+
     let head = HeadKey::parse_secret_text(&read_secret(&head_file)?)?;
     let init = ["watch", "--state", "watcher", "--init", "watcher.local"];
     let run = auditor.run(&init, cluster.root()).await?;
@@ -157,6 +160,7 @@ fn write_client_configs(folder: &DevDirectory, index: &str) -> anyhow::Result<()
         reserved::TENANT
     );
     fs::write(folder.path("anchor-client.toml"), anchor)?;
+
     let text = read_text(&path)?;
     if !text.lines().any(|line| line.starts_with("index ")) {
         let key = format!("# Serves proofs of completeness.\nindex = \"http://{index}\"\n");

@@ -35,6 +35,7 @@ pub(super) async fn run(
         "127.0.0.1:{}",
         folder.base_port().saturating_add(PORT_OFFSET)
     );
+
     // A cluster that never ran with an anchor has no such policy.
     let policy = Some(folder.path(WITNESSED_POLICY)).filter(|path| path.exists());
     let exit = Command::new(program)

@@ -67,10 +67,8 @@ impl Demo<'_> {
             most_frequent.model_name
         ))?;
         let client = self.client()?;
-        let (options, progress) = (
-            ReplayOptions::new(WORKERS, TTL),
-            self.reporter.progress("replay", total),
-        );
+        let options = ReplayOptions::new(WORKERS, TTL);
+        let progress = self.reporter.progress("replay", total);
         let stats = replay::replay(&client, requests, options, progress).await?;
         ensure!(
             stats.requests == total,
@@ -100,6 +98,7 @@ impl Demo<'_> {
         let killed = Instant::now();
         self.cluster.kill(victim)?;
         load.wait_for(LOAD_AFTER).await?;
+
         let mut acks = load.finish().await?;
         acks.sort_by_key(|ack| ack.at);
         let leader = self.cluster.leader().await?;
@@ -111,6 +110,7 @@ impl Demo<'_> {
             "  failover   longest gap between acknowledgements {}; node {leader} is the leader in term {new_term}",
             HumanDuration(load::longest_pause(&acks, killed))
         ))?;
+
         let restart_time = self.cluster.start(victim).await.map_err(with_log_tail)?;
         let recorded = self.count_in_ledger(&acks).await?;
         let sets = acks.iter().filter(|ack| ack.is_set).count();
@@ -142,6 +142,7 @@ impl Demo<'_> {
         if copy.exists() {
             std::fs::remove_dir_all(&copy).context("cannot delete the copy from an earlier run")?;
         }
+
         std::fs::create_dir(&copy)?;
         let ledger = copy.join("ledger");
         folders::copy(&self.cluster.folder(1).join("ledger"), &ledger)?;
@@ -153,6 +154,7 @@ impl Demo<'_> {
             flipped.offset,
             flipped.file.display()
         ))?;
+
         let policy = self.folder.path("policy").display().to_string();
         let ledger = ledger.display().to_string();
         self.expect_rejection(&["ledger", &ledger, "--trust", &policy], seq)
@@ -168,6 +170,7 @@ impl Demo<'_> {
             flipped.offset,
             flipped.file.display()
         ))?;
+
         let file = file.display().to_string();
         self.expect_rejection(&["verify", &file, "--trust", &policy], seq)
             .await
@@ -182,6 +185,7 @@ impl Demo<'_> {
         for name in ["evidence.json", "policy"] {
             std::fs::copy(self.folder.path(name), empty.path().join(name))?;
         }
+
         let subject = subject.fingerprint.to_string();
         let arguments = [
             "verify",
@@ -198,11 +202,13 @@ impl Demo<'_> {
         if run.exit_code != Some(0) {
             return Err(run.unexpected("the auditor rejected genuine evidence"));
         }
+
         for label in ["answer", "vouched by", "not covered"] {
             if let Some(line) = run.line_with(label) {
                 self.report_line(format!("  report     {line}"))?;
             }
         }
+
         self.report_line(format!(
             "  took       {}, including process startup",
             HumanDuration(took)
@@ -223,6 +229,7 @@ impl Demo<'_> {
             "step 5  rewrite history with the operator's keys: the loan in entry {seq} becomes approved"
         ))?;
         self.settle().await?;
+
         let copy = self.folder.path("rewritten");
         if copy.exists() {
             std::fs::remove_dir_all(&copy).context("cannot delete the copy from an earlier run")?;
@@ -233,15 +240,16 @@ impl Demo<'_> {
             ("action", "approved"),
             &copy.join("ledger"),
         )?;
+
         let path = |name: &str| self.folder.path(name).display().to_string();
-        let (policy, forged) = (path("policy"), path("rewritten/ledger"));
+        let policy = path("policy");
+        let forged = path("rewritten/ledger");
+
         // A watcher of its own, because one that has seen a fork never cosigns again.
         let state = path("rewritten/watcher");
         let watch = ["watch", "--once", "--state", &state, "--trust", &policy];
-        let (token, nodes) = (
-            path(anchoring::WATCHER_TOKEN),
-            anchoring::node_urls(self.cluster),
-        );
+        let token = path(anchoring::WATCHER_TOKEN);
+        let nodes = anchoring::node_urls(self.cluster);
         let mut genuine = [watch.as_slice(), &["--token-file", &token]].concat();
         genuine.extend(nodes.iter().map(String::as_str));
         let run = self
@@ -270,6 +278,7 @@ impl Demo<'_> {
             )
             .await?;
         self.report_run(&run)?;
+
         let finding = run.line_with("misbehaviour").unwrap_or_default();
         self.report_line(format!("  report     {finding}"))?;
         let proof = run
@@ -329,6 +338,7 @@ impl Demo<'_> {
         let Lookup::Hit(hit) = keyless.look_up(fingerprint, None, options).await? else {
             bail!("the most frequent request is not in the cache");
         };
+
         let trail = keyless.auditlog(&fingerprint.to_string()).await?;
         let evidence = trail.evidence(&[&hit.value()[..]])?;
         let seq = tamper::first_with_output(&evidence)?;
@@ -436,12 +446,14 @@ impl Demo<'_> {
             HumanDuration(stats.model_time_saved)
         ))?;
         if let Some((price_in, price_out)) = prices {
-            let (tokens_in, tokens_out) = (stats.input_tokens_saved, stats.output_tokens_saved);
+            let tokens_in = stats.input_tokens_saved;
+            let tokens_out = stats.output_tokens_saved;
             self.report_line(format!(
             "  cost saved {} = {tokens_in} x {price_in} / 1,000,000 + {tokens_out} x {price_out} / 1,000,000",
             price_in.of(tokens_in).plus(price_out.of(tokens_out))
         ))?;
         }
+
         self.report_line(format!("  get        {}", Latencies(&stats.gets)))?;
         if !stats.sets.is_empty() {
             self.report_line(format!(
@@ -449,6 +461,7 @@ impl Demo<'_> {
                 Latencies(&stats.sets)
             ))?;
         }
+
         self.report_line(format!(
             "  took       {} for {} acknowledged requests",
             HumanDuration(stats.took),
@@ -526,6 +539,7 @@ mod tests {
             after_difference(&difference, &before, grown).unwrap(),
             grown
         );
+
         // Settling again advances the log index, and an election may advance it further.
         for unchanged in [position(91, 42), position(95, 42)] {
             let error = after_difference(&difference, &before, unchanged).unwrap_err();

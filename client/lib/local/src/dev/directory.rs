@@ -68,6 +68,7 @@ impl DevDirectory {
                 root.display()
             );
         }
+
         match existing {
             // A cluster that was never initialized has no data to keep.
             Some(marker) if marker.initialized && !fresh => reopen(root, marker, requested),
@@ -121,13 +122,15 @@ impl DevDirectory {
 
     /// Gives a new cluster's client configuration a tenant key and a list of permanent fields.
     pub(crate) fn add_privacy_settings(&self) -> anyhow::Result<()> {
-        let (config, key) = (self.path("client.toml"), self.path("tenant.key"));
+        let config = self.path("client.toml");
+        let key = self.path("tenant.key");
         if !key.exists() {
             let tenant = Config::read(&config)?.tenant;
             let secret =
                 candor_client::TenantKey::generate(&tenant, &mut fill_random)?.to_secret_text();
             write_secret(&key, &secret)?;
         }
+
         let settings = "# Encrypts outputs and contents, and keys pseudonyms and hashes of prompts.\n\
                         tenant_key_file = \"tenant.key\"\n\
                         # Custom record fields that are permanent. All others are erasable.\n\
@@ -164,9 +167,11 @@ impl DevDirectory {
         if file.exists() {
             return Ok(());
         }
+
         let mut random = [0; 32];
         fill_random(&mut random);
         let token = new_token(random);
+
         // In this order, an interruption leaves at worst a line that no token matches.
         let mut tokens = fs::File::options().append(true).open(self.path("tokens"))?;
         tokens.write_all(token_line(&token, tenant, actor, rights).as_bytes())?;
@@ -234,6 +239,7 @@ fn reopen(root: &Path, marker: Marker, requested: RequestedLayout) -> anyhow::Re
             );
         }
     }
+
     Ok(DevDirectory {
         root: root.to_owned(),
         marker,
@@ -245,6 +251,7 @@ fn read_marker(root: &Path) -> anyhow::Result<Option<Marker>> {
     if !path.is_file() {
         return Ok(None);
     }
+
     let marker: Marker = serde_json::from_str(&read_text(&path)?)
         .with_context(|| format!("`{}` is corrupt", path.display()))?;
     ensure!(
@@ -289,6 +296,7 @@ mod tests {
         for fresh in [false, true] {
             assert!(open_error(&root, ANY, fresh).contains("did not create"));
         }
+
         assert!(root.join("thesis.txt").is_file());
         fs::remove_file(root.join("thesis.txt")).unwrap();
 
@@ -308,11 +316,13 @@ mod tests {
         let cluster = reopened.cluster().unwrap();
         assert_eq!(cluster.client_address(3), "127.0.0.1:7407");
         assert_eq!(fs::read(root.join("log.key")).unwrap(), second);
+
         let five = RequestedLayout {
             nodes: Some(5),
             ..ANY
         };
         assert!(open_error(&root, five, false).contains("--nodes 3"));
+
         let other = RequestedLayout {
             base_port: Some(9_000),
             ..ANY

@@ -29,6 +29,7 @@ pub(super) async fn run(
     config.listen = at(port);
     config.folder = folder.path("gateway");
     config.client = Some(folder.path("client.toml"));
+
     let is_mock = upstream.contains(&model.to_string());
     let ready = move |address| {
         let description = if is_mock {
@@ -44,6 +45,7 @@ pub(super) async fn run(
     if !is_mock {
         return Ok(served.await?);
     }
+
     let responses = trace::embedded()?.into_iter().map(|request| MockResponse {
         prompt: request.prompt,
         output: request.output,

@@ -43,7 +43,9 @@ impl Work for Workload {
     type Answer = Ack;
 
     async fn round(&self, turn: Turn<'_, Ack>) -> anyhow::Result<()> {
-        let (client, worker, round) = (turn.client, turn.worker, turn.round);
+        let client = turn.client;
+        let worker = turn.worker;
+        let round = turn.round;
         let mut acknowledged = |id: Option<RequestId>, is_set| {
             let at = Instant::now();
             turn.answers.extend(id.map(|id| Ack { at, id, is_set }));

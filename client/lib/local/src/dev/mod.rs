@@ -135,6 +135,7 @@ impl<'a> Dev<'a> {
         if options.sample_data {
             sample::add_tokens(&folder, &cluster)?;
         }
+
         Ok(Self {
             options,
             reporter,
@@ -175,6 +176,7 @@ impl<'a> Dev<'a> {
             self.folder.register_key().await?;
             self.folder.mark_initialized()?;
         }
+
         // A reopened cluster must elect a leader first.
         self.cluster.leader().await?;
         if self.options.demo {
@@ -207,12 +209,15 @@ impl<'a> Dev<'a> {
     }
 
     async fn serve(&mut self, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
-        let (options, folder, reporter) = (self.options, &self.folder, self.reporter);
+        let options = self.options;
+        let folder = &self.folder;
+        let reporter = self.reporter;
         let mut anchoring = None;
         if options.anchor {
             let prepared = Anchoring::prepare(folder, &self.cluster, &self.auditor).await?;
             reporter.notice(&anchoring.insert(prepared).describe());
         }
+
         let anchoring = async {
             match anchoring {
                 Some(anchoring) => anchoring.run(reporter).await,

@@ -31,6 +31,7 @@ pub(super) fn find(name: &str, reporter: &dyn Reporter) -> anyhow::Result<PathBu
         cargo.build(name, reporter)?;
         return Ok(sibling);
     }
+
     let found = on_path(name).or_else(|| sibling.is_file().then_some(sibling));
     found.with_context(|| {
         format!(
@@ -67,6 +68,7 @@ impl CargoBuild {
         if !folder.join(".cargo-lock").is_file() {
             return None;
         }
+
         let profile = folder.file_name()?.to_str()?.to_owned();
         let through_cargo = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
         let current_dir = std::env::current_dir().ok();
@@ -106,10 +108,12 @@ impl CargoBuild {
             "release" => flags.push("--release".to_owned()),
             other => flags.extend(["--profile".to_owned(), other.to_owned()]),
         }
+
         if std::env::current_dir().ok().as_ref() != Some(&self.workspace) {
             let manifest = self.workspace.join("Cargo.toml");
             flags.extend(["--manifest-path".to_owned(), manifest.display().to_string()]);
         }
+
         // Use the features of the whole workspace, so that `cargo test --workspace` reuses this
         // build.
         flags.extend(["--workspace", "--bin", program].map(str::to_owned));

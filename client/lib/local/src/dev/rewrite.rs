@@ -32,6 +32,7 @@ pub(super) fn forge(
         if entry.seq == seq {
             change_record(&mut entry, field, value)?;
         }
+
         entry.prev = ChainHash::of(lines.last().context("the ledger has no genesis")?);
         lines.push(entry.encode());
         if matches!(entry.body, Body::Seal(_)) {
@@ -47,6 +48,7 @@ fn change_record(entry: &mut Entry, field: &str, value: &str) -> anyhow::Result<
     let (Body::RecordAdd(body), Some(request_id)) = (&mut entry.body, entry.request_id) else {
         bail!("entry {} is not a record", entry.seq);
     };
+
     body.record.insert(field.to_owned(), value.into());
     let request = Request {
         tenant: entry.tenant.clone(),
@@ -73,12 +75,14 @@ fn write_entries_and_tree(lines: &[Vec<u8>], to: &Path) -> anyhow::Result<NodeHa
     else {
         bail!("the ledger has no genesis");
     };
+
     let per_file = usize::try_from(genesis.params.entries_per_file)?;
     for folder in ["entries", "tree", "checkpoints"] {
         fs::create_dir_all(to.join(folder))?;
     }
     for (first, chunk) in (0..).step_by(per_file).zip(lines.chunks(per_file)) {
-        let (mut entries, mut offsets) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut offsets = Vec::new();
         for line in chunk {
             entries.extend_from_slice(line);
             entries.push(b'\n');
@@ -87,6 +91,7 @@ fn write_entries_and_tree(lines: &[Vec<u8>], to: &Path) -> anyhow::Result<NodeHa
         fs::write(to.join(format!("entries/{first:012}.jsonl")), entries)?;
         fs::write(to.join(format!("entries/{first:012}.offsets")), offsets)?;
     }
+
     let mut tree = Frontier::new();
     let levels = tree.extend(lines.iter().map(|line| leaf_hash(line)).collect());
     for (level, (_, nodes)) in levels.iter().enumerate() {
@@ -134,6 +139,7 @@ fn write_checkpoint(
         let line = key.sign(text.as_bytes(), seal.time.as_seconds())?;
         cosignatures.insert(key.public().node, line);
     }
+
     let signatures = keys.sign(text.as_bytes(), &mut fill_random)?;
     let note = assemble_note(&text, &signatures, &cosignatures);
     let name = format!("checkpoints/{:016}", checkpoint.size.0);

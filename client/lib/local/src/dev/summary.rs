@@ -45,6 +45,7 @@ fn online(folder: &DevDirectory, auditor: &Auditor, subject: &DemoSubject) -> [S
             arguments.extend(["--config", &config]);
         }
     }
+
     [
         auditor.candor(&auditlog),
         auditor.candor(&evidence),

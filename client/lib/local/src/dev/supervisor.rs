@@ -50,6 +50,7 @@ pub(super) async fn supervise(
                 None => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
+
         if running_since.elapsed() >= STABLE_AFTER {
             backoff.reset();
         }

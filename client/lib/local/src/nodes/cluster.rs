@@ -85,6 +85,7 @@ impl Setup {
         fs::create_dir_all(root.join("logs"))
             .with_context(|| format!("cannot create `{}`", root.display()))?;
         write_secret(&root.join("log.key"), &cluster.keys.to_secret_text())?;
+
         let mut lines = String::new();
         for principal in &cluster.principals {
             lines += &token_line(
@@ -95,6 +96,7 @@ impl Setup {
             );
             write_secret(&token_file(root, principal), &principal.token)?;
         }
+
         write_secret(&root.join("tokens"), &lines)?;
         if let Some(files) = &cluster.tls {
             let hosts = ["127.0.0.1".to_owned(), "localhost".to_owned()];
@@ -105,6 +107,7 @@ impl Setup {
                 &certified.signing_key.serialize_pem(),
             )?;
         }
+
         for _ in 0..nodes {
             cluster.create_node()?;
         }
@@ -128,6 +131,7 @@ impl Setup {
                 .trim()
                 .clone_into(&mut principal.token);
         }
+
         let keys = SigningKeys::parse_secret_text(&read(&root.join("log.key"))?)?;
         let nodes = self.nodes;
         let mut cluster = Cluster::empty(self, keys)?;

@@ -27,6 +27,7 @@ pub fn compare(folders: &[PathBuf]) -> anyhow::Result<DirectorySize> {
     for name in &names {
         bytes += u64::try_from(read(&first.join(name))?.len())?;
     }
+
     for other in others {
         let other_names = list_files(other)?;
         if let Some(unmatched) = names.symmetric_difference(&other_names).next() {
@@ -37,8 +38,10 @@ pub fn compare(folders: &[PathBuf]) -> anyhow::Result<DirectorySize> {
                 other.display()
             );
         }
+
         for name in &names {
-            let (one, two) = (first.join(name), other.join(name));
+            let one = first.join(name);
+            let two = other.join(name);
             compare_files(&one, &two)?;
         }
     }
@@ -117,10 +120,12 @@ pub fn list_files(root: &Path) -> anyhow::Result<BTreeSet<PathBuf>> {
 }
 
 fn compare_files(one: &Path, other: &Path) -> anyhow::Result<()> {
-    let (left, right) = (read(one)?, read(other)?);
+    let left = read(one)?;
+    let right = read(other)?;
     if left == right {
         return Ok(());
     }
+
     let equal = left.iter().zip(&right).take_while(|(a, b)| a == b).count();
     bail!(
         "`{}` ({} bytes) and `{}` ({} bytes) differ at byte {equal}",

@@ -70,7 +70,8 @@ pub struct Node {
 impl Node {
     /// Writes the node's configuration and the log keys.
     pub(crate) fn write(&self, sections: &str, keys: &SigningKeys) -> anyhow::Result<()> {
-        let (id, config_directory) = (self.id, self.config.parent());
+        let id = self.id;
+        let config_directory = self.config.parent();
         // Use a relative path, so that the cluster's directory can be moved.
         let folder = config_directory
             .and_then(|config_directory| self.folder.strip_prefix(config_directory).ok());
@@ -110,7 +111,8 @@ impl Node {
     /// Creates an operator client for this node.
     pub(crate) fn operator(&self, timeout: Duration) -> anyhow::Result<Operator> {
         let environment = client_environment(self.tls.as_ref())?;
-        let (uri, token) = (self.uri(), Some(self.operator_token.as_str()));
+        let uri = self.uri();
+        let token = Some(self.operator_token.as_str());
         Ok(Operator::with_environment(
             environment,
             &uri,

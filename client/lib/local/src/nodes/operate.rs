@@ -42,6 +42,7 @@ impl Cluster {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
+
         let first = operators
             .first()
             .context("a cluster needs at least one node")?;
@@ -117,6 +118,7 @@ impl Cluster {
                     leader = leader.max(Some((status.term, node)));
                 }
             }
+
             if let Some((_, node)) = leader {
                 return Ok(node);
             }
@@ -216,6 +218,7 @@ mod tests {
             let client = config.listen.client.to_string();
             assert_eq!(client, cluster.client_address(node));
         }
+
         let tokens = Tokens::parse(&read("tokens")).unwrap();
         let principal = tokens.principal(&read("service-a.token")).unwrap();
         assert_eq!(principal.actor, "service-a");

@@ -123,7 +123,8 @@ impl<S: Service> Process<S> {
     /// # Errors
     /// Returns [`StartupError`] if it exits or is not ready in time.
     pub async fn wait_until_ready(&mut self, timeout: Duration) -> anyhow::Result<()> {
-        let (started, mut announced) = (Instant::now(), false);
+        let started = Instant::now();
+        let mut announced = false;
         let name = self.service.name();
         while !self.service.answers().await {
             let problem = match self.exit_status()? {

@@ -191,7 +191,9 @@ impl Setup {
 
     /// Returns the configuration sections that all nodes share.
     pub(crate) fn toml(&self) -> String {
-        let (timers, raft, sections) = (self.timers, &self.raft, &self.sections);
+        let timers = self.timers;
+        let raft = &self.raft;
+        let sections = &self.sections;
         format!("[raft]\n{timers}{raft}\n{LOG}{sections}")
     }
 }

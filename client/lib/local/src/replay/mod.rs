@@ -119,6 +119,7 @@ pub async fn replay(
             Ok(())
         });
     }
+
     workers.join().await?;
     let mut stats = replay.with_stats(std::mem::take);
     stats.took = started.elapsed();
@@ -163,6 +164,7 @@ impl Replay {
         if let Some(pace) = &self.pace {
             pace.wait().await;
         }
+
         for attempt in 1.. {
             match self.attempt_request(request).await {
                 Err(error) if attempt < ATTEMPTS && is_transient(&error) => {
@@ -174,6 +176,7 @@ impl Replay {
                 }
             }
         }
+
         self.with_stats(|stats| stats.requests += 1);
         (self.progress)();
         Ok(())
@@ -216,6 +219,7 @@ impl Replay {
         if self.plan.real_time {
             tokio::time::sleep(model_time).await;
         }
+
         let started = Instant::now();
         let options = SetOptions {
             told: metadata(request)?,
@@ -236,6 +240,7 @@ impl Replay {
             Err(Error::Conflict { .. }) => self.with_stats(|stats| stats.conflicts += 1),
             Err(error) => return Err(error.into()),
         }
+
         self.with_stats(|stats| {
             stats.sets.push(started.elapsed());
             stats.model_time_spent += model_time;

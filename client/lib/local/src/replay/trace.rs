@@ -63,6 +63,7 @@ fn parse(text: &str) -> anyhow::Result<Vec<Request>> {
             .with_context(|| format!("line {line_number}"))?;
         requests.push(request);
     }
+
     if requests.is_empty() {
         bail!("the trace contains no requests");
     }

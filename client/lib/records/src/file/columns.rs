@@ -19,7 +19,9 @@ pub fn read_columns<const N: usize>(
     mut visit: impl FnMut([Option<String>; N]),
 ) -> io::Result<()> {
     let mapper = Mapper::new(&Mapping::default()).map_err(io::Error::other)?;
-    let (mut invalid, mut unseen, mut headings) = (None, names.to_vec(), Vec::new());
+    let mut invalid = None;
+    let mut unseen = names.to_vec();
+    let mut headings = Vec::new();
     RowReader::open(file)?.read(&mapper, &mut |row, _| {
         let columns = match row.columns {
             Ok(columns) => columns,
@@ -31,6 +33,7 @@ pub fn read_columns<const N: usize>(
         if headings.is_empty() {
             headings.extend(columns.iter().map(|(name, _)| escaped(name).to_string()));
         }
+
         visit(names.map(|name| {
             let value = resolve(&columns, name)?;
             let text = value
@@ -41,8 +44,10 @@ pub fn read_columns<const N: usize>(
         }));
         ControlFlow::Continue(())
     })?;
+
     let missing = unseen.first().map(|name| {
-        let (name, headings) = (escaped(name), headings.join(", "));
+        let name = escaped(name);
+        let headings = headings.join(", ");
         format!("the column `{name}` is missing or empty; the columns are: {headings}")
     });
     invalid

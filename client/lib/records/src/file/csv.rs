@@ -37,6 +37,7 @@ pub(super) fn read(
     for _ in 0..=header_at {
         reader.read_record(&mut record).map_err(into_io)?;
     }
+
     let mut table = Table::new(cells(&record));
     while reader.read_record(&mut record).map_err(into_io)? {
         let check = reader.get_mut();
@@ -99,7 +100,8 @@ enum State {
 impl<R> QuoteCheck<R> {
     fn new(text: R, separator: u8) -> Self {
         let row_lines = std::collections::VecDeque::new();
-        let (state, previous) = (State::CellStart, 0);
+        let state = State::CellStart;
+        let previous = 0;
         Self {
             text,
             separator,
@@ -132,6 +134,7 @@ impl<R> QuoteCheck<R> {
             }
             self.row_len += 1;
         }
+
         if self.row_len > ROW_BYTES_MAX {
             let is_open = self.state == State::Quoted && self.line > self.quote_line;
             return Err(if is_open {
@@ -140,6 +143,7 @@ impl<R> QuoteCheck<R> {
                 row_too_long(self.line)
             });
         }
+
         self.state = match (self.state, byte) {
             (State::CellStart, b'"') => {
                 self.quote_line = self.line;

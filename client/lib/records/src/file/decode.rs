@@ -50,7 +50,8 @@ impl<R: BufRead> Utf8Reader<R> {
         self.bytes.consume(read);
         self.line += text.matches('\n').count();
         if matches!(result, DecoderResult::Malformed(..)) {
-            let (line, name) = (self.line, self.decoder.encoding().name());
+            let line = self.line;
+            let name = self.decoder.encoding().name();
             return Err(invalid(format!(
                 "line {line} is not {name}: save the file as UTF-8, or pass its encoding, such as `--encoding windows-1252`"
             )));

@@ -61,6 +61,7 @@ fn read_lines(mut text: impl BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
             len if len > ROW_BYTES_MAX + 1 => return Err(row_too_long(line)),
             _ => {}
         }
+
         let text = String::from_utf8_lossy(&buffer);
         let text = text.trim_matches(|char: char| char.is_whitespace() || char == BOM);
         // `cat` joins two lines where a file lacks its last line break.
@@ -75,6 +76,7 @@ fn read_lines(mut text: impl BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
                 rows = parts;
             }
         }
+
         let mut rows = rows.into_iter().filter(|_| !text.is_empty());
         if rows
             .try_for_each(|row| sink(row, Layout::default()))
@@ -96,6 +98,7 @@ fn read_values(mut text: impl BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
         if bytes.is_empty() {
             return splitter.finish();
         }
+
         for byte in bytes {
             if splitter.push(*byte)? {
                 let layout = Layout {
@@ -162,11 +165,13 @@ impl Splitter {
             }
             return Ok(false);
         }
+
         let is_scalar = !matches!(self.value.first(), Some(b'{' | b'['));
         if is_scalar && self.string.is_none() && matches!(byte, b',' | b']') {
             (self.depth, self.in_array) = (0, byte == b',');
             return Ok(true);
         }
+
         self.value.push(byte);
         if self.value.len() > ROW_BYTES_MAX {
             return Err(row_too_long(self.start_line));

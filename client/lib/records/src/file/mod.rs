@@ -112,6 +112,7 @@ impl RowReader {
         if !matches!(container, Container::Text) {
             check_size(file.metadata()?.len())?;
         }
+
         match container {
             Container::Gzip => {
                 let mut text = MultiGzDecoder::new(&mut file).take(FILE_BYTES_MAX + 1);
@@ -166,6 +167,7 @@ fn unwrap_rows(mapper: &Mapper, row: Row, layout: Layout, sink: &mut Sink<'_>) -
     let Some(items) = row.columns.as_ref().ok().and_then(items_of) else {
         return sink(row, layout);
     };
+
     let as_typed = row.as_typed.as_ref().and_then(items_of);
     let mut as_typed = as_typed.into_iter().flatten();
     items.into_iter().try_for_each(|item| {
@@ -221,6 +223,7 @@ impl io::Write for RunLimit {
         } else {
             self.run + bytes.len()
         };
+
         // UTF-16 takes twice the bytes.
         if self.run > 2 * ROW_BYTES_MAX {
             return Err(invalid("a row has more than 8 MiB"));

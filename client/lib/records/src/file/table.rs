@@ -70,6 +70,7 @@ impl Table {
                 .collect();
             return None;
         }
+
         Some(Row {
             line,
             columns: self.columns(cells, is_cut),
@@ -86,6 +87,7 @@ impl Table {
                     .iter()
                     .any(|name| name == cell.trim_matches('"'))
         };
+
         // A sample keeps wide tables linear.
         let sample = cells.iter().take(16);
         let names = sample.clone().filter(is_name).count();
@@ -93,8 +95,10 @@ impl Table {
     }
 
     fn columns(&self, cells: Vec<String>, is_cut: bool) -> Result<Columns, String> {
-        let (len, expected) = (cells.len(), self.header.len());
+        let len = cells.len();
+        let expected = self.header.len();
         let has_extra = cells.iter().skip(expected).any(|cell| !cell.is_empty());
+
         // Spreadsheets omit empty cells at the end of a row, so other short rows are valid.
         let is_truncated = len < expected && (is_cut || (len == 1 && expected > 2));
         if has_extra || is_truncated {
@@ -102,6 +106,7 @@ impl Table {
                 "the row has {len} cells, but the header has {expected}"
             ));
         }
+
         let named = self
             .header
             .iter()

@@ -21,7 +21,8 @@ const COLUMNS_MAX: usize = 16_384;
 /// Decompresses every part once, because the sizes that an archive declares can be false.
 pub(super) fn check_sizes(file: &File) -> io::Result<()> {
     let mut archive = zip::ZipArchive::new(file)?;
-    let (mut total, mut resident) = (0, 0);
+    let mut total = 0;
+    let mut resident = 0;
     for index in 0..archive.len() {
         let part = archive.by_index(index)?;
         let is_resident = !String::from_utf8_lossy(part.name_raw()).starts_with("xl/worksheets/");
@@ -54,6 +55,7 @@ pub(super) fn read(file: &File, mapper: &Mapper, sink: &mut Sink<'_>) -> io::Res
             ControlFlow::Break(())
         }
     })?;
+
     let (header_at, _) = find_header(&rows, mapper).ok_or_else(|| invalid("the sheet is empty"))?;
     let mut table = Table::new(rows.swap_remove(header_at));
     let mut index = 0;
@@ -83,7 +85,9 @@ fn each_row(
     let mut reader = workbook
         .worksheet_cells_reader(&sheet)
         .map_err(unreadable)?;
-    let (mut line, mut cells, mut len) = (0, Vec::new(), 0);
+    let mut line = 0;
+    let mut cells = Vec::new();
+    let mut len = 0;
     while let Some(cell) = reader.next_cell().map_err(unreadable)? {
         let (row, column) = cell.get_position();
         if u64::from(row) + 1 != line {
@@ -92,10 +96,9 @@ fn each_row(
             }
             (line, len) = (u64::from(row) + 1, 0);
         }
-        let (text, column) = (
-            text_of(cell.get_value()),
-            usize::try_from(column).unwrap_or(usize::MAX),
-        );
+
+        let text = text_of(cell.get_value());
+        let column = usize::try_from(column).unwrap_or(usize::MAX);
         len += text.len();
         if len > ROW_BYTES_MAX || column >= COLUMNS_MAX {
             return Err(row_too_long(line));
@@ -105,6 +108,7 @@ fn each_row(
             cells.push(text);
         }
     }
+
     if !cells.is_empty() {
         let _ = visit(line, cells);
     }

@@ -95,7 +95,8 @@ pub(crate) fn find_field(name: &str) -> Option<(&'static str, ValueType)> {
 
 /// Converts the name of an unknown column: `Sales Region` and `salesRegion` become `sales_region`.
 pub(crate) fn to_snake_case(name: &str) -> String {
-    let (mut snake, mut after_lowercase) = (String::new(), false);
+    let mut snake = String::new();
+    let mut after_lowercase = false;
     for char in name.trim().chars() {
         let starts_word = !char.is_alphanumeric() || (char.is_uppercase() && after_lowercase);
         if starts_word && !snake.is_empty() && !snake.ends_with('_') {

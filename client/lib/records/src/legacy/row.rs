@@ -58,18 +58,21 @@ pub fn import_row(
         let value = convert_value(&name, value, value_type, format)?;
         record.insert(field, value);
     }
+
     let text_of = |value: Option<Value>| match value {
         Some(Value::String(text)) => Some(text),
         Some(Value::Number(number)) => Some(number.to_string()),
         _ => None,
     };
+
     // A model event is about the model. Every other row is about a decision.
     let is_event = record.contains_key("event") && !record.contains_key("decision");
     let default = if is_event { "model" } else { kind };
     let kind = text_of(record.remove("kind")).unwrap_or_else(|| default.to_owned());
     let subject = if is_event {
         let mut part = |name| text_of(record.remove(name));
-        let (name, version) = (part("model"), part("model_version"));
+        let name = part("model");
+        let version = part("model_version");
         let (name, version) = name
             .zip(version)
             .ok_or("the model event has no model or version: add `model` and `model_version`")?;
@@ -135,6 +138,7 @@ fn parse_decimal(text: &str, comma: bool) -> Result<Value, String> {
         .filter(|char| !char.is_whitespace())
         .collect();
     let groups: Vec<&str> = number.split(',').collect();
+
     // The comma in `1,240` separates thousands, but the one in `12,5` is always a decimal comma.
     let is_grouped = |groups: &[&str]| {
         let mut rest = groups.iter().skip(1);
@@ -152,6 +156,7 @@ fn parse_decimal(text: &str, comma: bool) -> Result<Value, String> {
     } else {
         return Err(format!("invalid number `{text}`"));
     };
+
     // A file with decimal commas may still contain numbers with a decimal point.
     let number = match text.parse::<f64>() {
         Ok(_) if !is_percent => text.to_owned(),
@@ -202,6 +207,7 @@ mod tests {
                 "{text}"
             );
         }
+
         assert!(import(json!({ "decision": "1", "latency": "1,2,3" })).is_err());
         let duplicate = import(json!({ "decision": "1", "salesRegion": "a", "Sales Region": "b" }));
         assert!(duplicate.unwrap_err().contains("duplicates the field"));

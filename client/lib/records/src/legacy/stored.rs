@@ -57,6 +57,7 @@ fn ledger_fields(text: &str) -> Option<Object> {
     let Value::Object(mut fields) = json::parse(text).ok()? else {
         return None;
     };
+
     fields.retain(|_, value| !value.is_null());
     let len = fields.len();
     fields.retain(|name, value| {

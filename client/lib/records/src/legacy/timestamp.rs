@@ -14,13 +14,15 @@ pub enum DateOrder {
 /// Detects the order from a column's dates, by looking for a day above 12. Returns `None` if there
 /// is none, or if the dates contradict each other.
 pub fn detect_date_order(texts: impl Iterator<Item = impl AsRef<str>>) -> Option<DateOrder> {
-    let (mut day_first, mut month_first) = (false, false);
+    let mut day_first = false;
+    let mut month_first = false;
     for text in texts {
         if let Some((first, second)) = slash_separated_pair(text.as_ref()) {
             day_first |= first > 12;
             month_first |= second > 12;
         }
     }
+
     match (day_first, month_first) {
         (true, false) => Some(DateOrder::DayFirst),
         (false, true) => Some(DateOrder::MonthFirst),
@@ -40,6 +42,7 @@ pub fn parse(text: &str, order: Option<DateOrder>) -> Result<Micros, String> {
     if let Some(time) = parse_unix_time(text) {
         return Ok(time);
     }
+
     let (date, time) = match text.find(['T', 't', ' ']) {
         Some(at) => text.split_at(at),
         None => (text, ""),
@@ -64,6 +67,7 @@ fn parse_unix_time(text: &str) -> Option<Micros> {
     if !digits(integer) || !digits(fraction) {
         return None;
     }
+
     let number: u64 = integer.parse().ok()?;
     match integer.len() {
         9 | 10 => {
@@ -89,6 +93,7 @@ fn iso_date(text: &str, order: Option<DateOrder>) -> Result<Option<String>, Stri
     if let Some([year, month, day]) = parts('-').as_deref() {
         return Ok(date(*year, *month, *day));
     }
+
     if let Some([day, month, year]) = parts('.').as_deref() {
         return Ok(date(*year, *month, *day));
     }
@@ -99,6 +104,7 @@ fn iso_date(text: &str, order: Option<DateOrder>) -> Result<Option<String>, Stri
     if first > 31 {
         return Ok(date(first, second, third));
     }
+
     match order {
         Some(DateOrder::DayFirst) => Ok(date(third, second, first)),
         Some(DateOrder::MonthFirst) => Ok(date(third, first, second)),
@@ -114,6 +120,7 @@ fn iso_clock(text: &str) -> Option<String> {
     if text.is_empty() {
         return Some("00:00:00.000000".to_owned());
     }
+
     let upper = text.to_ascii_uppercase();
     let (clock, half_day_hours) = match upper.strip_suffix("PM") {
         Some(clock) => (clock.trim(), Some(12)),
@@ -143,6 +150,7 @@ fn split_offset(text: &str) -> Option<(&str, i64)> {
     let Some(at) = text.rfind(['+', '-']) else {
         return Some((text, 0));
     };
+
     let (clock, offset) = text.split_at(at);
     let digits: String = offset.chars().filter(char::is_ascii_digit).collect();
     let (hours, minutes) = digits.split_at_checked(2).unwrap_or((&digits, ""));
@@ -183,6 +191,7 @@ mod tests {
         ] {
             assert_eq!(parse(text, Some(DateOrder::DayFirst)), Ok(moment), "{text}");
         }
+
         assert_eq!(
             parse("3/31/2026 14:05", Some(DateOrder::MonthFirst)),
             Ok(moment)

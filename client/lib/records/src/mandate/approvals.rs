@@ -108,6 +108,7 @@ impl Approvals {
                 return Ok(approval);
             }
         }
+
         let is_earlier = |event: &&Event| event.precedes(record);
         let mut earlier = applicable().filter(is_earlier);
         if let Some(approval) = earlier.rfind(|event| event.seq < record.entry.seq) {
@@ -122,11 +123,14 @@ impl Approvals {
             };
             return Err(backdated.objection(answer, reason.to_owned()));
         }
-        let (answer, model) = (self.answer_if_absent(), model_of(record));
+
+        let answer = self.answer_if_absent();
+        let model = model_of(record);
         if let Some(later) = applicable().next() {
             let reason = format!("{model} was approved afterwards, {}", seconds(later.time));
             return Err(later.objection(answer, reason));
         }
+
         let other = approvals().rfind(|event| event.can_speak_for(record, reading));
         Err(match (other, category) {
             (Some(other), Some(category)) => {
@@ -149,7 +153,8 @@ impl Approvals {
         approval: &Event,
         reading: Reading,
     ) -> Vec<Objection> {
-        let (mut objections, mut metrics) = (Vec::new(), BTreeMap::new());
+        let mut objections = Vec::new();
+        let mut metrics = BTreeMap::new();
         let by_ledger = reading == Reading::Recorded;
         let time = if by_ledger {
             record.entry.time
@@ -161,6 +166,7 @@ impl Approvals {
             let reason = format!("the approval had ended, {}", seconds(until));
             objections.push(approval.objection(Answer::No, reason));
         }
+
         let mut events: Vec<_> = self.events(record).iter().collect();
         if by_ledger {
             events.retain(|event| event.seq < record.entry.seq);
@@ -168,19 +174,23 @@ impl Approvals {
         } else {
             events.retain(|event| event.precedes(record));
         }
+
         let mut is_after_approval = false;
         for event in events {
             is_after_approval |= event.seq == approval.seq;
             if is_after_approval && WITHDRAWALS.contains(&event.name.as_str()) {
-                let (name, time) = (&event.name, seconds(event.time));
+                let name = &event.name;
+                let time = seconds(event.time);
                 let reason = format!("the approval was withdrawn by `{name}`, {time}");
                 objections.push(event.objection(Answer::No, reason));
             }
+
             let can_pass = event.can_speak_for(record, reading);
             let results = event.evaluations.iter();
             let results = results.filter(|(_, passed)| can_pass || !passed);
             metrics.extend(results.map(|(metric, passed)| (metric, (*passed, event))));
         }
+
         for (metric, (_, event)) in metrics.into_iter().filter(|(_, (passed, _))| !passed) {
             let reason = format!("the latest evaluation of `{metric}` had failed");
             objections.push(event.objection(Answer::No, reason));
@@ -210,6 +220,7 @@ impl Approvals {
         if documents.clone().any(is_in_time) {
             return None;
         }
+
         let later = documents.next();
         let state = later.map_or("none is recorded", |_| "it was recorded afterwards");
         let reason = format!("the mandate requires the document `{kind}`, and {state}");

@@ -44,6 +44,7 @@ impl Due<'_> {
             let shortfall = shortfall(NotEvidenced, reason, None);
             return first.is_none().then_some(shortfall);
         };
+
         let due = deadline(self.used.occurred(), hours);
         let is_v1 = reading == Reading::V1;
         let limit = if is_v1 { due } else { with_allowance(due) };
@@ -57,6 +58,7 @@ impl Due<'_> {
         if valid().any(is_met) {
             return None;
         }
+
         let is_pending = first.is_none() && as_of <= limit;
         let (answer, state) = match first {
             // In an imported history, the time of recording says nothing about the event.

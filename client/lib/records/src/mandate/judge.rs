@@ -78,6 +78,7 @@ pub fn judge_under(
     if revision == Revision::V1 || standing.len() == case.len() {
         return judge_all(revision, case, approvals, approvers, as_of);
     }
+
     let mut findings = judge_all(revision, &standing, approvals, approvers, as_of).findings;
     if !findings.is_empty() {
         // A review that was still due counts as missed, or retracting in time would avoid it.
@@ -106,6 +107,7 @@ pub fn retracted_violations(
     if standing.len() == case.len() {
         return Vec::new();
     }
+
     let violations = |entries: &[&Entry]| {
         let judgement = judge_all(Revision::default(), entries, approvals, approvers, as_of);
         let findings = judgement.findings.into_iter();
@@ -163,6 +165,7 @@ fn apply_stricter(findings: &mut Vec<Finding>, stricter: Vec<Finding>, note_viol
         let rating = worst.entry(place(one)).or_insert(Rating::Yes);
         *rating = one.rating().max(*rating);
     }
+
     let mut unconfirmed = BTreeSet::new();
     for mut strict in stricter.into_iter().filter(|one| one.answer != Yes) {
         let stated = worst.get(&place(&strict)).copied().unwrap_or(Rating::Yes);
@@ -212,6 +215,7 @@ impl<'a> Judge<'a> {
             let bounds: Vec<_> = terms.iter().flat_map(|(_, one)| &one.bounds).collect();
             self.recorded_checks(*record, &bounds);
         }
+
         for finding in tools::objections(self.records, &uses) {
             self.push(finding);
         }
@@ -249,6 +253,7 @@ impl<'a> Judge<'a> {
         if self.answered.contains(&(question, record.entry.seq)) {
             return;
         }
+
         let mut finding = Finding::new(question, Yes, record, cites, reason.to_owned());
         let is_stated = matches!(self.reading, Reading::Stated | Reading::Timely);
         let approval = used.approval.filter(|_| is_stated);
@@ -280,6 +285,7 @@ impl<'a> Judge<'a> {
             if PASSED.contains(&word.as_str()) || bounds.iter().any(is_allowed) {
                 continue;
             }
+
             let reason = result_of(&check_name(guardrail, POLICY_OUTCOME), &result);
             if FAILED.contains(&word.as_str()) {
                 self.add(WithinBounds, No, record, &[], reason);
@@ -299,6 +305,7 @@ impl<'a> Judge<'a> {
         for one in objections {
             self.add(Approved, one.answer, record, &one.cites, one.reason);
         }
+
         let Some(approval) = used.approval else {
             return;
         };
@@ -326,7 +333,9 @@ impl<'a> Judge<'a> {
         let Some(approval) = used.approval else {
             return self.add(Authorised, NotEvidenced, record, &[], "no earlier approval");
         };
-        let (cites, approver) = (&[approval.seq], &approval.actor);
+
+        let cites = &[approval.seq];
+        let approver = &approval.actor;
         if approvers.is_empty() {
             let reason = "no list of approvers was given";
             self.add(Authorised, NotEvidenced, record, cites, reason);
@@ -334,25 +343,29 @@ impl<'a> Judge<'a> {
             let reason = format!("`{approver}` recorded the approval, and is not an approver");
             self.add(Authorised, No, record, cites, reason);
         }
+
         if *approver == record.entry.actor {
             // One importer records a whole history, which says nothing about who approved it.
             let answer = approval.terms().map_or(NotEvidenced, |_| No);
             let reason = format!("`{approver}` recorded both this and its approval");
             self.add(Authorised, answer, record, cites, reason);
         }
+
         if let Some(mandate) = approval.terms().filter(|one| !one.authorities.is_empty()) {
             self.authorities(record, mandate, cites);
         } else {
             let reason = "the approval names no authorities";
             self.add(Authorised, NotEvidenced, record, cites, reason);
         }
+
         let actor = &record.entry.actor;
         let reason = format!("`{approver}` approved, and `{actor}` may decide");
         self.conclude(Authorised, used, cites, &reason);
     }
 
     fn authorities(&mut self, record: Record<'a>, mandate: &Mandate, cites: &[Seq]) {
-        let (actor, stated) = (&record.entry.actor, record.text("authority"));
+        let actor = &record.entry.actor;
+        let stated = record.text("authority");
         let authorities = || {
             let all = mandate.authorities.iter();
             all.filter(|authority| stated.is_none_or(|name| name == authority.name))
@@ -362,6 +375,7 @@ impl<'a> Judge<'a> {
             let reason = format!("`{actor}` may not decide{under}");
             self.add(Authorised, No, record, cites, reason);
         }
+
         for review in self.reviews(record) {
             let actor = &review.entry.actor;
             if !authorities().any(|authority| authority.review.contains(actor)) {
@@ -378,6 +392,7 @@ impl<'a> Judge<'a> {
         if !is_set("review_required") || self.reviews(record).any(is_valid) {
             return;
         }
+
         if !is_set("reviewed") {
             let reason = "the decision awaits human review";
             self.add(WithinBounds, NotEvidenced, record, &[], reason);
@@ -398,17 +413,21 @@ impl<'a> Judge<'a> {
             }
             return;
         };
+
         self.reconstructable(used, mandate, approval);
         self.within_bounds(used, mandate, approval);
         self.usual(used, mandate, approval);
     }
 
     fn reconstructable(&mut self, used: &Use<'a>, mandate: &Mandate, approval: Seq) {
-        let (record, requires, cites) = (used.record, &mandate.requires, &[approval]);
+        let record = used.record;
+        let requires = &mandate.requires;
+        let cites = &[approval];
         if requires.is_empty() {
             let reason = "the mandate states no requirements";
             return self.add(Reconstructable, NotEvidenced, record, cites, reason);
         }
+
         for path in requires.fields.iter().filter(|p| used.values(p).is_empty()) {
             let name = path.split('.').next().unwrap_or_default();
             // The schemas of revision 1 lacked these.
@@ -433,6 +452,7 @@ impl<'a> Judge<'a> {
                 self.add(Reconstructable, No, record, cites, reason);
             }
         }
+
         let mut erasures = Vec::new();
         for role in &requires.contents {
             let mut own = used.calls.iter().chain([&record]);
@@ -443,6 +463,7 @@ impl<'a> Judge<'a> {
                 self.add(Reconstructable, No, record, cites, reason);
             }
         }
+
         for required in &requires.records {
             let found = self.records.iter().filter(|one| one.is(&required.kind));
             let what = format!("a record of kind `{}`", required.kind);
@@ -453,6 +474,7 @@ impl<'a> Judge<'a> {
             };
             self.expect(Reconstructable, &what, &due, approval);
         }
+
         let reason = if erasures.is_empty() {
             "everything required is recorded"
         } else {
@@ -473,11 +495,13 @@ impl<'a> Judge<'a> {
     }
 
     fn within_bounds(&mut self, used: &Use<'a>, mandate: &Mandate, approval: Seq) {
-        let (record, cites) = (used.record, &[approval]);
+        let record = used.record;
+        let cites = &[approval];
         if mandate.bounds.is_empty() && mandate.tools.is_none() {
             let reason = "the mandate states no bounds";
             self.add(WithinBounds, NotEvidenced, record, cites, reason);
         }
+
         for bound in &mandate.bounds {
             let field = bound.field.as_deref().unwrap_or_default();
             let name = check_name(bound.guardrail.as_deref(), field);
@@ -489,6 +513,7 @@ impl<'a> Judge<'a> {
                 let reason = format!("{name} is not recorded");
                 self.add(WithinBounds, NotEvidenced, record, cites, reason);
             }
+
             let Some(value) = values.iter().find(|value| !bound.allows(value)) else {
                 continue;
             };
@@ -510,15 +535,18 @@ impl<'a> Judge<'a> {
     }
 
     fn usual(&mut self, used: &Use<'_>, mandate: &Mandate, approval: Seq) {
-        let (record, cites) = (used.record, &[approval]);
+        let record = used.record;
+        let cites = &[approval];
         let limits = mandate.reference.as_ref().map(|one| one.limits.as_slice());
         let limits = limits.unwrap_or_default();
         if limits.is_empty() {
             let reason = "the mandate has no reference limits";
             self.add(Usual, NotEvidenced, record, cites, reason);
         }
+
         for limit in limits {
-            let (name, values) = (check_name(None, &limit.field), used.values(&limit.field));
+            let name = check_name(None, &limit.field);
+            let values = used.values(&limit.field);
             if values.is_empty() {
                 let reason = format!("{name} is not recorded");
                 self.add(Usual, NotEvidenced, record, cites, reason);

@@ -301,6 +301,7 @@ impl fmt::Display for Judgement {
         if self.findings.is_empty() {
             return writeln!(f, "  No decision or model call is recorded.");
         }
+
         self.findings.iter().try_for_each(|finding| {
             let answer = match finding.rating() {
                 // The reason has the full name.

@@ -126,6 +126,7 @@ impl Mandate {
         let mandate = Self::deserialize(&Value::Object(members));
         let mut mandate = mandate.map_err(|error| error.to_string())?;
         mandate.tools = tools.as_ref().map(Tools::parse).transpose()?;
+
         let documents = documents.as_ref().map(Vec::deserialize).transpose();
         let documents = documents.map_err(|_| "`documents` must be a list of names")?;
         mandate.requires.documents = documents.unwrap_or_default();

@@ -86,6 +86,7 @@ impl Reference {
                 "the bins of `{field}` need ascending `edges` or `labels`, and a count for each bin"
             ));
         }
+
         let is_open = |limit: &&Limit| limit.min.is_none() && limit.max.is_none();
         match self.limits.iter().find(is_open) {
             Some(Limit { field, .. }) => {
@@ -105,6 +106,7 @@ impl Histogram {
         if is_personal_name(field) {
             return Err("it is personal data, and a mandate is permanent".to_owned());
         }
+
         let mut histogram = Self {
             field: field.to_owned(),
             edges: Vec::new(),
@@ -116,6 +118,7 @@ impl Histogram {
             Ok(numbers) => histogram.edges = edges(&numbers),
             Err(_) => {}
         }
+
         if histogram.edges.is_empty() {
             histogram.labels = labels(values)?;
         }
@@ -200,11 +203,13 @@ impl Limit {
                 "invalid alpha {alpha}: expected a share such as 0.05"
             ));
         }
+
         let mut numbers = sorted_numbers(values)?;
         if tail == Tail::High {
             numbers.reverse();
         }
         let count = u32::try_from(numbers.len()).map_err(|error| error.to_string())?;
+
         // The rank from the tail is ⌊(n+1)α⌋. The margin keeps 0.29 × 100 from rounding down to 28.
         let rank = (f64::from(count) + 1.0) * alpha + 1e-9;
         let in_tail = (1..=count).zip(numbers);
@@ -215,6 +220,7 @@ impl Limit {
                 "alpha {alpha} needs {needed} values, but it has {count}"
             ));
         };
+
         Ok(Self {
             field: field.to_owned(),
             alpha: Decimal(alpha),

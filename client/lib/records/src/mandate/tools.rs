@@ -42,6 +42,7 @@ impl Tools {
         if self.0.is_empty() {
             return "No tool may be called.".to_owned();
         }
+
         let tools = self.0.iter().map(|one| {
             let name = one.name.as_ref().map(|name| format!("\"{name}\""));
             let of = one
@@ -102,9 +103,11 @@ pub(super) fn objections(records: &[Record<'_>], uses: &[Use<'_>]) -> Vec<Findin
     if lists.is_empty() {
         return Vec::new();
     }
+
     let calls = records.iter().copied().filter(|one| one.is("tool"));
     let calls: Vec<_> = calls.collect();
     let mut findings = Vec::new();
+
     // A call that was refused did not run.
     for call in calls
         .iter()
@@ -115,6 +118,7 @@ pub(super) fn objections(records: &[Record<'_>], uses: &[Use<'_>]) -> Vec<Findin
         let applicable = applicable.filter(|(seq, _)| own.is_none_or(|(own, _)| own == **seq));
         findings.extend(applicable.filter_map(|(seq, tools)| judge_call(*call, *seq, tools)));
     }
+
     for used in uses {
         if let Some((approval, tools)) = list_of(used) {
             let not_evidenced =
@@ -140,7 +144,8 @@ fn requester<'u, 'a>(call: Record<'_>, uses: &'u [Use<'a>]) -> Option<&'u Use<'a
 }
 
 fn judge_call(call: Record<'_>, approval: Seq, tools: &Tools) -> Option<Finding> {
-    let (name, server) = (call.text("tool"), call.text("mcp_server"));
+    let name = call.text("tool");
+    let server = call.text("mcp_server");
     let answer = tools.allows(name, server);
     let tool = name.map_or("an unnamed tool".to_owned(), |it| {
         format!("the tool `{it}`")
@@ -164,6 +169,7 @@ fn gaps(used: &Use<'_>, tools: &Tools, calls: &[Record<'_>]) -> Vec<String> {
     if record.is("decision") && used.calls.is_empty() && timely().next().is_none() {
         return vec!["neither model calls nor tool calls show which tools were used".to_owned()];
     }
+
     let is_recorded = |alias: &str| {
         let mut names = timely().filter_map(|call| call.text("tool"));
         names.any(|name| is_alias_of(alias, name))

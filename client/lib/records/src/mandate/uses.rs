@@ -68,7 +68,8 @@ pub(super) fn uses<'a>(
         windows.collect::<Vec<_>>()
     });
     let to_use = |&window: &Window<'a>| {
-        let (record, is_call) = (window.record, window.record.is("inference"));
+        let record = window.record;
+        let is_call = window.record.is("inference");
         let is_linked = |other: &&Window<'a>| window.is_linked(**other);
         let mut category = record.text("category");
         let mut own_calls = Vec::new();
@@ -78,6 +79,7 @@ pub(super) fn uses<'a>(
         } else {
             own_calls.extend(calls.iter().filter(is_linked).map(|call| call.record));
         }
+
         Use {
             record,
             calls: own_calls,
@@ -99,6 +101,7 @@ pub(super) fn mandates<'a>(uses: &[Use<'a>]) -> Vec<(Seq, &'a Mandate)> {
         let Some((approval, terms)) = used.terms() else {
             continue;
         };
+
         let is_timely = first.is_some_and(|first| first.window.admits(used.record));
         let from = if is_timely {
             Seq(0)

@@ -97,6 +97,7 @@ pub(crate) fn identifier(value: &Value) -> Result<String, String> {
             "is an id that a spreadsheet has rounded: export the column as text".to_owned(),
         );
     }
+
     // pandas writes the integers of a column with gaps as floats.
     let integer = text
         .strip_suffix(".0")
@@ -185,6 +186,7 @@ fn share(text: &str, format: &Format<'_>) -> Result<Value, String> {
         (None, Some("percent")) => (text, -2),
         (None, _) => (text, 0),
     };
+
     // No share has thousands, so its only mark is the decimal mark.
     let mark = if digits.contains(',') {
         DecimalMark::Comma

@@ -64,6 +64,7 @@ impl Evidence {
             self.has_fitting_value |= field_type == Some(&FieldType::Label);
             return;
         };
+
         match field_type {
             Some(FieldType::Share) => self.observe_number(&text, true),
             Some(FieldType::Decimal | FieldType::Count) => self.observe_number(&text, false),
@@ -127,6 +128,7 @@ impl Evidence {
         {
             self.marks.push(*mark);
         }
+
         if !readings.is_empty() {
             self.has_fitting_value = true;
             self.has_foreign_value |=

@@ -71,6 +71,7 @@ impl Mapper {
         for (name, unit) in &mapping.units {
             check_unit(&mapping, name, unit)?;
         }
+
         check_ids(&mapping)?;
         let is_unknown = |field: &&String| fields::any_type_of(field).is_none();
         if let Some(field) = mapping.without.iter().find(is_unknown) {
@@ -79,6 +80,7 @@ impl Mapper {
                 escaped(field)
             ));
         }
+
         let format_mark = Some(DecimalMark::Point);
         Ok(Self {
             mapping,
@@ -150,6 +152,7 @@ impl Mapper {
         if vocabulary == Vocabulary::Import {
             self.survey_row(columns, &mapped);
         }
+
         let mapped = mapped
             .iter()
             .filter_map(|one| Some((one.field.as_str(), one.column.as_ref()?, &one.value)));
@@ -157,12 +160,14 @@ impl Mapper {
         if let Some(path) = date_and_time(columns) {
             joined = resolve(columns, &path).map(|value| (path, value));
         }
+
         let joined = joined
             .as_ref()
             .map(|(path, value)| ("occurred", path, &**value));
         for (field, _, _) in mapped.clone() {
             self.unresolved.remove(field);
         }
+
         for (field, column, value) in recognised.chain(mapped).chain(joined) {
             let field_type = type_of_target(field);
             if is_missing(field_type, value) || self.evidence.len() > OBSERVED_COLUMNS_MAX {
@@ -188,6 +193,7 @@ impl Mapper {
         else {
             return Ok(());
         };
+
         Err(format!(
             "no row has a value in `{}`, which is mapped to `{field}`",
             paths.as_slice().join("` or `")
@@ -231,7 +237,8 @@ impl Mapper {
 
     /// Returns the row's own record as release 0.1.0 read it, whose `source_id` may be in the ledger.
     pub fn map_as_released(&self, mut columns: Columns) -> Option<MappedRecord> {
-        let (vocabulary, notes) = (Vocabulary::Released, &mut Vec::new());
+        let vocabulary = Vocabulary::Released;
+        let notes = &mut Vec::new();
         let assignments = self.assignments(vocabulary, &mut columns, None, notes);
         let records = build::records(self, vocabulary, assignments, columns, notes);
         records.ok()?.into_iter().next()
@@ -246,6 +253,7 @@ impl Mapper {
         if self.failed_filter(&columns).is_some() {
             return Ok(MappedRow::default());
         }
+
         let mut notes = Vec::new();
         let mut assignments = self.assignments(self.vocabulary, &mut columns, number, &mut notes);
         for assignment in &mut assignments {
@@ -253,6 +261,7 @@ impl Mapper {
                 assignment.value = text.into();
             }
         }
+
         let has_time = assignments.iter().any(|one| one.field == "occurred");
         if self.vocabulary == Vocabulary::Import && !has_time {
             notes.extend(self.note_on_missing_time());
@@ -279,6 +288,7 @@ impl Mapper {
         if let Some(number) = number.filter(|_| self.generates_ids()) {
             assignments.push(constant((&"decision".to_owned(), &number.to_string())));
         }
+
         assignments.extend(
             self.mapped(columns)
                 .filter(|one| !self.mapping.set.contains_key(&one.field)),
@@ -292,6 +302,7 @@ impl Mapper {
         {
             path::remove(columns, path);
         }
+
         if self.mapping.auto != Some(false) {
             self.recognise(vocabulary, columns, &mut assignments, notes);
         }
@@ -342,7 +353,8 @@ impl Mapper {
             paths.as_slice().iter().find_map(|path| {
                 let value = resolve(columns, path)
                     .filter(|value| !is_missing(type_of_target(field), value))?;
-                let (field, column) = (field.clone(), Some(path.clone()));
+                let field = field.clone();
+                let column = Some(path.clone());
                 Some(Assignment {
                     field,
                     column,
@@ -367,6 +379,7 @@ impl Mapper {
             path.split('+').for_each(|part| path::remove(columns, part));
             columns.push((path, value));
         }
+
         let has_other_id = self.mapping.map.contains_key("decision")
             || self.generates_ids()
             || columns.iter().any(|(name, _)| squash(name) == "decisionid");
@@ -381,6 +394,7 @@ impl Mapper {
             });
         let mut candidates: Vec<_> = candidates.collect();
         candidates.sort_by_key(|(found, _)| found.rank);
+
         let origin = (vocabulary == Vocabulary::Import).then(|| self.origin(columns, &candidates));
         for (Match { field, .. }, at) in candidates {
             let is_taken = self.mapping.map.contains_key(field)
@@ -391,7 +405,9 @@ impl Mapper {
                     notes.push(note);
                     continue;
                 }
-                let (field, column) = (field.to_owned(), Some(name.clone()));
+
+                let field = field.to_owned();
+                let column = Some(name.clone());
                 assignments.push(Assignment {
                     field,
                     column,
@@ -420,6 +436,7 @@ impl Mapper {
                 is_loose: false,
             });
         }
+
         let found = vocabulary.lookup(name)?;
         let evidence = self.evidence.get(name)?;
         if found.field == "decision" && squash(name) == "decision" {
@@ -440,7 +457,8 @@ impl Mapper {
             && !evidence.fits()
             && self.unit(found.field, name).is_none()
         {
-            let (name, field) = (escaped(name), found.field);
+            let name = escaped(name);
+            let field = found.field;
             notes.push(format!(
                 "column `{name}` is erasable content, because its values do not look like `{field}`; \
                  `--map {field}={name}` overrides that"
@@ -477,6 +495,7 @@ impl Mapper {
             <[DecimalMark]>::to_vec,
         );
         marks.dedup();
+
         let mark = match marks.as_slice() {
             [] => self.format_mark,
             [mark] => Some(*mark),
@@ -530,6 +549,7 @@ fn check_ids(mapping: &Mapping) -> Result<(), String> {
             escaped(prefix)
         ));
     }
+
     if mapping.generate_ids != Some(true) {
         return Ok(());
     }

@@ -52,6 +52,7 @@ pub(crate) fn remove(columns: &mut Columns, path: &str) {
             *value = Value::Null;
             return;
         }
+
         let rest = path
             .strip_prefix(name.as_str())
             .and_then(|rest| rest.strip_prefix('.'));

@@ -73,6 +73,7 @@ impl MappedRecord {
                 persons::FIELD.clone_into(&mut source.field);
             }
         }
+
         let fields = &mut self.fields.permanent;
         persons::gather(fields, more);
         typed::normalise(&self.kind, &schema_of(&self.kind), fields);

@@ -172,6 +172,7 @@ impl Timeline<'_> {
             known.map(|(heading, kinds)| chapter(heading, &|it| kinds.contains(&it.listed_as())));
         let mut chapters: Vec<Chapter> = known.collect();
         chapters.push(chapter("Retractions", &|item| item.is_retraction()));
+
         let is_other = |item: &RecordEntry<'_>| {
             !is_known(item.listed_as()) && !item.is_register() && !item.is_retraction()
         };
@@ -181,6 +182,7 @@ impl Timeline<'_> {
             heading: "Model lifecycle",
             steps: self.model_lifecycle(),
         });
+
         let results = self.results.iter().map(|result| Step {
             time: seconds(result.time),
             depth: 0,
@@ -241,6 +243,7 @@ impl Timeline<'_> {
                 let actor = record.entry.actor.clone();
                 step.details.insert(0, ("recorded by".to_owned(), actor));
             }
+
             if self.revision == Revision::V1 && record.is_late() {
                 let time = seconds(record.entry.time);
                 step.details.insert(0, ("recorded late".to_owned(), time));
@@ -264,7 +267,8 @@ impl Timeline<'_> {
                 label.map_or_else(|| name.replace('_', " "), |(_, label)| (*label).to_owned());
             (name, format_value(value))
         };
-        let (mut details, mut persons) = (Vec::new(), item.persons());
+        let mut details = Vec::new();
+        let mut persons = item.persons();
         for (name, value) in members {
             match name {
                 // They are listed together, at the place of the first.
@@ -275,6 +279,7 @@ impl Timeline<'_> {
                 _ => details.push(labelled((name, value))),
             }
         }
+
         details.append(&mut persons);
         for (role, content) in record.content.iter().filter(|(role, _)| *role != KEY_ROLE) {
             let read = self.contents.get(&(entry.seq, role.as_str()));
@@ -298,6 +303,7 @@ impl Timeline<'_> {
                 }
             }
         }
+
         details.extend(item.provenance());
         Step {
             time: item.time(),
@@ -354,6 +360,7 @@ pub fn describe_content(role: &str, media_type: &str, bytes: &[u8]) -> Vec<(Stri
         let describe = |(name, value): (&str, _)| (name.replace('_', " "), format_value(value));
         return fields.iter().map(describe).collect();
     }
+
     let text = match std::str::from_utf8(bytes) {
         Ok(text) => format_content(media_type, text),
         Err(_) => format!("{} bytes, {media_type}", bytes.len()),
@@ -371,6 +378,7 @@ pub fn missing_chapters(chapters: &[Chapter]) -> Vec<&'static str> {
     if matches!(chapters, [only] if only.heading == REGISTER) {
         return Vec::new();
     }
+
     let is_missing = |heading| chapters.iter().all(|chapter| chapter.heading != heading);
     let missing = EXPECTED
         .into_iter()
@@ -393,6 +401,7 @@ fn as_tree<'t, 's>(records: &[&'t RecordEntry<'s>]) -> Vec<(&'t RecordEntry<'s>,
             None => next.push((item, 0)),
         }
     }
+
     next.reverse();
     let mut tree = Vec::new();
     loop {
@@ -402,6 +411,7 @@ fn as_tree<'t, 's>(records: &[&'t RecordEntry<'s>]) -> Vec<(&'t RecordEntry<'s>,
             let steps = steps.unwrap_or_default().into_iter().rev();
             next.extend(steps.map(|step| (step, depth + 1)));
         }
+
         // Steps whose parents form a cycle have no root, so list them at the top level.
         match children.pop_first() {
             Some((_, steps)) => next.extend(steps.into_iter().rev().map(|step| (step, 0))),
@@ -460,11 +470,13 @@ impl RecordEntry<'_> {
         let (Some(record), entry) = (self.checked(), self.entry) else {
             return Vec::new();
         };
+
         let mut facts = vec![("captured".to_owned(), capture(entry).by(&entry.actor))];
         if record.delay() > SHIPPING_ALLOWANCE {
             let late = if record.is_late() { " late" } else { "" };
             facts.push((format!("recorded{late}"), seconds(entry.time)));
         }
+
         let stated = record.text("occurred").map(Micros::parse_typed);
         let soon = entry.time.plus_millis(SHIPPING_ALLOWANCE.as_secs() * 1_000);
         if let Some(future) = stated.and_then(Result::ok).filter(|time| *time > soon) {
@@ -504,6 +516,7 @@ impl RecordEntry<'_> {
         if let Some(step) = self.checked().and_then(|_| findings::Step::of(self.entry)) {
             return (step.to_string(), &[]);
         }
+
         let fields = &self.record.record;
         let of = |name| fields.get(name).map(format_value).unwrap_or_default();
         let with = |before: &str, name| match of(name) {
@@ -516,7 +529,8 @@ impl RecordEntry<'_> {
                     text if text.is_empty() => "decided".to_owned(),
                     text => text,
                 };
-                let (model, version) = (with(", by model ", "model"), with(" ", "model_version"));
+                let model = with(", by model ", "model");
+                let version = with(" ", "model_version");
                 let names = &["prediction", "model", "model_version"];
                 (format!("{decided}{model}{version}"), names)
             }
@@ -526,14 +540,16 @@ impl RecordEntry<'_> {
                 (summary, &["method", "operation"])
             }
             "inference" => {
-                let (model, version) = (of("model"), with(" ", "model_version"));
+                let model = of("model");
+                let version = with(" ", "model_version");
                 (
                     format!("called model {model}{version}"),
                     &["model", "model_version"],
                 )
             }
             "tool" => {
-                let (tool, status) = (of("tool"), with(": ", "status"));
+                let tool = of("tool");
+                let status = with(": ", "status");
                 (format!("called tool {tool}{status}"), &["tool", "status"])
             }
             "review" => {
@@ -546,16 +562,19 @@ impl RecordEntry<'_> {
                     "stop" => "stopped the process",
                     _ => "reviewed the decision",
                 };
-                let (reviewer, instead) = (of("reviewer"), with(": ", "prediction"));
+                let reviewer = of("reviewer");
+                let instead = with(": ", "prediction");
                 let names = &["action", "prediction", "reviewer"];
                 (format!("{reviewer} {summary}{instead}"), names)
             }
             "outcome" => {
-                let (action, system) = (of("action"), with(", in ", "system"));
+                let action = of("action");
+                let system = with(", in ", "system");
                 (format!("{action}{system}"), &["action", "system"])
             }
             "access" => {
-                let (reader, what) = (of("reader"), with(": ", "what"));
+                let reader = of("reader");
+                let what = with(": ", "what");
                 (format!("disclosed to {reader}{what}"), &["reader", "what"])
             }
             "hold" => {

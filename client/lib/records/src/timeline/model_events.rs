@@ -16,6 +16,7 @@ pub fn irregular_model_events<'e>(entries: impl Iterator<Item = &'e Entry>) -> V
         let Body::RecordAdd(record) = &entry.body else {
             continue;
         };
+
         let field = |name| record.record.get(name)?.as_str();
         let Some(event) = field("event").filter(|_| record.kind == "model") else {
             continue;
@@ -33,6 +34,7 @@ pub fn irregular_model_events<'e>(entries: impl Iterator<Item = &'e Entry>) -> V
         }
         events.insert(at, (time, entry.seq, event));
     }
+
     for events in models.values() {
         let mut earlier: Vec<&str> = Vec::new();
         for (_, seq, event) in events {

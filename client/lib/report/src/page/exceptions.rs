@@ -91,6 +91,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
     if violations.is_empty() && retracted.is_empty() && tests.is_empty() {
         return;
     }
+
     page.line("<section class=\"exceptions\">\n<h2 class=\"part\">Exceptions</h2>");
     let rows = violations.iter().map(|it| {
         let wrong = lines(&described(it.findings.iter().copied()));
@@ -104,6 +105,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
     });
     let columns = ["Model", "Result", "What was done"];
     table(page, ("Fairness and drift", NOT_VERIFIED), &columns, rows);
+
     let columns = ["Case", "Retraction", "Violations in the retracted records"];
     let rows = retracted.iter().map(|case| retraction_row(case));
     table(page, ("Retracted records", ""), &columns, rows);
@@ -120,6 +122,7 @@ fn table(
     if total == 0 {
         return;
     }
+
     page.line(format_args!("<h3>{title} {mark}</h3>"));
     page.table(title, columns, rows.take(ROWS_MAX));
     if total > ROWS_MAX {
@@ -133,7 +136,8 @@ fn table(
 fn retraction_row(case: &Case<'_>) -> Vec<String> {
     let describe = |it: Record<'_>| {
         let code = it.text("reason_code").unwrap_or("none given");
-        let (day, actor) = (day(it.entry.time), &it.entry.actor);
+        let day = day(it.entry.time);
+        let actor = &it.entry.actor;
         format!("On {day}, by {actor}; reason: {code}.")
     };
     let mut how = vec![format!("{}.", counted(case.retracted.len(), "record"))];
@@ -142,6 +146,7 @@ fn retraction_row(case: &Case<'_>) -> Vec<String> {
             .filter(|it| it.is(retraction::KIND))
             .map(describe),
     );
+
     let wrong = match described(&case.retracted_violations).as_slice() {
         [] => "None".to_owned(),
         sentences => lines(sentences),

@@ -38,12 +38,14 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
     headline(page, selection, violations, !gaps.is_empty());
     section(page, "The system", |page| system(page, selection));
     section(page, "What was decided", |page| decided(page, selection));
+
     let title = "What went wrong, and what was done about it";
     section(page, title, |page| wrong(page, selection, violations));
     if selection.bundle.scope.is_period() {
         let title = format!("Fairness and drift {NOT_VERIFIED}");
         section(page, &title, |page| tests(page, selection));
     }
+
     let title = format!("What the laws ask {NOT_VERIFIED}");
     section(page, &title, |page| laws(page, selection));
     section(page, "What is not evidenced", |page| {
@@ -86,8 +88,10 @@ fn headline(page: &mut Html, selection: &Selection<'_>, wrong: &[Violation<'_>],
     let retracted = counted(hidden, "case");
     let retracted = format!("Records that showed a violation were retracted in {retracted}.");
     text.extend((hidden > 0).then_some(retracted));
+
     let has_failed = |topic| remarks(selection, topic).into_iter().any(is_failed_test);
-    let (is_unfair, has_drifted) = (has_failed(Topic::Fairness), has_failed(Topic::Drift));
+    let is_unfair = has_failed(Topic::Fairness);
+    let has_drifted = has_failed(Topic::Drift);
     text.extend(is_unfair.then(|| "A test of fairness failed.".to_owned()));
     text.extend(has_drifted.then(|| "The model's results drifted.".to_owned()));
     let is_untested = |topic| remarks(selection, topic).is_empty();
@@ -102,6 +106,7 @@ fn headline(page: &mut Html, selection: &Selection<'_>, wrong: &[Violation<'_>],
         || (selection.bundle.scope.is_period()
             && (is_untested(Topic::Fairness) || is_untested(Topic::Drift)));
     text.extend(is_open.then(|| "Not everything is evidenced: see below.".to_owned()));
+
     let class = if !wrong.is_empty() || is_unfair {
         "no"
     } else if is_open || selection.retractions().is_some() {
@@ -138,6 +143,7 @@ fn system(page: &mut Html, selection: &Selection<'_>) {
     if models.is_empty() {
         return page.text("p", "No record names a model.");
     }
+
     page.table(
         "Models",
         &["Model", "Cases", "Approved", "Documents on record"],
@@ -147,6 +153,7 @@ fn system(page: &mut Html, selection: &Selection<'_>) {
         let more = counted(more, "further model version");
         page.text("p class=\"quiet\"", &format!("The annex has {more}."));
     }
+
     let approvals = selection.approvals(Revision::V2);
     let records = selection.standing().filter_map(Case::main_record);
     let newest = records.max_by_key(|record| record.occurred());
@@ -172,10 +179,12 @@ fn approval(events: &[&Entry]) -> String {
     let Some(latest) = approvals.max_by_key(|record| record.occurred()) else {
         return "No approval is recorded".to_owned();
     };
+
     let logged = latest
         .is_late()
         .then(|| format!(" (logged {})", day(latest.entry.time)));
-    let (day, actor) = (day(latest.occurred()), &latest.entry.actor);
+    let day = day(latest.occurred());
+    let actor = &latest.entry.actor;
     format!("{day}, by {actor}{}", logged.unwrap_or_default())
 }
 
@@ -193,6 +202,7 @@ fn decided(page: &mut Html, selection: &Selection<'_>) {
     if records.is_empty() {
         return page.text("p", "No case counts in this report.");
     }
+
     let values = |field: &str| {
         let values = records.iter().filter_map(|record| record.field(field));
         let counts = ranked(values.map(|value| clipped(&value_text(value), NAME_CHARS_MAX)));
@@ -250,6 +260,7 @@ fn wrong(page: &mut Html, selection: &Selection<'_>, violations: &[Violation<'_>
         1..=ITEMS_MAX => page.table("What went wrong", &columns("Case"), one_by_one),
         _ => page.table("What went wrong", &columns("Cases"), by_kind),
     }
+
     let retracted = selection.cases.iter().filter(|it| !it.retracted.is_empty());
     if let records @ 1.. = retracted.clone().map(|case| case.retracted.len()).sum() {
         let violating = retracted
@@ -359,7 +370,8 @@ fn laws(page: &mut Html, selection: &Selection<'_>) {
 
 /// Tells the reader how to verify the file.
 pub(super) fn how_to_check(page: &mut Html, selection: &Selection<'_>) {
-    let (bundle, scope) = (selection.bundle, &selection.bundle.scope);
+    let bundle = selection.bundle;
+    let scope = &selection.bundle.scope;
     let quoted = |text: &str| format!("'{}'", text.replace('\'', "'\\''"));
     let subject = Some(scope.to_subject()).filter(|_| scope.person.is_none());
     let subject = subject.map(|it| format!(" --subject={}", quoted(&it)));

@@ -11,7 +11,8 @@ pub(super) const REASON_CHARS_MAX: usize = 160;
 
 /// Returns the gaps in the report as a whole.
 pub(super) fn of_report(selection: &Selection<'_>) -> Vec<String> {
-    let (bundle, mut gaps) = (selection.bundle, Vec::new());
+    let bundle = selection.bundle;
+    let mut gaps = Vec::new();
     if let Completeness::Missing(gap) = bundle.completeness {
         let reason = gap.reason();
         gaps.push(format!(
@@ -24,6 +25,7 @@ pub(super) fn of_report(selection: &Selection<'_>) -> Vec<String> {
             "It leaves out {older} for lack of room. No figure counts them."
         ));
     }
+
     let omissions = bundle.unverified.remarks.iter();
     let omissions = omissions.filter(|it| it.topic == Topic::Omission);
     gaps.extend(omissions.map(|it| format!("{} (Not verified.)", it.text)));
@@ -42,7 +44,9 @@ pub(super) fn of_cases(selection: &Selection<'_>) -> Vec<String> {
         let Some((usual, _)) = reasons.first() else {
             continue;
         };
-        let (cases, claim) = (counted(cases, "case"), claim(question));
+
+        let cases = counted(cases, "case");
+        let claim = claim(question);
         let lead = if reasons.len() > 1 {
             "Most often"
         } else {
@@ -53,6 +57,7 @@ pub(super) fn of_cases(selection: &Selection<'_>) -> Vec<String> {
             "In {cases}, the records do not show that {claim}. {lead}: {usual}."
         ));
     }
+
     if let stated @ 1.. = selection.count(Rating::AsStated) {
         gaps.push(format!(
             "{} kept to the terms only as stated afterwards. Their records or approvals were \
@@ -60,6 +65,7 @@ pub(super) fn of_cases(selection: &Selection<'_>) -> Vec<String> {
             counted(stated, "case")
         ));
     }
+
     let unjudged = selection.standing().filter(|it| it.governed().is_none());
     if let unjudged @ 1.. = unjudged.count() {
         let cases = counted(unjudged, "case");

@@ -41,7 +41,8 @@ impl Html {
         self.line("<dl>");
         for (label, value) in facts {
             let lines: Vec<_> = value.lines().map(|it| Text(it).to_string()).collect();
-            let (label, value) = (Text(label), lines.join("<br>"));
+            let label = Text(label);
+            let value = lines.join("<br>");
             self.line(format_args!("<dt>{label}</dt><dd>{value}</dd>"));
         }
         self.line("</dl>");

@@ -23,11 +23,13 @@ const STYLE_2: &str = include_str!("style-2.css");
 
 /// Renders the page. `data` is its bundle as JSON.
 pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
-    let (mut page, bundle) = (Html::default(), selection.bundle);
+    let mut page = Html::default();
+    let bundle = selection.bundle;
     let is_layout_1 = bundle.revision() == Revision::V1;
     let title = format!("Report: {}", bundle.scope);
     page.line(HEAD);
     page.text("title", &title);
+
     // A checkout may have other line endings.
     let added = STYLE_2.lines().filter(|_| !is_layout_1);
     let style: Vec<_> = STYLE.lines().chain(added).collect();
@@ -39,6 +41,7 @@ pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
     } else {
         layout_2(&mut page, selection);
     }
+
     sections::list(&mut page, selection);
     sections::verification(&mut page, selection, &sections::id(data));
     page.line(format_args!("</main>\n{DATA_START}{data}{DATA_END}"));
@@ -71,6 +74,7 @@ fn layout_2(page: &mut Html, selection: &Selection<'_>) {
         front::write(page, selection, &violations);
         exceptions::write(page, selection, &violations);
     }
+
     page.line("<h2 class=\"part\">Annex</h2>");
     sections::source(page, selection);
     sections::summary(page, selection);
@@ -79,6 +83,7 @@ fn layout_2(page: &mut Html, selection: &Selection<'_>) {
     } else {
         timelines::cases(page, selection);
     }
+
     timelines::other_entries(page, selection);
     timelines::approvals(page, selection);
     sections::annexes(page, selection.bundle);

@@ -22,6 +22,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
         decision(page, selection, case);
         page.line("</article>");
     }
+
     page.line("<section>\n<h2>About this report</h2>");
     let about = format!(
         "It is drawn from a tamper-evident log of automated decisions, as it stood on {}, and has \
@@ -33,6 +34,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
     for gap in gaps::of_report(selection) {
         page.text("p class=\"notice\"", &gap);
     }
+
     page.line("</section>");
     front::how_to_check(page, selection);
     page.line("</div>");
@@ -42,6 +44,7 @@ fn decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     let Some(record) = case.main_record() else {
         return;
     };
+
     let when = day(record.occurred());
     let heading = match result(record) {
         _ if case.is_retracted => format!("A record of {when}, since retracted"),
@@ -51,6 +54,7 @@ fn decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
         _ => format!("Records of {when}"),
     };
     page.text("h2", &heading);
+
     let contents = timelines::contents(selection, record.entry.seq).into_iter();
     let contents = contents.flat_map(|it| describe_content(&it.role, &it.media_type, &it.value.0));
     let is_reason = |(label, _): &(String, String)| REASONS.contains(&label.as_str());
@@ -74,6 +78,7 @@ fn decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
             "This case also concerns other people. Only the records that name you are shown.";
         page.text("p class=\"notice\"", notice);
     }
+
     if !inputs.is_empty() {
         page.line(format_args!(
             "<h3>The information that was stored with it {NOT_VERIFIED}</h3>"
@@ -167,6 +172,7 @@ fn verdict(selection: &Selection<'_>, case: &Case<'_>) -> String {
         let wrong = readable(&described(violation.findings).join(" "));
         return format!("No. {wrong} {}", violation.response.text);
     }
+
     let open = Question::ALL.into_iter().filter(|it| it.is_binding());
     let open = open.filter(|it| gaps::open_reason(case, *it).is_some());
     let open: Vec<_> = open.map(claim).collect();
@@ -186,6 +192,7 @@ fn verdict(selection: &Selection<'_>, case: &Case<'_>) -> String {
     let stated = stated.filter(|it| it.topic == Topic::Violation && it.title == case.id);
     let stated = stated.map(|it| readable(&it.text));
     answer.extend(stated.map(|it| format!("\nThe operator's own check found a violation: {it}.")));
+
     let retracted = described(&case.retracted_violations).into_iter();
     answer.extend(retracted.map(|it| format!("\nIn the retracted records: {it}")));
     answer

@@ -84,7 +84,8 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
 
 pub(super) fn source(page: &mut Html, selection: &Selection<'_>) {
     let bundle = selection.bundle;
-    let (origin, tenant) = (&selection.entries.checkpoint.origin, &bundle.tenant);
+    let origin = &selection.entries.checkpoint.origin;
+    let tenant = &bundle.tenant;
     let as_of = seconds(selection.as_of);
     page.text(
         "p class=\"quiet\"",
@@ -95,6 +96,7 @@ pub(super) fn source(page: &mut Html, selection: &Selection<'_>) {
         let notice = format!("This report has no proof that it lists every case: {reason}.");
         page.text("p class=\"notice\"", &notice);
     }
+
     if let older @ 1.. = bundle.withheld.older_cases {
         let older = count(older, "older case");
         let notice = format!("It leaves out {older}. Request shorter periods to get them.");
@@ -111,8 +113,10 @@ pub(super) fn source(page: &mut Html, selection: &Selection<'_>) {
 }
 
 pub(super) fn summary(page: &mut Html, selection: &Selection<'_>) {
-    let (cases, governed) = (&selection.cases, selection.governed());
+    let cases = &selection.cases;
+    let governed = selection.governed();
     page.line("<section>\n<h2>Summary</h2>");
+
     // In layout 2 only the headline has a colour, because it accounts for more than this answer.
     let tag = if is_layout_1(selection) {
         format!("p class=\"answer {}\"", governed.answer().name())
@@ -127,6 +131,7 @@ pub(super) fn summary(page: &mut Html, selection: &Selection<'_>) {
             &format!("Not counted are {retracted}."),
         );
     }
+
     let mut ratings = Rating::ALL.to_vec();
     ratings.retain(|it| !(it.is_as_stated() && is_layout_1(selection)));
     let row = |question: &str, answers: Vec<Rating>| {
@@ -169,6 +174,7 @@ fn provenance(page: &mut Html, selection: &Selection<'_>) {
         );
         page.text("p class=\"notice\"", &notice);
     }
+
     let counts = Capture::ALL.map(|kind| format!("{} {kind}", captured(selection, kind)));
     let remark = format!("Records in these cases: {}.", counts.join(", "));
     page.text("p class=\"quiet\"", &remark);
@@ -184,6 +190,7 @@ fn violations(page: &mut Html, cases: &[Case<'_>]) {
     if total == 0 {
         return;
     }
+
     page.line("<h3>Violations</h3>");
     let rows = violations.take(VIOLATIONS_MAX).map(|(id, finding)| {
         vec![
@@ -223,6 +230,7 @@ pub(super) fn list(page: &mut Html, selection: &Selection<'_>) {
         ]
     });
     page.line("<section class=\"list\">\n<h2>List of cases</h2>");
+
     let columns = [
         "Case",
         "Occurred",
@@ -255,6 +263,7 @@ pub(super) fn annexes(page: &mut Html, bundle: &Bundle) {
         if tables.is_empty() {
             continue;
         }
+
         page.line(format_args!(
             "<section class=\"{class}\">\n<h2>{title} {NOT_VERIFIED}</h2>"
         ));
@@ -295,11 +304,13 @@ follows from ledger entries that nobody has changed. It does not cover:</p>\n<ul
     for limit in limits(selection) {
         page.text("li", &limit);
     }
+
     page.line("</ul>");
     if !is_layout_1(selection) && selection.bundle.scope.person.is_some() {
         // A person is shown no hashes, but the page must still depend on all of its data.
         return page.line(format_args!("<div data-report=\"{id}\"></div>\n</section>"));
     }
+
     let checkpoint = &selection.entries.checkpoint;
     let sealed = format!(
         "{} entries, sealed {}",
@@ -332,6 +343,7 @@ impl fmt::Display for Scope {
             Some(case) => write!(f, "case {case}")?,
             None => f.write_str("decisions")?,
         }
+
         let conditions = [
             ("about", &self.person),
             ("by model", &self.model),

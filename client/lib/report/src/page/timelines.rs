@@ -72,6 +72,7 @@ fn case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
              this person are shown.</p>",
         );
     }
+
     let mut timeline = Timeline::default();
     timeline.revision = bundle.revision();
     timeline.entries.clone_from(&case.entries);
@@ -83,6 +84,7 @@ fn case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     if case.governed().is_some() {
         page.text("h3", "Was it within what was approved?");
     }
+
     if let Some(own) = &case.judgement {
         judgement(page, own);
     } else if case.has_withheld_approval {
@@ -91,6 +93,7 @@ fn case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
              answer. The console's own answer is under &quot;Further figures&quot;.</p>",
         );
     }
+
     if !page.is_plain {
         download(page, selection, case);
     }
@@ -164,6 +167,7 @@ fn step(page: &mut Html, step: &Step, contents: &[&Content]) {
     if !step.details.is_empty() {
         details(page, &step.details);
     }
+
     if !contents.is_empty() {
         page.line(format_args!(
             "<div class=\"unverified\"><p>Contents {NOT_VERIFIED}</p>"
@@ -211,6 +215,7 @@ fn judgement(page: &mut Html, judgement: &Judgement) {
         } else {
             page.line(format_args!("<b class=\"badge\">{answer}</b>"));
         }
+
         for finding in judgement
             .findings
             .iter()
@@ -237,6 +242,7 @@ pub(super) fn approvals(page: &mut Html, selection: &Selection<'_>) {
     if chapters.is_empty() {
         return;
     }
+
     page.line("<section>\n<h2>Approvals and mandates</h2>");
     let approvers = selection.bundle.approvers.as_ref();
     let remark = match approvers.map(|all| all.iter().cloned().collect::<Vec<_>>()) {
@@ -248,6 +254,7 @@ pub(super) fn approvals(page: &mut Html, selection: &Selection<'_>) {
     if !selection.bundle.scope.is_period() {
         page.line("<p class=\"quiet\">This file cannot rule out later events of these models.</p>");
     }
+
     let is_folded = selection.bundle.revision() != Revision::V1;
     page.folded(
         is_folded.then_some("Show the history of the models"),
@@ -267,7 +274,8 @@ pub(super) fn other_entries(page: &mut Html, selection: &Selection<'_>) {
         !matches!(entry.subject, Subject::Decision(_)) && scope.is_own(entry) == Some(true)
     };
     let rows = selection.own_entries().filter(is_other).map(|entry| {
-        let (seq, subject) = (entry.seq.to_string(), entry.subject.to_string());
+        let seq = entry.seq.to_string();
+        let subject = entry.subject.to_string();
         vec![
             seq,
             seconds(entry.time),

@@ -85,6 +85,7 @@ impl Age {
         let Some(as_of) = self.as_of() else {
             return "unknown: it does not show the time up to which it reaches".to_owned();
         };
+
         let source = match (self.dated, &self.confirmed) {
             (_, None) => "on the operator's word alone".to_owned(),
             (None, Some((names, _))) => format!("on the word of {names}"),

@@ -38,6 +38,7 @@ pub fn of_evidence(
     let answer = format!("Yes: {}", describe(&entries, report));
     let mut summary = Summary::new(question, answer, age, Basis::of(report, outside));
     summary.unstated = asked.warning(&report.tenant);
+
     let is_from_first = |claim: &Claim| {
         let last = entries.last().map(|entry| entry.n);
         matches!(claim, Claim::SubjectLifecycle { from_n: 1, to_n } if Some(*to_n) == last)
@@ -55,7 +56,8 @@ pub fn of_evidence(
 
 /// Summarises the verdict on a complete answer. `matches` are the entries under its names.
 pub fn of_index(index: &IndexReport, matches: &[Entry], asked: &Asked) -> Summary {
-    let (report, chosen) = (&index.report, chosen(&index.names));
+    let report = &index.report;
+    let chosen = chosen(&index.names);
     let about = asked.describe(&chosen, &report.tenant);
     let question = format!("Which entries does the ledger have about {about}?");
     let count = match index.matches.as_ref().map_or(0, Vec::len) {
@@ -87,7 +89,8 @@ pub fn of_index(index: &IndexReport, matches: &[Entry], asked: &Asked) -> Summar
 
 /// Summarises the verdict on a report.
 pub fn of_report(verified: &Verification, asked: &Asked) -> Summary {
-    let (report, outside) = (&verified.report, &verified.outside);
+    let report = &verified.report;
+    let outside = &verified.outside;
     let about = asked.describe(&escaped(&report.subject).to_string(), &report.tenant);
     let question = format!("Is this a genuine and complete report on {about}?");
     let count = verified.cases.len();
@@ -104,6 +107,7 @@ pub fn of_report(verified: &Verification, asked: &Asked) -> Summary {
     let age = Age::new(verified.as_of, &report.notes, outside);
     let mut summary = Summary::new(question, answer, age, Basis::of(report, outside));
     summary.unstated = asked.warning(&report.tenant);
+
     // The answer already has the counts with which this warning ends.
     let outdated = verified.outdated.iter();
     let outdated = outdated.filter_map(|it| it.split(", and give:").next());
@@ -148,8 +152,10 @@ fn describe(entries: &[Entry], report: &Report) -> String {
     match entries {
         [] => some_of(report.claims.iter().map(|claim| claim.statement.clone())),
         [entry] => {
-            let (time, actor) = (seconds(entry.time), escaped(&entry.actor));
-            let (kind, content) = (kind(entry), content(entry));
+            let time = seconds(entry.time);
+            let actor = escaped(&entry.actor);
+            let kind = kind(entry);
+            let content = content(entry);
             format!("1 entry, dated {time}, by {actor}: {kind}{content}")
         }
         [first, .., last] => format!(
@@ -189,12 +195,15 @@ fn unproved_claims(report: &Report) -> Vec<String> {
     if report.claims.is_empty() {
         return vec!["the file makes no claim".to_owned()];
     }
+
     let mut claims: Vec<_> = report.claims.iter().collect();
     claims.retain(|claim| claim.judgement.verdict != Verdict::Proved);
     claims.sort_by_key(|claim| claim.judgement.verdict != Verdict::Refuted);
     let describe = claims.into_iter().map(|claim| {
-        let (verdict, reasons) = (claim.judgement.verdict, &claim.judgement.reasons);
-        let (verdict, reasons) = (verdict.in_words(), reasons.join("; "));
+        let verdict = claim.judgement.verdict;
+        let reasons = &claim.judgement.reasons;
+        let verdict = verdict.in_words();
+        let reasons = reasons.join("; ");
         format!("{reasons}, so this claim is {verdict}: {}", claim.statement)
     });
     describe.collect()

@@ -16,7 +16,8 @@ const HASH_CHARS: usize = 12;
 pub(super) fn pack(items: &[String], lines_max: usize) -> (Vec<String>, usize) {
     let mut lines: Vec<String> = Vec::new();
     for (at, item) in items.iter().enumerate() {
-        let (item, is_last_line) = (brief(item), lines.len() >= lines_max);
+        let item = brief(item);
+        let is_last_line = lines.len() >= lines_max;
         match lines.last_mut() {
             Some(line) if line.chars().count() + item.chars().count() < LINE_CHARS => {
                 line.push_str("; ");

@@ -26,6 +26,7 @@ fn any_number_of_remarks_fits_and_each_is_shown_or_counted() {
         for (at, limit) in items("@").iter().enumerate() {
             proved.limit(&format!("{at}{limit}"));
         }
+
         let finding = |problem| Finding::new(Fault::PolicyNotMet, "code", "here", problem);
         let findings: Vec<_> = items("@").into_iter().map(finding).collect();
         for summary in [proved, summary(&findings, &items("@"))] {
@@ -67,7 +68,8 @@ fn a_failure_leads_with_its_gravest_cause_and_gives_no_answer() {
 
 #[test]
 fn hashes_are_abbreviated_and_other_long_words_are_not() {
-    let (hex, word) = ("ab".repeat(32), "z".repeat(64));
+    let hex = "ab".repeat(32);
+    let word = "z".repeat(64);
     let text = format!("`sha3-256:{hex}` or {}=, {word} é", "Q+/".repeat(14) + "Q");
     let expected = format!("`sha3-256:abababababab..` or Q+/Q+/Q+/Q+/.., {word} é");
     assert_eq!(brief(&text), expected);

@@ -95,7 +95,8 @@ impl Summary {
         let shortened = basis.caveats.iter().filter_map(|caveat| shorten(caveat));
         let (notes, mut limits): (Vec<_>, _) = shortened.partition(|it| it.0 == Weight::Unusual);
         limits.extend(basis.outside.clock_gap.as_ref().map(|gap| {
-            let (seq, later) = (gap.seq, interval(gap.dated, gap.seen));
+            let seq = gap.seq;
+            let later = interval(gap.dated, gap.seen);
             let limit =
                 format!("the date of entry {seq} (the first outside time is {later} later)");
             (Weight::Particular, limit)
@@ -137,6 +138,7 @@ impl Summary {
             lines.extend(labelled("note", pack(&self.notes, 1), details));
             return lines;
         }
+
         let warnings = self.all_warnings();
         let label = if warnings.is_empty() {
             "note"

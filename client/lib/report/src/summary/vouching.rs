@@ -21,6 +21,7 @@ pub(super) fn describe(outside: &OutsideReport) -> String {
         let names = some_of(outside.witnesses.iter().filter(covers).map(name));
         others.push(format!("witnessed by {names}{}", part(size)));
     }
+
     let best = |list: &'_ [Attested]| list.iter().max_by_key(|it| it.size).cloned();
     for (verb, list) in [
         ("replayed by the checker", &outside.checkers),
@@ -29,6 +30,7 @@ pub(super) fn describe(outside: &OutsideReport) -> String {
     ] {
         others.extend(best(list).map(|it| format!("{verb} {}{}", name(&it), part(it.size))));
     }
+
     match (others.is_empty(), outside.witnessed) {
         (true, _) => "no outsider: the operator alone could have made this ledger".to_owned(),
         (false, None) => format!(

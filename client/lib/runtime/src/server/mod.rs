@@ -68,8 +68,10 @@ async fn run(
     stop: impl Future<Output = ()>,
 ) {
     let app = app.layer(MapRequestLayer::new(body::with_timeout));
-    let (tls, mut stop) = (tls.map(Arc::new), pin!(stop));
-    let (connections, stopping) = (TaskTracker::new(), CancellationToken::new());
+    let tls = tls.map(Arc::new);
+    let mut stop = pin!(stop);
+    let connections = TaskTracker::new();
+    let stopping = CancellationToken::new();
     loop {
         let stream = tokio::select! {
             stream = accept(&listener) => stream,
@@ -78,6 +80,7 @@ async fn run(
         let stopping = stopping.child_token();
         connections.spawn(open(stream, tls.clone(), app.clone(), protocols, stopping));
     }
+
     drop(listener);
     stopping.cancel();
     connections.close();
@@ -111,6 +114,7 @@ async fn open(
     let Some(tls) = tls else {
         return serve_http(stream, app, protocols, stopping).await;
     };
+
     let tls = match protocols {
         Protocols::Http1 => tls.current(),
         Protocols::Both => tls::with_http2(&tls.current()),
@@ -130,6 +134,7 @@ where
     if protocols == Protocols::Http1 {
         builder = builder.http1_only();
     }
+
     builder
         .http2()
         .timer(TokioTimer::new())
@@ -138,6 +143,7 @@ where
         .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_TIMEOUT);
+
     let (version, versions) = watch::channel(Version::HTTP_2);
     let service = TowerToHyperService::new(MapRequest::new(app, move |request: Request<_>| {
         version.send_replace(request.version());
@@ -187,6 +193,7 @@ mod tests {
             app,
             std::future::pending(),
         ));
+
         let head = "POST / HTTP/1.1\r\nconnection: close\r\ncontent-length: 3\r\n\r\n";
         for (parts, ending) in [
             (&[""][..], ""),
@@ -203,6 +210,7 @@ mod tests {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
             }
+
             client
                 .set_read_timeout(Some(Duration::from_secs(5)))
                 .unwrap();

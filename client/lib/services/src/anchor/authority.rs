@@ -43,7 +43,8 @@ impl Authority {
     /// Returns a token over the note, after verifying it as an auditor will. Fails with `TimeAhead`
     /// if the note is `sealed` after the token's time: the local clock may be as wrong as the nodes'.
     pub(super) async fn stamp(&self, note: &[u8], sealed: Micros) -> anyhow::Result<Vec<u8>> {
-        let (name, token) = (&self.name, self.request(note, sealed).await);
+        let name = &self.name;
+        let token = self.request(note, sealed).await;
         self.metrics.token(name, token.is_ok());
         token.with_context(|| format!("no time stamp from `{name}`"))
     }
@@ -58,6 +59,7 @@ impl Authority {
             .post(&self.url, "application/timestamp-query", request);
         let response = sent.await?;
         ensure!(response.status.is_success(), "{}", response.describe());
+
         let token = timestamp::token_of(&response.body, nonce).map_err(|error| anyhow!(error))?;
         let stamp = timestamp::verify(&token, note, &self.pinned)?;
         require_past_by(sealed, "the authority's clock", stamp.time)?;

@@ -141,6 +141,7 @@ impl Config {
                 "`listen` is `{listen}`: set both `[tls]` and `metrics_token_file`, or use a loopback address"
             );
         }
+
         if let Some(heads) = &self.heads {
             let names = heads.witnesses.iter().map(|witness| &witness.name);
             check_list("heads.witness", names, WITNESSES_MAX)?;
@@ -150,12 +151,14 @@ impl Config {
                 keys.collect::<BTreeSet<_>>().len() == count,
                 "two `[[heads.witness]]` tables have the same key"
             );
+
             let quorum = heads.quorum();
             ensure!(
                 (1..=count).contains(&quorum),
                 "`heads.quorum` is {quorum}: expected 1 to {count}, the number of witnesses"
             );
         }
+
         if let Some(timestamps) = &self.timestamps {
             let names = timestamps.authorities.iter().map(|it| &it.name);
             // One content of the record is the checkpoint.
@@ -177,6 +180,7 @@ impl Config {
         for path in paths.chain(authorities.map(|it| &mut it.certificate)) {
             *path = base.join(&*path);
         }
+
         if let Some(index) = &mut self.index {
             index.settings.resolve_paths(base);
         }
@@ -205,6 +209,7 @@ fn check_list<'a>(
             "two `[[{table}]]` tables are named `{name}`"
         );
     }
+
     let count = seen.len();
     ensure!(
         (1..=count_max).contains(&count),

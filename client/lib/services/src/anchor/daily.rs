@@ -82,15 +82,15 @@ impl Daily {
         newest: &VerifiedCheckpoint,
     ) -> anyhow::Result<(Bytes, Micros)> {
         let name = format!("{day}.{CHECKPOINT_EXTENSION}");
-        let (note, place) = (
-            Bytes::from(newest.note().encode()),
-            self.storage.describe(&name),
-        );
+        let note = Bytes::from(newest.note().encode());
+        let place = self.storage.describe(&name);
+
         // Read first: a store that ignores the condition of `create` would add a second version.
         let existing = self.storage.read(&name).await?;
         if existing.is_none() {
             self.confirm_time(&note, newest.sealed()).await?;
         }
+
         let stored = match existing {
             Some(stored) => stored,
             None if self.storage.create(&name, note.clone()).await? => {
@@ -106,7 +106,9 @@ impl Daily {
             Day::of(checkpoint.sealed) == day,
             "{place} exists, but was sealed on another day"
         );
-        let (newest, anchored) = (Head::of(newest.checkpoint()), Head::of(&checkpoint));
+
+        let newest = Head::of(newest.checkpoint());
+        let anchored = Head::of(&checkpoint);
         let linked = self.client.link_trees(&newest, &anchored).await;
         linked
             .with_context(|| format!("cannot prove that the ledger is consistent with {place}"))?;
@@ -139,6 +141,7 @@ impl Task for Daily {
         if self.finished != Some(day) {
             self.finish(day, &checkpoint).await?;
         }
+
         let now = now();
         ensure!(
             now < day.start().plus_millis(NEXT_DUE_MS),

@@ -62,12 +62,14 @@ impl Heads {
         metrics: Metrics,
     ) -> anyhow::Result<Self> {
         let key = read_key(&config.key)?;
-        let (name, origin) = (key.verifier_key().name().to_owned(), client.origin());
+        let name = key.verifier_key().name().to_owned();
+        let origin = client.origin();
         ensure!(
             name == origin,
             "the head key `{}` is for the log `{name}`, but the ledger is `{origin}`",
             config.key.display()
         );
+
         let witness = |it: &config::Witness| (Witness::new(it.clone(), http.clone()), TreeSize(0));
         Ok(Self {
             witnesses: config.witnesses.iter().map(witness).collect(),
@@ -89,6 +91,7 @@ impl Heads {
             *size = newest.map_or(TreeSize(0), |stored| stored.head.size);
             self.metrics.witnessed(&witness.config.name, *size);
         }
+
         let (target, wait) = stored.first().map_or_else(Default::default, |newest| {
             (newest.head.size, time_left(newest.time, self.idle_interval))
         });
@@ -110,6 +113,7 @@ impl Heads {
         if progress.due <= Instant::now() || self.client.has_activity(unseen).await? {
             (progress.target, progress.due) = (size, Instant::now() + self.idle_interval);
         }
+
         progress.idle_until = progress.idle_until.max(size);
         self.progress = Some(progress);
         Ok(progress.target.min(size))
@@ -121,16 +125,23 @@ impl Task for Heads {
 
     async fn step(&mut self, _: bool) -> anyhow::Result<()> {
         let checkpoint = self.client.checkpoint(None).await?;
-        let (size, target) = (checkpoint.size(), self.target(&checkpoint).await?);
+        let size = checkpoint.size();
+        let target = self.target(&checkpoint).await?;
         let head = self.key.sign(&Head::of(checkpoint.checkpoint()))?;
-        let (client, metrics, head) = (&self.client, &self.metrics, &head);
+        let client = &self.client;
+        let metrics = &self.metrics;
+        let head = &head;
         metrics.sealed(size);
+
         let due = self.witnesses.iter_mut().filter(|(_, it)| *it < target);
         let requests = due.map(|(witness, stored)| async move {
             let outcome = cosign(client, witness, head, size, metrics).await;
             (&witness.config.name, stored, outcome)
         });
-        let (mut cosigned, mut lines, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+        let mut cosigned = Vec::new();
+        let mut lines = Vec::new();
+        let mut problems = Vec::new();
+
         // A head states no time, so it is sent all the same.
         problems.extend(
             require_past(checkpoint.sealed())
@@ -148,6 +159,7 @@ impl Task for Heads {
                 }
             }
         }
+
         let stored = client.store_head(size, head, lines).await;
         stored.context("cannot store the cosignatures")?;
         for (name, stored) in cosigned {

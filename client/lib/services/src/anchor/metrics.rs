@@ -26,10 +26,8 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn register(registry: &mut Registry) -> Self {
-        let (all, registry) = (
-            Self::default(),
-            registry.sub_registry_with_prefix("candor_anchor"),
-        );
+        let all = Self::default();
+        let registry = registry.sub_registry_with_prefix("candor_anchor");
         let help =
             "Steps that failed at least in part, by `task` (heads, timestamps, daily, index)";
         registry.register("failures", help, all.failures.clone());
@@ -37,6 +35,7 @@ impl Metrics {
         registry.register("last_success_seconds", help, all.last_success.clone());
         let help = "Entries under the newest checkpoint, as of the last round of heads";
         registry.register("sealed_entries", help, all.sealed.clone());
+
         let help = "Entries under the newest stored cosignature, by `witness`";
         registry.register("witnessed_entries", help, all.witnessed.clone());
         let help = "Heads submitted, by `witness` and `outcome`";
@@ -63,6 +62,7 @@ impl Metrics {
             Some(time) => last_success.set(time.as_seconds()),
             None => self.failures.get_or_create(&label).inc(),
         };
+
         // A time that was recorded while the clock was ahead would silence alerts on its age.
         for gauge in [&*last_success, &self.anchored_day] {
             if require_past(Micros::from_millis(gauge.get().saturating_mul(1_000))).is_err() {
@@ -110,7 +110,8 @@ mod tests {
     #[test]
     fn times_from_a_clock_that_was_ahead_are_forgotten_and_others_kept() {
         for (lead_ms, is_kept) in [(0, true), (3_600_000, false)] {
-            let (metrics, time) = (Metrics::default(), now().plus_millis(lead_ms));
+            let metrics = Metrics::default();
+            let time = now().plus_millis(lead_ms);
             metrics.anchored(time);
             metrics.step("daily", Some(time));
             metrics.step("daily", None);

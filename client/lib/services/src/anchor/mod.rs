@@ -41,7 +41,8 @@ pub fn create_head_key(origin: &str, file: &Path) -> anyhow::Result<VerifierKey>
 
 /// Returns the policy lines for a configuration file, or the policy in `trust` with them.
 pub fn policy(config: &Path, trust: Option<&Path>) -> anyhow::Result<String> {
-    let (config, mut lines) = (Config::read(config)?, Vec::new());
+    let config = Config::read(config)?;
+    let mut lines = Vec::new();
     if let Some(heads) = &config.heads {
         let key = heads::read_key(&heads.key)?;
         lines.push(format!("head {}", key.verifier_key()));
@@ -53,10 +54,13 @@ pub fn policy(config: &Path, trust: Option<&Path>) -> anyhow::Result<String> {
             };
             lines.push(format!("{keyword} {} {}", witness.name, witness.key));
         }
+
         let names: Vec<_> = heads.witnesses.iter().map(|it| it.name.as_str()).collect();
-        let (quorum, names) = (heads.quorum(), names.join(" "));
+        let quorum = heads.quorum();
+        let names = names.join(" ");
         lines.push(format!("group {GROUP} {quorum} {names}\nwitnessed {GROUP}"));
     }
+
     for authority in config.timestamps.iter().flat_map(|it| &it.authorities) {
         lines.push(authority::policy_line(authority)?);
     }
@@ -64,6 +68,7 @@ pub fn policy(config: &Path, trust: Option<&Path>) -> anyhow::Result<String> {
     let Some(path) = trust else {
         return Ok(lines);
     };
+
     let name = path.display();
     let policy = Policy::parse(&read_text(path)?).with_context(|| format!("`{name}`"))?;
     let extended = policy.with_lines(&lines).with_context(|| {

@@ -38,6 +38,7 @@ pub async fn run_file(
         client.tenant(),
         reserved::TENANT
     );
+
     let _lock = lock(&config.state)?;
     let mut registry = Registry::default();
     let tasks = tasks(&config, &client, once, &mut registry)?;
@@ -62,7 +63,8 @@ fn tasks(
     once: bool,
     registry: &mut Registry,
 ) -> anyhow::Result<Vec<BoxFuture<'static, bool>>> {
-    let (metrics, http) = (Metrics::register(registry), Http::new(config.timeout)?);
+    let metrics = Metrics::register(registry);
+    let http = Http::new(config.timeout)?;
     let authorities = config.timestamps.iter().flat_map(|it| &it.authorities);
     let authorities = authorities.map(|it| Authority::new(it, &http, &metrics));
     let authorities = authorities.collect::<anyhow::Result<Vec<_>>>()?;
@@ -71,6 +73,7 @@ fn tasks(
         let task = Indexing::open(client.clone(), &config.state, &index.settings, registry)?;
         tasks.push(task::run(task, index.interval, once, metrics.clone()));
     }
+
     if let Some(timestamps) = &config.timestamps {
         let task = Timestamps::new(client.clone(), authorities.clone(), timestamps.interval);
         let interval = timestamps.interval.min(RETRY_INTERVAL);
@@ -88,7 +91,8 @@ fn tasks(
 }
 
 async fn run_once(tasks: Vec<BoxFuture<'static, bool>>) -> anyhow::Result<()> {
-    let (count, mut failed) = (tasks.len(), 0);
+    let count = tasks.len();
+    let mut failed = 0;
     for task in tasks {
         failed += usize::from(!task.await);
     }
@@ -109,10 +113,12 @@ async fn run_forever(
         let served = listener::bind(address, config, registry).await?;
         running.spawn(served.map(|()| false));
     }
+
     for task in tasks {
         running.spawn(task);
     }
     tracing::info!("anchor started");
+
     // None of them ends except by a panic. Exiting lets a supervisor start them all again.
     running.join_next().await.transpose()?;
     bail!("a task ended unexpectedly")

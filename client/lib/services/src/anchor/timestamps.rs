@@ -38,8 +38,10 @@ impl Task for Timestamps {
 
     async fn step(&mut self, now: bool) -> anyhow::Result<()> {
         let checkpoint = self.client.checkpoint(None).await?;
-        let (size, sealed) = (checkpoint.size(), checkpoint.sealed());
+        let size = checkpoint.size();
+        let sealed = checkpoint.sealed();
         require_past(sealed).inspect_err(|_| self.is_overdue = true)?;
+
         // The ledger decides what is due, so restarts and second processes add no stamps.
         let (round, last) = self.client.last_timestamp().await?;
         if let Some(last) = &last {
@@ -49,23 +51,27 @@ impl Task for Timestamps {
             }
             self.idle_until = self.idle_until.max(last.size);
         }
+
         let unseen = Seq(self.idle_until.0)..Seq(size.0);
         if !self.client.has_activity(unseen).await? {
             self.idle_until = self.idle_until.max(size);
             return Ok(());
         }
+
         let note = checkpoint.note().encode();
         let requests = self
             .authorities
             .iter()
             .map(|it| it.stamp(note.as_bytes(), sealed));
-        let (mut tokens, mut problems) = (Vec::new(), Vec::new());
+        let mut tokens = Vec::new();
+        let mut problems = Vec::new();
         for (authority, outcome) in self.authorities.iter().zip(join_all(requests).await) {
             match outcome {
                 Ok(token) => tokens.push((authority.name.as_str(), token)),
                 Err(error) => problems.push(format!("{error:#}")),
             }
         }
+
         if !tokens.is_empty() {
             let names: Vec<_> = tokens.iter().map(|(name, _)| *name).collect();
             let stored =

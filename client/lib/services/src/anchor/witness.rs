@@ -164,11 +164,13 @@ impl Witness {
                 (self.held, self.busy) = (size, None);
                 return Ok(cosignature);
             }
+
             let stated = held_size(&response)?;
             self.held = stated;
             if stated > size {
                 return Err(Refusal::Ahead { held: stated, size });
             }
+
             // Version 1.0 of the protocol reports another root at the same size in this way.
             if stated == old {
                 return Err(Refusal::Inconsistent(response.describe()));
@@ -260,7 +262,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_valid_cosignature_is_accepted_and_each_refusal_is_told_apart() {
-        let (size, hash) = (TreeSize(9), NodeHash([1; 32]));
+        let size = TreeSize(9);
+        let hash = NodeHash([1; 32]);
         let log = HeadKey::generate("log.example", &mut |bytes| bytes.fill(1)).unwrap();
         let head = log.sign(&Head::new("log.example", size, hash)).unwrap();
         let key = |seed| WitnessKey::generate("w.example", &mut |it| it.fill(seed)).unwrap();
@@ -269,7 +272,8 @@ mod tests {
             let text = String::new();
             Note { text, signatures }.encode().trim_start().to_owned()
         };
-        let (good, foreign) = (line(2, &head.text), line(3, &head.text));
+        let good = line(2, &head.text);
+        let foreign = line(3, &head.text);
         let other = line(2, &Head::new("log.example", TreeSize(8), hash).text());
         let both = format!("{foreign}{good}");
         let huge = "x".repeat(100_000);
@@ -309,6 +313,7 @@ mod tests {
                 .await;
             let label = outcome.as_ref().map_or_else(Refusal::label, |_| "cosigned");
             assert_eq!(label, expected, "{status}: {outcome:?}");
+
             let is_paused = expected == "busy" && status != 409;
             assert_eq!(witness.pause().is_some(), is_paused);
             if outcome.is_ok() {
@@ -320,11 +325,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_witness_that_stays_busy_is_stuck_until_it_cosigns() {
-        let (size, hash) = (TreeSize(9), NodeHash([1; 32]));
+        let size = TreeSize(9);
+        let hash = NodeHash([1; 32]);
         let log = HeadKey::generate("log.example", &mut |bytes| bytes.fill(1)).unwrap();
         let head = log.sign(&Head::new("log.example", size, hash)).unwrap();
         let key = WitnessKey::generate("w.example", &mut |bytes| bytes.fill(2)).unwrap();
-        let (busy, line) = ((503, String::new()), key.cosign(&head.text, 5).unwrap());
+        let busy = (503, String::new());
+        let line = key.cosign(&head.text, 5).unwrap();
         let responses = vec![busy.clone(), busy.clone(), (200, format!("{line}\n")), busy];
         let config = config::Witness {
             name: "w".to_owned(),

@@ -121,6 +121,7 @@ impl<'a> Audit<'a> {
             let fresh = Replay::new(self.policy);
             require_proved(std::mem::replace(&mut self.replay, fresh).finish())?;
         }
+
         (self.progress)(self.size(), self.total);
         while let Some(stated) = self.checkpoints.next_upto(self.size()).await? {
             self.replay.push_checkpoint(&label(&stated), &stated.note);
@@ -128,6 +129,7 @@ impl<'a> Audit<'a> {
                 self.changes.push(stated);
             }
         }
+
         let entry = Entry::parse(line)?;
         match &entry.body {
             Body::Member(_) | Body::Keys(_) => self.has_changed = true,
@@ -142,14 +144,18 @@ impl<'a> Audit<'a> {
         while let Some(stated) = self.checkpoints.next_upto(self.total).await? {
             self.replay.push_beyond(&label(&stated), &stated.note);
         }
-        let (saved, log) = (self.replay.save().map(hex::encode), self.replay.log());
+
+        let saved = self.replay.save().map(hex::encode);
+        let log = self.replay.log();
         self.replay.ignore_clock();
         let report = require_proved(self.replay.finish())?;
-        let (size, unsealed) = (report.size, report.unsealed);
+        let size = report.size;
+        let unsealed = report.unsealed;
         ensure!(
             unsealed == 0,
             "no checkpoint covers the last {unsealed} entries, but its manifest lists {size}"
         );
+
         let log = log.context("the ledger has no entries")?;
         Ok(Audited {
             sealed: log.time,
@@ -185,6 +191,7 @@ fn require_proved(report: LedgerReport) -> anyhow::Result<LedgerReport> {
     if report.outcome == Outcome::Proved {
         return Ok(report);
     }
+
     // A policy that does not fit objects to every checkpoint.
     let (shown, more) = report
         .findings

@@ -115,6 +115,7 @@ impl<'a> CheckpointReader<'a> {
                 }
             }
         }
+
         let next = self.loaded.first_entry().filter(|it| *it.key() <= size);
         let next = next.map(std::collections::btree_map::OccupiedEntry::remove);
         self.position = next.as_ref().map_or(self.position, |next| next.size);
@@ -131,7 +132,8 @@ mod tests {
     #[test]
     fn old_checkpoints_are_thinned_to_one_a_minute_and_then_to_one_an_hour() {
         const STEP_US: u64 = 20_000_000;
-        let (mut manifest, end) = (Manifest::default(), 9 * 24 * HOUR_US);
+        let mut manifest = Manifest::default();
+        let end = 9 * 24 * HOUR_US;
         for time in (0..end).step_by(STEP_US.try_into().unwrap()) {
             manifest.checkpoints.push(CheckpointFile {
                 tier: tier(Micros(time), Micros(time + STEP_US)),
@@ -141,6 +143,7 @@ mod tests {
                 file: File::default(),
             });
         }
+
         thin(&mut manifest, &Params::DEFAULT, Micros(end));
         let in_hour = |hours_ago: u64| {
             let hour = end / HOUR_US - hours_ago;

@@ -26,6 +26,7 @@ pub(super) async fn continues(
     let Ok(Some(end)) = or_damaged(Stated::end_at(location, manifest, size).await)? else {
         return Ok(None);
     };
+
     // A node may lag.
     for _ in 0..cluster.nodes() {
         if let Some(last) = cluster.entries(Seq(size.saturating_sub(1))).await?.first() {

@@ -63,7 +63,8 @@ pub(super) fn encode_values(values: &[Value]) -> Vec<u8> {
 
 pub(super) fn values(bytes: &Bytes) -> Result<Vec<Value>, Malformed> {
     list("outputs", bytes, |reader| {
-        let (tenant, value) = (reader.varint_text()?, reader.varint_bytes()?);
+        let tenant = reader.varint_text()?;
+        let value = reader.varint_bytes()?;
         Ok(Value {
             name: (tenant, sha3_256(value)),
             bytes: bytes.slice_ref(value),

@@ -90,6 +90,7 @@ mod tests {
             generations.push(Generation::after(&generations, hour, created));
             rule.apply(&mut generations);
         }
+
         let hour = |it: &Generation| it.created().unwrap().to_string()[5..13].to_owned();
         let kept: Vec<_> = generations.iter().map(hour).collect();
         let expected = "02-28T23 03-31T23 04-09T23 04-10T23 04-11T03 04-11T04";

@@ -21,7 +21,9 @@ pub(super) async fn held_values(
     if held.is_empty() {
         return Ok(held);
     }
-    let (mut holds, mut rules) = (Holds::default(), 0);
+
+    let mut holds = Holds::default();
+    let mut rules = 0;
     while let Some(lines) = restored.next().await? {
         for line in lines {
             let entry = Entry::parse(&line)?;
@@ -30,6 +32,7 @@ pub(super) async fn held_values(
                 Body::Rules(change) => rules = change.rules,
                 _ => {}
             }
+
             if let Some(mut fact) = HoldFact::of(&entry, rules) {
                 let is_erased = |digest: &_| erased.contains(&(entry.tenant.clone(), *digest));
                 fact.digests.retain(is_erased);
@@ -37,6 +40,7 @@ pub(super) async fn held_values(
             }
         }
     }
+
     for line in &redo.entries {
         let entry = Entry::parse(line.as_bytes())?;
         if let Some(mut fact) = HoldFact::of(&entry, rules) {

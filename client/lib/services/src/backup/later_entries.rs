@@ -154,6 +154,7 @@ impl LaterEntries {
                             receipt.lines().next().unwrap_or_default().as_bytes(),
                         )?;
                     }
+
                     cursor.seq = *from;
                     paths
                         .iter()
@@ -191,7 +192,8 @@ impl LaterEntries {
     }
 
     fn read_file(&mut self, path: &Path, cursor: &mut Cursor) -> anyhow::Result<()> {
-        let (mut file, mut line) = (BufReader::new(File::open(path)?), Vec::new());
+        let mut file = BufReader::new(File::open(path)?);
+        let mut line = Vec::new();
         while file.read_until(b'\n', &mut line)? > 0 {
             let trimmed = line
                 .strip_prefix(b"\xef\xbb\xbf")
@@ -217,6 +219,7 @@ impl LaterEntries {
             cursor.prev = None;
             return Ok(());
         }
+
         let entry = Entry::parse(line).with_context(|| format!("entry {seq} is corrupt"))?;
         let previous = cursor.prev.replace(ChainHash::of(line));
         let previous = if seq == self.backup_size {
@@ -233,6 +236,7 @@ impl LaterEntries {
             Some((_, end)) if *end == seq => *end += 1,
             _ => self.seen.push((seq, seq + 1)),
         }
+
         if Redo::repeats(&entry) {
             self.to_reapply
                 .insert(seq, String::from_utf8(line.to_vec())?);
@@ -256,7 +260,8 @@ impl LaterEntries {
     pub(super) fn unseen(&self) -> u64 {
         let mut ranges = self.seen.clone();
         ranges.sort_unstable();
-        let (mut next, mut unseen) = (self.backup_size, 0);
+        let mut next = self.backup_size;
+        let mut unseen = 0;
         for (start, end) in ranges {
             unseen += start.saturating_sub(next);
             next = next.max(end);

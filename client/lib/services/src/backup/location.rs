@@ -120,13 +120,15 @@ impl<'a> EntryReader<'a> {
         if start >= end {
             return Ok(None);
         }
+
         let next = self.files.find(|next| next.entries.contains(&start));
         let EntryFile { entries, file } = next.with_context(|| {
             format!("the backup has {start} entries, but its manifest lists {end}")
         })?;
         let contents = self.location.load(&file).await?;
         let mut lines: Vec<_> = lines(&contents).collect();
-        let (found, listed) = (lines.len(), entries.end - entries.start);
+        let found = lines.len();
+        let listed = entries.end - entries.start;
         ensure!(
             u64::try_from(found)? == listed,
             "{} has {found} entries, but its manifest lists {listed}",

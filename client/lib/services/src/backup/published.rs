@@ -52,6 +52,7 @@ impl Published {
             }
             damaged.extend((!has_copy).then(|| Damaged::missing(storage, COPY)));
         }
+
         Ok(Self {
             manifest,
             number,
@@ -71,8 +72,10 @@ impl Published {
         if self.manifest.is_none() {
             self.require_intact()?;
         }
+
         self.manifest.with_context(|| {
-            let (done, unfinished) = (storage.describe(COPY), storage.describe(UNFINISHED));
+            let done = storage.describe(COPY);
+            let unfinished = storage.describe(UNFINISHED);
             format!(
                 "{done} does not exist; if {unfinished} exists, no backup run has completed yet: \
                  run `candor backup create` again"
@@ -99,9 +102,11 @@ pub(super) async fn publish(
     storage: &Storage,
     manifest: &Manifest,
 ) -> anyhow::Result<Option<String>> {
-    let (name, bytes) = (numbered(manifest.number), manifest.encode()?);
+    let name = numbered(manifest.number);
+    let bytes = manifest.encode()?;
     let mut warning = None;
     let created = storage.create(&name, bytes.clone()).await;
+
     // A request whose response was lost is repeated, and then finds its own object.
     let is_ours = match (created, storage.read(&name).await?) {
         (_, Some(found)) => found == bytes,
@@ -114,6 +119,7 @@ pub(super) async fn publish(
             true
         }
     };
+
     // After two later runs, this number is free again.
     ensure!(
         is_ours && highest_from(storage, manifest.number).await? == manifest.number,
@@ -136,6 +142,7 @@ pub(super) async fn remove_unlisted(
         let names = storage.list(folder).await?.unwrap_or_default().into_keys();
         unlisted.extend(names);
     }
+
     let is_ours = |name: &&String| run_of(name).is_some_and(|run| run <= manifest.number);
     let mut kept = Vec::new();
     for name in unlisted.difference(&listed).filter(is_ours) {
@@ -220,6 +227,7 @@ mod tests {
         for name in kept.iter().chain(&removed) {
             storage.write(name, "x".into()).await.unwrap();
         }
+
         let mut second = manifest(2, 0);
         second.obsolete = vec!["log.key".to_owned(), "values/../log.key".to_owned()];
         remove_unlisted(&storage, &mut second).await.unwrap();

@@ -67,6 +67,7 @@ pub async fn restore(
     for name in request.reapply_from {
         sources.push(Source::open(name, location).await?);
     }
+
     let name = request.folder.display();
     let context = || format!("`{name}`");
     let env = RealEnv::open(request.folder).with_context(context)?;
@@ -98,6 +99,7 @@ impl<'a> Plan<'a> {
         for entries in &manifest.entries {
             location.holder(&entries.file)?;
         }
+
         let mut generations = manifest.generations.iter();
         let generation = generations.rfind(|it| number.is_none_or(|number| it.number == number));
         let mut plan = Self {
@@ -122,6 +124,7 @@ impl<'a> Plan<'a> {
                 self.end_audit_by(stored.entries.start, &damage);
             }
         }
+
         for stored in std::mem::take(&mut self.manifest.checkpoints) {
             if stored.last > size
                 && let Err(damage) = or_damaged(self.location.load(&stored.file).await)?
@@ -136,7 +139,9 @@ impl<'a> Plan<'a> {
                 self.manifest.checkpoints.push(stored);
             }
         }
-        let (manifest, audited) = (&self.manifest, self.audited_size);
+
+        let manifest = &self.manifest;
+        let audited = self.audited_size;
         let ends = manifest.generations.iter().map(|it| it.entries);
         let ends = ends.filter(|end| *end <= audited && manifest.end_at(*end).is_some());
         self.audited_size = ends.fold(size, u64::max);
@@ -158,15 +163,19 @@ impl<'a> Plan<'a> {
         mut audit: Audit<'_>,
         sources: &[Source],
     ) -> anyhow::Result<Restored> {
-        let (location, manifest, size) = (self.location, &self.manifest, self.generation.entries);
+        let location = self.location;
+        let manifest = &self.manifest;
+        let size = self.generation.entries;
         if self.lacks_checkpoints {
             audit.end_early(self.audited_size);
         }
+
         let (mut expected, mut later) = self.write_entries(&mut node, &mut audit).await?;
         let audited = audit.finish().await?;
         for source in sources {
             later.read(source).await?;
         }
+
         let redo = later.redo();
         // What a later generation erased is gone from the files, whatever a hold says.
         later.erased.retain(|name| !audited.erased.contains(name));
@@ -188,6 +197,7 @@ impl<'a> Plan<'a> {
         let sealed = self.write_checkpoints(&mut node).await?;
         node.redo(&redo)?;
         node.finish()?;
+
         let losses = warnings(&redo, later.unseen(), on_hold.len());
         Ok(Restored {
             backup: Summary {
@@ -208,8 +218,11 @@ impl<'a> Plan<'a> {
         node: &mut Restore<RealEnv>,
         audit: &mut Audit<'_>,
     ) -> anyhow::Result<(Expected, LaterEntries)> {
-        let (files, size) = (&self.manifest.entries, self.generation.entries);
-        let (mut expected, mut genesis, mut head) = (Expected::default(), None, ChainHash::EMPTY);
+        let files = &self.manifest.entries;
+        let size = self.generation.entries;
+        let mut expected = Expected::default();
+        let mut genesis = None;
+        let mut head = ChainHash::EMPTY;
         let mut reader = EntryReader::new(self.location, files, 0..size);
         while let Some(lines) = reader.next().await? {
             for line in &lines {
@@ -219,6 +232,7 @@ impl<'a> Plan<'a> {
             head = lines.last().map_or(head, |line| ChainHash::of(line));
             node.entries(&lines.iter().map(|line| &**line).collect::<Vec<_>>())?;
         }
+
         let mut later = LaterEntries::after(genesis.unwrap_or_default(), head, size);
         let mut reader = EntryReader::new(self.location, files, size..self.audited_size);
         while let Some(lines) = reader.next().await? {
@@ -234,7 +248,9 @@ impl<'a> Plan<'a> {
     /// Writes the generation's checkpoints, and returns the time of the last.
     async fn write_checkpoints(&self, node: &mut Restore<RealEnv>) -> anyhow::Result<Micros> {
         let mut reader = CheckpointReader::after(self.location, &self.manifest, 0);
-        let (size, mut batch, mut last) = (self.generation.entries, Vec::new(), (0, Micros(0)));
+        let size = self.generation.entries;
+        let mut batch = Vec::new();
+        let mut last = (0, Micros(0));
         while let Some(stated) = reader.next_upto(size).await? {
             last = (stated.size, stated.sealed);
             batch.push(stated.note.to_vec());
@@ -242,6 +258,7 @@ impl<'a> Plan<'a> {
                 node.checkpoints(&std::mem::take(&mut batch))?;
             }
         }
+
         node.checkpoints(&batch)?;
         ensure!(last.0 == size, "the generation's checkpoint is missing");
         Ok(last.1)
@@ -262,6 +279,7 @@ fn warnings(redo: &Redo, unseen: u64, held: usize) -> Vec<String> {
             format!("if the ledger had more than {size} entries, {ROLLBACK}"),
         ];
     };
+
     let mut warnings = vec![match later_size.saturating_sub(redo.backup_size) {
         0 => format!(
             "no source is newer than the backup; if the ledger had more entries, {UNDONE}, and \
@@ -275,6 +293,7 @@ fn warnings(redo: &Redo, unseen: u64, held: usize) -> Vec<String> {
             "no source contains {unseen} of the later entries: {UNDONE}"
         ));
     }
+
     if held > 0 {
         warnings.push(format!(
             "values that were erased later, but are restored because of a legal hold: {held}"

@@ -55,6 +55,7 @@ pub(super) async fn verify_files(
             expected.add(audit.entry(&line).await?);
         }
     }
+
     let audited = audit.finish().await?;
     expected.erase(&audited.erased);
     let outputs = expected
@@ -64,6 +65,7 @@ pub(super) async fn verify_files(
     for digests in manifest.values.iter().filter_map(|it| it.digests.as_ref()) {
         location.load(digests).await?;
     }
+
     let newest = manifest.generations.last();
     let backup = Summary {
         generation: newest.context("the backup has no generation")?.number,
@@ -143,11 +145,13 @@ impl Expected {
         for name in &manifest.format1_absent {
             self.settle(name);
         }
+
         for list in &manifest.absent {
             for reference in references(&location.load(&list.file).await?)? {
                 self.settle(&reference.name);
             }
         }
+
         match self.awaited().next() {
             None => Ok(count.try_into()?),
             Some((tenant, digest)) => bail!(

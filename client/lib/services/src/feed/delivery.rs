@@ -111,6 +111,7 @@ impl<'a> Delivery<'a> {
                 Kind::Gap(_) => cursor.gap_from = None,
             }
         }
+
         if let Err(ahead) = require_past(cursor.time)
             && self
                 .warned
@@ -160,6 +161,7 @@ fn rejected(reason: &str, batch: &[Line], cursor: &Cursor) -> Rejected {
             "pass `--skip-to` with a later position".to_owned(),
         ),
     };
+
     // Loki's wording for its limits on age and on the future, and for its window on entries out of
     // order.
     let is_too_old = reason.contains("too old") || reason.contains("too far behind");

@@ -72,6 +72,7 @@ impl LineFile {
             self.file.set_len(self.confirmed + complete)?;
             self.unconfirmed.clear();
         }
+
         self.file.write_all(lines.split_at(present).1)?;
         self.file.sync_data()?;
         let len = self.file.metadata()?.len();
@@ -106,6 +107,7 @@ fn split(file: &File, confirmed: Option<u64>) -> anyhow::Result<(u64, Vec<u8>)> 
         torn.first().is_none_or(|it| is_ours && b"{\0".contains(it)),
         "its last line is incomplete, and this feed did not write it"
     );
+
     // The cursor's length means nothing in a file that was rotated since.
     let starts_line = |at: &usize| match at.checked_sub(1) {
         Some(before) => tail.get(before) == Some(&b'\n'),

@@ -51,7 +51,8 @@ impl<'a> Follower<'a> {
         file: Option<CursorFile>,
         stored: Option<Cursor>,
     ) -> anyhow::Result<()> {
-        let (client, options) = (self.client, self.options);
+        let client = self.client;
+        let options = self.options;
         let cursor = self.retrying(async || self.open(stored.clone()).await);
         let cursor = cursor.await?;
         let first = cursor.next();
@@ -60,6 +61,7 @@ impl<'a> Follower<'a> {
             first,
             ignores_from: stored.is_some() && options.from.is_some(),
         });
+
         let gap = cursor.gap_from;
         let gap = gap.map(|from| Line::gap(&cursor.origin, from, &cursor.tree, cursor.time));
         let mut delivery = Delivery::start(
@@ -129,6 +131,7 @@ impl<'a> Follower<'a> {
                 delivery.cursor().next()
             );
         }
+
         ensure!(
             delivery.cursor().tree.root() == checkpoint.checkpoint().root,
             "the delivered entries do not match the checkpoint of size {}",
@@ -139,7 +142,8 @@ impl<'a> Follower<'a> {
 
     /// Converts the verified page that follows the cursor, up to an entry that must not be hidden.
     fn lines(&self, page: &[RangeItem], cursor: &Cursor) -> anyhow::Result<Vec<Line>> {
-        let (mut lines, mut time) = (Vec::with_capacity(page.len()), cursor.time);
+        let mut lines = Vec::with_capacity(page.len());
+        let mut time = cursor.time;
         for (item, seq) in page.iter().zip((cursor.next().0..).map(Seq)) {
             let line = match item {
                 RangeItem::Entry(bytes) => Line::entry(seq, bytes)?,
@@ -162,6 +166,7 @@ impl<'a> Follower<'a> {
         let Some(interval) = self.options.checkpoint_interval else {
             return Ok(());
         };
+
         let is_due = self
             .checkpoint_sent
             .is_none_or(|at| at.elapsed() >= interval);

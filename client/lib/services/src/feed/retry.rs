@@ -85,6 +85,7 @@ impl<'a> Backoff<'a> {
             let limit = HumanDuration(limit);
             bail!("{reason}; giving up, because --retry-for is {limit}: run the feed again later");
         }
+
         let warning = format!("{reason}; retrying in {}", HumanDuration(wait));
         (self.report)(Event::Warning(warning));
         Ok(self.shutdown.guard(tokio::time::sleep(wait)).await?)

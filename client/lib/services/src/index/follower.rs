@@ -57,13 +57,15 @@ impl Follower {
             runs: Gauge::default(),
             rebuilds: Counter::default(),
         };
-        let (covered, runs) = (follower.covered.clone(), follower.runs.clone());
+        let covered = follower.covered.clone();
+        let runs = follower.runs.clone();
         registry.register(
             "candor_index_covered_entries",
             "Entries under recorded runs",
             covered,
         );
         registry.register("candor_index_runs", "Runs that a proof shows", runs);
+
         let help = "Times that the index was damaged or of another history, and was rebuilt";
         registry.register("candor_index_rebuilds", help, follower.rebuilds.clone());
         Ok(follower)
@@ -114,6 +116,7 @@ impl Follower {
                 builder = self.record_run(builder).await?;
             }
         }
+
         let cover = slot.insert(builder).cover().clone();
         self.covered.set(i64::try_from(cover.size().0)?);
         self.runs.set(i64::try_from(cover.runs().len())?);
@@ -125,6 +128,7 @@ impl Follower {
         if let Some(builder) = slot.take().filter(|_| !must_rebuild) {
             return Ok(builder);
         }
+
         self.rebuilds.inc_by(must_rebuild.into());
         let directory = self.directory.clone();
         blocking(move || {
@@ -183,6 +187,7 @@ impl Follower {
             })
             .await?;
         }
+
         if builder.size() != checkpoint.size() {
             bail!(
                 "entry {} is of a newer format: upgrade `candor`",
@@ -197,7 +202,9 @@ impl Follower {
         let Some(run) = run else {
             return Ok(builder);
         };
-        let (subject, fields) = (builder.subject(), run.run().to_record());
+
+        let subject = builder.subject();
+        let fields = run.run().to_record();
         let is_before_rules_4 = subject == reserved::index_subject(3);
         let added = self
             .client
@@ -210,7 +217,8 @@ impl Follower {
             }
             added => added.context("cannot record the index run")?.seq(),
         };
-        let (from, to) = (run.run().from.0, run.run().to.0);
+        let from = run.run().from.0;
+        let to = run.run().to.0;
         tracing::info!(from, to, record = record.0, "recorded an index run");
         blocking(move || builder.commit(run, record).map(|()| builder)).await
     }

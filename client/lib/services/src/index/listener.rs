@@ -35,6 +35,7 @@ pub(super) fn bind(address: SocketAddr, settings: &Settings) -> anyhow::Result<I
     let listener = std::net::TcpListener::bind(address)
         .with_context(|| format!("cannot listen on `{address}` (`index.listen`)"))?;
     listener.set_nonblocking(true)?;
+
     let accepted = stream::unfold(TcpListener::from_std(listener)?, |listener| async {
         Some((server::accept(&listener).await, listener))
     });
@@ -52,6 +53,7 @@ async fn secure(stream: TcpStream, tls: Option<Arc<Tls>>) -> Option<Stream<TcpSt
     if let Reload::Refused(problem) = tls.refresh() {
         tracing::warn!(%problem, "rejected the new certificates; still using the previous ones");
     }
+
     let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(Listener::Clients, stream));
     let secured = handshake.await.ok()?;
     secured

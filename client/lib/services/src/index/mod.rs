@@ -69,6 +69,7 @@ impl Builder {
             service.spawn(service::serve(Arc::clone(&follower), incoming));
             tracing::info!(%address, "serving index proofs");
         }
+
         Ok(Self {
             follower,
             _service: service,

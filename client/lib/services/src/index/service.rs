@@ -46,12 +46,14 @@ struct Permit {
 pub(super) async fn serve(follower: Arc<Follower>, incoming: Incoming) {
     let tenants = Arc::new(NewTenants::default());
     let route = tower::service_fn(move |request: http::Request<tonic::body::Body>| {
-        let (follower, tenants) = (Arc::clone(&follower), Arc::clone(&tenants));
+        let follower = Arc::clone(&follower);
+        let tenants = Arc::clone(&tenants);
         async move {
             if request.uri().path() != PROVE {
                 let message = "this is the index service of `candor anchor`, not a node";
                 return Ok::<_, Infallible>(Status::unimplemented(message).into_http());
             }
+
             let method = tower::service_fn(|request| prove(&follower, &tenants, request));
             let grpc = Grpc::new(ProstCodec::default());
             let mut grpc = grpc.max_decoding_message_size(REQUEST_LEN_MAX);
@@ -62,6 +64,7 @@ pub(super) async fn serve(follower: Arc<Follower>, incoming: Incoming) {
             })
         }
     });
+
     // No other timeout of the server runs before a connection's first bytes. Clients reconnect.
     let server = tonic::transport::Server::builder()
         .max_connection_age(CONNECTION_AGE_MAX)
@@ -85,6 +88,7 @@ async fn prove(
         .ok_or_else(|| {
             Status::unauthenticated("the index needs a token; a client certificate is not enough")
         })?;
+
     // Everybody with a right to read may read the genesis entry.
     let genesis = follower.client.tenant_of_entry_as(token, Seq(0)).await;
     genesis.map_err(|error| refused(&error))?;
@@ -96,7 +100,9 @@ async fn prove(
         let message = "the index spans the whole ledger, and this token is limited to a period";
         return Err(Status::permission_denied(message));
     }
-    let (names, groups) = (parse_names(&request)?, parse_groups(&request)?);
+
+    let names = parse_names(&request)?;
+    let groups = parse_groups(&request)?;
     let cover = authorized_cover(follower, tenants, &request, token).await?;
 
     let last = cover.size().0.saturating_sub(1);
@@ -108,6 +114,7 @@ async fn prove(
         );
         return Err(Status::invalid_argument(message));
     }
+
     let permit = PROOFS.acquire().await;
     let permit = Arc::new(permit.expect("invariant: the semaphore is never closed"));
     // The work goes on if the caller gives up.
@@ -120,6 +127,7 @@ async fn prove(
         {
             return Ok(None);
         }
+
         let entries = Seq(request.from)..=Seq(to);
         let runs = if groups.is_empty() {
             cover.prove(tenant, &names, &entries, MATCHES_MAX)?
@@ -128,7 +136,8 @@ async fn prove(
         };
         let mut register = Vec::new();
         if request.register {
-            let (bounds, all) = (ProvedRegister::bounds(tenant), Seq(0)..=Seq(last));
+            let bounds = ProvedRegister::bounds(tenant);
+            let all = Seq(0)..=Seq(last);
             register = cover.prove_between(&bounds, &all, MATCHES_MAX)?;
         }
         let proofs = [runs, register].map(|runs| runs.iter().map(WireRun::from).collect());
@@ -154,6 +163,7 @@ fn parse_names(request: &ProveRequest) -> Result<Vec<Name>, Status> {
         );
         return Err(Status::invalid_argument(message));
     }
+
     let parse = |name: &WireName| Name::parse(&name.by, &name.text);
     let names: Option<Vec<Name>> = request.names.iter().map(parse).collect();
     let allowed = if request.groups.is_empty() {
@@ -194,8 +204,10 @@ async fn authorized_cover(
     request: &ProveRequest,
     token: &str,
 ) -> Result<Cover, Status> {
-    let (tenant, failed) = (&request.tenant, |error| failed(follower, &error));
+    let tenant = &request.tenant;
+    let failed = |error| failed(follower, &error);
     let covering = |size| follower.refresh(Freshness::Request(TreeSize(size)));
+
     // Any index covers size 0, so this reads and records nothing.
     let current = covering(0).await.map_err(failed)?;
     let mut entry = any_entry(&current, tenant).await.map_err(failed)?;
@@ -206,6 +218,7 @@ async fn authorized_cover(
     if let Some(seq) = entry {
         authorize(follower, seq, tenant, token).await?;
     }
+
     let cover = covering(request.min_size).await.map_err(failed)?;
     // The tenant's first entry may have arrived in between.
     if entry.is_none()
@@ -217,7 +230,8 @@ async fn authorized_cover(
 }
 
 async fn any_entry(cover: &Cover, tenant: &str) -> anyhow::Result<Option<Seq>> {
-    let (cover, tenant) = (cover.clone(), tenant.to_owned());
+    let cover = cover.clone();
+    let tenant = tenant.to_owned();
     blocking(move || {
         let mut entries = By::ALL.iter().map(|by| cover.any_entry(&tenant, *by));
         entries.find_map(Result::transpose).transpose()

@@ -43,7 +43,8 @@ impl Default for Active {
 impl Active {
     /// Indexes a new result. Most results need no key in either index.
     pub(super) fn add(&mut self, write: &ExactWrite, deadline: Micros) {
-        let (caller, fingerprint) = (&write.envelope.caller, write.envelope.subject);
+        let caller = &write.envelope.caller;
+        let fingerprint = write.envelope.subject;
         if self.is_before_horizon(deadline) {
             let key = Key::Deadline {
                 deadline,
@@ -52,6 +53,7 @@ impl Active {
             };
             self.change(&key, Some(Record::Present));
         }
+
         if self.models.is_some() {
             let fields = &write.settings.fields;
             let model = Model {
@@ -95,6 +97,7 @@ impl Active {
         if self.deadlines.len() <= most.max(self.left + self.left / 2) {
             return;
         }
+
         let middle = self.deadlines.keys().nth(most / 2);
         let middle = middle.and_then(|key| Key::from_bytes(key).ok());
         if let Some(Key::Deadline { deadline, .. }) = middle {
@@ -140,6 +143,7 @@ impl CompactState {
         if !self.active.deadlines.is_empty() || self.active.horizon.is_none() {
             return Ok(());
         }
+
         let mut deadlines = Vec::new();
         for (_, _, bytes) in self.results.iter() {
             deadlines.extend(active_deadline(bytes)?);
@@ -150,6 +154,7 @@ impl CompactState {
             Micros(last.0 + 1)
         });
         drop(deadlines);
+
         let mut soon = BTreeMap::new();
         for (tenant, fingerprint, bytes) in self.results.iter() {
             let deadline = active_deadline(bytes)?;
@@ -173,6 +178,7 @@ impl CompactState {
         if self.active.models.is_some() {
             return Ok(());
         }
+
         let mut models = BTreeMap::new();
         for (tenant, fingerprint, bytes) in self.results.iter() {
             let result = unpack(bytes, &self.strings)?;

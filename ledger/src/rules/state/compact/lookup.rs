@@ -19,7 +19,8 @@ impl CompactState {
         of_records: impl Iterator<Item = &'a Envelope<SubjectKey>>,
     ) {
         // Adjacent entries share the same tenant string.
-        let (mut last, mut number) = ("", None);
+        let mut last = "";
+        let mut number = None;
         let mut named = |tenant: &'a str, key: &'a Fingerprint| {
             if !std::ptr::eq(tenant, last) {
                 (last, number) = (tenant, self.strings.number(tenant));
@@ -41,6 +42,7 @@ impl CompactState {
         if is_erased || !may_follow(log, &lookup.envelope) {
             return false;
         }
+
         let tenant = self.strings.number_for(&lookup.envelope.caller.tenant);
         let mut after = Writer::reusing(std::mem::take(&mut self.buffer));
         let taken = self.count_lookup(tenant, lookup, &mut after);
@@ -91,7 +93,8 @@ pub(super) fn is_first<S>(envelope: &Envelope<S>) -> bool {
 #[inline]
 pub(super) fn continued<'b, S>(before: &'b [u8], envelope: &Envelope<S>) -> Option<&'b [u8]> {
     let mut reader = Reader::new("packed result", before);
-    let (n, last) = (reader.varint().ok()?, Seq(reader.varint().ok()?));
+    let n = reader.varint().ok()?;
+    let last = Seq(reader.varint().ok()?);
     let is_next = envelope.n == n.saturating_add(1) && envelope.subject_prev == Some(last);
     is_next.then_some(reader.rest())
 }

@@ -66,6 +66,7 @@ impl CompactState {
             let tenant = self.strings.number_for(&fact.tenant);
             self.holds.add(tenant, fact).map_err(full)?;
         }
+
         for (key, record) in edits {
             match (key, record) {
                 (
@@ -104,7 +105,8 @@ impl CompactState {
 
     /// Stores a result in which only the lifecycle changed.
     fn count(&mut self, counted: &Counted) -> Result<(), ViewError> {
-        let (fingerprint, result) = (counted.fingerprint, &counted.result);
+        let fingerprint = counted.fingerprint;
+        let result = &counted.result;
         let tenant = self.strings.number_for(&counted.tenant);
         let bytes = match self.results.get(tenant, &fingerprint) {
             Some(before) => recount(before, result.lifecycle)?,
@@ -154,6 +156,7 @@ impl CompactState {
         let Some(bytes) = self.lifecycles.get(tenant, &SubjectKey::of(subject).0) else {
             return Ok(None);
         };
+
         let mut reader = Reader::new("lifecycle", bytes);
         Ok(Some(Lifecycle {
             n: reader.varint()?,

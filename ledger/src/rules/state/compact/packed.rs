@@ -61,6 +61,7 @@ pub(super) fn pack(result: &ResultRecord, strings: &mut Interner) -> Vec<u8> {
     if is_absent && result.kind.is_none() && result.version_max == 0 && result.revoked.is_empty() {
         return writer.finish();
     }
+
     write_kind(w, result.kind.as_ref(), strings);
     w.varint(result.version_max);
     match &result.standing {
@@ -77,6 +78,7 @@ pub(super) fn pack(result: &ResultRecord, strings: &mut Interner) -> Vec<u8> {
             w.varint_bytes(successor.to_string().as_bytes());
         }
     }
+
     for held in &result.revoked {
         write_held(w, held, strings);
     }
@@ -126,6 +128,7 @@ pub(super) fn unpack(bytes: &[u8], strings: &Interner) -> Result<ResultRecord, M
     if r.left() == 0 {
         return Ok(result);
     }
+
     result.kind = read_kind(r, strings)?;
     result.version_max = r.varint()?;
     result.standing = match r.u8()? {
@@ -157,9 +160,11 @@ pub(super) fn active_deadline(bytes: &[u8]) -> Result<Option<Micros>, Malformed>
     if step_to_active(r)?.is_none() {
         return Ok(None);
     }
+
     r.varint()?;
     r.varint()?;
-    let (written, ttl_ms) = (Micros(r.varint()?), r.varint()?);
+    let written = Micros(r.varint()?);
+    let ttl_ms = r.varint()?;
     Ok(Some(written.plus_millis(ttl_ms)))
 }
 
@@ -176,8 +181,10 @@ pub(super) fn model_of_hit(
     let Some((EXACT, model)) = step_to_active(r)? else {
         return Ok(None);
     };
+
     let is_named = r.varint()? == hit.version && r.varint()? == hit.write_seq.0;
-    let (written, ttl_ms) = (Micros(r.varint()?), r.varint()?);
+    let written = Micros(r.varint()?);
+    let ttl_ms = r.varint()?;
     let is_held = is_named && r.array()? == hit.output_hash;
     Ok(model.filter(|_| is_held && time < written.plus_millis(ttl_ms)))
 }
@@ -189,7 +196,9 @@ fn step_to_active(r: &mut Reader<'_>) -> Result<Option<(u8, Option<ModelNumbers>
     if r.left() == 0 {
         return Ok(None);
     }
-    let (pattern, mut model) = (r.u8()?, None);
+
+    let pattern = r.u8()?;
+    let mut model = None;
     if pattern > 0
         && let Some(name) = r.varint()?.checked_sub(1)
     {
@@ -223,6 +232,7 @@ fn read_kind(r: &mut Reader<'_>, strings: &Interner) -> Result<Option<ResultKind
     let Some(pattern) = usize::from(r.u8()?).checked_sub(1) else {
         return Ok(None);
     };
+
     let pattern = PATTERNS.get(pattern).copied();
     let pattern = pattern.ok_or_else(|| r.refused("unknown pattern"))?;
     let model = match r.varint()?.checked_sub(1) {
@@ -247,8 +257,10 @@ fn write_held(w: &mut Writer, held: &StoredResult, strings: &mut Interner) {
 }
 
 fn read_held(r: &mut Reader<'_>, strings: &Interner) -> Result<StoredResult, Malformed> {
-    let (version, write_seq) = (r.varint()?, Seq(r.varint()?));
-    let (written, ttl_ms) = (Micros(r.varint()?), r.varint()?);
+    let version = r.varint()?;
+    let write_seq = Seq(r.varint()?);
+    let written = Micros(r.varint()?);
+    let ttl_ms = r.varint()?;
     Ok(StoredResult {
         version,
         write_seq,

@@ -38,6 +38,7 @@ impl CompactState {
         {
             return false;
         }
+
         self.requests
             .remember(&log.params, envelope, body.request, Response::Recorded);
         true
@@ -51,6 +52,7 @@ impl CompactState {
         let Some(register) = self.registers.get(&record.envelope.caller.tenant) else {
             return !record.record().contains(tenant::KEY_FIELD);
         };
+
         let [key, others, person] =
             record.fields([tenant::KEY_FIELD, tenant::PERSONS_FIELD, "person"]);
         let is_covered = |person| key.is_some() && unquoted(person).is_some_and(is_keyed);

@@ -55,7 +55,8 @@ impl Requests {
 
     /// Returns whether the entry's request is certainly new, and its id is not from the future.
     pub(super) fn is_new<S>(&self, params: &Params, envelope: &Envelope<S>) -> bool {
-        let (caller, request_id) = (&envelope.caller, &envelope.request_id);
+        let caller = &envelope.caller;
+        let request_id = &envelope.request_id;
         let sent = Micros::from_millis(request_id.unix_millis());
         if sent > envelope.time.plus_millis(params.max_skew_ms) {
             return false;
@@ -82,6 +83,7 @@ impl Requests {
         };
         let remembered = self.of(envelope.caller.tenant.clone());
         remembered.insert(envelope.request_id, &envelope.caller.actor, record);
+
         let Remembered { floor, known, .. } = remembered;
         let floor = floor.get_or_insert_default();
         floor.count = floor.count.saturating_add(1);
@@ -128,6 +130,7 @@ impl Requests {
         let Some(Remembered { known, .. }) = self.0.get(&tenant) else {
             return Ok(None);
         };
+
         let next = match after {
             Some(Key::Request {
                 request_id, actor, ..

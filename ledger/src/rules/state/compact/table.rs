@@ -80,6 +80,7 @@ impl Table {
         if (self.occupied + 1) * 8 > self.slots.len() * 7 {
             self.grow()?;
         }
+
         let (slot, mark, before) = match self.find(number, fingerprint) {
             Probe::At { slot, mark, place } => (slot, mark, Some(place)),
             Probe::Free { slot, mark } => (slot, mark, None),
@@ -94,6 +95,7 @@ impl Table {
             .raw(&fingerprint.0)
             .varint(number)
             .varint_bytes(bytes);
+
         let place = match before {
             Some(place) => self.replace(place, record.written())?,
             None => self.add(record.written())?,
@@ -127,6 +129,7 @@ impl Table {
         for home in &homes {
             black_box(self.slots.get(home.start).copied());
         }
+
         let likely = |home| match self.search(home, |_| true) {
             Probe::At { place, .. } => Some(place),
             Probe::Free { .. } | Probe::Overflow => None,
@@ -230,6 +233,7 @@ impl Table {
             };
             self.place_again(place, home.ok_or(Full)?);
         }
+
         for ((number, fingerprint), bytes) in overflow {
             self.put(number, &fingerprint, &bytes)?;
         }
@@ -244,7 +248,8 @@ impl Table {
             self.occupied += 1;
         } else if let Some(record) = self.record(place) {
             let name = (record.number, Fingerprint(*record.fingerprint));
-            let (size, bytes) = (record.units(), record.bytes.into());
+            let size = record.units();
+            let bytes = record.bytes.into();
             self.overflow.insert(name, bytes);
             self.free_lists.entry(size).or_default().push(place);
         }
@@ -353,7 +358,8 @@ enum Probe {
 /// Returns the home of a slot's key after the table has doubled.
 fn home_after(at: usize, mark: Mark, slots_before: usize) -> Home {
     let mark = u16::from_le_bytes(mark);
-    let (more, probe) = (mark / PROBES, mark % PROBES);
+    let more = mark / PROBES;
+    let probe = mark % PROBES;
     let start = at.wrapping_sub(usize::from(probe)) & (slots_before - 1);
     Home {
         start: start + usize::from(more & 1) * slots_before,
@@ -393,7 +399,8 @@ mod tests {
     /// Uses mostly colliding keys, with values that grow and shrink.
     #[test]
     fn a_table_behaves_like_a_map_with_colliding_keys() {
-        let (mut table, mut map) = (Table::default(), BTreeMap::new());
+        let mut table = Table::default();
+        let mut map = BTreeMap::new();
         let colliding: Vec<_> = (0_u64..)
             .map(|number| {
                 let mut fingerprint = Fingerprint([0; 32]);
@@ -409,6 +416,7 @@ mod tests {
                 assert_eq!(table.put(*number, fingerprint, &bytes), Ok(()));
                 map.insert((*number, *fingerprint), bytes);
             }
+
             for ((number, fingerprint), bytes) in &mut map {
                 bytes.fill(0xff - fingerprint.0[1]);
                 table
@@ -416,6 +424,7 @@ mod tests {
                     .unwrap_or_default()
                     .copy_from_slice(bytes);
             }
+
             let found = table
                 .iter()
                 .map(|(number, of, bytes)| ((number, of), bytes.to_vec()));

@@ -16,7 +16,8 @@ impl CompactState {
     /// Applies a write if the rules certainly allow it. The caller has checked its position,
     /// fingerprint and request digest.
     pub(crate) fn try_apply_write(&mut self, log: &LogState, write: &ExactWrite) -> bool {
-        let (envelope, fields) = (&write.envelope, &write.settings.fields);
+        let envelope = &write.envelope;
+        let fields = &write.settings.fields;
         let tenant = self.strings.number_for(&envelope.caller.tenant);
         let model = self
             .strings
@@ -34,6 +35,7 @@ impl CompactState {
         if !is_allowed || !self.try_add_output(log, tenant, write) {
             return false;
         }
+
         let mut packed = Writer::reusing(std::mem::take(&mut self.buffer));
         pack_first(&mut packed, write, model, &mut self.strings);
         self.buffer = packed.finish();
@@ -44,6 +46,7 @@ impl CompactState {
         {
             return false;
         }
+
         let deadline = envelope.time.plus_millis(write.unique.ttl_ms);
         self.active.add(write, deadline);
         self.trim_deadlines();

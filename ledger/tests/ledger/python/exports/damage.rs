@@ -21,6 +21,7 @@ pub(crate) fn sample_ledger() -> Sample {
     sample.hit(Seq(3));
     sample.seal();
     sample.revoke(write);
+
     let again = sample.write_version("what?", b"another output", 2);
     for _ in 0..4 {
         sample.hit(Seq(3));
@@ -61,6 +62,7 @@ pub(crate) fn damaged(good: &[Case], sample: &Sample, seed: &str) -> Vec<Case> {
         let name = format!("{}: {change}", picked.name);
         cases.push(Case { name, folder });
     }
+
     for picked in good {
         for (name, change) in CHANGES_OF_EXPORT {
             let mut export = Export::parse(&picked.folder[EXPORT_FILE]).unwrap();
@@ -71,6 +73,7 @@ pub(crate) fn damaged(good: &[Case], sample: &Sample, seed: &str) -> Vec<Case> {
             cases.push(Case { name, folder });
         }
     }
+
     cases.extend(of_two_folders(good));
     cases.extend((0..15).map(|at| swapped_signatures(&good[1], at / 5, at % 5)));
     cases
@@ -87,8 +90,10 @@ fn flipped(good: &[Case], seed: &str, round: usize) -> Case {
     let mut folder = picked.folder.clone();
     let name = *folder.keys().nth(number(folder.len(), "file")).unwrap();
     let bytes = folder.get_mut(name).unwrap();
-    let (at, bit) = (number(bytes.len(), "byte"), number(8, "bit"));
+    let at = number(bytes.len(), "byte");
+    let bit = number(8, "bit");
     bytes[at] ^= 1 << bit;
+
     let repaired = round % 2 == 1;
     if repaired {
         repair(&mut folder, name == CHECKPOINT_FILE);
@@ -110,6 +115,7 @@ pub(crate) fn repair(folder: &mut Folder, note_too: bool) {
     let Ok(mut export) = Export::parse(&folder[EXPORT_FILE]) else {
         return;
     };
+
     for name in DIGESTED_FILES {
         export
             .files
@@ -128,7 +134,8 @@ fn with_changed_lines(
     let mut changed = lines(folder);
     let from = Export::parse(&folder[EXPORT_FILE]).unwrap().from.0;
     let number = |of: &str| random(changed.len(), &format!("{seed} {of} {round}"));
-    let (at, other) = (number("line"), number("other line"));
+    let at = number("line");
+    let other = number("other line");
     let seq = usize::try_from(from).unwrap() + at;
     let what = match round % 7 {
         0 => {
@@ -193,7 +200,8 @@ const CHANGES_OF_EXPORT: [(&str, Change); 13] = [
 
 /// Each file of the first replaced by that of another export of the same ledger.
 fn of_two_folders(good: &[Case]) -> Vec<Case> {
-    let (one, other) = (&good[0], &good[1]);
+    let one = &good[0];
+    let other = &good[1];
     let replaced = |name: &&'static str| {
         let mut folder = one.folder.clone();
         folder.insert(*name, other.folder[*name].clone());

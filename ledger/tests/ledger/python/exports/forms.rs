@@ -47,6 +47,7 @@ fn named_of_another_kind(lines: &[Value]) -> Vec<(String, Value)> {
             let Some(named) = line["body"][key].as_str() else {
                 continue;
             };
+
             let mut entry = line.clone();
             entry["seq"] = json!(SEQ);
             entry["body"][key] = match named.strip_prefix("model:") {
@@ -73,7 +74,8 @@ fn lines_of_the_first_scenario() -> Vec<Value> {
 
 /// Changes a value in the entry, its body or a nested object, and describes the change.
 fn mutate(entry: &mut Value, number: &dyn Fn(usize, &str) -> usize) -> String {
-    let (mut at, mut path) = (entry, String::new());
+    let mut at = entry;
+    let mut path = String::new();
     loop {
         let (keys, is_list) = match &*at {
             Value::Object(object) => (object.keys().cloned().collect::<Vec<_>>(), false),
@@ -86,6 +88,7 @@ fn mutate(entry: &mut Value, number: &dyn Fn(usize, &str) -> usize) -> String {
         if let (0 | 1, Value::Object(object)) = (how, &mut *at) {
             return shrink_or_grow(object, key, how) + &path;
         }
+
         at = if is_list {
             &mut at[key.parse::<usize>().unwrap()]
         } else {
@@ -95,6 +98,7 @@ fn mutate(entry: &mut Value, number: &dyn Fn(usize, &str) -> usize) -> String {
             break;
         }
     }
+
     let value = other(at, number);
     let change = format!("{at} became {value}: {path}");
     *at = value;

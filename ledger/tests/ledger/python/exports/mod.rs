@@ -52,6 +52,7 @@ fn an_independent_verifier_agrees_on_valid_and_invalid_exports() {
         assert_eq!(report.outcome, Outcome::Proved, "{}", case.name);
         assert_eq!(theirs, facts(case, &report), "{}", case.name);
     }
+
     let mut codes: BTreeMap<String, u32> = BTreeMap::new();
     let mut disagreements = Vec::new();
     let pinned = judged(&python, &good, &pinned(&sample));
@@ -63,6 +64,7 @@ fn an_independent_verifier_agrees_on_valid_and_invalid_exports() {
             }
         }
     }
+
     println!("{codes:#?}");
     let count = disagreements.len();
     assert_eq!(count, 0, "of {}: {disagreements:#?}", cases.len());
@@ -71,7 +73,8 @@ fn an_independent_verifier_agrees_on_valid_and_invalid_exports() {
 /// The same policy with a correct pin at one size and a wrong pin at another.
 fn pinned(sample: &Sample) -> Policy {
     let root = |size| root_at(&sample.nodes, TreeSize(size)).unwrap();
-    let (right, wrong) = (root(10), root(5));
+    let right = root(10);
+    let wrong = root(5);
     let pins = format!("pin {ORIGIN} 10 {right}\npin {ORIGIN} 4 {wrong}\n");
     Policy::parse(&(sample.policy().to_text() + &pins)).unwrap()
 }
@@ -93,12 +96,14 @@ fn judged<'a>(
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
     assert_eq!(theirs.len(), cases.len());
+
     let all_hold = theirs.iter().all(|theirs| theirs.get("refused").is_none());
     assert_eq!(output.status.code(), Some(i32::from(!all_hold)));
     for (at, theirs) in theirs.iter_mut().enumerate() {
         let folder = theirs.as_object_mut().unwrap().remove("folder");
         assert_eq!(folder, Some(json!(at.to_string())));
     }
+
     let judged = cases.iter().zip(theirs).zip(reports);
     judged
         .map(|((case, theirs), report)| (case, theirs, report))

@@ -56,6 +56,7 @@ fn every_forged_field_of_a_first_write_is_detected() {
         body(&mut entry).request = REQUEST;
         refused(&world, &entry, Rule::RequestDigest);
     }
+
     refused(&world, &first_write(&world, &exact("held")), Rule::Version);
     let superseded = exact_of("never asked", &model("old"));
     refused(&world, &first_write(&world, &superseded), Rule::Refusal);
@@ -72,6 +73,7 @@ fn an_audit_remembers_the_same_requests_as_the_rules_while_the_window_shrinks() 
         if step == 6 {
             shrink_window(&mut world, 2);
         }
+
         let mut request = world.request(set(exact(&id.to_string()), "A", TTL_MS));
         request.request_id = request_id(now, id);
         world.send(request);
@@ -95,6 +97,7 @@ fn results_written_after_an_expiry_or_model_change_also_expire_and_are_supersede
         world.wait(2 * TTL_MS);
         world.tick();
     }
+
     let has_ended = |entry: &&Entry| matches!(entry.body, Body::Expire(_) | Body::Supersede(_));
     assert_eq!(world.entries.iter().filter(has_ended).count(), 4);
     world.check();

@@ -62,7 +62,9 @@ fn assert_erasable(world: &World, text: &str) {
 #[test]
 fn a_hold_protects_earlier_and_later_values_whichever_subject_an_erasure_names() {
     let mut world = World::new().upgraded();
-    let (held, model) = (decision("a/1"), Subject::Model(model("1")));
+    let held = decision("a/1");
+    let model = Subject::Model(model("1"));
+
     // A quotation mark in a role keeps a record off the audit's fast path.
     world.ask(add(held.clone(), &["early", "shared"]));
     world.ask(add(held.clone(), &["\"slow"]));
@@ -71,6 +73,7 @@ fn a_hold_protects_earlier_and_later_values_whichever_subject_an_erasure_names()
     world.ask(add(decision("other"), &["free", "shared"]));
     world.ask(set_for("other", "free output"));
     world.ask(hold(held.clone(), "set"));
+
     // Ledgers that such an erasure is already in stay valid.
     assert_erasable(&world, "early");
 
@@ -82,6 +85,7 @@ fn a_hold_protects_earlier_and_later_values_whichever_subject_an_erasure_names()
     for text in own.into_iter().chain(["shared", "card"]) {
         assert_protected(&mut world, text);
     }
+
     assert_erasable(&world, "free");
     assert_erasable(&world, "free output");
     accepted(&world, &erasure(&world, "globex", held.clone(), "early"));
@@ -91,11 +95,13 @@ fn a_hold_protects_earlier_and_later_values_whichever_subject_an_erasure_names()
     for text in own {
         assert_erasable(&world, text);
     }
+
     assert_protected(&mut world, "shared");
     world.ask(erase(held.clone(), "early"));
     world.ask(hold(held, "set"));
     assert_protected(&mut world, "interim");
     assert_protected(&mut world, "late");
+
     // It is gone already.
     assert_erasable(&world, "early");
     world.check();

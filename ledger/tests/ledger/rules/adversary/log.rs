@@ -48,6 +48,7 @@ fn the_first_entry_and_no_other_is_a_usable_genesis() {
     );
     broken(&with(|g| g.keys.raw[0] = vec![0; 32]), Rule::Genesis);
     broken(&with(|g| g.origin = "a+b".to_owned()), Rule::Genesis);
+
     let follows = |origin: &str, size| Former {
         origin: origin.to_owned(),
         size: TreeSize(size),
@@ -58,6 +59,7 @@ fn the_first_entry_and_no_other_is_a_usable_genesis() {
         let told = |e: &mut Entry| with_genesis(e, |g| g.former = Some(former.clone()));
         broken(&told, Rule::Genesis);
     }
+
     broken(
         &|e| {
             e.body = Body::Seal(Seal {
@@ -67,6 +69,7 @@ fn the_first_entry_and_no_other_is_a_usable_genesis() {
         },
         Rule::Genesis,
     );
+
     let mut newer = first.clone();
     with(|g| g.rules = UNKNOWN)(&mut newer);
     let error = evolve(&empty, &newer).unwrap_err();
@@ -88,7 +91,8 @@ fn seals_keys_members_and_numbers_change_only_by_the_rules() {
     let seal =
         |world: &World, keyset, prev_seal| ledger(world, Body::Seal(Seal { keyset, prev_seal }));
     let keyset = |fill| keys(fill).key_set("log.example/acme").unwrap().id();
-    let (old, new) = (keyset(7), keyset(8));
+    let old = keyset(7);
+    let new = keyset(8);
     accepted(&world, &seal(&world, old, None));
     refused(&world, &seal(&world, new, None), Rule::Keyset);
     refused(&world, &seal(&world, old, Some(Seq(0))), Rule::PrevSeal);
@@ -109,6 +113,7 @@ fn seals_keys_members_and_numbers_change_only_by_the_rules() {
         Rule::Change,
     );
     refused(&world, &seal(&world, new, None), Rule::Keyset);
+
     let sealed = world.command(&[], true).seal.unwrap();
     assert_eq!(
         sealed.keyset, old,
@@ -148,12 +153,14 @@ fn seals_keys_members_and_numbers_change_only_by_the_rules() {
     ] {
         refused(&world, &ledger(&world, body), Rule::Change);
     }
+
     for node in [2, 3] {
         world.command(
             &[admin(Change::Member(MemberChange::Leave(NodeId(node))))],
             false,
         );
     }
+
     let last = Body::Member(MemberChange::Leave(NodeId(1)));
     refused(&world, &ledger(&world, last), Rule::Change);
     let back = join(3, 33);

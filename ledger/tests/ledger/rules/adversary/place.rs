@@ -17,12 +17,10 @@ use crate::rules::support::{
 #[test]
 fn position_chain_time_and_lifecycle_are_enforced() {
     let scene = Scene::new();
-    let (world, base) = (
-        &scene.world,
-        scene.forge(
-            &scene.active,
-            Body::ReadHit(scene.hit(&scene.active, 2, "A")),
-        ),
+    let world = &scene.world;
+    let base = scene.forge(
+        &scene.active,
+        Body::ReadHit(scene.hit(&scene.active, 2, "A")),
     );
     accepted(world, &base);
     let with = |change: fn(&mut Entry)| {
@@ -60,6 +58,7 @@ fn the_log_and_clients_keep_to_their_own_operations_and_subjects() {
     });
     let seal = forge(world, "", Subject::Ledger, seal);
     accepted(world, &seal);
+
     let by_client = Entry {
         actor: ACTOR.to_owned(),
         ..seal.clone()
@@ -96,6 +95,7 @@ fn the_log_and_clients_keep_to_their_own_operations_and_subjects() {
     refused(world, &nobodys, Rule::Subject);
     let change = Body::Member(MemberChange::Leave(NodeId(1)));
     let of_tenant = forge(world, TENANT, Subject::Ledger, change);
+
     // The lifecycle of the ledger itself is found whatever tenant is named.
     refused(world, &of_tenant, Rule::Subject);
     let elsewhere = forge(
@@ -120,6 +120,7 @@ fn requests_take_effect_once_under_their_own_digest() {
         entry
     };
     refused(world, &with(&|e| e.request_id = used), Rule::RequestId);
+
     let ahead = world.now.as_millis() + Params::DEFAULT.max_skew_ms + 1;
     refused(
         world,
@@ -131,6 +132,7 @@ fn requests_take_effect_once_under_their_own_digest() {
         &with(&|e| e.actor = "service-b".to_owned()),
         Rule::RequestDigest,
     );
+
     let changes: [fn(&mut Write); 4] = [
         |w| w.ttl_ms += 1,
         |w| w.media_type.push('x'),
@@ -144,6 +146,7 @@ fn requests_take_effect_once_under_their_own_digest() {
         });
         refused(world, &entry, Rule::RequestDigest);
     }
+
     // With a window of one, all earlier ids are at or below the floor.
     let params = Params {
         dedup_window: 1,
@@ -155,6 +158,7 @@ fn requests_take_effect_once_under_their_own_digest() {
     for _ in 0..5 {
         scene.world.ask(set(scene.active.clone(), "A", TTL_MS));
     }
+
     let mut stale = scene.forge(&scene.active, write_body(&scene.active, 2, "A"));
     stale.request_id = used;
     refused(&scene.world, &stale, Rule::RequestId);
@@ -168,6 +172,7 @@ fn attestations_carry_a_signature_over_what_they_say() {
     let Operation::Attest(attest) = attest_by_anyone(about.clone()) else {
         panic!("an attestation")
     };
+
     let body = Attestation {
         result: attest.result,
         size: attest.size,
@@ -179,6 +184,7 @@ fn attestations_carry_a_signature_over_what_they_say() {
     let forged =
         |body: Attestation| forge(world, TENANT, about.clone(), Body::Verify(Box::new(body)));
     accepted(world, &forged(body.clone()));
+
     let with = |change: fn(&mut Attestation)| {
         let mut body = body.clone();
         change(&mut body);
@@ -193,6 +199,7 @@ fn attestations_carry_a_signature_over_what_they_say() {
     refused(world, &with(|a| a.signature[0] ^= 1), Rule::Signature);
     refused(world, &with(|a| a.auditor = [0; 32]), Rule::Signature);
     refused(world, &with(|a| a.size = TreeSize(10_000)), Rule::Refusal);
+
     let elsewhere = forge(
         world,
         TENANT,

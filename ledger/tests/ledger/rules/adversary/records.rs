@@ -43,12 +43,14 @@ fn every_forged_field_of_a_record_is_detected() {
             sign_request(&mut entry);
             refused(&world, &entry, rule);
         }
+
         let mut repeated = entry.clone();
         repeated.request_id = first.request_id;
         refused(&world, &repeated, Rule::RequestId);
         body(&mut entry).request = REQUEST;
         refused(&world, &entry, Rule::RequestDigest);
     }
+
     refused(&world, &record(&world, subject(&exact("p"))), Rule::Subject);
     let older = World::new();
     refused(&older, &record(&older, decision("new")), Rule::Operation);

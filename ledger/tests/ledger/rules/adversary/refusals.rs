@@ -16,7 +16,9 @@ type Lie<'a> = (&'a FingerprintFields, Op, SubjectState, Refusal);
 #[test]
 fn what_the_state_allows_cannot_be_refused() {
     let scene = Scene::new();
-    let (active, overdue, gone) = (&scene.active, &scene.overdue, &scene.gone);
+    let active = &scene.active;
+    let overdue = &scene.overdue;
+    let gone = &scene.gone;
     let forgeries: [Lie<'_>; 17] = [
         // The state is wrong.
         (active, CacheWrite, Superseded, superseded_by(active)),
@@ -53,7 +55,9 @@ fn what_the_state_allows_cannot_be_refused() {
 #[test]
 fn what_the_state_forbids_can_be_refused_for_its_own_reason() {
     let scene = Scene::new();
-    let (active, gone, never) = (&scene.active, &scene.gone, exact("never"));
+    let active = &scene.active;
+    let gone = &scene.gone;
+    let never = exact("never");
     let right: [Lie<'_>; 9] = [
         (active, CacheWrite, Active, output_revoked("R")),
         (active, CacheWrite, Active, other_model("one", "other")),
@@ -98,6 +102,7 @@ fn a_set_for_a_superseded_model_is_refused_for_that_model_only() {
     for gone in [&old, &other] {
         scene.world.ask(model_supersede(gone.clone(), new.clone()));
     }
+
     let successor = || Subject::Model(new.clone());
     let of = |model: &Model| Refusal::ModelSuperseded {
         model: Subject::Model(model.clone()),
@@ -106,17 +111,21 @@ fn a_set_for_a_superseded_model_is_refused_for_that_model_only() {
     let forged = |fields: &FingerprintFields, state, refusal| {
         scene.forge(fields, refused_body(CacheWrite, state, refusal))
     };
-    let (world, active, never) = (&scene.world, &scene.active, exact("never"));
+    let world = &scene.world;
+    let active = &scene.active;
+    let never = exact("never");
     accepted(world, &forged(active, Superseded, of(&old)));
     refused(
         world,
         &forged(active, Superseded, of(&other)),
         Rule::Refusal,
     );
+
     let by_state = Refusal::Superseded {
         successor: successor(),
     };
     refused(world, &forged(active, Superseded, by_state), Rule::Refusal);
+
     // The model of a fingerprint that was never set is unknown.
     accepted(world, &forged(&never, Absent, of(&other)));
     refused(world, &forged(&never, Absent, of(&new)), Rule::Refusal);

@@ -75,10 +75,8 @@ fn assert_request_forbidden(world: &mut World, request: rules::Request, field: &
     let is_expected = matches!(&outcome, Outcome::Malformed(error) if error.field == field);
     assert!(is_expected, "{outcome:?}");
 
-    let (mut state, mut log) = (
-        world.state.clone(),
-        rules::log(&world.state).unwrap().unwrap(),
-    );
+    let mut state = world.state.clone();
+    let mut log = rules::log(&world.state).unwrap().unwrap();
     log.rules = RULES_V3;
     let older = (rules::Key::Log, Some(rules::Record::Log(Box::new(log))));
     state.apply(&[older].into_iter().collect());
@@ -87,6 +85,7 @@ fn assert_request_forbidden(world: &mut World, request: rules::Request, field: &
     let ruling = rules::decide(&state, &stamp, &[Item::Client(request)], false).unwrap();
     let (entry, line) = &ruling.entries[0];
     refused(world, entry, Rule::State);
+
     // This also compares the messages of the rules and the audit.
     replay(&[&world.lines[..], std::slice::from_ref(line)].concat()).unwrap_err();
 }
@@ -97,12 +96,11 @@ fn a_record_may_name_only_a_registered_key_that_is_not_retired() {
     // It registers nothing, because nobody checked who may write it.
     assert_allowed(&mut world, change(FIRST));
     let mut world = world.upgraded_to(RULES_V4);
-    let (named, field) = (
-        || record(r#"{"candor_key":"0000000a"}"#),
-        "record.candor_key",
-    );
+    let named = || record(r#"{"candor_key":"0000000a"}"#);
+    let field = "record.candor_key";
     assert_forbidden(&mut world, named(), field);
     assert_allowed(&mut world, change(FIRST));
+
     let earlier = world.request(named());
     assert!(matches!(world.send(earlier.clone()), Outcome::Answered(_)));
     assert_forbidden(&mut world, record(r#"{"candor_key":10}"#), field);
@@ -156,6 +154,7 @@ fn a_strict_tenant_with_a_key_takes_only_persons_under_a_usable_key() {
             assert_allowed(&mut world, operation);
         }
     }
+
     assert_allowed(&mut world, change(r#"{"strict":true}"#));
     for (operation, field) in released("3") {
         assert_forbidden(&mut world, operation, field);
@@ -171,12 +170,14 @@ fn a_strict_tenant_with_a_key_takes_only_persons_under_a_usable_key() {
     ] {
         assert_forbidden(&mut world, with_key(rest), field);
     }
+
     assert_allowed(&mut world, write("c", "KEYED", "0000000a"));
     assert_allowed(&mut world, record("{}"));
     assert_allowed(
         &mut world,
         with_key(r#""person":"KEYED","candor_persons":["OTHER"]"#),
     );
+
     let names = rules::names(world.entries.last().unwrap());
     for name in [
         (Index::Person, filled("KEYED")),
@@ -216,6 +217,7 @@ fn the_register_takes_only_valid_changes_and_its_subject_nothing_else() {
     ] {
         assert_forbidden(&mut world, operation, field);
     }
+
     assert_allowed(&mut world, change(r#"{"retire":"0000000a"}"#));
     assert_forbidden(&mut world, change(FIRST), "record.key");
     world.check();
@@ -239,13 +241,12 @@ fn refusals(world: &mut World, operations: impl IntoIterator<Item = Operation>) 
 #[test]
 fn a_request_sees_the_changes_earlier_in_its_own_command() {
     let mut world = World::new().upgraded_to(RULES_V4);
-    let (named, retire) = (
-        || record(r#"{"candor_key":"0000000a"}"#),
-        r#"{"retire":"0000000a"}"#,
-    );
+    let named = || record(r#"{"candor_key":"0000000a"}"#);
+    let retire = r#"{"retire":"0000000a"}"#;
     let operations = [named(), change(FIRST), named(), change(retire), named()];
     assert_eq!(refusals(&mut world, operations), [0, 4]);
     world.check();
+
     // A node rebuilds its state from many entries at once.
     let lines = world.lines.iter().map(Vec::as_slice);
     let mut rebuilt = rules::MemoryState::new();

@@ -33,6 +33,7 @@ fn point_in_time_lookups_reject_the_future_and_result_only_records() {
             refused(world, &lookup(&scene.record, as_of, time), Rule::State);
         }
     }
+
     for as_of in [TreeSize(0), TreeSize(size.0 + 1)] {
         refused(world, &lookup(&scene.active, as_of, None), Rule::AsOf);
     }
@@ -61,6 +62,7 @@ fn nothing_is_disclosed_once_erased_or_its_model_is_superseded() {
         forge(world, TENANT, subject(fields), Body::ReadHit(body))
     };
     let mut erased = world(Params::DEFAULT);
+
     // Only the first is superseded at once; the others are still ACTIVE by their entries.
     let mut superseded = world(Params {
         entries_per_operation_max: 2,
@@ -70,6 +72,7 @@ fn nothing_is_disclosed_once_erased_or_its_model_is_superseded() {
         accepted(&erased, &hit(&erased, fields));
         accepted(&superseded, &hit(&superseded, fields));
     }
+
     erased.ask(erase(subject(&exact("other")), "A"));
     superseded.ask(model_supersede(
         model("checkpoint-1"),
@@ -93,6 +96,7 @@ fn only_what_is_active_at_its_place_is_disclosed() {
         let body = scene.hit(fields, 1, text);
         refused(world, &hit(&scene, fields, body), Rule::State);
     }
+
     let body = scene.hit(&scene.record, 1, "fraud");
     refused(world, &hit(&scene, &scene.record, body), Rule::State);
     let body = scene.hit(&active, 2, "A");
@@ -107,6 +111,7 @@ fn only_what_is_active_at_its_place_is_disclosed() {
         ..scene.hit(&active, 2, "A")
     };
     refused(world, &hit(&scene, &active, body), Rule::WriteSeq);
+
     let body = ReadHit {
         semantic: Some(SemanticMatch {
             original_prompt_hash: TaggedDigest::sha3([1; 32]),
@@ -136,6 +141,7 @@ fn only_what_is_active_at_its_place_is_disclosed() {
             accepted(world, &scene.forge(fields, miss(right)));
         }
     }
+
     let record = scene.forge(&scene.record, miss(MissReason::Absent));
     refused(world, &record, Rule::State);
 
@@ -148,7 +154,8 @@ fn only_what_is_active_at_its_place_is_disclosed() {
 #[test]
 fn results_are_written_only_where_and_as_the_rules_allow() {
     let scene = Scene::new();
-    let (world, active) = (&scene.world, &scene.active);
+    let world = &scene.world;
+    let active = &scene.active;
     let with = |fields: &FingerprintFields, change: fn(&mut Write)| {
         let mut body = write(fields, 2, "A");
         change(&mut body);
@@ -185,6 +192,7 @@ fn results_are_written_only_where_and_as_the_rules_allow() {
         Rule::Refusal,
     );
     refused(world, &with(&scene.gone, |_| ()), Rule::Refusal);
+
     let other_subject = scene.forge(&scene.overdue, write_body(active, 2, "A"));
     refused(world, &other_subject, Rule::Fingerprint);
     // An overdue result gets the next version, even for the same value.
@@ -194,6 +202,7 @@ fn results_are_written_only_where_and_as_the_rules_allow() {
         Rule::Version,
     );
     accepted(world, &with(&scene.overdue, |_| ()));
+
     // A record never renews.
     refused(
         world,
@@ -206,7 +215,8 @@ fn results_are_written_only_where_and_as_the_rules_allow() {
 #[test]
 fn a_conflict_requires_a_value_that_differs_from_the_stored_one() {
     let scene = Scene::new();
-    let (world, active) = (&scene.world, &scene.active);
+    let world = &scene.world;
+    let active = &scene.active;
     let conflict = WriteConflict {
         held: output("A"),
         offered: output("B"),
@@ -264,7 +274,8 @@ fn nothing_is_written_for_a_superseded_model() {
     let mut scene = Scene::new();
     let gone = model_supersede(model("checkpoint-1"), model("checkpoint-2"));
     scene.world.ask(gone);
-    let (world, fresh) = (&scene.world, exact("fresh"));
+    let world = &scene.world;
+    let fresh = exact("fresh");
     refused(
         world,
         &scene.forge(&fresh, write_body(&fresh, 1, "A")),
@@ -275,7 +286,8 @@ fn nothing_is_written_for_a_superseded_model() {
 #[test]
 fn results_are_superseded_only_by_the_rules() {
     let scene = Scene::new();
-    let (world, active) = (&scene.world, &scene.active);
+    let world = &scene.world;
+    let active = &scene.active;
     let own = active.fingerprint();
     let to = scene.overdue.fingerprint();
     accepted(world, &scene.forge(active, supersede_body(2, to)));
@@ -290,6 +302,7 @@ fn results_are_superseded_only_by_the_rules() {
     ] {
         refused(world, &scene.forge(active, body), rule);
     }
+
     refused(
         world,
         &scene.forge(&scene.gone, supersede_body(1, to)),
@@ -300,6 +313,7 @@ fn results_are_superseded_only_by_the_rules() {
         &scene.forge(&exact("never"), supersede_body(1, to)),
         Rule::Refusal,
     );
+
     let uncaused = Supersede {
         version: 2,
         by: SupersedeBy::Model {
@@ -317,7 +331,8 @@ fn results_are_superseded_only_by_the_rules() {
 #[test]
 fn outputs_are_revoked_and_results_expire_only_by_the_rules() {
     let scene = Scene::new();
-    let (world, active) = (&scene.world, &scene.active);
+    let world = &scene.world;
+    let active = &scene.active;
     accepted(
         world,
         &scene.forge(active, Body::Revoke(revoke_body(2, "A"))),
@@ -375,6 +390,7 @@ fn results_follow_their_model_in_order_and_before_anything_expires() {
     for fields in &results {
         world.ask(set(fields.clone(), "x", TTL_MS));
     }
+
     world.ask(model_supersede(
         model("checkpoint-1"),
         model("checkpoint-2"),
@@ -418,6 +434,7 @@ fn results_follow_their_model_in_order_and_before_anything_expires() {
         &follow(&results[1], cause, 2, "checkpoint-2"),
         Rule::Version,
     );
+
     let record = rules::lookup(&world.state, TENANT, results[1].fingerprint()).unwrap();
     let write_seq = record.unwrap().held().unwrap().write_seq;
     let expire = Body::Expire(Expire { write_seq });
@@ -444,6 +461,7 @@ fn a_model_is_superseded_once_and_without_a_cycle() {
         &forge(&world, TENANT, from, again.clone()),
         Rule::Refusal,
     );
+
     let other = Subject::Model(model("checkpoint-2"));
     refused(
         &world,

@@ -24,7 +24,9 @@ fn a_replay_names_the_falsified_entry_of_a_rewritten_ledger() {
         .ask(set(exact_of("new", &model("checkpoint-9")), "N", 1));
     scene.world.ask(get(scene.gone.fingerprint()));
     scene.world.command(&[], true);
-    let (world, mut forgeries) = (&scene.world, 0);
+
+    let world = &scene.world;
+    let mut forgeries = 0;
     for (at, line) in world.lines.iter().enumerate() {
         let honest: Value = serde_json::from_slice(line).unwrap();
         for forgery in falsifications_of(&honest) {
@@ -62,11 +64,13 @@ fn falsifications_of(entry: &Value) -> Vec<Value> {
         let earlier = Micros::parse(entry["time"].as_str().unwrap()).unwrap().0 - TTL_MS * 10_000;
         forgery(&|e| e["time"] = json!(Micros(earlier).to_string()));
     }
+
     for key in ["version", "write_seq", "prev_seal"] {
         if entry["body"][key].is_number() {
             forgery(&|e| e["body"][key] = json!(e["body"][key].as_u64().unwrap() + 1));
         }
     }
+
     for key in ["output_hash", "held", "keyset"] {
         if entry["body"][key].is_string() {
             forgery(&|e| e["body"][key] = other_hash.clone());

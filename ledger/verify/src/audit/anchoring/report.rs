@@ -126,7 +126,8 @@ impl Observations {
             self.genesis_pinned = true;
             return;
         }
-        let (name, time) = (source.to_owned(), None);
+        let name = source.to_owned();
+        let time = None;
         self.known.push(Attested { name, size, time });
     }
 
@@ -161,7 +162,8 @@ impl Observations {
     /// Makes the report for a verdict about the first `needed` entries.
     pub fn report(&self, policy: &Policy, needed: TreeSize) -> OutsideReport {
         let counted = self.counted(policy);
-        let (witnessed, best) = (counted.covered(policy), counted.best_of_each());
+        let witnessed = counted.covered(policy);
+        let best = counted.best_of_each();
         let stamped = self.timestamps.iter().map(|stamp| Attested {
             name: format!("time-stamp authority {}", stamp.name),
             ..stamp.clone()
@@ -213,7 +215,8 @@ impl Observations {
             signers.insert(one.name.clone());
             policy.is_witnessed_by(&signers)
         })?;
-        let (name, time) = (Vec::from_iter(signers).join(", "), last.time);
+        let name = Vec::from_iter(signers).join(", ");
+        let time = last.time;
         Some(Attested { name, size, time })
     }
 
@@ -258,21 +261,26 @@ impl OutsideReport {
         if self.refuted {
             return vec!["nobody outside the operator vouches for this: see the findings".into()];
         }
+
         let mut lines = vec![self.headline()];
         if let Some(bound) = &self.no_later_than
             && let Some(time) = bound.time
         {
-            let (entries, source) = (self.entries(bound.size), escaped(&bound.name));
+            let entries = self.entries(bound.size);
+            let source = escaped(&bound.name);
             lines.push(format!(
                 "{entries} were recorded no later than {time}, according to {source}"
             ));
         }
+
         if let Some(known) = self.known.iter().max_by_key(|known| known.size) {
-            let (entries, source) = (self.entries(known.size), escaped(&known.name));
+            let entries = self.entries(known.size);
+            let source = escaped(&known.name);
             lines.push(format!("{entries} are consistent with {source}"));
         }
         if let Some(checker) = self.checked() {
-            let (entries, name) = (self.entries(checker.size), escaped(&checker.name));
+            let entries = self.entries(checker.size);
+            let name = escaped(&checker.name);
             lines.push(format!("{entries} were replayed by the checker {name}"));
         }
         lines
@@ -294,6 +302,7 @@ impl OutsideReport {
         let Some(size) = self.witnessed else {
             return self.unwitnessed().to_owned();
         };
+
         let covers = |one: &&Attested| one.size >= size.min(self.needed);
         let names = self.witnesses.iter().filter(covers);
         let names: Vec<_> = names.map(|one| escaped(&one.name).to_string()).collect();

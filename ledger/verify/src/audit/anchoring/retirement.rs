@@ -33,9 +33,11 @@ impl Observations {
         if policy.retired_algorithms().next().is_none() {
             return Cow::Borrowed(self);
         }
+
         let limits = policy.retired_algorithms();
         let limits = limits.map(|(_, from)| (from, self.existed_before(policy, from)));
-        let (limits, mut counted) = (limits.collect::<Vec<_>>(), self.clone());
+        let limits = limits.collect::<Vec<_>>();
+        let mut counted = self.clone();
         for one in &mut counted.cosignatures {
             let retired = policy.retirement_of(&one.name);
             if let Some((_, size)) = limits.iter().find(|(from, _)| Some(*from) == retired) {

@@ -91,6 +91,7 @@ impl Silences {
                 self.listed.remove(shortest);
             }
         }
+
         // A leader starts to seal when the limit is reached, by its own clock.
         let due = to.plus_millis(self.params.max_silence_ms);
         self.last = Some((seq, to, due.plus_millis(self.params.max_skew_ms)));

@@ -68,12 +68,14 @@ pub(super) fn check_form(evidence: &Evidence) -> Result<(), EvidenceError> {
     for (name, len, len_max) in lists {
         check_len(name, len, len_max)?;
     }
+
     if notes.is_empty() {
         return Err(field("notes", "expected at least one checkpoint"));
     }
     if claims.is_empty() {
         return Err(field("claims", "expected at least one claim"));
     }
+
     check_unique("notes", notes)?;
     check_unique("claims", claims)?;
     let hashes: Vec<[u8; 32]> = values.iter().map(|value| value.output_hash).collect();
@@ -91,6 +93,7 @@ fn check_entries(entries: &[EvidenceEntry], notes: usize) -> Result<(), Evidence
             return Err(field(&format!("entries[{}]", at + 1), &problem));
         }
     }
+
     for (at, entry) in entries.iter().enumerate() {
         let problem = if usize::try_from(entry.note).map_or(true, |note| note >= notes) {
             format!(
@@ -126,6 +129,7 @@ fn check_size(bytes: &[u8]) -> Result<(), EvidenceError> {
         let found = format!("{} bytes, the limit is {EVIDENCE_LEN_MAX}", bytes.len());
         return Err(EvidenceError::TooLarge(found));
     }
+
     let separators = bytes
         .iter()
         .filter(|byte| matches!(byte, b',' | b'[' | b'{'))

@@ -46,6 +46,7 @@ fn built_evidence_is_sorted_deduplicated_and_round_trips() {
     assert_eq!(evidence.values.len(), 1);
     let indices: Vec<u64> = evidence.entries.iter().map(|e| e.index.0).collect();
     assert_eq!(indices, [3, 9]);
+
     let text = evidence.render();
     assert_eq!(Evidence::parse(text.as_bytes()).unwrap(), evidence);
     assert!(canonical::parse_canonical(text.trim_end().as_bytes()).is_ok());
@@ -194,6 +195,7 @@ fn limits_are_enforced_before_memory_is_allocated() {
         .map(|seq| Claim::Entry { seq: Seq(seq) })
         .collect();
     assert!(Evidence::parse(many.render().as_bytes()).is_err());
+
     let mut noted = sample();
     noted.notes = (0..=NOTES_MAX).map(|note| note.to_string()).collect();
     assert!(Evidence::parse(noted.render().as_bytes()).is_err());

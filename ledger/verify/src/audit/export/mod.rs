@@ -120,6 +120,7 @@ impl Export {
         if bytes.len() > EXPORT_LEN_MAX {
             return Err(ExportError::TooLong(bytes.len()));
         }
+
         let text = bytes.strip_suffix(b"\n").ok_or(ExportError::Spelling)?;
         let Value::Object(file) = canonical::parse_canonical(text)? else {
             return Err(ExportError::Format(String::new()));
@@ -131,6 +132,7 @@ impl Export {
         if format != FORMAT {
             return Err(ExportError::Format(format.to_owned()));
         }
+
         let export = Self {
             origin: text_of(&file, "origin")?,
             tenant: text_of(&file, "tenant")?,
@@ -145,6 +147,7 @@ impl Export {
             let want = "a position at or after `from`";
             return Err(ExportError::Field { key: "to", want });
         }
+
         if !export.size.covers(export.to) {
             let want = "a size greater than `to`";
             return Err(ExportError::Field { key: "size", want });

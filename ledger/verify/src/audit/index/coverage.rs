@@ -89,7 +89,8 @@ impl Coverage {
         };
         match person {
             Some(person) => {
-                let (computed, mut others) = (shown.names_of(person), trusted.to_vec());
+                let computed = shown.names_of(person);
+                let mut others = trusted.to_vec();
                 others.retain(|name| !computed.contains(name));
                 coverage.compare(shown, person, keyed_count(&others));
             }
@@ -130,17 +131,20 @@ impl Coverage {
             let problem = "this is evidence about a different person than requested";
             return self.refuse("other-name", problem);
         }
+
         for Spelling { text, .. } in missing {
             let problem = format!("the file does not cover the spelling {}", quoted(text));
             let is_required = shown.has_rules_4 || text == person.typed();
             self.note(is_required, "spelling-not-covered", problem);
         }
+
         self.spellings = covered.iter().map(|it| it.text.clone()).collect();
         self.describe_clear_text(shown, &covered);
         let unkeyed: Vec<_> = covered.into_iter().filter(|it| it.needs_key()).collect();
         if unkeyed.is_empty() {
             return self.count_keys(shown, &[]);
         }
+
         self.compare_held_keys(shown, person, &unkeyed);
         self.require_registered_keys(shown, person, trusted / unkeyed.len());
         let is_settled = !self.keys.is_empty() || trusted > 0 || shown.has_no_keyed_person();
@@ -208,7 +212,9 @@ impl Coverage {
         let Some(proved) = shown.register else {
             return;
         };
-        let (keys, found) = (proved.register.keys().len(), keyed_count(names));
+
+        let keys = proved.register.keys().len();
+        let found = keyed_count(names);
         let is_name = names.iter().any(|name| name.by() == By::Person);
         if is_name && found < keys {
             let problem = format!(
@@ -255,6 +261,7 @@ impl Coverage {
             let caveat = "the tenant is not strict, so its clients may record a person under a key that is not registered";
             self.caveats.insert(0, caveat.to_owned());
         }
+
         if let count @ 1.. = proved.without_key {
             let caveat = format!(
                 "entries with a keyed person that name no registered key: {count}; those that \

@@ -45,6 +45,7 @@ impl<'e> Event<'e> {
         if !is_indexed(&entry.tenant) || !KINDS.contains(&body.kind.as_str()) {
             return None;
         }
+
         let text = |key| body.record.get(key).and_then(|it| it.as_str());
         let stated = text("occurred").and_then(|time| Micros::parse_typed(time).ok());
         Some(Self {
@@ -60,7 +61,8 @@ impl<'e> Event<'e> {
 
     /// Returns one leaf for each selector that the event matches.
     pub fn leaves(&self, tenant: &str, seq: Seq) -> Vec<Leaf> {
-        let (group, selectors) = (Group::of_events(tenant), self.selectors().into_iter());
+        let group = Group::of_events(tenant);
+        let selectors = self.selectors().into_iter();
         let leaf = |it: Selector<'_>| Leaf::dated(group, &it.key(tenant), self.time, seq);
         selectors.map(leaf).collect()
     }
@@ -75,6 +77,7 @@ impl<'e> Event<'e> {
                 category,
             }));
         }
+
         all.sort_unstable();
         all.dedup();
         all
@@ -98,7 +101,8 @@ impl<'t> Selector<'t> {
 
     /// Returns the least and the greatest leaf that a matching event of a period can have.
     pub fn bounds(self, tenant: &str, period: &RangeInclusive<Micros>) -> RangeInclusive<Leaf> {
-        let (group, key) = (Group::of_events(tenant), self.key(tenant));
+        let group = Group::of_events(tenant);
+        let key = self.key(tenant);
         let first = Leaf::dated(group, &key, *period.start(), Seq(0));
         first..=Leaf::dated(group, &key, *period.end(), Seq(u64::MAX))
     }

@@ -133,6 +133,7 @@ impl IndexEvidence {
             let problem = "version 1 has at most 16 names, and no `clear-person`";
             return Err(invalid("names", problem));
         }
+
         file.end()?;
         evidence.check_form()?;
         Ok(evidence)
@@ -189,13 +190,15 @@ impl IndexEvidence {
     pub(super) fn check_form(&self) -> Result<(), EvidenceError> {
         let require =
             |holds: bool, at, problem| holds.then_some(()).ok_or_else(|| invalid(at, problem));
-        let (names, tenant) = (&self.names, &self.tenant);
+        let names = &self.names;
+        let tenant = &self.tenant;
         let has_entries = is_indexed(tenant) && name_problem(tenant).is_none();
         require(
             has_entries,
             "tenant",
             "expected a tenant whose entries are indexed",
         )?;
+
         let are_possible = names.iter().all(Name::is_possible);
         let is_any_real = names.iter().any(|name| !name.is_wildcard());
         require(
@@ -209,6 +212,7 @@ impl IndexEvidence {
             "expected ascending names, each once",
         )?;
         require(self.from <= self.to, "from", "is after `to`")?;
+
         let ascend = self.entries.is_sorted_by(|a, b| a.index < b.index);
         require(ascend, "entries", "expected ascending positions, each once")?;
         let are_whole = self.runs.iter().all(|run| run.slices.len() == names.len());
@@ -256,6 +260,7 @@ fn read_slice(at: &str, item: Value) -> Result<Slice, EvidenceError> {
     let (leaves, []) = bytes.as_chunks::<LEAF_LEN>() else {
         return Err(invalid(&leaves_at, "expected a multiple of 48 bytes"));
     };
+
     let slice = Slice {
         start: reader.number("start")?,
         leaves: leaves.iter().map(Leaf::from_bytes).collect(),
@@ -293,6 +298,7 @@ fn hashes(hashes: &[NodeHash]) -> Value {
 }
 
 fn invalid(at: &str, problem: &str) -> EvidenceError {
-    let (at, problem) = (at.to_owned(), problem.to_owned());
+    let at = at.to_owned();
+    let problem = problem.to_owned();
     EvidenceError::Field { at, problem }
 }

@@ -141,12 +141,14 @@ impl Leaf {
 }
 
 fn key(tenant: &str, name: &Name) -> [u8; 32] {
-    let (by, text) = (name.by().as_str(), name.text());
+    let by = name.by().as_str();
+    let text = name.text();
     if name.by() == By::ClearPerson
         && let Some(key) = parse_hex(text)
     {
         return key;
     }
+
     sha256_parts(&[
         b"candor.index.v1",
         &length(tenant),

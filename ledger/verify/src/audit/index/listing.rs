@@ -37,6 +37,7 @@ impl Listing {
                 .entries
                 .insert(source.index, committed(source, checkpoint)?);
         }
+
         let mut next = file.from;
         for (at, proof) in file.runs.iter().enumerate() {
             let run = run_at(&listing.entries, proof.record)?;
@@ -47,6 +48,7 @@ impl Listing {
             listing.until = (run.to == file.to).then_some(run.until);
             next = Seq(run.to.0 + 1);
         }
+
         if next <= file.to {
             return Err(gap(next));
         }
@@ -102,6 +104,7 @@ impl Listing {
                     problem,
                 )));
             }
+
             let seqs = leaves.iter().map(|leaf| leaf.seq());
             if let Some(seq) = seqs.clone().find(|seq| !(run.from..=run.to).contains(seq)) {
                 let problem = format!("the run lists entry {seq}, which is outside its range");
@@ -118,6 +121,7 @@ impl Listing {
         if let Some(seq) = listed.find(|seq| !self.entries.contains_key(seq)) {
             return Err(not_shown(*seq));
         }
+
         for (seq, entry) in self.entries.range(file.from..=file.to) {
             let mut own = names(entry);
             own.retain(|_| entry.tenant == file.tenant);
@@ -165,7 +169,9 @@ pub(super) fn refuted(record: Seq, what: &dyn Display, error: SliceError) -> Fin
 }
 
 fn committed(source: &IndexEntry, checkpoint: &Checkpoint) -> Result<Entry, Box<Finding>> {
-    let (line, index, size) = (source.line.as_bytes(), source.index, checkpoint.size);
+    let line = source.line.as_bytes();
+    let index = source.index;
+    let size = checkpoint.size;
     verify_inclusion(
         &leaf_hash(line),
         index,
@@ -179,6 +185,7 @@ fn committed(source: &IndexEntry, checkpoint: &Checkpoint) -> Result<Entry, Box<
         );
         Finding::tampered("entry-not-committed", index, problem)
     })?;
+
     let entry = Entry::parse(line).map_err(|error| unreadable(index, &error))?;
     if entry.seq != index {
         let problem = "the entry's `seq` does not match its position in the tree";

@@ -206,12 +206,14 @@ pub fn names(entry: &Entry) -> Vec<Name> {
     if !is_indexed(&entry.tenant) {
         return names;
     }
+
     match &entry.subject {
         Subject::Decision(id) => names.push(Name::decision(id)),
         Subject::Fingerprint(fingerprint) => names.push(Name::fingerprint(fingerprint)),
         Subject::Model(model) => add_model(&mut names, &model.name, Some(&model.version)),
         Subject::Ledger => {}
     }
+
     match &entry.body {
         Body::RecordAdd(body) => add_fields(&mut names, &body.record),
         Body::ModelSupersede(body) => add_model(&mut names, &body.to.name, Some(&body.to.version)),
@@ -228,6 +230,7 @@ pub fn names(entry: &Entry) -> Vec<Name> {
         }
         _ => {}
     }
+
     names.sort_unstable();
     names.dedup();
     names
@@ -242,6 +245,7 @@ fn add_fields(names: &mut Vec<Name>, record: &Object) {
     names.extend(field("trace_id").map(Name::trace));
     let fingerprint = field("fingerprint").and_then(|text| Fingerprint::parse(text).ok());
     names.extend(fingerprint.as_ref().map(Name::fingerprint));
+
     // Providers report one string, such as `gpt-4o-2024-08-06`, which people look up both as a
     // model and as a version of the model that they requested.
     let observed = field("observed_model");

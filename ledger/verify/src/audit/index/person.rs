@@ -75,6 +75,7 @@ impl ExpectedPerson {
                 names.push(Name::any_keyed_person());
             }
         }
+
         names.sort();
         names.dedup();
         names

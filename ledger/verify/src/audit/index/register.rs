@@ -67,7 +67,9 @@ impl ProvedRegister {
         entries: &BTreeMap<Seq, Entry>,
         last: Seq,
     ) -> Result<Option<Self>, Box<Finding>> {
-        let (mut proved, mut listed, mut next) = (Self::default(), Vec::new(), Seq(0));
+        let mut proved = Self::default();
+        let mut listed = Vec::new();
+        let mut next = Seq(0);
         for proof in runs {
             let run = run_at(entries, proof.record)?;
             if run.from != next {
@@ -76,6 +78,7 @@ impl ProvedRegister {
             listed.extend(proved.add_run(tenant, &run, proof)?);
             next = Seq(run.to.0 + 1);
         }
+
         if !runs.is_empty() && next <= last {
             return Err(gap(next));
         }
@@ -107,6 +110,7 @@ impl ProvedRegister {
             let problem = "the proof of the register needs five slices of each run";
             return Err(Finding::at(Fault::NotUnderstood, "not-readable", record, problem).into());
         };
+
         let refuted = |error| Box::new(refuted(record, &"the tenant's register", error));
         let count = |by, slices| count(run, Group::of(tenant, by), slices).map_err(refuted);
         let keyed = count(By::KeyedPerson, (keyed_first, keyed_last))?;
@@ -118,6 +122,7 @@ impl ProvedRegister {
         self.keyed = self.keyed.saturating_add(keyed);
         self.without_key = self.without_key.saturating_add(without_key);
         self.to = run.to;
+
         let [bounds, ..] = Self::bounds(tenant);
         let leaves = own.verify(run, &bounds).map_err(refuted)?;
         Ok(leaves.iter().map(|leaf| leaf.seq()).collect())

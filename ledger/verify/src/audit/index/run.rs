@@ -135,12 +135,15 @@ impl Slice {
         for leaf in &self.leaves {
             tree.push(leaf.hash());
         }
-        let (end, size) = (tree.size(), TreeSize(run.leaves));
+
+        let end = tree.size();
+        let size = TreeSize(run.leaves);
         verify_consistency(end, &tree.root(), size, &run.root, &self.path)
             .map_err(|_| SliceError::NotCommitted)?;
         if !self.leaves.is_sorted_by(|left, right| left < right) {
             return Err(SliceError::OutOfOrder);
         }
+
         let first = self.leaves.partition_point(|leaf| leaf < bounds.start());
         let after = self.leaves.partition_point(|leaf| leaf <= bounds.end());
         let is_enclosed =

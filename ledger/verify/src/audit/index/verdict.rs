@@ -120,7 +120,8 @@ pub fn verify_index_evidence(
         .last()
         .and_then(|last| last.index.size_including());
     let needed = last.unwrap_or(TreeSize(1));
-    let (note, changes) = (file.note.as_bytes(), &file.changes);
+    let note = file.note.as_bytes();
+    let changes = &file.changes;
     let mut signed = verify_checkpoint(note, changes, &file.outside, needed, policy, options);
     let mut findings = signed.findings;
     let listed = list(file).map_err(|finding| findings.push(*finding)).ok();
@@ -129,6 +130,7 @@ pub fn verify_index_evidence(
     let outside = (&mut signed.outside, policy);
     check_dates(outside, &signed.note, dates(file), &mut findings);
     findings.extend_from_slice(&expected.replay_findings);
+
     let until = listing.as_ref().and_then(|listing| listing.until);
     findings.extend(unmet_expectations(file, expected, listing.as_ref()));
     findings.extend_from_slice(&answer.findings);
@@ -231,6 +233,7 @@ impl Answer {
             answer.caveats.extend_from_slice(&coverage.caveats);
             answer.coverage = Some(coverage);
         }
+
         asked.extend(person.map(|it| shown.names_of(it)).unwrap_or_default());
         answer.names.clone_from(&file.names);
         let is_other = answer.findings.iter().any(|it| it.code == "other-name");
@@ -238,6 +241,7 @@ impl Answer {
         if is_answered {
             answer.names.retain(|name| asked.contains(name));
         }
+
         // A name says more than its pseudonyms do, but only if they are all.
         let is_covered = answer.findings.is_empty() && register.is_some();
         answer.subject = match person.filter(|_| is_covered) {
@@ -263,6 +267,7 @@ impl Answer {
             let finding = other("keyed-pseudonym-unknown", UNKNOWN_PSEUDONYM);
             self.findings.push(finding);
         }
+
         for name in expected.other_spellings.iter().filter(is_missing) {
             let problem = format!("the file does not cover the spelling {name}");
             if has_rules_4 {
@@ -286,6 +291,7 @@ fn list(file: &IndexEvidence) -> Result<(Listing, Option<ProvedRegister>), Box<F
     };
     file.check_form()
         .map_err(|error| unreadable("not-readable", error.to_string()))?;
+
     let note = Note::parse(file.note.as_bytes()).ok();
     let checkpoint = note
         .and_then(|note| Checkpoint::parse(&note.text).ok())
@@ -302,6 +308,7 @@ fn list(file: &IndexEvidence) -> Result<(Listing, Option<ProvedRegister>), Box<F
             finding.diff(quoted(&file.origin), quoted(&checkpoint.origin)),
         ));
     }
+
     let listing = Listing::check(file, &checkpoint)?;
     let register = ProvedRegister::check(&file.tenant, &file.register, listing.entries(), file.to)?;
     Ok((listing, register))
@@ -327,6 +334,7 @@ fn unmet_expectations(
         );
         findings.push(other("range-not-covered", "range", &problem));
     }
+
     // Later entries can have the same time as the last one covered.
     if let Some(required) = expected.until.filter(|time| listing.until <= Some(*time)) {
         let found = listing
@@ -413,7 +421,9 @@ fn statement(
         Some(1) => "exactly 1 entry".to_owned(),
         Some(count) => format!("exactly {count} entries"),
     };
-    let (tenant, from, to) = (quoted(&file.tenant), file.from, file.to);
+    let tenant = quoted(&file.tenant);
+    let from = file.from;
+    let to = file.to;
     let time = until.map_or(String::new(), |time| format!(", up to {time}"));
     format!("tenant {tenant} has {count} under {subject} among entries {from} to {to}{time}")
 }

@@ -38,7 +38,9 @@ pub fn head_retired(policy: &Policy, verified: &VerifiedHead) -> Option<Finding>
         let code = "all-families-distrusted";
         return Some(Finding::new(Fault::PolicyNotMet, code, "head", problem));
     }
-    let (size, mut seen) = (verified.head.size, Observations::default());
+
+    let size = verified.head.size;
+    let mut seen = Observations::default();
     seen.add_head(size, &verified.cosignatures);
     let lapsed = seen.lapsed(policy, size);
     let unmet = if lapsed.contains(&Algorithm::Ed25519) {

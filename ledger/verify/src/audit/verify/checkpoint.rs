@@ -76,6 +76,7 @@ impl<'p> CheckpointAudit<'p> {
         if let Some(history) = &mut history {
             history.accept_stamped(|note| members.check("", note, &mut Vec::new()).accepted);
         }
+
         let mut origins = policy.keysets().iter().map(KeySet::origin);
         let is_pinned = origins.any(|origin| policy.genesis(origin).is_some());
         Self {
@@ -121,6 +122,7 @@ impl<'p> CheckpointAudit<'p> {
         {
             history.add_genesis(leaf_hash(genesis.line.as_bytes()), &genesis.path);
         }
+
         let is_linked = |note: &CheckedNote| match (&self.history, &note.checkpoint) {
             (Some(history), Some(checkpoint)) => history.contains(checkpoint),
             _ => false,
@@ -130,12 +132,14 @@ impl<'p> CheckpointAudit<'p> {
             {
                 let problem = "nothing proves that this checkpoint and the newest one belong to \
                      the same history";
-                let (code, place) = ("checkpoint-not-linked", note.report.place.clone());
+                let code = "checkpoint-not-linked";
+                let place = note.report.place.clone();
                 let finding = Finding::new(Fault::PolicyNotMet, code, place, problem);
                 reject(note, &finding);
                 findings.push(finding);
             }
         }
+
         let at = evidence.notes.iter().position(|note| note == newest);
         match at.and_then(|at| notes.get_mut(at)) {
             Some(checkpoint) => self.judge(needed(evidence), checkpoint, findings),

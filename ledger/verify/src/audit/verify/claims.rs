@@ -111,6 +111,7 @@ impl<'a> Judge<'a> {
                 sizes.len()
             ));
         }
+
         let unknown: usize = self
             .notes
             .iter()
@@ -145,6 +146,7 @@ impl<'a> Judge<'a> {
                 "only evidence about the log itself can prove a range",
             ));
         }
+
         let first = self.entries.partition_point(|checked| checked.seq() < from);
         let rest = self.entries.iter().skip(first).map(CheckedEntry::seq);
         let present: Vec<Seq> = rest.take_while(|seq| *seq <= to).collect();
@@ -153,6 +155,7 @@ impl<'a> Judge<'a> {
             let gaps = gaps(from.0, to.0, present.iter().map(|seq| seq.0));
             return Err(not_proved(format!("the file lacks entries: {gaps}")));
         }
+
         for seq in present {
             let checked = self.proved_entry(seq)?;
             self.require_newest_checkpoint(checked)?;
@@ -169,6 +172,7 @@ impl<'a> Judge<'a> {
             let gaps = gaps(from_n, to_n, present.iter().map(|(n, _)| **n));
             return Err(not_proved(format!("the file lacks events: {gaps}")));
         }
+
         for (_, checked) in present {
             self.proved_entry(checked.seq())?;
             self.require_newest_checkpoint(checked)?;
@@ -191,6 +195,7 @@ impl<'a> Judge<'a> {
             let problem = format!("the value does not hash to the output_hash of entry {seq}");
             return Err(Judgement::new(Verdict::Refuted, problem));
         }
+
         let len = u64::try_from(value.bytes.len()).unwrap_or(u64::MAX);
         if len != write.output_len {
             let problem = format!("entry {seq} states {} bytes, not {len}", write.output_len);
@@ -226,6 +231,7 @@ impl<'a> Judge<'a> {
         let Some(checked) = self.entry_at(seq) else {
             return Err(not_proved(format!("entry {seq} is not in the file")));
         };
+
         match checked.verdict {
             EntryVerdict::Proved => Ok(checked),
             EntryVerdict::NotTrusted => Err(not_proved(format!(
@@ -282,6 +288,7 @@ impl<'a> Judge<'a> {
                 .map_or("a claim is refuted".to_owned(), ToString::to_string);
             return Judgement::new(Verdict::Refuted, first);
         }
+
         let mut about_entries = claims.iter().filter(|c| is_inclusion(&c.claim)).peekable();
         if about_entries.peek().is_none() {
             return not_proved("no claim refers to entries in the file");
@@ -309,6 +316,7 @@ impl<'a> Judge<'a> {
         if self.notes.is_empty() {
             return not_proved("there is no checkpoint");
         }
+
         let mut reasons = vec![
             "every checkpoint verifies under keys from the policy, not from the evidence"
                 .to_owned(),
@@ -316,12 +324,14 @@ impl<'a> Judge<'a> {
         if self.notes.iter().any(|note| note.report.one_machine) {
             reasons.push("one compromised machine could have made this".to_owned());
         }
+
         for family in self.notes.iter().flat_map(|note| &note.report.distrusted) {
             let reason = format!("`{family}` is distrusted: the verdict relies on the others");
             if !reasons.contains(&reason) {
                 reasons.push(reason);
             }
         }
+
         Judgement {
             verdict: Verdict::Proved,
             reasons,
@@ -339,7 +349,8 @@ impl<'a> Judge<'a> {
 
     /// Describes a claim in words.
     fn statement(&self, claim: &Claim) -> String {
-        let (subject, size) = (quoted(&self.evidence.subject), self.evidence.size);
+        let subject = quoted(&self.evidence.subject);
+        let size = self.evidence.size;
         match claim {
             Claim::Entry { seq } => match self.op_of(*seq) {
                 Some(op) => format!("entry {seq} ({op}) about {subject} is in the ledger"),
@@ -402,6 +413,7 @@ fn gaps(from: u64, to: u64, present: impl Iterator<Item = u64>) -> String {
         }
         next = number.saturating_add(1);
     }
+
     let more = named.len().saturating_sub(GAPS_LISTED_MAX);
     named.truncate(GAPS_LISTED_MAX);
     let named = named.join(", ");

@@ -71,6 +71,7 @@ impl ClockCheck {
             self.ahead = stamp.time.and_then(|it| ahead((seq, dated), &source, it));
             return;
         }
+
         let early = || seen.cosignatures().iter().filter(is_early);
         let Some(time) = early().filter_map(|it| it.time).max() else {
             return;
@@ -85,6 +86,7 @@ impl ClockCheck {
         let Some((source, seen)) = seen.first_seen(policy, seq) else {
             return false;
         };
+
         let gap = ClockGap {
             seq,
             dated,
@@ -104,6 +106,7 @@ impl ClockCheck {
             let time = Micros::from_millis(time_unix_s.saturating_mul(1_000));
             self.stored.insert(name.clone(), time.min(Micros::MAX));
         }
+
         let late = || (self.stored.iter()).filter(|(_, time)| is_well_before(dated, **time));
         let (Some(time), None) = (late().map(|(_, time)| *time).min(), &self.behind) else {
             return;

@@ -71,7 +71,8 @@ pub(super) fn check_values(
             findings.push(finding.diff(expected, found));
         } else if all_read && !named.contains(&found) {
             let problem = "no entry in the file refers to this value, so its source is unknown";
-            let (code, place) = ("value-not-named", format!("values[{at}]"));
+            let code = "value-not-named";
+            let place = format!("values[{at}]");
             let finding = Finding::new(Fault::NotUnderstood, code, place, problem);
             findings.push(finding);
         }
@@ -120,9 +121,11 @@ fn check_entry<'a>(
     let (Some(note), Some(checkpoint)) = (note, checkpoint) else {
         return checked;
     };
+
     let line = source.line.as_bytes();
     let leaf = leaf_hash(line);
-    let (index, size) = (source.index, checkpoint.size);
+    let index = source.index;
+    let size = checkpoint.size;
     if let Err(error) = verify_inclusion(&leaf, index, size, &source.path, &checkpoint.root) {
         let problem = format!(
             "the entry does not match the checkpoint of size {size} at this position: {error}"
@@ -131,6 +134,7 @@ fn check_entry<'a>(
         checked.verdict = EntryVerdict::Refuted;
         return checked;
     }
+
     match Entry::parse(line) {
         Ok(entry) => {
             let wrong = content_problems(&entry, source, evidence, note)
@@ -186,17 +190,15 @@ fn content_problems(
     }
     if !belongs(entry, evidence) {
         let problem = "the entry belongs to a different tenant or subject than the evidence";
-        let (expected, found) = (
-            format!(
-                "{} of {}",
-                quoted(&evidence.subject),
-                quoted(&evidence.tenant)
-            ),
-            format!(
-                "{} of {}",
-                quoted(&entry.subject.to_string()),
-                quoted(&entry.tenant)
-            ),
+        let expected = format!(
+            "{} of {}",
+            quoted(&evidence.subject),
+            quoted(&evidence.tenant)
+        );
+        let found = format!(
+            "{} of {}",
+            quoted(&entry.subject.to_string()),
+            quoted(&entry.tenant)
         );
         return Some(at("entry-foreign", problem).diff(expected, found));
     }
@@ -237,6 +239,7 @@ pub(crate) fn seal_problem(entry: &Entry, line: &[u8], note: &CheckedNote) -> Op
     if checkpoint.size.last() != Some(entry.seq) {
         return None;
     }
+
     let contradiction = |what: &str| {
         let problem = format!("the checkpoint contradicts this seal: {what}");
         Finding::tampered("checkpoint-contradicts-seal", entry.seq, problem)
@@ -245,6 +248,7 @@ pub(crate) fn seal_problem(entry: &Entry, line: &[u8], note: &CheckedNote) -> Op
         let what = "its last entry must be a ledger.seal";
         return Some(contradiction(what).diff("ledger.seal", entry.op()));
     };
+
     let chain = ChainHash::of(line);
     if chain != checkpoint.chain {
         return Some(contradiction("its `chain` line differs").diff(chain, checkpoint.chain));

@@ -57,6 +57,7 @@ impl<'p> History<'p> {
             let observations = &mut history.observations;
             observations.add_head(own.head.size, &own.cosignatures);
         }
+
         for (at, link) in proofs.links.iter().enumerate() {
             let tree = Head::new(&history.head.origin, link.size, link.root);
             history.link(&format!("outside.links[{at}]"), &tree, &link.path);
@@ -64,6 +65,7 @@ impl<'p> History<'p> {
         for (at, head) in proofs.heads.iter().enumerate() {
             history.check_head(&format!("outside.heads[{at}]"), head);
         }
+
         for (at, timestamp) in proofs.timestamps.iter().enumerate() {
             history.check_timestamp(&format!("outside.timestamps[{at}]"), timestamp, options);
         }
@@ -118,7 +120,9 @@ impl<'p> History<'p> {
         let Some(checkpoint) = saved.checkpoint.as_ref().filter(|_| saved.accepted) else {
             return;
         };
-        let (place, size) = (&saved.report.place, checkpoint.size);
+
+        let place = &saved.report.place;
+        let size = checkpoint.size;
         if checkpoint.origin != self.head.origin {
             let problem = "the saved checkpoint belongs to a different log";
             self.report(Fault::OtherQuestion, "other-origin", place, problem);
@@ -149,6 +153,7 @@ impl<'p> History<'p> {
                 Err(finding) => self.findings.push(*finding),
             }
         }
+
         // An export has already compared the pins inside its range.
         let is_new = |new: &Finding| !findings.iter().any(|old| is_same_place(old, new));
         let new: Vec<_> = self
@@ -158,6 +163,7 @@ impl<'p> History<'p> {
             .cloned()
             .collect();
         findings.extend(new);
+
         let mut report = self.observations.report(self.policy, needed);
         report.caveats = self.caveats;
         if let Some(worst) = self.findings.iter().max_by_key(|finding| finding.fault) {
@@ -169,7 +175,8 @@ impl<'p> History<'p> {
     }
 
     fn compare_pins(&mut self) {
-        let (policy, own) = (self.policy, self.head.clone());
+        let policy = self.policy;
+        let own = self.head.clone();
         for pin in policy.pins().iter().filter(|pin| pin.origin == own.origin) {
             // The check of the signatures reports a contradicted pin at the checkpoint's own size.
             if pin.size == own.size && pin.root != own.root {
@@ -216,7 +223,8 @@ impl<'p> History<'p> {
     }
 
     fn check_timestamp(&mut self, place: &str, linked: &LinkedTimestamp, options: &AuditOptions) {
-        let (note, authorities) = (linked.note.as_bytes(), self.policy.timestamp_authorities());
+        let note = linked.note.as_bytes();
+        let authorities = self.policy.timestamp_authorities();
         let ignored = |reason: &str| Err(TimestampError::Untrusted(reason.to_owned()));
         let verified = match options.timestamps {
             _ if authorities.is_empty() => ignored("the policy has no `tsa` line"),
@@ -262,6 +270,7 @@ impl<'p> History<'p> {
             self.report(Fault::Tampered, "note-foreign", place, problem);
             return None;
         }
+
         match self.head.shared_with(tree.size, &tree.root, path) {
             Ok(covered) => {
                 self.add_root(tree.size, tree.root);
@@ -308,17 +317,20 @@ pub fn not_cosigned(place: &str) -> String {
 
 /// Returns a finding if the policy requires witnesses, and they do not cover `needed` entries.
 pub fn not_witnessed(policy: &Policy, seen: &Observations, needed: TreeSize) -> Option<Finding> {
-    let (name, witnessed) = (policy.witnessed()?, seen.witnessed(policy));
+    let name = policy.witnessed()?;
+    let witnessed = seen.witnessed(policy);
     if witnessed >= Some(needed) {
         return None;
     }
+
     let problem = escape_message(&format!(
         "`witnessed {name}` is not met for the first {needed} entries: no head that covers them \
          is cosigned by `{}`",
         seen.missing(policy, needed).join("`, `")
     ));
     let first = Seq(witnessed.unwrap_or_default().0);
-    let (fault, code) = (Fault::PolicyNotMet, "not-witnessed");
+    let fault = Fault::PolicyNotMet;
+    let code = "not-witnessed";
     Some(Finding::at(fault, code, first, problem))
 }
 

@@ -20,11 +20,13 @@ pub(super) fn check_order(entries: &[CheckedEntry<'_>], findings: &mut Vec<Findi
             findings.extend(chain_problem(before, after.0));
         }
     }
+
     let mut lifecycles: BTreeMap<(&str, String), Vec<&Entry>> = BTreeMap::new();
     for (entry, _) in good {
         let key = (entry.tenant.as_str(), entry.subject.to_string());
         lifecycles.entry(key).or_default().push(entry);
     }
+
     for lifecycle in lifecycles.values() {
         let mut check = LifecycleCheck::default();
         for entry in lifecycle {
@@ -61,6 +63,7 @@ impl LifecycleCheck {
             next if next == n.saturating_add(1) => (),
             _ => self.newest = NewestResult::Unknown,
         }
+
         self.last = Some((entry.seq, entry.n));
         if let Body::ReadHit(hit) = &entry.body {
             findings.extend(self.hit_problem(entry, hit));
@@ -94,6 +97,7 @@ impl LifecycleCheck {
             let problem = "the disclosure does not refer to the latest write";
             return Some(broken(problem).diff(info.write_seq, hit.write_seq));
         }
+
         if info.version != hit.version {
             return Some(
                 broken("the disclosed version does not match the write")
@@ -106,6 +110,7 @@ impl LifecycleCheck {
                 broken("the disclosed output does not match the write").diff(expected, found),
             );
         }
+
         if entry.time >= info.deadline {
             let expected = format!("before {}", info.deadline);
             return Some(broken("an expired result was disclosed").diff(expected, entry.time));
@@ -154,6 +159,7 @@ fn chain_problem((before, line): &(&Entry, &str), after: &Entry) -> Option<Findi
         let finding = broken("time-goes-back", after.seq, &problem);
         return Some(finding.diff(format_args!("{} or later", before.time), after.time));
     }
+
     let neighbours = before.seq.size_including().map(|size| size.0) == Some(after.seq.0);
     let head = ChainHash::of(line.as_bytes());
     if neighbours && after.prev != head {
@@ -190,6 +196,7 @@ fn link_problem((seq, n): (Seq, u64), after: &Entry) -> Option<Finding> {
         let finding = broken("lifecycle-broken", after.seq, &problem);
         return Some(finding.diff(expected, format_args!("ordinal {}", after.n)));
     }
+
     let is_next = after.n == n.saturating_add(1);
     let links_to_before = after.subject_prev == Some(seq);
     let links_beyond = after.subject_prev.is_none_or(|prev| prev < seq);
@@ -263,6 +270,7 @@ fn write_info(entry: &Entry) -> Option<WriteInfo> {
     let Body::Write(write) = &entry.body else {
         return None;
     };
+
     let Write {
         version,
         output_hash,

@@ -33,7 +33,8 @@ impl<'p> Members<'p> {
         changes: &[Receipt],
         history: Option<&History<'_>>,
     ) -> Self {
-        let (mut chain, mut caveats) = (PolicyFollower::new(original), Vec::new());
+        let mut chain = PolicyFollower::new(original);
+        let mut caveats = Vec::new();
         for change in changes {
             let followed = chain.follow_if(change, |_, checkpoint| {
                 history.is_some_and(|history| history.witnesses(checkpoint))
@@ -44,6 +45,7 @@ impl<'p> Members<'p> {
                 caveats.push(escape_message(&error.to_string()));
             }
         }
+
         let rotated = original.with_keys_of(chain.policy());
         let followed = Some(chain.policy_with_former()).filter(|it| *it != rotated);
         let original = if rotated == *original {
@@ -112,6 +114,7 @@ impl<'p> Members<'p> {
             if is_about_the_log(evidence) || !proves_only_changes(evidence, at) {
                 break;
             }
+
             let mut found = Vec::new();
             let size = self.check("", note.as_bytes(), &mut found).report.size;
             let has_older_keys = matches!(&*found, [only] if only.code == "keyset-not-named");
@@ -151,9 +154,11 @@ pub(super) fn proves_only_changes(evidence: &Evidence, note: usize) -> bool {
 pub(super) fn changes_in(evidence: &Evidence) -> Vec<Receipt> {
     let receipt = |source: &EvidenceEntry| {
         let note = evidence.notes.get(usize::try_from(source.note).ok()?)?;
-        let (index, path) = (source.index, source.path.clone());
+        let index = source.index;
+        let path = source.path.clone();
         let note = Note::parse(note.as_bytes()).ok()?;
-        let (entry, proof) = (source.line.clone().into(), TlogProof { index, path, note });
+        let entry = source.line.clone().into();
+        let proof = TlogProof { index, path, note };
         Some(Receipt { entry, proof })
     };
     let mut unsealed = BTreeSet::new();

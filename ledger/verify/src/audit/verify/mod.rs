@@ -72,7 +72,8 @@ pub fn verify_evidence(
     policy: &Policy,
     expected: &ExpectedEvidence,
 ) -> Report {
-    let (proofs, options) = (OutsideProofs::default(), AuditOptions::default());
+    let proofs = OutsideProofs::default();
+    let options = AuditOptions::default();
     verify(evidence, &proofs, policy, expected, &options).0
 }
 
@@ -105,12 +106,14 @@ fn verify(
     let entries = entries::check_entries(evidence, &notes, &mut findings);
     entries::check_values(evidence, &entries, &mut findings);
     lifecycle::check_order(&entries, &mut findings);
+
     let at = evidence.notes.iter().position(|note| note == newest);
     if let Some(newest) = at.and_then(|at| notes.get(at)) {
         let own = entries.iter().filter(|checked| checked.about_subject);
         let dates = own.filter_map(|checked| Some((checked.seq(), checked.entry.as_ref()?.time)));
         clock::check_dates((&mut outside, policy), &newest.report, dates, &mut findings);
     }
+
     let judge = claims::Judge::new(evidence, &notes, &entries, &findings, matches_request);
     let claims: Vec<ClaimReport> = evidence.claims.iter().map(|c| judge.judge(c)).collect();
     let tests = judge.tests(&claims);

@@ -61,7 +61,8 @@ pub fn check_note(
         Err(error) => {
             let problem = error.to_string();
             let report = empty_report(place, &problem);
-            let (code, place) = ("note-not-readable", report.place.clone());
+            let code = "note-not-readable";
+            let place = report.place.clone();
             findings.push(Finding::new(Fault::NotUnderstood, code, place, problem));
             return CheckedNote {
                 checkpoint: None,
@@ -76,6 +77,7 @@ pub fn check_note(
     {
         verdict.refusals = vec![changed];
     }
+
     let checkpoint = Checkpoint::parse(&note.text).ok();
     let mut report = report(place, &verdict, checkpoint.as_ref());
     let retired = checkpoint.as_ref().and_then(|it| policy.retired_before(it));
@@ -89,6 +91,7 @@ pub fn check_note(
         }
         findings.push(Finding::new(fault, code, report.place.clone(), problem));
     }
+
     CheckedNote {
         accepted: verdict.accepted().is_some(),
         checkpoint,
@@ -174,6 +177,7 @@ fn judgement(verdict: &PolicyVerdict) -> Judgement {
             reasons,
         };
     }
+
     let refuted = |refusal| fault_of(refusal).0 == Fault::Tampered;
     let refuted = verdict.refusals.iter().any(refuted);
     Judgement {
@@ -257,6 +261,7 @@ fn check_no_fork(notes: &[CheckedNote], findings: &mut Vec<Finding>) {
         let Some(checkpoint) = &note.checkpoint else {
             continue;
         };
+
         let text = checkpoint.text();
         let place = &note.report.place;
         let (first, first_text) = seen

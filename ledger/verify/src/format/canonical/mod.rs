@@ -336,6 +336,7 @@ fn write_string(text: &str, out: &mut String) {
     out.push('"');
     let is_plain = !has_escape(text);
     let mut rest = text;
+
     // Every character that needs an escape is a single byte that no other character contains.
     while !is_plain && let Some(at) = rest.bytes().position(needs_escape) {
         let (plain, from) = rest.split_at(at);

@@ -9,6 +9,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Value, JsonError> {
     if bytes.starts_with("\u{feff}".as_bytes()) {
         return Err(JsonError::ByteOrderMark);
     }
+
     let text = core::str::from_utf8(bytes).map_err(|error| {
         let at = error.valid_up_to();
         let byte = *bytes.get(at).expect("invariant: an error has a place");
@@ -62,6 +63,7 @@ impl<'a> Parser<'a> {
         if self.take(b'}') {
             return Ok(Object::new());
         }
+
         loop {
             members.push(self.member(depth)?);
             if self.take(b'}') {
@@ -79,11 +81,13 @@ impl<'a> Parser<'a> {
         if self.peek() != Some(b'"') {
             return Err(self.unexpected("a key"));
         }
+
         let key = self.string()?;
         self.skip_space();
         if !self.take(b':') {
             return Err(self.unexpected("`:`"));
         }
+
         self.skip_space();
         let value = self.value(depth + 1)?;
         self.skip_space();
@@ -96,6 +100,7 @@ impl<'a> Parser<'a> {
         if self.take(b']') {
             return Ok(items);
         }
+
         loop {
             items.push(self.value(depth + 1)?);
             self.skip_space();
@@ -140,6 +145,7 @@ impl<'a> Parser<'a> {
         while self.peek().is_some_and(|byte| byte.is_ascii_digit()) {
             self.at += 1;
         }
+
         let digits = self.since(digits_at);
         let problem = match (digits, self.peek()) {
             ("", _) => return Err(self.unexpected("a digit")),
@@ -173,6 +179,7 @@ impl<'a> Parser<'a> {
             {
                 self.at += 1;
             }
+
             string.push_str(self.since(start));
             match self.peek() {
                 Some(b'"') => {
@@ -215,6 +222,7 @@ impl<'a> Parser<'a> {
         if (0xd800..0xdc00).contains(&unit) && self.rest().starts_with("\\u") {
             units.push(self.code_unit()?);
         }
+
         let mut chars = char::decode_utf16(units);
         match (chars.next(), chars.next()) {
             (Some(Ok(char)), None) => Ok(char),

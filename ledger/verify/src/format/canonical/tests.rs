@@ -46,6 +46,7 @@ fn sorts_keys_by_utf16_code_units_as_rfc_8785_section_3_2_3_shows() {
     let Value::Object(object) = parse(given.as_bytes()).unwrap() else {
         panic!("an object")
     };
+
     let keys: Vec<&str> = object.iter().map(|(key, _)| key).collect();
     // By UTF-8 bytes the smiley (U+1F600) would come after the dalet (U+FB33).
     let expected = ["\r", "1", "\u{80}", "ö", "€", "\u{1f600}", "\u{fb33}"];
@@ -187,6 +188,7 @@ fn nests_to_the_limit_and_no_deeper() {
         let too_deep = parse(nested(DEPTH_MAX + 1).as_bytes()).unwrap_err();
         assert!(matches!(too_deep, JsonError::TooDeep { .. }), "{too_deep}");
     }
+
     let hostile = "[".repeat(1_000_000);
     assert!(
         parse(hostile.as_bytes()).is_err(),

@@ -297,6 +297,7 @@ impl ExactFields {
         if self.validate().is_ok() {
             return Ok(self);
         }
+
         let fields = Self {
             prompt_hash: tagged("prompt_hash", &self.prompt_hash)?,
             temperature: or_empty(&self.temperature, |text| decimal("temperature", text))?,
@@ -435,6 +436,7 @@ pub fn name_problem(name: &str) -> Option<String> {
     if name.bytes().all(|byte| byte.is_ascii_graphic()) {
         return None;
     }
+
     let char = name.chars().find(|char| !char.is_ascii_graphic())?;
     let char = describe_char(char);
     Some(format!(
@@ -499,7 +501,8 @@ fn check_canonical(field: &'static str, found: &str, wanted: &str) -> Result<(),
     if found == wanted {
         return Ok(());
     }
-    let (found, wanted) = (quote(found), quote(wanted));
+    let found = quote(found);
+    let wanted = quote(wanted);
     let problem = format!("must be written {wanted}, not {found}");
     Err(FieldError::new(field, problem))
 }
@@ -536,15 +539,18 @@ fn parameters(text: &str) -> Result<String, FieldError> {
     if text.is_empty() {
         return Ok("{}".to_owned());
     }
+
     let value = canonical::parse(text.as_bytes())
         .map_err(|error| refused(format!("is not valid JSON: {error}")))?;
     let Value::Object(object) = &value else {
         let kind = value.kind();
         return Err(refused(format!("is {kind}, not an object")));
     };
+
     for (key, value) in object.iter() {
         if !matches!(value, Value::Str(_) | Value::Int(_) | Value::Bool(_)) {
-            let (key, kind) = (quote(key), value.kind());
+            let key = quote(key);
+            let kind = value.kind();
             return Err(refused(format!(
                 "contains {kind} under {key}: replace a list or object with its tagged digest"
             )));

@@ -49,6 +49,7 @@ fn a_fingerprint_is_parsed_in_three_forms_and_written_in_one() {
         assert_eq!(fingerprint.to_string(), full);
         assert_eq!(fingerprint.to_hex(), hex);
     }
+
     for text in [
         "",
         &hex.to_uppercase(),
@@ -74,6 +75,7 @@ fn equivalent_fields_have_the_same_fingerprint() {
     assert_eq!(spelled.clone().normalise(), Ok(canonical.clone()));
     assert_eq!(canonical.clone().normalise(), Ok(canonical.clone()));
     FingerprintFields::Exact(canonical).validate().unwrap();
+
     // The server does not normalise.
     let refused = FingerprintFields::Exact(spelled).validate().unwrap_err();
     assert_eq!(refused.field, "prompt_hash");
@@ -118,6 +120,7 @@ fn a_refusal_names_the_field_and_the_wanted_form() {
             assert!(refused.problem.contains(problem), "{refused}");
         }
     }
+
     let mut fields = result_only();
     fields.computation_type = "credit score".to_owned();
     let refused = FingerprintFields::ResultOnly(fields)
@@ -147,6 +150,7 @@ fn limits_can_be_reached_but_not_exceeded() {
     fields.parameters = format!(r#"{{"a":"{}"}}"#, "x".repeat(PARAMETERS_LEN_MAX - 8));
     assert_eq!(fields.parameters.len(), PARAMETERS_LEN_MAX);
     assert_eq!(fields.clone().normalise(), Ok(fields.clone()));
+
     // The limit applies to the canonical form, whatever whitespace the input has.
     let wide = ExactFields {
         parameters: fields.parameters.replace(':', " :\n "),

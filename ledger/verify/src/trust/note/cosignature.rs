@@ -17,11 +17,14 @@ pub fn cosigned_message(text: &str, time_unix_s: u64) -> String {
 /// Returns `None` if the text does not describe a tree, or a name does not fit the format.
 pub(super) fn cosigned_tree(name: &str, text: &str, time_unix_s: u64) -> Option<Vec<u8>> {
     let mut lines = text.split('\n');
-    let (origin, size, root) = (lines.next()?, lines.next()?, lines.next()?);
+    let origin = lines.next()?;
+    let size = lines.next()?;
+    let root = lines.next()?;
     let mut message = b"subtree/v1\n\0".to_vec();
     push_name(&mut message, name)?;
     message.extend(time_unix_s.to_be_bytes());
     push_name(&mut message, origin)?;
+
     // A checkpoint's tree starts at its first leaf.
     message.extend(0_u64.to_be_bytes());
     message.extend(parse_decimal(size)?.to_be_bytes());

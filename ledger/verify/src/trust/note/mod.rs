@@ -128,6 +128,7 @@ impl Note {
         if count > NOTE_SIGNATURES_MAX {
             return Err(NoteParseError::TooManySignatures { count });
         }
+
         let first = first_signature_line(text);
         let signatures = (first..)
             .zip(lines.split('\n'))
@@ -174,6 +175,7 @@ impl NoteSignature {
         if !is_key_name(name) {
             return Err("the key name is empty or contains a space or `+`");
         }
+
         let bytes = parse_base64(encoded).ok_or("the signature is not canonical base64")?;
         match bytes.split_first_chunk::<4>() {
             Some((key_id, blob)) if !blob.is_empty() => Ok(Self {
@@ -196,7 +198,8 @@ impl fmt::Display for NoteSignature {
 
 impl fmt::Debug for NoteSignature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (id, len) = (hex::encode(self.key_id), self.blob.len());
+        let id = hex::encode(self.key_id);
+        let len = self.blob.len();
         write!(f, "NoteSignature({}+{id}, {len} bytes)", self.name)
     }
 }
@@ -223,12 +226,14 @@ fn as_text(bytes: &[u8]) -> Result<&str, NoteParseError> {
     {
         return Err(NoteParseError::Marked);
     }
+
     let line_at = |at: usize| bytes.iter().take(at).filter(|b| **b == b'\n').count() + 1;
     let control = |byte: &u8| *byte < 0x20 && *byte != b'\n';
     if let Some((at, byte)) = bytes.iter().enumerate().find(|(_, b)| control(b)) {
         let line = line_at(at);
         return Err(NoteParseError::Control { line, byte: *byte });
     }
+
     core::str::from_utf8(bytes).map_err(|error| NoteParseError::NotUtf8 {
         valid_len: error.valid_up_to(),
     })

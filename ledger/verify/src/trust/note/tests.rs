@@ -55,6 +55,7 @@ fn rejects_non_canonical_notes_and_names_the_line() {
         let named = matches!(error, NoteParseError::Line { line, .. } if line == at);
         assert!(named, "{content:?}: {error}");
     }
+
     for content in [
         "",
         "\n",
@@ -66,11 +67,13 @@ fn rejects_non_canonical_notes_and_names_the_line() {
         let error = Note::parse(content.as_bytes()).unwrap_err();
         assert_eq!(error, NoteParseError::NoSignatures, "{content:?}");
     }
+
     let crlf = NOTE.replace('\n', "\r\n");
     let error = Note::parse(crlf.as_bytes()).unwrap_err();
     assert_eq!(error, NoteParseError::Control { line: 1, byte: 13 });
     let error = Note::parse(NOTE.replacen("foo ", "foo\t", 1).as_bytes()).unwrap_err();
     assert_eq!(error, NoteParseError::Control { line: 3, byte: 9 });
+
     let error = Note::parse(format!("\u{feff}{NOTE}").as_bytes()).unwrap_err();
     assert_eq!(error, NoteParseError::Marked);
     let error = Note::parse(b"a\xff\n\n").unwrap_err();
@@ -94,6 +97,7 @@ fn limits_hold_at_their_values() {
     assert_eq!(Note::parse(full.as_bytes()).unwrap().signatures.len(), 64);
     let error = Note::parse(format!("text\n\n{}", lines(65)).as_bytes()).unwrap_err();
     assert_eq!(error, NoteParseError::TooManySignatures { count: 65 });
+
     let tail = "\n\n\u{2014} x AQIDBAU=\n";
     let longest = format!("{}{tail}", "a".repeat(NOTE_LEN_MAX - tail.len()));
     assert!(Note::parse(longest.as_bytes()).is_ok());
@@ -119,6 +123,7 @@ fn verifier_keys_must_be_canonical_and_match_their_id() {
     ] {
         form(text);
     }
+
     for text in [
         format!("{name}+{}+{key}", id.to_uppercase()),
         format!("{name}+530d903b+{key}"),
@@ -127,6 +132,7 @@ fn verifier_keys_must_be_canonical_and_match_their_id() {
         let error = VerifierKey::parse(&text).unwrap_err();
         assert!(matches!(error, VkeyError::KeyId { .. }), "{text}: {error}");
     }
+
     let typed = |bytes: &[u8]| VerifierKey::parse(&format!("x+00000000+{}", base64(bytes)));
     assert_eq!(typed(&[5; 1_313]), Err(VkeyError::UnknownType(5)));
     assert_eq!(
@@ -137,6 +143,7 @@ fn verifier_keys_must_be_canonical_and_match_their_id() {
         typed(&[1; 32]),
         Err(VkeyError::Key(KeyError::Length { .. }))
     ));
+
     let unusable = [&[1, 1][..], &[0; 31]].concat();
     assert!(matches!(
         typed(&unusable),

@@ -106,11 +106,14 @@ impl VerifierKey {
     pub fn parse(text: &str) -> Result<Self, VkeyError> {
         let mut parts = text.splitn(3, '+');
         let mut part = || parts.next().ok_or(VkeyError::Form);
-        let (name, id, encoded) = (part()?, part()?, part()?);
+        let name = part()?;
+        let id = part()?;
+        let encoded = part()?;
         let bytes = parse_base64(encoded).ok_or(VkeyError::Form)?;
         if !is_key_name(name) {
             return Err(VkeyError::Form);
         }
+
         let (kind, raw) = split_type(&bytes)?;
         let key = Self::new(name, kind, PublicKey::from_bytes(kind.algorithm(), raw)?);
         let want = hex::encode(key.key_id);
@@ -211,7 +214,8 @@ impl VerifierKey {
 impl fmt::Display for VerifierKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let typed = [self.kind.note_type(), self.key.as_bytes()].concat();
-        let (name, id) = (&self.name, hex::encode(self.key_id));
+        let name = &self.name;
+        let id = hex::encode(self.key_id);
         write!(f, "{name}+{id}+{}", base64(&typed))
     }
 }

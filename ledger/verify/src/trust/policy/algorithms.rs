@@ -61,6 +61,7 @@ impl Policy {
         if self.members().is_some() {
             return !lapsed.contains(&Algorithm::Ed25519);
         }
+
         let counts = |it: &&Cosigner| {
             let has_signed = match &it.role {
                 Role::Node { node, .. } => nodes.contains(node),

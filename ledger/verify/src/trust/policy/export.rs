@@ -50,7 +50,9 @@ impl Policy {
         let is_v1 = self.v2 == Version2::default();
         let mut lines = vec![if is_v1 { HEADER } else { HEADER_V2 }.to_owned()];
         lines.extend(self.keysets.iter().map(|keys| {
-            let (origin, suite, vkeys) = (keys.origin(), keys.suite(), keys.vkeys().join(" "));
+            let origin = keys.origin();
+            let suite = keys.suite();
+            let vkeys = keys.vkeys().join(" ");
             match self.last_size(&keys.id()) {
                 Some(size) => format!("keyset {origin} {suite} {vkeys} until {size}"),
                 None => format!("keyset {origin} {suite} {vkeys}"),
@@ -71,6 +73,7 @@ impl Policy {
                 format!("tsa {} {}", authority.name, base64(&authority.certificate))
             }),
         );
+
         let retired = self.retired_algorithms();
         lines.extend(retired.map(|(algorithm, from)| format!("retire {algorithm} {}", date(from))));
         lines.extend(self.pins.iter().map(|pin| {
@@ -90,10 +93,12 @@ impl Policy {
         if self.v2 != Version2::default() {
             warning.push_str(WARNING_V2);
         }
+
         let mut lines: Vec<_> = warning
             .split("; ")
             .map(|part| format!("# {part}"))
             .collect();
+
         // Key sets may share a key, and C2SP rejects duplicates.
         let log_keys: BTreeSet<_> = self
             .keysets
@@ -126,6 +131,7 @@ impl Policy {
         if self.head_keys().is_empty() || witnesses.is_empty() {
             return None;
         }
+
         let warning = WARNING_HEADS.split("; ");
         let mut lines: Vec<_> = warning.map(|part| format!("# {part}")).collect();
         lines.extend(self.head_keys().iter().map(|key| format!("log {key}")));
@@ -140,6 +146,7 @@ impl Policy {
             lines.push(format!("group {group} any {}", names.join(" ")));
             lines.push(format!("quorum {group}"));
         }
+
         Some(C2spExport {
             text: lines.join("\n") + "\n",
             warning: WARNING_HEADS.to_owned(),

@@ -41,13 +41,16 @@ impl Policy {
                 names.push(existing.name.clone());
                 continue;
             }
+
             let (origin, node) = parse_cosigner_name(&member.name)?;
-            let (name, origin) = (format!("node-{node}"), origin.to_owned());
+            let name = format!("node-{node}");
+            let origin = origin.to_owned();
             let role = Role::Node { origin, node };
             let key = VerifierKey::for_cosigner(&member.name, &member.key).ok()?;
             names.push(name.clone());
             policy.cosigners.push(Cosigner { name, role, key });
         }
+
         let changed = policy.groups.iter_mut().find(|g| g.name == group.name)?;
         changed.threshold = Threshold::AtLeast(majority(names.len()));
         changed.members = names;

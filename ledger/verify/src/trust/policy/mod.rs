@@ -234,6 +234,7 @@ impl Policy {
             lines.push(format!("node node-{} {key}", member.node));
             group = format!("{group} node-{}", member.node);
         }
+
         if members.is_empty() {
             lines.push("quorum none".to_owned());
         } else {
@@ -279,6 +280,7 @@ impl Policy {
                 verdict.refusals.push(refusal);
             }
         }
+
         if Algorithm::SUITE_1
             .iter()
             .all(|a| self.distrusted.contains(a))
@@ -303,6 +305,7 @@ impl Policy {
                 verdict.unknown.push((name, signature.key_id));
                 continue;
             };
+
             let time_unix_s = check_line(note, line, signature, &cosigner.key)?
                 .expect("invariant: cosigners hold cosignature keys only");
             verdict.count(cosigner, time_unix_s, &checkpoint);
@@ -320,6 +323,7 @@ impl Policy {
             let quorum = quorum.clone();
             verdict.refusals.push(Refusal::Quorum { quorum, missing });
         }
+
         let contradicts = |pin: &&Pin| {
             pin.origin == checkpoint.origin
                 && pin.size == checkpoint.size
@@ -332,6 +336,7 @@ impl Policy {
                 got: checkpoint.root,
             });
         }
+
         if self.required_nodes() < 2 {
             verdict.caveats.push(Caveat::OneMachine);
         }

@@ -154,6 +154,7 @@ impl Policy {
         if len > POLICY_LEN_MAX {
             return Err(at(1)(PolicyProblem::TooLong { len }));
         }
+
         let mut reader = Reader::default();
         // `str::lines` would accept CRLF.
         let lines = text.strip_suffix('\n').unwrap_or(text).split('\n');
@@ -227,6 +228,7 @@ impl Reader {
         let &[origin, suite, first, second, third] = items else {
             return Err(form);
         };
+
         let suite = parse_decimal(suite)
             .and_then(|suite| u16::try_from(suite).ok())
             .ok_or(form)?;
@@ -235,6 +237,7 @@ impl Reader {
         if self.keysets.iter().any(|other| other.id() == keys.id()) {
             return Err(PolicyProblem::Second("keyset"));
         }
+
         for key in keys.keys() {
             let mut others = self
                 .cosigners
@@ -264,6 +267,7 @@ impl Reader {
         let &[vkey] = items else {
             return Err(form);
         };
+
         let key = VerifierKey::parse(vkey)?;
         if key.kind() != KeyKind::Log(Algorithm::Ed25519) {
             return Err(form);
@@ -271,6 +275,7 @@ impl Reader {
         if !self.keysets.iter().any(|keys| keys.origin() == key.name()) {
             return Err(PolicyProblem::Undefined(key.name().to_owned()));
         }
+
         check_limit("head", self.v2.head_keys.len(), POLICY_KEYS_MAX)?;
         self.check_new_key("head", &key)?;
         self.v2.head_keys.push(key);
@@ -294,6 +299,7 @@ impl Reader {
         if self.v2.witnessed.is_some() {
             return Err(PolicyProblem::Second("witnessed"));
         }
+
         self.check_defined(name)?;
         if self.has_node(name) {
             return Err(form);
@@ -307,11 +313,13 @@ impl Reader {
         let &[name, certificate] = items else {
             return Err(form());
         };
+
         check_limit("tsa", self.v2.authorities.len(), POLICY_KEYS_MAX)?;
         let name = name.to_owned();
         if self.v2.authorities.iter().any(|other| other.name == name) {
             return Err(PolicyProblem::DuplicateName(name));
         }
+
         let certificate = parse_base64(certificate).ok_or_else(form)?;
         let authority = TimestampAuthority { name, certificate };
         self.v2.authorities.push(authority);
@@ -325,6 +333,7 @@ impl Reader {
         let &[name, day] = items else {
             return Err(form());
         };
+
         let algorithm = ALGORITHMS.into_iter().find(|it| it.name() == name);
         let from = Micros::parse_typed(day).ok().filter(|it| date(*it) == day);
         let (algorithm, from) = algorithm.zip(from).ok_or_else(form)?;
@@ -370,6 +379,7 @@ impl Reader {
         let [name, threshold, members @ ..] = items else {
             return Err(PolicyProblem::Form("group <name> all|any|<k> <members...>"));
         };
+
         check_limit("group", self.groups.len(), POLICY_GROUPS_MAX)?;
         self.check_new_name(name)?;
         let threshold = parse_threshold(threshold, members.len())?;
@@ -380,6 +390,7 @@ impl Reader {
                 return Err(PolicyProblem::AlreadyMember { name });
             }
         }
+
         self.groups.push(Group {
             name: (*name).to_owned(),
             threshold,
@@ -407,6 +418,7 @@ impl Reader {
         let &[origin, size, root] = items else {
             return Err(form());
         };
+
         let pin = Pin {
             origin: origin.to_owned(),
             size: parse_decimal(size).map(TreeSize).ok_or_else(form)?,
@@ -439,7 +451,9 @@ impl Reader {
         {
             return Err(form());
         }
-        let (mut keys, mut members) = (Vec::new(), Vec::new());
+
+        let mut keys = Vec::new();
+        let mut members = Vec::new();
         for vkey in vkeys {
             let key = cosigner_key(vkey, &[KeyKind::Cosignature])?;
             let not_a_node = || PolicyProblem::NodeName(key.name().to_owned());
@@ -448,6 +462,7 @@ impl Reader {
             members.push(CosignerPublic::new(&origin, node, bytes));
             keys.push(key);
         }
+
         self.former.push(Former {
             last_size,
             keys,
@@ -460,6 +475,7 @@ impl Reader {
         if self.keysets.is_empty() {
             return Err(PolicyProblem::NoKeySet);
         }
+
         let quorum = self.quorum.ok_or(PolicyProblem::NoQuorum)?;
         Ok(Policy {
             keysets: self.keysets,

@@ -33,6 +33,7 @@ impl Policy {
         {
             return None;
         }
+
         let mut policy = self.clone();
         policy.v2.retired.push((*retired, last_size));
         if self.keyset(&next.id()).is_none() {

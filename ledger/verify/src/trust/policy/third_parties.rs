@@ -146,7 +146,8 @@ impl Policy {
     pub fn check_head(&self, note: &Note) -> Result<VerifiedHead, NoteError> {
         let head = Head::parse_prefix(&note.text)?;
         refuse_repeated_lines(note)?;
-        let (mut signed, mut cosignatures) = (false, Vec::new());
+        let mut signed = false;
+        let mut cosignatures = Vec::new();
         for (line, signature) in note.lines() {
             if let Some(key) = self.head_keys().iter().find(|key| key.names(signature)) {
                 check_line(note, line, signature, key)?;
@@ -159,6 +160,7 @@ impl Policy {
                 cosignatures.push(WitnessCosignature { name, time_unix_s });
             }
         }
+
         let signers = cosignatures.iter().map(|one| one.name.clone()).collect();
         let is_met = |name| self.is_met(name, &signers);
         Ok(VerifiedHead {

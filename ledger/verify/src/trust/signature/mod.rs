@@ -148,6 +148,7 @@ impl PublicKey {
                 got,
             });
         }
+
         let verifier = match algorithm {
             Algorithm::Ed25519 => ed25519::decode(bytes),
             Algorithm::MlDsa44 => ml_dsa::decode::<MlDsa44>(bytes),

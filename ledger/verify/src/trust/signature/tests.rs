@@ -18,6 +18,7 @@ fn verifies_rfc_8032_and_refuses_a_signature_of_another_length_or_context() {
         key.verify(&[0x72], &[&signature[..], &[0]].concat())
             .is_err()
     );
+
     // s + L satisfies the same point equation with a second encoding; lenient verifiers accept it.
     let order = hex::decode("edd3f55c1a631258d69cf7a2def9de1400000000000000000000000000000010");
     let mut malleable = signature.clone();

@@ -19,8 +19,10 @@ fn open(disk: &SimDisk, sets: [&Arc<SigningKeys>; 2]) -> KeyStore {
 
 #[tokio::test]
 async fn no_crash_during_a_rotation_loses_keys_that_are_still_needed() {
-    let (old, new) = (keys(1), keys(2));
-    let (old_id, new_id) = (old.key_set().id(), new.key_set().id());
+    let old = keys(1);
+    let new = keys(2);
+    let old_id = old.key_set().id();
+    let new_id = new.key_set().id();
     let disk = SimDisk::new();
     disk.create_dir_all(DIRECTORY).unwrap();
     disk.sync_dir("").unwrap();
@@ -28,6 +30,7 @@ async fn no_crash_during_a_rotation_loses_keys_that_are_still_needed() {
     disk.write_durable(LOG_KEY_PATH, text.as_bytes(), MODE_SECRET)
         .unwrap();
     disk.record();
+
     let store = open(&disk, [&old, &new]);
     store.install(&disk, &new).unwrap();
     let installed = disk.history_len();

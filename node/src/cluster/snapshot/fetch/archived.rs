@@ -36,6 +36,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
         let Some(before) = incoming.before_adoptable(&self.reader)? else {
             return Ok(Adoption::Ended);
         };
+
         let end = self.reader.end_of_file(before.size());
         if !offer.manifest.may_adopt_until(end) {
             return Ok(Adoption::Ended);
@@ -44,6 +45,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
             tokio::time::sleep(RETRY_DELAY).await;
             return Ok(Adoption::Continues);
         };
+
         let root = match self.proved_root(node, &address, end, sealed).await {
             Ok(Some(root)) => root,
             Ok(None) => {
@@ -94,6 +96,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
         let Ok(root) = Frontier::from_nodes(end, edge).map(|edge| edge.root()) else {
             return Ok(None);
         };
+
         let proof = path(end.0, sealed.size).await?.path;
         let proved = verify_consistency(end, &root, sealed.size, &sealed.root, &proof);
         Ok(proved.is_ok().then_some(root))

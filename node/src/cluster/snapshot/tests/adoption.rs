@@ -32,7 +32,8 @@ async fn node(size: u64, archived: u64, bucket: &Arc<MemoryObjects>) -> SimDisk 
     let disk = SimDisk::new();
     let mut opened = open(&disk);
     opened.ledger.append(&entries(0..size)).unwrap();
-    let (ledger, reader) = (&opened.ledger, opened.ledger.reader());
+    let ledger = &opened.ledger;
+    let reader = opened.ledger.reader();
     let draft = ledger.draft_marker(Some(pos(size)), None, TreeSize(0));
     opened.markers.write(draft).unwrap();
     reader.attach_archive(bucket.clone(), 1 << 20);
@@ -139,7 +140,8 @@ async fn a_node_adopts_what_it_can_and_ends_with_the_files_of_one_that_archived_
 #[tokio::test(start_paused = true)]
 async fn a_crash_at_any_step_of_an_adoption_leaves_the_old_ledger_or_the_new_one() {
     const OLD: u64 = 5;
-    let (cluster, bucket) = (Cluster::new(), archive().await);
+    let cluster = Cluster::new();
+    let bucket = archive().await;
     let disk = node(OLD, 0, &bucket).await;
     let old = dump(&disk, "ledger");
     disk.record();
@@ -147,14 +149,17 @@ async fn a_crash_at_any_step_of_an_adoption_leaves_the_old_ledger_or_the_new_one
     let staged = disk.history_len();
     disk.kill();
     start(&disk);
-    let (history, new) = (disk.history().unwrap(), dump(&disk, "ledger"));
+
+    let history = disk.history().unwrap();
+    let new = dump(&disk, "ledger");
     let pace = Pace {
         again: 900,
         again_killed: 70,
         closely: 0..0,
         torn: 1,
     };
-    let (mut seen, mut unstaged) = (BTreeSet::new(), 0_usize);
+    let mut seen = BTreeSet::new();
+    let mut unstaged = 0_usize;
     let states = every_crash(&history, pace, async |disk, at| {
         let plain = disk.fork();
         plain.kill();
@@ -178,6 +183,7 @@ async fn a_crash_at_any_step_of_an_adoption_leaves_the_old_ledger_or_the_new_one
             disk.kill();
             start(&disk);
         }
+
         assert_eq!(dump(&disk, "ledger"), new, "{at:?}");
         // Earlier releases know only format 3, and refuse a directory if one slot has another.
         let format = |slot| disk.read(slot).unwrap().unwrap()[8];
@@ -191,7 +197,8 @@ async fn a_crash_at_any_step_of_an_adoption_leaves_the_old_ledger_or_the_new_one
 
 #[tokio::test(start_paused = true)]
 async fn staged_files_are_not_downloaded_again_unless_one_is_damaged() {
-    let (cluster, bucket) = (Cluster::new(), archive().await);
+    let cluster = Cluster::new();
+    let bucket = archive().await;
     let disk = node(5, 0, &bucket).await;
     let old = dump(&disk, "ledger");
     cluster.fetch(&disk, &bucket).await;

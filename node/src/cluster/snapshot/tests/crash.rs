@@ -37,6 +37,7 @@ async fn lagging_disk() -> SimDisk {
     let disk = SimDisk::new();
     let mut opened = Ledger::open(disk.clone()).unwrap();
     opened.ledger.append(&entries(0..OLD)).unwrap();
+
     // A local note that the snapshot no longer includes.
     opened
         .ledger
@@ -46,11 +47,13 @@ async fn lagging_disk() -> SimDisk {
         .ledger
         .draft_marker(Some(pos(OLD)), Some(Bytes::new()), TreeSize(6));
     opened.markers.write(draft).unwrap();
+
     let (wal, recovered) = log_of(&disk);
     let mut log = LogOnDisk::open(wal, &recovered).await;
     for index in 1..=OLD {
         log.append(pos(index), vec![b'x'; 40].into()).await;
     }
+
     for index in OLD + 1..=NEW + 2 {
         log.append(divergent(index), vec![b'x'; 40].into()).await;
     }
@@ -74,18 +77,22 @@ fn log_of(disk: &SimDisk) -> (Wal<SimDisk>, crate::data::wal::Recovered) {
 /// Stages the missing entries and notes, as `fetch.rs` does.
 fn fetch(disk: &SimDisk, timeline: &mut Timeline) {
     let opened = Ledger::open(disk.clone()).unwrap();
-    let (reader, base) = (opened.ledger.reader(), opened.marker.size);
+    let reader = opened.ledger.reader();
+    let base = opened.marker.size;
     let mut incoming = Incoming::open(disk, &reader, base).unwrap();
-    let (nodes, size) = (nodes(NEW), incoming.size());
+    let nodes = nodes(NEW);
+    let size = incoming.size();
     if size.0 > NEW || root_at(&nodes, size).unwrap() != incoming.root() {
         incoming::clear(disk).unwrap();
         incoming = Incoming::open(disk, &reader, base).unwrap();
     }
+
     while incoming.size().0 < NEW {
         let from = incoming.size().0;
         let page = entries(from..NEW.min(from + PAGE));
         incoming.append(&page).unwrap();
     }
+
     let manifest = manifest(NEW);
     for (size, crc) in &manifest.kept {
         let stored = incoming.note(TreeSize(*size)).unwrap();
@@ -93,6 +100,7 @@ fn fetch(disk: &SimDisk, timeline: &mut Timeline) {
             incoming.put_note(TreeSize(*size), &note(*size)).unwrap();
         }
     }
+
     incoming.sync().unwrap();
     manifest.store(disk, incoming::INSTALL).unwrap();
     timeline.complete = Some(disk.history_len());
@@ -117,7 +125,8 @@ async fn start(disk: &SimDisk) -> (Opened<SimDisk>, LogOnDisk) {
 /// finds.
 async fn resume(disk: &SimDisk, timeline: &mut Timeline) {
     let (mut opened, mut log) = start(disk).await;
-    let (size, stored) = (opened.ledger.size().0, log.from(NEW + 1).len());
+    let size = opened.ledger.size().0;
+    let stored = log.from(NEW + 1).len();
     for index in size + 1..=END {
         if index > NEW + u64::try_from(stored).unwrap() {
             log.append(pos(index), vec![b'y'; 40].into()).await;
@@ -125,11 +134,13 @@ async fn resume(disk: &SimDisk, timeline: &mut Timeline) {
         }
         opened.ledger.append(&entries(index - 1..index)).unwrap();
     }
+
     let fetched = !opened.ledger.reader().has_value("acme", &VALUE.hash());
     if fetched {
         let repairer = opened.ledger.repairer();
         repairer.put_value("acme", VALUE.hashed()).unwrap();
     }
+
     let members = Some(Bytes::from_static(b"members"));
     let draft = opened
         .ledger
@@ -165,6 +176,7 @@ async fn check(disk: &SimDisk, timeline: &Timeline, at: &At) -> (u64, u64) {
         let done = done.iter().rev().find(|(step, _)| *step <= at.step);
         done.map(|(_, index)| *index)
     };
+
     // The ledger as it is before any installation.
     let plain = disk.fork();
     plain.kill();
@@ -180,6 +192,7 @@ async fn check(disk: &SimDisk, timeline: &Timeline, at: &At) -> (u64, u64) {
         .is_some_and(|complete| complete <= at.step);
     let floor = by(&timeline.marked).unwrap_or(if complete { NEW } else { OLD });
     assert!(grown >= floor.max(size), "{grown}, not {floor} {at:?}");
+
     let tip = opened.ledger.reader().tip();
     assert_eq!(tip.root, root_at(&nodes(grown), TreeSize(grown)).unwrap());
     let checkpoints = opened.ledger.reader().checkpoints();
@@ -213,6 +226,7 @@ async fn check(disk: &SimDisk, timeline: &Timeline, at: &At) -> (u64, u64) {
             has || wanted,
             "the missing value would never be fetched {at:?}"
         );
+
         let shelf =
             SnapshotRegistry::load(disk, opened.marker.last_applied, TreeSize(grown)).unwrap();
         assert!(shelf.newest_manifest().is_some(), "{at:?}");
@@ -233,7 +247,9 @@ async fn a_crash_at_any_step_of_an_install_leaves_the_old_ledger_or_the_new_one(
         disk.kill();
         resume(&disk, &mut timeline).await;
     }
-    let (history, reference) = (disk.history().unwrap(), dump(&disk, "ledger"));
+
+    let history = disk.history().unwrap();
+    let reference = dump(&disk, "ledger");
     let mut seen = BTreeMap::new();
     let mut tried = 0_usize;
     let complete = timeline.complete.unwrap();
@@ -264,6 +280,7 @@ async fn a_crash_at_any_step_of_an_install_leaves_the_old_ledger_or_the_new_one(
         "install: {} steps, {states} states, {seen:?}",
         history.len()
     );
+
     let seen: BTreeSet<(u64, u64)> = seen.into_keys().collect();
     let expected = [(OLD, OLD), (OLD, NEW), (NEW, NEW), (END, END)];
     assert_eq!(seen, BTreeSet::from(expected));

@@ -50,6 +50,7 @@ async fn run_node(disk: &SimDisk, until: u64, timeline: &mut Timeline) {
             log.append(pos(index), vec![b'x'; 700].into()).await;
             timeline.appended.push((disk.history_len(), index));
         }
+
         ledger.append(&entries(index - 1..index)).unwrap();
         if index > 4 {
             shelf.sealed(manifest(index));
@@ -60,6 +61,7 @@ async fn run_node(disk: &SimDisk, until: u64, timeline: &mut Timeline) {
             timeline.marked.push((disk.history_len(), index));
             shelf.durable(markers.purgeable(), markers.newest().size);
         }
+
         let newest = shelf.newest_manifest().filter(|_| index % 4 == 0);
         if let Some(newest) = newest {
             // The same order as in `purge.rs`.
@@ -83,12 +85,14 @@ async fn check(disk: &SimDisk, timeline: &Timeline, at: &At) -> (u64, Option<u64
         applied >= by(&timeline.marked),
         "{at:?}: marker at {applied}"
     );
+
     let log = log_of(disk).await;
     let purged = log.purged();
     assert!(
         purged <= marker.last_applied,
         "{at:?}: {purged:?} > {applied}"
     );
+
     let stored = log.from(applied + 1);
     let end = applied + u64::try_from(stored.len()).unwrap();
     assert!(
@@ -104,6 +108,7 @@ async fn check(disk: &SimDisk, timeline: &Timeline, at: &At) -> (u64, Option<u64
         let newest = shelf.newest_manifest().map(|newest| newest.at);
         assert!(newest >= purged, "{at:?}: {newest:?} for {purged:?}");
     }
+
     log.wal.close().await;
 
     // Damage the newest marker slot too. The older one must suffice.
@@ -133,7 +138,8 @@ async fn a_crash_at_any_step_of_a_purge_leaves_a_log_that_continues_from_either_
     disk.kill();
     run_node(&disk, COMMANDS, &mut timeline).await;
     let history = disk.history().unwrap();
-    let (mut seen, mut tried) = (std::collections::BTreeSet::new(), 0_usize);
+    let mut seen = std::collections::BTreeSet::new();
+    let mut tried = 0_usize;
     let pace = Pace {
         again: 200,
         again_killed: 40,

@@ -153,6 +153,7 @@ impl FakeSources {
         let Some(behaviour) = self.behaviours.get(&node).copied() else {
             return Err(Status::unavailable("down"));
         };
+
         let before = self.requests[&node].fetch_add(1, Ordering::SeqCst);
         match behaviour {
             Behaviour::Stalls => std::future::pending().await,
@@ -175,6 +176,7 @@ impl Sources for Arc<FakeSources> {
         if range.start < range.end {
             self.first.fetch_min(range.start.0, Ordering::SeqCst);
         }
+
         let end = range.end.0.min(range.start.0 + PAGE);
         let mut sent = entries(range.start.0..end);
         match behaviour {
@@ -190,6 +192,7 @@ impl Sources for Arc<FakeSources> {
             Behaviour::Stale => sent = entries(0..end - range.start.0),
             _ => {}
         }
+
         let mut tree = MemoryNodes::new();
         let shift = u64::from(behaviour == Behaviour::Forked);
         (0..proof.0).for_each(|seq| tree.push(leaf_hash(&entry(seq + shift))));
@@ -247,6 +250,7 @@ pub(super) async fn receive(
         shelf.offered(8, offer.at, Some(bytes)),
         Receiving::Fetching { .. }
     ));
+
     let roster = log.roster();
     let fetcher = Fetcher {
         env: SimEnv::new(disk.clone(), 1),
@@ -270,7 +274,8 @@ fn installed(disk: &SimDisk) -> Opened<SimDisk> {
 
 #[tokio::test(start_paused = true)]
 async fn a_source_that_sends_bad_data_or_stalls_is_replaced() {
-    let (log, disk) = (Log::new(1), SimDisk::new());
+    let log = Log::new(1);
+    let disk = SimDisk::new();
     let fakes = FakeSources::of(
         &log,
         &[
@@ -294,11 +299,13 @@ async fn a_source_that_sends_bad_data_or_stalls_is_replaced() {
             "a bad source was retried immediately"
         );
     }
+
     assert_eq!(
         fakes.first.load(Ordering::SeqCst),
         OLD,
         "its own entries are not fetched"
     );
+
     let opened = installed(&disk);
     assert_eq!(opened.marker.size, TreeSize(NEW));
     let kept: Vec<u64> = opened.marker.checkpoints.by_size.keys().copied().collect();
@@ -307,11 +314,13 @@ async fn a_source_that_sends_bad_data_or_stalls_is_replaced() {
 
 #[tokio::test(start_paused = true)]
 async fn a_fetch_resumes_after_a_restart_and_a_leader_change() {
-    let (log, disk) = (Log::new(2), SimDisk::new());
+    let log = Log::new(2);
+    let disk = SimDisk::new();
     let dying = FakeSources::of(&log, &[(1, Behaviour::DiesAfter(6))]);
     let offer = log.manifest(NEW, 3);
     let progress = fetch(&disk, &log, &offer, &dying).await;
     assert_eq!(progress.stage, Stage::Fetching);
+
     let done = progress.done;
     assert!((OLD + 1..NEW).contains(&done), "{done}");
 
@@ -349,7 +358,8 @@ async fn a_fetch_resumes_after_a_restart_and_a_leader_change() {
 /// snapshot.
 #[tokio::test(start_paused = true)]
 async fn damaged_entries_after_the_latest_checkpoint_are_fetched_too() {
-    let (log, disk) = (Log::new(5), SimDisk::new());
+    let log = Log::new(5);
+    let disk = SimDisk::new();
     let fakes = FakeSources::of(&log, &[(8, Behaviour::Honest)]);
     let mut opened = old_ledger(&disk);
     let sealed = 8;
@@ -357,6 +367,7 @@ async fn damaged_entries_after_the_latest_checkpoint_are_fetched_too() {
         .ledger
         .put_checkpoint(&checkpoint(sealed), &note(sealed));
     kept.unwrap();
+
     let marked = opened
         .ledger
         .draft_marker(Some(pos(OLD)), None, TreeSize(sealed));
@@ -364,6 +375,7 @@ async fn damaged_entries_after_the_latest_checkpoint_are_fetched_too() {
     drop(opened);
     disk.kill();
     let opened = old_ledger(&disk);
+
     // The tree node over entries 8 to 11.
     disk.flip_bit("ledger/tree/02-000000000000", 2 * 32 + 5, 0)
         .unwrap();
@@ -377,7 +389,8 @@ async fn damaged_entries_after_the_latest_checkpoint_are_fetched_too() {
 
 #[tokio::test(start_paused = true)]
 async fn an_offer_without_the_log_signatures_or_a_cosigning_majority_is_rejected() {
-    let (log, disk) = (Log::new(3), SimDisk::new());
+    let log = Log::new(3);
+    let disk = SimDisk::new();
     let fakes = FakeSources::of(&log, &[(8, Behaviour::Honest)]);
     let foreign = Log::new(4).manifest(NEW, 3);
     let mut changed = log.manifest(NEW, 3);

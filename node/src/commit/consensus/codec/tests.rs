@@ -36,6 +36,7 @@ fn membership() -> impl Strategy<Value = Membership> {
         if !joint {
             sets.truncate(1);
         }
+
         let nodes: BTreeMap<u64, Peer> = nodes
             .into_iter()
             .map(|(id, address)| (id, Peer { address }))
@@ -99,12 +100,14 @@ fn assert_round_trip<T: PartialEq + std::fmt::Debug>(
             );
         }
     }
+
     let mut longer = bytes.to_vec();
     longer.push(0);
     assert!(
         decode(longer.into()).is_err(),
         "a trailing byte was accepted"
     );
+
     let mut newer = bytes.to_vec();
     newer[0] += 1;
     assert_eq!(
@@ -215,6 +218,7 @@ fn entries_have_the_documented_bytes() {
         hex::encode(encode_entry(&entry)),
         "0101000000000000000200000000000000030000000000000102676f"
     );
+
     let nodes = BTreeMap::from([(
         7,
         Peer {
@@ -236,13 +240,16 @@ fn inconsistent_and_oversized_input_is_rejected() {
         let head = "0102000000000000000200000000000000030000000000000102";
         decode_entry(hex::decode(format!("{head}{tail}")).unwrap().into()).unwrap_err()
     };
+
     // A voter that is not among the nodes.
     let unknown = "01000100000000000000080001\
                    00000000000000070003613a31";
     assert!(matches!(entry(unknown), CodecError::Invalid(_)));
+
     // The same voter twice.
     let twice = "010002000000000000000700000000000000070000";
     assert!(matches!(entry(twice), CodecError::Invalid(_)));
+
     // Three sets of voters, and more voters than allowed.
     assert!(matches!(
         entry("03"),
@@ -259,6 +266,7 @@ fn inconsistent_and_oversized_input_is_rejected() {
             ..
         }
     ));
+
     // Entries that skip an index.
     let id = |index| LogId {
         leader_id: LeaderId {
@@ -284,6 +292,7 @@ fn inconsistent_and_oversized_input_is_rejected() {
         refused,
         CodecError::Invalid("entry indexes are not consecutive")
     );
+
     // A command above the limit.
     let long = vec![0; COMMAND_LEN_MAX + 1];
     let long = Entry::new(id(0), EntryPayload::Normal(Command(long.into())));

@@ -168,6 +168,7 @@ async fn reading_truncated_entries_fails_for_apply_but_not_for_replication() {
     for expected in [id(4, 0), id(4, 1)] {
         assert_eq!(stream.next().await.unwrap().unwrap().log_id, expected);
     }
+
     assert!(
         stream.next().await.unwrap().is_err(),
         "a committed entry is missing"

@@ -20,6 +20,7 @@ fn the_check_reads_every_record_once_for_any_key_distribution() {
         Some(shape) => shape(at),
         None => shapes[usize::try_from(at % 4).unwrap()](at),
     };
+
     // The last round mixes all shapes.
     for shape in 0..=shapes.len() {
         let records = (0..RECORDS).map(|at| (of(shape, at), number(at).to_vec()));
@@ -28,6 +29,7 @@ fn the_check_reads_every_record_once_for_any_key_distribution() {
         for (key, record) in &records {
             digest.add(key, record);
         }
+
         let stored = records
             .iter()
             .map(|(key, record)| (key.clone(), add_checksum(key, record)));

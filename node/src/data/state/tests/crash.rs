@@ -102,6 +102,7 @@ async fn a_crash_at_any_step_of_a_flush_costs_at_most_a_rebuild_and_loses_no_rec
     let disk = SimDisk::new();
     disk.record();
     let mut node = Node::open(&disk, FileEngine::boxed(&disk), 0);
+
     // The state digest at each ledger size, and the size that was durable at each step.
     let mut digests = BTreeMap::from([(TreeSize(0), node.digest())]);
     let mut durable = vec![(disk.history_len(), TreeSize(0))];
@@ -121,8 +122,10 @@ async fn a_crash_at_any_step_of_a_flush_costs_at_most_a_rebuild_and_loses_no_rec
             assert!(matches!(node.origin, StateOrigin::Rebuilt { .. }));
         }
     }
+
     let history = disk.history().unwrap();
-    let (mut loaded, mut rebuilt) = (BTreeMap::new(), 0_usize);
+    let mut loaded = BTreeMap::new();
+    let mut rebuilt = 0_usize;
     let pace = Pace {
         again: 300,
         again_killed: 60,

@@ -19,7 +19,8 @@ fn open_large<D: Disk>(disk: &D, engine: impl Engine, commands: u64) -> Node<D> 
 
 /// Returns the disk and store of a stopped node.
 fn stopped() -> (SimDisk, MockStore) {
-    let (disk, mock) = (SimDisk::new(), MockStore::default());
+    let disk = SimDisk::new();
+    let mock = MockStore::default();
     let mut node = open_large(&disk, mock.clone(), 0);
     node.run(COMMANDS);
     node.settle().unwrap();
@@ -52,9 +53,11 @@ fn startup_does_not_read_a_large_store_and_a_scan_verifies_it_while_it_changes()
     mock.0.lock().unwrap().scanned = 0;
     let mut node = open_large(&disk, mock.clone(), COMMANDS);
     assert!(matches!(node.origin, StateOrigin::Loaded { .. }));
+
     // Unlike fjall, the mock reads past the end of the erased digests.
     assert!(mock.0.lock().unwrap().scanned <= CHECK_RECORDS);
     assert!(!node.shared.read().is_verified());
+
     // The empty Bloom filter must not hide the stored results, nor the filled one.
     node.run(20);
     assert_eq!(scan_during_flushes(&mut node), None);
@@ -73,10 +76,12 @@ async fn a_record_that_is_missing_from_a_large_store_is_noticed_and_restored() {
     *mock.0.lock().unwrap() = contents;
     let mut node = open_large(&disk, mock.clone(), COMMANDS);
     assert!(matches!(node.origin, StateOrigin::Loaded { .. }));
+
     let error = scan_during_flushes(&mut node).unwrap();
     assert!(error.contains("claims"), "{error}");
     assert!(node.shared.read().failed().is_some());
-    let (reader, until) = (node.ledger.reader(), node.ledger.size());
+    let reader = node.ledger.reader();
+    let until = node.ledger.size();
     node.shared.rebuild(&reader, until).await.unwrap();
     node.settle().unwrap();
     assert!(mock.0.lock().unwrap().records.contains_key(&lost));
@@ -93,6 +98,7 @@ fn a_busy_node_combines_its_flushes_and_neither_a_crash_nor_a_stop_loses_them() 
         let durable = node.ledger.size();
         node.shared.flush_or_hold(batches, durable).unwrap();
     }
+
     let crashed = MockStore(Arc::new(Mutex::new(mock.0.lock().unwrap().clone())));
     let crashed = open_large(&disk.fork(), crashed, 0);
     assert_eq!(crashed.origin, StateOrigin::Loaded { size: stored });
@@ -101,14 +107,17 @@ fn a_busy_node_combines_its_flushes_and_neither_a_crash_nor_a_stop_loses_them() 
     node.shared.end_flushing();
     assert_eq!(mock.0.lock().unwrap().writes, writes + 1);
     assert_eq!(node.shared.read().memory_bytes().0, 0);
+
     // These limits make startup compare the digest.
-    let (restarted, size) = (Node::open(&disk, Box::new(mock), 0), node.ledger.size());
+    let restarted = Node::open(&disk, Box::new(mock), 0);
+    let size = node.ledger.size();
     assert_eq!(restarted.origin, StateOrigin::Loaded { size });
 }
 
 #[test]
 fn index_keys_of_one_name_are_stored_as_lists_and_read_from_any_position() {
-    let (disk, mock) = (SimDisk::new(), MockStore::default());
+    let disk = SimDisk::new();
+    let mock = MockStore::default();
     let mut node = open_large(&disk, mock.clone(), 0);
     let key = |seq: u64| Key::Indexed {
         tenant: "acme".to_owned(),
@@ -122,6 +131,7 @@ fn index_keys_of_one_name_are_stored_as_lists_and_read_from_any_position() {
         node.shared.apply(&changes.collect()).unwrap();
         node.settle().unwrap();
     }
+
     assert_eq!(mock.0.lock().unwrap().records.len(), 6);
 
     // These limits make startup compare the digest.
@@ -152,6 +162,7 @@ fn fjall_is_rebuilt_if_it_has_tables_but_no_journal() {
         node.run(5);
         node.settle().unwrap();
     }
+
     let size = node.ledger.size();
     drop(node);
     assert_eq!(open().origin, StateOrigin::Loaded { size });
@@ -160,6 +171,7 @@ fn fjall_is_rebuilt_if_it_has_tables_but_no_journal() {
             disk.remove_file(path).unwrap();
         }
     }
+
     let node = open();
     assert!(matches!(node.origin, StateOrigin::Rebuilt { .. }));
     assert_eq!(node.digest(), digest_after(40));
@@ -182,6 +194,7 @@ fn fjall_finds_every_key_of_ingested_and_merged_tables() {
         let changes: Vec<Change> = keys.map(|at| (key(at), Some(key(at)))).collect();
         store.keep(&changes, &claim).unwrap();
     }
+
     store.keep(&[(key(0), None)], &claim).unwrap();
     store.prepare_to_close().unwrap();
     drop(store);

@@ -119,7 +119,9 @@ impl Scenario {
     fn index(&mut self) {
         self.indexed += 1;
         let (tenant, by, name) = self.index_name();
-        let (tenant, name, seq) = (tenant.to_owned(), name.to_owned(), Seq(self.indexed));
+        let tenant = tenant.to_owned();
+        let name = name.to_owned();
+        let seq = Seq(self.indexed);
         let key = Key::Indexed {
             tenant,
             by,

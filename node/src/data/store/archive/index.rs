@@ -118,10 +118,12 @@ impl IndexBuilder {
                 self.add_entry(seq, entry, line);
             }
         }
+
         if let Some(last) = entries.last().and_then(|line| Entry::parse(line).ok()) {
             self.index.last_time = last.time;
         }
-        let (count, len) = (u64_of(entries.len()), bytes_of(compressed));
+        let count = u64_of(entries.len());
+        let len = bytes_of(compressed);
         self.index
             .push(self.first, count, len, sha3_256(compressed));
     }
@@ -166,6 +168,7 @@ impl IndexBuilder {
             body.varint(block.bytes.end - block.bytes.start);
             body.raw(&block.digest);
         }
+
         body.varint_count(self.index.resident.len());
         for (seq, line) in &self.index.resident {
             body.varint(*seq).varint_bytes(line);
@@ -215,15 +218,19 @@ pub fn reencode_archive_index(bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn decode_body(first: u64, mut body: Reader<'_>) -> Result<(Index, Vec<Output>), Malformed> {
-    let (mut index, mut outputs) = (Index::default(), Vec::new());
+    let mut index = Index::default();
+    let mut outputs = Vec::new();
     index.last_time = Micros(body.varint()?);
     for _ in 0..body.varint()? {
         index.push(first, body.varint()?, body.varint()?, body.array()?);
     }
+
     for _ in 0..body.varint()? {
-        let (seq, line) = (body.varint()?, body.varint_bytes()?);
+        let seq = body.varint()?;
+        let line = body.varint_bytes()?;
         index.resident.insert(seq, line.to_vec());
     }
+
     for _ in 0..body.varint()? {
         let tenant = body.varint_text()?;
         for _ in 0..body.varint()? {

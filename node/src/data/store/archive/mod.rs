@@ -115,6 +115,7 @@ impl Archived {
                 }
             }
         }
+
         Ok(Self {
             per_file,
             size: AtomicU64::new(u64_of(files.len()) * per_file),
@@ -144,6 +145,7 @@ impl Archived {
         if disk.stat(names::ARCHIVED)?.is_none() {
             return Ok(());
         }
+
         for entry in disk.list(names::ARCHIVED)? {
             let stem = entry.name.strip_suffix(names::INDEX_EXTENSION);
             let first = stem.and_then(|stem| stem.split_once('-')?.0.parse().ok());
@@ -151,6 +153,7 @@ impl Archived {
                 disk.remove_file(&format!("{}/{}", names::ARCHIVED, entry.name))?;
             }
         }
+
         disk.sync_dir(names::ARCHIVED)?;
         if self.size() > 0 {
             write_notice(disk)?;

@@ -38,7 +38,9 @@ pub(in crate::data::store) fn take_block(bytes: &mut &[u8]) -> Option<Vec<Vec<u8
     if bytes_of(&lines) > len_max || !lines.ends_with(b"\n") {
         return None;
     }
-    let (mut entries, mut start) = (Vec::new(), 0);
+
+    let mut entries = Vec::new();
+    let mut start = 0;
     for end in memchr::memchr_iter(b'\n', &lines) {
         entries.push(lines.get(start..end)?.to_vec());
         start = end + 1;

@@ -74,6 +74,7 @@ fn invalid_fields_are_rejected() {
     for len in 0..body.len() {
         assert!(decode(&frame(&body[..len], FORMAT)).is_err(), "{len}");
     }
+
     // The counts of an empty marker: too many, overlong, or huge.
     let empty = Marker::empty(2).encode();
     let empty = &empty[16..empty.len() - 35];
@@ -87,6 +88,7 @@ fn invalid_fields_are_rejected() {
             "{counts:?}"
         );
     }
+
     // Other format versions describe other layouts.
     for other in [1, 2, 6] {
         let refused = Marker::decode("marker.0", &frame(body, other)).unwrap_err();
@@ -137,6 +139,7 @@ fn the_newest_readable_slot_is_used_and_without_one_the_node_must_rejoin() {
         let lost = read(&disk).err().unwrap();
         assert!(matches!(lost, StoreError::MarkerLost { .. }), "{lost}");
     }
+
     // A slot copied over the other is invalid: a restored copy of one file must not count twice.
     let copy = disk.read("marker.1").unwrap().unwrap();
     disk.write_durable("marker.0", &copy, 0o644).unwrap();

@@ -45,7 +45,8 @@ async fn archive_all(reader: &LedgerReader<SimDisk>) {
 }
 
 async fn archived_ledger() -> (SimDisk, Arc<Bucket>) {
-    let (disk, bucket) = (sealed_ledger(), Arc::default());
+    let disk = sealed_ledger();
+    let bucket = Arc::default();
     archive_all(&attached(&disk, &bucket)).await;
     (disk, bucket)
 }
@@ -53,16 +54,20 @@ async fn archived_ledger() -> (SimDisk, Arc<Bucket>) {
 /// INV-1, INV-3.
 #[tokio::test]
 async fn a_crash_at_any_step_of_archiving_loses_nothing_and_ends_with_the_same_bytes() {
-    let (disk, bucket) = (sealed_ledger(), Arc::<Bucket>::default());
+    let disk = sealed_ledger();
+    let bucket = Arc::<Bucket>::default();
     disk.record();
     let reader = attached(&disk, &bucket);
+
     // The step at which each file's turn began. Before it, the archive does not have its object.
     let mut turns = Vec::new();
     while reader.archived_size().0 < ARCHIVABLE {
         turns.push(disk.history_len());
         Mover::new(reader.clone()).move_next().await.unwrap();
     }
-    let (history, reference) = (disk.history().unwrap(), dump(&disk, "ledger"));
+
+    let history = disk.history().unwrap();
+    let reference = dump(&disk, "ledger");
     assert!(!reference.contains_key(&names::lines(8)));
     let objects = bucket.objects.lock().unwrap().clone();
     let pace = Pace {
@@ -84,12 +89,14 @@ async fn a_crash_at_any_step_of_archiving_loses_nothing_and_ends_with_the_same_b
         read.unwrap_or_else(|error| panic!("{at:?}: {error}"));
         assert_eq!(reader.size().0, SIZE, "{at:?}");
         assert!(reader.damages().borrow().is_empty(), "{at:?}");
+
         let archived = reader.archived_size().0;
         seen.insert(archived);
         // Earlier releases know only format 3, and must refuse the directory.
         for slot in ["marker.0", "marker.1"].iter().filter(|_| archived > 0) {
             assert_eq!(disk.read(slot).unwrap().unwrap()[8], 4, "{at:?}");
         }
+
         if at.again.is_none() {
             let disk = disk.fork();
             archive_all(&attached(&disk, &bucket)).await;
@@ -130,6 +137,7 @@ async fn a_changed_or_missing_object_is_named_and_is_no_local_damage() {
         if at > len {
             bucket.objects.lock().unwrap().remove(&name);
         }
+
         let reader = attached(&disk, &bucket);
         let read = reader.fetch_entries(Seq(9)..Seq(10), 0).await;
         let error = read.unwrap_err().to_string();
@@ -161,20 +169,24 @@ async fn startup_writes_proofs_and_the_verifier_need_no_archive() {
     let (disk, bucket) = archived_ledger().await;
     *bucket.is_down.lock().unwrap() = true;
     let mut ledger = open(&disk).ledger;
-    let (reader, repairer) = (ledger.reader(), ledger.repairer());
+    let reader = ledger.reader();
+    let repairer = ledger.repairer();
     reader.attach_archive(bucket, 1 << 20);
     let size = ledger.append(&entries(SIZE..SIZE + 9)).unwrap();
     assert_eq!(reader.entry(Seq(0)).unwrap(), entry(0));
     for seq in 0..SIZE {
-        let (leaf, root) = (leaf_hash(&entry(seq)), reader.tip().root);
+        let leaf = leaf_hash(&entry(seq));
+        let root = reader.tip().root;
         let path = reader.inclusion(Seq(seq), size).unwrap();
         verify_inclusion(&leaf, Seq(seq), size, &path, &root).unwrap();
     }
+
     let mut cursor = ScanCursor::default();
     for end in [8, 16, 24].map(TreeSize) {
         cursor = repairer.skip_archived(&cursor, end).unwrap().unwrap();
     }
     assert_eq!(cursor.root(), model(24).root());
+
     let error = reader.fetch_entries(Seq(9)..Seq(10), 0).await.unwrap_err();
     assert!(error.to_string().contains("is unavailable"), "{error}");
     assert!(reader.damages().borrow().is_empty());
@@ -208,6 +220,7 @@ async fn a_damaged_index_or_leaf_of_an_archived_file_is_local_damage_and_is_repa
             .unwrap()
             .is_none()
     );
+
     let from_a_peer = entries(8..16);
     let chunk = repairer.chunk(&cursor, &from_a_peer);
     assert_eq!(repairer.repair(&chunk).unwrap().len(), 1);

@@ -30,6 +30,7 @@ fn grow(disk: &SimDisk, rounds: u64) -> Scenario {
                 .append(&entries(size_after(round)..size_after(round) + 2))
                 .unwrap();
         }
+
         let marker = a.markers.write(draft).unwrap().clone();
         scenario
             .durable
@@ -59,6 +60,7 @@ fn apply(ledger: &mut Ledger<SimDisk>, round: u64) {
     let sealed = checkpoint(to, round);
     ledger.put_checkpoint(&sealed, &note(to)).unwrap();
     ledger.thin_checkpoints(AGES);
+
     let (_, bytes) = value(round);
     ledger
         .put_value(tenant(round), HashedValue::of(&bytes))
@@ -93,6 +95,7 @@ fn check(disk: &SimDisk, scenario: &Scenario, at: &At) -> OpenedLedger<SimDisk> 
         floor.is_none_or(|(_, floor)| generation >= *floor),
         "{at:?}: {generation}, and {floor:?} was durable"
     );
+
     let Some(expected) = scenario.markers.get(&generation) else {
         assert_eq!((generation, opened.marker.size), (1, TreeSize(0)), "{at:?}");
         return opened;
@@ -100,6 +103,7 @@ fn check(disk: &SimDisk, scenario: &Scenario, at: &At) -> OpenedLedger<SimDisk> 
     assert_eq!(&opened.marker, expected, "{at:?}");
     assert_eq!(opened.slot_lost, None, "{at:?}");
     assert!(opened.values_damaged.is_empty(), "{at:?}");
+
     let reader = opened.ledger.reader();
     assert_eq!(reader.size(), expected.size);
     read_all(&reader).unwrap_or_else(|error| panic!("{at:?}: {error}"));
@@ -110,6 +114,7 @@ fn check(disk: &SimDisk, scenario: &Scenario, at: &At) -> OpenedLedger<SimDisk> 
         .collect();
     let referenced: Vec<u64> = expected.checkpoints.by_size.keys().copied().collect();
     assert_eq!(retained, referenced, "{at:?}");
+
     let applied = expected.last_applied.map_or(0, |at| at.index);
     for round in 0..applied + 2 {
         let (hash, bytes) = value(round);
@@ -132,12 +137,15 @@ async fn a_crash_at_any_step_recovers_exactly_a_durable_marker_and_grows_to_the_
     for rolled in [names::lines(16), names::nodes(0, 16), names::nodes(1, 8)] {
         assert!(reference.contains_key(&rolled), "{rolled}");
     }
+
     let retained: Vec<u64> = scenario.markers.values().last().map_or(Vec::new(), |last| {
         let retained = last.checkpoints.by_size.keys();
         retained.copied().collect()
     });
     assert_eq!(retained, [2, 5, 6].map(size_after));
-    let (mut tried, mut seen) = (0_usize, BTreeSet::new());
+
+    let mut tried = 0_usize;
+    let mut seen = BTreeSet::new();
     let pace = Pace {
         again: 150,
         again_killed: 30,

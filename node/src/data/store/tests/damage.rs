@@ -12,6 +12,7 @@ fn at_rest() -> SimDisk {
         a.ledger.append(&entries(from..size)).unwrap();
         put_checkpoint(&mut a.ledger, size).unwrap();
     }
+
     for number in 0..6 {
         let (_, bytes) = value(number);
         a.ledger.put_value("acme", HashedValue::of(&bytes)).unwrap();
@@ -27,6 +28,7 @@ fn place(disk: &SimDisk, file: &str, byte: usize) -> u64 {
     if let Some((level, first)) = name.split_once('-') {
         return (first.parse::<u64>().unwrap() + byte_u64 / 32) << level.parse::<u8>().unwrap();
     }
+
     let (first, kind) = name.split_once('.').unwrap_or((name, ""));
     let first = first.parse::<u64>().unwrap();
     if kind == "offsets" {
@@ -86,6 +88,7 @@ fn a_tile_with_a_corrupted_hash_is_never_served() {
     let good: Vec<_> = good.into_iter().map(Result::unwrap).collect();
     let lens: Vec<_> = good.iter().map(Vec::len).collect();
     assert_eq!(lens, [41, 20, 10, 5, 2, 1]);
+
     let mut named = 0;
     for (file, bytes) in dump(&disk, "ledger/tree") {
         for byte in (0..bytes.len()).step_by(31) {
@@ -134,6 +137,7 @@ fn a_flipped_bit_in_a_pack_loses_only_the_affected_values() {
                     other => panic!("`{file}` byte {byte}: {other:?}"),
                 }
             }
+
             // A value that a peer sends is stored, and survives a restart.
             for number in &missing {
                 let (_, bytes) = value(*number);
@@ -144,6 +148,7 @@ fn a_flipped_bit_in_a_pack_loses_only_the_affected_values() {
                         .unwrap()
                 );
             }
+
             let draft = draft(&opened.ledger, 2);
             opened.markers.write(draft).unwrap();
             let reader = open(&damaged).ledger.reader();
@@ -169,6 +174,7 @@ fn a_short_or_missing_file_fails_startup_and_nothing_is_modified() {
                     open.set_len(u64_of(len)).unwrap();
                 }
             }
+
             let before = dump(&damaged, "ledger");
             match open_and_read(&damaged) {
                 Err(StoreError::Damaged { file: named, .. }) => assert_eq!(named, file),
@@ -182,7 +188,8 @@ fn a_short_or_missing_file_fails_startup_and_nothing_is_modified() {
 #[test]
 fn a_ledger_that_contradicts_its_marker_is_reported_as_damaged_at_startup() {
     // The entries, offsets and tree of another history, which are consistent with each other.
-    let (disk, other) = (at_rest(), SimDisk::new());
+    let disk = at_rest();
+    let other = SimDisk::new();
     let mut b = open(&other);
     let lines: Vec<Vec<u8>> = (0..41).map(|seq| entry(seq).to_ascii_uppercase()).collect();
     b.ledger.append(&lines).unwrap();
@@ -190,6 +197,7 @@ fn a_ledger_that_contradicts_its_marker_is_reported_as_damaged_at_startup() {
     for (path, bytes) in dump(&other, "ledger") {
         disk.write_durable(&path, &bytes, 0o644).unwrap();
     }
+
     // Restoring the marker's tails over the other history does not make it match.
     let reader = open(&disk).ledger.reader();
     assert!(ledger_damage(&reader.damages().borrow()).is_some());
@@ -209,6 +217,7 @@ fn each_damaged_location_is_registered_once_and_other_errors_are_not() {
     let third = third.map(|(at, _)| at + 5).nth(2).unwrap();
     disk.flip_bit(&names::lines(0), third, 1).unwrap();
     let value_file = dump(&disk, "values").into_keys().next().unwrap();
+
     // The second frame; the first value is empty.
     disk.flip_bit(&value_file, 570, 1).unwrap();
     let opened = open(&disk);
@@ -224,6 +233,7 @@ fn each_damaged_location_is_registered_once_and_other_errors_are_not() {
             let _ = reader.value("acme", &value(number).0);
         }
     }
+
     assert!(watched.has_changed().unwrap());
     let actual: Vec<_> = watched
         .borrow()
@@ -246,9 +256,11 @@ fn a_marker_is_postponed_while_a_tail_is_damaged_and_copies_it_once_repaired() {
     a.markers.write(draft(&a.ledger, 1)).unwrap();
     a.ledger.append(&entries(3..5)).unwrap();
     let ends = names::offsets(0);
+
     // The stored offset of the last line is not trusted.
     disk.flip_bit(&ends, 4 * 8, 0).unwrap();
     a.markers.write(draft(&a.ledger, 2)).unwrap();
+
     // A truncated file does not stop the writer, and is reported as damage.
     let lines = disk.open(&names::lines(0), OpenMode::ReadWrite).unwrap();
     let intact = disk.read(&names::lines(0)).unwrap().unwrap();
@@ -260,6 +272,7 @@ fn a_marker_is_postponed_while_a_tail_is_damaged_and_copies_it_once_repaired() {
     lines.write_all_at(&intact, 0).unwrap();
     lines.sync_data().unwrap();
     a.markers.write(draft(&a.ledger, 3)).unwrap();
+
     // Repair it after a marker has copied the damage. Unless the marker is rewritten, a start would
     // restore the damage.
     disk.flip_bit(&ends, 4 * 8, 0).unwrap();
@@ -288,7 +301,8 @@ fn a_scan_that_resumes_in_any_file_arrives_at_the_root() {
 
 #[test]
 fn a_start_does_not_read_old_entry_files_and_a_reader_finds_a_short_one() {
-    let (disk, per_file) = (SimDisk::new(), SMALL.entries_per_file);
+    let disk = SimDisk::new();
+    let per_file = SMALL.entries_per_file;
     let mut a = open(&disk);
     a.ledger.append(&entries(0..20 * per_file + 1)).unwrap();
     a.markers.write(draft(&a.ledger, 1)).unwrap();

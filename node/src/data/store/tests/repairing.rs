@@ -30,7 +30,8 @@ struct Scenario {
 impl Scenario {
     /// Records the progress. Everything that the repairer has reported as done is durable.
     fn note(&mut self, disk: &SimDisk) {
-        let (step, actual) = (disk.history_len(), dump(disk, "ledger"));
+        let step = disk.history_len();
+        let actual = dump(disk, "ledger");
         let correct = self.intact.iter().map(|(file, intact)| {
             let actual = actual.get(file).map_or(&[][..], Vec::as_slice);
             let same = intact.iter().zip(actual).take_while(|(a, b)| a == b);
@@ -77,6 +78,7 @@ fn damaged(
         a.ledger.append(&entries(from..size)).unwrap();
         put_checkpoint(&mut a.ledger, size).unwrap();
     }
+
     for number in 0..VALUES {
         let (_, bytes) = value(number);
         a.ledger.put_value("acme", HashedValue::of(&bytes)).unwrap();
@@ -86,10 +88,12 @@ fn damaged(
     for (file, byte) in locations {
         disk.flip_bit(file, *byte, 2).unwrap();
     }
+
     if let Some(gone) = gone {
         disk.remove_file(&gone).unwrap();
         disk.sync_dir(names::ENTRIES).unwrap();
     }
+
     // A marker that is written while the last block is damaged copies the damage.
     a.markers.write(draft(&a.ledger, 1)).unwrap();
     disk.flip_bit("marker.0", 60, 1).unwrap();
@@ -128,6 +132,7 @@ fn repair_all(
             assert!(repairer.repair_note(size, &note(size.0)).unwrap());
         }
     }
+
     if let Some(scenario) = scenario.as_deref_mut() {
         scenario.note(disk);
     }
@@ -142,6 +147,7 @@ fn repair_all(
         if let Some(scenario) = scenario.as_deref_mut() {
             scenario.note(disk);
         }
+
         cursor = chunk.to;
         if grows && cursor.size().0 > 20 {
             // Apply and markers continue meanwhile.
@@ -151,17 +157,20 @@ fn repair_all(
             grows = false;
         }
     }
+
     opened.markers.rewrite().unwrap();
     repairer.check_marker().unwrap();
     if let Some(scenario) = scenario.as_deref_mut() {
         scenario.marker = disk.history_len();
     }
+
     for number in 0..VALUES {
         let (hash, bytes) = value(number);
         if !matches!(opened.ledger.reader().value("acme", &hash), Ok(Some(_))) {
             repairer.put_value("acme", HashedValue::of(&bytes)).unwrap();
         }
     }
+
     let index = opened.marker.last_applied.map_or(0, |at| at.index).max(2);
     opened.markers.write(draft(&opened.ledger, index)).unwrap();
     if let Some(scenario) = scenario {
@@ -185,6 +194,7 @@ fn check(disk: &SimDisk, scenario: &Scenario, at: &At) -> bool {
         if actual == intact {
             continue;
         }
+
         let damaged = damaged.unwrap_or(&empty);
         let correct = scenario
             .correct
@@ -194,7 +204,8 @@ fn check(disk: &SimDisk, scenario: &Scenario, at: &At) -> bool {
         let correct = correct.map_or(0, |(_, correct)| correct[file]);
         let in_tail = at.step < scenario.marker && scenario.tails.contains(file);
         for (byte, intact) in intact.iter().enumerate() {
-            let (actual, damaged) = (actual.get(byte), damaged.get(byte));
+            let actual = actual.get(byte);
+            let damaged = damaged.get(byte);
             let repaired = byte < correct && !in_tail;
             let fine = actual == Some(intact) || !repaired && actual == damaged;
             assert!(
@@ -203,6 +214,7 @@ fn check(disk: &SimDisk, scenario: &Scenario, at: &At) -> bool {
             );
         }
     }
+
     let quarantine = scenario
         .quarantine
         .iter()
@@ -212,6 +224,7 @@ fn check(disk: &SimDisk, scenario: &Scenario, at: &At) -> bool {
     for (file, bytes) in quarantine.into_iter().flat_map(|(_, files)| files) {
         assert_eq!(actual.get(file), Some(bytes), "{at:?}: `{file}`");
     }
+
     match opened {
         Ok(opened) => {
             let reader = opened.ledger.reader();
@@ -250,13 +263,15 @@ async fn a_crash_at_any_step_of_a_repair_never_damages_intact_bytes() {
             let actual = disk.read(file).unwrap().unwrap();
             assert!(actual.starts_with(bytes), "`{file}` is not repaired");
         }
+
         let pace = Pace {
             again: 200,
             again_killed: 40,
             closely: 0..0,
             torn: 1,
         };
-        let (mut starts, mut tried) = (0_usize, 0_usize);
+        let mut starts = 0_usize;
+        let mut tried = 0_usize;
         let states = every_crash(&history, pace, async |disk, at| {
             let started = check(disk, &scenario, at);
             starts += usize::from(started);
@@ -302,6 +317,7 @@ fn a_damaged_redo_record_is_never_replayed() {
         .find(|disk| disk.stat("repair").unwrap().is_some())
         .unwrap();
     disk.kill();
+
     let bytes = disk.read("repair").unwrap().unwrap();
     for byte in (0..bytes.len()).step_by(7) {
         let damaged = disk.fork();
@@ -316,6 +332,7 @@ fn a_damaged_redo_record_is_never_replayed() {
         let left = damaged.open("repair", OpenMode::Read);
         assert!(left.is_err(), "{:?}", left.map(|file| file.len()));
     }
+
     let _ = Ledger::open_with(disk.clone(), SMALL);
     let actual = disk.read(&names::lines(0)).unwrap();
     assert_eq!(actual.as_ref(), scenario.intact.get(&names::lines(0)));

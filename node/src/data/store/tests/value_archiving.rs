@@ -50,6 +50,7 @@ fn filled() -> SimDisk {
         let value = HashedValue::of(&bytes);
         opened.ledger.put_value(TENANT, value).unwrap();
     }
+
     let mover = ValueMover::new(opened.ledger.reader());
     let newest = mover.local_packs().pop().unwrap();
     mover.close(&newest).unwrap();
@@ -69,14 +70,16 @@ async fn move_all(opened: &OpenedLedger<SimDisk>) {
 }
 
 async fn archived() -> (SimDisk, Arc<Bucket>) {
-    let (disk, bucket) = (filled(), Arc::default());
+    let disk = filled();
+    let bucket = Arc::default();
     move_all(&attached(&disk, &bucket)).await;
     (disk, bucket)
 }
 
 /// Returns the values that cannot be read.
 async fn unreadable(opened: &OpenedLedger<SimDisk>) -> Vec<u64> {
-    let (reader, mut numbers) = (opened.ledger.reader(), Vec::new());
+    let reader = opened.ledger.reader();
+    let mut numbers = Vec::new();
     for number in 0..VALUES {
         let (hash, bytes) = content(number);
         match reader.fetch_value(TENANT, &hash).await {
@@ -106,10 +109,12 @@ fn keys_and_plain_values(disk: &SimDisk) -> [usize; 2] {
 /// INV-1.
 #[tokio::test]
 async fn after_a_crash_at_any_step_of_archiving_each_value_is_readable_and_erasable() {
-    let (disk, bucket) = (filled(), Arc::<Bucket>::default());
+    let disk = filled();
+    let bucket = Arc::<Bucket>::default();
     disk.record();
     move_all(&attached(&disk, &bucket)).await;
     assert_eq!(keys_and_plain_values(&disk), [12, 0]);
+
     let objects = bucket.objects.lock().unwrap().clone();
     assert_eq!(occurrences(objects.into_values(), b"content"), 0);
     let pace = Pace {
@@ -125,6 +130,7 @@ async fn after_a_crash_at_any_step_of_archiving_each_value_is_readable_and_erasa
         assert!(unreadable(&opened).await.is_empty(), "{at:?}");
         let [keys, plain] = keys_and_plain_values(disk);
         assert_eq!(keys + plain, 12, "{at:?}");
+
         // Earlier releases would not erase the keys, and must refuse the directory.
         for slot in ["marker.0", "marker.1"].iter().filter(|_| keys > 0) {
             assert_eq!(disk.read(slot).unwrap().unwrap()[8], 5, "{at:?}");
@@ -134,6 +140,7 @@ async fn after_a_crash_at_any_step_of_archiving_each_value_is_readable_and_erasa
         for (hash, _) in (0..VALUES).map(content) {
             assert!(ledger.erase_value(TENANT, &hash).unwrap(), "{at:?}");
         }
+
         assert_eq!(keys_and_plain_values(&disk), [0, 0], "{at:?}");
         seen.insert(keys);
         keys
@@ -144,11 +151,13 @@ async fn after_a_crash_at_any_step_of_archiving_each_value_is_readable_and_erasa
 
 #[tokio::test]
 async fn a_value_that_is_erased_while_its_pack_is_archived_gets_no_key() {
-    let (disk, bucket) = (filled(), Arc::default());
+    let disk = filled();
+    let bucket = Arc::default();
     let mut opened = attached(&disk, &bucket);
     let mover = ValueMover::new(opened.ledger.reader());
     let pack = mover.local_packs().remove(0);
     let mut moving = Box::pin(mover.move_pack(&pack, &random));
+
     // It pauses after it has encrypted the values.
     assert!((&mut moving).now_or_never().is_none());
     assert!(opened.ledger.erase_value(TENANT, &content(2).0).unwrap());
@@ -206,7 +215,9 @@ async fn a_changed_object_makes_its_values_missing_and_an_absent_one_raises_an_a
     mover.verify(&pack).await.unwrap_err();
     assert_eq!(reader.damages().borrow()[0].kind, DamageKind::Value);
     assert!(!reader.has_value(TENANT, &hash));
-    let (repairer, from_a_peer) = (opened.ledger.repairer(), HashedValue::of(&bytes));
+
+    let repairer = opened.ledger.repairer();
+    let from_a_peer = HashedValue::of(&bytes);
     assert!(repairer.put_value(TENANT, from_a_peer).unwrap());
     assert!(unreadable(&opened).await.is_empty());
 }

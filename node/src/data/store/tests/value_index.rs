@@ -112,6 +112,7 @@ async fn a_crash_at_any_step_of_writing_or_merging_runs_loses_no_durable_value()
     let durable_at = disk.history_len();
     store(&mut opened, 40..50);
     assert!(before.iter().all(|run| !runs(&disk).contains(run)));
+
     let pace = Pace {
         again: 40,
         again_killed: 10,

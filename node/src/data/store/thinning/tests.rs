@@ -21,6 +21,7 @@ impl Log {
             self.retained.get_mut(&newest).unwrap().for_good = true;
             self.taken.last_mut().unwrap().2 = true;
         }
+
         let size = u64::try_from(self.taken.len()).unwrap() + 1;
         self.taken.push((size, sealed, false));
         let meta = CheckpointMeta {
@@ -115,6 +116,7 @@ fn a_backlog_is_thinned_in_bounded_steps_even_across_restarts() {
         }
         steps += 1;
     }
+
     assert_eq!(steps, 36);
     let retained: Vec<u64> = log.retained.keys().copied().collect();
     assert_eq!(retained, log.expected(AGES));
@@ -130,6 +132,7 @@ fn thinning_does_not_scan_recent_checkpoints() {
         log.take(Micros(1_700_000_000_000_000 + number * 100_000), false);
         log.thin(&mut thinner, AGES);
     }
+
     // 400 seconds of checkpoints are older than an hour, and the cursor is at the first newer one.
     assert_eq!(thinner.minutes, 4_000);
     assert_eq!(

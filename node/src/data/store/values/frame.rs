@@ -99,6 +99,7 @@ pub(super) fn scan(
         let (Some((hash, len)), Ok(offset)) = (parse_header(&header), u32::try_from(at)) else {
             return Ok(Some(at));
         };
+
         let slot = Slot {
             key: key(&hash),
             pack,
@@ -109,6 +110,7 @@ pub(super) fn scan(
         if after > end {
             return Ok(Some(at));
         }
+
         if hash != ERASED_HASH {
             visit(slot, hash)?;
         }

@@ -138,6 +138,7 @@ impl<D: Disk> Index<D> {
                 found = self.find_in_runs(tenant, key);
             }
         }
+
         slots.extend(found.map_err(|failed| failed.error)?);
         slots.sort_by(|a, b| b.cmp(a));
         slots.dedup();
@@ -171,6 +172,7 @@ impl<D: Disk> Index<D> {
                 self.rebuild(&mut merges, packs, &tenant, error)?;
             }
         }
+
         // The smallest first, so that new runs do not pile up behind a merge that takes minutes.
         merges.sort_by_key(|merge| std::cmp::Reverse(merge.output.run.slots));
         while let Some(mut merge) = merges.pop() {
@@ -218,6 +220,7 @@ impl<D: Disk> Index<D> {
         if slots.is_empty() {
             return Ok(0);
         }
+
         let from = read_locked(&self.runs).get(tenant).map(|it| covered(it));
         let run = run::write(&self.disk, tenant, from.unwrap_or_default()..end, &slots)?;
         let mut runs = write_locked(&self.runs);
@@ -250,6 +253,7 @@ impl<D: Disk> Index<D> {
         for run in &old {
             self.files.close(&run.path);
         }
+
         // A rebuilt run may have the name of the damaged one.
         old.retain(|run| !runs.contains(run));
         drop(all);
@@ -275,6 +279,7 @@ impl<D: Disk> Index<D> {
         let Some(run) = run.filter(|_| is_damage) else {
             return Err(error.into());
         };
+
         tracing::error!(file = run.path, problem = %error, "rebuilding a part of the index of values");
         for merge in merges.extract_if(.., |merge| merge.tenant == tenant) {
             merge.output.abandon(&self.disk);
@@ -298,7 +303,9 @@ impl<D: Disk> Index<D> {
         tenant: &str,
         span: Range<Position>,
     ) -> Result<Built, StoreError> {
-        let (mut runs, mut rest, mut from) = (Vec::new(), Vec::new(), span.start);
+        let mut runs = Vec::new();
+        let mut rest = Vec::new();
+        let mut from = span.start;
         let damages = packs.scan(tenant, &span, &mut |slot, _| {
             if u64_of(rest.len()) >= self.pending_max() {
                 rest.sort();

@@ -146,6 +146,7 @@ impl Row {
         if crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
             return None;
         }
+
         let mut body = Reader::new("row", body);
         Some(Self {
             offset: body.u32_le().ok()?,
@@ -167,7 +168,8 @@ pub(super) enum Search {
 
 /// Finds the row of the frame that was at `offset` in the pack. Damaged rows hide no others.
 pub(super) fn search(table: &impl DiskFile, offset: u32) -> io::Result<Search> {
-    let (mut rows, mut damaged) = (0..table.len()?.div_ceil(ROW_LEN), Vec::new());
+    let mut rows = 0..table.len()?.div_ceil(ROW_LEN);
+    let mut damaged = Vec::new();
     while !rows.is_empty() {
         let middle = rows.start.midpoint(rows.end);
         let mut intact = None;
@@ -181,6 +183,7 @@ pub(super) fn search(table: &impl DiskFile, offset: u32) -> io::Result<Search> {
             // An erasure leaves zeros in place of a damaged row.
             damaged.extend((*bytes != [0; ROW_BYTES]).then_some(number * ROW_LEN));
         }
+
         match intact {
             Some((number, row)) if row.offset == offset => {
                 return Ok(Search::Found(number * ROW_LEN, row));

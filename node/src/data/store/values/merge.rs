@@ -64,6 +64,7 @@ impl<D: Disk> Merge<D> {
         let (Some(first), Some(last)) = (runs.first(), runs.last()) else {
             return Ok(None);
         };
+
         let mut inputs = Vec::new();
         for run in runs {
             let file = disk.open(&run.path, OpenMode::Read);
@@ -76,6 +77,7 @@ impl<D: Disk> Merge<D> {
             input.refill()?;
             inputs.push(input);
         }
+
         let slots = runs.iter().map(|run| run.slots).sum();
         let run = Run::new(tenant, first.span.start..last.span.end, slots);
         Ok(Some(Self {

@@ -175,6 +175,7 @@ impl<D: Disk> Values<D> {
                 Frame::Other => {}
             }
         }
+
         let (Some((slot, file)), Part::Whole) = (damage, part) else {
             return Ok(None);
         };

@@ -218,10 +218,13 @@ impl<D: Disk> Packs<D> {
                 frame => Ok(frame),
             };
         };
-        let (number, path) = (slot.pack, id.table(tenant, slot.pack));
+
+        let number = slot.pack;
+        let path = id.table(tenant, slot.pack);
         let Some(table) = self.open(&path)? else {
             return Ok(Frame::Damaged(path));
         };
+
         Ok(match key_table::search(&*table, slot.offset)? {
             Search::Found(_, row) if row.is_of(hash) => {
                 let tenant = tenant.to_owned();
@@ -243,6 +246,7 @@ impl<D: Disk> Packs<D> {
         let Some(file) = self.open(&path)? else {
             return Ok(Frame::Damaged(path));
         };
+
         let len = match part {
             Part::Header => 0,
             Part::Whole => usize_of(slot.len.into()),
@@ -251,6 +255,7 @@ impl<D: Disk> Packs<D> {
         let is_complete = file.read_at(&mut bytes, slot.offset.into())? == bytes.len();
         let header = frame::parse_header(&bytes);
         bytes.drain(..HEADER_BYTES);
+
         let is_intact = || matches!(part, Part::Header) || sha3_256(&bytes) == *hash;
         Ok(match header {
             Some((found, _)) if found != *hash => Frame::Other,
@@ -283,6 +288,7 @@ impl<D: Disk> Packs<D> {
             if range.is_empty() {
                 continue;
             }
+
             // Opened first, so that archiving cannot delete it after the check below.
             let path = names::pack(tenant, pack);
             let file = self.open(&path)?;
@@ -293,6 +299,7 @@ impl<D: Disk> Packs<D> {
                 slots.try_for_each(|slot| visit(slot, frame::ERASED_HASH))?;
                 continue;
             }
+
             let damage = match file {
                 Some(file) => frame::scan(&*file, pack, range, visit)?,
                 None => Some(0),

@@ -27,6 +27,7 @@ impl<D: Disk> Values<D> {
                 remove(disk, &path, entry.is_dir)?;
             }
         }
+
         let mut damages = Vec::new();
         for (tenant, lengths) in tenants {
             damages.extend(self.recover_tenant(disk, tenant, lengths)?);
@@ -40,18 +41,23 @@ impl<D: Disk> Values<D> {
         tenant: &str,
         lengths: &BTreeMap<u32, u64>,
     ) -> Result<Vec<StoreError>, StoreError> {
-        let (dir, end) = (names::tenant_dir(tenant), end_of(lengths));
+        let dir = names::tenant_dir(tenant);
+        let end = end_of(lengths);
         let archived = key_tables(disk, tenant)?;
+
         // The index of archived packs is written here, even if the directory was lost.
         disk.create_dir_all(&dir)?;
-        let (mut runs, mut found) = (Vec::new(), BTreeMap::new());
+        let mut runs = Vec::new();
+        let mut found = BTreeMap::new();
         for file in disk.list(&dir)? {
             runs.extend(Run::named(tenant, &file.name));
             found.insert(format!("{dir}/{}", file.name), file.len);
         }
+
         let runs = chain(&runs, end);
         let mut keep: BTreeMap<_, _> = runs.iter().map(|run| (run.path.clone(), None)).collect();
-        let (mut damages, mut is_torn) = (Vec::new(), false);
+        let mut damages = Vec::new();
+        let mut is_torn = false;
         for (number, len) in lengths.iter().filter(|it| !archived.contains_key(it.0)) {
             let path = names::pack(tenant, *number);
             let actual = found.get(&path).copied().unwrap_or(0);
@@ -62,6 +68,7 @@ impl<D: Disk> Values<D> {
             }
             keep.insert(path, Some(*len));
         }
+
         truncate_dir(disk, &dir, &keep)?;
         self.packs.change(tenant, |it| {
             (it.lengths, it.archived, it.is_torn) = (lengths.clone(), archived, is_torn);
@@ -73,7 +80,8 @@ impl<D: Disk> Values<D> {
 
 /// Lists a tenant's key tables. Deletes an unfinished one, whose keys no erasure would reach.
 fn key_tables<D: Disk>(disk: &D, tenant: &str) -> Result<BTreeMap<u32, ObjectId>, StoreError> {
-    let (dir, mut tables) = (names::keys_dir(tenant), BTreeMap::new());
+    let dir = names::keys_dir(tenant);
+    let mut tables = BTreeMap::new();
     let files = list(disk, &dir)?;
     for file in &files {
         if file.name.rsplit('.').next() == Some("tmp") {
@@ -81,6 +89,7 @@ fn key_tables<D: Disk>(disk: &D, tenant: &str) -> Result<BTreeMap<u32, ObjectId>
         }
         tables.extend(ObjectId::of_table(&file.name));
     }
+
     if !files.is_empty() {
         // The previous process may have died before a table was durable, and its pack goes next.
         disk.sync_dir(&dir)?;

@@ -33,7 +33,9 @@ pub(super) struct Run {
 
 impl Run {
     pub(super) fn new(tenant: &str, span: Range<Position>, slots: u64) -> Self {
-        let (dir, from, to) = (names::tenant_dir(tenant), span.start, span.end);
+        let dir = names::tenant_dir(tenant);
+        let from = span.start;
+        let to = span.end;
         let name = format!("{}-{}-{}-{}-{slots}", from.0, from.1, to.0, to.1);
         let path = format!("{dir}/{name}{EXTENSION}");
         Self { path, span, slots }
@@ -81,7 +83,8 @@ impl Run {
         found: &mut Vec<Slot>,
     ) -> io::Result<()> {
         // The key is in no block before these, and in none after the one that follows them.
-        let (mut blocks, mut keys) = (0..self.blocks(), 0..u64::MAX);
+        let mut blocks = 0..self.blocks();
+        let mut keys = 0..u64::MAX;
         let mut steps = 0;
         while !blocks.is_empty() {
             let at = match steps {
@@ -102,6 +105,7 @@ impl Run {
                 blocks = at..at;
             }
         }
+
         for at in blocks.start..self.blocks() {
             let block = self.block(file, at)?;
             found.extend(block.iter().filter(|slot| slot.key == key));
@@ -160,11 +164,13 @@ impl<D: Disk> RunWriter<D> {
         for word in [slot.pack, slot.offset, slot.len] {
             self.buffer.extend_from_slice(&word.to_le_bytes());
         }
+
         self.slots += 1;
         let is_last = self.slots == self.run.slots;
         if !is_last && !self.slots.is_multiple_of(BLOCK_SLOTS) {
             return Ok(());
         }
+
         let number = (self.slots - 1) / BLOCK_SLOTS;
         let start = usize_of(number * BLOCK_BYTES - self.written);
         let crc = self.run.checksum(number, self.buffer.split_at(start).1);
@@ -247,6 +253,7 @@ mod tests {
             let file = disk.open(&run.path, OpenMode::Read).unwrap();
             let mut keys: Vec<u64> = slots.iter().map(|slot| slot.key).collect();
             keys.dedup();
+
             let near = keys.iter().flat_map(|key| [*key, key.wrapping_add(1)]);
             for key in near.chain([0, u64::MAX]) {
                 let mut found = Vec::new();

@@ -58,10 +58,12 @@ impl<D: Disk> PackWriter<D> {
                 new.push((value, len));
             }
         }
+
         let mut rest = new.iter().peekable();
         while rest.peek().is_some() {
             let (pack, start) = values.packs.next_position(tenant, self.pack_bytes_max);
-            let (mut bytes, mut slots) = (Vec::new(), Vec::new());
+            let mut bytes = Vec::new();
+            let mut slots = Vec::new();
             while let Some((value, len)) =
                 rest.next_if(|_| slots.is_empty() || start + bytes_of(&bytes) < self.pack_bytes_max)
             {
@@ -76,9 +78,11 @@ impl<D: Disk> PackWriter<D> {
                 frame::push_header(&mut bytes, &value.hash, *len);
                 bytes.extend_from_slice(value.value);
             }
+
             let (path, file) = self.pack(dirty, tenant, pack)?;
             file.write_all_at(&bytes, start)?;
             dirty.file(&path, &file);
+
             // A marker may take the new length at once, and its run must then have these slots.
             values.index.add(tenant, slots);
             values.packs.grown(tenant, (pack, start + bytes_of(&bytes)));
@@ -118,11 +122,13 @@ impl<D: Disk> PackWriter<D> {
         {
             wiped.insert(slot.offset);
         }
+
         let (path, file) = self.pack(dirty, tenant, slot.pack)?;
         for at in slot.value().step_by(ZEROS.len()) {
             let len = usize_of(slot.value().end - at).min(ZEROS.len());
             file.write_all_at(ZEROS.split_at(len).0, at)?;
         }
+
         let mut header = Vec::new();
         frame::push_header(&mut header, &ERASED_HASH, slot.len);
         file.write_all_at(&header, slot.offset.into())?;
@@ -189,7 +195,9 @@ impl<D: Disk> PackWriter<D> {
         for row in rows.into_iter().filter(|row| !wiped.contains(&row.offset)) {
             table.extend_from_slice(&row.encode());
         }
-        let (path, file) = (id.table(&tenant, pack), names::pack(&tenant, pack));
+
+        let path = id.table(&tenant, pack);
+        let file = names::pack(&tenant, pack);
         if let Err(error) = self.disk.write_durable(&path, &table, MODE_SECRET) {
             let undone = self.remove_table(&tenant, &path);
             undone.map_err(|problem| StoreError::NotRepaired {
@@ -198,6 +206,7 @@ impl<D: Disk> PackWriter<D> {
             })?;
             return Err(error.into());
         }
+
         values.packs.switch_to_archive(&tenant, pack, id);
         self.open.remove(&tenant);
         let removed = self.disk.remove_file(&file);
@@ -229,6 +238,7 @@ impl<D: Disk> PackWriter<D> {
         if self.open.len() >= OPEN_PACKS_MAX {
             self.open.clear();
         }
+
         let dir = names::tenant_dir(tenant);
         self.disk.create_dir_all(&dir)?;
         let file = Arc::new(self.disk.open(&path, OpenMode::Create)?);
@@ -247,6 +257,7 @@ fn check(tenant: &str, value: &HashedValue<'_>) -> Result<u32, StoreError> {
         Ok(_) => "the tenant name is empty",
         Err(_) => "it has 4 GiB or more",
     };
-    let (tenant, problem) = (tenant.to_owned(), problem.to_owned());
+    let tenant = tenant.to_owned();
+    let problem = problem.to_owned();
     Err(StoreError::BadValue { tenant, problem })
 }

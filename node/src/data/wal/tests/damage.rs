@@ -12,6 +12,7 @@ async fn closed_log(with_votes: bool) -> SimDisk {
     if with_votes {
         wal.save_vote(Bytes::from_static(b"old")).await.unwrap();
     }
+
     append(&wal, entries(1..3, 1, 100)).await;
     append(&wal, entries(3..7, 1, 900)).await;
     wal.truncate_after(Some(5)).await.unwrap();
@@ -63,6 +64,7 @@ async fn assert_opens_intact(disk: &SimDisk, what: &str) {
     expected.extend(entries(3..6, 1, 900));
     expected.extend(entries(6..8, 2, 300));
     assert_eq!(all(&wal), expected, "{what}");
+
     let newest = disk
         .stat("raft/vote")
         .unwrap()
@@ -86,6 +88,7 @@ async fn change_each_byte(disk: &SimDisk) -> usize {
         .filter(|(path, _)| path != "raft/vote")
         .collect();
     assert!(segments.len() > 1);
+
     let (last_path, last) = segments.last().unwrap();
     let closing = groups(last).last().unwrap().clone();
     let version = closing.start + 6..closing.start + 8;
@@ -121,6 +124,7 @@ async fn a_scrub_detects_every_changed_byte_and_the_log_continues_in_a_new_segme
     let mut segments = files(&disk);
     segments.retain(|(path, _)| path != "raft/vote");
     assert!(segments.len() > 1 && verified(&wal).unwrap() > 4_000);
+
     let mut changed = 0;
     for (path, bytes) in &segments {
         for group in groups(bytes) {
@@ -137,6 +141,7 @@ async fn a_scrub_detects_every_changed_byte_and_the_log_continues_in_a_new_segme
             }
         }
     }
+
     assert!(changed > 3_000, "{changed}");
 
     // The current segment is retired with the others, and is deleted when its entries are purged.
@@ -160,6 +165,7 @@ async fn a_scrub_detects_every_changed_byte_and_the_log_continues_in_a_new_segme
         assert!(!wal.verify_vote(false).await.unwrap());
         assert!(!wal.verify_vote(true).await.unwrap());
     }
+
     assert!(wal.verify_vote(true).await.unwrap());
     wal.close().await;
     let (wal, recovered) = open(&disk).unwrap();
@@ -193,6 +199,7 @@ async fn a_changed_vote_is_corruption_when_it_is_the_newest() {
             _ => assert_opens_intact(&damaged, &format!("older vote, byte {at}")).await,
         }
     }
+
     let damaged = disk.fork();
     damaged.remove_file("raft/vote").unwrap();
     assert_refused(&damaged, "vote file missing");
@@ -247,6 +254,7 @@ async fn segments_of_two_histories_of_one_log_do_not_mix() {
     let (disk, wal) = fresh();
     append(&wal, entries(1..3, 1, 100)).await;
     wal.close().await;
+
     // Copy the directory. Both logs continue with the same entries, except for the first one's
     // term.
     let copy = disk.fork();
@@ -256,6 +264,7 @@ async fn segments_of_two_histories_of_one_log_do_not_mix() {
         append(&wal, entries(4..5, 4, 3000)).await;
         wal.close().await;
     }
+
     let (rolled, bytes) = files(&copy).pop().unwrap();
     assert_eq!(disk.list("raft").unwrap().len(), 2);
     disk.write_durable(&rolled, &bytes, MODE_PUBLIC).unwrap();
@@ -292,6 +301,7 @@ async fn a_payload_that_looks_like_a_later_group_covers_nothing() {
         votes: 0,
         previous: frame::Previous::default(),
     };
+
     // A body begins at byte 88 of its group and a payload 17 bytes later, so the header is at byte
     // 512.
     let forged = [[0; 407].as_slice(), &forged.encode()].concat();
@@ -300,6 +310,7 @@ async fn a_payload_that_looks_like_a_later_group_covers_nothing() {
         .unwrap();
     tokio::task::yield_now().await;
     disk.kill();
+
     let path = "raft/0000000000000001.wal";
     let second = groups(&disk.read(path).unwrap().unwrap())[1].clone();
     disk.flip_bit(path, second.start, 0).unwrap();
@@ -317,6 +328,7 @@ async fn a_torn_group_leaves_nothing_behind_a_shorter_one() {
     append(&wal, entries(1..2, 1, 10)).await;
     disk.record();
     append(&wal, entries(2..3, 1, 2000)).await;
+
     // Crash between write and sync: the first sector is lost, and the rest reaches the disk.
     let disk = disk.history().unwrap().disk_after(1);
     disk.crash(&Crash::Torn {

@@ -23,6 +23,7 @@ async fn every_crash_leaves_what_was_acknowledged_and_invents_nothing() {
                 states += crash_inside_recovery(&crashed, step, &crash, &actual).await;
             }
         }
+
         // Only the process dies. The state that its successor reports must also survive a power
         // loss.
         let killed = disk.fork();
@@ -61,6 +62,7 @@ async fn crash_inside_recovery(
             kept: pending.saturating_sub(1),
             tear: Tear::Head(300),
         };
+
         // Any sector that is overwritten may be garbled.
         let garbled = Crash::Torn {
             kept: pending.saturating_sub(1),
@@ -98,6 +100,7 @@ fn crashes(pending: &[Pending]) -> Vec<Crash> {
         crashes.extend((1..=count).map(Crash::Prefix));
         crashes.extend((0..16).map(Crash::Seeded));
     }
+
     for (kept, op) in pending.iter().enumerate() {
         if let Pending::Write { len, .. } = op {
             crashes.extend(
@@ -143,6 +146,7 @@ impl Contents {
         wal.close().await;
         assert_eq!(log.keys().next().copied(), recovered.first);
         assert_eq!(log.keys().last().copied(), recovered.last);
+
         let first = recovered.first.unwrap_or(0);
         assert!(
             log.keys().copied().eq((first..).take(log.len())),
@@ -207,6 +211,7 @@ impl Scenario {
         scenario.vote(&wal, b"vote 1").await;
         scenario.append(&wal, entries(1..2, 1, 20)).await;
         pause().await;
+
         // Three appends and a vote are queued together.
         scenario.append(&wal, entries(2..5, 1, 30)).await;
         scenario.append(&wal, entries(5..7, 1, 600)).await;
@@ -215,11 +220,13 @@ impl Scenario {
         wal.save_committed(Bytes::from_static(b"hint")).unwrap();
         scenario.append(&wal, entries(8..9, 1, 2500)).await;
         pause().await;
+
         // Truncated while it is still queued, and replaced.
         scenario.append(&wal, entries(9..11, 1, 50)).await;
         scenario.truncate(&wal, Some(4)).await;
         scenario.append(&wal, entries(5..8, 2, 40)).await;
         scenario.vote(&wal, b"vote 3").await;
+
         // Split over several groups and segments.
         scenario.append(&wal, entries(8..16, 2, 900)).await;
         pause().await;
@@ -249,6 +256,7 @@ impl Scenario {
             self.logs
                 .push(Moment::new(log, self.disk.history_len(), NEVER));
         }
+
         let acked = Arc::clone(&self.logs.last().unwrap().acked);
         let disk = self.disk.clone();
         let done = move |result: io::Result<()>| {

@@ -40,6 +40,7 @@ async fn a_failed_sync_ends_the_process_and_acknowledges_nothing() {
             env.exited()
         );
         assert_eq!(wal.durable_index().unwrap_or(0), acked);
+
         let late = wal
             .append(entries(100..101, 1, 1), Box::new(|_| ()))
             .await
@@ -64,6 +65,7 @@ async fn data_left_in_the_page_cache_by_a_failed_sync_is_durable_after_the_next_
         disk.fail_sync_after(successes);
         append_until_failure(&wal).await;
         disk.kill();
+
         // The next process reads everything from the page cache, and cannot know that the disk
         // lacks it.
         let (wal, recovered) = open(&disk).unwrap();
@@ -73,6 +75,7 @@ async fn data_left_in_the_page_cache_by_a_failed_sync_is_durable_after_the_next_
             let next = recovered.last.map_or(1, |last| last + 1);
             append(&wal, entries(next..next + 1, 1, 900)).await;
         }
+
         let expected = all(&wal);
         assert!(expected.starts_with(&reported));
         // Crash, possibly before the writer thread has run.
@@ -109,6 +112,7 @@ async fn no_callback_before_the_sync_returns() {
     let (done, mut durable) = oneshot::channel();
     let done = Box::new(move |result| drop(done.send(result)));
     wal.append(entries(1..2, 1, 10), done).await.unwrap();
+
     // The directory's sync is held first, then the segment's. The append waits for each.
     while disk.pending().is_empty() {
         tokio::task::yield_now().await;

@@ -76,6 +76,7 @@ async fn entries_are_read_at_once_and_called_back_in_order_with_one_sync() {
             .await
             .unwrap();
     }
+
     assert_eq!(all(&wal), entries(1..6, 1, 10));
     assert_eq!(
         (wal.durable_index(), called.load(Ordering::SeqCst)),
@@ -86,6 +87,7 @@ async fn entries_are_read_at_once_and_called_back_in_order_with_one_sync() {
         (wal.durable_index(), called.load(Ordering::SeqCst)),
         (Some(6), 5)
     );
+
     let Counters {
         groups,
         entries,
@@ -152,6 +154,7 @@ async fn truncated_entries_never_count_as_durable_again() {
     wal.append(entries(10..12, 1, 10), Box::new(|_| ()))
         .await
         .unwrap();
+
     // The writer has not run, so the append is still queued when it is truncated and replaced.
     let truncating = wal.truncate_after(Some(7));
     tokio::pin!(truncating);
@@ -163,6 +166,7 @@ async fn truncated_entries_never_count_as_durable_again() {
     assert_eq!((wal.last_index(), wal.durable_index()), (Some(8), Some(7)));
     truncating.await.unwrap();
     append(&wal, entries(9..10, 2, 10)).await;
+
     let mut expected = entries(1..8, 1, 10);
     expected.extend(entries(8..10, 2, 10));
     assert_eq!(
@@ -187,6 +191,7 @@ async fn purging_removes_whole_segments_and_a_restart_agrees() {
     );
     assert_eq!(all(&wal), entries(first..40, 1, 300));
     wal.close().await;
+
     let (wal, recovered) = open(&disk).unwrap();
     assert_eq!((recovered.first, recovered.last), (Some(first), Some(39)));
     wal.purge(1_000).await.unwrap();
@@ -207,6 +212,7 @@ async fn an_append_waits_while_the_queue_is_full() {
     assert_eq!(wal.last_index(), Some(8));
     second.await.unwrap();
     assert_eq!(wal.last_index(), Some(9));
+
     // An append larger than the whole queue waits until the queue is empty.
     append(&wal, entries(10..11, 1, 2 * SMALL.queue_bytes)).await;
 }
@@ -226,6 +232,7 @@ async fn an_invalid_append_is_rejected_completely() {
         let error = wal.append(refused, Box::new(|_| ())).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
     }
+
     let too_long = Bytes::from(vec![0; VOTE_LEN_MAX + 1]);
     assert!(wal.save_vote(too_long.clone()).await.is_err());
     assert!(wal.save_committed(too_long).is_err());

@@ -23,6 +23,7 @@ async fn random_operations_with_crashes_lose_nothing_acknowledged() {
             crashes += 1;
         }
     }
+
     println!("{crashes} crashes lost {lost_unacknowledged} unacknowledged entries");
     assert!(
         lost_unacknowledged > 0,
@@ -74,6 +75,7 @@ impl Scenario {
                 4..=8 => tokio::task::yield_now().await,
                 _ => self.append().await,
             }
+
             let requested: Vec<(u64, Bytes)> = self.log.clone().into_iter().collect();
             let first = self.wal.first_index().unwrap_or(u64::MAX);
             assert!(first == u64::MAX || first <= self.purged + 1 || requested[0].0 == first);
@@ -90,13 +92,16 @@ impl Scenario {
             Some((last, _)) => last + 1,
             None => self.purged.max(1) + self.rng.random_range(0..5),
         };
-        let (count, len) = (self.rng.random_range(1..4), self.rng.random_range(0..1200));
+        let count = self.rng.random_range(1..4);
+        let len = self.rng.random_range(0..1200);
         let records = entries(next..next + count, self.term, len);
         for (index, payload) in &records {
             self.log.insert(*index, payload.clone());
             self.changes.push(self.log.clone());
         }
-        let (acked, count) = (Arc::clone(&self.acked), self.changes.len() - 1);
+
+        let acked = Arc::clone(&self.acked);
+        let count = self.changes.len() - 1;
         let done = move |result: io::Result<()>| {
             result.unwrap();
             assert!(
@@ -111,6 +116,7 @@ impl Scenario {
         let Some((last, _)) = self.log.last_key_value() else {
             return;
         };
+
         let keep = last.checked_sub(self.rng.random_range(1..6));
         let keep = keep.filter(|keep| *keep > self.purged);
         self.term = self.term.wrapping_add(1);

@@ -30,6 +30,7 @@ async fn long_log() -> (SimDisk, Vec<(u64, Bytes)>) {
         records.extend(entries(index + 1..index + 2, 2, 10));
         append(&wal, records).await;
     }
+
     let written = all(&wal);
     wal.close().await;
     (disk, written)

@@ -60,6 +60,7 @@ impl Authority {
         ] {
             fs::write(folder.join(name), text).unwrap();
         }
+
         let authority = Self {
             folder: folder.to_owned(),
             pinned: [TimestampAuthority::new("notary", root.der().to_vec())],
@@ -135,10 +136,8 @@ impl Authority {
         let at = at.map_or_else(String::new, |seconds| format!("-attime {seconds}"));
         let line =
             format!("openssl ts -verify -token_in -in token -data note -CAfile root.pem {at}");
-        let (theirs, ours) = (
-            shell(&self.folder, &line),
-            timestamp::verify(token, note, &self.pinned),
-        );
+        let theirs = shell(&self.folder, &line);
+        let ours = timestamp::verify(token, note, &self.pinned);
         let text = output_text(&theirs);
         assert_eq!(theirs.status.success(), ours.is_ok(), "{ours:?}\n{text}");
         ours.map(|stamp| stamp.time)
@@ -157,6 +156,7 @@ impl Authority {
                     .iter()
                     .find_map(|it| it.strip_prefix("content-length: "));
                 let mut request = vec![0; len.map_or(0, |len| len.parse().unwrap())];
+
                 // A client that is stopped in the middle of a request is no failure.
                 if !request.is_empty() && stream.read_exact(&mut request).is_ok() {
                     let head = b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n".to_vec();
@@ -224,10 +224,8 @@ fn openssl_and_the_auditor_agree_on_rsa_and_p256_tokens() {
 
         // The certificate has long expired, which matters only for a token from after that.
         own.certify(TIME_STAMPING, 2022);
-        let (early, late) = (
-            own.sign_again(&token, *b"2021"),
-            own.sign_again(&token, *b"2023"),
-        );
+        let early = own.sign_again(&token, *b"2021");
+        let late = own.sign_again(&token, *b"2023");
         let time = own.verify(&early, NOTE, Some("2021-06-01")).unwrap();
         assert!(time.to_string().starts_with("2021-06-0"), "{time}");
         assert_untrusted(&own.verify(&late, NOTE, Some("2023-06-01")), "not valid at");
@@ -252,6 +250,7 @@ fn no_changed_byte_of_a_token_changes_its_time() {
             Err(_) => refused += 1,
         }
     }
+
     assert!(
         refused > token.len() * 9 / 10,
         "{refused} of {}",

@@ -26,6 +26,7 @@ fn run(root: &Path, shift: &str, arguments: &str, status: i32, part: &str) {
         .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
         .env("CANDOR_CONFIG", "as-reader.toml")
         .current_dir(root);
+
     let output = command.output().unwrap();
     let text = output_text(&output);
     assert_eq!(output.status.code(), Some(status), "{arguments}: {text}");
@@ -52,6 +53,7 @@ async fn no_task_reports_success_or_publishes_a_date_while_ledger_time_is_ahead(
     {
         return eprintln!("WAIVED: {tool}");
     }
+
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor"))
         .nodes(1)
         .principal(
@@ -61,8 +63,10 @@ async fn no_task_reports_success_or_publishes_a_date_while_ledger_time_is_ahead(
         )
         .principal("acme", "reader", &[Right::AuditAll, Right::Backup]);
     let cluster = setup.bootstrap().await.unwrap();
-    let (root, port) = (cluster.root(), free_ports(1) + 1);
+    let root = cluster.root();
+    let port = free_ports(1) + 1;
     super::write_clients(&cluster);
+
     let head_key = expect(root, None, 0, "anchor keygen --out head.key");
     let (key, _witness) = witness(root, "w", port, head_key.trim());
     let notary = |name: &str, shift: &str| {
@@ -74,7 +78,8 @@ async fn no_task_reports_success_or_publishes_a_date_while_ledger_time_is_ahead(
              certificate = \"{name}/root.pem\"\n"
         )
     };
-    let (right, behind) = (notary("right", "+0d"), notary("behind", "-30d"));
+    let right = notary("right", "+0d");
+    let behind = notary("behind", "-30d");
     let heads = format!(
         "[heads]\nkey = \"head.key\"\n[[heads.witness]]\nname = \"w\"\n\
          url = \"http://127.0.0.1:{port}\"\nkey = \"{key}\"\n"
@@ -93,6 +98,7 @@ async fn no_task_reports_success_or_publishes_a_date_while_ledger_time_is_ahead(
         anchor(daily, shift, 1, AHEAD);
         anchor(&right, shift, 1, AHEAD);
     }
+
     assert_eq!(published(&cluster).await, (vec![], 0));
 
     // The second head is for an idle ledger, whose last head seems to lie in the future.

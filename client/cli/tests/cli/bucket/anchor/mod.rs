@@ -35,7 +35,8 @@ struct World {
 impl World {
     /// Starts two witnesses and an authority. A third witness is configured, but stays down.
     fn start(cluster: &Cluster) -> Self {
-        let (root, base) = (cluster.root().to_owned(), free_ports(5));
+        let root = cluster.root().to_owned();
+        let base = free_ports(5);
         write_clients(cluster);
         let minio = (!is_waived("minio")).then(|| Minio::start(&root, base + 4));
         let head_key = expect(&root, None, 0, "anchor keygen --out head.key");
@@ -45,6 +46,7 @@ impl World {
         let algorithm = &rcgen::PKCS_ECDSA_P256_SHA256;
         let url = Authority::new(&root.join("tsa"), algorithm, "signer_digest = sha256\n").serve();
         fs::write(root.join("metrics.token"), "secret\n").unwrap();
+
         let mut config = format!(
             "{PATHS}listen = \"127.0.0.1:{}\"\nmetrics_token_file = \"metrics.token\"\n\
              [daily]\nto = \"anchors\"\n\
@@ -57,6 +59,7 @@ impl World {
             let table = format!("[[heads.witness]]\nname = \"w{n}\"\nurl = \"{url}\"");
             writeln!(config, "{table}\nkey = \"{key}\"").unwrap();
         }
+
         fs::write(root.join("anchor.toml"), config).unwrap();
         let policy = expect(&root, None, 0, "anchor policy --trust policy");
         fs::write(root.join("strict"), policy).unwrap();
@@ -144,6 +147,7 @@ async fn anchors_prove_the_time_of_evidence_and_refuse_a_fork_after_the_genesis(
     if is_waived("witness") {
         return eprintln!("WAIVED: witness");
     }
+
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor"))
         .nodes(1)
         .principal("_anchor", "anchor", &[Right::Anchor, Right::AuditAll])
@@ -180,6 +184,7 @@ async fn anchors_prove_the_time_of_evidence_and_refuse_a_fork_after_the_genesis(
         &["is not met"],
     );
     cluster.stop(1).await.unwrap();
+
     // The fork has the same keys and genesis, so nothing but the anchors can refuse it.
     let audit = format!("audit ledger --verbose {data} --trust policy");
     world.run(0, &audit, &[]);
@@ -208,6 +213,7 @@ fn check_evidence_and_exports(world: &World, cluster: &Cluster) {
     world.run(0, &format!("{evidence} --no-anchors"), &[]);
     world.run(4, verify, &["is not met"]);
     world.run(0, &format!("{evidence} --since saved.note"), &[]);
+
     let proved = ["witnessed by w1, w2", "recorded no later than"];
     world.run(0, &format!("{verify} --since saved.note"), &proved);
     world.run(0, "export --out export --wait-for-witness", &[]);
@@ -227,6 +233,7 @@ fn check_evidence_and_exports(world: &World, cluster: &Cluster) {
         world.decide(id, "approve");
         world.anchor(&["time-stamped"]);
     }
+
     for id in ["loan-3", "loan-4"] {
         world.run(0, &format!("record show {id} --evidence later.json"), &[]);
         sizes.extend(world.stamped_sizes("later.json"));
@@ -251,6 +258,7 @@ fn check_the_running_process(world: &World) {
         &[],
     );
     world.run(0, "audit verify new.json --trust strict", &[]);
+
     let health = format!("health --url http://127.0.0.1:{}", world.metrics_port);
     world.run(0, &format!("{health}/livez"), &["ready"]);
     world.run(1, &format!("{health}/metrics"), &["401 Unauthorized"]);
@@ -263,6 +271,7 @@ fn check_the_running_process(world: &World) {
         let series = format!("candor_anchor_submissions_total{{witness=\"{series}\"}}");
         assert!(metrics.contains(&series), "{metrics}");
     }
+
     world.shell(&format!("kill {}", running.0.id()));
     assert!(running.0.wait().unwrap().success());
     world.run(1, &format!("{health}/livez"), &["refused"]);
@@ -300,12 +309,14 @@ async fn check_rights(cluster: &Cluster) {
             "PERMISSION_DENIED"
         );
     }
+
     let seq = add("anchor", reserved::HEAD).await.unwrap().seq();
     for (actor, is_visible) in [("service-g", true), ("service-a", false)] {
         let listed = client(actor).reserved_records(&subject, 1).await.unwrap();
         assert_eq!(!listed.is_empty(), is_visible);
         assert_eq!(client(actor).entry(seq).await.is_ok(), is_visible);
     }
+
     // `audit-all` reads time stamps, but no tenant's contents.
     let denied = client("operator")
         .read_content(candor_ledger::ids::Seq(0), "key")
@@ -324,6 +335,7 @@ fn check_the_directory(world: &World, data: &str) {
         &format!("{audit} anchors"),
         &["are consistent with anchors/"],
     );
+
     let gap = ["no anchor for the", "days from 2020-01-01"];
     world.run(
         4,
@@ -348,6 +360,7 @@ fn check_the_bucket(world: &World, audit_of_the_fork: &str) {
     let Some(minio) = &world.minio else {
         return eprintln!("WAIVED: minio");
     };
+
     let anchors = "--anchors s3://locked/ledger";
     let honest = format!("audit ledger --verbose honest --trust policy {anchors}");
     world.run(0, &honest, &["locks new objects in compliance mode"]);
@@ -361,6 +374,7 @@ fn check_the_bucket(world: &World, audit_of_the_fork: &str) {
             )
             .as_str(),
     );
+
     let findings = [
         "was overwritten",
         "was hidden",

@@ -45,6 +45,7 @@ pub(crate) fn witness(root: &Path, name: &str, port: u16, head_key: &str) -> (St
         .find(|it| it.starts_with(&prefix));
     let (origin, _) = head_key.split_once('+').unwrap();
     run(format!("add-log --origin {origin} --vkey {head_key}"));
+
     let mut serve = command(format!("serve --listen 127.0.0.1:{port}"));
     let server = serve.stdout(Stdio::null()).stderr(log(&folder, "log"));
     (key.unwrap().to_owned(), KillOnDrop(server.spawn().unwrap()))
@@ -86,6 +87,7 @@ impl Minio {
                 command.env_remove(name);
             }
         }
+
         command
             .env("AWS_ACCESS_KEY_ID", "test")
             .env("AWS_SECRET_ACCESS_KEY", Self::SECRET)
@@ -104,6 +106,7 @@ impl Minio {
         let python = std::env::var("CANDOR_PYTHON").unwrap_or_else(|_| "python3".to_owned());
         let mut command = Command::new(python);
         self.configure(&mut command);
+
         // The server answers 503 for a moment after it has opened its port.
         let script = format!("import boto3\ns3 = boto3.client('s3')\n{statements}");
         let output = command

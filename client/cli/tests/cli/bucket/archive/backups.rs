@@ -21,6 +21,7 @@ async fn an_erasure_removes_every_version_or_fails_the_run_while_a_lock_forbids_
     if is_waived("minio") {
         return;
     }
+
     let folder = tempfile::tempdir().unwrap();
     let minio = Minio::start(folder.path(), free_ports(1) + 1);
     minio.python(&format!(
@@ -29,9 +30,12 @@ async fn an_erasure_removes_every_version_or_fails_the_run_while_a_lock_forbids_
     ));
     let s3 = WithBucket::of(&minio);
     let cluster = cluster_with(&s3, "").await;
-    let (root, client) = (cluster.root(), cluster.client("service-a").unwrap());
-    let (cached, hour) = (fields(1), Duration::from_hours(1));
+    let root = cluster.root();
+    let client = cluster.client("service-a").unwrap();
+    let cached = fields(1);
+    let hour = Duration::from_hours(1);
     client.set_attested(&cached, SECRET, hour).await.unwrap();
+
     let versioned = "backup create s3://versioned/backup --config backup.toml";
     let locked = "backup create s3://archive/backup --config backup.toml";
     let expect_copies = |count: usize| {
@@ -45,6 +49,7 @@ async fn an_erasure_removes_every_version_or_fails_the_run_while_a_lock_forbids_
     for create in [versioned, locked, locked] {
         s3.expect(root, 0, create);
     }
+
     expect_copies(1);
 
     let subject = client.fingerprint(&cached).unwrap();
@@ -60,6 +65,7 @@ async fn an_erasure_removes_every_version_or_fails_the_run_while_a_lock_forbids_
         let is_explained = refused.contains("backup/values/") && refused.contains("Object Lock");
         assert!(is_explained, "{refused}");
     }
+
     let accepted = s3.expect(root, 0, &format!("{locked} --accept-retained"));
     assert!(accepted.contains("warning: erased contents"), "{accepted}");
     s3.expect(root, 0, "backup verify s3://archive/backup --trust policy");
@@ -67,7 +73,8 @@ async fn an_erasure_removes_every_version_or_fails_the_run_while_a_lock_forbids_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_refers_to_archived_entries_and_copies_them_again_without_the_archive() {
-    let (s3, folder) = (WithBucket(Vec::new()), tempfile::tempdir().unwrap());
+    let s3 = WithBucket(Vec::new());
+    let folder = tempfile::tempdir().unwrap();
     let archive = folder.path().display();
     let sections = format!("[archive]\nlocation = \"{archive}\"\nafter_s = 0\n");
     let mut cluster = cluster_with(&s3, &sections).await;

@@ -79,7 +79,8 @@ fn fields(seed: u64) -> FieldsWithParameters {
 
 /// Completes the first entry file with the cheapest entries there are: cache misses.
 async fn fill_first_file(cluster: &Cluster) {
-    let (client, absent) = (cluster.client("service-a").unwrap(), fields(0));
+    let client = cluster.client("service-a").unwrap();
+    let absent = fields(0);
     let batch: Vec<&(dyn Fields + Sync)> = vec![&absent; 1_024];
     while cluster.status(1).await.unwrap().ledger_size <= ENTRIES_PER_FILE {
         let lookups = client.get_batch(&batch, GetOptions::default());
@@ -102,7 +103,8 @@ async fn wait_for_archive(cluster: &Cluster, is_done: impl Fn(&ArchiveStatus) ->
 
 /// Waits for a retention pass, which must not remove the outputs of archived writes.
 async fn wait_for_retention(cluster: &Cluster) {
-    let (client, brief) = (cluster.client("service-a").unwrap(), fields(2));
+    let client = cluster.client("service-a").unwrap();
+    let brief = fields(2);
     let set = client.set_attested(&brief, "expires", Duration::from_secs(1));
     set.await.unwrap();
     let deadline = Instant::now() + WAIT_TIMEOUT;
@@ -159,6 +161,7 @@ async fn archived_entries_are_served_audited_and_copied_and_an_outage_stops_no_w
     if is_waived("minio") {
         return;
     }
+
     let folder = tempfile::tempdir().unwrap();
     let minio = Minio::start(folder.path(), free_ports(1) + 1);
     let s3 = WithBucket::of(&minio);
@@ -167,9 +170,11 @@ async fn archived_entries_are_served_audited_and_copied_and_an_outage_stops_no_w
     let mut cluster = setup.bootstrap().await.unwrap();
     let root = &cluster.root().to_owned();
     let client = cluster.client("service-a").unwrap();
-    let (cached, hour) = (fields(1), Duration::from_hours(1));
+    let cached = fields(1);
+    let hour = Duration::from_hours(1);
     let set = client.set_attested(&cached, "an erasable output", hour);
     set.await.unwrap();
+
     let decision = "--field model=credit-risk --field prediction=declined";
     s3.expect(root, 0, &format!("record add loan-17 {decision}"));
     // The node must find its keys' history without the archive.
@@ -187,9 +192,11 @@ async fn archived_entries_are_served_audited_and_copied_and_an_outage_stops_no_w
         fs::write(root.join("node-1.toml"), config + &section + retention).unwrap();
     })
     .await;
+
     // The markers must have moved past the file.
     cluster.settle().await.unwrap();
     wait_for_archive(&cluster, |it| it.entries > 0 && it.locked == Some(true)).await;
+
     // The bucket holds that file and nothing else, so no value.
     let original_path = folder.path().join("original");
     minio.python(&format!(
@@ -205,6 +212,7 @@ async fn archived_entries_are_served_audited_and_copied_and_an_outage_stops_no_w
     wait_for_retention(&cluster).await;
     let lookup = client.get(&cached, GetOptions::default()).await.unwrap();
     assert!(matches!(lookup, Lookup::Hit(_)), "{lookup:?}");
+
     let audit = "audit ledger node-1 --trust policy --verbose";
     assert!(s3.expect(root, 3, audit).contains("--archive"));
     s3.expect(root, 0, &format!("{audit} --archive {ARCHIVE}"));
@@ -218,6 +226,7 @@ async fn archived_entries_are_served_audited_and_copied_and_an_outage_stops_no_w
     let refused = s3.expect(root, 3, "record show loan-17 --timeout 3s");
     let object = format!("{ARCHIVE}/000000000000-");
     assert!(refused.contains(&object), "{refused}");
+
     let status = cluster.status(1).await.unwrap();
     let is_named = status.trouble.iter().any(|alarm| alarm.contains(&object));
     assert!(is_named && status.damages.is_empty(), "{status:?}");

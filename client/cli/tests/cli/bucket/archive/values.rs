@@ -43,6 +43,7 @@ async fn a_content_in_a_locked_bucket_is_served_until_an_erasure_destroys_its_ke
     if is_waived("minio") {
         return;
     }
+
     let folder = tempfile::tempdir().unwrap();
     let minio = Minio::start(folder.path(), free_ports(1) + 1);
     minio.python(CREATE_BUCKET);
@@ -52,19 +53,22 @@ async fn a_content_in_a_locked_bucket_is_served_until_an_erasure_destroys_its_ke
     let cluster = setup.sections(SECTIONS).bootstrap().await.unwrap();
     let root = cluster.root();
     let client = cluster.client("service-a").unwrap();
-    let (cached, hour) = (fields(1), Duration::from_hours(1));
+    let cached = fields(1);
+    let hour = Duration::from_hours(1);
     client.set_attested(&cached, OUTPUT, hour).await.unwrap();
     for (case, text) in [("loan-17", ERASED), ("loan-18", KEPT)] {
         fs::write(root.join("reason.txt"), text).unwrap();
         let decision = "--field model=credit-risk --content explanation=reason.txt";
         s3.expect(root, 0, &format!("record add {case} {decision}"));
     }
+
     // The output, and for each record its content and the key that the client encrypted it with.
     for node in cluster.nodes() {
         wait_for_keys(&cluster, node, 5).await;
     }
     let show = |case: &str| s3.expect(root, 0, &format!("record show {case} --contents"));
     assert!(show("loan-17").contains(ERASED));
+
     let lookup = client.get(&cached, GetOptions::default()).await.unwrap();
     assert!(matches!(lookup, Lookup::Hit(hit) if hit.value() == OUTPUT));
     minio.python(&format!(
@@ -78,6 +82,7 @@ async fn a_content_in_a_locked_bucket_is_served_until_an_erasure_destroys_its_ke
     for node in cluster.nodes() {
         wait_for_keys(&cluster, node, 3).await;
     }
+
     assert!(!show("loan-17").contains(ERASED) && show("loan-18").contains(KEPT));
     let files = [contents(root), contents(folder.path())].concat();
     let is_in = |file: &Vec<u8>, key| memchr::memmem::find(file, key).is_some();

@@ -186,7 +186,8 @@ impl Generator<'_> {
 
     /// Returns the tokens and the cost of a call.
     fn usage(&mut self, offer: Offer) -> (Value, String) {
-        let (input, output) = (self.year.between(2_200, 7_500), self.year.skewed(90, 900));
+        let input = self.year.between(2_200, 7_500);
+        let output = self.year.skewed(90, 900);
         let millionths = input * offer.prices.0 + output * offer.prices.1;
         (
             json!({ "input": input, "output": output }),
@@ -209,7 +210,9 @@ impl Generator<'_> {
             }
         };
         extend(&mut fields, json!({ "status": status }));
-        let (amount, day) = (self.year.between(80, 900), self.year.between(2, 28));
+
+        let amount = self.year.between(80, 900);
+        let day = self.year.between(2, 28);
         let prompt = format!("This is {}. When is my next payment due?", chat.person);
         let response =
             format!("Your next payment of {amount}.00 is due on day {day} of the month.");
@@ -305,6 +308,7 @@ impl Generator<'_> {
             "source_id": digest(&format!("call {}", self.calls)),
         });
         extend(&mut fields, details);
+
         let call = self
             .year
             .add(Actor::Assistant, (&chat.subject, "inference"), time, fields)?;

@@ -62,7 +62,8 @@ struct Loan {
 /// Adds the lender's records, and returns a CSV file with each applicant's groups.
 pub(super) fn generate(year: &mut Year) -> anyhow::Result<String> {
     let mut groups = "decision,sex,age_band\n".to_owned();
-    let (mut number, mut current) = (0, None);
+    let mut number = 0;
+    let mut current = None;
     for age in (0..=DAYS).rev() {
         if let Some(next) = VERSIONS.into_iter().find(|one| one.since == age) {
             release(year, next, current.replace(next))?;
@@ -146,10 +147,12 @@ impl Loan {
         } else {
             usual_confidence(year)
         };
+
         // A review that would be due after the end of the year would turn into a second violation.
         if time.is_none_or(|time| time.plus_millis(2 * DAY_MS) > year.end) {
             confidence = confidence.max(REVIEW_BELOW + 20);
         }
+
         // Steps of the golden ratio spread evenly, so that no small group fails the four-fifths
         // rule by chance. The two lowest bits of the number select the groups.
         let rank = (number / 4 * 618 + number % 4 * 30) % 1_000;
@@ -243,6 +246,7 @@ impl Loan {
         if !self.needs_review() || is_waiting {
             return Ok(self.is_approved);
         }
+
         let is_override = year.chance(if self.is_brokered { 380 } else { 170 });
         let is_granted = self.is_approved != is_override;
         let fields = json!({
@@ -263,6 +267,7 @@ impl Loan {
         if !is_granted && year.chance(250) {
             return Ok(());
         }
+
         let pays = year.chance(self.confidence) == self.is_approved;
         let action = match (is_granted, pays) {
             (true, true) => "repaying",

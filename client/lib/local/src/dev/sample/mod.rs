@@ -61,6 +61,7 @@ pub(super) async fn load(
     if earlier.is_some_and(|state| state.complete) {
         return Ok(());
     }
+
     cluster.settle().await?;
     if has_other_data(cluster, earlier.is_some())? {
         reporter.notice(
@@ -69,6 +70,7 @@ pub(super) async fn load(
         );
         return Ok(());
     }
+
     let started = Instant::now();
     let mut state = earlier.unwrap_or(State {
         end: SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs(),
@@ -80,6 +82,7 @@ pub(super) async fn load(
     let mut groups = lender::generate(&mut year)?;
     assistant::generate(&mut year)?;
     lender::generate_live(&mut year, &mut groups)?;
+
     let records = year.records.len();
     upload::run(folder, year.records, earlier.is_some()).await?;
     cluster.settle().await?;
@@ -110,6 +113,7 @@ fn has_other_data(cluster: &Cluster, is_resumed: bool) -> anyhow::Result<bool> {
         if is_resumed && Actor::ALL.iter().any(|actor| actor.name() == entry.actor) {
             return false;
         }
+
         match &entry.body {
             // The tenant's register is written by the first client.
             Body::RecordAdd(record) => {
@@ -123,6 +127,7 @@ fn has_other_data(cluster: &Cluster, is_resumed: bool) -> anyhow::Result<bool> {
             _ => false,
         }
     };
+
     // One file at a time, because the user's ledger may be large.
     for file in fs::read_dir(cluster.folder(1).join("ledger/entries"))? {
         let path = file?.path();

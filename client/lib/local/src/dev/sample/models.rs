@@ -48,6 +48,7 @@ impl Version {
         for (days_before, fields) in steps {
             self.event(year, Actor::Platform, self.since + days_before, fields)?;
         }
+
         let approver = Actor::Approver;
         let mut approval = json!({ "event": "deployment_approved", "approver": approver.name() });
         extend(

@@ -41,6 +41,7 @@ pub(super) async fn run(
         if is_resumed {
             own = missing(&client, own).await?;
         }
+
         serve_from_cache(&client, &mut own).await?;
         let added = add(&client, &own).await;
         added.with_context(|| format!("cannot add the records of `{}`", actor.name()))?;
@@ -80,6 +81,7 @@ async fn serve_from_cache(client: &Client, records: &mut [Planned]) -> anyhow::R
             stored.into_iter().try_for_each(|one| one.map(drop))?;
         }
     }
+
     let mut requests: Vec<&(dyn Fields + Sync)> = Vec::new();
     for (request, _) in hits {
         requests.push(request);
@@ -89,6 +91,7 @@ async fn serve_from_cache(client: &Client, records: &mut [Planned]) -> anyhow::R
         let Lookup::Hit(hit) = lookup? else {
             bail!("a response that was just cached is missing");
         };
+
         let about = hit.provenance();
         let fingerprint = format!("sha3-256:{}", about.fingerprint.to_hex());
         let fields = &mut call.record;
@@ -116,7 +119,8 @@ async fn add(client: &Client, records: &[Planned]) -> Result<(), candor_client::
 
 /// Erases one person. After an interruption, it completes the erasure without a second request.
 async fn erase(client: &Client) -> anyhow::Result<()> {
-    let (person, approver) = (customer(ERASED), Actor::Officer.name());
+    let person = customer(ERASED);
+    let approver = Actor::Officer.name();
     let requests = Search {
         kind: Some(erasure_request::KIND.to_owned()),
         ..Search::default()
@@ -127,6 +131,7 @@ async fn erase(client: &Client) -> anyhow::Result<()> {
             .await?;
         return Ok(());
     }
+
     let own = Search {
         person: Some(person),
         ..Search::default()
@@ -135,6 +140,7 @@ async fn erase(client: &Client) -> anyhow::Result<()> {
         let (subject, Body::RecordAdd(record)) = (&found.entry.subject, &found.entry.body) else {
             continue;
         };
+
         let trail = client.auditlog(&subject.to_string()).await?;
         for digest in record.content.values().map(|content| content.digest) {
             let mut bodies = trail.entries.iter().map(|event| &event.entry.body);

@@ -95,7 +95,8 @@ impl Year {
 
     /// Returns ascending times within a day, most of them around noon. None is after the end.
     pub(super) fn times(&mut self, age: u64, count: u64) -> Vec<Micros> {
-        let (day, end) = (self.day(age), self.end);
+        let day = self.day(age);
+        let end = self.end;
         let offset = |_| self.between(0, 12 * HOUR_MS) + self.between(0, 11 * HOUR_MS);
         let times = (0..count).map(offset).map(|offset| day.plus_millis(offset));
         let mut times: Vec<_> = times.filter(|time| *time <= end).collect();
@@ -132,6 +133,7 @@ impl Year {
             Some(time) => extend(&mut fields, json!({ "occurred": time.to_string() })),
             None => {}
         }
+
         let schema = candor_records::schema_of(kind);
         self.records.push(Planned {
             actor,

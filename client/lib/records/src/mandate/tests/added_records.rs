@@ -69,12 +69,14 @@ impl Writer {
         let earlier = Some(Micros::from_millis(self.now.as_millis() - distance));
         let later = Some(self.now.plus_millis(distance));
         let mut stated = vec![None, earlier, earlier, later];
+
         // The times that matter most are those near other records.
         for record in &self.records {
             let other = record["occurred"].as_str().or(record["at"].as_str());
             let other = time(other.unwrap()).as_millis();
             stated.extend([other - 1, other + 1].map(|it| Some(Micros::from_millis(it))));
         }
+
         let stated = self.pick(&stated).filter(|_| !is_honest);
         let stated = stated.map(|time| time.to_string());
         let times = json!({"at": self.now.to_string(), "occurred": stated});
@@ -101,6 +103,7 @@ fn improvement(seed: u64, revision: Revision) -> Option<String> {
             writer.add(index, is_honest);
         }
     }
+
     writer.now = writer.now.plus_millis(ALL_DUE_MINUTES * MINUTE_MS);
     let first = entries(&json!(writer.records));
     let is_imported = first

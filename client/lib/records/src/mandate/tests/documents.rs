@@ -35,6 +35,7 @@ fn a_required_document_counts_only_if_the_ledger_had_it_before_the_use() {
         let found = rating(&case(position, fields.clone()));
         assert_eq!(found, Rating::No, "{fields}");
     }
+
     let terms = json!({"requires": {"documents": ["a"]}});
     let released = Mandate::parse_under(Revision::V1, &terms).unwrap_err();
     assert!(released.ends_with("one of `fields`, `contents`, `records`"));

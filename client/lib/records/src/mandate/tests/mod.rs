@@ -168,14 +168,17 @@ fn an_imported_history_is_governed_only_as_stated_afterwards() {
         let judgement = judged(&records, "2026-12-02");
         let ratings = Question::ALL.map(|question| judgement.rating_of(question));
         assert_eq!(ratings, [Rating::AsStated; 5], "{judgement}");
-        let (text, json) = (judgement.to_string(), judgement.to_json());
+        let text = judgement.to_string();
+        let json = judgement.to_json();
         assert!(text.starts_with("Governed? As stated afterwards.\n"));
         assert_eq!(json["governed"], "not_evidenced");
         assert_eq!(json["as_stated"], true);
+
         let reason = json["findings"][0]["reason"].as_str().unwrap();
         assert!(reason.starts_with("as stated afterwards: "), "{reason}");
         records.as_array_mut().unwrap().swap(1, 2);
     }
+
     records[4]["occurred"] = Value::Null;
     let rating = |records: &Value| judged(records, "2026-12-02").rating();
     assert_eq!(rating(&records), Rating::NotEvidenced);
@@ -203,9 +206,11 @@ fn dated(record: &Value, time: &str) -> Value {
 #[test]
 fn only_a_review_that_is_recorded_in_time_meets_a_deadline() {
     let all = governed();
-    let (decision, review) = (&all[2], &all[3]);
+    let decision = &all[2];
+    let review = &all[3];
     assert_eq!(rated(&[decision, &at(review, "12:05:00")]), Rating::Yes);
     assert_eq!(rated(&[decision, &at(review, "12:05:01")]), Rating::No);
+
     let too_early = at(&dated(review, "09:59:59"), "11:00:00");
     assert_eq!(rated(&[decision, &too_early]), Rating::No);
     assert_eq!(rated(&[&at(decision, "08:00:00"), review]), Rating::No);
@@ -234,7 +239,8 @@ fn a_decision_or_call_that_is_added_afterwards_clears_nothing() {
 #[test]
 fn no_stated_time_puts_a_decision_under_an_approval() {
     let all = governed();
-    let (evaluation, approval) = (&all[0], &all[1]);
+    let evaluation = &all[0];
+    let approval = &all[1];
     let decision = with(&all[2], json!({"confidence": "0.95"}));
     let backdated = at(&decision, "10:20:00");
     assert_eq!(rated(&[&backdated]), Rating::Yes);
@@ -246,11 +252,13 @@ fn no_stated_time_puts_a_decision_under_an_approval() {
         let meanwhile = dated(event, "10:10:00");
         assert_eq!(rated(&[&meanwhile, &backdated]), Rating::AsStated);
     }
+
     let hidden = at(
         &with(&rollback, json!({"occurred": "2020-01-01"})),
         "09:00:00",
     );
     assert_eq!(rated(&[&hidden, &decision]), Rating::AsStated);
+
     let [late_approval, late_pass] =
         [approval, evaluation].map(|event| at(&dated(event, "09:00:00"), "10:10:00"));
     assert_eq!(rated(&[&late_approval, &backdated]), Rating::AsStated);
@@ -332,6 +340,7 @@ fn the_statistics_match_their_definitions() {
     assert_eq!(limit(Tail::High, 0.05).unwrap()["max"], 95.0);
     assert_eq!(limit(Tail::Low, 0.29).unwrap()["min"], 29.0);
     assert!(limit(Tail::High, 0.005).is_err());
+
     let deciles = Histogram::of("n", &numbers).unwrap().to_json();
     assert_eq!(
         deciles["counts"],

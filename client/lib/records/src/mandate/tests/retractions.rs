@@ -42,14 +42,16 @@ fn a_retracted_case_has_no_findings_but_its_violations_can_be_counted() {
     let records = json!([decision, retraction_of(&[0])]);
     assert_eq!(judged(&records, LATER).findings, []);
     let all = entries(&records);
-    let (case, approvals) = (Vec::from_iter(&all), Approvals::default());
+    let case = Vec::from_iter(&all);
+    let approvals = Approvals::default();
     let violations = retracted_violations(&case, &approvals, &[], time(LATER));
     assert_eq!(violations.len(), 1, "{violations:?}");
 }
 
 #[test]
 fn only_an_earlier_imported_record_of_the_same_case_can_be_retracted() {
-    let (imported, shipped) = (json!({"source_id": "row"}), json!({"capture": "shipped"}));
+    let imported = json!({"source_id": "row"});
+    let shipped = json!({"capture": "shipped"});
     for (record, retraction) in [
         (json!({}), json!({})),
         (with(&imported, shipped.clone()), json!({})),
@@ -59,6 +61,7 @@ fn only_an_earlier_imported_record_of_the_same_case_can_be_retracted() {
         records.push(with(&retraction_of(&[5]), retraction));
         assert_eq!(judged(&json!(records), LATER).rating(), Rating::No);
     }
+
     let of_kind = |kind| json!({"kind": kind, "by": "service", "at": LATER, "source_id": "row"});
     let records = [
         of_kind("hold"),

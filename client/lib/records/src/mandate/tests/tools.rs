@@ -39,6 +39,7 @@ fn a_call_outside_the_list_is_a_violation_and_a_gap_is_no_yes() {
         let found = answer(&tools, json!({}), std::slice::from_ref(&call));
         assert_eq!(found, expected, "{call}");
     }
+
     let pay = |status: &str| [json!({"tool": "pay", "status": status})];
     assert_eq!(answer(&json!([]), json!({}), &pay("incomplete")), No);
     assert_eq!(answer(&json!([]), json!({}), &pay("refused")), Yes);

@@ -99,6 +99,7 @@ impl Mapper {
         if !is_ambiguous || !is_field() || self.mapping.permanent.iter().any(is_listed) {
             return None;
         }
+
         let mut options = format!("`{}`", map_option(field, column));
         if name == "probability" {
             options = format!("`{}` or {options}", map_option("score", column));

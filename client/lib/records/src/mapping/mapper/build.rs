@@ -44,11 +44,13 @@ pub(super) fn records(
         replace_value(mapper, assignment);
         strip_arn(assignment);
     }
+
     assignments.retain(|one| one.value != "");
     let mut main = empty_record(mapper, &mut assignments)?;
     if !fields::is_known_kind(&main.kind) {
         notes.push(fields::unknown_kind_warning(&main.kind));
     }
+
     let mut companions = COMPANIONS.map(|kind| MappedRecord {
         kind: kind.to_owned(),
         sources: Vec::new(),
@@ -66,11 +68,13 @@ pub(super) fn records(
         };
         assign(mapper, vocabulary, record, &assignment, notes)?;
     }
+
     for (column, value) in rest {
         if !value.is_null() {
             keep_as_content(&mut main, &snake_case(&column), Some(column), value);
         }
     }
+
     finish(&mut main);
     // Constants alone do not make a review or an outcome.
     let companions = companions
@@ -91,6 +95,7 @@ fn replace_value(mapper: &Mapper, assignment: &mut Assignment) {
     else {
         return;
     };
+
     let exact = text_of(&assignment.value).and_then(|text| values.get(&*text));
     if let Some(replacement) = exact.or_else(|| values.get("*")) {
         assignment.value = replacement.as_str().into();
@@ -174,6 +179,7 @@ fn decision(assignment: &Assignment, prefix: Option<&str>) -> Result<Subject, St
             "is personal data, and a decision id is permanent: pass `--map decision=COLUMN`",
         ));
     }
+
     match (crate::subject::parse_subject(&id)?, prefix) {
         (Subject::Decision(id), Some(prefix)) => {
             crate::subject::parse_subject(&format!("{prefix}{id}"))
@@ -204,6 +210,7 @@ fn assign(
         });
         return Ok(());
     }
+
     let (outer, member) = field.split_once('.').unwrap_or((field, ""));
     let name = column.as_deref().unwrap_or_default();
     let text = value.as_str().unwrap_or_default();
@@ -238,6 +245,7 @@ fn assign(
         keep_as_content(record, &snake_case(name), column.clone(), value.clone());
         return Ok(());
     };
+
     match convert(field_type, value, &mapper.format(field, name)) {
         Ok(converted) if field == "context" && !is_context(&converted.value) => {
             keep_as_content(record, field, column.clone(), value.clone());
@@ -275,7 +283,8 @@ fn is_context(value: &Value) -> bool {
 }
 
 fn assumption(mapper: &Mapper, field: &str, column: &str) -> Option<String> {
-    let (is_named, column) = (fields::squash(column).ends_with("ms"), escaped(column));
+    let is_named = fields::squash(column).ends_with("ms");
+    let column = escaped(column);
     match field {
         "occurred" if mapper.mapping.timezone.is_none() => Some(format!(
             "column `{column}` has no time zone and is read as UTC; `--timezone` sets another"
@@ -311,10 +320,8 @@ fn finish(record: &mut MappedRecord) {
     let fields = &mut record.fields.permanent;
     move_explanation_reference(fields);
     let time = |value: Option<&Value>| Some(Micros::parse(value?.as_str()?).ok()?.0);
-    let (started, ended) = (
-        time(fields.get("occurred")),
-        time(fields.remove("ended").as_ref()),
-    );
+    let started = time(fields.get("occurred"));
+    let ended = time(fields.remove("ended").as_ref());
     let micros = started
         .zip(ended)
         .and_then(|(started, ended)| ended.checked_sub(started));

@@ -96,6 +96,7 @@ impl Mapper {
             }
             return;
         }
+
         let survey = &mut self.survey;
         survey
             .mapped
@@ -125,6 +126,7 @@ impl Mapper {
         let Some(row) = self.specimen() else {
             return Vec::new();
         };
+
         let all = [
             row.open_id(),
             row.open_model(),
@@ -225,6 +227,7 @@ impl Specimen<'_> {
         if self.has("decision") || self.has("event") {
             return None;
         }
+
         let is_id = |name: &str, _: &Value| {
             let is_named = words(name)
                 .last()
@@ -247,10 +250,12 @@ impl Specimen<'_> {
     }
 
     fn open_time(&self) -> Option<Ambiguity> {
-        let (mapper, taken) = (self.mapper, self.recognised("occurred"));
+        let mapper = self.mapper;
+        let taken = self.recognised("occurred");
         if !self.may_ask("occurred") || taken.is_some_and(|name| squash(name) == "occurred") {
             return None;
         }
+
         let is_exact = |name: &str| {
             let found = Vocabulary::Import.lookup(name);
             found.is_some_and(|found| found.field == "occurred" && !found.is_loose)
@@ -270,6 +275,7 @@ impl Specimen<'_> {
         if rivals.is_empty() && (taken.is_some() || years.is_empty()) {
             return None;
         }
+
         let columns: Vec<_> = taken.into_iter().chain(rivals).collect();
         let mut options = self.time_options(&columns);
         options.extend(["--set occurred=DATE", "--without occurred"].map(str::to_owned));
@@ -304,6 +310,7 @@ impl Specimen<'_> {
         if !is_open || !self.may_ask("prediction") || columns.is_empty() {
             return None;
         }
+
         let mut options = options_or_any("prediction", &columns);
         options.push("--without prediction".to_owned());
         let problem = "it is unclear which column has the model's prediction";
@@ -341,6 +348,7 @@ impl Specimen<'_> {
                 map_option("person", columns.first().unwrap_or(&"COLUMN"))
             ));
         }
+
         if self.lacks("prediction") && self.has_kind("decision") && self.open_prediction().is_none()
         {
             notes.push(
@@ -348,11 +356,13 @@ impl Specimen<'_> {
                     .to_owned(),
             );
         }
+
         let kind = self.mapper.default_kind(self.has_kind("model"));
         for (name, _) in &self.rest {
             let intended = crate::warnings::intended_field(kind, name);
             notes.extend(intended.filter(|field| self.lacks(field)).map(|field| {
-                let (option, name) = (map_option(field, name), escaped(name));
+                let option = map_option(field, name);
+                let name = escaped(name);
                 format!("column `{name}` is erasable content; if it is `{field}`, pass `{option}`")
             }));
         }

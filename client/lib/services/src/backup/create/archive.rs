@@ -26,7 +26,8 @@ pub(super) struct Objects<'a> {
 
 impl<'a> Objects<'a> {
     pub(super) async fn list(location: &'a Location) -> anyhow::Result<Self> {
-        let (archive, mut names) = (location.archive.as_ref(), BTreeMap::<_, Vec<_>>::new());
+        let archive = location.archive.as_ref();
+        let mut names = BTreeMap::<_, Vec<_>>::new();
         if let Some(archive) = archive {
             let listed = archive.list("").await?;
             for name in listed.context("cannot list the archive")?.into_keys() {
@@ -60,6 +61,7 @@ impl<'a> Objects<'a> {
         let (Some(archive), true) = (self.archive, is_whole) else {
             return Ok(None);
         };
+
         for name in self.names.get(&entries.start).into_iter().flatten() {
             let object = archive.read(name).await?.unwrap_or_default();
             if unpack(&object).is_some_and(|unpacked| unpacked == lines) {
@@ -79,7 +81,8 @@ impl<'a> Objects<'a> {
 impl Run<'_> {
     /// Replaces the copies of the entries that were archived after they were backed up.
     pub(super) async fn refer_to_archive(&mut self) -> anyhow::Result<()> {
-        let (location, manifest) = (self.context.location, &mut self.manifest);
+        let location = self.context.location;
+        let manifest = &mut self.manifest;
         let objects = Objects::list(location).await?;
         let archived = manifest.entries.iter().filter(|it| it.file.archived);
         let mut referred: BTreeSet<_> = archived.map(|it| it.entries.start).collect();
@@ -88,6 +91,7 @@ impl Run<'_> {
             if referred.contains(&first) || entries.end > manifest.size {
                 continue;
             }
+
             let mut reader = EntryReader::new(location, &manifest.entries, entries.clone());
             let mut copy = Vec::new();
             while let Some(lines) = reader.next().await? {
@@ -95,6 +99,7 @@ impl Run<'_> {
                     push_line(&mut copy, &line);
                 }
             }
+
             if let Some(file) = objects.find(&entries, &copy, manifest.number).await? {
                 manifest.entries.push(EntryFile { entries, file });
                 manifest.entries.sort_by_key(|it| it.entries.start);
@@ -106,6 +111,7 @@ impl Run<'_> {
                 ));
             }
         }
+
         manifest.entries.retain(|EntryFile { entries, file }| {
             let mut objects = entries.start / OBJECT_ENTRIES..entries.end.div_ceil(OBJECT_ENTRIES);
             file.archived || !objects.all(|index| referred.contains(&(index * OBJECT_ENTRIES)))

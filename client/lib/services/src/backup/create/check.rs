@@ -15,12 +15,14 @@ const SHARE_BYTES_MIN: u64 = 64 << 20;
 impl Run<'_> {
     /// Adds the damaged files to `self.damaged`. Those that went longest without are read first.
     pub(super) async fn check_files(&mut self, suspects: &BTreeSet<String>) -> anyhow::Result<()> {
-        let (location, run) = (self.context.location, self.manifest.number);
+        let location = self.context.location;
+        let run = self.manifest.number;
         let listing = Listing::of(location).await?;
         if listing.own.is_none() {
             let warning = "the location cannot list its files, so old ones are not removed";
             self.warnings.push(warning.to_owned());
         }
+
         // Without the archive, its files are about to be copied.
         let is_reachable = |file: &&mut File| location.holder(file).is_ok();
         let mut files: Vec<_> = self.manifest.files().filter(is_reachable).collect();
@@ -37,6 +39,7 @@ impl Run<'_> {
                 self.damaged.push(Damaged::missing(storage, &file.name));
                 continue;
             };
+
             let is_suspect = file.len != Some(len) || suspects.contains(&file.name);
             if is_suspect || self.bytes_verified < share {
                 self.bytes_verified += len;
@@ -65,6 +68,7 @@ impl Listing {
                 _ => own = None,
             }
         }
+
         let archived = match &location.archive {
             Some(archive) => archive.list("").await?,
             None => None,

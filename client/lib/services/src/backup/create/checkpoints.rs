@@ -20,12 +20,14 @@ impl Run<'_> {
         if self.manifest.checkpoints.iter().all(is_usable) {
             return Ok(());
         }
+
         let ends = self.manifest.checkpoints.iter();
         let ends = ends.filter(|it| it.tier == Tier::End && is_usable(it));
         self.manifest.checkpoints = ends.cloned().collect();
         (self.manifest.sealed, self.manifest.audit) = (0, None);
         for generation in std::mem::take(&mut self.manifest.generations) {
-            let (number, size) = (generation.number, generation.entries);
+            let number = generation.number;
+            let size = generation.entries;
             if self.manifest.end_at(size).is_none() {
                 let Some(end) = self.context.cluster.checkpoint(size).await? else {
                     self.warnings.push(format!(
@@ -43,7 +45,8 @@ impl Run<'_> {
 
     /// Copies every checkpoint that is newer than the backup's.
     pub(super) async fn copy_checkpoints(&mut self) -> anyhow::Result<()> {
-        let (location, mut size) = (self.context.location, self.manifest.sealed);
+        let location = self.context.location;
+        let mut size = self.manifest.sealed;
         // A checkpoint's tier depends on the next one, so the last of the previous run has none yet.
         let mut newest = Stated::end_at(location, &self.manifest, size).await?;
         let mut pending: BTreeMap<Tier, (Vec<Stated>, usize)> = BTreeMap::new();
@@ -52,6 +55,7 @@ impl Run<'_> {
             if page.is_empty() {
                 break;
             }
+
             for next in page {
                 ensure!(next.size > size, "a node returned checkpoints out of order");
                 let next_sealed = next.sealed;
@@ -59,6 +63,7 @@ impl Run<'_> {
                 let Some(previous) = newest.replace(next) else {
                     continue;
                 };
+
                 let tier = tier(previous.sealed, next_sealed);
                 let (file, bytes) = pending.entry(tier).or_default();
                 *bytes += previous.note.len();
@@ -69,6 +74,7 @@ impl Run<'_> {
                 }
             }
         }
+
         let held = self.manifest.size;
         ensure!(
             size >= held,
@@ -77,6 +83,7 @@ impl Run<'_> {
         for (tier, (file, _)) in pending {
             self.store_checkpoints(tier, &file).await?;
         }
+
         // Written even if nothing is new: the response shows whether the bucket keeps versions.
         let is_same_end = |it: &CheckpointFile| it.tier == Tier::End && it.last == size;
         self.manifest.checkpoints.retain(|it| !is_same_end(it));
@@ -102,6 +109,7 @@ impl Run<'_> {
         let (Some(first), Some(last)) = (stated.first(), stated.last()) else {
             return Ok(());
         };
+
         let contents = encode_notes(stated.iter().map(|it| &it.note));
         let file = self.store(CHECKPOINTS, contents).await?;
         self.manifest.checkpoints.push(CheckpointFile {

@@ -27,7 +27,8 @@ impl Cluster {
             Some(files) => Environment::real().with_tls(files)?,
             None => Environment::real(),
         };
-        let (uris, token) = (&settings.endpoints, settings.token.as_deref());
+        let uris = &settings.endpoints;
+        let token = settings.token.as_deref();
         let source = Source::with_endpoints(environment, uris, token, CALL_TIMEOUT)?;
         Ok(Self(source))
     }
@@ -81,7 +82,8 @@ impl Cluster {
         fetched: &mut Vec<Value>,
     ) -> anyhow::Result<Vec<Reference>> {
         let names: Vec<_> = wanted.iter().map(|it| it.name.clone()).collect();
-        let (mut remaining, mut wanted) = (names.as_slice(), wanted.into_iter());
+        let mut remaining = names.as_slice();
+        let mut wanted = wanted.into_iter();
         let mut absent = Vec::new();
         while !remaining.is_empty() {
             let page = self.0.values(remaining).await?;
@@ -102,7 +104,8 @@ impl Cluster {
 
     /// Tells the nodes of the backup, for their metrics. Returns a warning if none took it.
     pub(super) async fn report(&self, status: Status) -> Option<String> {
-        let (verified, rehearsed) = (status.verified, status.rehearsed);
+        let verified = status.verified;
+        let rehearsed = status.rehearsed;
         let reported = self.0.report_backup(status.created?, verified, rehearsed);
         let error = reported.await.err()?;
         Some(format!(

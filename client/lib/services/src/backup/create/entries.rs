@@ -24,7 +24,8 @@ struct Batch {
 impl Run<'_> {
     /// Fetches again the entries of damaged files, and of archived ones if no archive is given.
     pub(super) async fn repair_entries(&mut self) -> anyhow::Result<()> {
-        let (location, mut files) = (self.context.location, self.manifest.entries.clone());
+        let location = self.context.location;
+        let mut files = self.manifest.entries.clone();
         for EntryFile { entries, file } in &mut files {
             let holder = location.holder(file);
             if holder.is_ok() && !self.is_damaged(file) {
@@ -47,6 +48,7 @@ impl Run<'_> {
                 range.start += 1;
             }
         }
+
         ensure!(
             digest(&lines) == known,
             "the cluster's entries differ from those that were backed up"
@@ -57,7 +59,8 @@ impl Run<'_> {
     /// Audits the stored entries that the audit has not seen, and then copies and audits the others
     /// that the newest checkpoint covers, with their values.
     pub(super) async fn copy_entries(&mut self, audit: &mut Audit<'_>) -> anyhow::Result<()> {
-        let (location, end) = (self.context.location, self.manifest.sealed);
+        let location = self.context.location;
+        let end = self.manifest.sealed;
         let unseen = audit.size()..self.manifest.size;
         let mut stored = EntryReader::new(location, &self.manifest.entries, unseen);
         while let Some(lines) = stored.next().await? {
@@ -65,7 +68,9 @@ impl Run<'_> {
                 audit.entry(&line).await?;
             }
         }
-        let (objects, mut batch) = (Objects::list(location).await?, Batch::default());
+
+        let objects = Objects::list(location).await?;
+        let mut batch = Batch::default();
         while audit.size() < end {
             for line in self.context.cluster.entries(audit.size()..end).await? {
                 let references = audit.entry(&line).await?;

@@ -106,6 +106,7 @@ pub async fn create(
             Ok(audited) => return run.complete(&audited).await,
             Err(error) => error,
         };
+
         // The other run removes the files of this one, which may fail it in any way.
         if run.is_overtaken().await {
             bail!(OVERTAKEN);
@@ -113,6 +114,7 @@ pub async fn create(
         if error.is::<NotProved>() {
             run.discard_progress().await?;
         }
+
         // A file outside the verified share may turn out to be damaged when it is needed.
         match error.downcast_ref::<Damaged>() {
             Some(damaged) if suspects.insert(damaged.name.clone()) => (),
@@ -159,7 +161,9 @@ impl<'a> Run<'a> {
         if published.manifest.is_none() {
             published.require_unused(storage).await?;
         }
-        let (number, is_first) = (published.number + 1, published.manifest.is_none());
+
+        let number = published.number + 1;
+        let is_first = published.manifest.is_none();
         let base = published.manifest.unwrap_or_default();
         let unfinished = or_damaged(Manifest::load(storage, UNFINISHED).await)?;
         let unfinished = unfinished.unwrap_or_default();
@@ -203,6 +207,7 @@ impl<'a> Run<'a> {
             // Only a full audit tells a lost value from an erased one.
             self.manifest.audit = None;
         }
+
         let mut audit = Audit::resume(policy, location, &self.manifest, progress).await?;
         self.copy_entries(&mut audit).await?;
         audit.require_checkpoint_of(started);
@@ -214,7 +219,8 @@ impl<'a> Run<'a> {
     }
 
     async fn require_same_ledger(&self) -> anyhow::Result<()> {
-        let (cluster, location) = (&self.context.cluster.0, self.context.location);
+        let cluster = &self.context.cluster.0;
+        let location = self.context.location;
         if continues(cluster, location, &self.manifest).await? == Some(false) {
             bail!(
                 "the cluster's ledger does not continue the backup in `{}`: it is another ledger, was \
@@ -228,7 +234,8 @@ impl<'a> Run<'a> {
 
     /// Publishes the generation, and does what is due afterwards.
     async fn complete(mut self, audited: &Audited) -> anyhow::Result<Created> {
-        let (context, manifest) = (self.context, &mut self.manifest);
+        let context = self.context;
+        let manifest = &mut self.manifest;
         let generation = Generation::after(&manifest.generations, manifest.size, context.started);
         manifest.generations.push(generation);
         context.options.retention.apply(&mut manifest.generations);
@@ -244,6 +251,7 @@ impl<'a> Run<'a> {
         if !self.failures.is_empty() {
             bail!("{} {}", published(), self.failures.join("; and "));
         }
+
         let scheduled = self.run_schedule().await;
         scheduled.with_context(|| format!("{} {} failed", published(), self.due))?;
         let report = context.cluster.report(self.manifest.status()).await;
@@ -276,6 +284,7 @@ impl<'a> Run<'a> {
         let Some((file, reason)) = kept.first() else {
             return Ok(());
         };
+
         let more = match kept.len() - 1 {
             0 => String::new(),
             more => format!(" and {more} more"),
@@ -294,13 +303,15 @@ impl<'a> Run<'a> {
 
     /// Drops the obsolete files of the published manifest that are gone with all their versions.
     async fn forget_removed_values(&mut self) -> anyhow::Result<()> {
-        let (storage, mut remaining) = (&self.context.location.storage, Vec::new());
+        let storage = &self.context.location.storage;
+        let mut remaining = Vec::new();
         for name in std::mem::take(&mut self.manifest.obsolete) {
             let is_ours = run_of(&name).is_some();
             if is_ours && storage.purge(&name).await?.is_some() {
                 remaining.push(name);
             }
         }
+
         // A file of this run that was repaired has its name again.
         let values = &self.manifest.values;
         self.replaced

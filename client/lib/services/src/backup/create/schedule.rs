@@ -51,7 +51,8 @@ impl fmt::Display for Due {
 impl Run<'_> {
     /// Does what is due, and publishes the time.
     pub(super) async fn run_schedule(&mut self) -> anyhow::Result<()> {
-        let (context, manifest) = (self.context, &mut self.manifest);
+        let context = self.context;
+        let manifest = &mut self.manifest;
         if context.options.rehearse_every.is_some() {
             let parent = scratch_parent(context.options);
             let problem = |error| {
@@ -63,6 +64,7 @@ impl Run<'_> {
             self.warnings
                 .extend(remove_abandoned(&parent).err().map(problem));
         }
+
         match self.due {
             Due::Nothing => return Ok(()),
             Due::Verification => {
@@ -73,6 +75,7 @@ impl Run<'_> {
                 manifest.rehearsed = Some(context.started.0);
             }
         }
+
         manifest.verified = Some(context.started.0);
         manifest.number += 1;
         self.publish().await

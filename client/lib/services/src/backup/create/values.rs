@@ -26,15 +26,18 @@ impl Run<'_> {
     ) -> anyhow::Result<()> {
         let mut seen = BTreeSet::new();
         wanted.retain(|reference| seen.insert(reference.name.clone()));
-        let (mut wanted, mut absent) = (wanted.into_iter().peekable(), Vec::new());
+        let mut wanted = wanted.into_iter().peekable();
+        let mut absent = Vec::new();
         while wanted.peek().is_some() {
-            let (mut part, mut bytes) = (Vec::new(), 0);
+            let mut part = Vec::new();
+            let mut bytes = 0;
             while bytes < FILE_BYTES
                 && let Some(reference) = wanted.next()
             {
                 bytes += usize::try_from(reference.len)?;
                 part.push(reference);
             }
+
             let (fetched, not_found) = self.context.cluster.values(part).await?;
             absent.extend(not_found);
             self.new_values += u64::try_from(fetched.len())?;
@@ -61,7 +64,8 @@ impl Run<'_> {
     }
 
     async fn repair_values(&mut self, erased: &BTreeSet<ValueName>) -> anyhow::Result<()> {
-        let (stored, absent) = (self.manifest.values.clone(), self.manifest.absent.clone());
+        let stored = self.manifest.values.clone();
+        let absent = self.manifest.absent.clone();
         let (lost, intact) = stored.into_iter().partition(|it| self.is_damaged(&it.file));
         let (lost_lists, lists) = absent.into_iter().partition(|it| self.is_damaged(&it.file));
         let (lost, lost_lists): (Vec<ValueFile>, Vec<AbsentFile>) = (lost, lost_lists);
@@ -71,6 +75,7 @@ impl Run<'_> {
         for entries in ranges.chain(lost_lists.iter().map(|it| &it.entries)) {
             self.copy_unlisted(entries, erased).await?;
         }
+
         let names = lost.iter().map(|it| it.file.name.clone());
         self.replaced.extend(names);
         let count = self.manifest.absent_count().saturating_sub(absent_before);
@@ -91,12 +96,14 @@ impl Run<'_> {
         entries: &Range<u64>,
         erased: &BTreeSet<ValueName>,
     ) -> anyhow::Result<()> {
-        let (location, manifest) = (self.context.location, &self.manifest);
+        let location = self.context.location;
+        let manifest = &self.manifest;
         let mut known = BTreeSet::new();
         for stored in (manifest.values.iter()).filter(|it| overlap(&it.entries, entries)) {
             let stored = values(&location.load(&stored.file).await?)?;
             known.extend(stored.into_iter().map(|value| value.name));
         }
+
         for list in (manifest.absent.iter()).filter(|it| overlap(&it.entries, entries)) {
             let absent = references(&location.load(&list.file).await?)?;
             known.extend(absent.into_iter().map(|reference| reference.name));

@@ -137,6 +137,7 @@ impl Manifest {
         let Some(bytes) = storage.read(name).await? else {
             return Ok(None);
         };
+
         let corrupt = || Damaged::corrupt(storage, name);
         let end = bytes.iter().position(|byte| *byte == b'\n');
         let (head, body) = bytes.split_at(end.ok_or_else(corrupt)?);

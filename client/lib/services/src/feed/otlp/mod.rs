@@ -72,6 +72,7 @@ impl Exporter {
             body = gzip(&body).context("cannot compress the request")?;
             headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         }
+
         let request = settings.http.post(settings.url.clone()).headers(headers);
         let exchange = async { Response::read(request.body(body).send().await?).await };
         match exchange.await {

@@ -59,6 +59,7 @@ impl Response {
         {
             body.extend_from_slice(&chunk);
         }
+
         let header = |name| {
             let value = response.headers().get(name);
             let value = value.and_then(|value| value.to_str().ok());
@@ -85,12 +86,14 @@ impl Response {
                 let Some(partial) = self.acknowledgement() else {
                     bail!("{}, which is not an OTLP response: check the URL", reason());
                 };
+
                 let message = excerpt(&partial.error_message, secrets);
                 if partial.rejected_log_records != 0 {
                     let count = partial.rejected_log_records;
                     let reason = format!("`{name}` rejected {count} of the records{message}");
                     return Ok(Outcome::Rejected(reason));
                 }
+
                 Outcome::Accepted {
                     warning: message.strip_prefix(": ").map(str::to_owned),
                 }
@@ -123,6 +126,7 @@ impl Response {
             let otherwise = is_protobuf.then(ExportLogsPartialSuccess::default);
             return response.partial_success.or(otherwise);
         }
+
         let response: JsonResponse = serde_json::from_slice(&self.body).ok()?;
         let partial = response.partial_success.unwrap_or_default();
         let count = partial.rejected_log_records.unwrap_or(0.into());

@@ -48,6 +48,7 @@ impl Settings {
                     .with_context(|| format!("`${name}` has an invalid header"))?;
             }
         }
+
         let settings = Self {
             name: format!("{}{}", url.origin().ascii_serialization(), url.path()),
             http: http_client(&url, options)?,
@@ -66,6 +67,7 @@ impl Settings {
         let Some(path) = &self.headers_file else {
             return Ok(headers);
         };
+
         let text = Zeroizing::new(read_text(path)?);
         for (line, number) in text.lines().map(str::trim).zip(1..) {
             if !line.is_empty() && !line.starts_with('#') {
@@ -127,6 +129,7 @@ fn endpoint(flag: &str, allows_http: bool) -> anyhow::Result<Url> {
         "{source} would send entries and headers to another machine unencrypted: use https://, or \
          pass --otlp-insecure"
     );
+
     // The general variable is a base URL, and the one for logs is complete.
     let is_base = if flag.is_empty() {
         !source.contains("_LOGS_")
@@ -155,6 +158,7 @@ fn http_client(url: &Url, options: &OtlpOptions) -> anyhow::Result<reqwest::Clie
     if !timeout.is_zero() {
         builder = builder.timeout(timeout);
     }
+
     match (path("CLIENT_CERTIFICATE"), path("CLIENT_KEY")) {
         (Some(certificate), Some(key)) => builder = builder.identity(identity(&certificate, &key)?),
         (None, None) => {}
@@ -169,7 +173,8 @@ fn identity(certificate: &Path, key: &Path) -> anyhow::Result<Identity> {
     let secret = Zeroizing::new(read_text(key)?);
     let pem = Zeroizing::new(format!("{}\n{}", read_text(certificate)?, *secret));
     Identity::from_pem(pem.as_bytes()).ok().with_context(|| {
-        let (certificate, key) = (certificate.display(), key.display());
+        let certificate = certificate.display();
+        let key = key.display();
         format!("`{certificate}` and `{key}` are not a PEM certificate and its key")
     })
 }
@@ -222,6 +227,7 @@ mod tests {
         ] {
             assert_eq!(endpoint(flag, false).unwrap().as_str(), expected);
         }
+
         endpoint("http://a.example", true).unwrap();
         for flag in [
             "http://a.example/?key=hunter2",

@@ -30,14 +30,18 @@ impl ExportCheck<'_> {
         if committed {
             self.findings.append(&mut self.broken_rules);
         }
+
         self.check_genesis();
         let outside = self.check_outside(committed);
         if committed && self.shown == 0 {
-            let (code, problem) = ("entries-not-shown", "the export contains only hashes");
-            let (fault, place) = (Fault::NotUnderstood, "the export");
+            let code = "entries-not-shown";
+            let problem = "the export contains only hashes";
+            let fault = Fault::NotUnderstood;
+            let place = "the export";
             let finding = Finding::new(fault, code, place, problem);
             self.findings.push(finding);
         }
+
         self.check_names(expected);
         self.check_range(expected);
         let tests = self.tests();
@@ -75,6 +79,7 @@ impl ExportCheck<'_> {
             if let Some(Ok(genesis)) = genesis {
                 history.add_genesis(leaf_hash(&genesis.entry), &genesis.proof.path);
             }
+
             for (size, root) in self
                 .roots
                 .iter()
@@ -85,6 +90,7 @@ impl ExportCheck<'_> {
                 }
             }
         }
+
         let needed = TreeSize(self.export.to.0.saturating_add(1));
         let mut outside = audit.judge(needed, checkpoint, &mut self.findings);
         self.caveats.extend(outside.caveats.iter().cloned());
@@ -106,8 +112,10 @@ impl ExportCheck<'_> {
     /// Returns whether the checkpoint commits to the lines, and records a finding if it does not.
     fn check_committed(&mut self) -> bool {
         let Some(checked) = &self.checkpoint else {
-            let (code, problem) = ("checkpoint-missing", "there is no checkpoint");
-            let (fault, place) = (Fault::NotUnderstood, CHECKPOINT_FILE);
+            let code = "checkpoint-missing";
+            let problem = "there is no checkpoint";
+            let fault = Fault::NotUnderstood;
+            let place = CHECKPOINT_FILE;
             let finding = Finding::new(fault, code, place, problem);
             self.findings.push(finding);
             return false;
@@ -115,6 +123,7 @@ impl ExportCheck<'_> {
         let (Some(signed), Some(frontier)) = (&checked.checkpoint, &self.frontier) else {
             return false;
         };
+
         if self.stopped {
             return false;
         }
@@ -125,15 +134,19 @@ impl ExportCheck<'_> {
             self.findings.push(finding);
             return false;
         }
-        let (root, path) = (Frontier::root(frontier), &self.export.path);
+
+        let root = Frontier::root(frontier);
+        let path = &self.export.path;
         let Err(error) = verify_consistency(size, &root, signed.size, &signed.root, path) else {
             return true;
         };
+
         let problem = format!(
             "the entries do not match the checkpoint of size {}: {error}",
             signed.size
         );
-        let (code, place) = ("range-not-committed", format!("entries {from} to {to}"));
+        let code = "range-not-committed";
+        let place = format!("entries {from} to {to}");
         let finding = Finding::new(Fault::Tampered, code, place, problem);
         self.findings.push(finding);
         false
@@ -142,11 +155,13 @@ impl ExportCheck<'_> {
     /// Checks the genesis entry, which names the ledger's initial cluster, keys and members.
     fn check_genesis(&mut self) {
         let (Some(receipt), Some(checkpoint)) = (&self.genesis, &self.checkpoint) else {
-            let (code, problem) = ("genesis-not-shown", "the file is missing");
+            let code = "genesis-not-shown";
+            let problem = "the file is missing";
             let finding = Finding::new(Fault::NotUnderstood, code, GENESIS_FILE, problem);
             self.findings.push(finding);
             return;
         };
+
         let body = genesis_entry(receipt, &self.note, checkpoint).map(|entry| entry.body);
         let problem = match body {
             Err(problem) => quoted(&problem),
@@ -182,7 +197,9 @@ impl ExportCheck<'_> {
 
     fn check_range(&mut self, expected: &ExpectedExport) {
         let Export { from, to, .. } = self.export;
-        let (first, last) = (self.first, self.last());
+        let first = self.first;
+        let last = self.last();
+
         // The first entry must precede the requested time, or be the ledger's first.
         let starts = |bound| match bound {
             Bound::Seq(seq) => from <= seq,
@@ -204,7 +221,8 @@ impl ExportCheck<'_> {
         ];
         for (how, bound, found) in uncovered.into_iter().flatten() {
             let problem = format!("the export {how} the requested range does");
-            let (code, place) = ("range-not-covered", format!("entries {from} to {to}"));
+            let code = "range-not-covered";
+            let place = format!("entries {from} to {to}");
             let finding = Finding::new(Fault::OtherQuestion, code, place, problem);
             self.findings.push(match bound {
                 Bound::Seq(seq) => finding.diff(format_args!("entry {seq}"), found),
@@ -237,11 +255,13 @@ impl ExportCheck<'_> {
         if let Some(judgement) = Judgement::of_most_severe(&self.findings) {
             return judgement;
         }
+
         let accepted = self.checkpoint.as_ref().filter(|checked| checked.accepted);
         let Some(signed) = accepted.and_then(|checked| checked.checkpoint.as_ref()) else {
             let reason = "the policy does not accept the checkpoint";
             return Judgement::new(Verdict::NotProved, reason);
         };
+
         let (Export { from, to, .. }, sealed) = (&self.export, signed.sealed);
         Judgement::new(
             Verdict::Proved,
@@ -269,6 +289,7 @@ impl ExportCheck<'_> {
             let verdict = Verdict::NotProved;
             return Judgement { verdict, reasons };
         }
+
         let mut reasons = vec![format!(
             "the export contains every ledger entry from {from} to {to}"
         )];

@@ -164,7 +164,8 @@ impl<'p> ExportCheck<'p> {
         let frontier = Frontier::from_nodes(TreeSize(export.from.0), export.frontier.clone());
         let frontier = frontier
             .map_err(|error| {
-                let (code, place) = ("range-not-committed", "export.json: `frontier`");
+                let code = "range-not-committed";
+                let place = "export.json: `frontier`";
                 let finding = Finding::new(Fault::Tampered, code, place, error.to_string());
                 findings.push(finding);
             })
@@ -195,6 +196,7 @@ impl<'p> ExportCheck<'p> {
             broken_rules: Vec::new(),
             caveats: Vec::new(),
         };
+
         // A pinned checkpoint may end exactly where this range starts.
         check.compare_pins();
         check
@@ -228,6 +230,7 @@ impl<'p> ExportCheck<'p> {
             let [expected, found] = [*expected, found].map(TaggedDigest::sha3);
             self.findings.push(finding.diff(expected, found));
         }
+
         match name {
             super::CHECKPOINT_FILE => self.check_checkpoint(name, bytes),
             GENESIS_FILE => {
@@ -255,6 +258,7 @@ impl<'p> ExportCheck<'p> {
             self.stop(Finding::tampered(code, seq, problem));
             return false;
         }
+
         match parse_hidden(line) {
             Some(leaf) => self.push_hidden(seq, leaf),
             None => match Entry::parse(line) {
@@ -282,7 +286,8 @@ impl<'p> ExportCheck<'p> {
     }
 
     fn check_checkpoint(&mut self, place: &str, note: &[u8]) {
-        let (changes, proofs) = (&self.changes, &self.proofs);
+        let changes = &self.changes;
+        let proofs = &self.proofs;
         let audit = CheckpointAudit::new(note, changes, proofs, self.policy, &self.options);
         let checked = audit.members.check(place, note, &mut self.findings);
         self.audit = Some(audit);
@@ -302,7 +307,8 @@ impl<'p> ExportCheck<'p> {
             for (what, expected, found) in facts {
                 if expected != found {
                     let problem = format!("export.json and the checkpoint differ in {what}");
-                    let (code, place) = ("export-contradicts-checkpoint", "export.json");
+                    let code = "export-contradicts-checkpoint";
+                    let place = "export.json";
                     let finding = Finding::new(Fault::Tampered, code, place, problem);
                     self.findings.push(finding.diff(expected, found));
                 }
@@ -329,6 +335,7 @@ impl<'p> ExportCheck<'p> {
             let finding = Finding::tampered("entry-out-of-order", seq, problem);
             return self.stop(finding.diff(seq, entry.seq));
         }
+
         self.check_tenant(entry);
         self.check_against_previous(entry);
         self.check_lifecycle(entry);
@@ -342,6 +349,7 @@ impl<'p> ExportCheck<'p> {
         if seq == self.export.from {
             self.first = Some(entry.time);
         }
+
         self.shown += 1;
         self.time = Some(entry.time);
         self.before = Some(ChainHash::of(line));
@@ -424,10 +432,13 @@ impl<'p> ExportCheck<'p> {
         let Some(frontier) = &self.frontier else {
             return;
         };
-        let (size, origin) = (frontier.size(), &self.export.origin);
+
+        let size = frontier.size();
+        let origin = &self.export.origin;
         let Some(last) = size.last() else {
             return;
         };
+
         let here = |pin: &&crate::trust::policy::Pin| pin.size == size && pin.origin == *origin;
         for pin in self.policy.pins().iter().filter(here) {
             self.compared |= size > GENESIS_SIZE;
@@ -456,11 +467,15 @@ fn genesis_entry(receipt: &[u8], note: &[u8], checkpoint: &CheckedNote) -> Resul
     let Some(checkpoint) = &checkpoint.checkpoint else {
         return Err("the checkpoint cannot be read".to_owned());
     };
-    let (leaf, proof) = (leaf_hash(&receipt.entry), &receipt.proof);
-    let (size, root) = (checkpoint.size, &checkpoint.root);
+
+    let leaf = leaf_hash(&receipt.entry);
+    let proof = &receipt.proof;
+    let size = checkpoint.size;
+    let root = &checkpoint.root;
     verify_inclusion(&leaf, proof.index, size, &proof.path, root)
         .map_err(|error| error.to_string())?;
     let entry = Entry::parse(&receipt.entry).map_err(|error| error.to_string())?;
+
     // A dishonest log could have committed a second genesis entry at a later position.
     if (proof.index, entry.seq) != (Seq(0), Seq(0)) {
         return Err(format!("the receipt is for entry {}, not 0", proof.index));
