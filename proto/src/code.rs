@@ -12,6 +12,8 @@ pub mod error_domain {
 
 /// Keys of google.rpc.ErrorInfo `metadata` (and of `ItemError.metadata`).
 pub mod error_metadata {
+    /// `true`: with `INVALID_FIELD` from `ReadContent`, if the content existed and was erased.
+    pub const ERASED: &str = "erased";
     /// Ledger time, `YYYY-MM-DDThh:mm:ss.ffffffZ`: with `REQUEST_ID_AHEAD` and `REQUEST_ID_STALE`.
     pub const LEDGER_TIME: &str = "ledger_time";
     /// The leader's node ID, decimal: with `NOT_LEADER`.

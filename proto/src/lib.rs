@@ -49,6 +49,11 @@ pub use generated::candor::record::v1 as record_v1;
 /// Encoded `google.protobuf.FileDescriptorSet` of all packages and their imports, for reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptor.bin");
 
+/// The bytes whose SHA3-256 is the fingerprint of a read barrier: a get that a client sends only to
+/// learn the ledger's current position. Nodes exempt it from storage quotas.
+#[doc(hidden)]
+pub const READ_BARRIER: &[u8] = b"candor.catch-up";
+
 /// Converts microseconds since the Unix epoch to a protobuf timestamp.
 ///
 /// Accepts any `u64`, although protobuf only defines timestamps up to the year 9999.

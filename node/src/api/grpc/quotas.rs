@@ -175,7 +175,7 @@ fn adds_data(operation: &Operation) -> bool {
                 || erasure_request::is_request(&add.subject, &add.kind);
             !is_duty
         }
-        Operation::Get(get) => get.fingerprint.0 != sha3_256(b"candor.catch-up"),
+        Operation::Get(get) => get.fingerprint.0 != sha3_256(candor_proto::READ_BARRIER),
         Operation::Set(_) => true,
         _ => false,
     }
