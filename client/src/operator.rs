@@ -19,9 +19,12 @@ use crate::error::Error;
 use crate::transport::endpoint::{Endpoints, NodeChannel};
 use crate::transport::trust::follow;
 
+mod alarms;
 mod keys;
 mod policy;
 
+pub use alarms::{Alarm, NodeStatus};
+pub use candor_proto::AlarmCode;
 pub use policy::PolicyUpdate;
 
 /// The protobuf messages of `candor.cluster.v1`.

@@ -336,6 +336,9 @@ mod tests {
 Every error has a stable code. In gRPC it is the `reason` of a `google.rpc.ErrorInfo` with the domain \
 `candor`; in JSON it is `code`. Handle a code that you do not know by its gRPC status.
 
+A read of an erased content fails with `INVALID_FIELD`, like that of an absent one, but its `ErrorInfo` \
+has the metadata `erased: true`.
+
 When a retry can help, the SDK and the `candor` CLI retry automatically until the deadline. The \
 gateway's HTTP errors have [their own page](gateway-errors.md).
 ";

@@ -4,6 +4,10 @@
 /// `host:port`.
 pub const LEADER: &str = "candor-leader";
 
+/// Response header of `GetStatus`: the [`AlarmCode`](crate::AlarmCode) of each message in `trouble`,
+/// in the same order and separated by commas. Older nodes do not send it.
+pub const ALARM_CODES: &str = "candor-alarm-codes";
+
 /// Request header of a get: the sequence numbers of writes that the client has already verified,
 /// each as 8 big-endian bytes. A hit on one of them is returned without its entry.
 pub const KNOWN_WRITES: &str = "candor-known-writes-bin";

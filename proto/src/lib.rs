@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod alarm;
 mod aliases;
 #[cfg(feature = "tls")]
 pub mod coalesce;
@@ -30,6 +31,7 @@ pub mod header;
 pub mod tls;
 pub mod unary;
 
+pub use alarm::AlarmCode;
 #[doc(hidden)]
 pub use aliases::*;
 pub use code::{Effect, ErrorCode, error_domain, error_metadata};

@@ -11,6 +11,7 @@
 mod access;
 mod aliases;
 mod clock;
+mod erasure;
 mod faults;
 mod lag;
 mod members;
@@ -24,6 +25,7 @@ use std::time::Duration;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Entry, Op, Params};
 use candor_ledger::signature::SigningKeys;
+use candor_proto::AlarmCode;
 use candor_proto::audit_v1::{
     GetCheckpointRequest, GetEntryRequest, GetReceiptRequest, ListLifecycleRequest,
     get_receipt_request,
@@ -34,8 +36,8 @@ use faults::ClockOffset;
 use nodes::{
     assert_same_ledger_files, authorized, expected_checkpoints, files, fill, get, get_retried,
     leader_of, ledger_entries, put, seals_of, set, set_error, set_item, set_request, settle,
-    start_cluster, start_cluster_with, stored, stored_checkpoints, until, wait_until_up,
-    write_secret,
+    start_cluster, start_cluster_with, stored, stored_checkpoints, until, wait_for_alarm,
+    wait_until_up, write_secret,
 };
 use tonic_types::StatusExt as _;
 
@@ -383,7 +385,7 @@ async fn a_nearly_full_disk_rejects_writes_until_space_is_freed() {
         node.free.set(300 << 20);
     }
     for node in &nodes {
-        until(node, is_full).await;
+        wait_for_alarm(node, AlarmCode::DiskFull, "nearly full").await;
     }
 
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -415,6 +417,7 @@ async fn a_slow_disk_transfers_leadership_and_a_stalled_one_rejects_writes() {
     let slow = leader_of(&nodes).await;
     nodes[slow].syncs.take(Duration::from_millis(600));
     put(&nodes[slow], 1).await;
+    wait_for_alarm(&nodes[slow], AlarmCode::DiskSlow, "the disk is slow").await;
     until(&nodes[slow], |status| {
         let alarms = status.trouble.concat();
         alarms.contains("the disk is slow") && status.leader_id != Some(status.node_id)
@@ -442,10 +445,7 @@ async fn a_slow_disk_transfers_leadership_and_a_stalled_one_rejects_writes() {
         let proposed = proposed.clone();
         async move { cache.set(authorized(proposed)).await.is_ok() }
     });
-    until(&nodes[leader], |status| {
-        status.trouble.concat().contains("has stalled")
-    })
-    .await;
+    wait_for_alarm(&nodes[leader], AlarmCode::DiskStalled, "has stalled").await;
 
     let refused = set_error(&nodes[leader], 4).await;
     assert_eq!(refused, ("STORAGE_SLOW".to_owned(), true));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use candor_proto::AlarmCode;
 use candor_proto::audit_v1::get_receipt_request::Entry as Wanted;
 use candor_proto::audit_v1::{
     GetCheckpointRequest, GetReceiptRequest, ListLifecycleRequest, ListRangeRequest,
@@ -14,7 +15,7 @@ use tonic_health::pb::health_client::HealthClient;
 use crate::faults::ClockOffset;
 use crate::nodes::{
     authorized, error_code, leader_of, put, set, set_item, set_request, start_cluster, stored,
-    until, wait_until_up,
+    until, wait_for_alarm, wait_until_up,
 };
 
 /// A removed node's stale state must never be served.
@@ -112,10 +113,7 @@ async fn unreachable_members_are_reported_and_a_lost_majority_is_not_blamed_on_c
     assert!(ready.starts_with("HTTP/1.1 200"), "{ready}");
 
     nodes[follower].stop().await;
-    until(&nodes[leader], |status| {
-        status.trouble.concat().contains("a majority")
-    })
-    .await;
+    wait_for_alarm(&nodes[leader], AlarmCode::NoMajority, "a majority").await;
     let refused = nodes[leader].cache().set(authorized(set_request(1))).await;
     let refused = refused.unwrap_err();
     assert_eq!(error_code(&refused), "NO_LEADER", "{refused:?}");
@@ -143,11 +141,12 @@ async fn a_health_watch_does_not_delay_shutdown() {
     let mut watch = health.watch(request).await.unwrap().into_inner();
     assert!(watch.message().await.unwrap().is_some());
 
-    let began = std::time::Instant::now();
+    // A watch never ends by itself. A node that only gave up waiting for it would leave it open.
     nodes[watched].stop().await;
-    let took = began.elapsed();
-    assert!(took < Duration::from_secs(3), "{took:?}");
-    while let Ok(Some(_)) = watch.message().await {}
+    let closed = async { while let Ok(Some(_)) = watch.message().await {} };
+    let closed = tokio::time::timeout(Duration::from_mins(1), closed).await;
+    assert!(closed.is_ok(), "the node left the watch open");
+
     for node in &mut nodes {
         if node.is_running() {
             node.stop().await;

@@ -27,6 +27,7 @@ use candor_proto::cluster_v1::{
     GetIdentityRequest, GetIdentityResponse, GetStatusRequest, GetStatusResponse,
     InitializeRequest, Node, PrepareGenesisRequest, SettleRequest,
 };
+use candor_proto::{AlarmCode, header};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
@@ -281,6 +282,25 @@ pub(crate) async fn until(node: &TestNode, condition: impl Fn(&GetStatusResponse
         "the condition was never met: {:?}",
         node.status().await.trouble
     );
+}
+
+/// Waits for an alarm with this code, and checks that its message contains `text`.
+pub(crate) async fn wait_for_alarm(node: &TestNode, code: AlarmCode, text: &str) {
+    for _ in 0..600 {
+        let request = authorized(GetStatusRequest {});
+        let response = node.cluster().get_status(request).await.unwrap();
+        let codes = response.metadata().get(header::ALARM_CODES).unwrap();
+        let codes: Vec<_> = codes.to_str().unwrap().split_terminator(',').collect();
+        let messages = &response.get_ref().trouble;
+        assert_eq!(codes.len(), messages.len());
+
+        if let Some(index) = codes.iter().position(|name| *name == code.as_str()) {
+            assert!(messages[index].contains(text), "{codes:?}: {messages:?}");
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    panic!("{code:?} was never raised");
 }
 
 /// Size and time of every seal.

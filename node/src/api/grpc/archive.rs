@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use candor_ledger::ids::Seq;
+use candor_proto::AlarmCode;
 use candor_proto::cluster_v1::{ArchiveStatus, StorageStatus};
 use tokio::time::Instant;
 
 use super::call::Call;
+use super::health::Alarm;
 use super::{Api, convert};
 use crate::data::store::StoreError;
 use crate::env::Env;
@@ -89,13 +91,22 @@ impl<E: Env> Api<E> {
     }
 
     /// Returns the archive's alarms. None of them makes the node unready.
-    pub(super) fn archive_alarms(&self) -> Vec<String> {
+    pub(super) fn archive_alarms(&self) -> Vec<Alarm> {
         let status = self.ledger.reader.archive_status();
-        let more = status.damaged.len().saturating_sub(ALARMS_MAX);
-        let more = (more > 0).then(|| format!("{more} more archived objects are damaged"));
-        let damaged = status.damaged.into_values().take(ALARMS_MAX);
-        let alarms = status.unavailable.into_iter().chain(damaged);
-        alarms.chain(more).collect()
+        let mut alarms = Vec::new();
+        if let Some(message) = status.unavailable {
+            alarms.push(Alarm::new(AlarmCode::ArchiveUnavailable, message));
+        }
+
+        let omitted = status.damaged.len().saturating_sub(ALARMS_MAX);
+        for message in status.damaged.into_values().take(ALARMS_MAX) {
+            alarms.push(Alarm::new(AlarmCode::ArchiveDamaged, message));
+        }
+        if omitted > 0 {
+            let message = format!("{omitted} more archived objects are damaged");
+            alarms.push(Alarm::new(AlarmCode::ArchiveDamaged, message));
+        }
+        alarms
     }
 }
 

@@ -19,6 +19,8 @@ use candor_proto::cluster_v1::{
     TransferLeadershipRequest, TransferLeadershipResponse, UpgradeRulesRequest,
     UpgradeRulesResponse,
 };
+use candor_proto::header;
+use tonic::{Request, Response, Status};
 
 use super::call::Call;
 use super::{Api, convert};
@@ -37,11 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const JOIN_SEAL_WAIT: Duration = Duration::from_secs(2);
 
 impl<E: Env> Api<E> {
-    async fn get_status(
-        &self,
-        _call: &Call,
-        _request: GetStatusRequest,
-    ) -> Result<GetStatusResponse, ApiError> {
+    fn status(&self, trouble: Vec<String>) -> Result<GetStatusResponse, ApiError> {
         let status = self.cluster.consensus.status();
         let clock = self.readiness.clock.borrow().clone();
         let applying = *self.ledger.applying.borrow();
@@ -104,7 +102,7 @@ impl<E: Env> Api<E> {
             checkpoints_applied: applying.checkpoints,
             uptime_s: self.started.elapsed().as_secs(),
             software_version: env!("CARGO_PKG_VERSION").to_owned(),
-            trouble: self.status_alarms(),
+            trouble,
             damages: self.damages(),
             catch_up: self.catch_up(),
             rules: applying.rules,
@@ -428,10 +426,36 @@ fn member(node: &Node) -> Result<NewMember, ApiError> {
     })
 }
 
+impl<E: Env> super::Service<E> {
+    /// Handles `GetStatus`. The codes are in a header, because a new field would break programs
+    /// that construct the released message.
+    async fn status_with_alarm_codes(
+        &self,
+        request: Request<GetStatusRequest>,
+    ) -> Result<Response<GetStatusResponse>, Status> {
+        let method = "/candor.cluster.v1.ClusterService/get_status";
+        let mut codes = Vec::new();
+        let mut response = self
+            .handle(request, method, async |api, _, _| {
+                let mut messages = Vec::new();
+                for alarm in api.status_alarms() {
+                    codes.push(alarm.code.as_str());
+                    messages.push(alarm.message);
+                }
+                api.status(messages)
+            })
+            .await?;
+
+        if let Ok(codes) = codes.join(",").parse() {
+            response.metadata_mut().insert(header::ALARM_CODES, codes);
+        }
+        Ok(response)
+    }
+}
+
 // The leader rejects these calls when forwarded: they must be sent to it directly.
 methods! {
     impl ClusterService in "candor.cluster.v1";
-    get_status(GetStatusRequest) -> GetStatusResponse;
     get_identity(GetIdentityRequest) -> GetIdentityResponse;
     get_policy(GetPolicyRequest) -> GetPolicyResponse;
     prepare_genesis(PrepareGenesisRequest) -> PrepareGenesisResponse;
@@ -445,4 +469,12 @@ methods! {
     upgrade_rules(UpgradeRulesRequest) -> UpgradeRulesResponse;
     accept_clock(AcceptClockRequest) -> AcceptClockResponse;
     revoke_token(RevokeTokenRequest) -> RevokeTokenResponse;
+    {
+        async fn get_status(
+            &self,
+            request: Request<GetStatusRequest>,
+        ) -> Result<Response<GetStatusResponse>, Status> {
+            self.status_with_alarm_codes(request).await
+        }
+    }
 }

@@ -1,10 +1,12 @@
 //! The node's alarms, as reported by `/readyz` and `candor cluster status`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use candor_ledger::rules::RULES_NEWEST;
+use candor_proto::AlarmCode;
 use candor_proto::cluster_v1::NodeHealth;
 use tokio::time::Instant;
 
@@ -49,61 +51,54 @@ impl TokenFiles {
     }
 }
 
+/// A problem that this node reports about itself or the cluster.
+pub(super) struct Alarm {
+    pub(super) code: AlarmCode,
+    pub(super) message: String,
+}
+
+impl Alarm {
+    pub(super) fn new(code: AlarmCode, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            message: message.into(),
+        }
+    }
+}
+
 impl<E: Env> Api<E> {
     /// Returns the reasons why this node is not ready to serve. Empty if it is ready.
     pub fn readiness_alarms(&self) -> Vec<String> {
+        self.blocking_alarms()
+            .into_iter()
+            .map(|alarm| alarm.message)
+            .collect()
+    }
+
+    /// Returns the alarms that make this node unready.
+    fn blocking_alarms(&self) -> Vec<Alarm> {
         let mut alarms = Vec::new();
-        let status = self.cluster.consensus.status();
-        let removed = self.require_membership().err();
         if *self.readiness.stopping.borrow() {
-            alarms.push("the node is stopping".to_owned());
+            alarms.push(Alarm::new(AlarmCode::Stopping, "the node is stopping"));
         }
-
-        if self.cluster.own.keys.log.is_none() {
-            let installed = self.cluster.env.disk().stat(LOG_KEY_PATH);
-            alarms.push(
-                match installed {
-                    Ok(Some(_)) => "the log keys were installed after startup: restart this node",
-                    Ok(None) | Err(_) => "no log keys are installed: run `candor keys install`",
-                }
-                .to_owned(),
-            );
-        } else if let Some(file) = self.cluster.mismatched_key() {
-            let alarm = match file {
-                LOG_KEY_PATH => {
-                    "the log keys on this node do not match the ledger: install the correct keys, \
-                     or repeat `candor keys rotate` if this node missed a rotation"
-                }
-                _ => "the cosigner key on this node does not match the ledger: replace this node",
-            };
-            alarms.push(alarm.to_owned());
-        }
-
-        if let Some(removed) = removed {
-            alarms.push(removed.message);
-        } else if status.voters.is_empty() {
-            alarms.push("the cluster is not initialised".to_owned());
-        } else if status.leader.is_none() {
-            alarms.push("no leader is known".to_owned());
-        } else if self.ledger.applying.borrow().sealed.0 == 0 {
-            alarms.push("no checkpoint yet".to_owned());
-        } else if matches!(self.cluster.env.disk().stat(recovery::FILE), Ok(Some(_))) {
-            alarms.push("no checkpoint yet since the single-node recovery".to_owned());
-        }
-
+        alarms.extend(self.key_alarm());
+        alarms.extend(self.membership_alarm());
         alarms.extend(self.clock_alarms());
-        if self
-            .certificate_lifetime()
-            .is_some_and(|(_, remaining)| remaining < 0)
+
+        if let Some((_, remaining_s)) = self.certificate_lifetime()
+            && remaining_s < 0
         {
-            alarms.push("this node's certificate has expired".to_owned());
+            let message = "this node's certificate has expired";
+            alarms.push(Alarm::new(AlarmCode::CertificateExpired, message));
         }
 
         let catch_up = self.cluster.log.shelf.progress();
         if catch_up.stage != Stage::Idle {
-            let done = catch_up.done;
-            let total = catch_up.total;
-            alarms.push(format!("catching up: {done} of {total} entries fetched"));
+            let message = format!(
+                "catching up: {} of {} entries fetched",
+                catch_up.done, catch_up.total
+            );
+            alarms.push(Alarm::new(AlarmCode::CatchingUp, message));
         }
 
         let storage = *self.readiness.storage.borrow();
@@ -113,61 +108,138 @@ impl<E: Env> Api<E> {
                 Room::Exhausted => "neither records nor replicates entries",
                 Room::Enough | Room::Low => "records no new entries",
             };
-            alarms.push(format!(
-                "the disk is nearly full ({free} bytes free): this node {effect}"
-            ));
+            let message =
+                format!("the disk is nearly full ({free} bytes free): this node {effect}");
+            alarms.push(Alarm::new(AlarmCode::DiskFull, message));
+        }
+        if storage.pace == Pace::Stalled {
+            let message = "a disk write has stalled: this node records no new entries";
+            alarms.push(Alarm::new(AlarmCode::DiskStalled, message));
         }
 
-        if storage.pace == Pace::Stalled {
-            alarms.push("a disk write has stalled: this node records no new entries".to_owned());
-        }
         let damages = self.ledger.reader.damages();
         if let Some(damage) = ledger_damage(&damages.borrow()) {
             let restriction = "the ledger is damaged, so this node does not lead, seal or cosign";
-            alarms.push(format!("{restriction}: {}", damage.problem));
+            let message = format!("{restriction}: {}", damage.problem);
+            alarms.push(Alarm::new(AlarmCode::LedgerDamaged, message));
         }
         alarms
     }
 
+    fn key_alarm(&self) -> Option<Alarm> {
+        if self.cluster.own.keys.log.is_none() {
+            return Some(match self.cluster.env.disk().stat(LOG_KEY_PATH) {
+                Ok(Some(_)) => Alarm::new(
+                    AlarmCode::LogKeysNotLoaded,
+                    "the log keys were installed after startup: restart this node",
+                ),
+                Ok(None) | Err(_) => Alarm::new(
+                    AlarmCode::LogKeysMissing,
+                    "no log keys are installed: run `candor keys install`",
+                ),
+            });
+        }
+
+        Some(match self.cluster.mismatched_key()? {
+            LOG_KEY_PATH => Alarm::new(
+                AlarmCode::LogKeysMismatch,
+                "the log keys on this node do not match the ledger: install the correct keys, \
+                 or repeat `candor keys rotate` if this node missed a rotation",
+            ),
+            _ => Alarm::new(
+                AlarmCode::CosignerKeyMismatch,
+                "the cosigner key on this node does not match the ledger: replace this node",
+            ),
+        })
+    }
+
+    /// Returns the first reason why this node is not a member of a working cluster.
+    fn membership_alarm(&self) -> Option<Alarm> {
+        if let Some(alarm) = self.stale_data_alarm() {
+            return Some(alarm);
+        }
+
+        let status = self.cluster.consensus.status();
+        let alarm = if status.voters.is_empty() {
+            Alarm::new(AlarmCode::NotInitialized, "the cluster is not initialised")
+        } else if status.leader.is_none() {
+            Alarm::new(AlarmCode::NoLeader, "no leader is known")
+        } else if self.ledger.applying.borrow().sealed.0 == 0 {
+            Alarm::new(AlarmCode::NoCheckpoint, "no checkpoint yet")
+        } else if matches!(self.cluster.env.disk().stat(recovery::FILE), Ok(Some(_))) {
+            Alarm::new(
+                AlarmCode::NoCheckpoint,
+                "no checkpoint yet since the single-node recovery",
+            )
+        } else {
+            return None;
+        };
+        Some(alarm)
+    }
+
+    /// Returns the reason why this node must not serve its data, if there is one.
+    pub(super) fn stale_data_alarm(&self) -> Option<Alarm> {
+        if self.cluster.is_restoring.load(Ordering::Acquire) {
+            let message = "this node was restored, and is applying later erasures and revocations";
+            return Some(Alarm::new(AlarmCode::Restoring, message));
+        }
+        if !self.cluster.own.introductions.is_removed() {
+            return None;
+        }
+
+        let node = self.cluster.own.node;
+        let message = format!(
+            "node {node} was removed from this cluster and its data is stale: use another \
+             node, and stop this one"
+        );
+        Some(Alarm::new(AlarmCode::Removed, message))
+    }
+
     /// Returns the readiness alarms, plus those that need an operator's attention although the node
     /// is ready.
-    pub(super) fn status_alarms(&self) -> Vec<String> {
-        let mut alarms = self.readiness_alarms();
+    pub(super) fn status_alarms(&self) -> Vec<Alarm> {
+        let mut alarms = self.blocking_alarms();
         let clock = self.readiness.clock.borrow().clone();
         let is_member = !self.cluster.own.introductions.is_removed();
         if is_member && !clock.lacks_majority && !clock.silent.is_empty() {
-            alarms.push(self.describe_absence(&clock.silent));
+            let message = self.describe_absence(&clock.silent);
+            alarms.push(Alarm::new(AlarmCode::MemberUnreachable, message));
         }
 
         alarms.extend(self.certificate_alarm());
         alarms.extend(self.archive_alarms());
         if self.cluster.own.key_store().is_configured_retired() {
-            let alarm = "`keys.log` has retired keys: replace that file with the keys in force, then \
-                 restart this node";
-            alarms.push(alarm.to_owned());
+            let message = "`keys.log` has retired keys: replace that file with the keys in force, \
+                           then restart this node";
+            alarms.push(Alarm::new(AlarmCode::LogKeysRetired, message));
         }
 
-        let differing = self.token_files.differing();
-        alarms.extend(differing.iter().map(|node| {
-            format!("the token file of node {node} grants different access than this node's")
-        }));
+        for node in self.token_files.differing() {
+            let message =
+                format!("the token file of node {node} grants different access than this node's");
+            alarms.push(Alarm::new(AlarmCode::TokenFilesDiffer, message));
+        }
         if self.readiness.storage.borrow().pace == Pace::Slow {
-            alarms.push("the disk is slow: this node gives up leadership if it has it".to_owned());
+            let message = "the disk is slow: this node gives up leadership if it has it";
+            alarms.push(Alarm::new(AlarmCode::DiskSlow, message));
         }
 
-        let damages = self.ledger.reader.damages();
-        let damages = damages.borrow();
-        alarms.extend(damages.iter().filter_map(|damage| {
-            let summary = match damage.kind {
+        for damage in self.ledger.reader.damages().borrow().iter() {
+            let (code, summary) = match damage.kind {
                 // Ledger damage is already among the readiness alarms.
-                DamageKind::Ledger => return None,
-                DamageKind::Value => "a value is missing or damaged on this node",
-                DamageKind::RaftLog => {
-                    "the Raft log is damaged, and this node cannot restart until a snapshot replaces it"
-                }
+                DamageKind::Ledger => continue,
+                DamageKind::Value => (
+                    AlarmCode::ValueDamaged,
+                    "a value is missing or damaged on this node",
+                ),
+                DamageKind::RaftLog => (
+                    AlarmCode::RaftLogDamaged,
+                    "the Raft log is damaged, and this node cannot restart until a snapshot \
+                     replaces it",
+                ),
             };
-            Some(format!("{summary}: {}", damage.problem))
-        }));
+            alarms.push(Alarm::new(code, format!("{summary}: {}", damage.problem)));
+        }
         alarms
     }
 
@@ -190,17 +262,24 @@ impl<E: Env> Api<E> {
         }
     }
 
-    fn certificate_alarm(&self) -> Option<String> {
+    fn certificate_alarm(&self) -> Option<Alarm> {
         let tls = self.cluster.own.tls.as_ref()?;
         if let Some(error) = tls.problem() {
-            return Some(format!(
+            let message = format!(
                 "the new certificates are invalid, so the previous ones stay in use: {error}"
-            ));
+            );
+            return Some(Alarm::new(AlarmCode::CertificateReloadFailed, message));
         }
-        let (lifetime, remaining) = self.certificate_lifetime()?;
-        let hours = remaining / 3_600;
-        let expires_soon = (0..EXPIRY_WARNING_S.min(lifetime / 4)).contains(&remaining);
-        expires_soon.then(|| format!("this node's certificate expires in {hours} hours"))
+
+        let (lifetime_s, remaining_s) = self.certificate_lifetime()?;
+        let warning_s = EXPIRY_WARNING_S.min(lifetime_s / 4);
+        if !(0..warning_s).contains(&remaining_s) {
+            return None;
+        }
+
+        let hours = remaining_s / 3_600;
+        let message = format!("this node's certificate expires in {hours} hours");
+        Some(Alarm::new(AlarmCode::CertificateExpiring, message))
     }
 
     /// Returns the total and the remaining lifetime of the certificate in use, in seconds.
@@ -214,7 +293,7 @@ impl<E: Env> Api<E> {
         ))
     }
 
-    fn clock_alarms(&self) -> Vec<String> {
+    fn clock_alarms(&self) -> Vec<Alarm> {
         let mut alarms = Vec::new();
         let clock = self.readiness.clock.borrow().clone();
         let is_member = !self.cluster.own.introductions.is_removed();
@@ -222,22 +301,28 @@ impl<E: Env> Api<E> {
         // Right after startup no peer has responded yet, which does not make it unreachable.
         if clock.lacks_majority && !clock.silent.is_empty() && is_member {
             let absence = self.describe_absence(&clock.silent);
-            alarms.push(format!("a majority of the members is missing: {absence}"));
+            let message = format!("a majority of the members is missing: {absence}");
+            alarms.push(Alarm::new(AlarmCode::NoMajority, message));
         } else if clock.verdict == ClockVerdict::Unsure
             && clock.step_ms.is_none()
             && self.cluster.require_leader().is_ok()
         {
-            alarms.push("no majority agrees with this node's clock".to_owned());
+            let message = "no majority agrees with this node's clock";
+            alarms.push(Alarm::new(AlarmCode::ClockUnsure, message));
         }
 
         if let Some(step_ms) = clock.step_ms {
-            alarms.push(format!(
+            let message = format!(
                 "the clock stepped by {:+} s: correct it, or run `candor cluster accept-clock`",
                 step_ms / 1_000
-            ));
+            );
+            alarms.push(Alarm::new(AlarmCode::ClockStepped, message));
         }
-        if let ahead @ 1.. = self.ledger_time_ahead_s() {
-            alarms.push(format!("ledger time is ahead of the clock by {ahead} s"));
+
+        let ahead_s = self.ledger_time_ahead_s();
+        if ahead_s > 0 {
+            let message = format!("ledger time is ahead of the clock by {ahead_s} s");
+            alarms.push(Alarm::new(AlarmCode::LedgerTimeAhead, message));
         }
         alarms
     }

@@ -1,11 +1,13 @@
 //! The glue between a generated service trait and the methods of `Api`.
 
 /// Implements a service by the methods of `Api` with the same names. With `forwarded by NAME`, it
-/// also defines `Api::NAME`, which handles the requests that other nodes forward.
+/// also defines `Api::NAME`, which handles the requests that other nodes forward. Methods in a
+/// final block are implemented by hand.
 macro_rules! methods {
     (
         impl $service:ident in $package:literal;
         $($name:ident($request:ty) -> $response:ty;)*
+        $({ $($custom:tt)* })?
     ) => {
         #[tonic::async_trait]
         impl<E: Env> $service for super::Service<E> {
@@ -19,6 +21,8 @@ macro_rules! methods {
                 })
                 .await
             })*
+
+            $($($custom)*)?
         }
     };
     (

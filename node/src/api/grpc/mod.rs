@@ -35,7 +35,6 @@ mod tenant;
 mod validation;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -154,20 +153,10 @@ impl<E: Env> Api<E> {
     /// # Errors
     /// `NO_LEADER`, as for a partitioned node, so that the client tries another one.
     pub fn require_membership(&self) -> Result<(), ApiError> {
-        if self.cluster.is_restoring.load(Ordering::Acquire) {
-            let message = "this node was restored, and is applying later erasures and revocations";
-            return Err(ApiError::new(ErrorCode::NoLeader, message));
+        match self.stale_data_alarm() {
+            Some(alarm) => Err(ApiError::new(ErrorCode::NoLeader, alarm.message)),
+            None => Ok(()),
         }
-        if !self.cluster.own.introductions.is_removed() {
-            return Ok(());
-        }
-
-        let node = self.cluster.own.node;
-        let message = format!(
-            "node {node} was removed from this cluster and its data is stale: use another \
-                 node, and stop this one"
-        );
-        Err(ApiError::new(ErrorCode::NoLeader, message))
     }
 
     fn log(&self) -> Result<LogState, ApiError> {

@@ -7,7 +7,9 @@ use candor_ledger::canonical::{self, Value};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{self, Body, Entry};
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::rules::{AddRecord, EraseValue, Operation, ReadContent, privileged};
+use candor_ledger::rules::{
+    AddRecord, EraseValue, Operation, ReadContent, StateView as _, privileged,
+};
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::error_metadata;
 use candor_proto::record_v1::record_service_server::RecordService;
@@ -194,7 +196,8 @@ impl<E: Env> Api<E> {
         );
         let submitted = self
             .submit(call, &request.request_id, operation, options.stage)
-            .await?;
+            .await
+            .map_err(|error| self.mark_if_erased(error, &call.principal.tenant, &digest))?;
         let waits_for = [Ok(submitted.clone())];
         let waits_for = options.waits_for(&waits_for).max();
         if waits_for.is_some() {
@@ -219,6 +222,18 @@ impl<E: Env> Api<E> {
             value: value.into(),
             checkpoint: self.proof_if(true, anchor, &options)?,
         })
+    }
+
+    /// Marks the error for an erased content. It shares its code with that for an absent content,
+    /// and released clients depend on that code.
+    fn mark_if_erased(&self, error: ApiError, tenant: &str, digest: &[u8; 32]) -> ApiError {
+        if error.field.as_deref() != Some("role") {
+            return error;
+        }
+        match self.ledger.state.read().is_erased(tenant, digest) {
+            Ok(true) => error.with(error_metadata::ERASED, true),
+            Ok(false) | Err(_) => error,
+        }
     }
 
     pub(super) async fn erase(
