@@ -3,8 +3,9 @@
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, ClientBuilder, Response, Url};
 
@@ -58,8 +59,58 @@ pub async fn read_body(mut response: Response, len_max: usize) -> reqwest::Resul
     Ok(Some(body))
 }
 
+/// Returns the delay that `Retry-After` requests, or `None` if that header is absent or invalid.
+/// A date in the past gives zero. The server chooses the delay, so the caller has to cap it.
+#[doc(hidden)]
+pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let value = headers.get(RETRY_AFTER)?.to_str().ok()?;
+    parse_retry_after(value, SystemTime::now())
+}
+
+/// Parses a number of seconds or an HTTP date (RFC 9110, section 10.2.3).
+fn parse_retry_after(value: &str, now: SystemTime) -> Option<Duration> {
+    let value = value.trim();
+    if let Ok(seconds) = value.parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+
+    let date = httpdate::parse_http_date(value).ok()?;
+    Some(date.duration_since(now).unwrap_or_default())
+}
+
 fn certificates(path: &Path) -> Result<Vec<Certificate>, String> {
     let bundle = Certificate::from_pem_bundle(pem::read(path)?.as_bytes()).ok();
     let bundle = bundle.filter(|bundle| !bundle.is_empty());
     bundle.ok_or_else(|| pem::invalid(path, &"no PEM certificate found"))
+}
+
+#[cfg(test)]
+mod tests {
+    use reqwest::header::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn retry_after_is_a_number_of_seconds_or_a_date() {
+        let now = SystemTime::UNIX_EPOCH + Duration::from_mins(1);
+        for (value, seconds) in [
+            ("7", Some(7)),
+            (" 0 ", Some(0)),
+            ("18446744073709551615", Some(u64::MAX)),
+            ("Thu, 01 Jan 1970 00:11:00 GMT", Some(600)),
+            ("Thursday, 01-Jan-70 00:11:00 GMT", Some(600)),
+            ("Thu, 01 Jan 1970 00:00:30 GMT", Some(0)),
+            ("-1", None),
+            ("soon", None),
+            ("", None),
+        ] {
+            let expected = seconds.map(Duration::from_secs);
+            assert_eq!(parse_retry_after(value, now), expected, "{value}");
+        }
+
+        let mut headers = HeaderMap::new();
+        assert_eq!(retry_after(&headers), None);
+        headers.insert(RETRY_AFTER, HeaderValue::from_static("7"));
+        assert_eq!(retry_after(&headers), Some(Duration::from_secs(7)));
+    }
 }

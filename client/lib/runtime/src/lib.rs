@@ -4,19 +4,23 @@
 //! | --- | --- | --- |
 //! | [`Backoff`] | none | the delays between attempts |
 //! | [`duration`] | none | durations in flags and configuration files |
+//! | `now` | none | the wall clock |
+//! | `locked` | none | locks in a process that may fork |
 //! | `stop_signal` | `signal` | SIGTERM and Ctrl-C |
 //! | `server` | `server` | HTTP listeners, with TLS, timeouts and graceful shutdown |
 //! | `client` | `client` | HTTP requests |
 //!
-//! Without features the crate has no dependencies. The node does not use it: its clock, signals and
-//! sockets are behind the interface that the simulation replaces.
+//! The node does not use this crate: its clock, signals and sockets are behind the interface that
+//! the simulation replaces.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
 mod backoff;
 #[cfg(feature = "client")]
 pub mod client;
+mod clock;
 pub mod duration;
+mod lock;
 #[cfg(any(feature = "client", feature = "server"))]
 mod pem;
 #[cfg(feature = "server")]
@@ -25,5 +29,9 @@ pub mod server;
 mod signal;
 
 pub use backoff::Backoff;
+#[doc(hidden)]
+pub use clock::now;
+#[doc(hidden)]
+pub use lock::locked;
 #[cfg(feature = "signal")]
 pub use signal::stop_signal;
