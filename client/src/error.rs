@@ -15,6 +15,11 @@ use crate::proof::unproven::Unproven;
 use crate::request::key_ring::KeyError;
 use crate::request::privacy::OpenError;
 
+/// The end of the message of every rejection for an erased content. Nodes that predate the metadata
+/// `erased` send only this text. [`Error::Rejected`] cannot gain a field without breaking its users,
+/// so the SDK carries that metadata in the same form, whatever the node's wording.
+const ERASED_SUFFIX: &str = "was erased";
+
 /// The reason why a call returned no verified response.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -199,6 +204,33 @@ impl Error {
         }
     }
 
+    /// Returns [`Self::code`] as an [`ErrorCode`]. That is `None` for a code that this version does
+    /// not know, and for those that only the SDK reports, which each have a variant to match on.
+    pub fn error_code(&self) -> Option<ErrorCode> {
+        ErrorCode::parse(self.code())
+    }
+
+    /// Returns whether the same request may succeed later, as after an outage, an election or a
+    /// rate limit. A failed verification is never transient.
+    ///
+    /// This does not mean that the call had no effect: see [`Error::OutcomeUnknown`].
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Rejected { .. } => self.error_code().is_some_and(ErrorCode::is_retriable),
+            Self::Stale { .. } => true,
+            _ => self.fault() == Fault::World,
+        }
+    }
+
+    /// Returns whether a read failed because the content was erased. The code does not tell: it is
+    /// also `INVALID_FIELD` for a content that the record never had.
+    pub fn is_erased(&self) -> bool {
+        let Self::Rejected { message, .. } = self else {
+            return false;
+        };
+        self.error_code() == Some(ErrorCode::InvalidField) && message.ends_with(ERASED_SUFFIX)
+    }
+
     /// Returns whether the node is too old for the call, or the leader that it forwarded it to.
     pub(crate) fn is_unimplemented(&self) -> bool {
         matches!(self, Self::Rejected { code, field, .. }
@@ -225,6 +257,13 @@ impl Error {
             | Self::Withheld { .. } => Fault::World,
             Self::Stale { .. } | Self::Unproven { .. } => Fault::Endpoint,
         }
+    }
+}
+
+/// Makes [`Error::is_erased`] hold for the rejection with this message.
+pub(crate) fn mark_as_erased(message: &mut String) {
+    if !message.ends_with(ERASED_SUFFIX) {
+        *message = format!("{message}: the content {ERASED_SUFFIX}");
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
 use crate::config::ConfigError;
-use crate::error::{Error, Fault};
+use crate::error::Error;
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::range::RangeReader;
 
@@ -151,7 +151,7 @@ impl Follower {
 
     /// Checks whether a later round may succeed. A failed verification must not be retried.
     pub fn is_transient(error: &Error) -> bool {
-        error.fault() == Fault::World || matches!(error, Error::Stale { .. })
+        error.is_transient()
     }
 
     /// Returns the latest checkpoint. If that is old, it tries the other nodes from time to time.
@@ -163,7 +163,7 @@ impl Follower {
         }
 
         match self.client.checkpoint(Some(sealed.plus_millis(1))).await {
-            Err(error) if Self::is_transient(&error) => {
+            Err(error) if error.is_transient() => {
                 warn(format!(
                     "no node has a checkpoint that was sealed after {sealed}"
                 ));

@@ -146,5 +146,8 @@ pub use transport::penalty::EndpointPenalty;
 /// The policy that decides which fields of a record are permanent.
 pub use candor_records::privacy::PrivacyPolicy;
 
+/// The stable error codes of a node. See [`Error::error_code`].
+pub use candor_proto::ErrorCode;
+
 /// Paths of the certificates and keys for `https` endpoints.
 pub use candor_proto::tls::{OwnFiles, TlsError, TlsFiles};

@@ -216,7 +216,7 @@ impl Source {
         let mut backoff = Backoff::new(PAUSE, Duration::MAX);
         for _ in 1..ATTEMPTS {
             match self.call_once(&send).await {
-                Err(error) if is_transient(&error) => {
+                Err(error) if error.is_transient() => {
                     tokio::time::sleep(backoff.next_delay()).await;
                 }
                 done => return done,
@@ -234,14 +234,5 @@ impl Source {
             .endpoints
             .channel(self.endpoints.preferred(), self.timeout);
         channel.response(send(channel.clone())).await
-    }
-}
-
-/// Whether a retry may succeed shortly.
-fn is_transient(error: &Error) -> bool {
-    match error {
-        Error::Unavailable { .. } => true,
-        Error::Rejected { code, .. } => ErrorCode::parse(code).is_some_and(ErrorCode::is_retriable),
-        _ => false,
     }
 }

@@ -255,12 +255,13 @@ impl Client {
 
     /// Read barrier: makes everything recorded before this call visible to this client's later
     /// searches, which then skip lagging nodes. Appends an entry and waits until it is sealed.
-    pub(crate) async fn read_barrier(&self) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub async fn read_barrier(&self) -> Result<(), Error> {
         let options = GetOptions {
             wait_for: Some(WaitFor::Sealed),
             ..GetOptions::default()
         };
-        let sentinel = Fingerprint(sha3_256(b"candor.catch-up"));
+        let sentinel = Fingerprint(sha3_256(candor_proto::READ_BARRIER));
         self.look_up(sentinel, None, options).await.map(drop)
     }
 

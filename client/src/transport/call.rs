@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 use tonic_types::StatusExt;
 
-use crate::error::{Error, VerificationError};
+use crate::error::{Error, VerificationError, mark_as_erased};
 use crate::proof::unproven::Unproven;
 use crate::transport::endpoint::{NodeChannel, invalid_field};
 use crate::transport::inner::Inner;
@@ -172,6 +172,12 @@ impl AttemptError {
             .filter(|info| info.domain == error_domain::CANDOR);
         let code = info.and_then(|info| ErrorCode::parse(&info.reason));
         let metadata_value = |key| info.and_then(|info| info.metadata.get(key));
+
+        let mut message = status.message().to_owned();
+        if metadata_value(error_metadata::ERASED).is_some_and(|value| value == "true") {
+            mark_as_erased(&mut message);
+        }
+
         let wait = details.retry_info().and_then(|retry| retry.retry_delay);
         let (effect, retriable) = match code {
             Some(code) => (code.effect(), code.is_retriable()),
@@ -183,7 +189,7 @@ impl AttemptError {
             effect,
             retriable,
             endpoint: Some(channel.uri.clone()),
-            message: status.message().to_owned(),
+            message,
             field: invalid_field(&details),
             leader: metadata_value(error_metadata::LEADER_ADDRESS).cloned(),
             ledger_time: metadata_value(error_metadata::LEDGER_TIME)

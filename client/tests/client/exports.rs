@@ -17,7 +17,7 @@ use candor_client::{
     CacheMiss, Deduplicator, EndpointPenalty, Environment, Found, Metadata, Provenance,
     RangeBoundary, Repeats, SearchPage, is_cut_short, is_truncated,
 };
-use candor_client::{Gap, KeyError, KeyRing};
+use candor_client::{ErrorCode, Gap, KeyError, KeyRing};
 
 #[test]
 fn the_former_method_names_still_exist() {

@@ -14,6 +14,7 @@
 )]
 
 mod dishonest;
+mod errors;
 mod exports;
 mod follower;
 mod history;

@@ -1,0 +1,69 @@
+//! Callers can classify an error without reading its message.
+
+use candor_client::{Error, ErrorCode, GetOptions, Unproven};
+use candor_ledger::ids::TreeSize;
+use candor_proto::error_metadata;
+use candor_test_support::mock::lock;
+
+use crate::{assert_code, fields, with_paris};
+
+fn rejection(code: &str, message: &str) -> Error {
+    Error::Rejected {
+        code: code.to_owned(),
+        message: message.to_owned(),
+        field: None,
+        endpoint: "a node".to_owned(),
+    }
+}
+
+#[test]
+fn outages_and_retriable_codes_are_transient_and_failed_verifications_are_not() {
+    for &code in ErrorCode::ALL {
+        let error = rejection(code.as_str(), "");
+        assert_eq!(error.error_code(), Some(code));
+        assert_eq!(error.is_transient(), code.is_retriable(), "{code}");
+    }
+
+    let unknown = rejection("OF_A_LATER_RELEASE", "");
+    assert_eq!(unknown.error_code(), None);
+    assert!(!unknown.is_transient());
+
+    let outage = Error::Unavailable {
+        last: String::new(),
+    };
+    assert!(outage.is_transient());
+
+    let lag = Error::Stale {
+        seen: TreeSize(0),
+        problem: String::new(),
+    };
+    assert!(lag.is_transient());
+
+    let unproven = Error::Unproven {
+        endpoint: "a node".to_owned(),
+        problem: Unproven::Missing("a proof"),
+    };
+    assert!(!unproven.is_transient());
+}
+
+#[tokio::test]
+async fn the_marker_of_an_erased_content_counts_whatever_the_message() {
+    let (cluster, client) = with_paris().await;
+    for (metadata, is_erased) in [
+        (vec![(error_metadata::ERASED, "true")], true),
+        (Vec::new(), false),
+    ] {
+        lock(&cluster).gate = Some(Box::new(move |cluster, _, _| {
+            Some(cluster.refused_with(ErrorCode::InvalidField, &metadata))
+        }));
+        let outcome = client.get(&fields("erased?"), GetOptions::default()).await;
+        assert_eq!(assert_code(outcome, "INVALID_FIELD").is_erased(), is_erased);
+    }
+}
+
+#[test]
+fn an_erased_content_is_recognised_from_a_node_without_the_marker() {
+    assert!(rejection("INVALID_FIELD", "`role` was erased").is_erased());
+    assert!(!rejection("INVALID_FIELD", "`role` is empty").is_erased());
+    assert!(!rejection("INTERNAL", "`role` was erased").is_erased());
+}
