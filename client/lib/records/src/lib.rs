@@ -27,6 +27,8 @@ pub mod privacy;
 #[cfg(all(test, feature = "check"))]
 mod reference;
 pub mod retraction;
+#[doc(hidden)]
+pub mod review;
 mod shape;
 mod subject;
 mod time;

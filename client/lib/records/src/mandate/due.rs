@@ -24,6 +24,8 @@ pub(super) struct Shortfall {
     pub(super) cites: Option<Seq>,
     /// The time at which the answer becomes "no".
     pub(super) deadline: Option<Micros>,
+    /// No valid record has arrived, not even a late one.
+    pub(super) is_absent: bool,
 }
 
 impl Due<'_> {
@@ -37,6 +39,7 @@ impl Due<'_> {
             reason,
             cites,
             deadline,
+            is_absent: first.is_none(),
         };
         let absent = |state| cites.map_or(state, |_| "the one recorded precedes the decision");
         let Some(hours) = self.hours else {

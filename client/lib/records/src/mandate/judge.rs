@@ -567,6 +567,7 @@ impl<'a> Judge<'a> {
         let reason = format!("{what} {}", shortfall.reason);
         let mut finding = Finding::new(question, shortfall.answer, due.used, &cites, reason);
         finding.deadline = shortfall.deadline;
+        finding.lacks_required_record = shortfall.is_absent;
         self.push(finding);
     }
 }

@@ -69,6 +69,7 @@ pub struct Finding {
     /// The time at which the answer becomes "no" unless a missing record arrives.
     pub deadline: Option<Micros>,
     as_stated: bool,
+    pub(super) lacks_required_record: bool,
 }
 
 /// The findings about a case. Its `Display` output is safe to print.
@@ -173,6 +174,7 @@ impl Finding {
             reason,
             deadline: None,
             as_stated: false,
+            lacks_required_record: false,
         }
     }
 
@@ -185,6 +187,15 @@ impl Finding {
     /// Returns whether only statements would give a "yes". The answer is then "not evidenced".
     pub fn is_as_stated(&self) -> bool {
         self.as_stated
+    }
+
+    /// Returns whether a bound required a review, its deadline has passed, and there is still none.
+    /// A review that came late is a violation too, but is no longer overdue.
+    #[doc(hidden)]
+    pub fn is_review_overdue(&self) -> bool {
+        self.question == Question::WithinBounds
+            && self.answer == Answer::No
+            && self.lacks_required_record
     }
 
     /// Returns the answer for people.

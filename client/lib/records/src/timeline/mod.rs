@@ -14,6 +14,7 @@ use candor_ledger::time::Micros;
 use crate::json;
 use crate::mandate::{Mandate, Term};
 use crate::privacy::ERASABLE_FIELDS_ROLE;
+use crate::review::ReviewAction;
 use crate::view::{Record, Revision, SHIPPING_ALLOWANCE};
 use crate::{findings, retraction};
 
@@ -553,15 +554,8 @@ impl RecordEntry<'_> {
                 (format!("called tool {tool}{status}"), &["tool", "status"])
             }
             "review" => {
-                let summary = match of("action").as_str() {
-                    "confirm" => "confirmed the decision",
-                    "use" => "used the decision",
-                    "not_use" => "did not use the decision",
-                    "override" => "overrode the decision",
-                    "reverse" => "reversed the decision",
-                    "stop" => "stopped the process",
-                    _ => "reviewed the decision",
-                };
+                let summary = ReviewAction::parse(&of("action"))
+                    .map_or("reviewed the decision", ReviewAction::past_tense);
                 let reviewer = of("reviewer");
                 let instead = with(": ", "prediction");
                 let names = &["action", "prediction", "reviewer"];
