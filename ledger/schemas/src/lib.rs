@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+#[doc(hidden)]
+pub mod added;
 mod files;
 pub mod personal;
 #[cfg(feature = "check")]

@@ -5,10 +5,10 @@ use std::sync::{LazyLock, OnceLock};
 
 use jsonschema::json::JsonText;
 use jsonschema::{Registry, ValidationError, Validator};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::files::{COMMON, SCHEMAS, TENANT};
-use crate::{Verdict, Violation};
+use crate::{Verdict, Violation, added};
 
 /// The base URI of the schemas' ids. Nothing is ever fetched from it.
 const BASE: &str = "https://candor.invalid/records/";
@@ -17,56 +17,33 @@ const BASE: &str = "https://candor.invalid/records/";
 static VALIDATORS: [OnceLock<Compiled>; SCHEMAS.len()] = [const { OnceLock::new() }; SCHEMAS.len()];
 static TENANT_VALIDATOR: LazyLock<Compiled> = LazyLock::new(|| Compiled::new("tenant", TENANT.1));
 
-/// The kinds that had no schema in the first release with records.
-const LATER_KINDS: [&str; 12] = [
-    "agent_step",
+/// The kinds that got a schema in 0.1.0 (rules 3).
+const RULES_3_KINDS: [&str; 5] = [
     "api_call",
     "cluster_event",
-    "guardrail",
-    "import_retraction",
-    "prompt_template",
-    "retrieval",
     "semantic_block",
     "semantic_check",
     "semantic_prompt",
-    "tool_permission",
-    "user_prompt",
 ];
 
-/// The fields that got a narrower type after that release, each with its kind, or `None` for all.
-const LATER_FIELDS: [(Option<&str>, &str); 32] = [
-    (None, "gateway_caller"),
-    (Some("inference"), "category"),
-    (Some("inference"), "credential_pseudonym"),
-    (Some("inference"), "expected_checksum"),
-    (Some("inference"), "price_source"),
-    (Some("inference"), "provider_region"),
-    (Some("inference"), "provider_request_id"),
-    (Some("inference"), "request_id"),
-    (Some("inference"), "requested_tool_count"),
-    (Some("inference"), "requested_tools"),
-    (Some("inference"), "semantic_encoder"),
-    (Some("inference"), "semantic_guards"),
-    (Some("inference"), "semantic_margin"),
-    (Some("inference"), "semantic_match"),
-    (Some("inference"), "semantic_result"),
-    (Some("inference"), "semantic_role"),
-    (Some("inference"), "semantic_threshold"),
-    (Some("inference"), "service_tier"),
-    (Some("inference"), "similarity"),
-    (Some("inference"), "user_pseudonym"),
-    (Some("model"), "document_digest"),
-    (Some("model"), "document_kind"),
-    (Some("model"), "document_title"),
-    (Some("model"), "document_url"),
-    (Some("tool"), "http_status"),
-    (Some("tool"), "mcp_client"),
-    (Some("tool"), "mcp_server"),
-    (Some("tool"), "mcp_session"),
-    (Some("tool"), "mcp_transport"),
-    (Some("tool"), "round"),
-    (Some("tool"), "tool_hash"),
-    (Some("tool"), "tools_hash"),
+/// The fields of an inference that got a narrower type in that release.
+const RULES_3_INFERENCE_FIELDS: [&str; 16] = [
+    "category",
+    "credential_pseudonym",
+    "expected_checksum",
+    "provider_request_id",
+    "request_id",
+    "requested_tool_count",
+    "requested_tools",
+    "semantic_encoder",
+    "semantic_guards",
+    "semantic_margin",
+    "semantic_match",
+    "semantic_result",
+    "semantic_role",
+    "semantic_threshold",
+    "similarity",
+    "user_pseudonym",
 ];
 
 /// Compiles the validators of all kinds now, instead of when each is first needed.
@@ -83,20 +60,16 @@ pub fn check_as_first_released(kind: &str, schema: &str, record: &str) -> Verdic
     if !matches!(verdict, Verdict::Differs(_)) {
         return verdict;
     }
-    if LATER_KINDS.contains(&kind) && schema == crate::schema_of(kind) {
+    if RULES_3_KINDS.contains(&kind) && schema == crate::schema_of(kind) {
         return Verdict::NotChecked;
     }
     let Ok(Value::Object(mut fields)) = serde_json::from_str(record) else {
         return verdict;
     };
 
-    for (of, name) in LATER_FIELDS {
-        // Under another name, it only has the constraints of a custom field.
-        if of.is_none_or(|of| of == kind)
-            && let Some(value) = fields.remove(name)
-        {
-            fields.entry(format!("{name} (custom)")).or_insert(value);
-        }
+    rename_as_custom(&mut fields, ["gateway_caller"]);
+    if kind == "inference" {
+        rename_as_custom(&mut fields, RULES_3_INFERENCE_FIELDS);
     }
 
     match check(kind, schema, &Value::Object(fields)) {
@@ -106,12 +79,59 @@ pub fn check_as_first_released(kind: &str, schema: &str, record: &str) -> Verdic
 }
 
 /// Validates a record against the schema that it names.
+///
+/// A program's own use of a kind or field that the schemas gained in 0.2.0 is no violation.
 pub fn check(kind: &str, schema: &str, record: &Value) -> Verdict {
     check_text(kind, schema, &record.to_string())
 }
 
 /// Like [`check`], but takes the record as JSON text.
 pub fn check_text(kind: &str, schema: &str, record: &str) -> Verdict {
+    let verdict = check_against_file(kind, schema, record);
+    if !matches!(verdict, Verdict::Differs(_)) {
+        return verdict;
+    }
+    let Ok(Value::Object(mut fields)) = serde_json::from_str(record) else {
+        return verdict;
+    };
+
+    // Readers act on documents and retractions, and no program of 0.1.0 wrote either.
+    let needs_full_check = match kind {
+        "model" => fields.get("event").and_then(Value::as_str) == Some("document_added"),
+        "import_retraction" => fields.contains_key("retracted_entries"),
+        _ => false,
+    };
+    if needs_full_check {
+        return verdict;
+    }
+    if added::KINDS
+        .iter()
+        .any(|added_kind| schema == crate::schema_of(added_kind))
+    {
+        return Verdict::NotChecked;
+    }
+
+    rename_as_custom(&mut fields, added::fields(kind));
+    match check_against_file(kind, schema, &Value::Object(fields).to_string()) {
+        Verdict::Differs(_) => verdict,
+        accepted => accepted,
+    }
+}
+
+/// Renames fields, so that they only have the constraints of a custom field.
+fn rename_as_custom(
+    fields: &mut Map<String, Value>,
+    names: impl IntoIterator<Item = &'static str>,
+) {
+    for name in names {
+        if let Some(value) = fields.remove(name) {
+            fields.entry(format!("{name} (custom)")).or_insert(value);
+        }
+    }
+}
+
+/// Validates a record against its schema file, with no allowance for older programs.
+fn check_against_file(kind: &str, schema: &str, record: &str) -> Verdict {
     let Some((schema_kind, compiled)) = find(kind, schema) else {
         return Verdict::NotChecked;
     };
@@ -368,7 +388,9 @@ mod tests {
             if schema.contains(r#""required": []"#) {
                 assert_eq!(check(kind, &schema_of(kind), &json!({})), Verdict::Fits);
             } else {
-                assert!(violations(kind, &json!({}))[0].ends_with("is missing"));
+                // This field makes a record of the kind `import_retraction` a retraction.
+                let record = json!({ "retracted_entries": [] });
+                assert!(violations(kind, &record)[0].ends_with("is missing"));
             }
         }
     }

@@ -7,7 +7,7 @@ use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
 use serde_json::Value;
 
 pub(crate) use crate::schemas::personal::PEOPLE;
-use crate::schemas::{COMMON, SCHEMAS};
+use crate::schemas::{COMMON, SCHEMAS, added};
 
 /// A field's type, as far as mapping and privacy need it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -189,6 +189,22 @@ pub(crate) fn type_of(kind: &str, field: &str) -> Option<&'static FieldType> {
             .get(field)
             .filter(|_| matches!(field, "model" | "model_version"))
     })
+}
+
+/// Like [`type_of`], under the schemas of release 0.1.0 (rules 3).
+pub(crate) fn former_type(kind: &str, field: &str) -> Option<&'static FieldType> {
+    let had_schema = is_known_kind(kind) && !added::KINDS.contains(&kind);
+    let kind = if had_schema { kind } else { "decision" };
+    if added::fields(kind).any(|name| name == field) {
+        return None;
+    }
+    type_of(kind, field)
+}
+
+/// Whether release 0.2.0 added this field to the kind, or gave it another type.
+pub(crate) fn is_added(kind: &str, field: &str) -> bool {
+    let field_type = type_of(kind, field);
+    field_type.is_some() && field_type != former_type(kind, field)
 }
 
 /// Returns a field's type in whichever schema has it.

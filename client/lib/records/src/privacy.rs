@@ -13,6 +13,11 @@ use serde_json::{Map, Value};
 use crate::fields::{self, FieldType, snake_case};
 use crate::personal::{is_personal_name, is_personal_text, is_personal_value};
 
+mod added;
+
+#[doc(hidden)]
+pub use added::{is_added_field, is_added_to_any_kind};
+
 /// The role of the content that holds a record's erasable fields, as one JSON object.
 pub const ERASABLE_FIELDS_ROLE: &str = "texts";
 
@@ -115,14 +120,18 @@ pub struct PrivacyPolicy {
     listed: BTreeSet<String>,
     /// Every other custom field is erasable.
     is_strict: bool,
+    /// Fields that the schemas gained in 0.2.0, and that the user wants to be erasable.
+    erasable: BTreeSet<String>,
+    /// The program shows [`PrivacyPolicy::warnings`] itself, so the SDK does not log them.
+    is_quiet: bool,
 }
 
 impl PrivacyPolicy {
     /// Creates a policy under which only these custom fields are permanent.
     pub fn strict(permanent_fields: &[String]) -> Self {
         Self {
-            listed: BTreeSet::new(),
             is_strict: true,
+            ..Self::default()
         }
         .with_permanent(permanent_fields)
     }
@@ -142,12 +151,15 @@ impl PrivacyPolicy {
 
     /// Moves each field to where it must be stored. Applying a policy twice changes nothing more.
     pub fn apply(&self, kind: &str, fields: &mut Fields) {
-        let is_promoted =
-            |name: &str| self.is_listed(name) && fields::type_of(kind, name).is_none();
+        let is_promoted = |name: &str, value: &Value| {
+            self.is_listed(name) && added::type_for_value(kind, name, value).is_none()
+        };
         if self.lists_fields() {
             let (promoted, rest): (Map<_, _>, _) = mem::take(&mut fields.erasable)
                 .into_iter()
-                .partition(|(name, _)| is_promoted(name) && !fields.permanent.contains_key(name));
+                .partition(|(name, value)| {
+                    is_promoted(name, value) && !fields.permanent.contains_key(name)
+                });
             fields.erasable = rest;
             fields.permanent.extend(promoted);
         }
@@ -169,16 +181,28 @@ impl PrivacyPolicy {
 
     /// Decides how a field that starts as permanent is stored.
     pub fn storage(&self, kind: &str, name: &str, value: &Value) -> Storage {
+        if self.erasable.contains(name) && fields::is_added(kind, name) {
+            return Storage::Erasable;
+        }
+        self.storage_by_type(kind, name, added::type_for_value(kind, name, value), value)
+    }
+
+    /// `field_type` is `None` for a custom field.
+    fn storage_by_type(
+        &self,
+        kind: &str,
+        name: &str,
+        field_type: Option<&FieldType>,
+        value: &Value,
+    ) -> Storage {
         let storage = storage_in_entry(name);
-        let is_permanent = match (name, fields::type_of(kind, name)) {
+        let is_permanent = match (name, field_type) {
             _ if storage == Storage::Pseudonym => true,
             // The SDK treats it like `person`.
             (USER_FIELD, Some(FieldType::Person)) if value.is_string() => {
                 return Storage::Pseudonym;
             }
             ("explanation", _) => value.as_str().is_some_and(is_reference),
-            // It was a custom field in release 0.1.0, and could hold anything.
-            ("score", _) if !is_number(value) => self.is_permanent_custom_field(name, value),
             // The digest by which the gateway recognises a dead letter.
             ("original", _) if kind == "unfit" => all_texts(value, &is_identifier),
             // A mandate names accountable actors, who may be known by their e-mail addresses.

@@ -35,7 +35,8 @@ Case and punctuation in a name are ignored: `Model Version`, `modelVersion` and 
 If several names map to one field, the field's own name wins, then the aliases in the order listed. The others keep their names.
 
 Exact aliases apply everywhere. Loose ones are common words: they apply only to import and ingestion, and only if the column's values fit the field. \
-An import takes [some ambiguous names](../guides/import.md#names-that-can-mean-something-else) for a field only with `--map`.
+An import takes [some ambiguous names](../guides/import.md#names-that-can-mean-something-else) for a field only with `--map`. \
+In import and ingestion, a `score` from 0 to 1 also fills a missing `confidence`.
 
 In an import, `decision` is the record's subject and `kind` is its kind. \
 A row with `event` but no `decision` is about a model: `model` and `model_version` then form its subject.

@@ -88,7 +88,7 @@ fn every_way_of_saving_a_table_gives_the_same_records() {
     let expected = import(plain, "").unwrap();
     assert_eq!(
         expected[0],
-        json!({"id": "a-1", "model": "m", "score": "0.915", "erasable": {"note": "très tard"}})
+        json!({"id": "a-1", "model": "m", "score": "0.915", "confidence": "0.915", "erasable": {"note": "très tard"}})
     );
 
     let objects = [
@@ -236,8 +236,12 @@ fn a_name_with_several_meanings_is_permanent_only_by_choice() {
         object.to_string()
     };
     for rows in [&table, &object("id")] {
-        let expected = json!({"id": "1", "model": "m", "erasable": erasable});
-        assert_eq!(import(rows, "").unwrap(), [expected], "{rows}");
+        let expected = json!({"id": "a-1", "model": "m", "erasable": erasable});
+        assert_eq!(
+            import(rows, "id_prefix = 'a-'").unwrap(),
+            [expected],
+            "{rows}"
+        );
     }
 
     let chosen = "permanent = ['purpose']\nmap = {score = 'probability', policy = 'policy_id'}";
@@ -246,7 +250,9 @@ fn a_name_with_several_meanings_is_permanent_only_by_choice() {
     assert_eq!(fields, ["dentist", "0.8", "p-17"]);
 
     // A program that writes for Candor means the schema's fields.
-    let record = import(object("decisionId"), "").unwrap().remove(0);
+    let record = import(object("decisionId"), "id_prefix = 'a-'")
+        .unwrap()
+        .remove(0);
     assert_eq!([&record["category"], &record["risk"]], ["medical", "high"]);
     assert_eq!(record["erasable"].as_object().unwrap().len(), 4, "{record}");
 }
@@ -254,7 +260,9 @@ fn a_name_with_several_meanings_is_permanent_only_by_choice() {
 #[test]
 fn a_file_that_leaves_a_field_open_lists_the_options_that_settle_it() {
     let options = |text: &str, mapping: &str| {
-        let (mapper, _) = scan(text, &Mapping::parse(mapping).unwrap()).unwrap();
+        let mut mapping = Mapping::parse(mapping).unwrap();
+        mapping.id_prefix = Some("a-".to_owned());
+        let (mapper, _) = scan(text, &mapping).unwrap();
         let all = mapper.ambiguities().into_iter();
         all.flat_map(|it| it.options)
             .collect::<Vec<_>>()
@@ -306,6 +314,93 @@ fn a_file_that_leaves_a_field_open_lists_the_options_that_settle_it() {
     assert_eq!(options(dated, ""), "");
     let expected = json!(["2026-01-02T00:00:00.000000Z"]);
     assert_eq!(column(dated, "", "occurred"), expected);
+}
+
+/// Returns the notes about a file that needs no answers.
+fn notes(text: &str, mapping: &str) -> String {
+    let (mapper, rows) = scan(text, &Mapping::parse(mapping).unwrap()).unwrap();
+    assert_eq!(mapper.ambiguities(), [], "{text}");
+
+    let mut notes = mapper.notes();
+    for row in rows {
+        notes.extend(mapper.map(row.columns.unwrap()).unwrap().notes);
+    }
+    notes.join("\n")
+}
+
+#[test]
+fn a_documented_mapping_fills_its_field_and_says_so_until_the_user_chooses() {
+    for (id, name, value, field) in [
+        ("id", "result", "approved", "prediction"),
+        ("id", "Answer", "yes", "prediction"),
+        ("id", "score", "0.5", "confidence"),
+        ("id", "probability", "0.5", "confidence"),
+        ("id", "version", "3.10", "model_version"),
+        ("id", "trace", "t-1", "trace_id"),
+        ("id", "policyId", "p-1", "policy"),
+        ("id", "scored_at", "2026-01-02T00:00:00.000000Z", "occurred"),
+        ("decisionId", "category", "loans", "category"),
+    ] {
+        let text = format!("{id},model,{name}\n1,m,{value}\n");
+        let record = import(&text, "").unwrap().remove(0);
+        assert_eq!(record[field], value, "{name}");
+        assert_eq!(record["erasable"], json!({}), "{name}");
+
+        let printed = notes(&text, "");
+        assert!(printed.contains(&format!("as `{field}`")), "{printed}");
+        assert!(!printed.contains("is erasable"), "{printed}");
+
+        let without = format!("without = ['{field}']");
+        assert_eq!(column(&text, &without, field), json!([null]));
+        for choice in [without, format!("map.{field} = '{name}'")] {
+            assert!(!notes(&text, &choice).contains(name), "{choice}");
+        }
+    }
+
+    let input = import("id,score\n1,0.5\n", "without = ['score']").unwrap();
+    assert_eq!(input, [json!({"id": "1", "erasable": {"score": "0.5"}})]);
+}
+
+#[test]
+fn a_file_that_the_first_release_accepted_is_imported_with_a_note() {
+    for (text, expected) in [
+        ("id,model,closed\n7,m,2026-03-04\n", "dated by their import"),
+        (
+            "id,model,scored_at,timestamp\n7,m,2026-01-02,2026-03-04\n",
+            "`timestamp` is taken",
+        ),
+        (
+            "id,model,decision_time,date\n7,m,35,2026-03-04\n",
+            "`date` is stored permanently",
+        ),
+        ("id,model,y_pred\n7,m,1\n", "--map prediction=y_pred"),
+        (
+            "id,model,customer_id,user_id\n7,m,c,u\n",
+            "`user_id` is taken",
+        ),
+        (
+            "id,kind,tool,round\n7,tool,t,final\n",
+            "not valid for `round`",
+        ),
+        ("id,kind\n7,meeting\n", "`meeting` has no schema"),
+        (r#"{"decision": "7", "kind": "meeting"}"#, "has no schema"),
+    ] {
+        let printed = notes(text, "");
+        assert!(printed.contains(expected), "{text}: {printed}");
+    }
+}
+
+#[test]
+fn a_row_is_recognised_in_the_form_that_lacked_the_former_aliases() {
+    let text = "id,model,score,version\n1,m,0.9,2\n";
+    let (mapper, mut rows) = scan(text, &Mapping::default()).unwrap();
+    let earlier = mapper.map_without_former_aliases(rows.remove(0).columns.unwrap(), None);
+    let fields = earlier.unwrap().fields;
+    assert_eq!(
+        Value::from(fields.permanent),
+        json!({"model": "m", "score": "0.9"})
+    );
+    assert_eq!(Value::from(fields.erasable), json!({"version": "2"}));
 }
 
 #[test]

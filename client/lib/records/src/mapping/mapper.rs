@@ -12,7 +12,7 @@ use super::evidence::Evidence;
 use super::options::Mapping;
 use super::path::{self, resolve, text_of};
 use super::record::{MappedRecord, MappedRow};
-use super::vocabulary::Vocabulary;
+use super::vocabulary::{Vocabulary, is_time_of_decision};
 use crate::fields::{self, FieldType, Match, squash};
 use crate::number::DecimalMark;
 use crate::time::{ALL_ORDERS, Clock, is_time_of_day, parse_zone};
@@ -20,6 +20,7 @@ use crate::{names, typed};
 
 mod ambiguous;
 mod build;
+mod former;
 mod survey;
 
 pub use survey::Ambiguity;
@@ -94,8 +95,8 @@ impl Mapper {
         })
     }
 
-    /// Creates a mapper for one file of any origin. It takes a column by its name only if that is
-    /// unambiguous, and lists in [`Mapper::ambiguities`] what the user must settle.
+    /// Creates a mapper for one file of any origin. It leaves columns with ambiguous names erasable,
+    /// and lists in [`Mapper::ambiguities`] what the user must settle.
     ///
     /// # Errors
     /// As [`Mapper::new`].
@@ -244,7 +245,38 @@ impl Mapper {
         records.ok()?.into_iter().next()
     }
 
+    /// Returns the row's own record as release 0.2.0 read it, whose `source_id` may be in the ledger.
+    #[doc(hidden)]
+    pub fn map_without_former_aliases(
+        &self,
+        columns: Columns,
+        as_typed: Option<&Columns>,
+    ) -> Option<MappedRecord> {
+        let row = self.map_by_vocabulary(columns, as_typed, None).ok()?;
+        row.records.into_iter().next()
+    }
+
     fn map_row(
+        &self,
+        columns: Columns,
+        as_typed: Option<&Columns>,
+        number: Option<u64>,
+    ) -> Result<MappedRow, String> {
+        let former = self.former_assignments(&columns);
+        let mut row = self.map_by_vocabulary(columns, as_typed, number)?;
+
+        if let Some(record) = row.records.first_mut() {
+            for mut assignment in former {
+                if let Some(text) = self.respelled(&assignment, as_typed) {
+                    assignment.value = text.into();
+                }
+                self.fill_former_field(record, assignment, &mut row.notes);
+            }
+        }
+        Ok(row)
+    }
+
+    fn map_by_vocabulary(
         &self,
         mut columns: Columns,
         as_typed: Option<&Columns>,
@@ -393,7 +425,14 @@ impl Mapper {
                 (!is_absent).then_some((found, at))
             });
         let mut candidates: Vec<_> = candidates.collect();
-        candidates.sort_by_key(|(found, _)| found.rank);
+        // Of equal ranks, a name that every release knew wins: `timestamp` before `decision_date`.
+        candidates.sort_by_cached_key(|(found, position)| {
+            let is_newer_name = found.field == "occurred"
+                && columns
+                    .get(*position)
+                    .is_some_and(|(name, _)| is_time_of_decision(&squash(name)));
+            (found.rank, is_newer_name)
+        });
 
         let origin = (vocabulary == Vocabulary::Import).then(|| self.origin(columns, &candidates));
         for (Match { field, .. }, at) in candidates {

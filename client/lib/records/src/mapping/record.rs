@@ -1,5 +1,7 @@
 //! The result of mapping a row.
 
+use std::borrow::Cow;
+
 use candor_ledger::canonical;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::Subject;
@@ -36,6 +38,8 @@ pub struct MappedRecord {
     pub contents: Vec<(String, Value)>,
     /// Where each field came from.
     pub sources: Vec<Source>,
+    /// `confidence` only repeats the column `score`.
+    pub(super) is_confidence_copied: bool,
 }
 
 /// The origin of one field.
@@ -53,7 +57,13 @@ impl MappedRecord {
     /// policy is, so the ledger can recognise a row whose contents it cannot read.
     pub fn source_id(&self) -> String {
         let contents = self.contents.iter().cloned().collect();
-        let parts = [&self.fields.permanent, &self.fields.erasable, &contents];
+        let mut permanent = Cow::Borrowed(&self.fields.permanent);
+        if self.is_confidence_copied {
+            // Release 0.2.0 hashed the row without the copy.
+            permanent.to_mut().remove("confidence");
+        }
+
+        let parts = [&*permanent, &self.fields.erasable, &contents];
         let mut parts = parts
             .map(|part| canonical::Value::from(to_canonical(part)))
             .to_vec();

@@ -2,34 +2,6 @@
 
 use crate::fields::{self, FieldType, Match, squash};
 
-/// The kinds that had a schema in release 0.1.0, each with the fields that it has gained since.
-const RELEASED_KINDS: [(&str, &str); 15] = [
-    ("access", ""),
-    ("agent", "approval_policy sandbox_policy"),
-    ("api_call", "response_id"),
-    ("cluster_event", ""),
-    ("decision", "score"),
-    ("hold", ""),
-    (
-        "inference",
-        "price_source provider_region provider_usage service_tier",
-    ),
-    (
-        "model",
-        "document_digest document_kind document_title document_url",
-    ),
-    ("outcome", ""),
-    ("removal", ""),
-    ("review", ""),
-    ("semantic_block", ""),
-    ("semantic_check", ""),
-    ("semantic_prompt", ""),
-    (
-        "tool",
-        "http_status mcp_client mcp_server mcp_session mcp_transport round tool_hash tools_hash",
-    ),
-];
-
 /// One of these before one of [`TIME_ENDINGS`], as in `decision_date`, names a decision's time.
 const TIME_BEGINNINGS: [&str; 8] = [
     "decided",
@@ -72,17 +44,14 @@ impl Vocabulary {
     }
 
     pub(crate) fn type_of(self, kind: &str, field: &str) -> Option<&'static FieldType> {
-        if self != Self::Released {
-            return fields::type_of(kind, field);
+        match self {
+            Self::Released => fields::former_type(kind, field),
+            Self::Import | Self::Logs => fields::type_of(kind, field),
         }
-        let released = |kind| RELEASED_KINDS.into_iter().find(|(name, _)| *name == kind);
-        let (kind, later) = released(kind).or_else(|| released("decision"))?;
-        let is_later = field.starts_with("stated_") || later.split(' ').any(|it| it == field);
-        fields::type_of(kind, field).filter(|_| !is_later)
     }
 }
 
-fn is_time_of_decision(name: &str) -> bool {
+pub(super) fn is_time_of_decision(name: &str) -> bool {
     let mut endings = TIME_BEGINNINGS
         .iter()
         .filter_map(|beginning| name.strip_prefix(beginning));

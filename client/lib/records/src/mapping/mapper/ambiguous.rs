@@ -14,7 +14,7 @@ use crate::mapping::Columns;
 const ALWAYS_AMBIGUOUS: [&str; 3] = ["probability", "purpose", "source"];
 
 /// Names that any business has a meaning of its own for.
-const COMMON_WORDS: [&str; 25] = [
+pub(super) const COMMON_WORDS: [&str; 25] = [
     "agent",
     "answer",
     "authority",
@@ -52,6 +52,8 @@ pub(super) struct Origin {
     is_native: bool,
     /// It has a `source_seq`, so its `source` is a gateway or a spool.
     is_numbered: bool,
+    /// It names no model, so it is valid only under a kind of its own.
+    needs_own_kind: bool,
 }
 
 impl Mapper {
@@ -69,7 +71,11 @@ impl Mapper {
             stated.is_some() || (self.is_json && matches!(id, Some("decision" | "decisionId")));
         let kind = stated.unwrap_or_else(|| self.default_kind(is_event).to_owned());
         let is_business = BUSINESS_KINDS.contains(&kind.as_str()) || !fields::is_known_kind(&kind);
+        let has_model = column_of("model").is_some()
+            || self.is_mapped("model")
+            || self.mapping.default.contains_key("model");
         Origin {
+            needs_own_kind: kind == "decision" && !has_model && self.may_be_former_call() && has_id,
             is_native: is_native || !is_business,
             is_numbered: column_of("source_seq").is_some(),
             kind,
@@ -86,7 +92,7 @@ impl Mapper {
     ) -> Option<String> {
         let name = squash(column);
         let is_ambiguous = match name.as_str() {
-            "kind" if known_kind(value).is_some() => false,
+            "kind" if known_kind(value).is_some() || origin.needs_own_kind => false,
             "policy" if value.get("id").is_some() => false,
             "source" if origin.is_numbered => false,
             // A loan's status can be `refused` too, but its other values give it away.
@@ -100,15 +106,7 @@ impl Mapper {
             return None;
         }
 
-        let mut options = format!("`{}`", map_option(field, column));
-        if name == "probability" {
-            options = format!("`{}` or {options}", map_option("score", column));
-        }
-        Some(format!(
-            "column `{}` is erasable content, because its name can mean other things; {options} \
-             makes it permanent",
-            escaped(column)
-        ))
+        Some(erasable_note(field, column))
     }
 
     pub(super) fn default_kind(&self, is_event: bool) -> &str {
@@ -123,6 +121,18 @@ impl Mapper {
     fn is_mapped(&self, field: &str) -> bool {
         self.mapping.map.contains_key(field) || self.mapping.set.contains_key(field)
     }
+}
+
+pub(super) fn erasable_note(field: &str, column: &str) -> String {
+    let mut options = format!("`{}`", map_option(field, column));
+    if squash(column) == "probability" {
+        options = format!("`{}` or {options}", map_option("score", column));
+    }
+    format!(
+        "column `{}` is erasable content, because its name can mean other things; {options} \
+         makes it permanent",
+        escaped(column)
+    )
 }
 
 pub(super) fn known_kind(value: &Value) -> Option<String> {

@@ -5,14 +5,15 @@ use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
 use serde_json::{Map, Value};
 
-use super::{Assignment, Mapper, type_of_target};
+use super::former::permanent_note;
+use super::{Assignment, Mapper};
 use crate::fields::{self, FieldType, snake_case};
 use crate::mapping::Columns;
 use crate::mapping::convert::{convert, identifier, is_missing};
 use crate::mapping::explicit::move_explanation_reference;
 use crate::mapping::path::{embedded_json, text_of};
 use crate::mapping::record::{MappedRecord, Source};
-use crate::mapping::vocabulary::Vocabulary;
+use crate::mapping::vocabulary::{Vocabulary, is_time_of_decision};
 use crate::number;
 use crate::personal::is_personal_text;
 use crate::privacy::{Fields, unique_name};
@@ -86,7 +87,7 @@ pub(super) fn records(
         .collect())
 }
 
-fn replace_value(mapper: &Mapper, assignment: &mut Assignment) {
+pub(super) fn replace_value(mapper: &Mapper, assignment: &mut Assignment) {
     let Some(values) = mapper
         .mapping
         .values
@@ -165,6 +166,7 @@ fn empty_record(
         fields: Fields::default(),
         contents: Vec::new(),
         sources,
+        is_confidence_copied: false,
     })
 }
 
@@ -213,29 +215,7 @@ fn assign(
 
     let (outer, member) = field.split_once('.').unwrap_or((field, ""));
     let name = column.as_deref().unwrap_or_default();
-    let text = value.as_str().unwrap_or_default();
-    let field_type = match (vocabulary.type_of(&record.kind, outer), member) {
-        _ if field == "ended" => type_of_target(field),
-        // The importer computes this one.
-        _ if field == "source_id" => None,
-        // A slash makes no path of `arrears/jobless`.
-        _ if field == "explanation"
-            && vocabulary != Vocabulary::Released
-            && !text.contains("://") =>
-        {
-            None
-        }
-        (Some(_), "") if field == "score" => {
-            let is_percentage = text.ends_with('%') || mapper.unit(field, name).is_some();
-            type_of_target(field)
-                .filter(|_| is_percentage)
-                .or(Some(&FieldType::Decimal))
-        }
-        (field_type, "") => field_type,
-        (field_type, _) => field_type
-            .filter(|field_type| **field_type == FieldType::Tokens)
-            .and(Some(&FieldType::Count)),
-    };
+    let field_type = target_type(mapper, vocabulary, &record.kind, assignment);
     let Some(field_type) = field_type.filter(|field_type| !is_missing(Some(field_type), value))
     else {
         let name = column
@@ -246,11 +226,21 @@ fn assign(
         return Ok(());
     };
 
+    // Release 0.1.0 kept these columns as erasable content, whatever their values were.
+    let is_added_time = *is_automatic
+        && field == "occurred"
+        && mapper.may_be_former_call()
+        && is_time_of_decision(&fields::squash(name));
+    let is_added_field = || fields::is_added(&record.kind, field);
+
     match convert(field_type, value, &mapper.format(field, name)) {
         Ok(converted) if field == "context" && !is_context(&converted.value) => {
             keep_as_content(record, field, column.clone(), value.clone());
         }
         Ok(converted) => {
+            if is_added_time {
+                notes.push(permanent_note(field, name));
+            }
             notes.extend(assumption(mapper, field, name).filter(|_| converted.is_assumed));
             insert(&mut record.fields.permanent, outer, member, converted.value);
             record.sources.push(Source {
@@ -258,7 +248,14 @@ fn assign(
                 field: field.clone(),
             });
         }
-        Err(_) if *is_automatic && COMMON_NAMES.contains(&field.as_str()) => {
+        Err(error) if is_added_time => {
+            notes.push(format!(
+                "column `{}` is erasable content, and not the time of the event, where it {error}",
+                escaped(name)
+            ));
+            keep_as_content(record, &snake_case(name), column.clone(), value.clone());
+        }
+        Err(_) if is_added_field() || (*is_automatic && COMMON_NAMES.contains(&field.as_str())) => {
             notes.push(format!(
                 "values of column `{}` that are not valid for `{field}` are erasable content",
                 escaped(name)
@@ -268,6 +265,34 @@ fn assign(
         Err(error) => return Err(invalid(assignment, &error)),
     }
     Ok(())
+}
+
+/// Returns the type to convert a value to, or `None` if it is erasable content.
+fn target_type(
+    mapper: &Mapper,
+    vocabulary: Vocabulary,
+    kind: &str,
+    assignment: &Assignment,
+) -> Option<&'static FieldType> {
+    let field = assignment.field.as_str();
+    let column = assignment.column.as_deref().unwrap_or_default();
+    let text = assignment.value.as_str().unwrap_or_default();
+    let (outer, member) = field.split_once('.').unwrap_or((field, ""));
+
+    match (field, vocabulary.type_of(kind, outer)) {
+        ("ended", _) => Some(&FieldType::Time),
+        // The importer computes this one.
+        ("source_id", _) => None,
+        // Only a URL counts as a reference: `arrears/jobless` looks like a path, but is none.
+        ("explanation", _) if vocabulary != Vocabulary::Released && !text.contains("://") => None,
+        ("score", Some(_)) if text.ends_with('%') || mapper.unit(field, column).is_some() => {
+            Some(&FieldType::Share)
+        }
+        ("score", Some(_)) => Some(&FieldType::Decimal),
+        (_, field_type) if member.is_empty() => field_type,
+        (_, Some(FieldType::Tokens)) => Some(&FieldType::Count),
+        _ => None,
+    }
 }
 
 /// The schema's `context` lists sources. Any other is what the model was given, which is content.

@@ -61,6 +61,8 @@ pub(super) struct Survey {
     kinds: BTreeSet<Option<String>>,
     /// The values because of which rows were skipped, by the filter's path.
     filtered: BTreeMap<String, BTreeSet<String>>,
+    /// Some row states a kind that has no schema.
+    has_own_kind: bool,
     is_time_open: OnceLock<bool>,
 }
 
@@ -106,7 +108,10 @@ impl Mapper {
             let is_kind = |(name, _): &&(String, Value)| name.eq_ignore_ascii_case("kind");
             columns.iter().find(is_kind).map(|(_, value)| value)
         });
-        survey.kinds.insert(kind.and_then(known_kind));
+        let known = kind.and_then(known_kind);
+        survey.has_own_kind |= known.is_none() && kind.is_some_and(|kind| !is_missing(None, kind));
+        survey.kinds.insert(known);
+
         for (name, value) in columns.iter().filter(|(_, it)| !is_missing(None, it)) {
             let position = survey.columns.len();
             if position < OBSERVED_COLUMNS_MAX && !survey.columns.contains_key(name) {
@@ -126,6 +131,10 @@ impl Mapper {
         let Some(row) = self.specimen() else {
             return Vec::new();
         };
+
+        if row.proceeds_unsettled() {
+            return Vec::new();
+        }
 
         let all = [
             row.open_id(),
@@ -223,6 +232,48 @@ impl Column {
 }
 
 impl Specimen<'_> {
+    /// Whether an unclear time, prediction or person is only noted. Release 0.1.0 imported any file
+    /// with ids and a model, and recurring imports must go on working.
+    fn proceeds_unsettled(&self) -> bool {
+        self.mapper.may_be_former_call() && self.open_id().is_none() && self.open_model().is_none()
+    }
+
+    /// Says what is unclear, what the import does about it, and how to choose.
+    fn unsettled_notes(&self) -> Vec<String> {
+        let mut questions = vec![
+            (
+                "occurred",
+                self.open_time(),
+                "rows are dated by their import",
+            ),
+            ("person", self.open_person(), "none is taken"),
+        ];
+        // A column that is taken by a former alias gets its own note.
+        let former = self.mapper.former_assignments(&self.rest);
+        if !former
+            .iter()
+            .any(|assignment| assignment.field == "prediction")
+        {
+            questions.push(("prediction", self.open_prediction(), "none is taken"));
+        }
+
+        let mut notes = Vec::new();
+        for (field, question, without_column) in questions {
+            let Some(Ambiguity { problem, options }) = question else {
+                continue;
+            };
+            let choice = match self.recognised(field) {
+                Some(column) => format!("`{}` is taken", escaped(column)),
+                None => without_column.to_owned(),
+            };
+            let options = options.join("` or `");
+            notes.push(format!(
+                "{problem}, so {choice}; to choose, pass `{options}`"
+            ));
+        }
+        notes
+    }
+
     fn open_id(&self) -> Option<Ambiguity> {
         if self.has("decision") || self.has("event") {
             return None;
@@ -243,6 +294,10 @@ impl Specimen<'_> {
         if self.has("model") || !(self.has_kind("decision") || self.has_kind("inference")) {
             return None;
         }
+        if self.has("kind") && self.mapper.survey.has_own_kind {
+            return None;
+        }
+
         let columns = self.columns(|name, _| squash(name).contains("model"));
         let mut options = vec!["--set model=NAME".to_owned()];
         options.extend(options_or_any("model", &columns));
@@ -333,6 +388,9 @@ impl Specimen<'_> {
 
     fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
+        if self.proceeds_unsettled() {
+            notes.extend(self.unsettled_notes());
+        }
         if self.mapper.survey.has_values_as_names() {
             notes.push(
                 "the first row was taken as the header, but looks like data: if the file has no \
