@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, Entry, MemberChange, Metadata, Subject};
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
 use candor_ledger::policy::Policy;
@@ -461,8 +461,11 @@ fn a_ledger_that_could_not_be_checked_is_not_called_proved() {
     );
 }
 
+#[cfg(feature = "outside-programs")]
 #[test]
 fn the_chain_is_what_openssl_computes_over_each_line() {
+    use candor_ledger::digest::TaggedDigest;
+
     let sample = sample_ledger();
     for (line, next) in sample.lines.iter().zip(sample.lines.iter().skip(1)).take(6) {
         let script = "printf %s \"$line\" | openssl dgst -sha3-256";
