@@ -96,7 +96,7 @@ impl PlainRun {
         for entry in sample
             .entries
             .iter()
-            .filter(|it| (from..=to).contains(&it.seq))
+            .filter(|entry| (from..=to).contains(&entry.seq))
         {
             for name in names(entry) {
                 let leaf = Leaf::new(&entry.tenant, &name, entry.seq);
@@ -119,6 +119,7 @@ impl PlainRun {
     pub fn slice(&self, start: usize, end: usize) -> Slice {
         let mut nodes = MemoryNodes::new();
         self.leaves.iter().for_each(|leaf| nodes.push(leaf.hash()));
+
         let mut slice = Slice::default();
         slice.start = u64::try_from(start).unwrap();
         slice.leaves = self.leaves[start..end].to_vec();
@@ -138,8 +139,8 @@ impl PlainRun {
         let bounds = Leaf::bounds(TENANT, name, &(Seq(0)..=self.to));
         // Searching from the end passes over a leaf that a liar has moved to the front.
         let count = |last: Option<usize>| last.map_or(0, |last| last + 1);
-        let first = count(self.leaves.iter().rposition(|it| it < bounds.start()));
-        let after = count(self.leaves.iter().rposition(|it| it <= bounds.end()));
+        let first = count(self.leaves.iter().rposition(|leaf| leaf < bounds.start()));
+        let after = count(self.leaves.iter().rposition(|leaf| leaf <= bounds.end()));
         (first.saturating_sub(1), self.leaves.len().min(after + 1))
     }
 
@@ -166,17 +167,17 @@ impl Indexed {
 
     /// Lets the operator change the second run before it is recorded.
     pub fn with(falsify: impl FnOnce(&mut PlainRun)) -> Self {
-        let sample = ledger("index");
-        let runs = Vec::new();
-        let of_ann = Vec::new();
         let mut ledger = Self {
-            sample,
-            runs,
-            of_ann,
+            sample: ledger("index"),
+            runs: Vec::new(),
+            of_ann: Vec::new(),
         };
+
         ledger.add_round();
         ledger.index(|_| ());
-        (0..3).for_each(|_| ledger.add_round());
+        for _ in 0..3 {
+            ledger.add_round();
+        }
         ledger.index(falsify);
         ledger
     }
@@ -195,6 +196,7 @@ impl Indexed {
         let from = self.runs.last().map_or(0, |(_, run)| run.to.0 + 1);
         let mut run = PlainRun::of(&self.sample, Seq(from));
         falsify(&mut run);
+
         let fields = run.run(&self.sample).to_record();
         self.runs.push((record_run(&mut self.sample, fields), run));
         self.sample.seal();
@@ -211,10 +213,12 @@ impl Indexed {
         let nodes = &self.sample.nodes;
         let size = TreeSize(size);
         let head = Head::new(ORIGIN, size, root_at(nodes, size).unwrap());
+
         let key = HeadKey::generate(ORIGIN, &mut bytes_from("head")).unwrap();
         let mut note = key.sign(&head).unwrap();
         let cosignature = witness_key(signer).cosign(&note.text, 1_800_000_000);
         note.signatures.push(cosignature.unwrap());
+
         let path = consistency_path(nodes, size, self.sample.sealed()).unwrap();
         LinkedHead::new(note.encode(), path)
     }
@@ -229,22 +233,25 @@ impl Indexed {
     pub fn file(&self, names: &[Name]) -> IndexEvidence {
         let note = self.sample.notes[&self.sample.sealed().0].clone();
         let mut file = IndexEvidence::new(ORIGIN, TENANT, names.to_vec(), note);
-        let mut shown = Vec::new();
+
+        let mut disclosed = Vec::new();
         for (record, run) in &self.runs {
             let slices = file.names.iter().map(|name| run.slice_for(name)).collect();
             file.runs.push(RunProof::new(*record, slices));
             file.to = run.to;
+
             for name in names.iter().filter(|name| !name.is_wildcard()) {
                 let bounds = Leaf::bounds(TENANT, name, &(Seq(0)..=run.to));
                 let (start, end) = run.span(name);
                 let listed = run.leaves[start..end]
                     .iter()
-                    .filter(|it| bounds.contains(it));
-                shown.extend(listed.map(|leaf| leaf.seq()));
+                    .filter(|leaf| bounds.contains(leaf));
+                disclosed.extend(listed.map(|leaf| leaf.seq()));
             }
-            shown.push(*record);
+            disclosed.push(*record);
         }
-        self.show(&mut file, &shown);
+
+        self.show(&mut file, &disclosed);
         file
     }
 
@@ -259,6 +266,7 @@ impl Indexed {
                 path,
             ));
         }
+
         file.entries.sort_by_key(|entry| entry.index);
         file.entries.dedup();
     }

@@ -22,6 +22,7 @@ pub type Folder = BTreeMap<&'static str, Vec<u8>>;
 pub fn pack(sample: &Sample, from: u64, to: u64, tenant: Option<&str>) -> Folder {
     let size = sample.sealed();
     let note = sample.notes[&size.0].clone();
+
     let mut frontier = Frontier::new();
     let mut lines = Vec::new();
     for (seq, line) in (0..).zip(&sample.lines) {
@@ -31,9 +32,9 @@ pub fn pack(sample: &Sample, from: u64, to: u64, tenant: Option<&str>) -> Folder
             let owner = sample.entries[usize::try_from(seq).unwrap()]
                 .tenant
                 .as_str();
-            let shows = tenant.is_none_or(|tenant| owner == tenant || owner.is_empty());
+            let is_disclosed = tenant.is_none_or(|tenant| owner == tenant || owner.is_empty());
             let hidden = hidden_line(leaf_hash(line)).into_bytes();
-            lines.extend(if shows { line } else { &hidden });
+            lines.extend(if is_disclosed { line } else { &hidden });
             lines.push(b'\n');
         }
     }
@@ -53,6 +54,7 @@ pub fn pack(sample: &Sample, from: u64, to: u64, tenant: Option<&str>) -> Folder
         (POLICY_FILE, sample.policy().to_text().into_bytes()),
         (README_FILE, b"Check it with candor-audit.\n".to_vec()),
     ]);
+
     let export = Export {
         origin: ORIGIN.to_owned(),
         tenant: tenant.unwrap_or_default().to_owned(),

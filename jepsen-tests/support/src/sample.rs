@@ -44,6 +44,7 @@ pub struct Sample {
     pub nodes: MemoryNodes,
     time: Micros,
     head: ChainHash,
+    /// The count and the last entry of each lifecycle, by tenant and subject.
     ends: BTreeMap<(String, String), (u64, Seq)>,
     prev_seal: Option<Seq>,
     requests: u16,
@@ -79,6 +80,7 @@ impl Sample {
         let mut sample = Self::new(seed);
         let rules = Body::Rules(RulesChange { rules: RULES_V2 });
         sample.push_by("operator", Subject::Ledger, rules);
+
         for seq in 3..300 {
             let member = if seq % 20 == 0 { "purpose" } else { "model" };
             // The quotation mark takes an entry off an audit's fast path.
@@ -107,7 +109,7 @@ impl Sample {
 
     /// Creates the keys and an empty ledger.
     pub fn empty(seed: &str) -> Self {
-        let fill = |of: &str| bytes_from(&format!("{seed} {of}"));
+        let fill = |purpose: &str| bytes_from(&format!("{seed} {purpose}"));
         let cosigner = |node: u64| {
             CosignerKey::generate(ORIGIN, NodeId(node), &mut fill(&format!("node {node}"))).unwrap()
         };
@@ -149,9 +151,11 @@ impl Sample {
     pub fn next(&mut self, tenant: &str, subject: Subject, body: Body) -> Entry {
         let key = (tenant.to_owned(), subject.to_string());
         let last = self.ends.get(&key).copied();
-        let of_the_log = tenant.is_empty() || matches!(body, Body::Expire(_));
+        let is_by_log = tenant.is_empty() || matches!(body, Body::Expire(_));
+
         self.time = Micros(self.time.0 + 1_000);
         self.requests += 1;
+
         let seq = Seq(u64::try_from(self.lines.len()).unwrap());
         Entry {
             seq,
@@ -161,8 +165,8 @@ impl Sample {
             subject,
             n: last.map_or(1, |(n, _)| n + 1),
             subject_prev: last.map(|(_, seq)| seq),
-            actor: if of_the_log { LOG_ACTOR } else { ACTOR }.to_owned(),
-            request_id: (!of_the_log).then(|| request_id(self.time.as_millis(), self.requests)),
+            actor: if is_by_log { LOG_ACTOR } else { ACTOR }.to_owned(),
+            request_id: (!is_by_log).then(|| request_id(self.time.as_millis(), self.requests)),
             nonce: Nonce(first_16(sha3_256(&seq.0.to_be_bytes()))),
             body,
         }
@@ -194,6 +198,7 @@ impl Sample {
         };
         let seq = self.push("", Subject::Ledger, Body::Seal(seal));
         self.prev_seal = Some(seq);
+
         let size = seq.size_including().unwrap();
         self.keep_checkpoint(size, nodes);
         size
@@ -225,14 +230,21 @@ impl Sample {
             .keys
             .sign(text.as_bytes(), &mut bytes_from("hedge"))
             .unwrap();
+
         let time = checkpoint.sealed.as_seconds();
         let signing = self
             .cosigners
             .iter()
-            .filter(|c| nodes.contains(&c.public().node.0));
+            .filter(|cosigner| nodes.contains(&cosigner.public().node.0));
         let node_lines = signing
-            .map(|c| (c.public().node, c.sign(text.as_bytes(), time).unwrap()))
+            .map(|cosigner| {
+                (
+                    cosigner.public().node,
+                    cosigner.sign(text.as_bytes(), time).unwrap(),
+                )
+            })
             .collect();
+
         assemble_note(&text, &log_lines, &node_lines).encode()
     }
 
@@ -262,6 +274,7 @@ impl Sample {
             semantic: set.semantic,
             request,
         };
+
         let subject = Subject::Fingerprint(fingerprint(prompt));
         self.push(TENANT, subject, Body::Write(Box::new(body)))
     }
@@ -304,6 +317,7 @@ impl Sample {
             reason: revoke.reason.clone(),
             request: digest(Operation::Revoke(revoke)),
         };
+
         let subject = Subject::Fingerprint(fingerprint);
         self.push(TENANT, subject, Body::Revoke(revocation))
     }
@@ -329,7 +343,7 @@ impl Sample {
             content: BTreeMap::new(),
         };
         let body = RecordAdd {
-            request: digest_of(tenant, Operation::AddRecord(Box::new(add.clone()))),
+            request: request_digest(tenant, Operation::AddRecord(Box::new(add.clone()))),
             kind: add.kind,
             schema: add.schema,
             record: add.record,
@@ -366,6 +380,7 @@ impl Sample {
             signature: [0; 64],
             request: [0; 32],
         };
+
         let statement = attestation.statement(ORIGIN, TENANT, subject);
         attestation.signature = key.sign(&statement).unwrap();
         attestation
@@ -377,7 +392,10 @@ impl Sample {
     }
 
     pub fn members(&self) -> Vec<CosignerPublic> {
-        self.cosigners.iter().map(|c| c.public().clone()).collect()
+        self.cosigners
+            .iter()
+            .map(|cosigner| cosigner.public().clone())
+            .collect()
     }
 
     /// The newest checkpoint's size.
@@ -405,6 +423,7 @@ impl Sample {
     /// Writes the files of a node's `ledger` directory.
     pub fn write_folder(&self, ledger: &std::path::Path) {
         use std::fs;
+
         for folder in ["entries", "tree", "checkpoints"] {
             fs::create_dir_all(ledger.join(folder)).unwrap();
         }
@@ -418,6 +437,7 @@ impl Sample {
                 entries.push(b'\n');
                 offsets.extend(u64::try_from(entries.len()).unwrap().to_le_bytes());
             }
+
             let first = file * per_file;
             fs::write(ledger.join(format!("entries/{first:012}.jsonl")), entries).unwrap();
             fs::write(ledger.join(format!("entries/{first:012}.offsets")), offsets).unwrap();
@@ -455,6 +475,7 @@ impl Sample {
             node: public.node,
             cosigner: public.key,
         };
+
         Genesis {
             origin: ORIGIN.to_owned(),
             cluster_id: ClusterId(first_16(sha3_256(b"cluster"))),
@@ -477,7 +498,8 @@ impl Sample {
 pub fn request_id(unix_millis: u64, count: u16) -> RequestId {
     let mut bytes = [0; 16];
     bytes[..6].copy_from_slice(&unix_millis.to_be_bytes()[2..]);
-    (bytes[6], bytes[8]) = (0x70, 0x80);
+    bytes[6] = 0x70; // Version 7.
+    bytes[8] = 0x80; // The variant of RFC 9562.
     bytes[14..].copy_from_slice(&count.to_be_bytes());
     RequestId::from_bytes(bytes).unwrap()
 }
@@ -501,10 +523,10 @@ pub fn fingerprint(prompt: &str) -> Fingerprint {
 }
 
 fn digest(operation: Operation) -> [u8; 32] {
-    digest_of(TENANT, operation)
+    request_digest(TENANT, operation)
 }
 
-fn digest_of(tenant: &str, operation: Operation) -> [u8; 32] {
+fn request_digest(tenant: &str, operation: Operation) -> [u8; 32] {
     let request = Request {
         tenant: tenant.to_owned(),
         actor: ACTOR.to_owned(),

@@ -28,7 +28,10 @@ fn witness(name: &str) -> WitnessKey {
 
 /// Adds the requirement of two of the witnesses `a` and `b` and the checker `c`.
 pub fn with_witnesses(policy: &Policy) -> Policy {
-    let [a, b, c] = ["a", "b", "c"].map(|name| witness(name).verifier_key().to_string());
+    let verifier_key = |name| witness(name).verifier_key().to_string();
+    let a = verifier_key("a");
+    let b = verifier_key("b");
+    let c = verifier_key("c");
     let lines =
         format!("witness a {a}\nwitness b {b}\nchecker c {c}\ngroup w 2 a b c\nwitnessed w");
     policy.with_lines(&lines).unwrap()
@@ -98,9 +101,11 @@ impl Sample {
         let reason = "routine".to_owned();
         let body = Body::Keys(Box::new(KeysChange { keys, reason }));
         let seq = self.push_by("operator", Subject::Ledger, body);
+
         self.write(&format!("during the rotation at {seq}"), b"output");
         let size = self.seal();
         self.keys = next.keys;
+
         let seqs = [seq, size.last().unwrap()];
         seqs.map(|seq| self.receipt(seq, size)).into()
     }
@@ -119,6 +124,7 @@ impl Sample {
             let note = proof.note.encode();
             builder = builder.entry(line, proof.index, &proof.path, (&note, self.sealed()));
         }
+
         let evidence = builder.claim(Claim::Entry { seq }).finish().unwrap();
         EvidenceFile::new(evidence, proofs.clone())
     }
@@ -127,15 +133,17 @@ impl Sample {
     pub fn write_files(&self, dir: &Path, seq: Seq, changes: &[Receipt], proofs: &OutsideProofs) {
         let evidence = self.evidence_file(seq, changes, proofs).render();
         std::fs::write(dir.join("evidence.json"), evidence).unwrap();
+
         let texts = changes
             .iter()
-            .map(|it| String::from_utf8(it.encode()).unwrap());
+            .map(|receipt| String::from_utf8(receipt.encode()).unwrap());
         let mut files = pack(self, seq.0, seq.0, None);
         files.insert(
             MEMBERS_FILE,
             serde_json::to_vec(&texts.collect::<Vec<_>>()).unwrap(),
         );
         files.insert(OUTSIDE_FILE, proofs.render().into_bytes());
+
         std::fs::create_dir_all(dir.join("export")).unwrap();
         for (name, bytes) in files {
             std::fs::write(dir.join("export").join(name), bytes).unwrap();

@@ -25,7 +25,11 @@ use tonic::Status;
 
 pub use crate::sample::bytes_from;
 
+mod audit_service;
+mod cache_service;
+mod convert;
 mod point_in_time;
+mod requests;
 mod service;
 
 pub use service::{serve, serve_follower};
@@ -113,11 +117,12 @@ impl Keys {
             .key_set()
             .keys()
             .clone()
-            .map(|k| k.public_key().as_bytes().to_vec());
+            .map(|key| key.public_key().as_bytes().to_vec());
         let member = |node: &CosignerKey| Member {
             node: node.public().node,
             cosigner: node.public().key,
         };
+
         Genesis {
             origin: ORIGIN.to_owned(),
             cluster_id: ClusterId([7; 16]),
@@ -138,6 +143,7 @@ impl Keys {
             .log
             .sign(text.as_bytes(), &mut bytes_from(text))
             .unwrap();
+
         let seconds = Checkpoint::parse(text).unwrap().sealed.as_seconds();
         let cosign = |node: &CosignerKey| {
             (
@@ -146,6 +152,7 @@ impl Keys {
             )
         };
         let node_lines = self.nodes.iter().take(nodes).map(cosign).collect();
+
         assemble_note(text, &log_lines, &node_lines).encode()
     }
 }
@@ -219,6 +226,7 @@ impl MockCluster {
             rules: RULES_V1,
         };
         let decision = decide(&self.state, &stamp, items, closes).unwrap();
+
         self.state.apply(&decision.changes);
         for (_, line) in &decision.entries {
             self.append(line.clone());
@@ -280,6 +288,7 @@ impl MockCluster {
         entry.prev = ChainHash::of(&last);
         change(&mut entry);
         let at = self.append(entry.encode());
+
         let seal = Entry {
             seq: Seq(self.size()),
             prev: ChainHash::of(self.entries.last().unwrap()),
@@ -333,6 +342,7 @@ impl MockCluster {
             page => page.into(),
         };
         let until = request.end.min(request.start + page);
+
         let mut frontier = Frontier::new();
         let mut items = Vec::new();
         for seq in 0..until {
@@ -376,12 +386,13 @@ impl MockCluster {
     }
 
     /// Returns the consistency proof between two sizes, in either order, if this ledger has both.
-    pub fn consistency(&self, one: u64, other: u64) -> Vec<bytes::Bytes> {
-        let old = one.min(other);
-        let new = one.max(other);
+    pub fn consistency(&self, size: u64, other_size: u64) -> Vec<bytes::Bytes> {
+        let old = size.min(other_size);
+        let new = size.max(other_size);
         if old == 0 || new > self.size() {
             return Vec::new();
         }
+
         let path = consistency_path(&self.tree, TreeSize(old), TreeSize(new)).unwrap();
         path.into_iter()
             .map(|hash| hash.0.to_vec().into())
@@ -397,7 +408,8 @@ pub fn client(clusters: &[&Shared], endpoints: &[String]) -> Client {
 pub fn builder(clusters: &[&Shared], endpoints: &[String]) -> ClientBuilder {
     let cluster = Arc::clone(clusters[0]);
     let policy = lock(&cluster).keys.policy().to_text();
-    let around = Environment::real().with_clock(move || lock(&cluster).now);
+    let environment = Environment::real().with_clock(move || lock(&cluster).now);
+
     let builder = Client::builder()
         .tenant(TENANT)
         .token("token")
@@ -405,6 +417,6 @@ pub fn builder(clusters: &[&Shared], endpoints: &[String]) -> ClientBuilder {
         // A busy machine must not fail a test.
         .timeout(Duration::from_mins(2))
         .attempt_timeout(Duration::from_mins(1))
-        .environment(around);
+        .environment(environment);
     endpoints.iter().fold(builder, ClientBuilder::endpoint)
 }

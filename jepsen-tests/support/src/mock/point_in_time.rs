@@ -10,7 +10,7 @@ use candor_proto::cache_v1::{self as cache, get_as_of_response};
 use candor_proto::{timestamp, unix_us};
 use tonic::Status;
 
-use super::service::{miss_of, tagged};
+use super::convert::{miss_to_proto, tagged};
 use super::{ACTOR, MockCluster, TENANT};
 
 impl MockCluster {
@@ -21,7 +21,7 @@ impl MockCluster {
     ) -> Result<cache::GetAsOfResponse, Status> {
         let fingerprint = Fingerprint::parse(&message.fingerprint).unwrap();
         let entries: Vec<_> = (0..self.size()).map(|seq| self.entry(seq)).collect();
-        let (size, named) = match message.as_of.unwrap() {
+        let (size, requested_time) = match message.as_of.unwrap() {
             AsOf::Size(size) => (size, None),
             AsOf::Time(time) => {
                 let time = Micros(unix_us(&time).unwrap());
@@ -29,9 +29,10 @@ impl MockCluster {
                 (u64::try_from(not_later.count()).unwrap(), Some(time))
             }
         };
+
         let moment = ReadAsOf {
             as_of: TreeSize(size),
-            time: named,
+            time: requested_time,
         };
         let request = Request {
             tenant: TENANT.to_owned(),
@@ -48,13 +49,14 @@ impl MockCluster {
             Outcome::PastRead(read) => read,
             other => return Err(self.not_admitted(&other)),
         };
-        let under = self.seal();
+        let sealed_size = self.seal();
+
         let before = &entries[..usize::try_from(size).unwrap()];
-        let time = named.unwrap_or(before.last().unwrap().time);
+        let time = requested_time.unwrap_or(before.last().unwrap().time);
         let subject = Subject::Fingerprint(fingerprint);
-        let state = state_of(before, time, &subject);
+        let state = effective_state(before, time, &subject);
         let outcome = match (state.miss(), state) {
-            (Some(reason), _) => get_as_of_response::Outcome::Miss(miss_of(&reason)),
+            (Some(reason), _) => get_as_of_response::Outcome::Miss(miss_to_proto(&reason)),
             (None, Effective::Active(held)) => {
                 let value = self.values.get(&held.output_hash);
                 get_as_of_response::Outcome::Active(cache::PastResult {
@@ -63,19 +65,23 @@ impl MockCluster {
                     write_seq: held.write_seq.0,
                     version: held.version,
                     output_hash: tagged(&held.output_hash),
-                    write: Some(self.proof(held.write_seq.0, under)),
+                    write: Some(self.proof(held.write_seq.0, sealed_size)),
                 })
             }
             (None, other) => panic!("{other:?}"),
         };
+
         let mut response = cache::GetAsOfResponse {
-            recorded: Some(self.recorded(read.seq.0, under, &subject, false)),
+            recorded: Some(self.recorded(read.seq.0, sealed_size, &subject, false)),
             size,
             time: Some(timestamp(time.0)),
             outcome: Some(outcome),
-            moment: named.is_none().then(|| self.proof(size - 1, under)),
-            checkpoint: Some(self.checkpoint(under, message.known_size)),
+            moment: requested_time
+                .is_none()
+                .then(|| self.proof(size - 1, sealed_size)),
+            checkpoint: Some(self.checkpoint(sealed_size, message.known_size)),
         };
+
         if let Some(mut lie) = self.lie_past.take() {
             lie(self, &mut response);
             self.lie_past = Some(lie);
@@ -84,17 +90,21 @@ impl MockCluster {
     }
 }
 
-fn state_of(before: &[Entry], time: Micros, subject: &Subject) -> Effective {
-    let own = |entry: &&Entry| entry.tenant == TENANT && entry.subject == *subject;
-    let events: Vec<_> = before.iter().filter(own).cloned().collect();
+fn effective_state(before: &[Entry], time: Micros, subject: &Subject) -> Effective {
+    let is_about_subject = |entry: &&Entry| entry.tenant == TENANT && entry.subject == *subject;
+    let events: Vec<_> = before.iter().filter(is_about_subject).cloned().collect();
+
     let model = events.iter().find_map(|entry| match &entry.body {
         Body::Write(write) => rules::model_of(&write.fields),
         _ => None,
     });
-    let gave_way = before.iter().find(|entry| match &entry.body {
+    let supersession = before.iter().find(|entry| match &entry.body {
         Body::ModelSupersede(body) => Some(&body.from) == model.as_ref(),
         _ => false,
     });
+
     let size = Seq(before.last().unwrap().seq.0).size_including().unwrap();
-    rules::past(size, time, &events, gave_way).unwrap().state
+    rules::past(size, time, &events, supersession)
+        .unwrap()
+        .state
 }
