@@ -90,8 +90,10 @@ impl PolicyFollower {
 
     /// Returns the current policy plus a `former` line for the members before each change.
     pub fn policy_with_former(&self) -> Policy {
-        let members = self.members.as_ref();
-        members.map_or_else(|| self.policy.clone(), Succession::policy_with_former)
+        match &self.members {
+            Some(members) => members.policy_with_former(),
+            None => self.policy.clone(),
+        }
     }
 
     /// Returns the position of the last applied change.
@@ -131,6 +133,7 @@ impl PolicyFollower {
                     seen.add_head(covered, &verified.cosignatures);
                 }
             }
+
             seen.witnessed(policy) >= Some(own.size)
         })
     }
@@ -144,13 +147,21 @@ impl PolicyFollower {
         let rotation = match &entry.body {
             Body::Keys(keys) => {
                 self.pending = self.verify_rotation(change, entry.seq, keys)?;
-                let is_sealed_next = |it: &mut Rotation| it.checkpoint.size.0 == it.seq.0 + 2;
+                // If the checkpoint's seal directly follows the entry, it is the first one after
+                // it, and no receipt of the seal is needed.
+                let is_sealed_next =
+                    |rotation: &mut Rotation| rotation.checkpoint.size.0 == rotation.seq.0 + 2;
                 self.pending.take_if(is_sealed_next)
             }
             Body::Seal(seal) => {
-                let line = ChainHash::of(&change.entry);
-                let rotation = self.pending.take_if(|it| it.checkpoint.chain == line);
-                if let Some(late) = rotation.as_ref().filter(|it| seal.prev_seal > Some(it.seq)) {
+                let seal_hash = ChainHash::of(&change.entry);
+                let rotation = self
+                    .pending
+                    .take_if(|rotation| rotation.checkpoint.chain == seal_hash);
+                if let Some(late) = rotation
+                    .as_ref()
+                    .filter(|rotation| seal.prev_seal > Some(rotation.seq))
+                {
                     let reason = "its receipt is not under the first checkpoint after it";
                     return Err(refused(late.seq, reason));
                 }
@@ -165,6 +176,7 @@ impl PolicyFollower {
         if self.policy.witnessed().is_some() && !is_witnessed(&self.policy, &rotation.checkpoint) {
             return Err(FollowError::NotWitnessed(rotation.seq));
         }
+
         self.rotate(&rotation)?;
         Ok(true)
     }
@@ -186,11 +198,15 @@ impl PolicyFollower {
         seq: Seq,
         keys: &KeysChange,
     ) -> Result<Option<Rotation>, FollowError> {
-        let stated = Checkpoint::parse(&change.note().text).ok();
-        let stated = stated.filter(|_| change.proof.index == seq);
-        let stated = stated.ok_or_else(|| refused(seq, "its receipt is malformed"))?;
-        let next = keys.keys.key_set(&stated.origin);
-        let next = next.map_err(|_| refused(seq, "its keys are not valid for their suite"))?;
+        let stated = match Checkpoint::parse(&change.note().text) {
+            Ok(stated) if change.proof.index == seq => stated,
+            _ => return Err(refused(seq, "its receipt is malformed")),
+        };
+        let next = keys
+            .keys
+            .key_set(&stated.origin)
+            .map_err(|_| refused(seq, "its keys are not valid for their suite"))?;
+
         let is_listed = |id| self.policy.keyset(&id).is_some();
         let is_current =
             is_listed(stated.keyset) && self.policy.last_size(&stated.keyset).is_none();
@@ -216,6 +232,7 @@ impl PolicyFollower {
         let rotated = self.policy.with_rotation(keyset, *size, &rotation.next);
         let reason = "it involves a key set that your policy has retired, or exceeds its limits";
         self.policy = rotated.ok_or_else(|| refused(rotation.seq, reason))?;
+
         if let Some(members) = &mut self.members {
             members.replace_keys(self.policy.clone());
         }

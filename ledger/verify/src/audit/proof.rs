@@ -71,28 +71,40 @@ impl TlogProof {
             return Err(ProofParseError::TooLong { len });
         }
 
-        let wrong = |line, want| ProofParseError::Line { line, want };
+        let line_error = |line, want| ProofParseError::Line { line, want };
         let end = bytes.windows(2).position(|pair| pair == b"\n\n");
         let (head, rest) = end
             .and_then(|end| bytes.split_at_checked(end))
-            .ok_or(wrong(1, "a proof with an empty line before its checkpoint"))?;
-        let head = core::str::from_utf8(head).map_err(|_| wrong(1, "valid UTF-8"))?;
+            .ok_or(line_error(
+                1,
+                "a proof with an empty line before its checkpoint",
+            ))?;
+        let head = core::str::from_utf8(head).map_err(|_| line_error(1, "valid UTF-8"))?;
+
         let mut lines = head.split('\n');
         if lines.next() != Some(FIRST_LINE) {
-            return Err(wrong(1, "`c2sp.org/tlog-proof@v1`"));
+            return Err(line_error(1, "`c2sp.org/tlog-proof@v1`"));
         }
 
         let index = lines
             .next()
             .and_then(|line| parse_decimal(line.strip_prefix("index ")?))
-            .ok_or(wrong(
+            .ok_or(line_error(
                 2,
                 "`index <decimal>`; an `extra` line is not accepted",
             ))?;
+
         let mut path = Vec::new();
         for (line, content) in (3..).zip(lines) {
-            let hash = parse_base64_32(content).filter(|_| path.len() < PROOF_PATH_MAX);
-            let hash = hash.ok_or(wrong(line, "a 32-byte hash in base64 (at most 64 hashes)"))?;
+            let hash = match parse_base64_32(content) {
+                Some(hash) if path.len() < PROOF_PATH_MAX => hash,
+                _ => {
+                    return Err(line_error(
+                        line,
+                        "a 32-byte hash in base64 (at most 64 hashes)",
+                    ));
+                }
+            };
             path.push(NodeHash(hash));
         }
 

@@ -79,12 +79,15 @@ impl Receipt {
     /// # Errors
     /// [`ReceiptParseError`].
     pub fn parse(bytes: &[u8]) -> Result<Self, ReceiptParseError> {
-        let head = bytes.iter().take(ENTRY_LEN_MAX + 1);
-        let end = head.clone().position(|byte| *byte == b'\n');
+        let end = bytes
+            .iter()
+            .take(ENTRY_LEN_MAX + 1)
+            .position(|byte| *byte == b'\n');
         let (entry, rest) = end
             .and_then(|end| bytes.split_at_checked(end))
             .filter(|(entry, _)| !entry.is_empty())
             .ok_or(ReceiptParseError::Entry)?;
+
         let proof = rest.get(1..).unwrap_or_default();
         Ok(Self {
             entry: entry.to_vec(),
@@ -130,6 +133,7 @@ impl Receipt {
                 problem,
             }
         })?;
+
         Ok(VerifiedReceipt {
             index,
             checkpoint,

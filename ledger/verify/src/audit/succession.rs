@@ -98,9 +98,11 @@ impl Succession {
     /// Returns the current policy plus a `former` line for the members before each change, so that
     /// it also verifies older evidence and exports.
     pub fn policy_with_former(&self) -> Policy {
-        let add =
-            |policy: Policy, (size, members): &(_, Vec<_>)| policy.with_former(*size, members);
-        self.former.iter().fold(self.policy.clone(), add)
+        let mut policy = self.policy.clone();
+        for (size, members) in &self.former {
+            policy = policy.with_former(*size, members);
+        }
+        policy
     }
 
     /// Returns the position of the last applied change.
@@ -133,9 +135,11 @@ impl Succession {
         let mut members = self.members.clone();
         let node = match body {
             MemberChange::Join(new) => {
-                let origin = self.members.first();
-                let origin = origin.and_then(|member| parse_cosigner_name(&member.name));
-                let origin = origin.map_or("", |(origin, _)| origin);
+                let origin = self
+                    .members
+                    .first()
+                    .and_then(|member| parse_cosigner_name(&member.name))
+                    .map_or("", |(origin, _)| origin);
                 members.push(CosignerPublic::new(origin, new.node, new.cosigner));
                 new.node
             }
@@ -144,6 +148,7 @@ impl Succession {
                 node
             }
         };
+
         members.sort_by_key(|member| member.node);
         members.dedup();
         if members == self.members {
@@ -153,6 +158,7 @@ impl Succession {
         let verified = change
             .verify(&self.policy)
             .map_err(|problem| SuccessionError::NotProved { seq, problem })?;
+
         let quorum = majority(members.len());
         let min = self.quorum_min;
         if quorum < min || members.is_empty() {

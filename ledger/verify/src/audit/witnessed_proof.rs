@@ -60,6 +60,7 @@ impl WitnessedProof {
         let first = part();
         let extra = part();
         let rest = part();
+
         let extra = extra.strip_prefix("extra ").and_then(parse_base64);
         Ok(Self {
             evidence: EvidenceFile::parse(&extra.ok_or(WitnessedProofError::Extra)?)?,
@@ -80,22 +81,28 @@ impl WitnessedProof {
         let TlogProof { index, path, note } = &self.proof;
         let heads = &self.evidence.outside.heads;
         let encoded = note.encode();
-        let head = Head::parse_prefix(&note.text).ok();
-        let Some(head) = head.filter(|_| heads.iter().any(|it| it.note == encoded)) else {
-            let problem = "the head is not the one in the evidence on the `extra` line";
-            return Some(Finding::new(
-                Fault::Tampered,
-                "not-consistent",
-                "head",
-                problem,
-            ));
+        let head = match Head::parse_prefix(&note.text) {
+            Ok(head) if heads.iter().any(|linked| linked.note == encoded) => head,
+            _ => {
+                let problem = "the head is not the one in the evidence on the `extra` line";
+                return Some(Finding::new(
+                    Fault::Tampered,
+                    "not-consistent",
+                    "head",
+                    problem,
+                ));
+            }
         };
 
         let is_included = self.evidence.evidence.entry(*index).is_some_and(|entry| {
             let leaf = leaf_hash(entry.line.as_bytes());
             verify_inclusion(&leaf, *index, head.size, path, &head.root).is_ok()
         });
+        if is_included {
+            return None;
+        }
+
         let problem = "the path does not lead from this entry to the head's root";
-        (!is_included).then(|| Finding::tampered("entry-not-committed", *index, problem))
+        Some(Finding::tampered("entry-not-committed", *index, problem))
     }
 }

@@ -208,12 +208,12 @@ impl ReadHit {
     }
 
     pub(super) fn read(fields: &mut Fields) -> Result<Self, EntryError> {
-        let semantic = fields.has("original_prompt_hash") || fields.has("similarity");
+        let is_semantic = fields.has("original_prompt_hash") || fields.has("similarity");
         Ok(Self {
             write_seq: Seq(fields.int("write_seq")?),
             version: fields.int("version")?,
             output_hash: fields.sha3("output_hash")?,
-            semantic: if semantic {
+            semantic: if is_semantic {
                 Some(SemanticMatch::read(fields)?)
             } else {
                 None
@@ -233,8 +233,8 @@ impl ReadMiss {
 
     pub(super) fn read(fields: &mut Fields) -> Result<Self, EntryError> {
         let word = fields.text("reason")?;
-        let reason = MissReason::of_word(&word, || fields.successor("successor"))?;
-        let reason = reason.ok_or_else(|| fields.not_understood("reason", &word))?;
+        let reason = MissReason::of_word(&word, || fields.successor("successor"))?
+            .ok_or_else(|| fields.not_understood("reason", &word))?;
         Ok(Self { reason })
     }
 }
@@ -260,13 +260,13 @@ impl<S> MissReason<S> {
     }
 
     /// Converts the successor to another type.
-    pub fn map<T>(self, write: impl FnOnce(S) -> T) -> MissReason<T> {
+    pub fn map<T>(self, convert: impl FnOnce(S) -> T) -> MissReason<T> {
         match self {
             Self::Absent => MissReason::Absent,
             Self::Erased => MissReason::Erased,
             Self::Expired => MissReason::Expired,
             Self::Revoked => MissReason::Revoked,
-            Self::Superseded(successor) => MissReason::Superseded(write(successor)),
+            Self::Superseded(successor) => MissReason::Superseded(convert(successor)),
         }
     }
 

@@ -18,7 +18,7 @@ pub(super) struct Fields {
 }
 
 impl Fields {
-    pub(super) fn of_entry(value: Value) -> Result<Self, EntryError> {
+    pub(super) fn from_entry(value: Value) -> Result<Self, EntryError> {
         match value {
             Value::Object(object) => Ok(Self {
                 prefix: String::new(),
@@ -55,11 +55,13 @@ impl Fields {
         read: impl Fn(Self) -> Result<T, EntryError>,
     ) -> Result<Vec<(String, T)>, EntryError> {
         let members = core::mem::take(&mut self.members);
-        let each = members.into_iter().map(|(key, value)| {
-            let item = read(self.nested(&key, value)?)?;
-            Ok((key, item))
-        });
-        each.collect()
+        members
+            .into_iter()
+            .map(|(key, value)| {
+                let item = read(self.nested(&key, value)?)?;
+                Ok((key, item))
+            })
+            .collect()
     }
 
     /// Removes and returns a member, if present.
@@ -126,7 +128,7 @@ impl Fields {
     }
 
     pub(super) fn int_or_null(&mut self, key: &str) -> Result<Option<u64>, EntryError> {
-        if self.takes_null(key) {
+        if self.take_if_null(key) {
             return Ok(None);
         }
         self.int(key).map(Some)
@@ -147,7 +149,7 @@ impl Fields {
         key: &str,
         parse: impl FnOnce(&str) -> Option<T>,
     ) -> Result<Option<T>, EntryError> {
-        if self.takes_null(key) {
+        if self.take_if_null(key) {
             return Ok(None);
         }
         self.parsed(key, parse).map(Some)
@@ -231,12 +233,13 @@ impl Fields {
         members.find_map(|(name, value)| (name == key).then_some(value))
     }
 
-    fn takes_null(&mut self, key: &str) -> bool {
-        let null = self.peek(key) == Some(&Value::Null);
-        if null {
+    /// Consumes a member if it is `null`, and returns whether it was.
+    fn take_if_null(&mut self, key: &str) -> bool {
+        let is_null = self.peek(key) == Some(&Value::Null);
+        if is_null {
             self.take_any(key);
         }
-        null
+        is_null
     }
 
     fn wrong_kind(&self, key: &str, found: &Value, wanted: &str) -> EntryError {

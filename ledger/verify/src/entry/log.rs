@@ -174,7 +174,7 @@ impl Genesis {
     /// # Errors
     /// The same as [`super::Entry::parse`].
     pub fn from_object(object: Object) -> Result<Self, EntryError> {
-        let mut fields = Fields::of_entry(Value::Object(object))?;
+        let mut fields = Fields::from_entry(Value::Object(object))?;
         let genesis = Self::read(&mut fields)?;
         fields.finish()?;
         Ok(genesis)
@@ -435,8 +435,8 @@ impl Params {
     }
 
     fn to_object(self) -> Object {
-        let ranges = self.ranges().into_iter();
-        ranges
+        self.ranges()
+            .into_iter()
             .map(|(name, value, ..)| (name.to_owned(), int(value)))
             .collect()
     }
@@ -479,6 +479,7 @@ pub fn members_problem(members: &[Member]) -> Option<String> {
     let nodes = members.iter().map(|member| member.node);
     let keys = members.iter().map(|member| member.cosigner);
     let distinct: BTreeSet<_> = keys.collect();
+
     if members.is_empty() || members.len() > MEMBERS_MAX {
         let count = members.len();
         Some(format!("has `{count}` members, not 1 to {MEMBERS_MAX}"))
@@ -515,6 +516,7 @@ fn read_members(fields: &mut Fields) -> Result<Vec<Member>, EntryError> {
         members.push(Member::read(&mut item)?);
         item.finish()?;
     }
+
     match members_problem(&members) {
         None => Ok(members),
         Some(problem) => Err(fields.malformed("members", problem)),

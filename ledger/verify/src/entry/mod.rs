@@ -198,6 +198,7 @@ impl Entry {
         let subject_prev = self.subject_prev.map(|seq| fields::int(seq.0));
         let object = Object::from([
             ("actor", self.actor.as_str().into()),
+            // A placeholder: the body is written straight into the text below.
             ("body", Value::Null),
             ("n", fields::int(self.n)),
             ("nonce", self.nonce.to_text().into()),
@@ -211,6 +212,7 @@ impl Entry {
             ("time", self.time.to_string().into()),
             ("v", ENTRY_VERSION.into()),
         ]);
+
         let mut text = String::with_capacity(canonical::TEXT_LEN_USUAL);
         object.write_with("body", |out| self.body.write_without(&[], out), &mut text);
         text.into_bytes()
@@ -228,7 +230,7 @@ impl Entry {
             return Err(EntryError::TooLong { len: bytes.len() });
         }
 
-        let mut fields = Fields::of_entry(canonical::parse_canonical(bytes)?)?;
+        let mut fields = Fields::from_entry(canonical::parse_canonical(bytes)?)?;
         let version = fields.int("v")?;
         if version != u64::from(ENTRY_VERSION) {
             return Err(fields.not_understood("v", &version.to_string()));
@@ -338,6 +340,7 @@ impl Body {
     /// Appends the canonical form of [`Body::to_object`] without some of its keys.
     #[doc(hidden)]
     pub fn write_without(&self, keys: &[&str], out: &mut String) {
+        // A record can be large, so it is written in place instead of being cloned.
         let (mut object, record) = match self {
             Self::RecordAdd(body) => (body.to_object_with(Value::Null), Some(&body.record)),
             other => (other.to_object(), None),
@@ -353,29 +356,29 @@ impl Body {
     }
 
     fn from_fields(op: Op, mut fields: Fields) -> Result<Self, EntryError> {
-        let f = &mut fields;
+        let reader = &mut fields;
         let body = match op {
-            Op::CacheExpire => Self::Expire(Expire::read(f)?),
-            Op::CacheReadAsOf => Self::ReadAsOf(ReadAsOf::read(f)?),
-            Op::CacheReadHit => Self::ReadHit(ReadHit::read(f)?),
-            Op::CacheReadMiss => Self::ReadMiss(ReadMiss::read(f)?),
-            Op::CacheRefused => Self::Refused(Box::new(Refused::read(f)?)),
-            Op::CacheReinstate => Self::Reinstate(Revocation::read(f)?),
-            Op::CacheRevoke => Self::Revoke(Revocation::read(f)?),
-            Op::CacheSupersede => Self::Supersede(Supersede::read(f)?),
-            Op::CacheVerify => Self::Verify(Box::new(Attestation::read(f)?)),
-            Op::CacheWrite => Self::Write(Box::new(Write::read(f)?)),
-            Op::CacheWriteConflict => Self::WriteConflict(WriteConflict::read(f)?),
-            Op::LedgerGenesis => Self::Genesis(Box::new(Genesis::read(f)?)),
-            Op::LedgerKeys => Self::Keys(Box::new(KeysChange::read(f)?)),
-            Op::LedgerMember => Self::Member(MemberChange::read(f)?),
-            Op::LedgerParams => Self::Params(Box::new(ParamsChange::read(f)?)),
-            Op::LedgerRules => Self::Rules(RulesChange::read(f)?),
-            Op::LedgerSeal => Self::Seal(Seal::read(f)?),
-            Op::ModelSupersede => Self::ModelSupersede(ModelSupersede::read(f)?),
-            Op::RecordAdd => Self::RecordAdd(Box::new(RecordAdd::read(f)?)),
-            Op::RecordRead => Self::RecordRead(Box::new(RecordRead::read(f)?)),
-            Op::ValueErase => Self::Erase(Box::new(Erase::read(f)?)),
+            Op::CacheExpire => Self::Expire(Expire::read(reader)?),
+            Op::CacheReadAsOf => Self::ReadAsOf(ReadAsOf::read(reader)?),
+            Op::CacheReadHit => Self::ReadHit(ReadHit::read(reader)?),
+            Op::CacheReadMiss => Self::ReadMiss(ReadMiss::read(reader)?),
+            Op::CacheRefused => Self::Refused(Box::new(Refused::read(reader)?)),
+            Op::CacheReinstate => Self::Reinstate(Revocation::read(reader)?),
+            Op::CacheRevoke => Self::Revoke(Revocation::read(reader)?),
+            Op::CacheSupersede => Self::Supersede(Supersede::read(reader)?),
+            Op::CacheVerify => Self::Verify(Box::new(Attestation::read(reader)?)),
+            Op::CacheWrite => Self::Write(Box::new(Write::read(reader)?)),
+            Op::CacheWriteConflict => Self::WriteConflict(WriteConflict::read(reader)?),
+            Op::LedgerGenesis => Self::Genesis(Box::new(Genesis::read(reader)?)),
+            Op::LedgerKeys => Self::Keys(Box::new(KeysChange::read(reader)?)),
+            Op::LedgerMember => Self::Member(MemberChange::read(reader)?),
+            Op::LedgerParams => Self::Params(Box::new(ParamsChange::read(reader)?)),
+            Op::LedgerRules => Self::Rules(RulesChange::read(reader)?),
+            Op::LedgerSeal => Self::Seal(Seal::read(reader)?),
+            Op::ModelSupersede => Self::ModelSupersede(ModelSupersede::read(reader)?),
+            Op::RecordAdd => Self::RecordAdd(Box::new(RecordAdd::read(reader)?)),
+            Op::RecordRead => Self::RecordRead(Box::new(RecordRead::read(reader)?)),
+            Op::ValueErase => Self::Erase(Box::new(Erase::read(reader)?)),
         };
         fields.finish()?;
         Ok(body)

@@ -75,11 +75,13 @@ impl RecordAdd {
     }
 
     pub(super) fn to_object_with(&self, record: Value) -> Object {
-        let content = self.content.iter();
-        let content: Object = content
+        let content: Object = self
+            .content
+            .iter()
             .map(|(role, content)| (role.clone(), content.to_object().into()))
             .collect();
         let content = (!content.is_empty()).then_some(Value::Object(content));
+
         Object::from([
             ("kind", self.kind.as_str().into()),
             ("record", record),
@@ -169,7 +171,8 @@ pub fn record_problem(record: &Object) -> Option<String> {
             "has `{len}` bytes, more than {RECORD_LEN_MAX}: store long text as content instead"
         ));
     }
-    let depth = depth_of(record);
+
+    let depth = object_depth(record);
     (depth > RECORD_DEPTH_MAX)
         .then(|| format!("is nested `{depth}` levels deep, more than {RECORD_DEPTH_MAX}"))
 }
@@ -181,18 +184,18 @@ pub fn contents_problem(count: usize) -> Option<String> {
 }
 
 /// Returns the nesting depth of objects and lists, including the outermost.
-fn depth_of(object: &Object) -> usize {
-    let inner = object.iter().map(|(_, value)| depth(value)).max();
+fn object_depth(object: &Object) -> usize {
+    let inner = object.iter().map(|(_, value)| value_depth(value)).max();
     inner.unwrap_or(0).saturating_add(1)
 }
 
-fn depth(value: &Value) -> usize {
+fn value_depth(value: &Value) -> usize {
     match value {
         Value::Array(items) => {
-            let inner = items.iter().map(depth).max();
+            let inner = items.iter().map(value_depth).max();
             inner.unwrap_or(0).saturating_add(1)
         }
-        Value::Object(object) => depth_of(object),
+        Value::Object(object) => object_depth(object),
         _ => 0,
     }
 }
@@ -204,6 +207,7 @@ fn read_record(fields: &mut Fields) -> Result<Object, EntryError> {
         None => Err("is missing".to_owned()),
     };
     let record = record.map_err(|problem| fields.malformed("record", problem))?;
+
     match record_problem(&record) {
         None => Ok(record),
         Some(problem) => Err(fields.malformed("record", problem)),
@@ -213,16 +217,17 @@ fn read_record(fields: &mut Fields) -> Result<Object, EntryError> {
 fn read_contents(fields: &mut Fields, key: &str) -> Result<BTreeMap<String, Content>, EntryError> {
     let roles = fields.object(key)?;
     let count = roles.keys().len();
-    let none = (count == 0).then(|| "is empty".to_owned());
-    if let Some(problem) = none.or_else(|| contents_problem(count)) {
+    if count == 0 {
+        return Err(fields.malformed(key, "is empty".to_owned()));
+    }
+    if let Some(problem) = contents_problem(count) {
         return Err(fields.malformed(key, problem));
     }
 
-    let bad_role = roles
-        .keys()
-        .find_map(|role| Some((role, name_problem(role)?)));
-    if let Some((role, problem)) = bad_role {
-        return Err(roles.malformed(role, problem));
+    for role in roles.keys() {
+        if let Some(problem) = name_problem(role) {
+            return Err(roles.malformed(role, problem));
+        }
     }
     Ok(roles.each(Content::read)?.into_iter().collect())
 }

@@ -182,7 +182,7 @@ impl Refusal {
     /// Parses the output of [`Refusal::to_text`].
     #[doc(hidden)]
     pub fn parse(text: &str) -> Result<Self, EntryError> {
-        let mut fields = Fields::of_entry(canonical::parse_canonical(text.as_bytes())?)?;
+        let mut fields = Fields::from_entry(canonical::parse_canonical(text.as_bytes())?)?;
         let refusal = Self::read(&mut fields)?;
         fields.finish()?;
         Ok(refusal)
@@ -286,10 +286,10 @@ impl Refused {
     }
 
     pub(super) fn read(fields: &mut Fields) -> Result<Self, EntryError> {
-        let asked = fields.text("asked")?;
+        let op = fields.text("asked")?;
         let state = fields.text("state")?;
         Ok(Self {
-            asked: Op::parse(&asked).ok_or_else(|| fields.not_understood("asked", &asked))?,
+            asked: Op::parse(&op).ok_or_else(|| fields.not_understood("asked", &op))?,
             state: SubjectState::parse(&state)
                 .ok_or_else(|| fields.not_understood("state", &state))?,
             refusal: Refusal::read(fields)?,

@@ -99,7 +99,10 @@ fn parse_part(text: &str) -> Option<String> {
     let part = if text.bytes().any(|byte| matches!(byte, b'%' | b'/')) {
         let part = text.replace("%2F", "/").replace("%25", "%");
         // Re-escaping catches escapes that are missing, unnecessary or in lower case.
-        (escape(&part) == text).then_some(part)?
+        if escape(&part) != text {
+            return None;
+        }
+        part
     } else {
         text.to_owned()
     };

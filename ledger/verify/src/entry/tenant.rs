@@ -63,8 +63,9 @@ pub fn persons(entry: &Entry) -> Vec<String> {
 /// Returns the persons in a record's fields. Values that are not names are ignored.
 pub fn persons_of(record: &Object) -> impl Iterator<Item = &str> {
     let others = record.get(PERSONS_FIELD).and_then(Value::as_array);
-    let all = record.get("person").into_iter();
-    all.chain(others.unwrap_or_default())
+    let first = record.get("person").into_iter();
+    first
+        .chain(others.unwrap_or_default())
         .filter_map(Value::as_str)
         .filter(|person| name_problem(person).is_none())
 }
@@ -124,6 +125,8 @@ impl Change {
             strict: flag("strict")?,
             fold_case: flag("fold_case")?,
         };
+
+        // The round trip exposes an unknown field, and a `key` or `check` without the other.
         if record.is_empty() || change.to_object() != *record {
             let expected = "expected only `key` with `check`, `retire`, `strict` or `fold_case`";
             return Err(ChangeError(expected.to_owned()));
@@ -150,8 +153,10 @@ fn field<T>(
     read: impl Fn(&Value) -> Option<T>,
 ) -> Result<Option<T>, ChangeError> {
     let invalid = || ChangeError(format!("`{name}` must be {expected}"));
-    let value = record.get(name);
-    value.map(|it| read(it).ok_or_else(invalid)).transpose()
+    record
+        .get(name)
+        .map(|value| read(value).ok_or_else(invalid))
+        .transpose()
 }
 
 fn read_id(value: &Value) -> Option<String> {
@@ -192,11 +197,20 @@ impl Register {
     /// Applies the next change. A key keeps the check with which it was first registered.
     pub fn apply(&mut self, change: &Change) {
         self.changes = self.changes.saturating_add(1);
-        let new = change.key.clone().filter(|it| self.key(&it.id).is_none());
-        self.keys.extend(new);
-        let retired = change.retire.clone().filter(|id| self.is_usable(id));
-        self.retired.extend(retired);
+
+        if let Some(key) = &change.key
+            && self.key(&key.id).is_none()
+        {
+            self.keys.push(key.clone());
+        }
+        if let Some(id) = &change.retire
+            && self.is_usable(id)
+        {
+            self.retired.push(id.clone());
+        }
+
         self.strict = change.strict.unwrap_or(self.strict);
+        // Turning off what was never on must leave `None`, which means that no person was folded.
         if change.fold_case == Some(true) || self.ever_folded() {
             self.fold_case = change.fold_case.or(self.fold_case);
         }

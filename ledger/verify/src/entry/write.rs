@@ -88,9 +88,9 @@ impl Write {
             FingerprintFields::from_texts(pattern, |field| match fields.take_any(field) {
                 Some(Value::Str(text)) => Ok(text),
                 other => Err(not_a_string(field, other.as_ref().map(Value::kind))),
-            });
-        let computation =
-            computation.map_err(|error| fields.malformed(error.field, error.problem))?;
+            })
+            .map_err(|error| fields.malformed(error.field, error.problem))?;
+
         Ok(Self {
             output_hash: fields.sha3("output_hash")?,
             output_len: fields.int("output_len")?,
@@ -112,7 +112,7 @@ impl Metadata {
     /// Returns the fields that are set, as members of the body.
     pub(crate) fn to_object(&self) -> Object {
         let text = |text: &Option<String>| text.as_deref().map(Value::from);
-        let digest = |digest: Option<TaggedDigest>| digest.map(|d| d.to_string().into());
+        let digest = |digest: Option<TaggedDigest>| digest.map(|digest| digest.to_string().into());
         Object::new()
             .with("decision", text(&self.decision))
             .with("input_tokens", self.input_tokens.map(int))
@@ -138,6 +138,7 @@ impl Metadata {
             ("latency_ms", self.latency_ms),
             ("output_tokens", self.output_tokens),
         ];
+
         let bad_name = names
             .into_iter()
             .find_map(|(field, name)| Some((field, name_problem(name.as_deref()?)?)));
@@ -165,8 +166,8 @@ impl Metadata {
 
 impl SemanticMatch {
     pub(crate) fn optional_members(semantic: Option<&Self>) -> Object {
-        let similarity = |s: &Self| s.similarity.as_str().into();
-        let original = |s: &Self| s.original_prompt_hash.to_string().into();
+        let similarity = |semantic: &Self| semantic.similarity.as_str().into();
+        let original = |semantic: &Self| semantic.original_prompt_hash.to_string().into();
         Object::new()
             .with("original_prompt_hash", semantic.map(original))
             .with("similarity", semantic.map(similarity))

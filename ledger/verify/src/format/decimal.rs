@@ -50,7 +50,8 @@ impl Decimal {
         if text.len() > TEXT_LEN_MAX {
             return Err(DecimalError::TooLong { len: text.len() });
         }
-        let parts = Parts::of(text).ok_or_else(|| DecimalError::NotANumber(text.to_owned()))?;
+
+        let parts = Parts::parse(text).ok_or_else(|| DecimalError::NotANumber(text.to_owned()))?;
         let number = parts
             .to_text()
             .ok_or_else(|| DecimalError::TooManyDigits(text.to_owned()))?;
@@ -104,13 +105,14 @@ struct Parts<'a> {
 
 impl<'a> Parts<'a> {
     /// `None` when the text does not follow the grammar.
-    fn of(text: &'a str) -> Option<Self> {
-        let (negative, unsigned) = sign(text);
+    fn parse(text: &'a str) -> Option<Self> {
+        let (negative, unsigned) = split_sign(text);
         let (number, exponent) = match unsigned.split_once(['e', 'E']) {
             Some((number, exponent)) => (number, read_exponent(exponent)?),
             None => (unsigned, 0),
         };
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+
         let digits = || whole.bytes().chain(fraction.bytes());
         let well_formed = digits().next().is_some() && digits().all(|byte| byte.is_ascii_digit());
         well_formed.then_some(Self {
@@ -141,7 +143,8 @@ impl<'a> Parts<'a> {
     }
 }
 
-fn sign(text: &str) -> (bool, &str) {
+/// Returns whether a number is negative, and its text without the sign.
+fn split_sign(text: &str) -> (bool, &str) {
     match (text.strip_prefix('-'), text.strip_prefix('+')) {
         (Some(rest), _) => (true, rest),
         (_, Some(rest)) => (false, rest),
@@ -152,7 +155,7 @@ fn sign(text: &str) -> (bool, &str) {
 /// Parses an exponent. One beyond `i64` saturates: either way the number is 0 or has too many
 /// digits.
 fn read_exponent(text: &str) -> Option<i64> {
-    let (negative, digits) = sign(text);
+    let (negative, digits) = split_sign(text);
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
@@ -175,6 +178,7 @@ fn place_point(digits: &str, point: i64) -> Option<String> {
         let (whole, fraction) = digits.split_at(usize::try_from(point).ok()?);
         format!("{whole}.{fraction}")
     };
+
     let count = text.bytes().filter(u8::is_ascii_digit).count();
     (count <= DIGITS_MAX).then_some(text)
 }

@@ -60,7 +60,7 @@ impl ChainHash {
                 algorithm: DigestAlgorithm::Sha3_256,
                 bytes,
             } if text.starts_with("sha3-256:") => Ok(Self(bytes)),
-            _ => Err(DigestError::of(text)),
+            _ => Err(DigestError::new(text)),
         }
     }
 }
@@ -123,7 +123,7 @@ pub struct DigestError(
 const QUOTED_CHARS_MAX: usize = 79;
 
 impl DigestError {
-    fn of(text: &str) -> Self {
+    fn new(text: &str) -> Self {
         let mut quoted: String = text.chars().take(QUOTED_CHARS_MAX).collect();
         if quoted.len() < text.len() {
             quoted.push_str("...");
@@ -146,18 +146,19 @@ impl TaggedDigest {
     /// # Errors
     /// Fails for any other text, including upper-case hex.
     pub fn parse(text: &str) -> Result<Self, DigestError> {
-        let refused = || DigestError::of(text);
+        let invalid = || DigestError::new(text);
         let (algorithm, digits) = match text.split_once(':') {
             None => (DigestAlgorithm::Sha3_256, text),
             Some((tag, digits)) => {
                 use DigestAlgorithm::{HmacSha3_256, Sha3_256, Sha256};
                 let known = [HmacSha3_256, Sha256, Sha3_256]
                     .into_iter()
-                    .find(|a| a.tag() == tag);
-                (known.ok_or_else(refused)?, digits)
+                    .find(|algorithm| algorithm.tag() == tag);
+                (known.ok_or_else(invalid)?, digits)
             }
         };
-        let bytes = parse_hex(digits).ok_or_else(refused)?;
+
+        let bytes = parse_hex(digits).ok_or_else(invalid)?;
         Ok(Self { algorithm, bytes })
     }
 }
@@ -167,7 +168,10 @@ impl TaggedDigest {
     #[doc(hidden)]
     pub fn parse_tagged(text: &str) -> Option<Self> {
         // A missing tag is the only non-canonical form that `parse` accepts.
-        Self::parse(text).ok().filter(|_| text.contains(':'))
+        if !text.contains(':') {
+            return None;
+        }
+        Self::parse(text).ok()
     }
 }
 
@@ -179,13 +183,14 @@ impl fmt::Display for TaggedDigest {
 
 /// Writes `<tag>:<hex>` in a single call, so that the target string grows only once.
 pub(super) fn write_tagged(tag: &str, bytes: &[u8; 32], f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    // The buffer starts as colons, and the tag and the digits overwrite all but the separator.
     let mut buffer = [b':'; 96];
-    let (text, _) = buffer.split_at_mut(tag.len() + 1 + 64);
-    text.split_at_mut(tag.len())
-        .0
-        .copy_from_slice(tag.as_bytes());
-    let (_, digits) = text.split_at_mut(tag.len() + 1);
+    let (text, _) = buffer.split_at_mut(tag.len() + 1 + 2 * bytes.len());
+    let (prefix, rest) = text.split_at_mut(tag.len());
+    prefix.copy_from_slice(tag.as_bytes());
+    let (_, digits) = rest.split_at_mut(1);
     hex::encode_to_slice(bytes, digits).map_err(|_| fmt::Error)?;
+
     f.write_str(core::str::from_utf8(text).map_err(|_| fmt::Error)?)
 }
 

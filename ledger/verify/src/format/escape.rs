@@ -41,6 +41,8 @@ impl fmt::Display for Escaped<'_> {
 /// Covers the Unicode general categories Cc, Cf, Zl, Zp and Co, noncharacters, spaces other than
 /// U+0020, and everything else with the property `Default_Ignorable_Code_Point`.
 fn is_hidden(char: char) -> bool {
+    let is_last_two_of_plane = u32::from(char) & 0xfffe == 0xfffe;
+
     matches!(u32::from(char),
         // Cc
         0x00..=0x1f | 0x7f..=0x9f
@@ -60,7 +62,7 @@ fn is_hidden(char: char) -> bool {
         | 0x110bd | 0x110cd | 0x13430..=0x1343f | 0x1bca0..=0x1bca3 | 0x1d173..=0x1d17a
         // Tags, selectors, private planes
         | 0xe0000..=0x0010_ffff
-    ) || u32::from(char) & 0xfffe == 0xfffe
+    ) || is_last_two_of_plane
 }
 
 #[cfg(test)]

@@ -92,18 +92,21 @@ impl RequestId {
     #[doc(hidden)]
     pub fn read(text: &[u8; 36]) -> Option<Self> {
         let mut digits = [0; 32];
-        let mut to = digits.as_mut_slice();
+        let mut unfilled = digits.as_mut_slice();
         let mut rest = text.as_slice();
         for len in GROUPS {
             let (group, after) = rest.split_at_checked(len)?;
-            let (place, left) = to.split_at_mut_checked(len)?;
-            place.copy_from_slice(group);
-            (to, rest) = match after {
-                [b'-', after @ ..] => (left, after),
+            let (target, remaining) = unfilled.split_at_mut_checked(len)?;
+            target.copy_from_slice(group);
+            unfilled = remaining;
+
+            rest = match after {
+                [b'-', after @ ..] => after,
                 [] => break,
                 _ => return None,
             };
         }
+
         Self::from_bytes(parse_hex(digits)?).ok()
     }
 
@@ -115,9 +118,13 @@ impl RequestId {
         let mut text = [b'-'; 36];
         let mut rest = text.as_mut_slice();
         for len in GROUPS {
-            let ((place, after), (group, left)) = (rest.split_at_mut(len), digits.split_at(len));
-            place.copy_from_slice(group);
-            (rest, digits) = (after.get_mut(1..).unwrap_or_default(), left);
+            let (target, after) = rest.split_at_mut(len);
+            let (group, remaining) = digits.split_at(len);
+            target.copy_from_slice(group);
+            digits = remaining;
+
+            // Skip the hyphen, which is already there.
+            rest = after.get_mut(1..).unwrap_or_default();
         }
         text
     }

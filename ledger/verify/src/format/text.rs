@@ -37,17 +37,17 @@ pub fn read(bytes: &[u8]) -> Result<String, TextError> {
     })?;
 
     // Allocate once: reallocating would leave copies of a secret in memory.
-    let mut read = String::with_capacity(text.len() + 1);
-    let text = text.strip_prefix(MARK).unwrap_or(text);
+    let mut cleaned = String::with_capacity(text.len() + 1);
+    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
     for line in text.trim_end().lines() {
-        read.push_str(line.trim_end());
-        read.push('\n');
+        cleaned.push_str(line.trim_end());
+        cleaned.push('\n');
     }
-    Ok(read)
+    Ok(cleaned)
 }
 
 /// The byte-order mark.
-const MARK: char = '\u{feff}';
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The UTF-16 byte-order marks, little- and big-endian.
 const UTF_16_MARKS: [[u8; 2]; 2] = [[0xff, 0xfe], [0xfe, 0xff]];
@@ -79,14 +79,14 @@ pub fn parse_hex<const N: usize>(text: impl AsRef<[u8]>) -> Option<[u8; N]> {
     }
 
     let mut bytes = [0; N];
-    let mut all = 0;
+    let mut seen_bits = 0;
     for (to, from) in bytes.chunks_mut(HEX_CHUNK / 2).zip(text.chunks(HEX_CHUNK)) {
         let mut digits = [b'0'; HEX_CHUNK];
         let (taken, _) = digits.split_at_mut(from.len());
         taken.copy_from_slice(from);
         for digit in &mut digits {
             *digit = hex_digit(*digit);
-            all |= *digit;
+            seen_bits |= *digit;
         }
 
         let (pairs, _) = digits.as_chunks();
@@ -94,7 +94,9 @@ pub fn parse_hex<const N: usize>(text: impl AsRef<[u8]>) -> Option<[u8; N]> {
             *to = high << 4 | low;
         }
     }
-    (all < 16).then_some(bytes)
+
+    // Only an invalid character sets one of the upper four bits.
+    (seen_bits < 16).then_some(bytes)
 }
 
 /// The number of digits decoded at once. The compiler vectorizes a loop of fixed length that has no

@@ -76,7 +76,7 @@ impl Micros {
         let micros = self.0.min(Self::MAX.0);
         let seconds = micros / 1_000_000;
         let (year, month, day) = civil_from_days(seconds / 86_400);
-        let of_day = seconds % 86_400;
+        let second_of_day = seconds % 86_400;
 
         // Every entry has a time, and `write!` takes several times as long.
         let mut text = *b"0000-00-00T00:00:00.000000Z";
@@ -85,13 +85,13 @@ impl Micros {
             y0, y1, y2, y3, _, m0, m1, _, d0, d1, _,
             h0, h1, _, i0, i1, _, s0, s1, _, u0, u1, u2, u3, u4, u5, _,
         ] = &mut text;
-        put([y0, y1, y2, y3], year);
-        put([m0, m1], month);
-        put([d0, d1], day);
-        put([h0, h1], of_day / 3_600);
-        put([i0, i1], of_day / 60 % 60);
-        put([s0, s1], of_day % 60);
-        put([u0, u1, u2, u3, u4, u5], micros % 1_000_000);
+        write_digits([y0, y1, y2, y3], year);
+        write_digits([m0, m1], month);
+        write_digits([d0, d1], day);
+        write_digits([h0, h1], second_of_day / 3_600);
+        write_digits([i0, i1], second_of_day / 60 % 60);
+        write_digits([s0, s1], second_of_day % 60);
+        write_digits([u0, u1, u2, u3, u4, u5], micros % 1_000_000);
         text
     }
 }
@@ -108,7 +108,7 @@ impl fmt::Display for Micros {
 }
 
 /// Writes a number's digits into places that are initialized to `0`.
-fn put<const N: usize>(places: [&mut u8; N], mut number: u64) {
+fn write_digits<const N: usize>(places: [&mut u8; N], mut number: u64) {
     for place in places.into_iter().rev() {
         *place += u8::try_from(number % 10).unwrap_or_default();
         number /= 10;
@@ -126,6 +126,7 @@ fn read_typed(text: &str) -> Option<Micros> {
         "Z" | "z" => 0,
         _ => offset_micros(offset.get(1..)?)?,
     };
+
     let (clock, fraction) = time
         .trim_end()
         .split_once('.')
@@ -137,6 +138,7 @@ fn read_typed(text: &str) -> Option<Micros> {
     };
     let local = format!("{day}T{clock}{seconds}.{fraction:0<FRACTION_DIGITS$}Z");
     let Micros(local) = Micros::parse(&local).ok()?;
+
     let utc = if east {
         local.checked_sub(offset)
     } else {
@@ -153,7 +155,9 @@ fn offset_micros(text: &str) -> Option<u64> {
     if minutes.len() != 2 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let (hours, minutes): (u64, u64) = (hours.parse().ok()?, minutes.parse().ok()?);
+
+    let hours: u64 = hours.parse().ok()?;
+    let minutes: u64 = minutes.parse().ok()?;
     (hours < 24 && minutes < 60).then_some((hours * 60 + minutes) * 60_000_000)
 }
 
@@ -179,8 +183,8 @@ fn parse_fields(text: &str) -> Option<u64> {
 
     // The round trip rejects June 31 and every other date that does not exist.
     let exists = civil_from_days(days) == date && hours < 24 && minutes < 60 && seconds < 60;
-    let of_day = hours * 3_600 + minutes * 60 + seconds;
-    exists.then_some((days * 86_400 + of_day) * 1_000_000 + number(20, FRACTION_DIGITS))
+    let second_of_day = hours * 3_600 + minutes * 60 + seconds;
+    exists.then_some((days * 86_400 + second_of_day) * 1_000_000 + number(20, FRACTION_DIGITS))
 }
 
 /// Days since 1970-01-01 of a proleptic Gregorian date; months count from March so that the leap
@@ -189,11 +193,14 @@ fn days_from_civil(year: u64, month: u64, day: u64) -> Option<u64> {
     if !(1970..=9999).contains(&year) || !(1..=12).contains(&month) || !(1..=31).contains(&day) {
         return None;
     }
+
     let year = if month <= 2 { year - 1 } else { year };
+    // An era is the calendar's cycle of 400 years, or 146,097 days. From March on, the lengths of
+    // the months repeat every 5 months, or 153 days.
     let era = year / 400;
-    let of_era = year % 400;
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let day_of_era = of_era * 365 + of_era / 4 - of_era / 100 + of_year;
+    let year_of_era = year % 400;
+    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
+    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
     (era * 146_097 + day_of_era).checked_sub(719_468)
 }
 
@@ -201,17 +208,26 @@ fn days_from_civil(year: u64, month: u64, day: u64) -> Option<u64> {
 fn civil_from_days(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468;
     let era = days / 146_097;
-    let of_era = days % 146_097;
-    let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let from_march = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * from_march + 2) / 5 + 1;
+    let day_of_era = days % 146_097;
+    let year_of_era =
+        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+
+    let from_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * from_march + 2) / 5 + 1;
     let month = if from_march < 10 {
         from_march + 3
     } else {
         from_march - 9
     };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
+
+    // January and February end the year that began in March.
+    let march_year = year_of_era + era * 400;
+    let year = if month <= 2 {
+        march_year + 1
+    } else {
+        march_year
+    };
     (year, month, day)
 }
 

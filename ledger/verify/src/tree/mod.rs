@@ -129,7 +129,9 @@ impl Frontier {
                 .nodes
                 .pop()
                 .expect("invariant: the frontier has a node for each bit of the size");
-            (level, index, hash) = (level + 1, index >> 1, node_hash(&left, &hash));
+            level += 1;
+            index >>= 1;
+            hash = node_hash(&left, &hash);
             report(level, index, hash);
         }
 

@@ -33,7 +33,7 @@ pub fn inclusion_path<N: Nodes + ?Sized>(
     let mut start = 0;
     let mut end = size.0;
     while end - start > 1 {
-        let middle = start + split(end - start);
+        let middle = start + left_width(end - start);
         if index.0 < middle {
             path.push(range_root(nodes, middle, end)?);
             end = middle;
@@ -42,6 +42,7 @@ pub fn inclusion_path<N: Nodes + ?Sized>(
             start = middle;
         }
     }
+
     path.reverse();
     Ok(path)
 }
@@ -67,7 +68,7 @@ pub fn consistency_path<N: Nodes + ?Sized>(
     let mut start = 0;
     let mut end = new.0;
     while old.0 < end {
-        let middle = start + split(end - start);
+        let middle = start + left_width(end - start);
         if old.0 <= middle {
             path.push(range_root(nodes, middle, end)?);
             end = middle;
@@ -81,6 +82,7 @@ pub fn consistency_path<N: Nodes + ?Sized>(
     if start > 0 {
         path.push(range_root(nodes, start, end)?);
     }
+
     path.reverse();
     Ok(path)
 }
@@ -110,7 +112,7 @@ pub enum PathError<E> {
 }
 
 /// Returns the largest power of two below `width`, which must be greater than 1.
-fn split(width: u64) -> u64 {
+fn left_width(width: u64) -> u64 {
     1 << (width - 1).ilog2()
 }
 
@@ -119,13 +121,22 @@ fn split(width: u64) -> u64 {
 /// of the width corresponds to one complete node.
 fn range_root<N: Nodes + ?Sized>(nodes: &N, start: u64, end: u64) -> Result<NodeHash, N::Error> {
     let mut root = None;
-    let (mut end, mut width) = (end, end - start);
+    let mut width = end - start;
+    let mut end = end;
+
+    // Combine the complete nodes from right to left, which is from the lowest bit upwards.
     while width > 0 {
         let level = width.trailing_zeros();
-        let in_u8 = u8::try_from(level).expect("invariant: a u64 has 64 bits");
-        let left = nodes.node(in_u8, (end >> level) - 1)?;
-        root = root.map_or(Some(left), |right| Some(node_hash(&left, &right)));
-        (end, width) = (end - (1 << level), width & (width - 1));
+        let level_u8 = u8::try_from(level).expect("invariant: a u64 has 64 bits");
+        let left = nodes.node(level_u8, (end >> level) - 1)?;
+        root = Some(match root {
+            Some(right) => node_hash(&left, &right),
+            None => left,
+        });
+
+        end -= 1 << level;
+        width -= 1 << level;
     }
+
     Ok(root.unwrap_or_else(empty_root))
 }

@@ -57,7 +57,8 @@ impl Definition {
             return Vec::new();
         }
 
-        let (k, middle) = (Self::k(n), start + Self::k(n));
+        let k = Self::k(n);
+        let middle = start + Self::k(n);
         if m < k {
             let mut path = self.path(m, start, middle);
             path.push(self.mth(middle, end));
@@ -83,7 +84,8 @@ impl Definition {
             };
         }
 
-        let (k, middle) = (Self::k(n), start + Self::k(n));
+        let k = Self::k(n);
+        let middle = start + Self::k(n);
         if m <= k {
             let mut proof = self.subproof(m, start, middle, all_known);
             proof.push(self.mth(middle, end));
@@ -110,7 +112,8 @@ fn every_root_and_path_up_to_the_bound_is_that_of_the_definition() {
     let nodes = tree_of(SIZES);
     let mut frontier = Frontier::new();
     for size in 0..=SIZES {
-        let (size, root) = (TreeSize(size), definition.mth(0, size));
+        let root = definition.mth(0, size);
+        let size = TreeSize(size);
         assert_eq!(root_at(&nodes, size), Ok(root), "size {size}");
         assert_eq!(frontier.root(), root, "size {size}");
         let again = Frontier::from_nodes(size, frontier.nodes().to_vec()).unwrap();
@@ -215,7 +218,8 @@ proptest! {
         let mut bad = path.clone();
         flip(&mut bad[hash.index(path.len())]);
         prop_assert!(verify(leaf, &bad, root).is_err());
-        let (mut bad_leaf, mut bad_root) = (leaf, root);
+        let mut bad_leaf = leaf;
+        let mut bad_root = root;
         flip(&mut bad_leaf);
         flip(&mut bad_root);
         prop_assert!(verify(bad_leaf, &path, root).is_err());

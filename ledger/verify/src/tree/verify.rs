@@ -16,14 +16,15 @@ pub fn verify_inclusion(
     path: &[NodeHash],
     root: &NodeHash,
 ) -> Result<(), ProofError> {
-    let climb = match size.last() {
-        Some(last) if index <= last => Climb::new(index, last),
+    let sides = match size.last() {
+        Some(last) if index <= last => SiblingSides::new(index, last),
         _ => return Err(ProofError::IndexOutsideTree { index, size }),
     };
-    check_length(path, climb.clone().count())?;
+    check_length(path, sides.clone().count())?;
+
     let computed = path
         .iter()
-        .zip(climb)
+        .zip(sides)
         .fold(*leaf, |hash, (sibling, side)| side.join(sibling, &hash));
     match_root(*root, computed)
 }
@@ -53,23 +54,31 @@ pub fn verify_consistency(
         return Err(ProofError::FromEmpty { new });
     };
 
-    let climb = Climb::new(old_last, new_last).above_shared_right_edge();
-    // The climb starts at the old tree's last complete subtree. If the old size is a power of two,
+    let sides = SiblingSides::new(old_last, new_last).above_shared_right_edge();
+
+    // The walk starts at the old tree's last complete subtree. If the old size is a power of two,
     // that is the entire old tree, whose root the verifier has. Otherwise it is the path's first
     // hash.
-    let seeds = usize::from(!old.0.is_power_of_two());
-    check_length(path, climb.clone().count() + seeds)?;
-    let start = path.iter().take(seeds).next().unwrap_or(old_root);
-    let siblings = path.iter().skip(seeds);
+    let sibling_count = sides.clone().count();
+    let (start, siblings) = if old.0.is_power_of_two() {
+        check_length(path, sibling_count)?;
+        (old_root, path)
+    } else {
+        check_length(path, sibling_count + 1)?;
+        path.split_first()
+            .expect("invariant: the length was just checked")
+    };
+
     let mut older = *start;
     let mut newer = *start;
-    for (sibling, side) in siblings.zip(climb) {
+    for (sibling, side) in siblings.iter().zip(sides) {
         newer = side.join(sibling, &newer);
         // Siblings on the right were appended after the old tree.
         if side == Side::Left {
             older = side.join(sibling, &older);
         }
     }
+
     match_old_root(*old_root, older)?;
     match_root(*new_root, newer)
 }
@@ -165,7 +174,7 @@ fn match_old_root(expected: NodeHash, computed: NodeHash) -> Result<(), ProofErr
 /// `at` is the node's index in its level and `last` that of the level's last node, complete or
 /// not (`fn` and `sn` of RFC 9162); both are 0 at the root.
 #[derive(Clone)]
-struct Climb {
+struct SiblingSides {
     at: u64,
     last: u64,
 }
@@ -176,7 +185,7 @@ enum Side {
     Right,
 }
 
-impl Climb {
+impl SiblingSides {
     fn new(at: Seq, last: Seq) -> Self {
         Self {
             at: at.0,
@@ -200,7 +209,7 @@ impl Climb {
     }
 }
 
-impl Iterator for Climb {
+impl Iterator for SiblingSides {
     type Item = Side;
 
     fn next(&mut self) -> Option<Side> {

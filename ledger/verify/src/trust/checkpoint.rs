@@ -75,8 +75,8 @@ impl Checkpoint {
     pub fn parse(text: &str) -> Result<Self, CheckpointError> {
         let mut lines = Lines::new(text);
         let origin = lines.next("an origin", |line| {
-            let name = !line.is_empty() && !line.contains(char::is_control);
-            name.then(|| line.to_owned())
+            let is_name = !line.is_empty() && !line.contains(char::is_control);
+            is_name.then(|| line.to_owned())
         })?;
         let size = lines.next("the size as a positive decimal number", |line| {
             parse_decimal(line).filter(|size| *size > 0).map(TreeSize)
@@ -96,6 +96,7 @@ impl Checkpoint {
             Micros::parse(line.strip_prefix("sealed ")?).ok()
         })?;
         lines.end()?;
+
         Ok(Self {
             origin,
             size,
@@ -144,6 +145,7 @@ impl CosignerPublic {
                 kind,
             });
         }
+
         check_cosignature(&note, 1, line, self)
     }
 
@@ -288,6 +290,7 @@ pub fn check_cosigners(
         cosign_times: Vec::new(),
         unknown: Vec::new(),
     };
+
     let mut nodes = BTreeMap::new();
     let mut counted_keys = BTreeSet::new();
     for (line, signature) in note.lines() {
@@ -295,7 +298,7 @@ pub fn check_cosigners(
             continue;
         }
 
-        if let Some(cosigner) = cosigners.iter().find(|c| c.names(signature)) {
+        if let Some(cosigner) = cosigners.iter().find(|cosigner| cosigner.names(signature)) {
             let time = check_cosignature(note, line, signature, cosigner)?;
             if counted_keys.insert(cosigner.key) {
                 nodes.entry(cosigner.node).or_insert(time);
@@ -397,13 +400,14 @@ fn check_cosignature(
     cosigner: &CosignerPublic,
 ) -> Result<u64, NoteError> {
     // A member with an invalid key cannot have signed anything.
-    let refused = || NoteError::BadSignature {
+    let bad_signature = || NoteError::BadSignature {
         line,
         name: cosigner.name.clone(),
         kind: KeyKind::Cosignature,
     };
-    let key = VerifierKey::for_cosigner(&cosigner.name, &cosigner.key).map_err(|_| refused())?;
-    check_line(note, line, signature, &key)?.ok_or_else(refused)
+    let key =
+        VerifierKey::for_cosigner(&cosigner.name, &cosigner.key).map_err(|_| bad_signature())?;
+    check_line(note, line, signature, &key)?.ok_or_else(bad_signature)
 }
 
 /// A reader of LF-terminated lines.
@@ -427,10 +431,10 @@ impl<'a> Lines<'a> {
     ) -> Result<T, CheckpointError> {
         self.line += 1;
         let line = self.line;
-        let wrong = || CheckpointError { line, want };
-        let (content, rest) = self.rest.split_once('\n').ok_or_else(wrong)?;
+        let invalid = || CheckpointError { line, want };
+        let (content, rest) = self.rest.split_once('\n').ok_or_else(invalid)?;
         self.rest = rest;
-        read(content).ok_or_else(wrong)
+        read(content).ok_or_else(invalid)
     }
 
     pub(super) fn end(&self) -> Result<(), CheckpointError> {

@@ -175,7 +175,9 @@ impl fmt::Debug for KeySet {
 
 /// Returns whether the text is a valid log name.
 pub(crate) fn is_origin(origin: &str) -> bool {
-    let printable = origin.bytes().all(|b| b.is_ascii_graphic() && b != b'+');
+    let printable = origin
+        .bytes()
+        .all(|byte| byte.is_ascii_graphic() && byte != b'+');
     printable && (1..=ORIGIN_LEN_MAX).contains(&origin.len())
 }
 
@@ -238,6 +240,7 @@ fn key_set_id(origin: &str, suite: u16, keys: &[PublicKey; 3]) -> [u8; 32] {
         let length = u32::try_from(bytes.len()).expect("invariant: origins and keys are short");
         length.to_be_bytes()
     };
+
     let [a, b, c] = keys.each_ref().map(PublicKey::as_bytes);
     sha3_256_parts(&[
         LABEL,

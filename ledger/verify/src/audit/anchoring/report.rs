@@ -100,15 +100,16 @@ pub struct Observations {
 impl Observations {
     /// Adds the cosignatures on a head that covers `size` entries.
     pub fn add_head(&mut self, size: TreeSize, cosignatures: &[WitnessCosignature]) {
-        self.cosignatures.extend(cosignatures.iter().map(|one| {
-            let time = Micros::from_millis(one.time_unix_s.saturating_mul(1_000));
-            Attested {
-                name: one.name.clone(),
-                size,
-                // Witnesses round down to whole seconds, and 0 states no time.
-                time: (one.time_unix_s > 0).then(|| time.plus_millis(1_000)),
-            }
-        }));
+        self.cosignatures
+            .extend(cosignatures.iter().map(|cosignature| {
+                let time = Micros::from_millis(cosignature.time_unix_s.saturating_mul(1_000));
+                Attested {
+                    name: cosignature.name.clone(),
+                    size,
+                    // Witnesses round down to whole seconds, and 0 states no time.
+                    time: (cosignature.time_unix_s > 0).then(|| time.plus_millis(1_000)),
+                }
+            }));
     }
 
     /// Adds a time stamp that covers `size` entries.
@@ -126,9 +127,12 @@ impl Observations {
             self.genesis_pinned = true;
             return;
         }
-        let name = source.to_owned();
-        let time = None;
-        self.known.push(Attested { name, size, time });
+
+        self.known.push(Attested {
+            name: source.to_owned(),
+            size,
+            time: None,
+        });
     }
 
     /// Drops all but the most recent cosignatures and each witness's best, so that memory does not
@@ -149,7 +153,11 @@ impl Observations {
 
     /// Like [`Observations::witnessed`], whatever the algorithms of the cosignatures.
     pub(super) fn covered(&self, policy: &Policy) -> Option<TreeSize> {
-        let sizes: BTreeSet<_> = self.cosignatures.iter().map(|one| one.size).collect();
+        let sizes: BTreeSet<_> = self
+            .cosignatures
+            .iter()
+            .map(|cosignature| cosignature.size)
+            .collect();
         let is_met = |size: &TreeSize| policy.is_witnessed_by(&self.signers(*size, None));
         sizes.into_iter().rev().find(is_met)
     }
@@ -164,13 +172,17 @@ impl Observations {
         let counted = self.counted(policy);
         let witnessed = counted.covered(policy);
         let best = counted.best_of_each();
+
         let stamped = self.timestamps.iter().map(|stamp| Attested {
             name: format!("time-stamp authority {}", stamp.name),
             ..stamp.clone()
         });
         let cosigned = witnessed.and_then(|size| counted.cosigned_at(policy, size.min(needed)));
         let bounds = stamped.chain(cosigned);
-        let checkers = best.iter().filter(|one| policy.is_checker(&one.name));
+
+        let checkers = best
+            .iter()
+            .filter(|cosignature| policy.is_checker(&cosignature.name));
         OutsideReport {
             genesis_pinned: self.genesis_pinned,
             needed,
@@ -179,7 +191,8 @@ impl Observations {
             witnesses: best,
             timestamps: self.timestamps.clone(),
             known: self.known.clone(),
-            no_later_than: bounds.min_by_key(|one| (Reverse(one.size.min(needed)), one.time)),
+            // Prefer the bound that covers the most of the needed entries, then the earliest.
+            no_later_than: bounds.min_by_key(|bound| (Reverse(bound.size.min(needed)), bound.time)),
             confirmed: witnessed.and_then(|size| counted.confirmed_at(policy, size.min(needed))),
             seen: counted.into_owned(),
             ..OutsideReport::default()
@@ -196,10 +209,14 @@ impl Observations {
 
     /// Returns the source and the time of the earliest statement that covers an entry.
     pub(crate) fn first_seen(&self, policy: &Policy, seq: Seq) -> Option<(String, Micros)> {
-        let stamps = self.timestamps.iter().filter(|it| it.size.covers(seq));
-        let stamped = stamps.map(|it| (format!("time-stamp authority {}", it.name), it.time));
+        let stamps = self
+            .timestamps
+            .iter()
+            .filter(|stamp| stamp.size.covers(seq));
+        let stamped =
+            stamps.map(|stamp| (format!("time-stamp authority {}", stamp.name), stamp.time));
         let cosigned = self.cosigned_at(policy, seq.size_including()?);
-        let statements = stamped.chain(cosigned.map(|it| (it.name, it.time)));
+        let statements = stamped.chain(cosigned.map(|quorum| (quorum.name, quorum.time)));
         let timed = statements.filter_map(|(source, time)| Some((source, time?)));
         timed.min_by_key(|(_, time)| *time)
     }
@@ -207,14 +224,21 @@ impl Observations {
     /// Returns the latest time since which enough witnesses have cosigned `size` entries. One
     /// witness with a wrong clock cannot raise it, unless the policy trusts that witness alone.
     fn confirmed_at(&self, policy: &Policy, size: TreeSize) -> Option<Attested> {
-        let covering = self.cosignatures.iter().filter(|one| one.size >= size);
-        let mut timed: Vec<_> = covering.filter(|one| one.time.is_some()).collect();
-        timed.sort_by_key(|one| Reverse(one.time));
+        let covering = self
+            .cosignatures
+            .iter()
+            .filter(|cosignature| cosignature.size >= size);
+        let mut timed: Vec<_> = covering
+            .filter(|cosignature| cosignature.time.is_some())
+            .collect();
+        timed.sort_by_key(|cosignature| Reverse(cosignature.time));
+
         let mut signers = BTreeSet::new();
-        let last = timed.into_iter().find(|one| {
-            signers.insert(one.name.clone());
+        let last = timed.into_iter().find(|cosignature| {
+            signers.insert(cosignature.name.clone());
             policy.is_witnessed_by(&signers)
         })?;
+
         let name = Vec::from_iter(signers).join(", ");
         let time = last.time;
         Some(Attested { name, size, time })
@@ -223,8 +247,13 @@ impl Observations {
     /// Returns the earliest time by which enough witnesses had cosigned `size` entries. One
     /// witness with a wrong clock cannot lower it, unless the policy trusts that witness alone.
     fn cosigned_at(&self, policy: &Policy, size: TreeSize) -> Option<Attested> {
-        let covering = self.cosignatures.iter().filter(|one| one.size >= size);
-        let times: BTreeSet<_> = covering.filter_map(|one| one.time).collect();
+        let covering = self
+            .cosignatures
+            .iter()
+            .filter(|cosignature| cosignature.size >= size);
+        let times: BTreeSet<_> = covering
+            .filter_map(|cosignature| cosignature.time)
+            .collect();
         times.into_iter().find_map(|time| {
             let signers = self.signers(size, Some(time));
             policy.is_witnessed_by(&signers).then(|| Attested {
@@ -235,15 +264,32 @@ impl Observations {
         })
     }
 
+    /// Returns the witnesses that cosigned at least `size` entries, by `until` if that is given.
     fn signers(&self, size: TreeSize, until: Option<Micros>) -> BTreeSet<String> {
-        let in_time = |one: &&Attested| until.is_none() || one.time.is_some() && one.time <= until;
-        let covering = self.cosignatures.iter().filter(|one| one.size >= size);
-        covering.filter(in_time).map(|c| c.name.clone()).collect()
+        let in_time = |cosignature: &&Attested| {
+            until.is_none() || cosignature.time.is_some() && cosignature.time <= until
+        };
+        let covering = self
+            .cosignatures
+            .iter()
+            .filter(|cosignature| cosignature.size >= size);
+        covering
+            .filter(in_time)
+            .map(|cosignature| cosignature.name.clone())
+            .collect()
     }
 
+    /// Returns each witness's cosignature that covers the most entries; of several, the earliest.
     fn best_of_each(&self) -> Vec<Attested> {
         let mut best = self.cosignatures.clone();
-        best.sort_by_key(|c| (c.name.clone(), Reverse(c.size), c.time.is_none(), c.time));
+        best.sort_by_key(|cosignature| {
+            (
+                cosignature.name.clone(),
+                Reverse(cosignature.size),
+                cosignature.time.is_none(),
+                cosignature.time,
+            )
+        });
         best.dedup_by(|later, first| later.name == first.name);
         best
     }
@@ -278,6 +324,7 @@ impl OutsideReport {
             let source = escaped(&known.name);
             lines.push(format!("{entries} are consistent with {source}"));
         }
+
         if let Some(checker) = self.checked() {
             let entries = self.entries(checker.size);
             let name = escaped(&checker.name);
@@ -303,14 +350,19 @@ impl OutsideReport {
             return self.unwitnessed().to_owned();
         };
 
-        let covers = |one: &&Attested| one.size >= size.min(self.needed);
-        let names = self.witnesses.iter().filter(covers);
-        let names: Vec<_> = names.map(|one| escaped(&one.name).to_string()).collect();
+        let covers = |witness: &&Attested| witness.size >= size.min(self.needed);
+        let names: Vec<_> = self
+            .witnesses
+            .iter()
+            .filter(covers)
+            .map(|witness| escaped(&witness.name).to_string())
+            .collect();
         let witnessed = format!(
             "{} are witnessed by {}",
             self.entries(size),
             names.join(", ")
         );
+
         if size >= self.needed {
             return witnessed;
         }

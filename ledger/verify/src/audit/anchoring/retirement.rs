@@ -34,27 +34,36 @@ impl Observations {
             return Cow::Borrowed(self);
         }
 
-        let limits = policy.retired_algorithms();
-        let limits = limits.map(|(_, from)| (from, self.existed_before(policy, from)));
-        let limits = limits.collect::<Vec<_>>();
+        let limits: Vec<_> = policy
+            .retired_algorithms()
+            .map(|(_, from)| (from, self.existed_before(policy, from)))
+            .collect();
+
         let mut counted = self.clone();
-        for one in &mut counted.cosignatures {
-            let retired = policy.retirement_of(&one.name);
+        for cosignature in &mut counted.cosignatures {
+            let retired = policy.retirement_time(&cosignature.name);
             if let Some((_, size)) = limits.iter().find(|(from, _)| Some(*from) == retired) {
-                (one.size, one.time) = (one.size.min(*size), None);
+                cosignature.size = cosignature.size.min(*size);
+                // Whoever breaks the algorithm can state any time.
+                cosignature.time = None;
             }
         }
-        counted.cosignatures.retain(|one| one.size > TreeSize(0));
+
+        counted
+            .cosignatures
+            .retain(|cosignature| cosignature.size > TreeSize(0));
         Cow::Owned(counted)
     }
 
     /// Returns the number of entries that were provably signed before a time.
     fn existed_before(&self, policy: &Policy, time: Micros) -> TreeSize {
         let mut timely = Self::default();
-        let cosignatures = self.cosignatures.iter().filter(|one| {
-            policy.retirement_of(&one.name).is_none() && one.time.is_some_and(|it| it <= time)
+        let cosignatures = self.cosignatures.iter().filter(|cosignature| {
+            policy.retirement_time(&cosignature.name).is_none()
+                && cosignature.time.is_some_and(|cosigned| cosigned <= time)
         });
         timely.cosignatures.extend(cosignatures.cloned());
+
         let stamped = self.signed_by.iter().filter(|(_, at)| *at <= time);
         let sizes = stamped.map(|(size, _)| *size).chain(timely.covered(policy));
         sizes.max().unwrap_or_default()

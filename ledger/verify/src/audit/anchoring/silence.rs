@@ -34,17 +34,24 @@ impl Silence {
 #[derive(Clone, Debug)]
 pub struct Silences {
     params: Params,
-    /// The last seal, and the time by which the next one was due.
-    last: Option<(Seq, Micros, Micros)>,
+    last_seal: Option<LastSeal>,
     count: u64,
     listed: Vec<Silence>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LastSeal {
+    seq: Seq,
+    time: Micros,
+    /// The time by which the next seal is due.
+    next_due: Micros,
 }
 
 impl Default for Silences {
     fn default() -> Self {
         Self {
             params: Params::DEFAULT,
-            last: None,
+            last_seal: None,
             count: 0,
             listed: Vec::new(),
         }
@@ -80,20 +87,33 @@ impl Silences {
         (self.listed.clone(), caveat)
     }
 
-    fn push_seal(&mut self, seq: Seq, to: Micros) {
-        if let Some((after, from, _)) = self.last.filter(|(.., due)| to > *due) {
+    fn push_seal(&mut self, seq: Seq, time: Micros) {
+        if let Some(last) = self.last_seal
+            && time > last.next_due
+        {
             self.count += 1;
-            self.listed.push(Silence { after, from, to });
+            self.listed.push(Silence {
+                after: last.seq,
+                from: last.time,
+                to: time,
+            });
+
             let numbered = self.listed.iter().enumerate();
             if self.listed.len() > LISTED_MAX
-                && let Some((shortest, _)) = numbered.min_by_key(|(_, one)| one.millis())
+                && let Some((shortest, _)) = numbered.min_by_key(|(_, silence)| silence.millis())
             {
                 self.listed.remove(shortest);
             }
         }
 
         // A leader starts to seal when the limit is reached, by its own clock.
-        let due = to.plus_millis(self.params.max_silence_ms);
-        self.last = Some((seq, to, due.plus_millis(self.params.max_skew_ms)));
+        let next_due = time
+            .plus_millis(self.params.max_silence_ms)
+            .plus_millis(self.params.max_skew_ms);
+        self.last_seal = Some(LastSeal {
+            seq,
+            time,
+            next_due,
+        });
     }
 }

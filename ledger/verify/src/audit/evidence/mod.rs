@@ -186,7 +186,8 @@ impl Evidence {
     /// # Errors
     /// [`EvidenceError`] identifies the invalid part.
     pub fn parse(bytes: &[u8]) -> Result<Self, EvidenceError> {
-        read::evidence(read::open(bytes, &[FORMAT])?.1)
+        let (_, file) = read::open(bytes, &[FORMAT])?;
+        read::evidence(file)
     }
 
     /// Renders the file as canonical JSON followed by LF.
@@ -249,6 +250,7 @@ impl Claim {
                 ("to_n", Value::number(*to_n)),
             ]),
         };
+
         Value::Object(Object::from([
             ("type", self.kind().into()),
             ("args", Value::Object(args)),
@@ -321,10 +323,10 @@ impl EvidenceBuilder {
             path: path.to_vec(),
             note: self.note_position(note),
         };
+
         let entries = &mut self.0.entries;
-        match entries.binary_search_by_key(&index, |entry| entry.index) {
-            Ok(_) => (),
-            Err(at) => entries.insert(at, entry),
+        if let Err(at) = entries.binary_search_by_key(&index, |entry| entry.index) {
+            entries.insert(at, entry);
         }
         self
     }
@@ -360,6 +362,7 @@ impl EvidenceBuilder {
         Ok(self.0)
     }
 
+    /// Returns the position of a note, which is added if it is new.
     fn note_position(&mut self, note: &str) -> u64 {
         let notes = &mut self.0.notes;
         let existing = notes.iter().position(|existing| existing == note);

@@ -107,8 +107,11 @@ impl EvidenceFile {
         if self.outside.is_empty() {
             return self.evidence.render();
         }
-        let object = self.evidence.to_object(FORMAT_V2);
-        let object = object.with("outside", Some(self.outside.to_value()));
+
+        let object = self
+            .evidence
+            .to_object(FORMAT_V2)
+            .with("outside", Some(self.outside.to_value()));
         Value::Object(object).to_text() + "\n"
     }
 }

@@ -22,13 +22,14 @@ pub(crate) fn open(
     formats: &[&'static str],
 ) -> Result<(&'static str, ObjectReader), EvidenceError> {
     let Value::Object(mut file) = json(bytes)? else {
-        return Err(field("the file", "expected an object"));
+        return Err(field_error("the file", "expected an object"));
     };
+
     // Check the format first: another version may have other keys.
     let stated = file.remove("format");
     let stated = stated.as_ref().and_then(Value::as_str).unwrap_or_default();
     match formats.iter().find(|format| **format == stated) {
-        Some(format) => Ok((format, ObjectReader::of(file, "the file".to_owned()))),
+        Some(format) => Ok((format, ObjectReader::new(file, "the file".to_owned()))),
         None => Err(EvidenceError::Format(stated.to_owned())),
     }
 }
@@ -46,6 +47,7 @@ pub(super) fn evidence(mut file: ObjectReader) -> Result<Evidence, EvidenceError
         claims: claims(file.take("claims")?)?,
     };
     file.end()?;
+
     check_form(&evidence)?;
     Ok(evidence)
 }
@@ -70,10 +72,10 @@ pub(super) fn check_form(evidence: &Evidence) -> Result<(), EvidenceError> {
     }
 
     if notes.is_empty() {
-        return Err(field("notes", "expected at least one checkpoint"));
+        return Err(field_error("notes", "expected at least one checkpoint"));
     }
     if claims.is_empty() {
-        return Err(field("claims", "expected at least one claim"));
+        return Err(field_error("claims", "expected at least one claim"));
     }
 
     check_unique("notes", notes)?;
@@ -84,18 +86,18 @@ pub(super) fn check_form(evidence: &Evidence) -> Result<(), EvidenceError> {
 }
 
 fn check_entries(entries: &[EvidenceEntry], notes: usize) -> Result<(), EvidenceError> {
-    for (at, (entry, after)) in entries.iter().zip(entries.iter().skip(1)).enumerate() {
-        if entry.index >= after.index {
+    for (at, (entry, next)) in entries.iter().zip(entries.iter().skip(1)).enumerate() {
+        if entry.index >= next.index {
             let problem = format!(
                 "index `{}` is not greater than the previous index `{}`",
-                after.index, entry.index
+                next.index, entry.index
             );
-            return Err(field(&format!("entries[{}]", at + 1), &problem));
+            return Err(field_error(&format!("entries[{}]", at + 1), &problem));
         }
     }
 
     for (at, entry) in entries.iter().enumerate() {
-        let problem = if usize::try_from(entry.note).map_or(true, |note| note >= notes) {
+        let problem = if !usize::try_from(entry.note).is_ok_and(|note| note < notes) {
             format!(
                 "note `{}` is out of range: the file has {notes} notes",
                 entry.note
@@ -108,7 +110,7 @@ fn check_entries(entries: &[EvidenceEntry], notes: usize) -> Result<(), Evidence
         } else {
             continue;
         };
-        return Err(field(&format!("entries[{at}]"), &problem));
+        return Err(field_error(&format!("entries[{at}]"), &problem));
     }
     Ok(())
 }
@@ -118,7 +120,7 @@ fn check_unique<T: Ord>(name: &str, items: &[T]) -> Result<(), EvidenceError> {
     for (at, item) in items.iter().enumerate() {
         if let Some(first) = seen.insert(item, at) {
             let problem = format!("duplicate of {name}[{first}]");
-            return Err(field(&format!("{name}[{at}]"), &problem));
+            return Err(field_error(&format!("{name}[{at}]"), &problem));
         }
     }
     Ok(())
@@ -143,7 +145,10 @@ fn check_size(bytes: &[u8]) -> Result<(), EvidenceError> {
 
 fn check_len(at: &str, len: usize, len_max: usize) -> Result<(), EvidenceError> {
     if len > len_max {
-        return Err(field(at, &format!("{len} items, the limit is {len_max}")));
+        return Err(field_error(
+            at,
+            &format!("{len} items, the limit is {len_max}"),
+        ));
     }
     Ok(())
 }
@@ -167,33 +172,36 @@ fn value(at: &str, item: Value) -> Result<EvidenceValue, EvidenceError> {
     let output_hash = digest
         .filter(|digest| TaggedDigest::sha3(digest.bytes).to_string() == hash)
         .ok_or_else(|| {
-            field(
+            field_error(
                 &format!("{at}.output_hash"),
                 "expected sha3-256: followed by 64 hex digits",
             )
         })?
         .bytes;
+
     let encoded = reader.text("base64")?;
-    let bytes = parse_base64(&encoded).ok_or_else(|| field(&format!("{at}.base64"), NOT_BASE64))?;
+    let bytes =
+        parse_base64(&encoded).ok_or_else(|| field_error(&format!("{at}.base64"), NOT_BASE64))?;
     reader.end()?;
     Ok(EvidenceValue { output_hash, bytes })
 }
 
 pub(crate) fn bytes(at: &str, item: Value) -> Result<Vec<u8>, EvidenceError> {
-    parse_base64(&as_text(item, at)?).ok_or_else(|| field(at, NOT_BASE64))
+    parse_base64(&as_text(item, at)?).ok_or_else(|| field_error(at, NOT_BASE64))
 }
 
 pub(crate) fn hash(at: &str, item: Value) -> Result<NodeHash, EvidenceError> {
     let hash = bytes(at, item)?
         .try_into()
-        .map_err(|_| field(at, "expected 32 bytes"))?;
+        .map_err(|_| field_error(at, "expected 32 bytes"))?;
     Ok(NodeHash(hash))
 }
 
 fn claims(items: Value) -> Result<Vec<Claim>, EvidenceError> {
     let Value::Array(items) = items else {
-        return Err(field("claims", "expected a list"));
+        return Err(field_error("claims", "expected a list"));
     };
+
     check_len("claims", items.len(), CLAIMS_MAX)?;
     items
         .into_iter()
@@ -207,6 +215,7 @@ fn claim(position: usize, item: Value) -> Result<Claim, EvidenceError> {
     let mut reader = ObjectReader::object(item, &at)?;
     let kind = reader.text("type")?;
     let mut args = ObjectReader::object(reader.take("args")?, &format!("{at}.args"))?;
+
     let claim = match kind.as_str() {
         "entry" => Claim::Entry {
             seq: Seq(args.number("seq")?),
@@ -228,10 +237,11 @@ fn claim(position: usize, item: Value) -> Result<Claim, EvidenceError> {
     };
     args.end()?;
     reader.end()?;
+
     match claim {
-        Claim::Range { from, to } if from > to => Err(field(&at, "`from` is after `to`")),
+        Claim::Range { from, to } if from > to => Err(field_error(&at, "`from` is after `to`")),
         Claim::SubjectLifecycle { from_n, to_n } if from_n == 0 || from_n > to_n => {
-            Err(field(&at, "expected 1 <= `from_n` <= `to_n`"))
+            Err(field_error(&at, "expected 1 <= `from_n` <= `to_n`"))
         }
         claim => Ok(claim),
     }
@@ -244,19 +254,19 @@ pub(crate) struct ObjectReader {
 }
 
 impl ObjectReader {
-    fn of(members: Object, at: String) -> Self {
+    fn new(members: Object, at: String) -> Self {
         Self { at, members }
     }
 
     pub(crate) fn object(item: Value, at: &str) -> Result<Self, EvidenceError> {
         match item {
-            Value::Object(members) => Ok(Self::of(members, at.to_owned())),
+            Value::Object(members) => Ok(Self::new(members, at.to_owned())),
             other => Err(wrong_kind(at, "an object", &other)),
         }
     }
 
     pub(crate) fn take(&mut self, key: &str) -> Result<Value, EvidenceError> {
-        let missing = || field(&self.at, &format!("the key `{key}` is missing"));
+        let missing = || field_error(&self.at, &format!("the key `{key}` is missing"));
         self.members.remove(key).ok_or_else(missing)
     }
 
@@ -285,8 +295,10 @@ impl ObjectReader {
             other => return Err(wrong_kind(&at, "a list", &other)),
         };
         check_len(&at, items.len(), len_max)?;
-        let numbered = items.into_iter().enumerate();
-        numbered
+
+        items
+            .into_iter()
+            .enumerate()
             .map(|(position, item)| read(&format!("{at}[{position}]"), item))
             .collect()
     }
@@ -294,7 +306,10 @@ impl ObjectReader {
     pub(crate) fn end(self) -> Result<(), EvidenceError> {
         match self.members.iter().next() {
             None => Ok(()),
-            Some((key, _)) => Err(field(&self.at, &format!("the key `{key}` is unknown"))),
+            Some((key, _)) => Err(field_error(
+                &self.at,
+                &format!("the key `{key}` is unknown"),
+            )),
         }
     }
 
@@ -316,10 +331,10 @@ fn as_text(item: Value, at: &str) -> Result<String, EvidenceError> {
 }
 
 fn wrong_kind(at: &str, want: &str, found: &Value) -> EvidenceError {
-    field(at, &format!("expected {want}, found {}", found.kind()))
+    field_error(at, &format!("expected {want}, found {}", found.kind()))
 }
 
-fn field(at: &str, problem: &str) -> EvidenceError {
+fn field_error(at: &str, problem: &str) -> EvidenceError {
     EvidenceError::Field {
         at: at.to_owned(),
         problem: problem.to_owned(),

@@ -134,24 +134,26 @@ impl Export {
         }
 
         let export = Self {
-            origin: text_of(&file, "origin")?,
-            tenant: text_of(&file, "tenant")?,
-            from: Seq(number_of(&file, "from")?),
-            to: Seq(number_of(&file, "to")?),
-            size: TreeSize(number_of(&file, "size")?),
-            frontier: hashes_of(&file, "frontier")?,
-            path: hashes_of(&file, "path")?,
-            files: files_of(&file)?,
+            origin: read_text(&file, "origin")?,
+            tenant: read_text(&file, "tenant")?,
+            from: Seq(read_number(&file, "from")?),
+            to: Seq(read_number(&file, "to")?),
+            size: TreeSize(read_number(&file, "size")?),
+            frontier: read_hashes(&file, "frontier")?,
+            path: read_hashes(&file, "path")?,
+            files: read_digests(&file)?,
         };
+
         if export.from > export.to {
             let want = "a position at or after `from`";
             return Err(ExportError::Field { key: "to", want });
         }
-
         if !export.size.covers(export.to) {
             let want = "a size greater than `to`";
             return Err(ExportError::Field { key: "size", want });
         }
+
+        // Rendering again exposes any extra key, and any other way to write a value.
         if export.render().as_bytes() == bytes {
             Ok(export)
         } else {
@@ -165,10 +167,12 @@ impl Export {
             let list = list.iter().map(|hash| hash.to_string().into());
             list.collect::<Vec<Value>>().into()
         };
-        let files = self.files.iter();
-        let files: Object = files
+        let files: Object = self
+            .files
+            .iter()
             .map(|(name, hash)| (name.clone(), TaggedDigest::sha3(*hash).to_string().into()))
             .collect();
+
         let object = Object::from([
             ("files", files.into()),
             ("format", FORMAT.into()),
@@ -186,7 +190,7 @@ impl Export {
 
 /// Returns the placeholder line for an entry that is not disclosed.
 pub fn hidden_line(leaf: NodeHash) -> String {
-    format!("{HIDDEN_BEFORE}{}{HIDDEN_AFTER}", hex::encode(leaf.0))
+    format!("{HIDDEN_PREFIX}{}{HIDDEN_SUFFIX}", hex::encode(leaf.0))
 }
 
 /// Returns the leaf hash if the line is a placeholder.
@@ -194,16 +198,16 @@ pub fn parse_hidden(line: &[u8]) -> Option<NodeHash> {
     let text = core::str::from_utf8(line).ok()?;
     let digest = text
         .strip_prefix(r#"{"leaf":""#)?
-        .strip_suffix(HIDDEN_AFTER)?;
+        .strip_suffix(HIDDEN_SUFFIX)?;
     let digest = TaggedDigest::parse(digest).ok()?;
     let leaf = NodeHash(digest.bytes);
     (digest.algorithm == DigestAlgorithm::Sha256 && hidden_line(leaf) == text).then_some(leaf)
 }
 
-const HIDDEN_BEFORE: &str = r#"{"leaf":"sha-256:"#;
-const HIDDEN_AFTER: &str = r#""}"#;
+const HIDDEN_PREFIX: &str = r#"{"leaf":"sha-256:"#;
+const HIDDEN_SUFFIX: &str = r#""}"#;
 
-fn text_of(file: &Object, key: &'static str) -> Result<String, ExportError> {
+fn read_text(file: &Object, key: &'static str) -> Result<String, ExportError> {
     let text = file.get(key).and_then(Value::as_str).map(str::to_owned);
     text.ok_or(ExportError::Field {
         key,
@@ -211,36 +215,39 @@ fn text_of(file: &Object, key: &'static str) -> Result<String, ExportError> {
     })
 }
 
-fn number_of(file: &Object, key: &'static str) -> Result<u64, ExportError> {
+fn read_number(file: &Object, key: &'static str) -> Result<u64, ExportError> {
     let want = "a non-negative integer";
     let number = file.get(key).and_then(Value::as_u64);
     number.ok_or(ExportError::Field { key, want })
 }
 
-fn hashes_of(file: &Object, key: &'static str) -> Result<Vec<NodeHash>, ExportError> {
+fn read_hashes(file: &Object, key: &'static str) -> Result<Vec<NodeHash>, ExportError> {
     let want = "at most 64 hashes of 32 bytes, each in base64";
-    let refused = ExportError::Field { key, want };
-    let list = file.get(key).and_then(Value::as_array);
-    let list = list
+    let invalid = ExportError::Field { key, want };
+    let list = file
+        .get(key)
+        .and_then(Value::as_array)
         .filter(|list| list.len() <= HASHES_MAX)
-        .ok_or(refused.clone())?;
+        .ok_or(invalid.clone())?;
+
     let hash = |value: &Value| value.as_str().and_then(parse_base64_32).map(NodeHash);
-    list.iter().map(hash).collect::<Option<_>>().ok_or(refused)
+    list.iter().map(hash).collect::<Option<_>>().ok_or(invalid)
 }
 
-fn files_of(file: &Object) -> Result<BTreeMap<String, [u8; 32]>, ExportError> {
+fn read_digests(file: &Object) -> Result<BTreeMap<String, [u8; 32]>, ExportError> {
     let want = "the SHA3-256 digests of exactly README.txt, checkpoint, genesis.receipt and \
          policy.txt";
-    let refused = ExportError::Field { key: "files", want };
+    let invalid = ExportError::Field { key: "files", want };
     let listed = file
         .get("files")
         .and_then(Value::as_object)
-        .ok_or(refused.clone())?;
+        .ok_or(invalid.clone())?;
+
     let digest = |name: &str| {
         let digest = TaggedDigest::parse(listed.get(name)?.as_str()?).ok()?;
         let is_sha3 = digest.algorithm == DigestAlgorithm::Sha3_256;
         is_sha3.then(|| (name.to_owned(), digest.bytes))
     };
     let files: Option<_> = DIGESTED_FILES.into_iter().map(digest).collect();
-    files.ok_or(refused)
+    files.ok_or(invalid)
 }

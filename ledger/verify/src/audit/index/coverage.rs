@@ -5,7 +5,7 @@
 //! them, so there it is a caveat.
 
 use super::name::{By, Name};
-use super::person::{ExpectedPerson, Spelling};
+use super::person::{ExpectedPerson, NameVariant};
 use super::register::ProvedRegister;
 use crate::audit::verify::{Fault, Finding, quoted};
 
@@ -71,11 +71,12 @@ impl<'a> Shown<'a> {
     }
 
     fn ever_folded(&self) -> bool {
-        self.register.is_some_and(|it| it.register.ever_folded())
+        self.register
+            .is_some_and(|proved| proved.register.ever_folded())
     }
 
     fn has_no_keyed_person(&self) -> bool {
-        self.has(&Name::any_keyed_person()) || self.register.is_some_and(|it| it.keyed == 0)
+        self.has(&Name::any_keyed_person()) || self.register.is_some_and(|proved| proved.keyed == 0)
     }
 }
 
@@ -97,6 +98,7 @@ impl Coverage {
             None if trusted.is_empty() => coverage.count_keys(shown, shown.names),
             None => coverage.count_keys(shown, trusted),
         }
+
         coverage.describe_register(shown);
         coverage
     }
@@ -104,9 +106,10 @@ impl Coverage {
     /// Returns one line with the spellings, the keys, and the entries that name no key.
     pub fn summary(&self) -> String {
         let spellings: Vec<_> = self.spellings.iter().map(|text| quoted(text)).collect();
-        let mut parts = Vec::from_iter(listed("spelling", &spellings));
-        parts.extend(listed("key", &self.keys));
-        parts.extend(listed("missing key", &self.missing_keys));
+        let mut parts = Vec::from_iter(describe_list("spelling", &spellings));
+        parts.extend(describe_list("key", &self.keys));
+        parts.extend(describe_list("missing key", &self.missing_keys));
+
         match &self.register {
             None => parts.push("the tenant's keys are not shown".to_owned()),
             Some(proved) => {
@@ -117,37 +120,48 @@ impl Coverage {
                     });
                 }
                 parts.push(format!("entries that name no key: {}", proved.without_key));
-                let is_lenient = !proved.register.is_strict();
-                parts.extend(is_lenient.then(|| "the tenant is not strict".to_owned()));
+                if !proved.register.is_strict() {
+                    parts.push("the tenant is not strict".to_owned());
+                }
             }
         }
         parts.join("; ")
     }
 
-    fn compare(&mut self, shown: &Shown<'_>, person: &ExpectedPerson, trusted: usize) {
+    fn compare(&mut self, shown: &Shown<'_>, person: &ExpectedPerson, trusted_count: usize) {
         let all = person.spellings(shown.ever_folded());
-        let (covered, missing): (Vec<_>, Vec<_>) = all.partition(|it| shown.has(&it.unkeyed));
+        let (covered, missing): (Vec<_>, Vec<_>) =
+            all.partition(|spelling| shown.has(&spelling.unkeyed));
         if covered.is_empty() {
             let problem = "this is evidence about a different person than requested";
             return self.refuse("other-name", problem);
         }
 
-        for Spelling { text, .. } in missing {
+        for NameVariant { text, .. } in missing {
             let problem = format!("the file does not cover the spelling {}", quoted(text));
             let is_required = shown.has_rules_4 || text == person.typed();
-            self.note(is_required, "spelling-not-covered", problem);
+            self.report_omission(is_required, "spelling-not-covered", problem);
         }
 
-        self.spellings = covered.iter().map(|it| it.text.clone()).collect();
+        self.spellings = covered
+            .iter()
+            .map(|spelling| spelling.text.clone())
+            .collect();
         self.describe_clear_text(shown, &covered);
-        let unkeyed: Vec<_> = covered.into_iter().filter(|it| it.needs_key()).collect();
+
+        let unkeyed: Vec<_> = covered
+            .into_iter()
+            .filter(|spelling| spelling.needs_key())
+            .collect();
         if unkeyed.is_empty() {
             return self.count_keys(shown, &[]);
         }
 
         self.compare_held_keys(shown, person, &unkeyed);
-        self.require_registered_keys(shown, person, trusted / unkeyed.len());
-        let is_settled = !self.keys.is_empty() || trusted > 0 || shown.has_no_keyed_person();
+        // It takes one trusted pseudonym for each spelling to stand in for a key.
+        self.require_registered_keys(shown, person, trusted_count / unkeyed.len());
+
+        let is_settled = !self.keys.is_empty() || trusted_count > 0 || shown.has_no_keyed_person();
         if !is_settled && self.findings.is_empty() {
             if person.keys.is_empty() {
                 self.refuse("keyed-pseudonym-unknown", UNKNOWN_PSEUDONYM);
@@ -158,19 +172,26 @@ impl Coverage {
         }
     }
 
-    fn compare_held_keys(&mut self, shown: &Shown<'_>, person: &ExpectedPerson, all: &[&Spelling]) {
+    fn compare_held_keys(
+        &mut self,
+        shown: &Shown<'_>,
+        person: &ExpectedPerson,
+        spellings: &[&NameVariant],
+    ) {
         for (at, key) in person.keys.iter().enumerate() {
-            let is_covered = |it: &&Spelling| it.keyed.get(at).is_some_and(|it| shown.has(it));
-            let is_registered = |it: &ProvedRegister| it.register.keys().contains(key);
+            let is_covered = |spelling: &&NameVariant| {
+                spelling.keyed.get(at).is_some_and(|name| shown.has(name))
+            };
+            let is_registered = |proved: &ProvedRegister| proved.register.keys().contains(key);
             let problem = format!("the file does not cover the person under key {}", key.id);
-            if all.iter().all(is_covered) {
+            if spellings.iter().all(is_covered) {
                 self.keys.push(key.id.clone());
             } else if shown.register.is_some_and(is_registered) {
                 self.missing_keys.push(key.id.clone());
                 self.refuse("key-not-covered", &problem);
-            } else if shown.register.is_none_or(|it| it.without_key > 0) {
+            } else if shown.register.is_none_or(|proved| proved.without_key > 0) {
                 // An entry that names no key may be under one that was never registered.
-                self.note(shown.has_rules_4, "key-not-covered", problem);
+                self.report_omission(shown.has_rules_4, "key-not-covered", problem);
             }
         }
     }
@@ -182,9 +203,15 @@ impl Coverage {
         person: &ExpectedPerson,
         excused: usize,
     ) {
-        let registered = shown.register.map(|it| it.register.keys());
-        let registered = registered.unwrap_or_default().iter();
-        let lacking: Vec<_> = registered.filter(|it| !person.keys.contains(it)).collect();
+        let registered = shown
+            .register
+            .map(|proved| proved.register.keys())
+            .unwrap_or_default();
+        let lacking: Vec<_> = registered
+            .iter()
+            .filter(|key| !person.keys.contains(key))
+            .collect();
+
         for key in &lacking {
             let id = &key.id;
             if person.keys.iter().any(|held| held.id == *id) {
@@ -232,8 +259,8 @@ impl Coverage {
     }
 
     /// Nodes of 0.1.0 accepted any value in `person`, and the index lists only those that are names.
-    fn describe_clear_text(&mut self, shown: &Shown<'_>, spellings: &[&Spelling]) {
-        for spelling in spellings.iter().filter(|it| !it.is_pseudonym()) {
+    fn describe_clear_text(&mut self, shown: &Shown<'_>, spellings: &[&NameVariant]) {
+        for spelling in spellings.iter().filter(|spelling| !spelling.is_pseudonym()) {
             let clear = spelling.clear(shown.tenant).filter(|name| shown.has(name));
             let form = match (&clear, spelling.text.parse::<i64>()) {
                 (None, _) => "in clear text",
@@ -257,6 +284,7 @@ impl Coverage {
             }
             return self.caveats.insert(0, KEYS_NOT_SHOWN.to_owned());
         };
+
         if !proved.register.is_strict() {
             let caveat = "the tenant is not strict, so its clients may record a person under a key that is not registered";
             self.caveats.insert(0, caveat.to_owned());
@@ -271,7 +299,7 @@ impl Coverage {
         }
     }
 
-    fn note(&mut self, is_required: bool, code: &'static str, problem: String) {
+    fn report_omission(&mut self, is_required: bool, code: &'static str, problem: String) {
         if is_required {
             self.refuse(code, &problem);
         } else {
@@ -290,7 +318,7 @@ fn keyed_count(names: &[Name]) -> usize {
     names.iter().filter(is_keyed).count()
 }
 
-fn listed(noun: &str, items: &[String]) -> Option<String> {
+fn describe_list(noun: &str, items: &[String]) -> Option<String> {
     let plural = if items.len() == 1 { "" } else { "s" };
     match items.len() {
         0 => None,

@@ -46,7 +46,7 @@ impl<'e> Event<'e> {
             return None;
         }
 
-        let text = |key| body.record.get(key).and_then(|it| it.as_str());
+        let text = |key| body.record.get(key).and_then(|value| value.as_str());
         let stated = text("occurred").and_then(|time| Micros::parse_typed(time).ok());
         Some(Self {
             time: stated.map_or(entry.time, |time| time.min(entry.time)),
@@ -63,7 +63,8 @@ impl<'e> Event<'e> {
     pub fn leaves(&self, tenant: &str, seq: Seq) -> Vec<Leaf> {
         let group = Group::of_events(tenant);
         let selectors = self.selectors().into_iter();
-        let leaf = |it: Selector<'_>| Leaf::dated(group, &it.key(tenant), self.time, seq);
+        let leaf =
+            |selector: Selector<'_>| Leaf::dated(group, &selector.key(tenant), self.time, seq);
         selectors.map(leaf).collect()
     }
 
@@ -71,11 +72,13 @@ impl<'e> Event<'e> {
         let own = self.fields;
         let mut all = Vec::with_capacity(6);
         for (model, version) in [("", ""), (own.model, ""), (own.model, own.version)] {
-            all.extend(["", own.category].map(|category| Selector {
-                model,
-                version,
-                category,
-            }));
+            for category in ["", own.category] {
+                all.push(Selector {
+                    model,
+                    version,
+                    category,
+                });
+            }
         }
 
         all.sort_unstable();
@@ -92,9 +95,15 @@ impl<'t> Selector<'t> {
         category: Option<&'t str>,
     ) -> Self {
         let model = model.unwrap_or_default();
+        let version = if model.is_empty() {
+            ""
+        } else {
+            version.unwrap_or_default()
+        };
+
         Self {
             model,
-            version: version.filter(|_| !model.is_empty()).unwrap_or_default(),
+            version,
             category: category.unwrap_or_default(),
         }
     }

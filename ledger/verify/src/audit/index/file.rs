@@ -33,6 +33,9 @@ pub const MATCHES_MAX: u64 = 100_000;
 const RUNS_MAX: usize = 100_000;
 const CHANGES_MAX: usize = 2_048;
 
+/// Maximum number of hashes in a slice's frontier or path.
+const HASHES_MAX: usize = 64;
+
 /// The contents of an index evidence file. The verifier trusts none of the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -84,8 +87,8 @@ impl IndexEntry {
 /// Returns whether a file is index evidence, as opposed to another kind or no JSON at all.
 pub fn is_index_evidence(bytes: &[u8]) -> bool {
     // The search spares other files from being parsed twice.
-    let is_named =
-        core::str::from_utf8(bytes).is_ok_and(|text| FORMATS.iter().any(|it| text.contains(it)));
+    let is_named = core::str::from_utf8(bytes)
+        .is_ok_and(|text| FORMATS.iter().any(|format| text.contains(format)));
     is_named && read::open(bytes, &FORMATS).is_ok()
 }
 
@@ -127,6 +130,7 @@ impl IndexEvidence {
             runs: file.list("runs", RUNS_MAX, read_run)?,
             register: Vec::new(),
         };
+
         if format == INDEX_FORMAT_V2 {
             evidence.register = file.list("register", RUNS_MAX, read_run)?;
         } else if evidence.format() != format {
@@ -169,6 +173,7 @@ impl IndexEvidence {
             let slices = list(&run.slices, slice_value);
             object([("record", Value::number(run.record.0)), ("slices", slices)])
         };
+
         let file = Object::from([
             ("changes", list(&self.changes, change)),
             ("entries", list(&self.entries, entry)),
@@ -188,35 +193,36 @@ impl IndexEvidence {
 
     /// Checks the constraints between fields.
     pub(super) fn check_form(&self) -> Result<(), EvidenceError> {
-        let require =
-            |holds: bool, at, problem| holds.then_some(()).ok_or_else(|| invalid(at, problem));
         let names = &self.names;
-        let tenant = &self.tenant;
-        let has_entries = is_indexed(tenant) && name_problem(tenant).is_none();
-        require(
-            has_entries,
-            "tenant",
-            "expected a tenant whose entries are indexed",
-        )?;
+        if !is_indexed(&self.tenant) || name_problem(&self.tenant).is_some() {
+            return Err(invalid(
+                "tenant",
+                "expected a tenant whose entries are indexed",
+            ));
+        }
 
         let are_possible = names.iter().all(Name::is_possible);
         let is_any_real = names.iter().any(|name| !name.is_wildcard());
-        require(
-            are_possible && is_any_real,
-            "names",
-            "expected a name that entries can have",
-        )?;
-        require(
-            names.is_sorted_by(|a, b| a < b),
-            "names",
-            "expected ascending names, each once",
-        )?;
-        require(self.from <= self.to, "from", "is after `to`")?;
+        if !are_possible || !is_any_real {
+            return Err(invalid("names", "expected a name that entries can have"));
+        }
+        if !names.is_sorted_by(|a, b| a < b) {
+            return Err(invalid("names", "expected ascending names, each once"));
+        }
 
-        let ascend = self.entries.is_sorted_by(|a, b| a.index < b.index);
-        require(ascend, "entries", "expected ascending positions, each once")?;
-        let are_whole = self.runs.iter().all(|run| run.slices.len() == names.len());
-        require(are_whole, "runs", "expected one slice for each name")
+        if self.from > self.to {
+            return Err(invalid("from", "is after `to`"));
+        }
+        if !self.entries.is_sorted_by(|a, b| a.index < b.index) {
+            return Err(invalid(
+                "entries",
+                "expected ascending positions, each once",
+            ));
+        }
+        if self.runs.iter().any(|run| run.slices.len() != names.len()) {
+            return Err(invalid("runs", "expected one slice for each name"));
+        }
+        Ok(())
     }
 }
 
@@ -264,8 +270,8 @@ fn read_slice(at: &str, item: Value) -> Result<Slice, EvidenceError> {
     let slice = Slice {
         start: reader.number("start")?,
         leaves: leaves.iter().map(Leaf::from_bytes).collect(),
-        frontier: reader.list("frontier", 64, read::hash)?,
-        path: reader.list("path", 64, read::hash)?,
+        frontier: reader.list("frontier", HASHES_MAX, read::hash)?,
+        path: reader.list("path", HASHES_MAX, read::hash)?,
     };
     reader.end()?;
     Ok(slice)
@@ -298,7 +304,8 @@ fn hashes(hashes: &[NodeHash]) -> Value {
 }
 
 fn invalid(at: &str, problem: &str) -> EvidenceError {
-    let at = at.to_owned();
-    let problem = problem.to_owned();
-    EvidenceError::Field { at, problem }
+    EvidenceError::Field {
+        at: at.to_owned(),
+        problem: problem.to_owned(),
+    }
 }

@@ -62,7 +62,7 @@ impl Group {
 
     /// Returns the guard after the group's leaves.
     pub fn last_guard(self) -> Leaf {
-        Leaf([self.0, !0, !0, !0, !0, !0])
+        Leaf([self.0, u64::MAX, u64::MAX, u64::MAX, u64::MAX, u64::MAX])
     }
 }
 
@@ -143,6 +143,7 @@ impl Leaf {
 fn key(tenant: &str, name: &Name) -> [u8; 32] {
     let by = name.by().as_str();
     let text = name.text();
+    // The text of a concealed name is already the key; see `Leaf::conceal`.
     if name.by() == By::ClearPerson
         && let Some(key) = parse_hex(text)
     {

@@ -35,15 +35,18 @@ impl Listing {
         for source in &file.entries {
             listing
                 .entries
-                .insert(source.index, committed(source, checkpoint)?);
+                .insert(source.index, verify_entry(source, checkpoint)?);
         }
 
         let mut next = file.from;
         for (at, proof) in file.runs.iter().enumerate() {
             let run = run_at(&listing.entries, proof.record)?;
+            // The first run may start before the file's range. Each later one must start right
+            // after its predecessor.
             if run.to < next || run.from > next || (at > 0 && run.from != next) {
                 return Err(gap(next));
             }
+
             listing.add_run(file, &run, proof)?;
             listing.until = (run.to == file.to).then_some(run.until);
             next = Seq(run.to.0 + 1);
@@ -52,6 +55,7 @@ impl Listing {
         if next <= file.to {
             return Err(gap(next));
         }
+
         listing.compare_with_entries(file)?;
         Ok(listing)
     }
@@ -69,12 +73,13 @@ impl Listing {
     /// Returns the tenant's erasures of what these entries stored.
     pub(super) fn erasures(&self, tenant: &str, matches: &[Seq]) -> Vec<Seq> {
         let stored = |entry: &Entry| match &entry.body {
-            Body::RecordAdd(add) => add.content.values().map(|it| it.digest).collect(),
+            Body::RecordAdd(add) => add.content.values().map(|content| content.digest).collect(),
             Body::Write(write) => vec![write.output_hash],
             _ => Vec::new(),
         };
         let matches = matches.iter().filter_map(|seq| self.entries.get(seq));
         let stored: BTreeSet<[u8; 32]> = matches.flat_map(stored).collect();
+
         let is_erasure = |entry: &&Entry| {
             entry.tenant == tenant
                 && matches!(&entry.body, Body::Erase(erase) if stored.contains(&erase.digest))
@@ -94,8 +99,9 @@ impl Listing {
     ) -> Result<(), Box<Finding>> {
         for (name, slice) in file.names.iter().zip(&proof.slices) {
             let bounds = Leaf::bounds(&file.tenant, name, &(file.from..=file.to));
-            let leaves = slice.verify(run, &bounds);
-            let leaves = leaves.map_err(|error| refuted(proof.record, name, error))?;
+            let leaves = slice
+                .verify(run, &bounds)
+                .map_err(|error| refuted(proof.record, name, error))?;
             if name.is_wildcard() && !leaves.is_empty() {
                 let problem = "the file says that the tenant has no keyed pseudonym, but it has";
                 return Err(Box::new(Finding::tampered(
@@ -123,16 +129,18 @@ impl Listing {
         }
 
         for (seq, entry) in self.entries.range(file.from..=file.to) {
-            let mut own = names(entry);
-            own.retain(|_| entry.tenant == file.tenant);
+            let mut own = if entry.tenant == file.tenant {
+                names(entry)
+            } else {
+                Vec::new()
+            };
             let concealed = own.iter().map(|name| Leaf::conceal(&file.tenant, name));
             own.extend(concealed.collect::<Vec<_>>());
+
             for (name, listed) in &self.listed {
                 let is_keyed = |own: &Name| name.is_wildcard() && own.by() == By::KeyedPerson;
-                let problem = match (
-                    own.iter().any(|own| own == name || is_keyed(own)),
-                    listed.contains(seq),
-                ) {
+                let has_name = own.iter().any(|own| own == name || is_keyed(own));
+                let problem = match (has_name, listed.contains(seq)) {
                     (true, false) => format!("the index omits this entry under {name}"),
                     (false, true) => {
                         format!("the index lists this entry under {name}, which it does not have")
@@ -168,7 +176,7 @@ pub(super) fn refuted(record: Seq, what: &dyn Display, error: SliceError) -> Fin
     Finding::tampered(code, record, format!("for {what}, {error}"))
 }
 
-fn committed(source: &IndexEntry, checkpoint: &Checkpoint) -> Result<Entry, Box<Finding>> {
+fn verify_entry(source: &IndexEntry, checkpoint: &Checkpoint) -> Result<Entry, Box<Finding>> {
     let line = source.line.as_bytes();
     let index = source.index;
     let size = checkpoint.size;
@@ -193,7 +201,10 @@ fn committed(source: &IndexEntry, checkpoint: &Checkpoint) -> Result<Entry, Box<
             Finding::tampered("entry-seq", index, problem).diff(index, entry.seq),
         ));
     }
-    fingerprint_problem(&entry).map_or(Ok(entry), |finding| Err(Box::new(finding)))
+    if let Some(finding) = fingerprint_problem(&entry) {
+        return Err(Box::new(finding));
+    }
+    Ok(entry)
 }
 
 pub(super) fn gap(seq: Seq) -> Box<Finding> {

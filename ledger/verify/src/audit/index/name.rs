@@ -137,9 +137,9 @@ impl Name {
         let text = self.text.as_str();
         let is_name = name_problem(text).is_none();
         match self.by {
-            By::ClearPerson => parse_hex::<32>(text).is_some_and(|it| hex::encode(it) == text),
+            By::ClearPerson => parse_hex::<32>(text).is_some_and(|key| hex::encode(key) == text),
             By::Decision | By::Trace => is_name,
-            By::Fingerprint => Fingerprint::parse(text).is_ok_and(|it| it.to_hex() == text),
+            By::Fingerprint => Fingerprint::parse(text).is_ok_and(|parsed| parsed.to_hex() == text),
             By::KeyedPerson => text == ANY || (is_name && text.starts_with(KEYED_TAG)),
             By::Lifecycle | By::NamedKey => false,
             By::Person => is_name && !text.starts_with(KEYED_TAG),
@@ -223,9 +223,14 @@ pub fn names(entry: &Entry) -> Vec<Name> {
             {
                 add_model(&mut names, &fields.model_name, Some(&fields.model_version));
             }
+
             let metadata = &write.told;
             names.extend(metadata.decision.as_deref().map(Name::decision));
-            names.extend(metadata.person.map(|it| Name::person(&it.to_string())));
+            names.extend(
+                metadata
+                    .person
+                    .map(|person| Name::person(&person.to_string())),
+            );
             names.extend(metadata.trace_id.as_deref().map(Name::trace));
         }
         _ => {}
@@ -241,6 +246,7 @@ fn add_fields(names: &mut Vec<Name>, record: &Object) {
         let text = record.get(key)?.as_str()?;
         name_problem(text).is_none().then_some(text)
     };
+
     names.extend(tenant::persons_of(record).map(Name::person));
     names.extend(field("trace_id").map(Name::trace));
     let fingerprint = field("fingerprint").and_then(|text| Fingerprint::parse(text).ok());

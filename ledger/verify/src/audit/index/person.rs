@@ -11,13 +11,13 @@ use crate::entry::tenant::RegisteredKey;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpectedPerson {
     typed: String,
-    spellings: Vec<Spelling>,
+    spellings: Vec<NameVariant>,
     pub(super) keys: Vec<RegisteredKey>,
 }
 
 /// One text under which a person may have been recorded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Spelling {
+pub(super) struct NameVariant {
     pub(super) text: String,
     pub(super) unkeyed: Name,
     /// The pseudonym under each of the person's `keys`.
@@ -33,7 +33,7 @@ impl ExpectedPerson {
         (spellings, exact): (&[String], &[String]),
         pseudonym: impl Fn(&str) -> String,
     ) -> Self {
-        let spelling = |text: &String| Spelling {
+        let spelling = |text: &String| NameVariant {
             text: text.clone(),
             unkeyed: Name::person(&pseudonym(text)),
             keyed: Vec::new(),
@@ -51,6 +51,7 @@ impl ExpectedPerson {
         if self.keys.contains(&key) {
             return;
         }
+
         self.keys.push(key);
         for spelling in &mut self.spellings {
             let name = Name::person(&pseudonym(&spelling.text));
@@ -81,13 +82,13 @@ impl ExpectedPerson {
         names
     }
 
-    pub(super) fn spellings(&self, ever_folded: bool) -> impl Iterator<Item = &Spelling> {
+    pub(super) fn spellings(&self, ever_folded: bool) -> impl Iterator<Item = &NameVariant> {
         let all = self.spellings.iter();
         all.filter(move |spelling| ever_folded || !spelling.needs_folding)
     }
 }
 
-impl Spelling {
+impl NameVariant {
     /// Returns false for a keyed pseudonym that was given in place of a name.
     pub(super) fn needs_key(&self) -> bool {
         self.unkeyed.by() != By::KeyedPerson

@@ -35,7 +35,8 @@ impl ProvedRegister {
     /// guards of each group that is counted.
     pub fn bounds(tenant: &str) -> [RangeInclusive<Leaf>; 5] {
         let name = Name::decision(tenant::DECISION);
-        let [keyed, named] = [By::KeyedPerson, By::NamedKey].map(|by| Group::of(tenant, by));
+        let keyed = Group::of(tenant, By::KeyedPerson);
+        let named = Group::of(tenant, By::NamedKey);
         [
             Leaf::bounds(tenant, &name, &(Seq(0)..=Seq(u64::MAX))),
             keyed.first_guard()..=keyed.first_guard(),
@@ -82,9 +83,11 @@ impl ProvedRegister {
         if !runs.is_empty() && next <= last {
             return Err(gap(next));
         }
-        let shown = |seq: &Seq| entries.get(seq).ok_or_else(|| not_shown(*seq));
-        let own: Vec<_> = listed.iter().map(shown).collect::<Result<_, _>>()?;
+
+        let find_entry = |seq: &Seq| entries.get(seq).ok_or_else(|| not_shown(*seq));
+        let own: Vec<_> = listed.iter().map(find_entry).collect::<Result<_, _>>()?;
         proved.register = Register::of(own.into_iter().filter(|entry| entry.tenant == tenant));
+
         let mut covered = entries.range(..next).map(|(_, entry)| entry);
         let is_omitted = |entry: &&Entry| {
             entry.tenant == tenant && tenant::is_register(entry) && !listed.contains(&entry.seq)
@@ -93,6 +96,7 @@ impl ProvedRegister {
             let problem = "the index omits this entry of the tenant's register";
             return Err(Finding::tampered("index-false", entry.seq, problem).into());
         }
+
         let mut records = runs.iter().filter_map(|run| entries.get(&run.record));
         Ok(records.any(shows_rules_4).then_some(proved))
     }
@@ -105,7 +109,13 @@ impl ProvedRegister {
         proof: &RunProof,
     ) -> Result<Vec<Seq>, Box<Finding>> {
         let record = proof.record;
-        let [own, keyed_first, keyed_last, named_first, named_last] = proof.slices.as_slice()
+        let [
+            register_slice,
+            keyed_first,
+            keyed_last,
+            named_first,
+            named_last,
+        ] = proof.slices.as_slice()
         else {
             let problem = "the proof of the register needs five slices of each run";
             return Err(Finding::at(Fault::NotUnderstood, "not-readable", record, problem).into());
@@ -119,12 +129,13 @@ impl ProvedRegister {
             let problem = "the run has more persons under a named key than keyed persons";
             Finding::tampered("index-false", record, problem)
         })?;
+
         self.keyed = self.keyed.saturating_add(keyed);
         self.without_key = self.without_key.saturating_add(without_key);
         self.to = run.to;
 
         let [bounds, ..] = Self::bounds(tenant);
-        let leaves = own.verify(run, &bounds).map_err(refuted)?;
+        let leaves = register_slice.verify(run, &bounds).map_err(refuted)?;
         Ok(leaves.iter().map(|leaf| leaf.seq()).collect())
     }
 }

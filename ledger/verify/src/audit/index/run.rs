@@ -61,6 +61,7 @@ impl Run {
         if reserved::kind_of(entry) != Some(reserved::INDEX) || body.schema != RUN_SCHEMA {
             return None;
         }
+
         let run = Self::from_record(&body.record).filter(|run| run.to < entry.seq);
         Some(run.ok_or(MalformedRun))
     }
@@ -75,6 +76,7 @@ impl Run {
             leaves: number("leaves")?,
             root: NodeHash(parse_base64_32(record.get("root")?.as_str()?)?),
         };
+        // The five fields above must be the only ones.
         (record.len() == 5 && run.from <= run.to).then_some(run)
     }
 
@@ -146,18 +148,22 @@ impl Slice {
 
         let first = self.leaves.partition_point(|leaf| leaf < bounds.start());
         let after = self.leaves.partition_point(|leaf| leaf <= bounds.end());
+        // On each side, a neighbour or the run's end must show that no leaf was cut off.
         let is_enclosed =
             (first > 0 || self.start == 0) && (after < self.leaves.len() || end == size);
-        let within = self.leaves.get(first..after).filter(|_| is_enclosed);
-        within.ok_or(SliceError::NotEnclosed)
+        if !is_enclosed {
+            return Err(SliceError::NotEnclosed);
+        }
+        self.leaves.get(first..after).ok_or(SliceError::NotEnclosed)
     }
 
     /// Returns a leaf's position in the run, or the empty range where it would be.
     pub(super) fn positions(&self, run: &Run, leaf: Leaf) -> Result<Range<u64>, SliceError> {
         let is_listed = !self.verify(run, &(leaf..=leaf))?.is_empty();
-        let before = self.leaves.iter().take_while(|it| **it < leaf);
+        let before = self.leaves.iter().take_while(|other| **other < leaf);
         let start = before.fold(self.start, |position, _| position + 1);
-        Ok(start..start + u64::from(is_listed))
+        let end = if is_listed { start + 1 } else { start };
+        Ok(start..end)
     }
 }
 

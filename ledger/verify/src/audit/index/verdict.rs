@@ -24,8 +24,10 @@ use crate::trust::checkpoint::Checkpoint;
 use crate::trust::note::Note;
 use crate::trust::policy::Policy;
 
-const OPERATORS_WORD: &str = "completeness is the operator's word: no checker in the policy has \
+const NOT_RECOMPUTED: &str = "completeness is the operator's word: no checker in the policy has \
      cosigned this index, and you have not replayed the ledger";
+
+const NOT_RECOMPUTED_CODE: &str = "index-not-recomputed";
 
 /// The most names that a statement spells out.
 const DESCRIBED_MAX: usize = 4;
@@ -96,12 +98,16 @@ impl IndexReport {
     /// Returns the first lines of the verdict: the statement, and who vouches for it.
     pub fn summary(&self) -> Vec<String> {
         let complete = &self.report.tests.complete;
-        let first = format!("{}: {}", complete.verdict.in_words(), self.statement);
-        let coverage = self.coverage.iter();
-        std::iter::once(first)
-            .chain(complete.reasons.clone())
-            .chain(coverage.map(|it| format!("covers: {}", it.summary())))
-            .collect()
+        let mut lines = vec![format!(
+            "{}: {}",
+            complete.verdict.in_words(),
+            self.statement
+        )];
+        lines.extend_from_slice(&complete.reasons);
+        if let Some(coverage) = &self.coverage {
+            lines.push(format!("covers: {}", coverage.summary()));
+        }
+        lines
     }
 }
 
@@ -124,64 +130,72 @@ pub fn verify_index_evidence(
     let changes = &file.changes;
     let mut signed = verify_checkpoint(note, changes, &file.outside, needed, policy, options);
     let mut findings = signed.findings;
-    let listed = list(file).map_err(|finding| findings.push(*finding)).ok();
-    let (listing, register) = listed.unzip();
-    let answer = Answer::of(file, expected, (listing.as_ref(), register.flatten()));
+
+    let (listing, register) = match check_proofs(file) {
+        Ok((listing, register)) => (Some(listing), register),
+        Err(finding) => {
+            findings.push(*finding);
+            (None, None)
+        }
+    };
+    let selection = Selection::new(file, expected, listing.as_ref(), register.as_ref());
     let outside = (&mut signed.outside, policy);
     check_dates(outside, &signed.note, dates(file), &mut findings);
     findings.extend_from_slice(&expected.replay_findings);
 
     let until = listing.as_ref().and_then(|listing| listing.until);
     findings.extend(unmet_expectations(file, expected, listing.as_ref()));
-    findings.extend_from_slice(&answer.findings);
-    let recomputed_by = signed.checkpoint.map_or_else(Vec::new, |checkpoint| {
-        recomputers(
-            file,
-            &signed.outside,
-            expected.replayed == Some((checkpoint.size, checkpoint.root)),
-        )
-    });
+    findings.extend_from_slice(&selection.findings);
+
+    let mut recomputed_by = Vec::new();
+    if let Some(checkpoint) = signed.checkpoint {
+        let is_replayed = expected.replayed == Some((checkpoint.size, checkpoint.root));
+        recomputed_by = recomputers(file, &signed.outside, is_replayed);
+    }
     if findings.is_empty() && recomputed_by.is_empty() {
-        let code = "index-not-recomputed";
         findings.push(Finding::new(
             Fault::PolicyNotMet,
-            code,
+            NOT_RECOMPUTED_CODE,
             "the index",
-            OPERATORS_WORD,
+            NOT_RECOMPUTED,
         ));
     }
 
-    let matches = listing.as_ref().map(|it| it.matches(&answer.names));
+    let matches = listing
+        .as_ref()
+        .map(|listing| listing.matches(&selection.names));
     let erasures = listing
         .zip(matches.as_ref())
-        .map(|(it, matches)| it.erasures(&file.tenant, matches));
+        .map(|(listing, matches)| listing.erasures(&file.tenant, matches));
+
     let outcome = Outcome::of(&findings);
     let report = Report {
         outcome,
         origin: file.origin.clone(),
         tenant: file.tenant.clone(),
-        subject: answer.subject.clone(),
+        subject: selection.subject.clone(),
         size: signed.note.size.unwrap_or(TreeSize(0)),
         claims: Vec::new(),
         tests: tests(&signed.note, &findings, &recomputed_by),
         notes: vec![signed.note],
         findings,
         caveats: [
-            caveats(file, &answer, expected),
+            caveats(file, &selection, expected),
             signed.outside.caveats.clone(),
         ]
         .concat(),
     };
+    if outcome == Outcome::Tampered {
+        recomputed_by.clear();
+    }
+
     IndexReport {
         report,
         outside: for_outcome(signed.outside, outcome),
-        statement: statement(file, &answer.subject, matches.as_deref(), until),
-        recomputed_by: recomputed_by
-            .into_iter()
-            .filter(|_| outcome != Outcome::Tampered)
-            .collect(),
-        names: answer.names,
-        coverage: answer.coverage,
+        statement: statement(file, &selection.subject, matches.as_deref(), until),
+        recomputed_by,
+        names: selection.names,
+        coverage: selection.coverage,
         matches,
         erasures: erasures.unwrap_or_default(),
         from: file.from,
@@ -192,15 +206,16 @@ pub fn verify_index_evidence(
 
 /// Returns the dates of the tenant's entries in the file, except for its register.
 fn dates(file: &IndexEvidence) -> impl Iterator<Item = Dated> {
-    let entries = file.entries.iter();
-    let entries = entries.filter_map(|it| Entry::parse(it.line.as_bytes()).ok());
-    let own = entries.filter(|entry| entry.tenant == file.tenant && !is_register(entry));
-    own.map(|entry| (entry.seq, entry.time))
+    file.entries
+        .iter()
+        .filter_map(|entry| Entry::parse(entry.line.as_bytes()).ok())
+        .filter(|entry| entry.tenant == file.tenant && !is_register(entry))
+        .map(|entry| (entry.seq, entry.time))
 }
 
 /// The part of a file that answers the auditor's request.
 #[derive(Default)]
-struct Answer {
+struct Selection {
     names: Vec<Name>,
     subject: String,
     coverage: Option<Coverage>,
@@ -208,70 +223,80 @@ struct Answer {
     caveats: Vec<String>,
 }
 
-impl Answer {
-    fn of(
+impl Selection {
+    fn new(
         file: &IndexEvidence,
         expected: &ExpectedIndex,
-        (listing, register): (Option<&Listing>, Option<ProvedRegister>),
+        listing: Option<&Listing>,
+        register: Option<&ProvedRegister>,
     ) -> Self {
         let mut shown = Shown::new(&file.tenant, &file.names);
-        shown.register = register.as_ref();
-        shown.has_rules_4 = listing.is_some_and(|it| it.entries().values().any(shows_rules_4));
-        let mut answer = Self::default();
-        answer.compare_names(file, expected, shown.has_rules_4);
+        shown.register = register;
+        shown.has_rules_4 =
+            listing.is_some_and(|listing| listing.entries().values().any(shows_rules_4));
+
+        let mut selection = Self::default();
+        selection.compare_names(file, expected, shown.has_rules_4);
 
         let person = expected.person.as_ref();
-        let mut asked = [&*expected.names, &expected.other_spellings].concat();
+        let mut requested = [&*expected.names, &expected.other_spellings].concat();
         let about = if expected.has_name() {
-            &asked
+            &requested
         } else {
             &file.names
         };
         if listing.is_some() && (person.is_some() || about.iter().any(Name::is_person)) {
             let coverage = Coverage::of(&shown, person, &expected.names);
-            answer.findings.extend_from_slice(&coverage.findings);
-            answer.caveats.extend_from_slice(&coverage.caveats);
-            answer.coverage = Some(coverage);
+            selection.findings.extend_from_slice(&coverage.findings);
+            selection.caveats.extend_from_slice(&coverage.caveats);
+            selection.coverage = Some(coverage);
         }
 
-        asked.extend(person.map(|it| shown.names_of(it)).unwrap_or_default());
-        answer.names.clone_from(&file.names);
-        let is_other = answer.findings.iter().any(|it| it.code == "other-name");
-        let is_answered = !is_other && file.names.iter().any(|name| asked.contains(name));
+        if let Some(person) = person {
+            requested.extend(shown.names_of(person));
+        }
+        selection.names.clone_from(&file.names);
+        let is_other = selection
+            .findings
+            .iter()
+            .any(|finding| finding.code == "other-name");
+        let is_answered = !is_other && file.names.iter().any(|name| requested.contains(name));
         if is_answered {
-            answer.names.retain(|name| asked.contains(name));
+            selection.names.retain(|name| requested.contains(name));
         }
 
         // A name says more than its pseudonyms do, but only if they are all.
-        let is_covered = answer.findings.is_empty() && register.is_some();
-        answer.subject = match person.filter(|_| is_covered) {
-            Some(person) if answer.names.iter().all(Name::is_person) => {
+        let is_covered = selection.findings.is_empty() && register.is_some();
+        selection.subject = match person {
+            Some(person) if is_covered && selection.names.iter().all(Name::is_person) => {
                 format!("person {}", quoted(person.typed()))
             }
-            _ => describe(&answer.names),
+            _ => describe(&selection.names),
         };
-        answer
+        selection
     }
 
     fn compare_names(&mut self, file: &IndexEvidence, expected: &ExpectedIndex, has_rules_4: bool) {
-        let other =
+        let mismatch =
             |code, problem: &str| Finding::new(Fault::OtherQuestion, code, "names", problem);
         let is_missing = |name: &&Name| !file.names.contains(name);
+
         let mut missing = expected.names.iter().filter(is_missing);
         if let Some(name) = missing.clone().find(|name| !name.is_wildcard()) {
             let problem = "this is evidence about a different name than requested";
-            let finding = other("other-name", problem).diff(name, describe(&file.names));
+            let finding = mismatch("other-name", problem).diff(name, describe(&file.names));
             return self.findings.push(finding);
         }
         if missing.next().is_some() {
-            let finding = other("keyed-pseudonym-unknown", UNKNOWN_PSEUDONYM);
+            let finding = mismatch("keyed-pseudonym-unknown", UNKNOWN_PSEUDONYM);
             self.findings.push(finding);
         }
 
         for name in expected.other_spellings.iter().filter(is_missing) {
             let problem = format!("the file does not cover the spelling {name}");
             if has_rules_4 {
-                self.findings.push(other("spelling-not-covered", &problem));
+                self.findings
+                    .push(mismatch("spelling-not-covered", &problem));
             } else {
                 self.caveats.push(problem);
             }
@@ -280,7 +305,7 @@ impl Answer {
 }
 
 /// Checks the proofs even under a checkpoint that the policy rejects, so that tampering is named.
-fn list(file: &IndexEvidence) -> Result<(Listing, Option<ProvedRegister>), Box<Finding>> {
+fn check_proofs(file: &IndexEvidence) -> Result<(Listing, Option<ProvedRegister>), Box<Finding>> {
     let unreadable = |code, problem: String| {
         Finding::new(
             Fault::NotUnderstood,
@@ -322,7 +347,8 @@ fn unmet_expectations(
     let origin = ("origin", "other-origin", &expected.origin, &file.origin);
     let tenant = ("tenant", "other-tenant", &expected.tenant, &file.tenant);
     let mut findings = mismatches("evidence about", [origin, tenant]);
-    let other =
+
+    let mismatch =
         |code, place, problem: &str| Finding::new(Fault::OtherQuestion, code, place, problem);
     let Some(listing) = listing else {
         return findings;
@@ -332,7 +358,7 @@ fn unmet_expectations(
             "the file accounts only for entries {} to {}",
             file.from, file.to
         );
-        findings.push(other("range-not-covered", "range", &problem));
+        findings.push(mismatch("range-not-covered", "range", &problem));
     }
 
     // Later entries can have the same time as the last one covered.
@@ -340,7 +366,7 @@ fn unmet_expectations(
         let found = listing
             .until
             .map_or("no time".to_owned(), |time| time.to_string());
-        let finding = other("range-not-covered", "range", "the index ends too early");
+        let finding = mismatch("range-not-covered", "range", "the index ends too early");
         findings.push(finding.diff(format_args!("a time after {required}"), found));
     }
     findings
@@ -350,14 +376,17 @@ fn unmet_expectations(
 fn recomputers(file: &IndexEvidence, outside: &OutsideReport, is_replayed: bool) -> Vec<String> {
     let runs = || file.runs.iter().chain(&file.register);
     let covers_runs = |size: TreeSize| runs().all(|run| size.covers(run.record));
-    let checkers = outside
+
+    let mut names: Vec<_> = outside
         .checkers
         .iter()
-        .filter(|checker| covers_runs(checker.size));
-    let checkers = checkers.map(|checker| format!("the checker {}", escaped(&checker.name)));
-    checkers
-        .chain(is_replayed.then(|| "your own replay of the ledger".to_owned()))
-        .collect()
+        .filter(|checker| covers_runs(checker.size))
+        .map(|checker| format!("the checker {}", escaped(&checker.name)))
+        .collect();
+    if is_replayed {
+        names.push("your own replay of the ledger".to_owned());
+    }
+    names
 }
 
 fn tests(note: &NoteReport, findings: &[Finding], recomputed_by: &[String]) -> Tests {
@@ -374,9 +403,10 @@ fn tests(note: &NoteReport, findings: &[Finding], recomputed_by: &[String]) -> T
                 "the policy does not accept the checkpoint",
             ),
         });
+
     let complete = severe.unwrap_or_else(|| {
         let recomputed = match recomputed_by {
-            [] => OPERATORS_WORD.to_owned(),
+            [] => NOT_RECOMPUTED.to_owned(),
             names => format!("the index was recomputed by {}", names.join(" and ")),
         };
         let verdict = if findings.is_empty() {
@@ -384,15 +414,15 @@ fn tests(note: &NoteReport, findings: &[Finding], recomputed_by: &[String]) -> T
         } else {
             Verdict::NotProved
         };
-        let others = findings
+        let reasons = findings
             .iter()
-            .filter(|finding| finding.problem != OPERATORS_WORD);
-        let reasons = others
+            .filter(|finding| finding.code != NOT_RECOMPUTED_CODE)
             .map(ToString::to_string)
             .chain([recomputed])
             .collect();
         Judgement { verdict, reasons }
     });
+
     Tests {
         tamper_evident,
         independently_verifiable: note.judgement.clone(),
@@ -421,6 +451,7 @@ fn statement(
         Some(1) => "exactly 1 entry".to_owned(),
         Some(count) => format!("exactly {count} entries"),
     };
+
     let tenant = quoted(&file.tenant);
     let from = file.from;
     let to = file.to;
@@ -428,39 +459,39 @@ fn statement(
     format!("tenant {tenant} has {count} under {subject} among entries {from} to {to}{time}")
 }
 
-fn caveats(file: &IndexEvidence, answer: &Answer, expected: &ExpectedIndex) -> Vec<String> {
-    let names = || answer.names.iter().filter(|name| !name.is_wildcard());
+fn caveats(file: &IndexEvidence, selection: &Selection, expected: &ExpectedIndex) -> Vec<String> {
+    let names = || selection.names.iter().filter(|name| !name.is_wildcard());
     let has = |by| names().any(|name| name.by() == by);
-    let has_register = answer.coverage.iter().any(|it| it.register.is_some());
+    let has_register = selection
+        .coverage
+        .iter()
+        .any(|coverage| coverage.register.is_some());
     let is_keyless = file.names.iter().any(Name::is_wildcard);
-    let caveats = [
-        (
-            true,
-            "`all` means all that was recorded under this name in this range: not what went unrecorded, was recorded under another name or tenant, or came later",
-        ),
-        (
-            !expected.has_name(),
-            "the file chose the name, and nothing compared it with the one that you meant",
-        ),
-        (
-            expected.tenant.is_none(),
-            "the file chose the tenant, and nothing compared it with the one that you meant",
-        ),
-        (
-            has(By::Fingerprint),
+
+    let mut caveats = selection.caveats.clone();
+    let mut add = |caveat: &str| caveats.push(caveat.to_owned());
+    add(
+        "`all` means all that was recorded under this name in this range: not what went unrecorded, was recorded under another name or tenant, or came later",
+    );
+    if !expected.has_name() {
+        add("the file chose the name, and nothing compared it with the one that you meant");
+    }
+    if expected.tenant.is_none() {
+        add("the file chose the tenant, and nothing compared it with the one that you meant");
+    }
+
+    if has(By::Fingerprint) {
+        add(
             "records that state the fingerprint in upper case, as clients of 0.1.0 could, are not covered",
-        ),
-        (
-            has(By::KeyedPerson) && !has(By::Person),
-            "entries made without the tenant key are not covered",
-        ),
-        (
-            has(By::Person) && !has(By::KeyedPerson) && !is_keyless && !has_register,
-            "entries made with a tenant key are not covered",
-        ),
-        (true, NOT_AUDITED),
-    ];
-    let applying = caveats.into_iter().filter(|(applies, _)| *applies);
-    let applying = applying.map(|(_, caveat)| caveat.to_owned());
-    answer.caveats.iter().cloned().chain(applying).collect()
+        );
+    }
+    if has(By::KeyedPerson) && !has(By::Person) {
+        add("entries made without the tenant key are not covered");
+    }
+    if has(By::Person) && !has(By::KeyedPerson) && !is_keyless && !has_register {
+        add("entries made with a tenant key are not covered");
+    }
+
+    add(NOT_AUDITED);
+    caveats
 }

@@ -17,10 +17,13 @@ pub fn judge_retired(
     note: &NoteReport,
 ) -> Result<Option<String>, Box<Finding>> {
     let lapsed = seen.lapsed(policy, needed);
-    let counts = |it: &Algorithm| !lapsed.contains(it) && !policy.distrusts(*it);
-    let unmet = if lapsed.is_empty() {
+    if lapsed.is_empty() {
         return Ok(None);
-    } else if !Algorithm::SUITE_1.iter().any(counts) {
+    }
+
+    let counts =
+        |algorithm: &Algorithm| !lapsed.contains(algorithm) && !policy.distrusts(*algorithm);
+    let unmet = if !Algorithm::SUITE_1.iter().any(counts) {
         "none of the log's signatures counts"
     } else if !policy.has_quorum_without(&lapsed, (&note.vouched, &note.witnessed)) {
         "the quorum is not met"
@@ -42,6 +45,7 @@ pub fn head_retired(policy: &Policy, verified: &VerifiedHead) -> Option<Finding>
     let size = verified.head.size;
     let mut seen = Observations::default();
     seen.add_head(size, &verified.cosignatures);
+
     let lapsed = seen.lapsed(policy, size);
     let unmet = if lapsed.contains(&Algorithm::Ed25519) {
         "the head key does not count"
@@ -59,7 +63,10 @@ fn retired(place: &str, lapsed: &BTreeSet<Algorithm>, unmet: &str) -> Finding {
 }
 
 fn cause(lapsed: &BTreeSet<Algorithm>) -> String {
-    let names: Vec<_> = lapsed.iter().map(|it| format!("`{it}`")).collect();
+    let names: Vec<_> = lapsed
+        .iter()
+        .map(|algorithm| format!("`{algorithm}`"))
+        .collect();
     format!(
         "your policy retires {}, and no outside evidence shows that these entries existed before \
          the date",

@@ -45,8 +45,13 @@ pub fn verify_checkpoint(
     let mut findings = Vec::new();
     let mut checked = audit.members.check("checkpoint", note, &mut findings);
     let outside = audit.judge(needed, &mut checked, &mut findings);
+
     CheckpointVerdict {
-        checkpoint: checked.checkpoint.filter(|_| findings.is_empty()),
+        checkpoint: if findings.is_empty() {
+            checked.checkpoint
+        } else {
+            None
+        },
         note: checked.report,
         outside: for_outcome(outside, Outcome::of(&findings)),
         findings,
@@ -71,7 +76,7 @@ impl<'p> CheckpointAudit<'p> {
         policy: &'p Policy,
         options: &AuditOptions,
     ) -> Self {
-        let mut history = History::of(note, proofs, policy, options);
+        let mut history = History::new(note, proofs, policy, options);
         let members = Members::follow(policy, changes, history.as_ref());
         if let Some(history) = &mut history {
             history.accept_stamped(|note| members.check("", note, &mut Vec::new()).accepted);
@@ -101,9 +106,11 @@ impl<'p> CheckpointAudit<'p> {
         let Some(mut history) = self.history else {
             return OutsideReport::default();
         };
+
         for (place, note) in &self.since {
             history.compare_saved(&self.members.check(place, note, findings));
         }
+
         let mut report = history.judge(needed, checkpoint, findings);
         report.caveats.extend(self.members.caveats);
         report
@@ -142,7 +149,7 @@ impl<'p> CheckpointAudit<'p> {
 
         let at = evidence.notes.iter().position(|note| note == newest);
         match at.and_then(|at| notes.get_mut(at)) {
-            Some(checkpoint) => self.judge(needed(evidence), checkpoint, findings),
+            Some(checkpoint) => self.judge(needed_size(evidence), checkpoint, findings),
             None => OutsideReport::default(),
         }
     }
@@ -152,6 +159,7 @@ impl<'p> CheckpointAudit<'p> {
 pub(super) fn newest_note(evidence: &Evidence) -> &str {
     let size = evidence.size.to_string();
     let mut notes = evidence.notes.iter();
+    // A checkpoint states its size on the second line.
     let newest = notes.find(|note| note.split('\n').nth(1) == Some(&size));
     newest.map_or("", String::as_str)
 }
@@ -167,13 +175,15 @@ fn is_relied_on(evidence: &Evidence, note: usize) -> bool {
 }
 
 /// Returns the number of entries up to the last one that the evidence is about.
-fn needed(evidence: &Evidence) -> TreeSize {
+fn needed_size(evidence: &Evidence) -> TreeSize {
     let is_subject = |source: &&EvidenceEntry| {
         let entry = Entry::parse(source.line.as_bytes());
         is_about_the_log(evidence) || entry.is_ok_and(|entry| is_about(&entry, evidence))
     };
+
     let last = evidence.entries.iter().rev().find(is_subject);
-    last.map_or(evidence.size, |last| {
-        TreeSize(last.index.0.saturating_add(1))
-    })
+    match last {
+        Some(last) => TreeSize(last.index.0.saturating_add(1)),
+        None => evidence.size,
+    }
 }

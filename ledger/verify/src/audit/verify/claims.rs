@@ -3,7 +3,7 @@
 //! INV-10: every function here defaults to "not proved" and returns "proved" only at its end, once
 //! every condition is met. Anything missing or unknown causes an early return.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::entries::{CheckedEntry, EntryVerdict, is_about_the_log};
 use super::notes::CheckedNote;
@@ -19,7 +19,7 @@ use crate::format::ids::Seq;
 const GAPS_LISTED_MAX: usize = 10;
 
 /// The inputs for judging claims.
-pub(super) struct Judge<'a> {
+pub(super) struct ClaimChecker<'a> {
     evidence: &'a Evidence,
     notes: &'a [CheckedNote],
     entries: &'a [CheckedEntry<'a>],
@@ -33,9 +33,9 @@ pub(super) struct Judge<'a> {
 }
 
 /// The result of a check. `Err` holds the reason that a claim is not proved.
-type Judged<T> = Result<T, Judgement>;
+type CheckResult<T> = Result<T, Judgement>;
 
-impl<'a> Judge<'a> {
+impl<'a> ClaimChecker<'a> {
     pub(super) fn new(
         evidence: &'a Evidence,
         notes: &'a [CheckedNote],
@@ -45,7 +45,12 @@ impl<'a> Judge<'a> {
     ) -> Self {
         let about_subject = entries.iter().filter(|checked| checked.about_subject);
         let events = about_subject.filter_map(|checked| Some((checked.entry.as_ref()?.n, checked)));
-        let tampered = findings.iter().rev().filter(|f| f.fault == Fault::Tampered);
+        // In reverse, so that the first finding at an entry overwrites the later ones in the map.
+        let tampered = findings
+            .iter()
+            .rev()
+            .filter(|finding| finding.fault == Fault::Tampered);
+
         Self {
             evidence,
             notes,
@@ -53,7 +58,9 @@ impl<'a> Judge<'a> {
             findings,
             matches_request,
             events: events.collect(),
-            faults: tampered.filter_map(|f| Some((f.seq?, f))).collect(),
+            faults: tampered
+                .filter_map(|finding| Some((finding.seq?, finding)))
+                .collect(),
         }
     }
 
@@ -70,9 +77,11 @@ impl<'a> Judge<'a> {
             Claim::SubjectLifecycle { from_n, to_n } => self.judge_lifecycle(*from_n, *to_n),
             Claim::Value { seq } => self.judge_value(*seq),
         };
-        let judgement = judged.err().unwrap_or_else(|| {
-            Judgement::new(Verdict::Proved, format!("under {}", self.basis(claim)))
-        });
+        let judgement = match judged {
+            Ok(()) => Judgement::new(Verdict::Proved, format!("under {}", self.basis(claim))),
+            Err(judgement) => judgement,
+        };
+
         ClaimReport {
             claim: claim.clone(),
             statement: self.statement(claim),
@@ -100,11 +109,13 @@ impl<'a> Judge<'a> {
                  its model truthfully, or that the named actor made the request"
                 .to_owned(),
         ];
-        let texts = self
+
+        let sizes: BTreeSet<_> = self
             .notes
             .iter()
-            .filter_map(|note| note.checkpoint.as_ref());
-        let sizes: std::collections::BTreeSet<_> = texts.map(|c| c.size).collect();
+            .filter_map(|note| note.checkpoint.as_ref())
+            .map(|checkpoint| checkpoint.size)
+            .collect();
         if sizes.len() > 1 {
             caveats.push(format!(
                 "this check does not prove that the {} checkpoints belong to the same history",
@@ -129,7 +140,7 @@ impl<'a> Judge<'a> {
         caveats
     }
 
-    fn judge_entry(&self, seq: Seq) -> Judged<&CheckedEntry<'_>> {
+    fn judge_entry(&self, seq: Seq) -> CheckResult<&CheckedEntry<'_>> {
         let checked = self.proved_entry(seq)?;
         if !checked.about_subject {
             return Err(not_proved(format!(
@@ -140,7 +151,7 @@ impl<'a> Judge<'a> {
         Ok(checked)
     }
 
-    fn judge_range(&self, from: Seq, to: Seq) -> Judged<()> {
+    fn judge_range(&self, from: Seq, to: Seq) -> CheckResult<()> {
         if !is_about_the_log(self.evidence) {
             return Err(not_proved(
                 "only evidence about the log itself can prove a range",
@@ -150,8 +161,8 @@ impl<'a> Judge<'a> {
         let first = self.entries.partition_point(|checked| checked.seq() < from);
         let rest = self.entries.iter().skip(first).map(CheckedEntry::seq);
         let present: Vec<Seq> = rest.take_while(|seq| *seq <= to).collect();
-        let wanted = to.0 - from.0;
-        if u64::try_from(present.len()).ok() != wanted.checked_add(1) {
+        let expected_count = (to.0 - from.0).checked_add(1);
+        if u64::try_from(present.len()).ok() != expected_count {
             let gaps = gaps(from.0, to.0, present.iter().map(|seq| seq.0));
             return Err(not_proved(format!("the file lacks entries: {gaps}")));
         }
@@ -164,11 +175,10 @@ impl<'a> Judge<'a> {
         Ok(())
     }
 
-    fn judge_lifecycle(&self, from_n: u64, to_n: u64) -> Judged<()> {
-        let events = &self.events;
-        let wanted = to_n - from_n;
-        let present: Vec<_> = events.range(from_n..=to_n).collect();
-        if u64::try_from(present.len()).ok() != wanted.checked_add(1) {
+    fn judge_lifecycle(&self, from_n: u64, to_n: u64) -> CheckResult<()> {
+        let expected_count = (to_n - from_n).checked_add(1);
+        let present: Vec<_> = self.events.range(from_n..=to_n).collect();
+        if u64::try_from(present.len()).ok() != expected_count {
             let gaps = gaps(from_n, to_n, present.iter().map(|(n, _)| **n));
             return Err(not_proved(format!("the file lacks events: {gaps}")));
         }
@@ -181,7 +191,7 @@ impl<'a> Judge<'a> {
         Ok(())
     }
 
-    fn judge_value(&self, seq: Seq) -> Judged<()> {
+    fn judge_value(&self, seq: Seq) -> CheckResult<()> {
         let checked = self.judge_entry(seq)?;
         let Some(Body::Write(write)) = checked.entry.as_ref().map(|entry| &entry.body) else {
             return Err(not_proved(format!("entry {seq} is not a cache.write")));
@@ -191,6 +201,7 @@ impl<'a> Judge<'a> {
                 "the value of entry {seq} is not in the file"
             )));
         };
+
         if sha3_256(&value.bytes) != write.output_hash {
             let problem = format!("the value does not hash to the output_hash of entry {seq}");
             return Err(Judgement::new(Verdict::Refuted, problem));
@@ -227,7 +238,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    fn proved_entry(&self, seq: Seq) -> Judged<&CheckedEntry<'_>> {
+    fn proved_entry(&self, seq: Seq) -> CheckResult<&CheckedEntry<'_>> {
         let Some(checked) = self.entry_at(seq) else {
             return Err(not_proved(format!("entry {seq} is not in the file")));
         };
@@ -254,7 +265,7 @@ impl<'a> Judge<'a> {
 
     /// Requires the newest checkpoint. A sequence is only unbroken within one tree, because two
     /// checkpoints could belong to different histories.
-    fn require_newest_checkpoint(&self, checked: &CheckedEntry<'_>) -> Judged<()> {
+    fn require_newest_checkpoint(&self, checked: &CheckedEntry<'_>) -> CheckResult<()> {
         if checked.size == Some(self.evidence.size) {
             return Ok(());
         }
@@ -266,7 +277,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Refutes the claim if there is a tampering finding at this entry.
-    fn require_no_fault_at(&self, seq: Seq) -> Judged<()> {
+    fn require_no_fault_at(&self, seq: Seq) -> CheckResult<()> {
         match self.faults.get(&seq) {
             Some(finding) => Err(Judgement::new(Verdict::Refuted, finding.to_string())),
             None => Ok(()),
@@ -277,11 +288,11 @@ impl<'a> Judge<'a> {
         let tampered: Vec<_> = self
             .findings
             .iter()
-            .filter(|f| f.fault == Fault::Tampered)
+            .filter(|finding| finding.fault == Fault::Tampered)
             .collect();
         let refuted = claims
             .iter()
-            .any(|c| c.judgement.verdict == Verdict::Refuted);
+            .any(|report| report.judgement.verdict == Verdict::Refuted);
         if refuted || !tampered.is_empty() {
             let first = tampered
                 .first()
@@ -289,11 +300,14 @@ impl<'a> Judge<'a> {
             return Judgement::new(Verdict::Refuted, first);
         }
 
-        let mut about_entries = claims.iter().filter(|c| is_inclusion(&c.claim)).peekable();
+        let mut about_entries = claims
+            .iter()
+            .filter(|report| is_inclusion(&report.claim))
+            .peekable();
         if about_entries.peek().is_none() {
             return not_proved("no claim refers to entries in the file");
         }
-        match about_entries.find(|c| c.judgement.verdict != Verdict::Proved) {
+        match about_entries.find(|report| report.judgement.verdict != Verdict::Proved) {
             Some(claim) => not_proved(format!("this claim is not proved: {}", claim.statement)),
             None => Judgement::new(
                 Verdict::Proved,
@@ -339,8 +353,9 @@ impl<'a> Judge<'a> {
     }
 
     fn complete(claims: &[ClaimReport]) -> Judgement {
-        let refuted =
-            |c: &&ClaimReport| !is_inclusion(&c.claim) && c.judgement.verdict == Verdict::Refuted;
+        let refuted = |report: &&ClaimReport| {
+            !is_inclusion(&report.claim) && report.judgement.verdict == Verdict::Refuted
+        };
         match claims.iter().find(refuted) {
             Some(claim) => claim.judgement.clone(),
             None => not_proved(NEWER_EVENTS),
@@ -352,7 +367,7 @@ impl<'a> Judge<'a> {
         let subject = quoted(&self.evidence.subject);
         let size = self.evidence.size;
         match claim {
-            Claim::Entry { seq } => match self.op_of(*seq) {
+            Claim::Entry { seq } => match self.op_name(*seq) {
                 Some(op) => format!("entry {seq} ({op}) about {subject} is in the ledger"),
                 None => format!("entry {seq} about {subject} is in the ledger"),
             },
@@ -368,10 +383,11 @@ impl<'a> Judge<'a> {
         }
     }
 
-    fn op_of(&self, seq: Seq) -> Option<String> {
+    fn op_name(&self, seq: Seq) -> Option<String> {
         Some(self.entry_at(seq)?.entry.as_ref()?.op().to_string())
     }
 
+    /// Describes the checkpoint under which a claim is proved.
     fn basis(&self, claim: &Claim) -> String {
         let size = match claim {
             Claim::Entry { seq } | Claim::Value { seq } => {
@@ -379,12 +395,14 @@ impl<'a> Judge<'a> {
             }
             _ => Some(self.evidence.size),
         };
+
         let of_size = |note: &&CheckedNote| note.report.size == size && note.accepted;
         let sealed = self
             .notes
             .iter()
             .find(of_size)
             .and_then(|note| note.report.sealed);
+
         match (size, sealed) {
             (Some(size), Some(sealed)) => format!("the checkpoint of size {size} sealed {sealed}"),
             _ => "a checkpoint".to_owned(),
@@ -402,23 +420,24 @@ fn not_proved(reason: impl Into<String>) -> Judgement {
 /// Lists the numbers from `from` to `to` that are missing from `present`, which must be ascending.
 /// Returns an empty string if none are missing.
 fn gaps(from: u64, to: u64, present: impl Iterator<Item = u64>) -> String {
-    let mut named = Vec::new();
+    let mut ranges = Vec::new();
     let mut next = from;
+    // The number after the range closes a gap at its end.
     let ends = present.chain([to.saturating_add(1)]);
     for number in ends {
         match number.saturating_sub(next) {
             0 => (),
-            1 => named.push(next.to_string()),
-            _ => named.push(format!("{next}..{}", number - 1)),
+            1 => ranges.push(next.to_string()),
+            _ => ranges.push(format!("{next}..{}", number - 1)),
         }
         next = number.saturating_add(1);
     }
 
-    let more = named.len().saturating_sub(GAPS_LISTED_MAX);
-    named.truncate(GAPS_LISTED_MAX);
-    let named = named.join(", ");
+    let more = ranges.len().saturating_sub(GAPS_LISTED_MAX);
+    ranges.truncate(GAPS_LISTED_MAX);
+    let ranges = ranges.join(", ");
     if more > 0 {
-        return format!("{named} and {more} more");
+        return format!("{ranges} and {more} more");
     }
-    named
+    ranges
 }

@@ -51,34 +51,50 @@ impl ClockCheck {
         if self.measured.covers(seq) {
             return;
         }
-        let sizes = seen.cosignatures().iter().chain(seen.timestamps());
-        let sizes = sizes.map(|it| it.size).filter(|size| size.covers(seq));
-        self.measured = sizes.min().unwrap_or(TreeSize(u64::MAX));
+
+        self.measured = seen
+            .cosignatures()
+            .iter()
+            .chain(seen.timestamps())
+            .map(|statement| statement.size)
+            .filter(|size| size.covers(seq))
+            .min()
+            .unwrap_or(TreeSize(u64::MAX));
         self.measure(policy, seen, dated);
-        self.absent = self.absent.take().or_else(|| absent(seen, dated));
+        if self.absent.is_none() {
+            self.absent = absence_warning(seen, dated);
+        }
     }
 
     /// Looks for statements that cover an entry before its date.
     pub fn compare(&mut self, policy: &Policy, seen: &Observations, (seq, dated): Dated) {
-        let is_early = |it: &&Attested| {
-            it.size.covers(seq) && it.time.is_some_and(|time| is_well_before(time, dated))
-        };
         if self.ahead.is_some() {
             return;
         }
+
+        let is_early = |statement: &&Attested| {
+            statement.size.covers(seq)
+                && statement
+                    .time
+                    .is_some_and(|time| is_well_before(time, dated))
+        };
         if let Some(stamp) = seen.timestamps().iter().find(is_early) {
             let source = format!("time-stamp authority {}", stamp.name);
-            self.ahead = stamp.time.and_then(|it| ahead((seq, dated), &source, it));
+            self.ahead = stamp
+                .time
+                .and_then(|time| ahead((seq, dated), &source, time));
             return;
         }
 
         let early = || seen.cosignatures().iter().filter(is_early);
-        let Some(time) = early().filter_map(|it| it.time).max() else {
+        let Some(time) = early().filter_map(|cosignature| cosignature.time).max() else {
             return;
         };
-        let names = early().map(|it| it.name.clone()).collect();
+        let names = early()
+            .map(|cosignature| cosignature.name.clone())
+            .collect();
         let finding = ahead((seq, dated), &join(&names), time);
-        self.ahead = self.if_enough(policy, &names, finding);
+        self.ahead = self.finding_or_warning(policy, &names, finding);
     }
 
     /// Notes how long after its date an entry was first seen outside. Returns whether it was.
@@ -107,10 +123,19 @@ impl ClockCheck {
             self.stored.insert(name.clone(), time.min(Micros::MAX));
         }
 
-        let late = || (self.stored.iter()).filter(|(_, time)| is_well_before(dated, **time));
-        let (Some(time), None) = (late().map(|(_, time)| *time).min(), &self.behind) else {
+        if self.behind.is_some() {
+            return;
+        }
+
+        let late = || {
+            self.stored
+                .iter()
+                .filter(|(_, time)| is_well_before(dated, **time))
+        };
+        let Some(time) = late().map(|(_, time)| *time).min() else {
             return;
         };
+
         let names = late().map(|(name, _)| name.clone()).collect();
         let problem = format!(
             "the ledger dates it {dated}, but by then holds a cosignature that {} made {} later: \
@@ -119,7 +144,7 @@ impl ClockCheck {
             interval(dated, time)
         );
         let finding = Finding::at(Fault::PolicyNotMet, "clock-behind", seq, problem);
-        self.behind = self.if_enough(policy, &names, Some(finding));
+        self.behind = self.finding_or_warning(policy, &names, Some(finding));
     }
 
     /// Adds the gap and the warnings to a report, and returns the findings.
@@ -133,7 +158,7 @@ impl ClockCheck {
     }
 
     /// Returns the finding if these witnesses meet the policy, and else keeps it as a warning.
-    fn if_enough(
+    fn finding_or_warning(
         &mut self,
         policy: &Policy,
         names: &BTreeSet<String>,
@@ -143,6 +168,7 @@ impl ClockCheck {
         if policy.is_witnessed_by(names) {
             return Some(finding);
         }
+
         let warning = || format!("too few witnesses for a finding dispute the date of {finding}");
         self.dissent.get_or_insert_with(warning);
         None
@@ -157,9 +183,14 @@ pub fn check_dates(
     entries: impl IntoIterator<Item = Dated>,
     findings: &mut Vec<Finding>,
 ) {
-    if checkpoint.signatures.is_empty() || findings.iter().any(|it| it.fault == Fault::Tampered) {
+    if checkpoint.signatures.is_empty()
+        || findings
+            .iter()
+            .any(|finding| finding.fault == Fault::Tampered)
+    {
         return;
     }
+
     let mut check = ClockCheck::default();
     let seal = checkpoint.size.and_then(TreeSize::last);
     for dated in entries.into_iter().chain(seal.zip(checkpoint.sealed)) {
@@ -197,6 +228,7 @@ pub fn stored_head(entry: &Entry, policy: &Policy) -> Option<VerifiedHead> {
     else {
         return None;
     };
+
     let note = Note::parse(&parse_base64(add.record.get("note")?.as_str()?)?).ok()?;
     let head = policy.check_head(&note).ok()?;
     (!head.cosignatures.is_empty()).then_some(head)
@@ -206,9 +238,11 @@ pub fn stored_head(entry: &Entry, policy: &Policy) -> Option<VerifiedHead> {
 pub fn interval(from: Micros, to: Micros) -> String {
     let seconds = to.0.saturating_sub(from.0) / 1_000_000;
     let units = [(86_400, "days"), (3_600, "hours"), (60, "min")];
-    let unit = units.into_iter().find(|(len, _)| seconds >= 2 * len);
-    let (len, unit) = unit.unwrap_or((1, "s"));
-    format!("{} {unit}", seconds / len)
+    let (unit_seconds, unit) = units
+        .into_iter()
+        .find(|(unit_seconds, _)| seconds >= 2 * unit_seconds)
+        .unwrap_or((1, "s"));
+    format!("{} {unit}", seconds / unit_seconds)
 }
 
 /// Returns whether two times are further apart than differing clocks explain.
@@ -216,10 +250,18 @@ pub fn is_well_before(earlier: Micros, later: Micros) -> bool {
     earlier.plus_millis(CLOCK_TOLERANCE_MS) < later
 }
 
-fn absent(seen: &Observations, (seq, dated): Dated) -> Option<String> {
-    let without = seen.cosignatures().iter().filter(|it| !it.size.covers(seq));
-    let times = without.filter_map(|it| Some((it.time?, &it.name)));
-    let (time, name) = times.max().filter(|it| is_well_before(dated, it.0))?;
+/// Returns a warning if a witness cosigned a head without this entry well after the entry's date.
+fn absence_warning(seen: &Observations, (seq, dated): Dated) -> Option<String> {
+    let (time, name) = seen
+        .cosignatures()
+        .iter()
+        .filter(|cosignature| !cosignature.size.covers(seq))
+        .filter_map(|cosignature| Some((cosignature.time?, &cosignature.name)))
+        .max()?;
+    if !is_well_before(dated, time) {
+        return None;
+    }
+
     Some(format!(
         "{} cosigned the ledger without entry {seq} {} after that entry's date: the ledger was \
          sent that late, or the entry is backdated",

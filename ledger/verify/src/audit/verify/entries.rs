@@ -57,19 +57,28 @@ pub(super) fn check_values(
     entries: &[CheckedEntry<'_>],
     findings: &mut Vec<Finding>,
 ) {
-    let read: Vec<&Entry> = entries.iter().filter_map(|e| e.entry.as_ref()).collect();
+    let parsed: Vec<&Entry> = entries
+        .iter()
+        .filter_map(|checked| checked.entry.as_ref())
+        .collect();
     // An entry that could not be parsed may refer to the value, and already has its own finding.
-    let all_read = read.len() == entries.len();
-    let named: BTreeSet<[u8; 32]> = read.iter().flat_map(|e| outputs(&e.body)).collect();
+    let all_parsed = parsed.len() == entries.len();
+    let referenced: BTreeSet<[u8; 32]> = parsed
+        .iter()
+        .flat_map(|entry| outputs(&entry.body))
+        .collect();
+
     for (at, value) in evidence.values.iter().enumerate() {
         let found = sha3_256(&value.bytes);
         if found != value.output_hash {
             let problem = "the value does not match its `output_hash`";
             let place = format!("values[{at}]");
             let finding = Finding::new(Fault::Tampered, "value-changed", place, problem);
-            let [expected, found] = [value.output_hash, found].map(TaggedDigest::sha3);
-            findings.push(finding.diff(expected, found));
-        } else if all_read && !named.contains(&found) {
+            findings.push(finding.diff(
+                TaggedDigest::sha3(value.output_hash),
+                TaggedDigest::sha3(found),
+            ));
+        } else if all_parsed && !referenced.contains(&found) {
             let problem = "no entry in the file refers to this value, so its source is unknown";
             let code = "value-not-named";
             let place = format!("values[{at}]");
@@ -83,7 +92,11 @@ pub(super) fn check_values(
 fn outputs(body: &Body) -> Vec<[u8; 32]> {
     match body {
         Body::Erase(erase) => vec![erase.digest],
-        Body::RecordAdd(record) => record.content.values().map(|one| one.digest).collect(),
+        Body::RecordAdd(record) => record
+            .content
+            .values()
+            .map(|content| content.digest)
+            .collect(),
         Body::RecordRead(read) => vec![read.digest],
         Body::Write(write) => vec![write.output_hash],
         Body::ReadHit(hit) => vec![hit.output_hash],
@@ -137,11 +150,11 @@ fn check_entry<'a>(
 
     match Entry::parse(line) {
         Ok(entry) => {
-            let wrong = content_problems(&entry, source, evidence, note)
+            let problem = content_problems(&entry, source, evidence, note)
                 .or_else(|| seal_problem(&entry, line, note));
             checked.about_subject = is_about(&entry, evidence);
             checked.entry = Some(entry);
-            checked.verdict = match wrong {
+            checked.verdict = match problem {
                 Some(finding) => {
                     findings.push(finding);
                     EntryVerdict::Refuted
@@ -183,11 +196,12 @@ fn content_problems(
     evidence: &Evidence,
     note: &CheckedNote,
 ) -> Option<Finding> {
-    let at = |code, problem: &str| Finding::tampered(code, source.index, problem);
+    let tampered = |code, problem: &str| Finding::tampered(code, source.index, problem);
     if entry.seq != source.index {
         let problem = "the entry's `seq` does not match its position in the tree";
-        return Some(at("entry-seq", problem).diff(source.index, entry.seq));
+        return Some(tampered("entry-seq", problem).diff(source.index, entry.seq));
     }
+
     if !belongs(entry, evidence) {
         let problem = "the entry belongs to a different tenant or subject than the evidence";
         let expected = format!(
@@ -200,8 +214,9 @@ fn content_problems(
             quoted(&entry.subject.to_string()),
             quoted(&entry.tenant)
         );
-        return Some(at("entry-foreign", problem).diff(expected, found));
+        return Some(tampered("entry-foreign", problem).diff(expected, found));
     }
+
     fingerprint_problem(entry).or_else(|| attestation_problem(entry, note.signed_origin()?))
 }
 
@@ -214,6 +229,7 @@ pub(crate) fn attestation_problem(entry: &Entry, origin: &str) -> Option<Finding
     if attestation.is_signed(origin, &entry.tenant, &entry.subject) {
         return None;
     }
+
     let problem = "the attestation's signature does not verify under its `auditor` key";
     Some(Finding::tampered("entry-attestation", entry.seq, problem))
 }
@@ -227,6 +243,7 @@ pub(crate) fn fingerprint_problem(entry: &Entry) -> Option<Finding> {
     if entry.subject == Subject::Fingerprint(computed) {
         return None;
     }
+
     let problem = "the fingerprint of the write's fields does not match its subject";
     let finding = Finding::tampered("entry-fingerprint", entry.seq, problem);
     Some(finding.diff(computed, quoted(&entry.subject.to_string())))
@@ -254,7 +271,8 @@ pub(crate) fn seal_problem(entry: &Entry, line: &[u8], note: &CheckedNote) -> Op
         return Some(contradiction("its `chain` line differs").diff(chain, checkpoint.chain));
     }
     if seal.keyset != checkpoint.keyset {
-        let [expected, found] = [seal.keyset, checkpoint.keyset].map(TaggedDigest::sha3);
+        let expected = TaggedDigest::sha3(seal.keyset);
+        let found = TaggedDigest::sha3(checkpoint.keyset);
         return Some(contradiction("its `keyset` line differs").diff(expected, found));
     }
     if entry.time != checkpoint.sealed {

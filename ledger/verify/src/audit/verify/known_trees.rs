@@ -27,16 +27,24 @@ pub(crate) struct History<'p> {
     /// The roots that are proved consistent with `head`.
     roots: BTreeMap<TreeSize, NodeHash>,
     observations: Observations,
-    /// Each stamped note with the size that it covers and its time, if algorithms are retired.
-    stamped: Vec<(String, TreeSize, Micros)>,
+    /// The time-stamped checkpoints; collected only if the policy retires algorithms.
+    stamped: Vec<StampedNote>,
     findings: Vec<Finding>,
     caveats: Vec<String>,
+}
+
+/// A checkpoint with a valid time stamp, whose own signatures are not checked yet.
+struct StampedNote {
+    note: String,
+    /// The number of entries that it shares with the file's checkpoint.
+    size: TreeSize,
+    time: Micros,
 }
 
 impl<'p> History<'p> {
     /// Verifies the proofs against a checkpoint. Returns `None` if the checkpoint is unreadable,
     /// which the check of its signatures reports.
-    pub(crate) fn of(
+    pub(crate) fn new(
         note: &[u8],
         proofs: &OutsideProofs,
         policy: &'p Policy,
@@ -65,7 +73,6 @@ impl<'p> History<'p> {
         for (at, head) in proofs.heads.iter().enumerate() {
             history.check_head(&format!("outside.heads[{at}]"), head);
         }
-
         for (at, timestamp) in proofs.timestamps.iter().enumerate() {
             history.check_timestamp(&format!("outside.timestamps[{at}]"), timestamp, options);
         }
@@ -100,15 +107,15 @@ impl<'p> History<'p> {
         // A stamped note may be under the keys that this checkpoint introduces, so its signatures
         // are checked later. The verdict uses only the stamps that pass then.
         let mut seen = self.observations.clone();
-        for (_, size, time) in &self.stamped {
-            seen.add_signed_timestamp(*size, *time);
+        for stamped in &self.stamped {
+            seen.add_signed_timestamp(stamped.size, stamped.time);
         }
         self.contains(other) && seen.witnessed(self.policy) >= Some(other.size)
     }
 
     /// Lets the time stamps of accepted notes show that signatures predate a retirement.
     pub(crate) fn accept_stamped(&mut self, is_accepted: impl Fn(&[u8]) -> bool) {
-        for (note, size, time) in std::mem::take(&mut self.stamped) {
+        for StampedNote { note, size, time } in std::mem::take(&mut self.stamped) {
             if is_accepted(note.as_bytes()) {
                 self.observations.add_signed_timestamp(size, time);
             }
@@ -117,7 +124,10 @@ impl<'p> History<'p> {
 
     /// Compares the history with a checkpoint that the auditor saved.
     pub(crate) fn compare_saved(&mut self, saved: &CheckedNote) {
-        let Some(checkpoint) = saved.checkpoint.as_ref().filter(|_| saved.accepted) else {
+        if !saved.accepted {
+            return;
+        }
+        let Some(checkpoint) = &saved.checkpoint else {
             return;
         };
 
@@ -159,7 +169,7 @@ impl<'p> History<'p> {
         let new: Vec<_> = self
             .findings
             .iter()
-            .filter(|f| is_new(f))
+            .filter(|finding| is_new(finding))
             .cloned()
             .collect();
         findings.extend(new);
@@ -182,6 +192,7 @@ impl<'p> History<'p> {
             if pin.size == own.size && pin.root != own.root {
                 continue;
             }
+
             let is_compared = self.compare(pin.size, pin.root, "a pin in the policy");
             if !is_compared && pin.size == GENESIS_SIZE {
                 let problem = "the policy pins the genesis entry, but the file does not prove that \
@@ -196,6 +207,7 @@ impl<'p> History<'p> {
         let Some(found) = self.roots.get(&size).copied() else {
             return false;
         };
+
         if found == root {
             let covered = size.min(self.head.size);
             self.observations.add_known(covered, source);
@@ -231,6 +243,7 @@ impl<'p> History<'p> {
             None => ignored("this verifier cannot check RFC 3161 tokens"),
             Some(verify) => verify(&linked.token, note, authorities),
         };
+
         let text = Note::parse(note).map(|note| note.text).unwrap_or_default();
         match (verified, Head::parse_prefix(&text)) {
             (Err(TimestampError::Untrusted(reason)), _) => {
@@ -246,17 +259,25 @@ impl<'p> History<'p> {
                 self.report(Fault::Tampered, "timestamp-bad", place, problem);
             }
             (Ok(timestamp), Ok(tree)) => {
-                if let Some(covered) = self.link(place, &tree, &linked.path) {
-                    self.observations.add_timestamp(covered, &timestamp);
-                    let sealed = Checkpoint::parse(&text).ok().map(|it| it.sealed);
+                let Some(covered) = self.link(place, &tree, &linked.path) else {
+                    return;
+                };
+                self.observations.add_timestamp(covered, &timestamp);
+
+                if let Ok(checkpoint) = Checkpoint::parse(&text)
+                    && let Some(seal) = tree.size.last()
+                {
                     let source = format!("time-stamp authority {}", timestamp.authority);
-                    let seal = tree.size.last().zip(sealed);
-                    let ahead = seal.and_then(|it| clock::ahead(it, &source, timestamp.time));
+                    let ahead = clock::ahead((seal, checkpoint.sealed), &source, timestamp.time);
                     clock::add_new(&mut self.findings, ahead);
-                    if self.policy.retired_algorithms().next().is_some() {
-                        let note = linked.note.clone();
-                        self.stamped.push((note, covered, timestamp.time));
-                    }
+                }
+
+                if self.policy.retired_algorithms().next().is_some() {
+                    self.stamped.push(StampedNote {
+                        note: linked.note.clone(),
+                        size: covered,
+                        time: timestamp.time,
+                    });
                 }
             }
         }
@@ -298,6 +319,7 @@ pub fn read_head(place: &str, note: &[u8], policy: &Policy) -> Result<VerifiedHe
     let finding = |fault, code, problem: String| {
         Box::new(Finding::new(fault, code, place, escape_message(&problem)))
     };
+
     let note = Note::parse(note)
         .map_err(|error| finding(Fault::NotUnderstood, "note-not-readable", error.to_string()))?;
     policy.check_head(&note).map_err(|error| {
@@ -329,9 +351,12 @@ pub fn not_witnessed(policy: &Policy, seen: &Observations, needed: TreeSize) -> 
         seen.missing(policy, needed).join("`, `")
     ));
     let first = Seq(witnessed.unwrap_or_default().0);
-    let fault = Fault::PolicyNotMet;
-    let code = "not-witnessed";
-    Some(Finding::at(fault, code, first, problem))
+    Some(Finding::at(
+        Fault::PolicyNotMet,
+        "not-witnessed",
+        first,
+        problem,
+    ))
 }
 
 /// Returns the finding for a ledger whose root at `size` differs from the one that `source` gives.
@@ -361,7 +386,8 @@ pub fn for_outcome(report: OutsideReport, outcome: Outcome) -> OutsideReport {
 
 /// Withdraws the acceptance of a checkpoint because of a finding.
 pub(super) fn reject(checkpoint: &mut CheckedNote, finding: &Finding) {
-    if std::mem::take(&mut checkpoint.accepted) {
+    if checkpoint.accepted {
+        checkpoint.accepted = false;
         let verdict = match finding.fault {
             Fault::Tampered => Verdict::Refuted,
             _ => Verdict::NotProved,

@@ -7,22 +7,22 @@ use std::collections::BTreeMap;
 
 use super::Finding;
 use super::entries::{CheckedEntry, EntryVerdict};
-use crate::entry::{Body, Entry, MissReason, ReadHit, Write};
+use crate::entry::{Body, Entry, MissReason, ReadHit, SubjectState, Write};
 use crate::format::digest::{ChainHash, TaggedDigest};
 use crate::format::ids::Seq;
 use crate::format::time::Micros;
 
 /// Checks the entries against each other. Gaps between them are allowed here.
 pub(super) fn check_order(entries: &[CheckedEntry<'_>], findings: &mut Vec<Finding>) {
-    let good: Vec<(&Entry, &str)> = entries.iter().filter_map(readable).collect();
-    for pair in good.windows(2) {
+    let committed: Vec<(&Entry, &str)> = entries.iter().filter_map(readable).collect();
+    for pair in committed.windows(2) {
         if let [before, after] = pair {
             findings.extend(chain_problem(before, after.0));
         }
     }
 
     let mut lifecycles: BTreeMap<(&str, String), Vec<&Entry>> = BTreeMap::new();
-    for (entry, _) in good {
+    for (entry, _) in committed {
         let key = (entry.tenant.as_str(), entry.subject.to_string());
         lifecycles.entry(key).or_default().push(entry);
     }
@@ -38,6 +38,7 @@ pub(super) fn check_order(entries: &[CheckedEntry<'_>], findings: &mut Vec<Findi
 /// A check of one subject's events, in order. It stores the last event and the writes.
 #[derive(Default)]
 pub(crate) struct LifecycleCheck {
+    /// The position and ordinal of the previous event.
     last: Option<(Seq, u64)>,
     newest: NewestResult,
     writes: BTreeMap<Seq, WriteInfo>,
@@ -55,12 +56,14 @@ impl LifecycleCheck {
     /// Disclosures are checked only against this subject's events. Only a full replay can tell
     /// whether the model was superseded in the meantime.
     pub(crate) fn next(&mut self, entry: &Entry, findings: &mut Vec<Finding>) {
-        let linked = self.last.and_then(|before| link_problem(before, entry));
-        findings.extend(linked.or_else(|| first_problem(entry)));
-        let n = self.last.map_or(0, |(_, n)| n);
+        let link_finding = self.last.and_then(|before| link_problem(before, entry));
+        findings.extend(link_finding.or_else(|| first_problem(entry)));
+
+        // The result's status is known only while no event is missing.
+        let previous_n = self.last.map_or(0, |(_, n)| n);
         match entry.n {
             1 => self.newest = NewestResult::NeverSet,
-            next if next == n.saturating_add(1) => (),
+            next if next == previous_n.saturating_add(1) => (),
             _ => self.newest = NewestResult::Unknown,
         }
 
@@ -80,9 +83,10 @@ impl LifecycleCheck {
             NewestResult::NeverSet => {
                 return Some(broken("a result was disclosed before any was written"));
             }
-            NewestResult::OutOfService(info, why) if info.write_seq == hit.write_seq => {
-                let problem = format!("a result was disclosed although it is {why}");
-                return Some(broken(&problem).diff("an active result", why));
+            NewestResult::OutOfService(info, state) if info.write_seq == hit.write_seq => {
+                let state = state.as_str();
+                let problem = format!("a result was disclosed although it is {state}");
+                return Some(broken(&problem).diff("an active result", state));
             }
             NewestResult::OutOfService(info, _) | NewestResult::InService(info) => *info,
             // Earlier events are missing, so compare the hit with the write that it refers to, if
@@ -93,11 +97,11 @@ impl LifecycleCheck {
                 _ => return Some(broken("a result was disclosed before it was written")),
             },
         };
+
         if info.write_seq != hit.write_seq {
             let problem = "the disclosure does not refer to the latest write";
             return Some(broken(problem).diff(info.write_seq, hit.write_seq));
         }
-
         if info.version != hit.version {
             return Some(
                 broken("the disclosed version does not match the write")
@@ -105,7 +109,8 @@ impl LifecycleCheck {
             );
         }
         if info.output_hash != hit.output_hash {
-            let [expected, found] = [info.output_hash, hit.output_hash].map(TaggedDigest::sha3);
+            let expected = TaggedDigest::sha3(info.output_hash);
+            let found = TaggedDigest::sha3(hit.output_hash);
             return Some(
                 broken("the disclosed output does not match the write").diff(expected, found),
             );
@@ -120,12 +125,12 @@ impl LifecycleCheck {
 }
 
 fn readable<'a>(checked: &'a CheckedEntry<'_>) -> Option<(&'a Entry, &'a str)> {
-    let committed = matches!(
-        checked.verdict,
-        EntryVerdict::Proved | EntryVerdict::NotTrusted
-    );
-    let entry = checked.entry.as_ref().filter(|_| committed)?;
-    Some((entry, checked.source.line.as_str()))
+    match checked.verdict {
+        EntryVerdict::Proved | EntryVerdict::NotTrusted => {
+            Some((checked.entry.as_ref()?, checked.source.line.as_str()))
+        }
+        EntryVerdict::NotUnderstood | EntryVerdict::Refuted => None,
+    }
 }
 
 fn broken(code: &'static str, seq: Seq, problem: &str) -> Finding {
@@ -160,9 +165,9 @@ fn chain_problem((before, line): &(&Entry, &str), after: &Entry) -> Option<Findi
         return Some(finding.diff(format_args!("{} or later", before.time), after.time));
     }
 
-    let neighbours = before.seq.size_including().map(|size| size.0) == Some(after.seq.0);
+    let are_adjacent = before.seq.size_including().map(|size| size.0) == Some(after.seq.0);
     let head = ChainHash::of(line.as_bytes());
-    if neighbours && after.prev != head {
+    if are_adjacent && after.prev != head {
         let problem = "`prev` is not the hash of the previous entry";
         return Some(broken("chain-broken", after.seq, problem).diff(head, after.prev));
     }
@@ -222,8 +227,8 @@ enum NewestResult {
     NeverSet,
     /// The result may be disclosed.
     InService(WriteInfo),
-    /// The result must not be disclosed, for the given reason.
-    OutOfService(WriteInfo, &'static str),
+    /// The result must not be disclosed, because it is in this state.
+    OutOfService(WriteInfo, SubjectState),
 }
 
 #[derive(Clone, Copy)]
@@ -241,9 +246,9 @@ impl NewestResult {
             (Body::Revoke(revocation), Self::InService(info))
                 if revocation.version == info.version =>
             {
-                Self::OutOfService(info, "revoked")
+                Self::OutOfService(info, SubjectState::Revoked)
             }
-            (Body::Reinstate(revocation), Self::OutOfService(info, "revoked"))
+            (Body::Reinstate(revocation), Self::OutOfService(info, SubjectState::Revoked))
                 if revocation.version == info.version =>
             {
                 Self::InService(info)
@@ -251,14 +256,18 @@ impl NewestResult {
             // This concerns an older version, whose write came earlier.
             (Body::Revoke(_) | Body::Reinstate(_), _) => Self::Unknown,
             (Body::Erase(erase), Self::InService(info)) if erase.digest == info.output_hash => {
-                Self::OutOfService(info, "erased")
+                Self::OutOfService(info, SubjectState::Erased)
             }
-            (Body::Expire(_), Self::InService(info)) => Self::OutOfService(info, "expired"),
-            (Body::Supersede(_), Self::InService(info)) => Self::OutOfService(info, "superseded"),
+            (Body::Expire(_), Self::InService(info)) => {
+                Self::OutOfService(info, SubjectState::Expired)
+            }
+            (Body::Supersede(_), Self::InService(info)) => {
+                Self::OutOfService(info, SubjectState::Superseded)
+            }
             (Body::ReadMiss(miss), Self::InService(info)) => match miss.reason {
-                MissReason::Erased => Self::OutOfService(info, "erased"),
-                MissReason::Expired => Self::OutOfService(info, "expired"),
-                MissReason::Superseded(_) => Self::OutOfService(info, "superseded"),
+                MissReason::Erased => Self::OutOfService(info, SubjectState::Erased),
+                MissReason::Expired => Self::OutOfService(info, SubjectState::Expired),
+                MissReason::Superseded(_) => Self::OutOfService(info, SubjectState::Superseded),
                 _ => Self::Unknown,
             },
             (_, newest) => newest,

@@ -33,10 +33,10 @@ impl<'p> Members<'p> {
         changes: &[Receipt],
         history: Option<&History<'_>>,
     ) -> Self {
-        let mut chain = PolicyFollower::new(original);
+        let mut policy_follower = PolicyFollower::new(original);
         let mut caveats = Vec::new();
         for change in changes {
-            let followed = chain.follow_if(change, |_, checkpoint| {
+            let followed = policy_follower.follow_if(change, |_, checkpoint| {
                 history.is_some_and(|history| history.witnesses(checkpoint))
             });
             if let Err(error @ (FollowError::NotWitnessed(_) | FollowError::Refused { .. })) =
@@ -46,14 +46,20 @@ impl<'p> Members<'p> {
             }
         }
 
-        let rotated = original.with_keys_of(chain.policy());
-        let followed = Some(chain.policy_with_former()).filter(|it| *it != rotated);
+        let rotated = original.with_keys_of(policy_follower.policy());
+        let latest = policy_follower.policy_with_former();
+        let followed = if latest == rotated {
+            None
+        } else {
+            Some(latest)
+        };
         let original = if rotated == *original {
             Cow::Borrowed(original)
         } else {
             caveats.push(ROTATED.to_owned());
             Cow::Owned(rotated)
         };
+
         Self {
             original,
             followed,
@@ -71,10 +77,8 @@ impl<'p> Members<'p> {
     ) -> CheckedNote {
         let mut found = Vec::new();
         let checked = check_note(place.to_owned(), note, &self.original, &mut found);
-        if let Some(checkpoint) = checked
-            .checkpoint
-            .as_ref()
-            .filter(|_| lacks_only_quorum(&found))
+        if let Some(checkpoint) = &checked.checkpoint
+            && lacks_only_quorum(&found)
         {
             let former = self
                 .followed
@@ -93,6 +97,7 @@ impl<'p> Members<'p> {
                 }
             }
         }
+
         findings.append(&mut found);
         checked
     }
@@ -122,13 +127,13 @@ impl<'p> Members<'p> {
                 let rest = rest.to_mut();
                 rest.notes.remove(at);
                 rest.entries.retain(|entry| !is_under(entry));
-                let later = |entry: &&mut EvidenceEntry| {
-                    usize::try_from(entry.note).is_ok_and(|it| it > at)
-                };
-                rest.entries
-                    .iter_mut()
-                    .filter(later)
-                    .for_each(|entry| entry.note -= 1);
+
+                // The notes after the removed one have moved up.
+                for entry in &mut rest.entries {
+                    if usize::try_from(entry.note).is_ok_and(|position| position > at) {
+                        entry.note -= 1;
+                    }
+                }
             }
         }
         rest
@@ -161,12 +166,14 @@ pub(super) fn changes_in(evidence: &Evidence) -> Vec<Receipt> {
         let proof = TlogProof { index, path, note };
         Some(Receipt { entry, proof })
     };
+
+    // The notes that cover a rotation whose seal has not been reached yet.
     let mut unsealed = BTreeSet::new();
     let changes = evidence.entries.iter().filter(|source| {
         if is_rotation(source) {
             unsealed.insert(source.note);
         }
-        is_change(source) || is_seal(source) && unsealed.remove(&source.note)
+        is_change(source) || (is_seal(source) && unsealed.remove(&source.note))
     });
     changes.filter_map(receipt).take(CHANGES_MAX).collect()
 }
@@ -176,21 +183,32 @@ pub(super) fn changes_in(evidence: &Evidence) -> Vec<Receipt> {
 const CHANGES_MAX: usize = 2_048;
 
 fn is_change(source: &EvidenceEntry) -> bool {
-    matches!(body_if(source, "ledger.member"), Some(Body::Member(_))) || is_rotation(source)
+    matches!(
+        parse_if_mentions(source, "ledger.member"),
+        Some(Body::Member(_))
+    ) || is_rotation(source)
 }
 
 fn is_rotation(source: &EvidenceEntry) -> bool {
-    matches!(body_if(source, "ledger.keys"), Some(Body::Keys(_)))
+    matches!(
+        parse_if_mentions(source, "ledger.keys"),
+        Some(Body::Keys(_))
+    )
 }
 
 fn is_seal(source: &EvidenceEntry) -> bool {
-    matches!(body_if(source, "ledger.seal"), Some(Body::Seal(_)))
+    matches!(
+        parse_if_mentions(source, "ledger.seal"),
+        Some(Body::Seal(_))
+    )
 }
 
 /// Parses an entry only if it contains the name of an operation, which few do.
-fn body_if(source: &EvidenceEntry, op: &str) -> Option<Body> {
-    let line = Some(&source.line).filter(|line| line.contains(op))?;
-    Some(Entry::parse(line.as_bytes()).ok()?.body)
+fn parse_if_mentions(source: &EvidenceEntry, op: &str) -> Option<Body> {
+    if !source.line.contains(op) {
+        return None;
+    }
+    Some(Entry::parse(source.line.as_bytes()).ok()?.body)
 }
 
 fn lacks_only_quorum(findings: &[Finding]) -> bool {

@@ -98,11 +98,13 @@ fn verify(
     let changes = members::changes_in(evidence);
     let audit = CheckpointAudit::new(newest.as_bytes(), &changes, proofs, policy, options);
     let evidence = &*audit.members.without_older_changes(evidence);
+
     let mut findings = check_expectations(evidence, expected);
     let matches_request = findings.is_empty();
     let check = |place: &str, note: &[u8], found: &mut _| audit.members.check(place, note, found);
     let mut notes = notes::check_notes(evidence, check, &mut findings);
     let mut outside = audit.judge_evidence(evidence, newest, &mut notes, &mut findings);
+
     let entries = entries::check_entries(evidence, &notes, &mut findings);
     entries::check_values(evidence, &entries, &mut findings);
     lifecycle::check_order(&entries, &mut findings);
@@ -114,10 +116,15 @@ fn verify(
         clock::check_dates((&mut outside, policy), &newest.report, dates, &mut findings);
     }
 
-    let judge = claims::Judge::new(evidence, &notes, &entries, &findings, matches_request);
-    let claims: Vec<ClaimReport> = evidence.claims.iter().map(|c| judge.judge(c)).collect();
-    let tests = judge.tests(&claims);
-    let caveats = [judge.caveats(), outside.caveats.clone()].concat();
+    let checker = claims::ClaimChecker::new(evidence, &notes, &entries, &findings, matches_request);
+    let claims: Vec<ClaimReport> = evidence
+        .claims
+        .iter()
+        .map(|claim| checker.judge(claim))
+        .collect();
+    let tests = checker.tests(&claims);
+    let caveats = [checker.caveats(), outside.caveats.clone()].concat();
+
     let report = Report {
         outcome: outcome(&findings, &claims),
         origin: evidence.origin.clone(),
@@ -171,6 +178,7 @@ fn outcome(findings: &[Finding], claims: &[ClaimReport]) -> Outcome {
             .iter()
             .any(|claim| claim.judgement.verdict == verdict)
     };
+
     match Outcome::of(findings) {
         _ if any(Verdict::Refuted) => Outcome::Tampered,
         Outcome::Proved if claims.is_empty() || !all(Verdict::Proved) => Outcome::CouldNotCheck,

@@ -29,10 +29,13 @@ pub(crate) fn check_notes(
     check: impl Fn(&str, &[u8], &mut Vec<Finding>) -> CheckedNote,
     findings: &mut Vec<Finding>,
 ) -> Vec<CheckedNote> {
-    let numbered = evidence.notes.iter().enumerate();
-    let notes: Vec<CheckedNote> = numbered
+    let notes: Vec<CheckedNote> = evidence
+        .notes
+        .iter()
+        .enumerate()
         .map(|(at, text)| check(&format!("notes[{at}]"), text.as_bytes(), findings))
         .collect();
+
     check_origin(evidence, &notes, findings);
     check_size(evidence, &notes, findings);
     check_no_fork(&notes, findings);
@@ -71,6 +74,7 @@ pub fn check_note(
             };
         }
     };
+
     let mut verdict = policy.check(&note);
     if verdict.checkpoint.is_none()
         && let Some(changed) = changed_text(&note, policy)
@@ -80,9 +84,11 @@ pub fn check_note(
 
     let checkpoint = Checkpoint::parse(&note.text).ok();
     let mut report = report(place, &verdict, checkpoint.as_ref());
-    let retired = checkpoint.as_ref().and_then(|it| policy.retired_before(it));
+    let retired = checkpoint
+        .as_ref()
+        .and_then(|checkpoint| policy.retired_before(checkpoint));
     for refusal in &verdict.refusals {
-        let (fault, mut code) = fault_of(refusal);
+        let (fault, mut code) = classify_refusal(refusal);
         let mut problem = escape_message(&refusal.to_string());
         if let (Refusal::UnknownKeySet { keyset, .. }, Some(last_size)) = (refusal, retired) {
             code = "keyset-retired";
@@ -143,7 +149,11 @@ fn report(place: String, verdict: &PolicyVerdict, checkpoint: Option<&Checkpoint
             None => Vec::new(),
         },
         vouched: verdict.vouched.iter().map(|vouched| vouched.node).collect(),
-        witnessed: verdict.witnessed.iter().map(|w| w.name.clone()).collect(),
+        witnessed: verdict
+            .witnessed
+            .iter()
+            .map(|witness| witness.name.clone())
+            .collect(),
         unknown: unknown
             .map(|(name, id)| format!("{name}+{}", hex::encode(id)))
             .collect(),
@@ -178,8 +188,11 @@ fn judgement(verdict: &PolicyVerdict) -> Judgement {
         };
     }
 
-    let refuted = |refusal| fault_of(refusal).0 == Fault::Tampered;
-    let refuted = verdict.refusals.iter().any(refuted);
+    let refuted = verdict
+        .refusals
+        .iter()
+        .map(classify_refusal)
+        .any(|(fault, _)| fault == Fault::Tampered);
     Judgement {
         verdict: if refuted {
             Verdict::Refuted
@@ -189,7 +202,7 @@ fn judgement(verdict: &PolicyVerdict) -> Judgement {
         reasons: verdict
             .refusals
             .iter()
-            .map(|r| escape_message(&r.to_string()))
+            .map(|refusal| escape_message(&refusal.to_string()))
             .collect(),
     }
 }
@@ -210,7 +223,7 @@ pub(super) fn escape_message(message: &str) -> String {
     crate::format::escape::escaped(message).to_string()
 }
 
-fn fault_of(refusal: &Refusal) -> (Fault, &'static str) {
+fn classify_refusal(refusal: &Refusal) -> (Fault, &'static str) {
     match refusal {
         Refusal::NothingTrusted => (Fault::PolicyNotMet, "all-families-distrusted"),
         Refusal::Note(NoteError::Checkpoint(_)) => {
@@ -235,19 +248,22 @@ fn check_origin(evidence: &Evidence, notes: &[CheckedNote], findings: &mut Vec<F
             let problem = "the checkpoint belongs to a different log than the evidence";
             let place = note.report.place.clone();
             let finding = Finding::new(Fault::Tampered, "note-foreign", place, problem);
-            let [expected, found] = [&evidence.origin, &checkpoint.origin].map(|o| quoted(o));
-            findings.push(finding.diff(expected, found));
+            findings.push(finding.diff(quoted(&evidence.origin), quoted(&checkpoint.origin)));
         }
     }
 }
 
 fn check_size(evidence: &Evidence, notes: &[CheckedNote], findings: &mut Vec<Finding>) {
-    let sizes = notes
+    // If a checkpoint is unreadable, the newest size is unknown.
+    let sizes: Option<Vec<_>> = notes
         .iter()
-        .map(|note| Some(note.checkpoint.as_ref()?.size));
-    let newest: Option<Vec<_>> = sizes.collect();
-    let newest = newest.and_then(|sizes| sizes.into_iter().max());
-    if let Some(newest) = newest.filter(|newest| *newest != evidence.size) {
+        .map(|note| Some(note.checkpoint.as_ref()?.size))
+        .collect();
+
+    if let Some(sizes) = sizes
+        && let Some(newest) = sizes.into_iter().max()
+        && newest != evidence.size
+    {
         let problem = "the evidence's size does not match its newest checkpoint";
         let finding = Finding::new(Fault::Tampered, "size-contradicted", "size", problem);
         findings.push(finding.diff(newest, evidence.size));

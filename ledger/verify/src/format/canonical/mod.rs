@@ -73,14 +73,18 @@ pub fn parse(bytes: &[u8]) -> Result<Value, JsonError> {
 /// The same as [`parse`], and [`JsonError::NotCanonical`] for a valid value in another encoding.
 pub fn parse_canonical(bytes: &[u8]) -> Result<Value, JsonError> {
     let value = parse(bytes)?;
+
     let mut canonical = String::with_capacity(bytes.len());
     value.write(&mut canonical);
     let canonical = canonical.as_bytes();
     if canonical == bytes {
         return Ok(value);
     }
-    let same = canonical.iter().zip(bytes).take_while(|(a, b)| a == b);
-    Err(JsonError::NotCanonical { at: same.count() })
+
+    let common_prefix = canonical.iter().zip(bytes).take_while(|(a, b)| a == b);
+    Err(JsonError::NotCanonical {
+        at: common_prefix.count(),
+    })
 }
 
 impl Value {
@@ -163,8 +167,9 @@ impl Value {
     /// Like [`Object::text_len`].
     fn text_len(&self) -> usize {
         match self {
-            Self::Null | Self::Bool(true) => 4,
-            Self::Bool(false) => 5,
+            Self::Null => "null".len(),
+            Self::Bool(true) => "true".len(),
+            Self::Bool(false) => "false".len(),
             Self::Int(number) => number.to_string().len(),
             Self::Str(text) => string_len(text),
             Self::Array(items) => list_len(items.len(), items.iter().map(Self::text_len).sum()),
@@ -341,18 +346,21 @@ fn write_string(text: &str, out: &mut String) {
     while !is_plain && let Some(at) = rest.bytes().position(needs_escape) {
         let (plain, from) = rest.split_at(at);
         out.push_str(plain);
+
         let mut chars = from.chars();
         if let Some(char) = chars.next() {
             write_escape(char, out);
         }
         rest = chars.as_str();
     }
+
     out.push_str(rest);
     out.push('"');
 }
 
 /// Returns the length of [`write_list`]'s output for `items` items of `bytes` bytes in total.
 fn list_len(items: usize, bytes: usize) -> usize {
+    // The items, the commas between them, and two brackets.
     bytes + items.saturating_sub(1) + 2
 }
 
@@ -361,6 +369,8 @@ fn string_len(text: &str) -> usize {
     if !has_escape(text) {
         return text.len() + 2;
     }
+
+    // Besides the two quotes, each escape adds a backslash, and `\u00XX` four more bytes.
     let escaped = text.bytes().filter(|byte| needs_escape(*byte)).count();
     let is_long = |byte: &u8| *byte < b' ' && !matches!(byte, 0x8 | b'\t' | b'\n' | 0xc | b'\r');
     let long = text.bytes().filter(is_long).count();
@@ -409,8 +419,8 @@ impl FromIterator<(String, Value)> for Object {
 
 impl<const N: usize> From<[(&str, Value); N]> for Object {
     fn from(members: [(&str, Value); N]) -> Self {
-        let members = members.into_iter();
         members
+            .into_iter()
             .map(|(key, value)| (key.to_owned(), value))
             .collect()
     }

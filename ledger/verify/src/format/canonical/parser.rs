@@ -15,10 +15,12 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Value, JsonError> {
         let byte = *bytes.get(at).expect("invariant: an error has a place");
         JsonError::InvalidUtf8 { at, byte }
     })?;
+
     let mut parser = Parser { text, at: 0 };
     parser.skip_space();
     let value = parser.value(0)?;
     parser.skip_space();
+
     match parser.found() {
         Found::End => Ok(value),
         found @ Found::Char(_) => Err(JsonError::Trailing {
@@ -36,7 +38,7 @@ struct Parser<'a> {
 }
 
 /// An object member in input order, before sorting.
-struct Member {
+struct ParsedMember {
     at: usize,
     key: String,
     value: Value,
@@ -67,7 +69,7 @@ impl<'a> Parser<'a> {
         loop {
             members.push(self.member(depth)?);
             if self.take(b'}') {
-                return in_order(members);
+                return sort_members(members);
             }
             if !self.take(b',') {
                 return Err(self.unexpected("`,` or `}`"));
@@ -76,7 +78,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn member(&mut self, depth: usize) -> Result<Member, JsonError> {
+    fn member(&mut self, depth: usize) -> Result<ParsedMember, JsonError> {
         let at = self.at;
         if self.peek() != Some(b'"') {
             return Err(self.unexpected("a key"));
@@ -91,7 +93,7 @@ impl<'a> Parser<'a> {
         self.skip_space();
         let value = self.value(depth + 1)?;
         self.skip_space();
-        Ok(Member { at, key, value })
+        Ok(ParsedMember { at, key, value })
     }
 
     fn array(&mut self, depth: usize) -> Result<Vec<Value>, JsonError> {
@@ -161,6 +163,7 @@ impl<'a> Parser<'a> {
                 _ => NumberProblem::OutOfRange,
             },
         };
+
         Err(JsonError::Number {
             at: start,
             found: excerpt(self.since(start)),
@@ -211,6 +214,7 @@ impl<'a> Parser<'a> {
                 return self.escaped_char();
             }
         };
+
         self.at += 1;
         Ok(plain)
     }
@@ -219,7 +223,8 @@ impl<'a> Parser<'a> {
         let at = self.at;
         let unit = self.code_unit()?;
         let mut units = vec![unit];
-        if (0xd800..0xdc00).contains(&unit) && self.rest().starts_with("\\u") {
+        let is_high_surrogate = (0xd800..0xdc00).contains(&unit);
+        if is_high_surrogate && self.rest().starts_with("\\u") {
             units.push(self.code_unit()?);
         }
 
@@ -233,7 +238,10 @@ impl<'a> Parser<'a> {
     /// Reads `\u` and its four hexadecimal digits.
     fn code_unit(&mut self) -> Result<u16, JsonError> {
         let at = self.at;
-        let digits = self.rest().strip_prefix("\\u").and_then(|t| t.get(..4));
+        let digits = self
+            .rest()
+            .strip_prefix("\\u")
+            .and_then(|rest| rest.get(..4));
         let unit = digits
             .filter(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
             .and_then(|digits| u16::from_str_radix(digits, 16).ok());
@@ -241,7 +249,8 @@ impl<'a> Parser<'a> {
             let found = self.rest().chars().skip(1).take(5).collect();
             return Err(JsonError::Escape { at, found });
         };
-        self.at += 6;
+
+        self.at += "\\u0000".len();
         Ok(unit)
     }
 
@@ -251,10 +260,13 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Consumes the next byte if it is this one, and returns whether it was.
     fn take(&mut self, byte: u8) -> bool {
-        let taken = self.peek() == Some(byte);
-        self.at += usize::from(taken);
-        taken
+        let is_next = self.peek() == Some(byte);
+        if is_next {
+            self.at += 1;
+        }
+        is_next
     }
 
     fn peek(&self) -> Option<u8> {
@@ -292,17 +304,18 @@ fn excerpt(text: &str) -> String {
 }
 
 /// Sorts members by key. The sort is stable, so the later duplicate is the one reported.
-fn in_order(mut members: Vec<Member>) -> Result<Object, JsonError> {
+fn sort_members(mut members: Vec<ParsedMember>) -> Result<Object, JsonError> {
     members.sort_by(|left, right| utf16_order(&left.key, &right.key));
-    if let Some([_, again]) = members
+    if let Some([_, duplicate]) = members
         .array_windows()
         .find(|[left, right]| left.key == right.key)
     {
         return Err(JsonError::DuplicateKey {
-            at: again.at,
-            key: excerpt(&again.key),
+            at: duplicate.at,
+            key: excerpt(&duplicate.key),
         });
     }
+
     let pairs = members.into_iter().map(|member| (member.key, member.value));
     Ok(Object(pairs.collect()))
 }

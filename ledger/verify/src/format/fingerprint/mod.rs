@@ -253,8 +253,8 @@ impl FingerprintFields {
     /// The fields as members of an entry's body: each a string under its own name. The pattern is
     /// not among them.
     pub fn to_object(&self) -> Object {
-        let fields = self.fields().into_iter();
-        fields
+        self.fields()
+            .into_iter()
             .map(|(name, value)| (name.to_owned(), Value::from(value)))
             .collect()
     }
@@ -270,15 +270,15 @@ impl FingerprintFields {
         })
     }
 
-    /// Like [`Self::from_object`], but gets each field's text from `text_of`.
+    /// Like [`Self::from_object`], but gets each field's text from `read_text`.
     pub(crate) fn from_texts(
         pattern: Pattern,
-        text_of: impl FnMut(&'static str) -> Result<String, FieldError>,
+        read_text: impl FnMut(&'static str) -> Result<String, FieldError>,
     ) -> Result<Self, FieldError> {
         let fields = match pattern {
-            Pattern::Exact => Self::Exact(ExactFields::from_texts(text_of)?),
-            Pattern::ResultOnly => Self::ResultOnly(ResultOnlyFields::from_texts(text_of)?),
-            Pattern::Semantic => Self::Semantic(ExactFields::from_texts(text_of)?),
+            Pattern::Exact => Self::Exact(ExactFields::from_texts(read_text)?),
+            Pattern::ResultOnly => Self::ResultOnly(ResultOnlyFields::from_texts(read_text)?),
+            Pattern::Semantic => Self::Semantic(ExactFields::from_texts(read_text)?),
         };
         fields.validate()?;
         Ok(fields)
@@ -299,13 +299,15 @@ impl ExactFields {
         }
 
         let fields = Self {
-            prompt_hash: tagged("prompt_hash", &self.prompt_hash)?,
-            temperature: or_empty(&self.temperature, |text| decimal("temperature", text))?,
-            top_p: or_empty(&self.top_p, |text| decimal("top_p", text))?,
-            system_prompt_hash: or_empty(&self.system_prompt_hash, |text| {
-                tagged("system_prompt_hash", text)
+            prompt_hash: normalise_digest("prompt_hash", &self.prompt_hash)?,
+            temperature: or_empty(&self.temperature, |text| {
+                normalise_decimal("temperature", text)
             })?,
-            parameters: parameters(&self.parameters)?,
+            top_p: or_empty(&self.top_p, |text| normalise_decimal("top_p", text))?,
+            system_prompt_hash: or_empty(&self.system_prompt_hash, |text| {
+                normalise_digest("system_prompt_hash", text)
+            })?,
+            parameters: normalise_parameters(&self.parameters)?,
             ..self
         };
         fields.validate()?;
@@ -351,17 +353,17 @@ impl ExactFields {
     }
 
     fn from_texts(
-        mut text_of: impl FnMut(&'static str) -> Result<String, FieldError>,
+        mut read_text: impl FnMut(&'static str) -> Result<String, FieldError>,
     ) -> Result<Self, FieldError> {
         Ok(Self {
-            model_name: text_of("model_name")?,
-            model_version: text_of("model_version")?,
-            prompt_hash: text_of("prompt_hash")?,
-            temperature: text_of("temperature")?,
-            top_p: text_of("top_p")?,
-            system_prompt_hash: text_of("system_prompt_hash")?,
-            hardware_class: text_of("hardware_class")?,
-            parameters: text_of("parameters")?,
+            model_name: read_text("model_name")?,
+            model_version: read_text("model_version")?,
+            prompt_hash: read_text("prompt_hash")?,
+            temperature: read_text("temperature")?,
+            top_p: read_text("top_p")?,
+            system_prompt_hash: read_text("system_prompt_hash")?,
+            hardware_class: read_text("hardware_class")?,
+            parameters: read_text("parameters")?,
         })
     }
 }
@@ -373,7 +375,7 @@ impl ResultOnlyFields {
     /// Names the first field that has no canonical form.
     pub fn normalise(self) -> Result<Self, FieldError> {
         let fields = Self {
-            parameters: parameters(&self.parameters)?,
+            parameters: normalise_parameters(&self.parameters)?,
             ..self
         };
         fields.validate()?;
@@ -398,13 +400,13 @@ impl ResultOnlyFields {
     }
 
     fn from_texts(
-        mut text_of: impl FnMut(&'static str) -> Result<String, FieldError>,
+        mut read_text: impl FnMut(&'static str) -> Result<String, FieldError>,
     ) -> Result<Self, FieldError> {
         Ok(Self {
-            model_version: text_of("model_version")?,
-            computation_type: text_of("computation_type")?,
-            parameters: text_of("parameters")?,
-            hardware_class: text_of("hardware_class")?,
+            model_version: read_text("model_version")?,
+            computation_type: read_text("computation_type")?,
+            parameters: read_text("parameters")?,
+            hardware_class: read_text("hardware_class")?,
         })
     }
 }
@@ -419,8 +421,10 @@ impl FieldError {
 
 /// Returns the error for a field that is missing or not a string.
 pub(crate) fn not_a_string(field: &'static str, kind: Option<&'static str>) -> FieldError {
-    let problem = kind.map(|kind| format!("is {kind}, not a string"));
-    FieldError::new(field, problem.unwrap_or_else(|| "is missing".to_owned()))
+    match kind {
+        Some(kind) => FieldError::new(field, format!("is {kind}, not a string")),
+        None => FieldError::new(field, "is missing"),
+    }
 }
 
 /// Validates a name. An error is a phrase that completes "field `x` ...".
@@ -458,6 +462,7 @@ fn append_preimage(pattern: Pattern, fields: &[(&str, &str)], bytes: &mut Vec<u8
     bytes.extend_from_slice(b"candor.fingerprint.v1/");
     bytes.extend_from_slice(pattern.as_str().as_bytes());
     bytes.push(b'\n');
+
     for (_, value) in fields {
         let len = u32::try_from(value.len()).expect("invariant: valid fields are short");
         bytes.extend_from_slice(&len.to_be_bytes());
@@ -466,14 +471,17 @@ fn append_preimage(pattern: Pattern, fields: &[(&str, &str)], bytes: &mut Vec<u8
 }
 
 fn check_name(field: &'static str, name: &str) -> Result<(), FieldError> {
-    name_problem(name).map_or(Ok(()), |problem| Err(FieldError::new(field, problem)))
+    match name_problem(name) {
+        None => Ok(()),
+        Some(problem) => Err(FieldError::new(field, problem)),
+    }
 }
 
 fn check_digest(field: &'static str, text: &str) -> Result<(), FieldError> {
     if TaggedDigest::parse_tagged(text).is_some() {
         return Ok(());
     }
-    check_canonical(field, text, &tagged(field, text)?)
+    check_canonical(field, text, &normalise_digest(field, text)?)
 }
 
 fn check_decimal(field: &'static str, text: &str) -> Result<(), FieldError> {
@@ -481,7 +489,11 @@ fn check_decimal(field: &'static str, text: &str) -> Result<(), FieldError> {
     if let [] | [b'0'..=b'9'] | [b'0'..=b'9', b'.', b'1'..=b'9'] = text.as_bytes() {
         return Ok(());
     }
-    check_canonical(field, text, &or_empty(text, |text| decimal(field, text))?)
+    check_canonical(
+        field,
+        text,
+        &or_empty(text, |text| normalise_decimal(field, text))?,
+    )
 }
 
 fn check_parameters(text: &str) -> Result<(), FieldError> {
@@ -494,13 +506,14 @@ fn check_parameters(text: &str) -> Result<(), FieldError> {
     if text == "{}" {
         return Ok(());
     }
-    check_canonical("parameters", text, &parameters(text)?)
+    check_canonical("parameters", text, &normalise_parameters(text)?)
 }
 
 fn check_canonical(field: &'static str, found: &str, wanted: &str) -> Result<(), FieldError> {
     if found == wanted {
         return Ok(());
     }
+
     let found = quote(found);
     let wanted = quote(wanted);
     let problem = format!("must be written {wanted}, not {found}");
@@ -518,7 +531,7 @@ fn or_empty(
     }
 }
 
-fn tagged(field: &'static str, text: &str) -> Result<String, FieldError> {
+fn normalise_digest(field: &'static str, text: &str) -> Result<String, FieldError> {
     let digest = TaggedDigest::parse(text).map_err(|_| {
         let found = quote(text);
         let want = "sha3-256:, sha-256: or hmac-sha3-256: and 64 lower-case hex digits";
@@ -527,31 +540,31 @@ fn tagged(field: &'static str, text: &str) -> Result<String, FieldError> {
     Ok(digest.to_string())
 }
 
-fn decimal(field: &'static str, text: &str) -> Result<String, FieldError> {
+fn normalise_decimal(field: &'static str, text: &str) -> Result<String, FieldError> {
     let decimal = Decimal::normalise(text)
         .map_err(|error| FieldError::new(field, format!("is not a valid number: {error}")))?;
     Ok(decimal.to_string())
 }
 
 /// The canonical text of an object of strings, integers and booleans.
-fn parameters(text: &str) -> Result<String, FieldError> {
-    let refused = |problem| FieldError::new("parameters", problem);
+fn normalise_parameters(text: &str) -> Result<String, FieldError> {
+    let invalid = |problem| FieldError::new("parameters", problem);
     if text.is_empty() {
         return Ok("{}".to_owned());
     }
 
     let value = canonical::parse(text.as_bytes())
-        .map_err(|error| refused(format!("is not valid JSON: {error}")))?;
+        .map_err(|error| invalid(format!("is not valid JSON: {error}")))?;
     let Value::Object(object) = &value else {
         let kind = value.kind();
-        return Err(refused(format!("is {kind}, not an object")));
+        return Err(invalid(format!("is {kind}, not an object")));
     };
 
     for (key, value) in object.iter() {
         if !matches!(value, Value::Str(_) | Value::Int(_) | Value::Bool(_)) {
             let key = quote(key);
             let kind = value.kind();
-            return Err(refused(format!(
+            return Err(invalid(format!(
                 "contains {kind} under {key}: replace a list or object with its tagged digest"
             )));
         }

@@ -20,6 +20,7 @@ pub(super) fn cosigned_tree(name: &str, text: &str, time_unix_s: u64) -> Option<
     let origin = lines.next()?;
     let size = lines.next()?;
     let root = lines.next()?;
+
     let mut message = b"subtree/v1\n\0".to_vec();
     push_name(&mut message, name)?;
     message.extend(time_unix_s.to_be_bytes());

@@ -114,12 +114,15 @@ impl Note {
     /// [`NoteParseError`] names the line; nothing is repaired or skipped.
     pub fn parse(bytes: &[u8]) -> Result<Self, NoteParseError> {
         let input = as_text(bytes)?;
+
         // Signature lines are long, and searching for one character is much faster than for two.
         let mut breaks = input.rmatch_indices('\n').map(|(at, _)| at);
         let is_blank_line = |end: &usize| input[..*end].ends_with('\n');
-        let end = breaks.find(is_blank_line);
-        let end = end.ok_or(NoteParseError::NoSignatures)?;
+        let end = breaks
+            .find(is_blank_line)
+            .ok_or(NoteParseError::NoSignatures)?;
         let (text, rest) = input.split_at(end);
+
         let lines = rest
             .strip_prefix('\n')
             .and_then(|rest| rest.strip_suffix('\n'))
@@ -220,16 +223,15 @@ fn as_text(bytes: &[u8]) -> Result<&str, NoteParseError> {
     if len > NOTE_LEN_MAX {
         return Err(NoteParseError::TooLong { len });
     }
-    if [&b"\xef\xbb\xbf"[..], b"\xff\xfe", b"\xfe\xff"]
-        .iter()
-        .any(|mark| bytes.starts_with(mark))
-    {
+
+    let byte_order_marks = [&b"\xef\xbb\xbf"[..], b"\xff\xfe", b"\xfe\xff"];
+    if byte_order_marks.iter().any(|mark| bytes.starts_with(mark)) {
         return Err(NoteParseError::Marked);
     }
 
-    let line_at = |at: usize| bytes.iter().take(at).filter(|b| **b == b'\n').count() + 1;
-    let control = |byte: &u8| *byte < 0x20 && *byte != b'\n';
-    if let Some((at, byte)) = bytes.iter().enumerate().find(|(_, b)| control(b)) {
+    let line_at = |at: usize| bytes.iter().take(at).filter(|byte| **byte == b'\n').count() + 1;
+    let is_control = |byte: &u8| *byte < 0x20 && *byte != b'\n';
+    if let Some((at, byte)) = bytes.iter().enumerate().find(|(_, byte)| is_control(byte)) {
         let line = line_at(at);
         return Err(NoteParseError::Control { line, byte: *byte });
     }

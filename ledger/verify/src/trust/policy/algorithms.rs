@@ -17,7 +17,7 @@ pub(super) const ALGORITHMS: [Algorithm; 4] = [
 
 /// Returns the day of a time in UTC, as a `retire` line writes it.
 pub(super) fn date(time: Micros) -> String {
-    time.to_string().chars().take(10).collect()
+    time.to_string().chars().take("YYYY-MM-DD".len()).collect()
 }
 
 impl Policy {
@@ -40,8 +40,11 @@ impl Policy {
     }
 
     /// Returns the time from which the algorithm of this witness is retired, if it is.
-    pub(crate) fn retirement_of(&self, witness: &str) -> Option<Micros> {
-        let cosigner = self.cosigners.iter().find(|it| it.name == witness)?;
+    pub(crate) fn retirement_time(&self, witness: &str) -> Option<Micros> {
+        let cosigner = self
+            .cosigners
+            .iter()
+            .find(|cosigner| cosigner.name == witness)?;
         let algorithm = cosigner.key.kind().algorithm();
         self.v2.retired_algorithms.get(&algorithm).copied()
     }
@@ -62,16 +65,22 @@ impl Policy {
             return !lapsed.contains(&Algorithm::Ed25519);
         }
 
-        let counts = |it: &&Cosigner| {
-            let has_signed = match &it.role {
+        let counts = |cosigner: &&Cosigner| {
+            let has_signed = match &cosigner.role {
                 Role::Node { node, .. } => nodes.contains(node),
-                Role::Witness { .. } => witnesses.contains(&it.name),
+                Role::Witness { .. } => witnesses.contains(&cosigner.name),
             };
-            has_signed && !lapsed.contains(&it.key.kind().algorithm())
+            has_signed && !lapsed.contains(&cosigner.key.kind().algorithm())
         };
-        let signers = self.cosigners.iter().filter(counts);
-        let signers = signers.map(|it| it.name.clone()).collect();
-        let mut quorum = self.quorum.iter();
-        quorum.all(|name| self.is_met(name, &signers))
+        let signers = self
+            .cosigners
+            .iter()
+            .filter(counts)
+            .map(|cosigner| cosigner.name.clone())
+            .collect();
+
+        self.quorum
+            .as_ref()
+            .is_none_or(|name| self.is_met(name, &signers))
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::algorithms::date;
 use super::parse::{HEADER, HEADER_V2, NONE, PolicyError};
 use super::third_parties::Version2;
-use super::{Cosigner, Group, Policy, Role, Threshold};
+use super::{Cosigner, CosignerGroup, Policy, Role, Threshold};
 use crate::format::text::base64;
 
 /// A policy in the C2SP format, with a warning about the requirements that it drops.
@@ -49,6 +49,7 @@ impl Policy {
     pub fn to_text(&self) -> String {
         let is_v1 = self.v2 == Version2::default();
         let mut lines = vec![if is_v1 { HEADER } else { HEADER_V2 }.to_owned()];
+
         lines.extend(self.keysets.iter().map(|keys| {
             let origin = keys.origin();
             let suite = keys.suite();
@@ -59,6 +60,7 @@ impl Policy {
             }
         }));
         lines.extend(self.head_keys().iter().map(|key| format!("head {key}")));
+
         lines.extend(self.cosigners.iter().map(|cosigner| match cosigner.role {
             Role::Node { .. } => format!("node {cosigner}"),
             Role::Witness { .. } if self.is_checker(&cosigner.name) => {
@@ -84,6 +86,7 @@ impl Policy {
             let keys: Vec<_> = former.keys.iter().map(ToString::to_string).collect();
             format!("former {} {}", former.last_size, keys.join(" "))
         }));
+
         lines.join("\n") + "\n"
     }
 
@@ -110,12 +113,14 @@ impl Policy {
             })
             .collect();
         lines.extend(log_keys);
+
         lines.extend(
             self.cosigners
                 .iter()
                 .map(|cosigner| format!("witness {cosigner}")),
         );
         lines.extend(self.quorum_lines());
+
         C2spExport {
             text: lines.join("\n") + "\n",
             warning,
@@ -126,7 +131,7 @@ impl Policy {
     /// keys as its logs, and the `witnessed` line as its quorum. Without that line, any one witness
     /// is enough. Returns `None` if this policy has no head key or no witness.
     pub fn export_c2sp_heads(&self) -> Option<C2spExport> {
-        let is_witness = |it: &&Cosigner| matches!(it.role, Role::Witness { .. });
+        let is_witness = |cosigner: &&Cosigner| matches!(cosigner.role, Role::Witness { .. });
         let witnesses: Vec<_> = self.cosigners.iter().filter(is_witness).collect();
         if self.head_keys().is_empty() || witnesses.is_empty() {
             return None;
@@ -135,12 +140,16 @@ impl Policy {
         let warning = WARNING_HEADS.split("; ");
         let mut lines: Vec<_> = warning.map(|part| format!("# {part}")).collect();
         lines.extend(self.head_keys().iter().map(|key| format!("log {key}")));
-        lines.extend(witnesses.iter().map(|it| format!("witness {it}")));
+        lines.extend(witnesses.iter().map(|witness| format!("witness {witness}")));
+
         if let Some(name) = self.witnessed() {
             self.push_groups(name, &mut lines);
             lines.push(format!("quorum {name}"));
         } else {
-            let names: Vec<_> = witnesses.iter().map(|it| it.name.as_str()).collect();
+            let names: Vec<_> = witnesses
+                .iter()
+                .map(|witness| witness.name.as_str())
+                .collect();
             // Longer than every name, so it is not taken.
             let group = format!("any-of-{}", names.join("-"));
             lines.push(format!("group {group} any {}", names.join(" ")));
@@ -180,7 +189,7 @@ impl fmt::Display for Cosigner {
     }
 }
 
-impl fmt::Display for Group {
+impl fmt::Display for CosignerGroup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let members = self.members.join(" ");
         write!(f, "{} {} {members}", self.name, self.threshold)

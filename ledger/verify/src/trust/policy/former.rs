@@ -7,7 +7,7 @@ use crate::trust::note::VerifierKey;
 
 /// One `former` line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Former {
+pub(super) struct FormerMembers {
     pub(super) last_size: TreeSize,
     pub(super) keys: Vec<VerifierKey>,
     pub(super) members: Vec<CosignerPublic>,
@@ -19,18 +19,22 @@ impl Policy {
     /// [`Policy::check`] never counts former members, so that they cannot impersonate the current
     /// log.
     pub fn former_at(&self, size: TreeSize) -> Option<Self> {
-        let former = self.former.iter().find(|it| size <= it.last_size)?;
+        let former = self.former.iter().find(|former| size <= former.last_size)?;
         self.with_members(&former.members)
     }
 
     /// Adds a `former` line, unless there is already one for this size or a greater one.
     pub(crate) fn with_former(mut self, last_size: TreeSize, members: &[CosignerPublic]) -> Self {
-        let key = |it: &CosignerPublic| VerifierKey::for_cosigner(&it.name, &it.key).ok();
+        let key =
+            |member: &CosignerPublic| VerifierKey::for_cosigner(&member.name, &member.key).ok();
         if let Some(keys) = members.iter().map(key).collect()
-            && self.former.last().is_none_or(|it| it.last_size < last_size)
+            && self
+                .former
+                .last()
+                .is_none_or(|former| former.last_size < last_size)
         {
             let members = members.to_vec();
-            self.former.push(Former {
+            self.former.push(FormerMembers {
                 last_size,
                 keys,
                 members,

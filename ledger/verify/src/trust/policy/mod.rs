@@ -60,12 +60,12 @@ pub use self::{NodeCosignature as Vouched, WitnessCosignature as Witnessed};
 pub struct Policy {
     keysets: Vec<KeySet>,
     cosigners: Vec<Cosigner>,
-    groups: Vec<Group>,
+    groups: Vec<CosignerGroup>,
     /// `None` is `quorum none`.
     quorum: Option<String>,
     pins: Vec<Pin>,
     /// Sorted by ascending size.
-    former: Vec<former::Former>,
+    former: Vec<former::FormerMembers>,
     distrusted: BTreeSet<Algorithm>,
     v2: third_parties::Version2,
 }
@@ -95,7 +95,7 @@ enum Role {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Group {
+struct CosignerGroup {
     name: String,
     threshold: Threshold,
     members: Vec<String>,
@@ -224,12 +224,14 @@ impl Policy {
             keys.suite(),
             keys.vkeys().join(" ")
         )];
+
         let mut group = format!("group nodes {}", majority(members.len()));
         for (line, member) in (3..).zip(members) {
-            let key = VerifierKey::for_cosigner(&member.name, &member.key);
-            let key = key.map_err(|error| PolicyError {
-                line,
-                problem: VkeyError::from(error).into(),
+            let key = VerifierKey::for_cosigner(&member.name, &member.key).map_err(|error| {
+                PolicyError {
+                    line,
+                    problem: VkeyError::from(error).into(),
+                }
             })?;
             lines.push(format!("node node-{} {key}", member.node));
             group = format!("{group} node-{}", member.node);
@@ -271,7 +273,8 @@ impl Policy {
             unknown: Vec::new(),
             caveats: Vec::new(),
         };
-        match self.read(note, &mut verdict) {
+
+        match self.verify_signatures(note, &mut verdict) {
             Ok(checkpoint) => self.judge(checkpoint, &mut verdict),
             Err(refusal) => {
                 // If one signature fails, the others count for nothing.
@@ -283,7 +286,7 @@ impl Policy {
 
         if Algorithm::SUITE_1
             .iter()
-            .all(|a| self.distrusted.contains(a))
+            .all(|algorithm| self.distrusted.contains(algorithm))
         {
             verdict.refusals.push(Refusal::NothingTrusted);
         }
@@ -291,15 +294,20 @@ impl Policy {
     }
 
     /// Verifies every signature by a key in the policy, and groups the signatures by signer.
-    fn read(&self, note: &Note, verdict: &mut PolicyVerdict) -> Result<Checkpoint, Refusal> {
+    fn verify_signatures(
+        &self,
+        note: &Note,
+        verdict: &mut PolicyVerdict,
+    ) -> Result<Checkpoint, Refusal> {
         let checkpoint = Checkpoint::parse(&note.text).map_err(NoteError::from)?;
-        let keys = self.key_set_of(&checkpoint)?;
+        let keys = self.trusted_key_set(&checkpoint)?;
         verify_note(note, keys, &[])?;
+
         for (line, signature) in note.lines() {
             if keys.keys().iter().any(|key| key.names(signature)) {
                 continue;
             }
-            let Some(cosigner) = self.cosigner_of(signature) else {
+            let Some(cosigner) = self.find_cosigner(signature) else {
                 self.check_other_log_keys(note, line, signature)?;
                 let name = signature.name.clone();
                 verdict.unknown.push((name, signature.key_id));
@@ -345,22 +353,26 @@ impl Policy {
         if verdict.witnessed.is_empty() {
             verdict.caveats.push(Caveat::NotWitnessed);
         }
+
         verdict.checkpoint = Some(checkpoint);
     }
 
-    fn key_set_of(&self, checkpoint: &Checkpoint) -> Result<&KeySet, Refusal> {
-        let ours =
+    fn trusted_key_set(&self, checkpoint: &Checkpoint) -> Result<&KeySet, Refusal> {
+        let is_named =
             |keys: &&KeySet| keys.origin() == checkpoint.origin && keys.id() == checkpoint.keyset;
-        let found = self.keysets.iter().find(ours);
-        let found = found.filter(|_| self.retired_before(checkpoint).is_none());
-        found.ok_or_else(|| Refusal::UnknownKeySet {
-            origin: checkpoint.origin.clone(),
-            keyset: hex::encode(checkpoint.keyset),
-        })
+        match self.keysets.iter().find(is_named) {
+            Some(keys) if self.retired_before(checkpoint).is_none() => Ok(keys),
+            _ => Err(Refusal::UnknownKeySet {
+                origin: checkpoint.origin.clone(),
+                keyset: hex::encode(checkpoint.keyset),
+            }),
+        }
     }
 
-    fn cosigner_of(&self, signature: &NoteSignature) -> Option<&Cosigner> {
-        self.cosigners.iter().find(|c| c.key.names(signature))
+    fn find_cosigner(&self, signature: &NoteSignature) -> Option<&Cosigner> {
+        self.cosigners
+            .iter()
+            .find(|cosigner| cosigner.key.names(signature))
     }
 
     /// Verifies a signature by a key from another of the policy's key sets. A valid one adds
@@ -382,9 +394,11 @@ impl Policy {
 impl PolicyVerdict {
     /// Returns the checkpoint if the policy accepts it.
     pub fn accepted(&self) -> Option<&Checkpoint> {
-        self.checkpoint
-            .as_ref()
-            .filter(|_| self.refusals.is_empty())
+        if self.refusals.is_empty() {
+            self.checkpoint.as_ref()
+        } else {
+            None
+        }
     }
 
     /// Returns the cosigners whose timestamp is more than `bound_ms` before the seal. A suitable
@@ -393,9 +407,11 @@ impl PolicyVerdict {
         let Some(checkpoint) = &self.checkpoint else {
             return Vec::new();
         };
+
         let early = |(_, time): &(&str, u64)| is_early(*time, checkpoint.sealed, bound_ms);
+        // A witness may sign with time 0, which states no time.
         let timeless = |(name, time): &(&str, u64)| {
-            *time == 0 && self.witnessed.iter().any(|w| w.name == *name)
+            *time == 0 && self.witnessed.iter().any(|witness| witness.name == *name)
         };
         self.times()
             .filter(|signer| early(signer) && !timeless(signer))
@@ -407,11 +423,11 @@ impl PolicyVerdict {
         let nodes = self
             .vouched
             .iter()
-            .map(|v| (v.name.as_str(), v.time_unix_s));
+            .map(|node| (node.name.as_str(), node.time_unix_s));
         let witnesses = self
             .witnessed
             .iter()
-            .map(|w| (w.name.as_str(), w.time_unix_s));
+            .map(|witness| (witness.name.as_str(), witness.time_unix_s));
         nodes.chain(witnesses)
     }
 

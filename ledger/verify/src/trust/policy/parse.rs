@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::algorithms::{ALGORITHMS, date};
-use super::former::Former;
+use super::former::FormerMembers;
 use super::third_parties::{TimestampAuthority, Version2};
-use super::{Cosigner, Group, Pin, Policy, Role, Threshold};
+use super::{Cosigner, CosignerGroup, Pin, Policy, Role, Threshold};
 use crate::format::ids::{NodeId, TreeSize};
 use crate::format::text::{parse_base64, parse_base64_32, parse_decimal};
 use crate::format::time::Micros;
@@ -149,28 +149,29 @@ impl Policy {
     /// # Errors
     /// [`PolicyError`] for the first line that breaks a rule; nothing is skipped.
     pub fn parse(text: &str) -> Result<Self, PolicyError> {
-        let at = |line| move |problem| PolicyError { line, problem };
+        let at_line = |line| move |problem| PolicyError { line, problem };
         let len = text.len();
         if len > POLICY_LEN_MAX {
-            return Err(at(1)(PolicyProblem::TooLong { len }));
+            return Err(at_line(1)(PolicyProblem::TooLong { len }));
         }
 
-        let mut reader = Reader::default();
+        let mut parser = PolicyParser::default();
         // `str::lines` would accept CRLF.
         let lines = text.strip_suffix('\n').unwrap_or(text).split('\n');
         let count = lines.clone().count();
         for (line, content) in (1..).zip(lines) {
-            check_characters(content).map_err(at(line))?;
+            check_characters(content).map_err(at_line(line))?;
             if line == 1 {
-                reader.is_v2 = content == HEADER_V2;
-                if content != HEADER && !reader.is_v2 {
-                    return Err(at(line)(PolicyProblem::NotAPolicy));
+                parser.is_v2 = content == HEADER_V2;
+                if content != HEADER && !parser.is_v2 {
+                    return Err(at_line(line)(PolicyProblem::NotAPolicy));
                 }
             } else {
-                reader.line(content).map_err(at(line))?;
+                parser.line(content).map_err(at_line(line))?;
             }
         }
-        reader.finish().map_err(at(count + 1))
+
+        parser.finish().map_err(at_line(count + 1))
     }
 }
 
@@ -183,25 +184,26 @@ fn check_characters(line: &str) -> Result<(), PolicyProblem> {
 
 /// A partially parsed policy.
 #[derive(Default)]
-struct Reader {
+struct PolicyParser {
     keysets: Vec<KeySet>,
     cosigners: Vec<Cosigner>,
-    groups: Vec<Group>,
+    groups: Vec<CosignerGroup>,
     /// The quorum as written; `None` until its line is parsed.
     quorum: Option<String>,
     pins: Vec<Pin>,
-    former: Vec<Former>,
+    former: Vec<FormerMembers>,
     members: BTreeSet<String>,
     is_v2: bool,
     v2: Version2,
 }
 
-impl Reader {
+impl PolicyParser {
     fn line(&mut self, content: &str) -> Result<(), PolicyProblem> {
         let items: Vec<_> = content
             .split([' ', '\t'])
-            .filter(|i| !i.is_empty())
+            .filter(|item| !item.is_empty())
             .collect();
+
         match items.as_slice() {
             [] => Ok(()),
             [first, ..] if first.starts_with('#') => Ok(()),
@@ -242,13 +244,14 @@ impl Reader {
             let mut others = self
                 .cosigners
                 .iter()
-                .map(|c| &c.key)
+                .map(|cosigner| &cosigner.key)
                 .chain(&self.v2.head_keys);
             if others.any(|other| other.public_key() == key.public_key()) {
                 let name = origin.to_owned();
                 return Err(PolicyProblem::DuplicateKey { name });
             }
         }
+
         self.keysets.push(keys);
         Ok(())
     }
@@ -257,8 +260,9 @@ impl Reader {
         let form = PolicyProblem::Form("keyset <origin> <suite> <vkey> <vkey> <vkey> until <size>");
         let last_size = parse_decimal(size).map(TreeSize).ok_or(form)?;
         self.keyset(items)?;
-        let retired = self.keysets.last().map(|keys| (keys.id(), last_size));
-        self.v2.retired.extend(retired);
+        if let Some(keys) = self.keysets.last() {
+            self.v2.retired.push((keys.id(), last_size));
+        }
         Ok(())
     }
 
@@ -304,6 +308,7 @@ impl Reader {
         if self.has_node(name) {
             return Err(form);
         }
+
         self.v2.witnessed = Some(name.to_owned());
         Ok(())
     }
@@ -334,9 +339,16 @@ impl Reader {
             return Err(form());
         };
 
-        let algorithm = ALGORITHMS.into_iter().find(|it| it.name() == name);
-        let from = Micros::parse_typed(day).ok().filter(|it| date(*it) == day);
-        let (algorithm, from) = algorithm.zip(from).ok_or_else(form)?;
+        let algorithm = ALGORITHMS
+            .into_iter()
+            .find(|algorithm| algorithm.name() == name)
+            .ok_or_else(form)?;
+        let from = Micros::parse_typed(day).map_err(|_| form())?;
+        // `parse_typed` also accepts a time of day, which this line must not have.
+        if date(from) != day {
+            return Err(form());
+        }
+
         match self.v2.retired_algorithms.insert(algorithm, from) {
             Some(_) => Err(PolicyProblem::Second("retire")),
             None => Ok(()),
@@ -358,6 +370,7 @@ impl Reader {
         let (&[name, vkey] | &[name, vkey, _]) = items else {
             return Err(PolicyProblem::Form("witness <name> <vkey> [<url>]"));
         };
+
         let url = items.get(2).map(|url| (*url).to_owned());
         let key = cosigner_key(vkey, &[KeyKind::Cosignature, KeyKind::TreeCosignature])?;
         if self.as_node(&key).is_some() {
@@ -391,10 +404,10 @@ impl Reader {
             }
         }
 
-        self.groups.push(Group {
+        self.groups.push(CosignerGroup {
             name: (*name).to_owned(),
             threshold,
-            members: members.iter().map(|m| (*m).to_owned()).collect(),
+            members: members.iter().map(|member| (*member).to_owned()).collect(),
         });
         Ok(())
     }
@@ -409,6 +422,7 @@ impl Reader {
         if name != NONE {
             self.check_defined(name)?;
         }
+
         self.quorum = Some(name.to_owned());
         Ok(())
     }
@@ -424,6 +438,7 @@ impl Reader {
             size: parse_decimal(size).map(TreeSize).ok_or_else(form)?,
             root: parse_base64_32(root).map(NodeHash).ok_or_else(form)?,
         };
+
         check_limit("pin", self.pins.len(), POLICY_KEYS_MAX)?;
         if !self.keysets.iter().any(|keys| keys.origin() == origin) {
             return Err(PolicyProblem::Undefined(origin.to_owned()));
@@ -431,10 +446,11 @@ impl Reader {
         if self
             .pins
             .iter()
-            .any(|p| p.origin == pin.origin && p.size == pin.size)
+            .any(|other| other.origin == pin.origin && other.size == pin.size)
         {
             return Err(PolicyProblem::Second("pin"));
         }
+
         self.pins.push(pin);
         Ok(())
     }
@@ -447,7 +463,7 @@ impl Reader {
             || self
                 .former
                 .last()
-                .is_some_and(|it| it.last_size >= last_size)
+                .is_some_and(|previous| previous.last_size >= last_size)
         {
             return Err(form());
         }
@@ -463,7 +479,7 @@ impl Reader {
             keys.push(key);
         }
 
-        self.former.push(Former {
+        self.former.push(FormerMembers {
             last_size,
             keys,
             members,
@@ -481,7 +497,7 @@ impl Reader {
             keysets: self.keysets,
             cosigners: self.cosigners,
             groups: self.groups,
-            quorum: Some(quorum).filter(|name| name != NONE),
+            quorum: if quorum == NONE { None } else { Some(quorum) },
             pins: self.pins,
             former: self.former,
             distrusted: BTreeSet::new(),
@@ -497,8 +513,8 @@ impl Reader {
     }
 
     fn is_defined(&self, name: &str) -> bool {
-        let mut cosigners = self.cosigners.iter().map(|c| &c.name);
-        cosigners.any(|n| n == name) || self.groups.iter().any(|g| g.name == name)
+        self.cosigners.iter().any(|cosigner| cosigner.name == name)
+            || self.groups.iter().any(|group| group.name == name)
     }
 
     /// Whether a name is a node, or a group with a node at any depth.
@@ -506,7 +522,9 @@ impl Reader {
         if let Some(group) = self.groups.iter().find(|group| group.name == name) {
             return group.members.iter().any(|member| self.has_node(member));
         }
-        let is_node = |c: &Cosigner| c.name == name && matches!(c.role, Role::Node { .. });
+        let is_node = |cosigner: &Cosigner| {
+            cosigner.name == name && matches!(cosigner.role, Role::Node { .. })
+        };
         self.cosigners.iter().any(is_node)
     }
 
@@ -514,7 +532,7 @@ impl Reader {
     /// two names would count twice.
     fn check_new_key(&self, name: &str, key: &VerifierKey) -> Result<(), PolicyProblem> {
         let log_keys = self.keysets.iter().flat_map(KeySet::keys);
-        let cosigners = self.cosigners.iter().map(|c| &c.key);
+        let cosigners = self.cosigners.iter().map(|cosigner| &cosigner.key);
         let mut keys = log_keys.chain(cosigners).chain(&self.v2.head_keys);
         if keys.any(|other| other.public_key() == key.public_key()) {
             let name = name.to_owned();
@@ -570,8 +588,12 @@ fn parse_threshold(text: &str, members: usize) -> Result<Threshold, PolicyProble
             .filter(|count| (1..=members).contains(count))
             .map(Threshold::AtLeast),
     };
-    let got = text.to_owned();
-    threshold
-        .filter(|_| members > 0)
-        .ok_or(PolicyProblem::Threshold { got, members })
+
+    match threshold {
+        Some(threshold) if members > 0 => Ok(threshold),
+        _ => Err(PolicyProblem::Threshold {
+            got: text.to_owned(),
+            members,
+        }),
+    }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Group, Policy, Role, Threshold};
+use super::{CosignerGroup, Policy, Role, Threshold};
 
 impl Policy {
     /// The fewest distinct nodes whose cosignatures a note must carry to meet the quorum.
@@ -20,7 +20,10 @@ impl Policy {
         match self.group(name) {
             None => signers.contains(name),
             Some(group) => {
-                let met = group.members.iter().filter(|m| self.is_met(m, signers));
+                let met = group
+                    .members
+                    .iter()
+                    .filter(|member| self.is_met(member, signers));
                 met.count() >= group.needed()
             }
         }
@@ -32,31 +35,46 @@ impl Policy {
         if self.is_met(name, signers) {
             return Vec::new();
         }
+
         match self.group(name) {
             None => vec![name.to_owned()],
             Some(group) => {
                 let members = group.members.iter();
-                members.flat_map(|m| self.missing(m, signers)).collect()
+                members
+                    .flat_map(|member| self.missing(member, signers))
+                    .collect()
             }
         }
     }
 
     fn nodes_needed(&self, name: &str) -> usize {
         let Some(group) = self.group(name) else {
-            let node = |c: &&super::Cosigner| c.name == name && matches!(c.role, Role::Node { .. });
-            return usize::from(self.cosigners.iter().find(node).is_some());
+            // Names are unique, so this counts 1 for a node and 0 for a witness.
+            return self
+                .cosigners
+                .iter()
+                .filter(|cosigner| {
+                    cosigner.name == name && matches!(cosigner.role, Role::Node { .. })
+                })
+                .count();
         };
-        let mut of_members: Vec<_> = group.members.iter().map(|m| self.nodes_needed(m)).collect();
-        of_members.sort_unstable();
-        of_members.iter().take(group.needed()).sum()
+
+        // A group can be met by those of its members that need the fewest nodes.
+        let mut member_needs: Vec<_> = group
+            .members
+            .iter()
+            .map(|member| self.nodes_needed(member))
+            .collect();
+        member_needs.sort_unstable();
+        member_needs.iter().take(group.needed()).sum()
     }
 
-    fn group(&self, name: &str) -> Option<&Group> {
+    fn group(&self, name: &str) -> Option<&CosignerGroup> {
         self.groups.iter().find(|group| group.name == name)
     }
 }
 
-impl Group {
+impl CosignerGroup {
     /// Returns the number of members that must be satisfied.
     pub(super) fn needed(&self) -> usize {
         match self.threshold {

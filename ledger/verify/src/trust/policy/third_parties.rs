@@ -146,13 +146,14 @@ impl Policy {
     pub fn check_head(&self, note: &Note) -> Result<VerifiedHead, NoteError> {
         let head = Head::parse_prefix(&note.text)?;
         refuse_repeated_lines(note)?;
+
         let mut signed = false;
         let mut cosignatures = Vec::new();
         for (line, signature) in note.lines() {
             if let Some(key) = self.head_keys().iter().find(|key| key.names(signature)) {
                 check_line(note, line, signature, key)?;
                 signed |= key.name() == head.origin;
-            } else if let Some(cosigner) = self.cosigner_of(signature)
+            } else if let Some(cosigner) = self.find_cosigner(signature)
                 && matches!(cosigner.role, Role::Witness { .. })
                 && let Some(time_unix_s) = check_line(note, line, signature, &cosigner.key)?
             {
@@ -161,7 +162,10 @@ impl Policy {
             }
         }
 
-        let signers = cosignatures.iter().map(|one| one.name.clone()).collect();
+        let signers = cosignatures
+            .iter()
+            .map(|cosignature| cosignature.name.clone())
+            .collect();
         let is_met = |name| self.is_met(name, &signers);
         Ok(VerifiedHead {
             witnessed: self.witnessed().is_some_and(is_met),

@@ -24,6 +24,6 @@ impl Verifier for VerifyingKey {
     fn verifies(&self, message: &[u8], context: &[u8], signature: &[u8]) -> bool {
         context.is_empty()
             && Signature::from_slice(signature)
-                .is_ok_and(|s| self.verify_strict(message, &s).is_ok())
+                .is_ok_and(|signature| self.verify_strict(message, &signature).is_ok())
     }
 }

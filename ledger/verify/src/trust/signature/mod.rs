@@ -55,7 +55,9 @@ impl Algorithm {
 
     /// The algorithm of suite 1 with this name.
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::SUITE_1.into_iter().find(|a| a.name() == name)
+        Self::SUITE_1
+            .into_iter()
+            .find(|algorithm| algorithm.name() == name)
     }
 
     /// The length of a raw public key in bytes.

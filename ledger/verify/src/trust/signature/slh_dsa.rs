@@ -15,6 +15,9 @@ impl Verifier for VerifyingKey<Sha2_128f> {
         // The signature is 17 KiB, so keep it on the heap.
         Signature::try_from(signature)
             .map(Box::new)
-            .is_ok_and(|s| self.try_verify_with_context(message, context, &s).is_ok())
+            .is_ok_and(|signature| {
+                self.try_verify_with_context(message, context, &signature)
+                    .is_ok()
+            })
     }
 }

@@ -13,7 +13,6 @@ use crate::entry::Body;
 use crate::format::ids::{Seq, TreeSize};
 use crate::format::time::Micros;
 use crate::tree::{Frontier, leaf_hash, verify_consistency};
-use crate::trust::keyset::KeySet;
 
 impl ExportCheck<'_> {
     /// Finishes the check and compares the export with what the auditor requested.
@@ -34,16 +33,19 @@ impl ExportCheck<'_> {
         self.check_genesis();
         let outside = self.check_outside(committed);
         if committed && self.shown == 0 {
-            let code = "entries-not-shown";
             let problem = "the export contains only hashes";
-            let fault = Fault::NotUnderstood;
-            let place = "the export";
-            let finding = Finding::new(fault, code, place, problem);
+            let finding = Finding::new(
+                Fault::NotUnderstood,
+                "entries-not-shown",
+                "the export",
+                problem,
+            );
             self.findings.push(finding);
         }
 
         self.check_names(expected);
         self.check_range(expected);
+
         let tests = self.tests();
         let caveats = self.caveats();
         let last = self.last();
@@ -74,19 +76,20 @@ impl ExportCheck<'_> {
         let (Some(mut audit), Some(checkpoint)) = (self.audit.take(), &mut self.checkpoint) else {
             return OutsideReport::default();
         };
+
         if let Some(history) = &mut audit.history {
             let genesis = self.genesis.as_deref().map(Receipt::parse);
             if let Some(Ok(genesis)) = genesis {
                 history.add_genesis(leaf_hash(&genesis.entry), &genesis.proof.path);
             }
 
-            for (size, root) in self
-                .roots
-                .iter()
-                .filter(|(size, _)| committed && size.0 > 0)
-            {
-                if let Some(root) = root {
-                    history.add_root(*size, *root);
+            if committed {
+                for (size, root) in &self.roots {
+                    if let Some(root) = root
+                        && size.0 > 0
+                    {
+                        history.add_root(*size, *root);
+                    }
                 }
             }
         }
@@ -94,10 +97,12 @@ impl ExportCheck<'_> {
         let needed = TreeSize(self.export.to.0.saturating_add(1));
         let mut outside = audit.judge(needed, checkpoint, &mut self.findings);
         self.caveats.extend(outside.caveats.iter().cloned());
+
         if committed {
             let (silences, caveat) = self.silences.finish();
             outside.silences = silences;
             self.caveats.extend(caveat);
+
             let mut clock = std::mem::take(&mut self.clock);
             if let Some(signed) = &checkpoint.checkpoint
                 && let Some(seal) = signed.size.last()
@@ -112,22 +117,25 @@ impl ExportCheck<'_> {
     /// Returns whether the checkpoint commits to the lines, and records a finding if it does not.
     fn check_committed(&mut self) -> bool {
         let Some(checked) = &self.checkpoint else {
-            let code = "checkpoint-missing";
             let problem = "there is no checkpoint";
-            let fault = Fault::NotUnderstood;
-            let place = CHECKPOINT_FILE;
-            let finding = Finding::new(fault, code, place, problem);
+            let finding = Finding::new(
+                Fault::NotUnderstood,
+                "checkpoint-missing",
+                CHECKPOINT_FILE,
+                problem,
+            );
             self.findings.push(finding);
             return false;
         };
         let (Some(signed), Some(frontier)) = (&checked.checkpoint, &self.frontier) else {
             return false;
         };
-
         if self.stopped {
             return false;
         }
-        let (Export { from, to, .. }, size) = (&self.export, frontier.size());
+
+        let Export { from, to, .. } = &self.export;
+        let size = frontier.size();
         if !size.covers(*to) {
             let problem = format!("the entries from here to the range's end at {to} are missing");
             let finding = Finding::tampered("entries-missing", Seq(size.0), problem);
@@ -166,11 +174,14 @@ impl ExportCheck<'_> {
         let problem = match body {
             Err(problem) => quoted(&problem),
             Ok(Body::Genesis(genesis)) if genesis.origin == self.export.origin => {
-                let keys = genesis.keys.key_set(&genesis.origin);
-                let id = keys.ok().map(|keys| keys.id());
-                let mut named = self.policy.keysets().iter().map(KeySet::id);
-                if let Some(id) = id.filter(|id| named.all(|named| named != *id)) {
-                    let id = hex::encode(id);
+                if let Ok(keys) = genesis.keys.key_set(&genesis.origin)
+                    && self
+                        .policy
+                        .keysets()
+                        .iter()
+                        .all(|listed| listed.id() != keys.id())
+                {
+                    let id = hex::encode(keys.id());
                     self.caveats.push(format!(
                         "the ledger was initialized with key set sha3-256:{id}, which is not in your policy"
                     ));
@@ -179,6 +190,7 @@ impl ExportCheck<'_> {
             }
             Ok(_) => "the entry is not the genesis entry of this log".to_owned(),
         };
+
         let code = "genesis-contradicted";
         let finding = Finding::new(Fault::Tampered, code, GENESIS_FILE, problem);
         self.findings.push(finding);
@@ -201,11 +213,11 @@ impl ExportCheck<'_> {
         let last = self.last();
 
         // The first entry must precede the requested time, or be the ledger's first.
-        let starts = |bound| match bound {
+        let covers_start = |bound| match bound {
             Bound::Seq(seq) => from <= seq,
             Bound::Time(time) => from == Seq(0) || first.is_some_and(|first| first < time),
         };
-        let ends = |bound| match bound {
+        let covers_end = |bound| match bound {
             Bound::Seq(seq) => to >= seq,
             Bound::Time(time) => last.is_some_and(|last| last > time),
         };
@@ -213,8 +225,9 @@ impl ExportCheck<'_> {
             Some(time) => format!("entry {seq} at {time}"),
             None => format!("entry {seq}"),
         };
-        let late = expected.from.filter(|bound| !starts(*bound));
-        let early = expected.to.filter(|bound| !ends(*bound));
+
+        let late = expected.from.filter(|bound| !covers_start(*bound));
+        let early = expected.to.filter(|bound| !covers_end(*bound));
         let uncovered = [
             late.map(|bound| ("starts after", bound, describe(from, first))),
             early.map(|bound| ("ends before", bound, describe(to, last))),
@@ -235,17 +248,24 @@ impl ExportCheck<'_> {
     fn last(&self) -> Option<Micros> {
         let size = self.frontier.as_ref().map(Frontier::size);
         let is_complete = size.is_some_and(|size| size.covers(self.export.to));
-        self.time.filter(|_| is_complete && self.before.is_some())
+        let is_last_disclosed = self.previous_hash.is_some();
+        if is_complete && is_last_disclosed {
+            self.time
+        } else {
+            None
+        }
     }
 
     /// Computes the three verdicts. INV-10: each defaults to "not proved".
     fn tests(&self) -> Tests {
         let tamper_evident = self.tamper_evident();
-        let checked = self.checkpoint.as_ref();
-        let none = || Judgement::new(Verdict::NotProved, "there is no checkpoint");
+        let independently_verifiable = match &self.checkpoint {
+            Some(checked) => checked.report.judgement.clone(),
+            None => Judgement::new(Verdict::NotProved, "there is no checkpoint"),
+        };
+
         Tests {
-            independently_verifiable: checked
-                .map_or_else(none, |checked| checked.report.judgement.clone()),
+            independently_verifiable,
             complete: self.complete(tamper_evident.verdict),
             tamper_evident,
         }
@@ -262,7 +282,8 @@ impl ExportCheck<'_> {
             return Judgement::new(Verdict::NotProved, reason);
         };
 
-        let (Export { from, to, .. }, sealed) = (&self.export, signed.sealed);
+        let Export { from, to, .. } = &self.export;
+        let sealed = signed.sealed;
         Judgement::new(
             Verdict::Proved,
             format!("every position from {from} to {to} matches the checkpoint sealed at {sealed}"),
@@ -270,11 +291,12 @@ impl ExportCheck<'_> {
     }
 
     fn complete(&self, tamper_evident: Verdict) -> Judgement {
-        let (Export { from, to, .. }, hidden) = (&self.export, self.hidden);
         if tamper_evident != Verdict::Proved {
             let reason = "the entries could not be verified against the signed checkpoint";
             return Judgement::new(tamper_evident, reason);
         }
+
+        let hidden = self.hidden;
         if hidden > 0 {
             let tenant = quoted(&self.export.tenant);
             let reasons = vec![
@@ -290,6 +312,7 @@ impl ExportCheck<'_> {
             return Judgement { verdict, reasons };
         }
 
+        let Export { from, to, .. } = &self.export;
         let mut reasons = vec![format!(
             "the export contains every ledger entry from {from} to {to}"
         )];
@@ -317,7 +340,8 @@ impl ExportCheck<'_> {
                  made the requests, or that every event was recorded"
                 .to_owned(),
         ];
-        if self.compared {
+
+        if self.pin_compared {
             caveats.push("a root in this range was compared with your policy's pin".to_owned());
         }
         caveats.extend(self.caveats.iter().cloned());

@@ -31,7 +31,7 @@ use crate::format::time::{Micros, TimeError};
 use crate::tree::{Frontier, NodeHash, leaf_hash, verify_inclusion};
 use crate::trust::checkpoint::Checkpoint;
 use crate::trust::note::Note;
-use crate::trust::policy::{GENESIS_SIZE, Policy};
+use crate::trust::policy::{GENESIS_SIZE, Pin, Policy};
 
 mod end;
 
@@ -138,7 +138,7 @@ pub struct ExportCheck<'p> {
     /// The tree so far; `None` if the export's frontier is invalid.
     frontier: Option<Frontier>,
     /// The hash of the previous line, if that was a disclosed entry.
-    before: Option<ChainHash>,
+    previous_hash: Option<ChainHash>,
     /// The time of the newest disclosed entry.
     time: Option<Micros>,
     lifecycles: BTreeMap<(String, String), LifecycleCheck>,
@@ -147,7 +147,7 @@ pub struct ExportCheck<'p> {
     first: Option<Micros>,
     genesis: Option<Vec<u8>>,
     /// Whether one of the policy's pins is within the range.
-    compared: bool,
+    pin_compared: bool,
     findings: Vec<Finding>,
     /// Rule violations between entries. They are reported only if the checkpoint commits to the
     /// entries, which proves that the cluster caused them.
@@ -161,15 +161,22 @@ impl<'p> ExportCheck<'p> {
     /// [`super::DIGESTED_FILES`] first, then the lines.
     pub fn new(export: Export, policy: &'p Policy) -> Self {
         let mut findings = Vec::new();
-        let frontier = Frontier::from_nodes(TreeSize(export.from.0), export.frontier.clone());
-        let frontier = frontier
-            .map_err(|error| {
+        let frontier = match Frontier::from_nodes(TreeSize(export.from.0), export.frontier.clone())
+        {
+            Ok(frontier) => Some(frontier),
+            Err(error) => {
                 let code = "range-not-committed";
                 let place = "export.json: `frontier`";
-                let finding = Finding::new(Fault::Tampered, code, place, error.to_string());
-                findings.push(finding);
-            })
-            .ok();
+                findings.push(Finding::new(
+                    Fault::Tampered,
+                    code,
+                    place,
+                    error.to_string(),
+                ));
+                None
+            }
+        };
+
         let mut check = Self {
             policy,
             changes: Vec::new(),
@@ -184,14 +191,14 @@ impl<'p> ExportCheck<'p> {
             checkpoint: None,
             stopped: frontier.is_none(),
             frontier,
-            before: None,
+            previous_hash: None,
             time: None,
             lifecycles: BTreeMap::new(),
             shown: 0,
             hidden: 0,
             first: None,
             genesis: None,
-            compared: false,
+            pin_compared: false,
             findings,
             broken_rules: Vec::new(),
             caveats: Vec::new(),
@@ -217,7 +224,9 @@ impl<'p> ExportCheck<'p> {
                 self.roots.entry(saved.size).or_default();
             }
         }
-        (self.proofs, self.options) = (proofs, options);
+
+        self.proofs = proofs;
+        self.options = options;
         self.remember_root();
     }
 
@@ -227,8 +236,8 @@ impl<'p> ExportCheck<'p> {
         if let Some(expected) = self.export.files.get(name).filter(|hash| **hash != found) {
             let problem = "the file does not match its digest in export.json";
             let finding = Finding::new(Fault::Tampered, "file-changed", name, problem);
-            let [expected, found] = [*expected, found].map(TaggedDigest::sha3);
-            self.findings.push(finding.diff(expected, found));
+            self.findings
+                .push(finding.diff(TaggedDigest::sha3(*expected), TaggedDigest::sha3(found)));
         }
 
         match name {
@@ -281,16 +290,24 @@ impl<'p> ExportCheck<'p> {
 
     /// The position of the next line.
     fn next_seq(&self) -> Option<Seq> {
-        let frontier = self.frontier.as_ref().filter(|_| !self.stopped)?;
+        if self.stopped {
+            return None;
+        }
+        let frontier = self.frontier.as_ref()?;
         Some(Seq(frontier.size().0))
     }
 
     fn check_checkpoint(&mut self, place: &str, note: &[u8]) {
-        let changes = &self.changes;
-        let proofs = &self.proofs;
-        let audit = CheckpointAudit::new(note, changes, proofs, self.policy, &self.options);
+        let audit = CheckpointAudit::new(
+            note,
+            &self.changes,
+            &self.proofs,
+            self.policy,
+            &self.options,
+        );
         let checked = audit.members.check(place, note, &mut self.findings);
         self.audit = Some(audit);
+
         if let Some(checkpoint) = &checked.checkpoint {
             let facts = [
                 (
@@ -314,6 +331,7 @@ impl<'p> ExportCheck<'p> {
                 }
             }
         }
+
         self.note = note.to_vec();
         self.checkpoint = Some(checked);
     }
@@ -324,8 +342,9 @@ impl<'p> ExportCheck<'p> {
             let finding = Finding::tampered("entry-hidden", seq, problem);
             self.findings.push(finding);
         }
+
         self.hidden += 1;
-        self.before = None;
+        self.previous_hash = None;
         self.push_leaf(leaf);
     }
 
@@ -341,24 +360,26 @@ impl<'p> ExportCheck<'p> {
         self.check_lifecycle(entry);
         self.silences.push(entry);
         self.check_date(entry);
+
         let checkpoint = self.checkpoint.as_ref();
-        let own = fingerprint_problem(entry)
+        let problem = fingerprint_problem(entry)
             .or_else(|| attestation_problem(entry, checkpoint?.signed_origin()?))
             .or_else(|| seal_problem(entry, line, checkpoint?));
-        self.broken_rules.extend(own);
+        self.broken_rules.extend(problem);
+
         if seq == self.export.from {
             self.first = Some(entry.time);
         }
 
         self.shown += 1;
         self.time = Some(entry.time);
-        self.before = Some(ChainHash::of(line));
+        self.previous_hash = Some(ChainHash::of(line));
         self.push_leaf(leaf_hash(line));
     }
 
     fn check_date(&mut self, entry: &Entry) {
         let dated = (entry.seq, entry.time);
-        if let Some(history) = self.audit.as_ref().and_then(|it| it.history.as_ref()) {
+        if let Some(history) = self.audit.as_ref().and_then(|audit| audit.history.as_ref()) {
             self.clock.push(self.policy, history.observations(), dated);
         }
         if let Some(stored) = stored_head(entry, self.policy) {
@@ -372,15 +393,19 @@ impl<'p> ExportCheck<'p> {
         if tenant.is_empty() || entry.tenant.is_empty() || entry.tenant == *tenant {
             return;
         }
+
         let problem = "the entry belongs to a different tenant than the export";
         let finding = Finding::tampered("entry-foreign", entry.seq, problem);
-        let [expected, found] = [tenant, &entry.tenant].map(|name| quoted(name));
-        self.findings.push(finding.diff(expected, found));
+        self.findings
+            .push(finding.diff(quoted(tenant), quoted(&entry.tenant)));
     }
 
     fn check_against_previous(&mut self, entry: &Entry) {
-        if let Some(before) = self.before.filter(|before| *before != entry.prev) {
-            self.findings.push(chain_broken(entry, before));
+        if let Some(previous_hash) = self
+            .previous_hash
+            .filter(|previous_hash| *previous_hash != entry.prev)
+        {
+            self.findings.push(chain_broken(entry, previous_hash));
         }
         if let Some(time) = self.time.filter(|time| entry.time < *time) {
             let problem = "rule broken by the cluster: time goes backwards";
@@ -393,11 +418,13 @@ impl<'p> ExportCheck<'p> {
     fn check_lifecycle(&mut self, entry: &Entry) {
         let key = (entry.tenant.clone(), entry.subject.to_string());
         let lifecycle = self.lifecycles.entry(key).or_default();
-        let missing = entry
-            .subject_prev
-            .filter(|prev| *prev >= self.export.from && *prev < entry.seq)
-            .filter(|prev| lifecycle.last() < Some(*prev));
-        if let Some(missing) = missing {
+
+        // The subject's previous event is inside the range, but did not come as a disclosed entry.
+        if let Some(missing) = entry.subject_prev
+            && missing >= self.export.from
+            && missing < entry.seq
+            && lifecycle.last() < Some(missing)
+        {
             let problem = format!(
                 "only the entry's hash is given, but it must be disclosed because entry {} \
                      of the same subject refers to it",
@@ -406,6 +433,7 @@ impl<'p> ExportCheck<'p> {
             self.broken_rules
                 .push(Finding::tampered("entry-hidden", missing, problem));
         }
+
         lifecycle.next(entry, &mut self.broken_rules);
     }
 
@@ -439,9 +467,9 @@ impl<'p> ExportCheck<'p> {
             return;
         };
 
-        let here = |pin: &&crate::trust::policy::Pin| pin.size == size && pin.origin == *origin;
-        for pin in self.policy.pins().iter().filter(here) {
-            self.compared |= size > GENESIS_SIZE;
+        let is_at_this_size = |pin: &&Pin| pin.size == size && pin.origin == *origin;
+        for pin in self.policy.pins().iter().filter(is_at_this_size) {
+            self.pin_compared |= size > GENESIS_SIZE;
             let root = frontier.root();
             if pin.root != root {
                 let problem = format!("the root at size {size} differs from the policy's pin");
@@ -470,10 +498,14 @@ fn genesis_entry(receipt: &[u8], note: &[u8], checkpoint: &CheckedNote) -> Resul
 
     let leaf = leaf_hash(&receipt.entry);
     let proof = &receipt.proof;
-    let size = checkpoint.size;
-    let root = &checkpoint.root;
-    verify_inclusion(&leaf, proof.index, size, &proof.path, root)
-        .map_err(|error| error.to_string())?;
+    verify_inclusion(
+        &leaf,
+        proof.index,
+        checkpoint.size,
+        &proof.path,
+        &checkpoint.root,
+    )
+    .map_err(|error| error.to_string())?;
     let entry = Entry::parse(&receipt.entry).map_err(|error| error.to_string())?;
 
     // A dishonest log could have committed a second genesis entry at a later position.
