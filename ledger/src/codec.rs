@@ -133,6 +133,7 @@ impl Writer {
             self.u8(low | 0x80);
             number >>= 7;
         }
+
         let [.., last] = number.to_be_bytes();
         self.u8(last)
     }
@@ -162,12 +163,10 @@ pub struct Reader<'a> {
 impl<'a> Reader<'a> {
     /// Creates a reader. `what` names the decoded type in errors.
     pub fn new(what: &'static str, bytes: &'a [u8]) -> Self {
-        let total_len = bytes.len();
-        let rest = bytes;
         Self {
             what,
-            total_len,
-            rest,
+            total_len: bytes.len(),
+            rest: bytes,
         }
     }
 
@@ -338,9 +337,12 @@ impl<'a> Reader<'a> {
             let byte = self.u8()?;
             let low = u64::from(byte & 0x7f);
             let placed = low << shift;
-            if placed >> shift != low || (byte == 0 && shift > 0) {
+            let overflows = placed >> shift != low;
+            let is_padded = byte == 0 && shift > 0;
+            if overflows || is_padded {
                 break;
             }
+
             number |= placed;
             if byte & 0x80 == 0 {
                 return Ok(number);
@@ -363,8 +365,8 @@ impl<'a> Reader<'a> {
 
     /// Decodes bytes as UTF-8, reporting errors at the current offset.
     pub fn utf8(&self, bytes: &[u8]) -> Result<String, Malformed> {
-        let text = core::str::from_utf8(bytes);
-        text.map(str::to_owned)
+        core::str::from_utf8(bytes)
+            .map(str::to_owned)
             .map_err(|_| self.refused("invalid UTF-8"))
     }
 

@@ -73,8 +73,10 @@ impl TileId {
     /// does not reach it.
     pub fn at(kind: TileKind, index: u64, size: TreeSize) -> Option<Self> {
         let first = index.checked_mul(u64::from(TILE_WIDTH))?;
-        let left = hashes_at(kind, size).checked_sub(first)?;
-        let width = u16::try_from(left).unwrap_or(TILE_WIDTH).min(TILE_WIDTH);
+        let remaining = hashes_at(kind, size).checked_sub(first)?;
+        let width = u16::try_from(remaining)
+            .unwrap_or(TILE_WIDTH)
+            .min(TILE_WIDTH);
         let tile = Self { kind, index, width };
         (width > 0).then_some(tile)
     }
@@ -161,6 +163,7 @@ pub fn bundle_entries(bundle: &[u8], width: u16) -> Result<Vec<&[u8]>, BundleErr
         wanted: width,
         whole: u16::try_from(entries.len()).unwrap_or(u16::MAX),
     };
+
     for _ in 0..width {
         let split = rest.split_first_chunk().and_then(|(len, after)| {
             let len = usize::from(u16::from_be_bytes(*len));
@@ -208,9 +211,13 @@ fn parse(path: &str) -> Option<TileId> {
         ),
     };
     let (index, width) = match rest.split_once(".p/") {
-        Some((index, width)) => (index, width.parse().ok().filter(|w| *w < TILE_WIDTH)?),
+        Some((index, width)) => (
+            index,
+            width.parse().ok().filter(|width| *width < TILE_WIDTH)?,
+        ),
         None => (rest, TILE_WIDTH),
     };
+
     let mut number = 0_u64;
     for group in index.split('/') {
         let digits: u64 = group.trim_start_matches('x').parse().ok()?;

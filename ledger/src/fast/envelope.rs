@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::line::{Line, name};
+use super::line::{LineCursor, name};
 use super::nonce::{self, NonceText};
 use super::time::TimeParser;
 use candor_verify::digest::ChainHash;
@@ -14,8 +14,8 @@ use candor_verify::time::Micros;
 /// The length of a timestamp.
 const TIME_LEN: usize = 27;
 
-/// The number of values that [`Recent`] searches.
-const RECENT: usize = 8;
+/// The number of values that [`RecentCache`] searches.
+const SEARCHED_MAX: usize = 8;
 
 /// A client's entry without its body.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,38 +40,40 @@ pub(crate) struct Caller {
 
 /// A cache of values that nearby entries share, so that each is validated and stored once.
 #[derive(Debug)]
-pub(super) struct Recent<T>(Vec<Arc<T>>);
+pub(super) struct RecentCache<T>(Vec<Arc<T>>);
 
 impl<S> Envelope<S> {
     /// Parses from the end of the body to the end of the line. `subject` is called just after the
     /// subject's opening quote, and `caller` receives the tenant.
     #[inline]
     pub(super) fn read<'a>(
-        line: &mut Line<'a>,
+        line: &mut LineCursor<'a>,
         op: Op,
         times: &mut TimeParser,
-        subject: impl FnOnce(&mut Line<'a>) -> Option<S>,
+        subject: impl FnOnce(&mut LineCursor<'a>) -> Option<S>,
         caller: impl FnOnce(&[u8]) -> Option<Arc<Caller>>,
     ) -> Option<Self> {
-        let n = line.after(b"},\"n\":")?.number()?;
-        let nonce = NonceText::read(line.after(b",\"nonce\":\"")?.part(nonce::TEXT_LEN)?)?;
+        let n = line.consume(b"},\"n\":")?.number()?;
+        let nonce = NonceText::read(line.consume(b",\"nonce\":\"")?.part(nonce::TEXT_LEN)?)?;
         match op {
-            Op::CacheReadHit => line.after(b"\",\"op\":\"cache.read_hit\"")?,
-            Op::CacheReadMiss => line.after(b"\",\"op\":\"cache.read_miss\"")?,
-            Op::CacheWrite => line.after(b"\",\"op\":\"cache.write\"")?,
-            Op::RecordAdd => line.after(b"\",\"op\":\"record.add\"")?,
+            Op::CacheReadHit => line.consume(b"\",\"op\":\"cache.read_hit\"")?,
+            Op::CacheReadMiss => line.consume(b"\",\"op\":\"cache.read_miss\"")?,
+            Op::CacheWrite => line.consume(b"\",\"op\":\"cache.write\"")?,
+            Op::RecordAdd => line.consume(b"\",\"op\":\"record.add\"")?,
             _ => return None,
         };
-        let prev = ChainHash(line.after(b",\"prev\":\"")?.digest()?);
-        let request_id = line.after(b",\"request_id\":\"")?.request_id()?;
-        let seq = Seq(line.after(b"\",\"seq\":")?.number()?);
-        let subject = subject(line.after(b",\"subject\":\"")?)?;
-        let subject_prev = match line.after(b",\"subject_prev\":")?.after(b"null") {
+
+        let prev = ChainHash(line.consume(b",\"prev\":\"")?.digest()?);
+        let request_id = line.consume(b",\"request_id\":\"")?.request_id()?;
+        let seq = Seq(line.consume(b"\",\"seq\":")?.number()?);
+        let subject = subject(line.consume(b",\"subject\":\"")?)?;
+        let subject_prev = match line.consume(b",\"subject_prev\":")?.consume(b"null") {
             Some(_) => None,
             None => Some(Seq(line.number()?)),
         };
-        let tenant = line.after(b",\"tenant\":\"")?.text()?;
-        let time = times.read(line.after(b",\"time\":\"")?.part(TIME_LEN)?)?;
+
+        let tenant = line.consume(b",\"tenant\":\"")?.text()?;
+        let time = times.read(line.consume(b",\"time\":\"")?.part(TIME_LEN)?)?;
         if line.0 != b"\",\"v\":1}" {
             return None;
         }
@@ -130,6 +132,7 @@ impl Caller {
                 bytes.extend_from_slice(piece);
             }
         };
+
         append(&[b"{\"actor\":\"", self.actor.as_bytes(), b"\",\"args\":{"]);
         append(args);
         append(&[b"},\"op\":\"", op.as_str().as_bytes(), b"\",\"subject\":\""]);
@@ -138,7 +141,7 @@ impl Caller {
     }
 }
 
-impl Recent<Caller> {
+impl RecentCache<Caller> {
     pub(super) fn read(&mut self, tenant: &[u8], actor: &[u8]) -> Option<Arc<Caller>> {
         self.find_or_add(
             |caller| caller.tenant.as_bytes() == tenant && caller.actor.as_bytes() == actor,
@@ -147,21 +150,24 @@ impl Recent<Caller> {
     }
 }
 
-impl<T> Recent<T> {
+impl<T> RecentCache<T> {
     pub(super) fn find_or_add(
         &mut self,
         is_same: impl Fn(&T) -> bool,
         read: impl FnOnce() -> Option<T>,
     ) -> Option<Arc<T>> {
-        let known = self.0.iter().rev().take(RECENT).find(|it| is_same(it));
-        known.cloned().or_else(|| {
-            self.0.push(Arc::new(read()?));
-            self.0.last().cloned()
-        })
+        let mut recent = self.0.iter().rev().take(SEARCHED_MAX);
+        if let Some(cached) = recent.find(|value| is_same(value)) {
+            return Some(Arc::clone(cached));
+        }
+
+        let value = Arc::new(read()?);
+        self.0.push(Arc::clone(&value));
+        Some(value)
     }
 }
 
-impl<T> Default for Recent<T> {
+impl<T> Default for RecentCache<T> {
     fn default() -> Self {
         Self(Vec::new())
     }

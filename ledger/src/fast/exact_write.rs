@@ -4,9 +4,9 @@
 use core::str::from_utf8;
 use std::sync::Arc;
 
-use super::envelope::{Caller, Envelope, Recent};
+use super::envelope::{Caller, Envelope, RecentCache};
 use super::hash_with;
-use super::line::{Line, name};
+use super::line::{LineCursor, name};
 use super::time::TimeParser;
 use candor_verify::canonical::parse_canonical;
 use candor_verify::digest::TaggedDigest;
@@ -45,32 +45,36 @@ pub(crate) struct UniqueFields {
 
 /// A parser for a sequence of writes.
 #[derive(Debug, Default)]
-pub(crate) struct ExactWrites {
+pub(crate) struct ExactWriteParser {
     times: TimeParser,
-    callers: Recent<Caller>,
-    settings: Recent<Settings>,
+    callers: RecentCache<Caller>,
+    settings: RecentCache<Settings>,
     buffer: Vec<u8>,
 }
 
-impl ExactWrites {
+impl ExactWriteParser {
     /// Parses a write, and computes its fingerprint and request digest for the caller to compare.
     pub(crate) fn read(&mut self, bytes: &[u8]) -> Option<(ExactWrite, [[u8; 32]; 2])> {
-        let line = &mut Line(bytes);
-        let actor = line.after(b"{\"actor\":\"")?.text()?;
+        let line = &mut LineCursor(bytes);
+        let actor = line.consume(b"{\"actor\":\"")?.text()?;
         let mut raw = RawBody::default();
-        let unique = raw.read(line.after(b",\"body\":{")?)?;
+        let unique = raw.read(line.consume(b",\"body\":{")?)?;
+
         let caller = |tenant: &[u8]| self.callers.read(tenant, actor);
         let times = &mut self.times;
-        let envelope = Envelope::read(line, Op::CacheWrite, times, Line::fingerprint, caller)?;
+        let envelope =
+            Envelope::read(line, Op::CacheWrite, times, LineCursor::fingerprint, caller)?;
         let settings = self
             .settings
-            .find_or_add(|known| raw.has(known), || raw.settings())?;
+            .find_or_add(|cached| raw.matches(cached), || raw.settings())?;
+
         let fingerprint = hash_with(&mut self.buffer, |bytes| {
             settings.fields.append_preimage_for(raw.prompt_hash, bytes);
         });
         let request = hash_with(&mut self.buffer, |bytes| {
             raw.append_request(&envelope, bytes);
         });
+
         let write = ExactWrite {
             envelope,
             settings,
@@ -123,73 +127,75 @@ struct RawBody<'a> {
 }
 
 impl<'a> RawBody<'a> {
-    fn read(&mut self, line: &mut Line<'a>) -> Option<UniqueFields> {
+    fn read(&mut self, line: &mut LineCursor<'a>) -> Option<UniqueFields> {
         let start = line.0;
         let mut metadata = self.read_up_to_output(line)?;
-        let output_hash = line.after(b",\"output_hash\":\"")?.digest()?;
-        let output_len = line.after(b",\"output_len\":")?.number()?;
-        if let Some(line) = line.after(b",\"output_tokens\":") {
+        let output_hash = line.consume(b",\"output_hash\":\"")?.digest()?;
+        let output_len = line.consume(b",\"output_len\":")?.number()?;
+        if let Some(line) = line.consume(b",\"output_tokens\":") {
             metadata.output_tokens = Some(line.number()?);
         }
 
-        self.quoted_parameters = line.after(b",\"parameters\":")?.quoted()?;
-        line.after(b",\"pattern\":\"exact\"")?;
-        if let Some(line) = line.after(b",\"person\":\"") {
+        self.quoted_parameters = line.consume(b",\"parameters\":")?.quoted()?;
+        line.consume(b",\"pattern\":\"exact\"")?;
+        if let Some(line) = line.consume(b",\"person\":\"") {
             metadata.person = Some(tagged(line.text()?)?);
         }
 
-        self.prompt_hash = from_utf8(line.after(b",\"prompt_hash\":\"")?.text()?).ok()?;
+        self.prompt_hash = from_utf8(line.consume(b",\"prompt_hash\":\"")?.text()?).ok()?;
         self.before_request = line.since(start)?;
-        let request = line.after(b",\"request\":\"")?.digest()?;
+        let request = line.consume(b",\"request\":\"")?.digest()?;
+
         let start = line.0;
-        self.system_prompt_hash = line.after(b",\"system_prompt_hash\":\"")?.text()?;
-        self.temperature = line.after(b",\"temperature\":\"")?.text()?;
-        self.top_p = line.after(b",\"top_p\":\"")?.text()?;
-        if let Some(line) = line.after(b",\"trace_id\":\"") {
+        self.system_prompt_hash = line.consume(b",\"system_prompt_hash\":\"")?.text()?;
+        self.temperature = line.consume(b",\"temperature\":\"")?.text()?;
+        self.top_p = line.consume(b",\"top_p\":\"")?.text()?;
+        if let Some(line) = line.consume(b",\"trace_id\":\"") {
             metadata.trace_id = Some(name(line.text()?)?);
         }
 
-        let ttl_ms = line.after(b",\"ttl_ms\":")?.number()?;
+        let ttl_ms = line.consume(b",\"ttl_ms\":")?.number()?;
         self.after_request = line.since(start)?;
+
         Some(UniqueFields {
             prompt_hash: TaggedDigest::parse_tagged(self.prompt_hash)?,
             output_hash,
             output_len,
             ttl_ms,
-            version: line.after(b",\"version\":")?.number()?,
+            version: line.consume(b",\"version\":")?.number()?,
             request,
             metadata,
         })
     }
 
-    fn read_up_to_output(&mut self, line: &mut Line<'a>) -> Option<Metadata> {
+    fn read_up_to_output(&mut self, line: &mut LineCursor<'a>) -> Option<Metadata> {
         let mut metadata = Metadata::default();
-        if let Some(line) = line.after(b"\"decision\":\"") {
+        if let Some(line) = line.consume(b"\"decision\":\"") {
             metadata.decision = Some(name(line.text()?)?);
-            line.after(b",")?;
+            line.consume(b",")?;
         }
 
-        self.hardware_class = line.after(b"\"hardware_class\":\"")?.text()?;
-        if let Some(line) = line.after(b",\"input_tokens\":") {
+        self.hardware_class = line.consume(b"\"hardware_class\":\"")?.text()?;
+        if let Some(line) = line.consume(b",\"input_tokens\":") {
             metadata.input_tokens = Some(line.number()?);
         }
-        if let Some(line) = line.after(b",\"latency_ms\":") {
+        if let Some(line) = line.consume(b",\"latency_ms\":") {
             metadata.latency_ms = Some(line.number()?);
         }
 
-        self.media_type = line.after(b",\"media_type\":\"")?.text()?;
-        if let Some(line) = line.after(b",\"model_checksum\":\"") {
+        self.media_type = line.consume(b",\"media_type\":\"")?.text()?;
+        if let Some(line) = line.consume(b",\"model_checksum\":\"") {
             metadata.model_checksum = Some(tagged(line.text()?)?);
         }
-        self.model_name = line.after(b",\"model_name\":\"")?.text()?;
-        self.model_version = line.after(b",\"model_version\":\"")?.text()?;
-        if let Some(line) = line.after(b",\"observed_model_version\":\"") {
+        self.model_name = line.consume(b",\"model_name\":\"")?.text()?;
+        self.model_version = line.consume(b",\"model_version\":\"")?.text()?;
+        if let Some(line) = line.consume(b",\"observed_model_version\":\"") {
             metadata.observed_model_version = Some(name(line.text()?)?);
         }
         Some(metadata)
     }
 
-    fn has(&self, settings: &Settings) -> bool {
+    fn matches(&self, settings: &Settings) -> bool {
         let fields = &settings.fields;
         self.quoted_parameters == settings.quoted_parameters
             && self.media_type == settings.media_type.as_bytes()
@@ -217,9 +223,11 @@ impl<'a> RawBody<'a> {
         };
         fields.validate().ok()?;
         fields.prompt_hash.clear();
+
         Some(Settings {
             fields,
-            media_type: text(self.media_type).filter(|it| media_type_problem(it).is_none())?,
+            media_type: text(self.media_type)
+                .filter(|media_type| media_type_problem(media_type).is_none())?,
             quoted_parameters: self.quoted_parameters.to_owned(),
         })
     }
@@ -270,7 +278,7 @@ mod tests {
             let line = text.replace([' ', '\n'], "").into_bytes();
             for changed in mutations(&line) {
                 // Parse the original first, so that its settings are cached.
-                let mut writes = ExactWrites::default();
+                let mut writes = ExactWriteParser::default();
                 assert!(is_accepted(&mut writes, &line));
                 is_accepted(&mut writes, &changed);
             }
@@ -279,13 +287,13 @@ mod tests {
 
     /// Returns whether the fast path accepts the line. Panics if it disagrees with the general
     /// parser.
-    fn is_accepted(writes: &mut ExactWrites, line: &[u8]) -> bool {
+    fn is_accepted(writes: &mut ExactWriteParser, line: &[u8]) -> bool {
         let Some((write, [fingerprint, request])) = writes.read(line) else {
             return false;
         };
         let entry = Entry::parse(line).unwrap();
         assert_eq!(write.to_entry(), entry);
-        let digests = Digests::of(&entry, line);
+        let digests = Digests::compute(&entry, line);
         assert_eq!(digests.fingerprint.unwrap().0, fingerprint);
         assert_eq!(digests.request, Some(request));
         true

@@ -21,13 +21,16 @@ pub(super) fn members<'a, const N: usize>(
     names: [&str; N],
 ) -> Option<[Option<&'a str>; N]> {
     let mut found = [None; N];
-    Scanner { text, at: 0 }.list(b'}', |this| {
-        let key = this.string()?;
-        this.take(b':').then_some(())?;
-        let start = this.at;
-        this.value(1)?;
+    Scanner { text, at: 0 }.list(b'}', |scanner| {
+        let key = scanner.string()?;
+        if !scanner.take(b':') {
+            return None;
+        }
+
+        let start = scanner.at;
+        scanner.value(1)?;
         if let Some((_, value)) = names.iter().zip(&mut found).find(|(name, _)| **name == key) {
-            *value = text.get(start..this.at);
+            *value = text.get(start..scanner.at);
         }
         Some(())
     })?;
@@ -47,7 +50,7 @@ impl<'a> Scanner<'a> {
             b'"' => self.string().map(drop),
             b'-' | b'0'..=b'9' => self.integer().map(drop),
             b'{' if depth < DEPTH_MAX => self.object(depth),
-            b'[' if depth < DEPTH_MAX => self.list(b']', |this| this.value(depth + 1)),
+            b'[' if depth < DEPTH_MAX => self.list(b']', |scanner| scanner.value(depth + 1)),
             b't' => self.word("true"),
             b'f' => self.word("false"),
             b'n' => self.word("null"),
@@ -56,18 +59,22 @@ impl<'a> Scanner<'a> {
     }
 
     fn object(&mut self, depth: usize) -> Option<()> {
-        let mut last: Option<Cow<'a, str>> = None;
-        self.list(b'}', |this| {
-            if this.peek() != Some(b'"') {
+        let mut previous_key: Option<Cow<'a, str>> = None;
+        self.list(b'}', |scanner| {
+            if scanner.peek() != Some(b'"') {
                 return None;
             }
-            let key = this.string()?;
-            let order = last.as_ref().map(|last| utf16_order(last, &key));
-            if order.is_some_and(Ordering::is_ge) || !this.take(b':') {
+
+            let key = scanner.string()?;
+            let order = previous_key
+                .as_ref()
+                .map(|previous_key| utf16_order(previous_key, &key));
+            if order.is_some_and(Ordering::is_ge) || !scanner.take(b':') {
                 return None;
             }
-            last = Some(key);
-            this.value(depth + 1)
+
+            previous_key = Some(key);
+            scanner.value(depth + 1)
         })
     }
 
@@ -77,6 +84,7 @@ impl<'a> Scanner<'a> {
         if self.take(close) {
             return Some(());
         }
+
         loop {
             item(self)?;
             if !self.take(b',') {
@@ -151,6 +159,7 @@ impl<'a> Scanner<'a> {
                     _ => return None,
                 };
                 let code = (high - b'0') * 16 + low;
+                // These have short escapes, which the canonical form requires.
                 if matches!(code, 0x8 | 0x9 | 0xa | 0xc | 0xd) {
                     return None;
                 }
@@ -158,14 +167,17 @@ impl<'a> Scanner<'a> {
             }
             _ => return None,
         };
+
         self.at += len;
         Some(char)
     }
 
     fn take(&mut self, byte: u8) -> bool {
-        let taken = self.peek() == Some(byte);
-        self.at += usize::from(taken);
-        taken
+        let is_next = self.peek() == Some(byte);
+        if is_next {
+            self.at += 1;
+        }
+        is_next
     }
 
     fn peek(&self) -> Option<u8> {
@@ -178,8 +190,8 @@ impl<'a> Scanner<'a> {
 }
 
 fn decimal_digits(number: i64) -> usize {
-    let more = number.checked_ilog10().unwrap_or(0);
-    usize::try_from(more)
+    let exponent = number.checked_ilog10().unwrap_or(0);
+    usize::try_from(exponent)
         .unwrap_or(usize::MAX)
         .saturating_add(1)
 }
@@ -188,11 +200,11 @@ fn decimal_digits(number: i64) -> usize {
 /// there is none.
 pub(super) fn plain_len(bytes: &[u8]) -> Option<usize> {
     let (words, rest) = bytes.as_chunks();
-    for (number, word) in words.iter().enumerate() {
-        let ends = ends_in(u64::from_le_bytes(*word));
+    for (word_index, word) in words.iter().enumerate() {
+        let ends = string_end_mask(u64::from_le_bytes(*word));
         if ends != 0 {
             let within = usize::try_from(ends.trailing_zeros() / 8).ok()?;
-            return Some(number * 8 + within);
+            return Some(word_index * 8 + within);
         }
     }
 
@@ -206,11 +218,11 @@ pub(super) fn plain_len(bytes: &[u8]) -> Option<usize> {
 ///
 /// A byte is below `n` if subtracting `n` borrows from its high bit, and equals another if their
 /// XOR is below 1.
-fn ends_in(word: u64) -> u64 {
-    const EACH: u64 = u64::MAX / 0xff;
-    let below = |word: u64, limit: u8| word.wrapping_sub(EACH * u64::from(limit)) & !word;
-    let equal = |char: u8| below(word ^ (EACH * u64::from(char)), 1);
-    (below(word, b' ') | equal(b'"') | equal(b'\\')) & (EACH << 7)
+fn string_end_mask(word: u64) -> u64 {
+    const ONE_PER_BYTE: u64 = u64::MAX / 0xff;
+    let below = |word: u64, limit: u8| word.wrapping_sub(ONE_PER_BYTE * u64::from(limit)) & !word;
+    let equal = |char: u8| below(word ^ (ONE_PER_BYTE * u64::from(char)), 1);
+    (below(word, b' ') | equal(b'"') | equal(b'\\')) & (ONE_PER_BYTE << 7)
 }
 
 #[cfg(test)]

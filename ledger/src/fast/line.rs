@@ -7,17 +7,20 @@ use candor_verify::ids::RequestId;
 use candor_verify::text::parse_hex;
 
 /// The unread remainder of an entry.
-pub(super) struct Line<'a>(pub(super) &'a [u8]);
+pub(super) struct LineCursor<'a>(pub(super) &'a [u8]);
 
 #[expect(
     clippy::inline_always,
     reason = "returning a digest costs as much as reading it"
 )]
-impl<'a> Line<'a> {
+impl<'a> LineCursor<'a> {
     /// Consumes exactly these bytes.
-    pub(super) fn after<const N: usize>(&mut self, expected: &[u8; N]) -> Option<&mut Self> {
+    pub(super) fn consume<const N: usize>(&mut self, expected: &[u8; N]) -> Option<&mut Self> {
         let (found, rest) = self.0.split_first_chunk()?;
-        self.0 = (found == expected).then_some(rest)?;
+        if found != expected {
+            return None;
+        }
+        self.0 = rest;
         Some(self)
     }
 
@@ -31,16 +34,17 @@ impl<'a> Line<'a> {
     #[inline(always)]
     pub(super) fn text(&mut self) -> Option<&'a [u8]> {
         let text = self.part(plain_len(self.0)?)?;
-        self.after(b"\"")?;
+        self.consume(b"\"")?;
         Some(text)
     }
 
     /// Reads a string including its quotes. Escapes are skipped, not validated.
     pub(super) fn quoted(&mut self) -> Option<&'a [u8]> {
         let start = self.0;
-        self.after(b"\"")?;
+        self.consume(b"\"")?;
+        // `text` consumes the plain part even when it fails, and so stops at a backslash.
         while self.text().is_none() {
-            self.after(b"\\")?.part(1)?;
+            self.consume(b"\\")?.part(1)?;
         }
         self.since(start)
     }
@@ -53,15 +57,15 @@ impl<'a> Line<'a> {
     /// Reads a SHA3-256 digest and its closing quote.
     #[inline(always)]
     pub(super) fn digest(&mut self) -> Option<[u8; 32]> {
-        let digest = parse_hex(self.after(b"sha3-256:")?.part(64)?)?;
-        self.after(b"\"")?;
+        let digest = parse_hex(self.consume(b"sha3-256:")?.part(64)?)?;
+        self.consume(b"\"")?;
         Some(digest)
     }
 
     /// Reads a fingerprint subject and its closing quote.
     #[inline(always)]
     pub(super) fn fingerprint(&mut self) -> Option<Fingerprint> {
-        self.after(b"fingerprint:")?.digest().map(Fingerprint)
+        self.consume(b"fingerprint:")?.digest().map(Fingerprint)
     }
 
     pub(super) fn request_id(&mut self) -> Option<RequestId> {
@@ -80,8 +84,10 @@ impl<'a> Line<'a> {
             .take(17)
             .take_while(|char| char.is_ascii_digit())
         {
-            (number, len) = (number * 10 + u64::from(digit - b'0'), len + 1);
+            number = number * 10 + u64::from(digit - b'0');
+            len += 1;
         }
+
         let is_canonical = !matches!(self.part(len)?, [] | [b'0', _, ..]);
         (is_canonical && number <= INT_MAX.cast_unsigned()).then_some(number)
     }
@@ -100,9 +106,9 @@ pub(super) fn mutations(line: &[u8]) -> impl Iterator<Item = Vec<u8>> {
         let others = b"0129afzA\"\\{},:- \n\x80".iter().map(|other| vec![*other]);
         others
             .chain([vec![], vec![*byte, *byte]])
-            .map(move |there| {
+            .map(move |replacement| {
                 let mut changed = line.to_vec();
-                changed.splice(at..=at, there);
+                changed.splice(at..=at, replacement);
                 changed
             })
     })

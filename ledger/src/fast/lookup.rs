@@ -1,9 +1,9 @@
 //! Single-pass parsing and encoding of lookups. They make up most of a ledger, and each kind has a
 //! fixed layout.
 
-use super::envelope::{Caller, Envelope, Recent};
+use super::envelope::{Caller, Envelope, RecentCache};
 use super::json::plain_len;
-use super::line::Line;
+use super::line::LineCursor;
 use super::time::TimeParser;
 use candor_verify::canonical::INT_MAX;
 use candor_verify::entry::{Body, Entry, MissReason, Op, ReadHit, ReadMiss, Subject};
@@ -14,12 +14,12 @@ use candor_verify::ids::Seq;
 pub(crate) struct Lookup {
     pub(crate) envelope: Envelope,
     /// `None` for a miss.
-    pub(crate) hit: Option<Hit>,
+    pub(crate) hit: Option<HitFields>,
 }
 
 /// The result that a hit disclosed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Hit {
+pub(crate) struct HitFields {
     pub(crate) write_seq: Seq,
     pub(crate) version: u64,
     pub(crate) output_hash: [u8; 32],
@@ -27,27 +27,31 @@ pub(crate) struct Hit {
 
 /// A parser for a sequence of lookups.
 #[derive(Debug, Default)]
-pub(crate) struct Lookups {
+pub(crate) struct LookupParser {
     times: TimeParser,
-    callers: Recent<Caller>,
+    callers: RecentCache<Caller>,
 }
 
-impl Lookups {
+impl LookupParser {
     pub(crate) fn read(&mut self, bytes: &[u8]) -> Option<Lookup> {
-        let line = &mut Line(bytes);
-        let actor = line.after(b"{\"actor\":\"")?.text()?;
-        let body = line.after(b",\"body\":{")?;
-        let hit = match body.after(b"\"reason\":\"absent\"") {
+        let line = &mut LineCursor(bytes);
+        let actor = line.consume(b"{\"actor\":\"")?.text()?;
+        let body = line.consume(b",\"body\":{")?;
+        let hit = match body.consume(b"\"reason\":\"absent\"") {
             Some(_) => None,
-            None => Some(Hit {
-                output_hash: body.after(b"\"output_hash\":\"")?.digest()?,
-                version: body.after(b",\"version\":")?.number()?,
-                write_seq: Seq(body.after(b",\"write_seq\":")?.number()?),
+            None => Some(HitFields {
+                output_hash: body.consume(b"\"output_hash\":\"")?.digest()?,
+                version: body.consume(b",\"version\":")?.number()?,
+                write_seq: Seq(body.consume(b",\"write_seq\":")?.number()?),
             }),
         };
-        let op = hit.map_or(Op::CacheReadMiss, |_| Op::CacheReadHit);
+
+        let op = match hit {
+            Some(_) => Op::CacheReadHit,
+            None => Op::CacheReadMiss,
+        };
         let caller = |tenant: &[u8]| self.callers.read(tenant, actor);
-        let envelope = Envelope::read(line, op, &mut self.times, Line::fingerprint, caller)?;
+        let envelope = Envelope::read(line, op, &mut self.times, LineCursor::fingerprint, caller)?;
         Some(Lookup { envelope, hit })
     }
 }
@@ -70,69 +74,73 @@ fn encode_lookup(entry: &Entry) -> Option<Vec<u8>> {
     if needs_escape(&entry.actor) || needs_escape(&entry.tenant) {
         return None;
     }
-    let mut text = Text(Vec::with_capacity(LINE_CAPACITY));
-    text.of("{\"actor\":\"").of(&entry.actor);
+
+    let mut text = LineWriter(Vec::with_capacity(LINE_CAPACITY));
+    text.push("{\"actor\":\"").push(&entry.actor);
     match &entry.body {
         Body::ReadHit(hit) if hit.semantic.is_none() => {
             let digest = &hit.output_hash;
-            text.of("\",\"body\":{\"output_hash\":\"").digest(digest);
-            text.of("\",\"version\":").number(hit.version)?;
-            text.of(",\"write_seq\":").number(hit.write_seq.0)?;
+            text.push("\",\"body\":{\"output_hash\":\"").digest(digest);
+            text.push("\",\"version\":").number(hit.version)?;
+            text.push(",\"write_seq\":").number(hit.write_seq.0)?;
         }
         Body::ReadMiss(miss) if miss.reason == MissReason::Absent => {
-            text.of("\",\"body\":{\"reason\":\"absent\"");
+            text.push("\",\"body\":{\"reason\":\"absent\"");
         }
         _ => return None,
     }
 
-    text.of("},\"n\":").number(entry.n)?;
-    text.of(",\"nonce\":\"").of(entry.nonce.to_text());
-    text.of("\",\"op\":\"").of(entry.op().as_str());
-    text.of("\",\"prev\":\"").digest(&entry.prev.0);
-    text.of("\",\"request_id\":\"").of(request_id.to_ascii());
-    text.of("\",\"seq\":").number(entry.seq.0)?;
-    text.of(",\"subject\":\"fingerprint:");
-    text.digest(&fingerprint.0).of("\",\"subject_prev\":");
+    text.push("},\"n\":").number(entry.n)?;
+    text.push(",\"nonce\":\"").push(entry.nonce.to_text());
+    text.push("\",\"op\":\"").push(entry.op().as_str());
+    text.push("\",\"prev\":\"").digest(&entry.prev.0);
+    text.push("\",\"request_id\":\"")
+        .push(request_id.to_ascii());
+    text.push("\",\"seq\":").number(entry.seq.0)?;
+    text.push(",\"subject\":\"fingerprint:");
+    text.digest(&fingerprint.0).push("\",\"subject_prev\":");
     match entry.subject_prev {
         Some(seq) => text.number(seq.0)?,
-        None => text.of("null"),
+        None => text.push("null"),
     };
-    text.of(",\"tenant\":\"").of(&entry.tenant);
-    text.of("\",\"time\":\"").of(entry.time.to_ascii());
-    text.of("\",\"v\":1}");
+    text.push(",\"tenant\":\"").push(&entry.tenant);
+    text.push("\",\"time\":\"").push(entry.time.to_ascii());
+    text.push("\",\"v\":1}");
     Some(text.0)
 }
 
 /// A partially encoded entry.
-struct Text(Vec<u8>);
+struct LineWriter(Vec<u8>);
 
-impl Text {
+impl LineWriter {
     #[inline]
-    fn of(&mut self, text: impl AsRef<[u8]>) -> &mut Self {
+    fn push(&mut self, text: impl AsRef<[u8]>) -> &mut Self {
         self.0.extend_from_slice(text.as_ref());
         self
     }
 
     fn digest(&mut self, digest: &[u8; 32]) -> &mut Self {
-        self.of("sha3-256:")
-            .of(hex::Buffer::<32>::new().format(digest))
+        self.push("sha3-256:")
+            .push(hex::Buffer::<32>::new().format(digest))
     }
 
     /// Appends a number, or returns `None` if it is too large for an entry.
     fn number(&mut self, number: u64) -> Option<&mut Self> {
-        let mut left = i64::try_from(number)
+        let mut remaining = i64::try_from(number)
             .ok()
             .filter(|number| *number <= INT_MAX)?;
+
         let mut digits = [b'0'; 16];
         let mut start = digits.len();
         for (at, digit) in digits.iter_mut().enumerate().rev() {
-            *digit += u8::try_from(left % 10).unwrap_or_default();
-            (left, start) = (left / 10, at);
-            if left == 0 {
+            *digit += u8::try_from(remaining % 10).unwrap_or_default();
+            remaining /= 10;
+            start = at;
+            if remaining == 0 {
                 break;
             }
         }
-        Some(self.of(digits.get(start..)?))
+        Some(self.push(digits.get(start..)?))
     }
 }
 
@@ -218,7 +226,7 @@ mod tests {
     fn the_fast_path_parses_lookups_like_the_general_parser() {
         for entry in entries() {
             let bytes = entry.encode();
-            let mut lookups = Lookups::default();
+            let mut lookups = LookupParser::default();
             let mut read = |bytes: &[u8]| lookups.read(bytes).map(|lookup| lookup.to_entry());
             assert_eq!(read(&bytes), Some(entry));
             for changed in mutations(&bytes) {

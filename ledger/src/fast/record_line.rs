@@ -4,10 +4,10 @@
 use core::ops::Range;
 use core::str::from_utf8;
 
-use super::envelope::{Caller, Envelope, Recent};
+use super::envelope::{Caller, Envelope, RecentCache};
 use super::hash_with;
 use super::json::{members, object_len};
-use super::line::Line;
+use super::line::LineCursor;
 use super::subject::SubjectKey;
 use super::time::TimeParser;
 use candor_verify::entry::{
@@ -39,31 +39,34 @@ pub(crate) struct RecordBody {
 
 /// A parser for a sequence of records.
 #[derive(Debug, Default)]
-pub(crate) struct RecordLines {
+pub(crate) struct RecordLineParser {
     times: TimeParser,
-    callers: Recent<Caller>,
+    callers: RecentCache<Caller>,
     buffer: Vec<u8>,
 }
 
-impl RecordLines {
+impl RecordLineParser {
     /// Parses a record entry, and computes its request digest for the caller to compare.
     pub(crate) fn read(&mut self, bytes: &[u8]) -> Option<(RecordLine, [u8; 32])> {
-        let text = Text(from_utf8(bytes).ok()?);
-        let line = &mut Line(bytes);
-        let actor = line.after(b"{\"actor\":\"")?.text()?;
-        let start = text.position(line.after(b",\"body\":{")?);
+        let text = EntryText(from_utf8(bytes).ok()?);
+        let line = &mut LineCursor(bytes);
+        let actor = line.consume(b"{\"actor\":\"")?.text()?;
+        let start = text.position(line.consume(b",\"body\":{")?);
         let body = text.body(line)?;
+
         let mut subject = "";
         let mut is_about_the_register = false;
-        let key = |line: &mut Line<'_>| {
+        let read_subject = |line: &mut LineCursor<'_>| {
             (subject, _) = text.string(line)?;
             let parsed = Subject::parse(subject).ok()?;
             is_about_the_register = tenant::is_subject(&parsed);
             matches!(parsed, Subject::Decision(_) | Subject::Model(_))
-                .then(|| SubjectKey::of_text(subject))
+                .then(|| SubjectKey::from_text(subject))
         };
         let caller = |tenant: &[u8]| self.callers.read(tenant, actor);
-        let envelope = Envelope::read(line, Op::RecordAdd, &mut self.times, key, caller)?;
+        let envelope = Envelope::read(line, Op::RecordAdd, &mut self.times, read_subject, caller)?;
+
+        // The request's arguments are the body without its member `request`.
         let before_request = bytes.get(start..body.record.end)?;
         let schema = bytes.get(body.schema.clone())?;
         let args = [before_request, b",\"schema\":\"", schema, b"\""];
@@ -72,6 +75,7 @@ impl RecordLines {
         let request = hash_with(&mut self.buffer, |bytes| {
             caller.append_request(&args, Op::RecordAdd, &subject, bytes);
         });
+
         let record = RecordLine {
             envelope,
             body,
@@ -111,70 +115,72 @@ impl RecordLine {
     }
 }
 
-/// The complete entry, of which a [`Line`] holds the unread remainder.
+/// The complete entry, of which a [`LineCursor`] holds the unread remainder.
 #[derive(Clone, Copy)]
-struct Text<'a>(&'a str);
+struct EntryText<'a>(&'a str);
 
-impl<'a> Text<'a> {
-    fn body(self, line: &mut Line<'_>) -> Option<RecordBody> {
+impl<'a> EntryText<'a> {
+    fn body(self, line: &mut LineCursor<'_>) -> Option<RecordBody> {
         let mut digests = Vec::new();
-        let longest_content = match line.after(b"\"content\":{") {
+        let longest_content = match line.consume(b"\"content\":{") {
             Some(line) => self.contents(line, &mut digests)?,
             None => 0,
         };
+
         Some(RecordBody {
             longest_content,
             digests,
-            kind: self.name(line.after(b"\"kind\":\"")?)?.1,
-            record: self.record(line.after(b",\"record\":")?)?,
-            request: line.after(b",\"request\":\"")?.digest()?,
-            schema: self.name(line.after(b",\"schema\":\"")?)?.1,
+            kind: self.name(line.consume(b"\"kind\":\"")?)?.1,
+            record: self.record(line.consume(b",\"record\":")?)?,
+            request: line.consume(b",\"request\":\"")?.digest()?,
+            schema: self.name(line.consume(b",\"schema\":\"")?)?.1,
         })
     }
 
     /// Collects the contents' digests, and returns the length of the longest content.
-    fn contents(self, line: &mut Line<'_>, digests: &mut Vec<[u8; 32]>) -> Option<u64> {
+    fn contents(self, line: &mut LineCursor<'_>, digests: &mut Vec<[u8; 32]>) -> Option<u64> {
         let mut last_role = "";
         let mut longest = 0;
         for _ in 0..CONTENTS_MAX {
-            let (role, _) = self.name(line.after(b"\"")?)?;
-            digests.push(line.after(b":{\"digest\":\"")?.digest()?);
-            longest = longest.max(line.after(b",\"len\":")?.number()?);
-            let (media_type, _) = self.string(line.after(b",\"media_type\":\"")?)?;
+            let (role, _) = self.name(line.consume(b"\"")?)?;
+            digests.push(line.consume(b":{\"digest\":\"")?.digest()?);
+            longest = longest.max(line.consume(b",\"len\":")?.number()?);
+            let (media_type, _) = self.string(line.consume(b",\"media_type\":\"")?)?;
 
             // Names are ASCII, so byte order equals canonical order.
             if role <= last_role || media_type_problem(media_type).is_some() {
                 return None;
             }
-            if line.after(b"}},").is_some() {
+
+            if line.consume(b"}},").is_some() {
                 return Some(longest);
             }
-            line.after(b"},")?;
+            line.consume(b"},")?;
             last_role = role;
         }
         None
     }
 
-    fn record(self, line: &mut Line<'_>) -> Option<Range<usize>> {
+    fn record(self, line: &mut LineCursor<'_>) -> Option<Range<usize>> {
         let start = self.position(line);
         let end = self.0.floor_char_boundary(start + RECORD_LEN_MAX);
         line.part(object_len(self.0.get(start..end)?, RECORD_DEPTH_MAX)?)?;
         Some(start..self.position(line))
     }
 
-    fn name(self, line: &mut Line<'_>) -> Option<(&'a str, Range<usize>)> {
+    fn name(self, line: &mut LineCursor<'_>) -> Option<(&'a str, Range<usize>)> {
         self.string(line)
             .filter(|(name, _)| name_problem(name).is_none())
     }
 
-    /// Like [`Line::text`], but also returns the range.
-    fn string(self, line: &mut Line<'_>) -> Option<(&'a str, Range<usize>)> {
+    /// Like [`LineCursor::text`], but also returns the range.
+    fn string(self, line: &mut LineCursor<'_>) -> Option<(&'a str, Range<usize>)> {
         let start = self.position(line);
         let range = start..start + line.text()?.len();
         Some((self.0.get(range.clone())?, range))
     }
 
-    fn position(self, line: &Line<'_>) -> usize {
+    fn position(self, line: &LineCursor<'_>) -> usize {
         self.0.len() - line.0.len()
     }
 }
@@ -209,7 +215,8 @@ mod tests {
     fn a_record_is_accepted_only_within_its_limits() {
         for more in [0, 1] {
             let long = format!(r#"{{"a":"{}"}}"#, "x".repeat(RECORD_LEN_MAX - 8 + more));
-            let [open, close] = ["[", "]"].map(|it| it.repeat(RECORD_DEPTH_MAX - 1 + more));
+            let open = "[".repeat(RECORD_DEPTH_MAX - 1 + more);
+            let close = "]".repeat(RECORD_DEPTH_MAX - 1 + more);
             let deep = format!(r#"{{"a":{open}{close}}}"#);
             for (contents, record) in [(CONTENTS_MAX + more, "{}"), (0, &long), (0, &deep)] {
                 assert_eq!(
@@ -239,7 +246,7 @@ mod tests {
     /// Returns whether the fast path accepts the line. Panics if it disagrees with the general
     /// parser.
     fn is_accepted(line: &[u8]) -> bool {
-        let Some((read, request)) = RecordLines::default().read(line) else {
+        let Some((read, request)) = RecordLineParser::default().read(line) else {
             return false;
         };
 
@@ -260,8 +267,8 @@ mod tests {
         let names = ["a", "f", "version", "z"];
         let fields = names.map(|name| body.record.get(name).map(Value::to_text));
         assert_eq!(read.fields(names), fields.each_ref().map(Option::as_deref));
-        assert_eq!(read.envelope.subject, SubjectKey::of(&entry.subject));
-        assert_eq!(Digests::of(&entry, line).request, Some(request));
+        assert_eq!(read.envelope.subject, SubjectKey::new(&entry.subject));
+        assert_eq!(Digests::compute(&entry, line).request, Some(request));
         true
     }
 }

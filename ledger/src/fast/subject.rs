@@ -9,11 +9,11 @@ use candor_verify::fingerprint::Fingerprint;
 pub(crate) struct SubjectKey(pub(crate) Fingerprint);
 
 impl SubjectKey {
-    pub(crate) fn of(subject: &Subject) -> Self {
-        Self::of_text(&subject.to_string())
+    pub(crate) fn new(subject: &Subject) -> Self {
+        Self::from_text(&subject.to_string())
     }
 
-    pub(super) fn of_text(subject: &str) -> Self {
+    pub(super) fn from_text(subject: &str) -> Self {
         Self(Fingerprint(sha256_parts(&[subject.as_bytes()])))
     }
 }

@@ -22,9 +22,13 @@ impl TimeParser {
             [fraction @ .., b'Z'] if fraction.len() == FRACTION_DIGITS => fraction,
             _ => return None,
         };
-        let is_digits = fraction.iter().all(u8::is_ascii_digit);
-        let add = |number, digit: &u8| number * 10 + u64::from(digit - b'0');
-        let fraction = is_digits.then(|| fraction.iter().fold(0, add))?;
+        if !fraction.iter().all(u8::is_ascii_digit) {
+            return None;
+        }
+        let fraction = fraction
+            .iter()
+            .fold(0, |number, digit| number * 10 + u64::from(digit - b'0'));
+
         if let Some((known, start)) = &self.second
             && known == second
         {

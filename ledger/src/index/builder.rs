@@ -11,7 +11,7 @@ use candor_verify::entry::{Entry, Subject, reserved};
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::index::Run;
 
-use super::log::{Item, LeafLog};
+use super::log::{IndexItem, LeafLog};
 use super::storage::{IndexError, Storage};
 use super::stored::{Cover, FILE_PREFIX, RunWriter, StoredRun, file_names};
 use crate::replay::ReadEntry;
@@ -45,6 +45,7 @@ impl Builder {
         if builder.cover.size() > builder.size() {
             return Err(IndexError::Corrupt("`seals` is too short".to_owned()));
         }
+
         builder.remove_unused()?;
         Ok(builder)
     }
@@ -58,13 +59,13 @@ impl Builder {
 
     /// Returns the number of entries read.
     pub fn size(&self) -> TreeSize {
-        TreeSize(self.log.now.size)
+        TreeSize(self.log.current.size)
     }
 
     /// Returns the subject under which to record a run. The nodes refuse it if this builder has not
     /// read the entry that started their rules.
     pub fn subject(&self) -> Subject {
-        reserved::index_subject(if self.log.now.has_rules_4 { 4 } else { 3 })
+        reserved::index_subject(if self.log.current.has_rules_4 { 4 } else { 3 })
     }
 
     /// Returns the recorded runs.
@@ -75,12 +76,12 @@ impl Builder {
     /// Reads the next entry, which the caller has verified. Entries below [`Builder::size`] are
     /// skipped.
     pub fn push(&mut self, entry: &Entry) -> Result<(), IndexError> {
-        self.push_item(&Item::of(entry))
+        self.push_item(&IndexItem::from_entry(entry))
     }
 
     /// Like [`Builder::push`], but much faster for lookups.
     pub fn push_read(&mut self, read: &ReadEntry) -> Result<(), IndexError> {
-        Item::of_read(read, |item| self.push_item(item))
+        IndexItem::with_read_entry(read, |item| self.push_item(item))
     }
 
     /// Makes the progress up to the newest seal durable.
@@ -107,6 +108,7 @@ impl Builder {
 
         self.log.sync()?;
         self.remove_unused()?;
+
         let mark = |size| {
             let missing = || IndexError::Corrupt("`seals` does not match `cover`".to_owned());
             self.log.mark(size)?.ok_or_else(missing)
@@ -134,36 +136,40 @@ impl Builder {
         let mut cover = self.cover.clone();
         cover.0.retain(|(_, old)| old.run().from < run.run().from);
         cover.0.push((record, Arc::new(run)));
+
         let describe = |(record, stored): &(Seq, Arc<StoredRun>)| {
             let run = stored.run().to_record().into();
             Object::from([("record", Value::number(record.0)), ("run", run)]).into()
         };
         let list = Value::Array(cover.0.iter().map(describe).collect());
         self.log.storage.replace(COVER_FILE, &list.to_bytes())?;
+
         self.cover = cover;
         Ok(self.remove_unused()?)
     }
 
-    fn push_item(&mut self, item: &Item<'_>) -> Result<(), IndexError> {
+    fn push_item(&mut self, item: &IndexItem<'_>) -> Result<(), IndexError> {
         if !self.log.is_next(item)? {
             return Ok(());
         }
+
         // A restore from a backup can drop a run's record and keep the entries that it covers.
         let mut runs = self.cover.0.iter();
         if runs.any(|(record, stored)| *record == item.seq && item.run != Some(Ok(*stored.run()))) {
             return Err(IndexError::OtherHistory { seq: item.seq });
         }
+
         self.log.append(item)
     }
 
     fn remove_unused(&self) -> io::Result<()> {
-        let used = self
+        let used: Vec<String> = self
             .cover
             .runs()
-            .flat_map(|run| file_names(run.from, run.to));
-        let used: Vec<String> = used.collect();
+            .flat_map(|run| file_names(run.from, run.to))
+            .collect();
         let is_unused =
-            |name: &str| name.starts_with(FILE_PREFIX) && !used.iter().any(|it| it == name);
+            |name: &str| name.starts_with(FILE_PREFIX) && !used.iter().any(|file| file == name);
         self.log.storage.remove(&is_unused)
     }
 }
@@ -179,6 +185,7 @@ fn read_cover(storage: &dyn Storage) -> Result<Cover, IndexError> {
     let mut bytes = vec![0; usize::try_from(file.size()).map_err(|_| damaged())?];
     file.read_at(0, &mut bytes)?;
     let list = canonical::parse(&bytes).map_err(|_| damaged())?;
+
     let read = |item: &Value| {
         let item = item.as_object()?;
         let run = Run::from_record(item.get("run")?.as_object()?)?;

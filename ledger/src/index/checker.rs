@@ -7,7 +7,7 @@ use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::index::{MalformedRun, Run};
 use candor_verify::verify::Finding;
 
-use super::log::{Item, LeafLog};
+use super::log::{IndexItem, LeafLog};
 use super::storage::{IndexError, Storage};
 use crate::replay::ReadEntry;
 
@@ -45,12 +45,12 @@ impl Checker {
 
     /// Returns the number of entries checked.
     pub fn size(&self) -> TreeSize {
-        TreeSize(self.log.now.size)
+        TreeSize(self.log.current.size)
     }
 
     /// Returns what was checked so far.
     pub fn summary(&self) -> Summary {
-        let now = &self.log.now;
+        let now = &self.log.current;
         Summary {
             runs: now.runs,
             leaves: now.leaves,
@@ -61,12 +61,12 @@ impl Checker {
     /// Checks the next entry, whose place in the chain the caller has verified. Entries below
     /// [`Checker::size`] are skipped. An index record takes time in proportion to its run.
     pub fn push(&mut self, entry: &Entry) -> Result<(), IndexError> {
-        self.push_item(&Item::of(entry))
+        self.push_item(&IndexItem::from_entry(entry))
     }
 
     /// Like [`Checker::push`], but much faster for lookups.
     pub fn push_read(&mut self, read: &ReadEntry) -> Result<(), IndexError> {
-        Item::of_read(read, |item| self.push_item(item))
+        IndexItem::with_read_entry(read, |item| self.push_item(item))
     }
 
     /// Makes the progress up to the newest seal durable.
@@ -74,7 +74,7 @@ impl Checker {
         self.log.sync()
     }
 
-    fn push_item(&mut self, item: &Item<'_>) -> Result<(), IndexError> {
+    fn push_item(&mut self, item: &IndexItem<'_>) -> Result<(), IndexError> {
         if !self.log.is_next(item)? {
             return Ok(());
         }
@@ -88,12 +88,11 @@ impl Checker {
         let finding = |problem: String| Finding::tampered("index-false", seq, problem);
         let false_run = |finding| IndexError::FalseRun(Box::new(finding));
         let stated = stated.map_err(|error| false_run(finding(error.to_string())))?;
+
         let place = format!("the index of entries {} to {}", stated.from, stated.to);
-        let marks = (
-            self.log.mark(stated.from.0)?,
-            self.log.mark(stated.to.0 + 1)?,
-        );
-        let (Some(start), Some(end)) = marks else {
+        let start = self.log.mark(stated.from.0)?;
+        let end = self.log.mark(stated.to.0 + 1)?;
+        let (Some(start), Some(end)) = (start, end) else {
             let problem = format!("{place} does not start after a seal and end with one");
             return Err(false_run(finding(problem)));
         };
@@ -111,10 +110,10 @@ impl Checker {
             return Err(false_run(finding));
         }
 
-        let now = &mut self.log.now;
-        now.runs += 1;
-        if start.size <= now.covered {
-            now.covered = now.covered.max(end.size);
+        let current = &mut self.log.current;
+        current.runs += 1;
+        if start.size <= current.covered {
+            current.covered = current.covered.max(end.size);
         }
         Ok(())
     }

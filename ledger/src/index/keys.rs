@@ -25,6 +25,7 @@ impl Keys {
         let file = storage.open(FILE)?;
         let mut bytes = vec![0; usize::try_from(file.size()).map_err(|_| damaged())?];
         file.read_at(0, &mut bytes)?;
+
         let (text, checksum) = bytes.split_last_chunk().ok_or_else(damaged)?;
         if sha256_parts(&[text]) != *checksum {
             return Err(damaged());
@@ -36,8 +37,9 @@ impl Keys {
             let (seq, id, tenant) = parse(line).ok_or_else(damaged)?;
             if seq < next {
                 keys.insert(tenant, id, seq);
+            } else {
+                is_ahead = true;
             }
-            is_ahead |= seq >= next;
         }
 
         if is_ahead {
@@ -62,6 +64,7 @@ impl Keys {
                 _ = writeln!(text, "{seq} {id} {tenant}");
             }
         }
+
         let checksum = sha256_parts(&[text.as_bytes()]);
         storage.replace(FILE, &[text.as_bytes(), &checksum].concat())
     }

@@ -1,8 +1,8 @@
 //! The leaves of all entries in ledger order, from which any run can be computed.
 //!
-//! Two files only grow: `leaves`, and `seals` with one [`Mark`] for each seal. Marks are written
-//! only after their leaves are durable, so a crash can tear only the last batch of marks. Opening
-//! cuts both files back to the last intact mark.
+//! Two files only grow: `leaves`, and `seals` with one [`SealMark`] for each seal. Marks are
+//! written only after their leaves are durable, so a crash can tear only the last batch of marks.
+//! Opening cuts both files back to the last intact mark.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,7 +30,7 @@ const BATCH_MARKS: usize = 1 << 14;
 const MARK_LEN: usize = 6 * 8 + 32 + 8;
 
 /// The parts of an entry that the index needs.
-pub(super) struct Item<'a> {
+pub(super) struct IndexItem<'a> {
     pub(super) seq: Seq,
     pub(super) run: Option<Result<Run, MalformedRun>>,
     prev: ChainHash,
@@ -60,24 +60,28 @@ struct Identity<'a> {
 
 impl<'a> Identity<'a> {
     /// Takes the persons after the first out of the entry's `names`.
-    fn of(entry: &'a Entry, names: &mut Vec<Name>) -> Self {
+    fn from_entry(entry: &'a Entry, names: &mut Vec<Name>) -> Self {
         let mut identity = Self {
             key: tenant::key_id(entry),
             ..Self::default()
         };
         if let Body::RecordAdd(add) = &entry.body {
-            let first = add.record.get("person").and_then(|it| it.as_str());
+            let first = add.record.get("person").and_then(|value| value.as_str());
             let is_other = |name: &mut Name| name.is_person() && Some(name.text()) != first;
             identity.others = names.extract_if(.., is_other).collect();
-            let change = tenant::is_register(entry).then(|| Change::read(&add.record));
-            identity.registers = change.and_then(|it| Some(it.ok()?.key?.id));
+
+            if tenant::is_register(entry)
+                && let Ok(change) = Change::read(&add.record)
+            {
+                identity.registers = change.key.map(|key| key.id);
+            }
         }
         identity
     }
 }
 
-impl<'a> Item<'a> {
-    pub(super) fn of(entry: &'a Entry) -> Self {
+impl<'a> IndexItem<'a> {
+    pub(super) fn from_entry(entry: &'a Entry) -> Self {
         let is_seal = matches!(entry.body, Body::Seal(_));
         let mut names = names(entry);
         Self {
@@ -85,7 +89,7 @@ impl<'a> Item<'a> {
             run: Run::of(entry),
             prev: entry.prev,
             tenant: &entry.tenant,
-            identity: Identity::of(entry, &mut names),
+            identity: Identity::from_entry(entry, &mut names),
             names,
             event: Event::of(entry),
             model: match &entry.subject {
@@ -99,17 +103,20 @@ impl<'a> Item<'a> {
 
     /// Passes the item of a parsed line to `push`. A malformed line has none, so the next entry
     /// shows as a gap.
-    pub(super) fn of_read(
+    pub(super) fn with_read_entry(
         read: &ReadEntry,
-        push: impl FnOnce(&Item<'_>) -> Result<(), IndexError>,
+        push: impl FnOnce(&IndexItem<'_>) -> Result<(), IndexError>,
     ) -> Result<(), IndexError> {
         let Some(lookup) = read.lookup() else {
-            return read.entry().map_or(Ok(()), |entry| push(&Item::of(&entry)));
+            return match read.entry() {
+                Some(entry) => push(&IndexItem::from_entry(&entry)),
+                None => Ok(()),
+            };
         };
 
         let tenant = &lookup.caller.tenant;
         let name = is_indexed(tenant).then(|| Name::fingerprint(&lookup.subject));
-        push(&Item {
+        push(&IndexItem {
             seq: lookup.seq,
             run: None,
             prev: lookup.prev,
@@ -126,7 +133,7 @@ impl<'a> Item<'a> {
 
 /// The state of the log after a seal.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Mark {
+pub(super) struct SealMark {
     pub(super) size: u64,
     pub(super) leaves: u64,
     /// The number of runs that a checker has recomputed.
@@ -143,7 +150,7 @@ pub(super) struct Mark {
     head: ChainHash,
 }
 
-impl Mark {
+impl SealMark {
     const START: Self = Self {
         size: 0,
         leaves: 0,
@@ -178,6 +185,8 @@ impl Mark {
         let numbers: [[u8; 8]; 6] = numbers.as_chunks().0.try_into().ok()?;
         let [size, leaves, runs, covered, time, sum] = numbers.map(u64::from_be_bytes);
         let head = ChainHash(*rest.first_chunk()?);
+
+        // Only the checksum shows the rules, so both possibilities are tried.
         let marks = [true, false].map(|has_rules_4| Self {
             size,
             leaves,
@@ -203,12 +212,12 @@ pub(super) struct LeafLog {
     /// The number of leaves that a sort holds in memory.
     pub(super) sort_leaves: u64,
     /// The state after the newest entry. Its `time` and `head` are those of the newest seal.
-    pub(super) now: Mark,
+    pub(super) current: SealMark,
     /// The state after the newest seal.
-    pub(super) sealed: Mark,
+    pub(super) sealed: SealMark,
     leaves: Buffered,
     marks: Box<dyn Blob>,
-    unwritten: Vec<Mark>,
+    unwritten: Vec<SealMark>,
     groups: BTreeMap<String, BTreeMap<By, Group>>,
     keys: Keys,
     /// Whether a write has failed, which leaves the end of a file unknown.
@@ -220,6 +229,8 @@ impl LeafLog {
         let mut leaves = storage.open("leaves")?;
         let mut marks = storage.open("seals")?;
         let stored = marks.size() / to_u64(MARK_LEN);
+
+        // A crash can tear only the last batch.
         let mut intact = stored.saturating_sub(to_u64(BATCH_MARKS));
         while intact < stored && read_mark(&*marks, intact)?.is_some() {
             intact += 1;
@@ -227,7 +238,7 @@ impl LeafLog {
 
         let sealed = match intact.checked_sub(1) {
             Some(last) => read_mark(&*marks, last)?.ok_or_else(damaged_marks)?,
-            None => Mark::START,
+            None => SealMark::START,
         };
         if leaves.size() < byte_offset(sealed.leaves) {
             return Err(IndexError::Corrupt("`leaves` is too short".to_owned()));
@@ -236,6 +247,7 @@ impl LeafLog {
         marks.truncate(intact * to_u64(MARK_LEN))?;
         marks.sync()?;
         leaves.truncate(byte_offset(sealed.leaves))?;
+
         let keys = if sealed.has_rules_4 {
             Keys::open(&*storage, Seq(sealed.size))?
         } else {
@@ -245,7 +257,7 @@ impl LeafLog {
             storage,
             keys,
             sort_leaves: SORT_LEAVES,
-            now: sealed,
+            current: sealed,
             sealed,
             leaves: Buffered::new(leaves),
             marks,
@@ -256,9 +268,9 @@ impl LeafLog {
     }
 
     /// Returns whether this is the next entry, as opposed to one that the log has already.
-    pub(super) fn is_next(&self, item: &Item<'_>) -> Result<bool, IndexError> {
+    pub(super) fn is_next(&self, item: &IndexItem<'_>) -> Result<bool, IndexError> {
         let seq = item.seq;
-        let size = TreeSize(self.now.size);
+        let size = TreeSize(self.current.size);
         if seq.0 > size.0 {
             return Err(IndexError::Gap { size, found: seq });
         }
@@ -274,22 +286,23 @@ impl LeafLog {
     }
 
     /// Appends the leaves of the next entry.
-    pub(super) fn append(&mut self, item: &Item<'_>) -> Result<(), IndexError> {
+    pub(super) fn append(&mut self, item: &IndexItem<'_>) -> Result<(), IndexError> {
         for name in &item.names {
             self.append_leaf(item, name)?;
         }
 
-        self.now.has_rules_4 |= item.starts_rules_4;
-        if self.now.has_rules_4 {
+        self.current.has_rules_4 |= item.starts_rules_4;
+        if self.current.has_rules_4 {
             self.append_identity(item)?;
             self.append_for_reports(item)?;
         }
 
-        self.now.size += 1;
-        if let Some(seal) = item.seal {
-            (self.now.time, self.now.head) = seal;
-            self.sealed = self.now;
-            self.unwritten.push(self.now);
+        self.current.size += 1;
+        if let Some((time, head)) = item.seal {
+            self.current.time = time;
+            self.current.head = head;
+            self.sealed = self.current;
+            self.unwritten.push(self.current);
             if self.unwritten.len() == BATCH_MARKS {
                 self.sync()?;
             }
@@ -298,19 +311,21 @@ impl LeafLog {
     }
 
     /// Appends the leaves with which a report is proved without the entries outside its scope.
-    fn append_for_reports(&mut self, item: &Item<'_>) -> Result<(), IndexError> {
+    fn append_for_reports(&mut self, item: &IndexItem<'_>) -> Result<(), IndexError> {
         if let Some(Model { name, version }) = item.model {
             self.append_leaf(item, &Name::lifecycle(name, None))?;
             self.append_leaf(item, &Name::lifecycle(name, Some(version)))?;
         }
-        let leaves = item.event.map(|it| it.leaves(item.tenant, item.seq));
-        leaves
-            .into_iter()
-            .flatten()
-            .try_for_each(|it| self.store(it))
+
+        if let Some(event) = item.event {
+            for leaf in event.leaves(item.tenant, item.seq) {
+                self.store(leaf)?;
+            }
+        }
+        Ok(())
     }
 
-    fn append_identity(&mut self, item: &Item<'_>) -> Result<(), IndexError> {
+    fn append_identity(&mut self, item: &IndexItem<'_>) -> Result<(), IndexError> {
         let Identity {
             others,
             key,
@@ -326,6 +341,7 @@ impl LeafLog {
                 self.append_leaf(item, &name)?;
             }
         }
+
         if let Some(id) = registers {
             self.keys.insert(item.tenant, id, item.seq);
         }
@@ -335,15 +351,15 @@ impl LeafLog {
         Ok(())
     }
 
-    fn append_leaf(&mut self, item: &Item<'_>, name: &Name) -> Result<(), IndexError> {
+    fn append_leaf(&mut self, item: &IndexItem<'_>, name: &Name) -> Result<(), IndexError> {
         let group = self.group(item.tenant, name.by());
         self.store(Leaf::in_group(group, item.tenant, name, item.seq))
     }
 
     fn store(&mut self, leaf: Leaf) -> Result<(), IndexError> {
         self.write(|log| log.leaves.append(&leaf.to_bytes()))?;
-        self.now.leaves += 1;
-        self.now.sum = self.now.sum.wrapping_add(checksum(leaf));
+        self.current.leaves += 1;
+        self.current.sum = self.current.sum.wrapping_add(checksum(leaf));
         Ok(())
     }
 
@@ -352,9 +368,10 @@ impl LeafLog {
         if self.unwritten.is_empty() {
             return Ok(());
         }
+
         self.write(|log| {
             log.leaves.flush()?.sync()?;
-            let bytes: Vec<u8> = log.unwritten.iter().flat_map(Mark::encode).collect();
+            let bytes: Vec<u8> = log.unwritten.iter().flat_map(SealMark::encode).collect();
             log.marks.append(&bytes)?;
             log.unwritten.clear();
             log.marks.sync()
@@ -362,9 +379,9 @@ impl LeafLog {
     }
 
     /// Returns the state at this size, or `None` unless that is 0 or directly after a seal.
-    pub(super) fn mark(&self, size: u64) -> Result<Option<Mark>, IndexError> {
+    pub(super) fn mark(&self, size: u64) -> Result<Option<SealMark>, IndexError> {
         if size == 0 {
-            return Ok(Some(Mark::START));
+            return Ok(Some(SealMark::START));
         }
         if let Ok(at) = self.unwritten.binary_search_by_key(&size, |mark| mark.size) {
             return Ok(self.unwritten.get(at).copied());
@@ -387,10 +404,11 @@ impl LeafLog {
     /// Computes the run of the entries between two marks.
     pub(super) fn compute(
         &mut self,
-        (start, end): (&Mark, &Mark),
+        (start, end): (&SealMark, &SealMark),
         mut sink: Option<&mut dyn RunSink>,
     ) -> Result<Run, IndexError> {
         self.write(|log| log.leaves.flush().map(drop))?;
+
         let mut tree = Frontier::new();
         let mut sum = start.sum;
         sorted_with_guards(
@@ -398,7 +416,11 @@ impl LeafLog {
             (&*self.storage, self.sort_leaves),
             &mut |leaf| sum = sum.wrapping_add(checksum(leaf)),
             &mut |leaf| {
-                let mut result = sink.as_mut().map_or(Ok(()), |sink| sink.leaf(leaf));
+                let mut result = match &mut sink {
+                    Some(sink) => sink.leaf(leaf),
+                    None => Ok(()),
+                };
+                // The tree's callback cannot fail, so the first error is carried past it.
                 tree.push_with(leaf.hash(), &mut |level, _, hash| {
                     if let (Some(sink), Ok(())) = (&mut sink, &result) {
                         result = sink.node(level, hash);
@@ -407,11 +429,13 @@ impl LeafLog {
                 result
             },
         )?;
+
         if sum != end.sum {
             return Err(IndexError::Corrupt(
                 "`leaves` fails its checksum".to_owned(),
             ));
         }
+
         let entries = Seq(start.size)..=Seq(end.size - 1);
         Ok(Run::new(entries, end.time, tree.size().0, tree.root()))
     }
@@ -420,6 +444,7 @@ impl LeafLog {
         if self.failed {
             return Err(io::Error::other("an earlier write has failed").into());
         }
+
         let result = write(self);
         self.failed = result.is_err();
         Ok(result?)
@@ -444,10 +469,10 @@ impl LeafLog {
 
 const TENANTS_CACHED: usize = 10_000;
 
-fn read_mark(marks: &dyn Blob, at: u64) -> io::Result<Option<Mark>> {
+fn read_mark(marks: &dyn Blob, at: u64) -> io::Result<Option<SealMark>> {
     let mut bytes = [0; MARK_LEN];
     marks.read_at(at * to_u64(MARK_LEN), &mut bytes)?;
-    Ok(Mark::decode(&bytes))
+    Ok(SealMark::decode(&bytes))
 }
 
 fn damaged_marks() -> IndexError {

@@ -43,7 +43,7 @@ pub(super) fn sorted_with_guards(
     emit: &mut dyn FnMut(Leaf) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut group: Option<Group> = None;
-    let mut guarded = |leaf: Leaf| {
+    let mut emit_with_guards = |leaf: Leaf| {
         inspect(leaf);
         if group != Some(leaf.group()) {
             if let Some(previous) = group.replace(leaf.group()) {
@@ -53,11 +53,12 @@ pub(super) fn sorted_with_guards(
         }
         emit(leaf)
     };
+
     let count = range.end - range.start;
     if count <= memory {
         sorted(blob, range)?
             .into_iter()
-            .try_for_each(&mut guarded)?;
+            .try_for_each(&mut emit_with_guards)?;
     } else {
         let mut scratch = Buffered::new(storage.scratch()?);
         for part in split(range, memory) {
@@ -65,9 +66,13 @@ pub(super) fn sorted_with_guards(
                 scratch.append(&leaf.to_bytes())?;
             }
         }
-        merge(scratch.flush()?, count, memory, &mut guarded)?;
+        merge(scratch.flush()?, count, memory, &mut emit_with_guards)?;
     }
-    group.map_or(Ok(()), |last| emit(last.last_guard()))
+
+    if let Some(last) = group {
+        emit(last.last_guard())?;
+    }
+    Ok(())
 }
 
 fn sorted(blob: &dyn Blob, range: Range<u64>) -> io::Result<Vec<Leaf>> {
@@ -83,22 +88,28 @@ fn merge(
     memory: u64,
     emit: &mut impl FnMut(Leaf) -> io::Result<()>,
 ) -> io::Result<()> {
+    // The parts share the memory equally.
     let step = (memory / count.div_ceil(memory)).clamp(1, READ_LEAVES);
     let cursor = |unread| Cursor {
         unread,
         read: Vec::new().into_iter(),
     };
     let mut cursors: Vec<Cursor> = split(0..count, memory).map(cursor).collect();
+
     let mut heap = BinaryHeap::new();
     for (at, cursor) in cursors.iter_mut().enumerate() {
-        heap.extend(cursor.next(blob, step)?.map(|leaf| Reverse((leaf, at))));
+        if let Some(leaf) = cursor.next(blob, step)? {
+            heap.push(Reverse((leaf, at)));
+        }
     }
 
     while let Some(mut least) = heap.peek_mut() {
         let Reverse((leaf, at)) = *least;
         emit(leaf)?;
-        let cursor = cursors.get_mut(at);
-        let cursor = cursor.expect("invariant: the heap holds positions of cursors");
+
+        let cursor = cursors
+            .get_mut(at)
+            .expect("invariant: the heap holds positions of cursors");
         match cursor.next(blob, step)? {
             Some(next) => *least = Reverse((next, at)),
             None => drop(PeekMut::pop(least)),

@@ -18,6 +18,9 @@ use super::storage::{Blob, Buffered, IndexError, Storage};
 /// Lower nodes are computed from at most 32 leaves, so the tree takes one byte for each leaf.
 const STORED_LEVEL: u8 = 6;
 
+/// The length of a stored node in bytes.
+const NODE_LEN: u64 = 32;
+
 pub(super) const FILE_PREFIX: &str = "run-";
 
 pub(super) fn file_names(from: Seq, to: Seq) -> [String; 2] {
@@ -32,11 +35,15 @@ pub(super) struct RunWriter {
 
 impl RunWriter {
     pub(super) fn create(storage: &dyn Storage, from: Seq, to: Seq) -> io::Result<Self> {
-        let [leaves, nodes] = file_names(from, to).map(|name| {
-            let mut blob = storage.open(&name)?;
+        let create = |name: &str| {
+            let mut blob = storage.open(name)?;
             blob.truncate(0)?;
             io::Result::Ok(Buffered::new(blob))
-        });
+        };
+
+        let [leaves_name, nodes_name] = file_names(from, to);
+        let leaves = create(&leaves_name);
+        let nodes = create(&nodes_name);
         Ok(Self {
             leaves: leaves?,
             nodes: nodes?,
@@ -74,14 +81,19 @@ pub struct StoredRun {
 
 impl StoredRun {
     pub(super) fn open(storage: &dyn Storage, run: Run) -> Result<Self, IndexError> {
-        let [leaves, nodes] = file_names(run.from, run.to).map(|name| storage.open(&name));
+        let [leaves_name, nodes_name] = file_names(run.from, run.to);
+        let leaves = storage.open(&leaves_name);
+        let nodes = storage.open(&nodes_name);
         let stored = Self {
             run,
             leaves: leaves?,
             nodes: nodes?,
         };
+
         let nodes = nodes_of_blocks(run.leaves >> STORED_LEVEL);
-        if stored.leaves.size() != byte_offset(run.leaves) || stored.nodes.size() != nodes * 32 {
+        if stored.leaves.size() != byte_offset(run.leaves)
+            || stored.nodes.size() != nodes * NODE_LEN
+        {
             return Err(stored.damaged());
         }
         Ok(stored)
@@ -123,10 +135,13 @@ impl StoredRun {
         (first, after): (u64, u64),
         bounds: &RangeInclusive<Leaf>,
     ) -> Result<Slice, IndexError> {
+        // The slice includes one neighbour on each side.
         let mut slice = Slice::default();
         slice.start = first.saturating_sub(1);
         let end = self.run.leaves.min(after + 1);
         slice.leaves = read_leaves(&*self.leaves, slice.start..end)?;
+
+        // Each bit that is set in `start` stands for one complete subtree before the slice.
         for level in (0..64)
             .rev()
             .filter(|level| (slice.start >> level) & 1 == 1)
@@ -140,6 +155,7 @@ impl StoredRun {
             PathError::Nodes(error) => error.into(),
             _ => self.damaged(),
         })?;
+
         slice
             .verify(&self.run, bounds)
             .map_err(|_| self.damaged())?;
@@ -170,7 +186,7 @@ impl Nodes for StoredRun {
         let last_block = ((index + 1) << height) - 1;
         let position = nodes_of_blocks(last_block) + u64::from(height);
         let mut hash = [0; 32];
-        self.nodes.read_at(position * 32, &mut hash)?;
+        self.nodes.read_at(position * NODE_LEN, &mut hash)?;
         Ok(NodeHash(hash))
     }
 }
@@ -207,6 +223,7 @@ impl Cover {
                 // Access may be granted on "no entry", so a damaged file must not fake it.
                 stored.slice((first, after), &bounds)?;
             } else {
+                // The group's first leaf is its guard.
                 let leaves = read_leaves(&*stored.leaves, first + 1..first + 2)?;
                 return Ok(leaves.first().map(|leaf| leaf.seq()));
             }
@@ -243,6 +260,7 @@ impl Cover {
     ) -> Result<Vec<RunProof>, IndexError> {
         let overlaps = |run: &Run| run.from <= *entries.end() && *entries.start() <= run.to;
         let runs = || self.0.iter().filter(|(_, stored)| overlaps(&stored.run));
+
         let mut found = 0;
         for (_, stored) in runs() {
             for bounds in bounds {
@@ -254,6 +272,7 @@ impl Cover {
         if found > limit {
             return Err(IndexError::TooManyMatches { found, limit });
         }
+
         let prove = |(record, stored): &(Seq, Arc<StoredRun>)| {
             let slices = bounds
                 .iter()

@@ -54,7 +54,7 @@ pub(super) enum Authority {
 
 /// The outside evidence of an audit in progress.
 #[derive(Debug, Default)]
-pub(super) struct Outside {
+pub(super) struct OutsideEvidence {
     seen: Observations,
     pub(super) silences: Silences,
     /// Whether the policy lists a witness. Without one, stored heads are not read.
@@ -81,7 +81,7 @@ struct RecentSeal {
     time: Micros,
 }
 
-impl Outside {
+impl OutsideEvidence {
     pub(super) fn new(has_witnesses: bool) -> Self {
         Self {
             has_witnesses,
@@ -95,7 +95,7 @@ impl Outside {
     }
 
     /// Notes a checkpoint at the current size.
-    pub(super) fn sealed(&mut self) {
+    pub(super) fn record_sealed(&mut self) {
         self.needed = self.substantive;
     }
 
@@ -110,6 +110,7 @@ impl Outside {
         if let Some(last) = size.last().zip(time) {
             self.clock.compare(policy, &self.seen, last);
         }
+
         if let Some(unseen) = self.unseen
             && self.clock.measure(policy, &self.seen, unseen)
         {
@@ -117,6 +118,7 @@ impl Outside {
             let next = self.recent.get(next);
             self.unseen = next.and_then(|seal| Some((seal.size.last()?, seal.time)));
         }
+
         self.seen.compact();
     }
 }
@@ -148,7 +150,7 @@ impl Replay<'_> {
             Ok(head) if head.cosignatures.is_empty() => self.caveats.push(not_cosigned(place)),
             Ok(head) => {
                 let source = format!("the witnessed head {place}");
-                self.know(head.head, &source, Authority::Witnesses(head.cosignatures));
+                self.add_known_root(head.head, &source, Authority::Witnesses(head.cosignatures));
             }
         }
     }
@@ -159,9 +161,9 @@ impl Replay<'_> {
         let text = Note::parse(note).map(|note| note.text).unwrap_or_default();
         match Head::parse_prefix(&text) {
             Ok(tree) => {
-                let retired = self.policy.retired_algorithms().next();
-                let note = retired.map(|_| note.to_vec());
-                self.know(tree, place, Authority::Timestamp(timestamp, note));
+                let retires_algorithms = self.policy.retired_algorithms().next().is_some();
+                let note = retires_algorithms.then(|| note.to_vec());
+                self.add_known_root(tree, place, Authority::Timestamp(timestamp, note));
             }
             Err(error) => {
                 let fault = Fault::NotUnderstood;
@@ -175,7 +177,7 @@ impl Replay<'_> {
     /// Adds a checkpoint from storage that only the auditor controls. Unlike [`Replay::since`], this
     /// does not check signatures. Call this before the first entry.
     pub fn push_anchor(&mut self, place: &str, checkpoint: &Checkpoint) {
-        self.know(Head::of(checkpoint), place, Authority::Auditor);
+        self.add_known_root(Head::of(checkpoint), place, Authority::Auditor);
     }
 
     /// Accepts entries that the policy's witnesses do not cover yet, if the newest checkpoint is at
@@ -191,25 +193,30 @@ impl Replay<'_> {
     }
 
     /// Adds a root to compare with, unless the replay has passed its size.
-    pub(super) fn know(&mut self, tree: Head, source: &str, authority: Authority) {
+    pub(super) fn add_known_root(&mut self, tree: Head, source: &str, authority: Authority) {
         if tree.size <= self.size() {
             return;
         }
 
-        let at = self.known.partition_point(|it| it.tree.size <= tree.size);
+        let at = self
+            .known_roots
+            .partition_point(|known| known.tree.size <= tree.size);
         let source = source.to_owned();
         let known = KnownRoot {
             tree,
             source,
             authority,
         };
-        self.known.insert(at, known);
+        self.known_roots.insert(at, known);
     }
 
     /// Compares the current root with those that are known at this size.
     pub(super) fn check_known_roots(&mut self) {
         let size = self.size();
-        while let Some(known) = self.known.pop_front_if(|known| known.tree.size == size) {
+        while let Some(known) = self
+            .known_roots
+            .pop_front_if(|known| known.tree.size == size)
+        {
             let root = self.tree.root();
             self.compared |= size > GENESIS_SIZE;
             if known.tree.root != root {
@@ -217,6 +224,7 @@ impl Replay<'_> {
                 self.findings.push(finding);
                 continue;
             }
+
             if let Authority::Timestamp(timestamp, Some(note)) = &known.authority
                 && check_note(String::new(), note, self.policy(), &mut Vec::new()).accepted
             {
@@ -229,6 +237,7 @@ impl Replay<'_> {
                 Authority::Witnesses(cosignatures) => seen.add_head(size, cosignatures),
                 Authority::Timestamp(timestamp, _) => seen.add_timestamp(size, timestamp),
             }
+
             let time = self.log.as_ref().map(|log| log.time);
             self.outside.check_clock(self.policy, size, time);
         }
@@ -279,7 +288,10 @@ impl Replay<'_> {
         let seen = &self.outside.seen;
         let mut report = seen.report(self.policy, needed);
         let sealed = self.sealed();
-        if let (None, Some((_, newest))) = (self.stopped, &self.newest) {
+
+        if self.stopped.is_none()
+            && let Some((_, newest)) = &self.newest
+        {
             // Thieves can rotate keys too, so no tail may contain a rotation.
             let required = match report.witnessed.filter(|size| self.is_tail_allowed(*size)) {
                 Some(witnessed) => witnessed.max(self.trust.last_rotation),
@@ -309,9 +321,11 @@ impl Replay<'_> {
         if !self.outside.ignores_clock {
             clock::add_new(&mut self.findings, contradictions);
         }
+
         let (silences, caveat) = self.outside.silences.finish();
         self.caveats.extend(caveat);
-        (report.silences, report.founded) = (silences, self.outside.founded);
+        report.silences = silences;
+        report.founded = self.outside.founded;
         report
     }
 

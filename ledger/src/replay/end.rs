@@ -50,7 +50,11 @@ impl Replay<'_> {
     pub fn push_beyond(&mut self, place: &str, note: &[u8]) {
         let checked = self.check(place, note);
         self.checkpoints += 1;
-        let (Some(checkpoint), None) = (checked.checkpoint, self.stopped) else {
+
+        if self.stopped.is_some() {
+            return;
+        }
+        let Some(checkpoint) = checked.checkpoint else {
             return;
         };
 
@@ -74,7 +78,7 @@ impl Replay<'_> {
     pub fn finish_with_outside(mut self) -> (LedgerReport, OutsideReport) {
         self.require_majority();
         self.report_deferred();
-        let open = self.trust.end();
+        let open = self.trust.take_unexcused();
         self.findings.extend(open);
         if self.stopped.is_none() {
             self.check_rollback();
@@ -93,16 +97,19 @@ impl Replay<'_> {
             ));
         } else if self.newest.is_none() && self.stopped.is_none() {
             let problem = "there is no checkpoint, so none of the entries is signed";
-            let fault = Fault::NotUnderstood;
-            let place = "the ledger";
-            self.findings
-                .push(Finding::new(fault, "checkpoint-missing", place, problem));
+            self.findings.push(Finding::new(
+                Fault::NotUnderstood,
+                "checkpoint-missing",
+                "the ledger",
+                problem,
+            ));
         }
 
         let outside = self.finish_outside();
         let tests = self.tests();
         let log = self.log();
         let sealed = self.sealed();
+
         let report = LedgerReport {
             outcome: Outcome::of(&self.findings),
             origin: log.as_ref().map(|log| log.origin.clone()),
@@ -241,9 +248,9 @@ impl Replay<'_> {
             return Judgement::new(Verdict::NotProved, "there is no readable checkpoint");
         };
 
-        let of_trust = |f: &&Finding| {
+        let is_about_trust = |finding: &&Finding| {
             matches!(
-                f.code,
+                finding.code,
                 "keyset-not-named"
                     | "quorum-not-met"
                     | "signature-missing"
@@ -264,8 +271,8 @@ impl Replay<'_> {
         match self
             .findings
             .iter()
-            .filter(of_trust)
-            .max_by_key(|f| f.fault)
+            .filter(is_about_trust)
+            .max_by_key(|finding| finding.fault)
         {
             Some(finding) if finding.fault == Fault::Tampered => {
                 Judgement::new(Verdict::Refuted, finding.to_string())
@@ -321,6 +328,7 @@ impl Replay<'_> {
                  event was recorded"
                 .to_owned(),
         ];
+
         let unsealed = self.size().0.saturating_sub(self.sealed().0);
         if unsealed > 0 {
             caveats.push(match unsealed {

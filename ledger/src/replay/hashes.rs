@@ -41,20 +41,22 @@ impl Replay<'_> {
     pub fn finish_hashes_with_outside(mut self) -> (LedgerReport, OutsideReport) {
         self.report_deferred();
         self.outside.require(self.size());
-        self.outside.sealed();
+        self.outside.record_sealed();
         let outside = self.finish_outside();
         self.check_rollback();
         self.check_age();
+
         let size = self.size();
         let root = self.tree.root();
         let signed = self.newest.as_ref().map(|(checkpoint, _)| checkpoint);
         let root_matches = signed.is_some_and(|signed| signed.size == size && signed.root == root);
-        if let Some(signed) = signed.filter(|_| !root_matches) {
+        if let Some(signed) = signed
+            && !root_matches
+        {
             let problem = "the leaf hashes do not produce the signed root";
             let code = "checkpoint-contradicts-ledger";
             let seq = Seq(signed.size.0.saturating_sub(1));
-            let finding = Finding::tampered(code, seq, problem);
-            let finding = finding.diff(signed.root, root);
+            let finding = Finding::tampered(code, seq, problem).diff(signed.root, root);
             self.findings.push(finding);
         }
 
@@ -63,16 +65,17 @@ impl Replay<'_> {
         let code = "entries-not-shown";
         self.findings
             .push(Finding::new(fault, code, "the ledger", problem));
+
         let mut caveats = self.caveats.clone();
         if root_matches {
             caveats.push(format!(
                 "the hashes of {size} leaves give the root that was signed"
             ));
         }
-
         if self.compared {
             caveats.push("the tree was compared with a root that you knew before".to_owned());
         }
+
         let report = LedgerReport {
             outcome: Outcome::of(&self.findings),
             origin: self
@@ -106,6 +109,7 @@ impl Replay<'_> {
             .newest
             .as_ref()
             .map(|(_, report)| report.judgement.clone());
+
         Tests {
             tamper_evident: if root_matches {
                 not_proved()

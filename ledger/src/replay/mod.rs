@@ -40,11 +40,11 @@ mod resume;
 mod state;
 mod trust;
 
-use anchoring::{Authority, KnownRoot, Outside};
+use anchoring::{Authority, KnownRoot, OutsideEvidence};
 pub use end::LedgerReport;
 use extra::ExtraCheck;
+use parse::{HashedEntry, Parsed, Position};
 pub use parse::{Mode, ReadEntry, RecordText};
-use parse::{Parsed, Read};
 use state::State;
 use trust::Trust;
 
@@ -59,16 +59,16 @@ pub struct Replay<'p> {
     tree: Frontier,
     head: ChainHash,
     /// The auditor's known roots that have not been reached yet, by ascending size.
-    known: VecDeque<KnownRoot>,
+    known_roots: VecDeque<KnownRoot>,
     /// The largest known root, whether reached or not.
     known_newest: Option<KnownRoot>,
-    outside: Outside,
+    outside: OutsideEvidence,
     /// Whether any known root beyond the genesis was reached and compared.
     compared: bool,
     /// The values that the checkpoint must match, if the last entry was a seal.
     seal: Option<SealFields>,
     /// A valid checkpoint that still lacks cosignatures from a majority of members.
-    waiting: Option<PendingMajority>,
+    pending_majority: Option<PendingMajority>,
     newest: Option<(Checkpoint, NoteReport)>,
     checkpoints: u64,
     seals: u64,
@@ -135,12 +135,12 @@ impl<'p> Replay<'p> {
             state: State::new(mode),
             tree: Frontier::default(),
             head: ChainHash::EMPTY,
-            known: VecDeque::new(),
+            known_roots: VecDeque::new(),
             known_newest: None,
-            outside: Outside::new(!policy.witnesses().is_empty()),
+            outside: OutsideEvidence::new(!policy.witnesses().is_empty()),
             compared: false,
             seal: None,
-            waiting: None,
+            pending_majority: None,
             newest: None,
             checkpoints: 0,
             seals: 0,
@@ -155,9 +155,10 @@ impl<'p> Replay<'p> {
             watcher: None,
             extra_check: None,
         };
+
         for pin in policy.pins() {
             let tree = Head::new(&pin.origin, pin.size, pin.root);
-            replay.know(tree, "a pin in the policy", Authority::Pin);
+            replay.add_known_root(tree, "a pin in the policy", Authority::Pin);
         }
         replay
     }
@@ -207,8 +208,11 @@ impl<'p> Replay<'p> {
         if self.defer_if_keys_unknown(place, note) {
             return;
         }
+
         let checked = self.check(place, note);
-        if let Some(checkpoint) = checked.checkpoint.filter(|_| checked.accepted) {
+        if checked.accepted
+            && let Some(checkpoint) = checked.checkpoint
+        {
             self.push_anchor(place, &checkpoint);
         }
     }
@@ -363,16 +367,21 @@ impl<'p> Replay<'p> {
         let newest = self.newest.as_ref().map(|(checkpoint, _)| checkpoint.size);
         if Some(checkpoint.size) > newest {
             self.newest = Some((checkpoint.clone(), checked.report));
-            self.outside.sealed();
+            self.outside.record_sealed();
         }
     }
 
     /// Checks an entry's position, chain hash and rules, and applies it to the state.
-    fn apply_entry<'r>(&mut self, read: &'r ReadEntry) -> Result<&'r Read, Box<Finding>> {
+    fn apply_entry<'r>(&mut self, read: &'r ReadEntry) -> Result<&'r HashedEntry, Box<Finding>> {
         let seq = Seq(self.size().0);
-        let read = read.0.as_ref();
-        let read = read.map_err(|error| Box::new(unreadable(seq, error)))?;
-        let (found, prev, _) = read.place();
+        let read = read
+            .0
+            .as_ref()
+            .map_err(|error| Box::new(unreadable(seq, error)))?;
+
+        let Position {
+            seq: found, prev, ..
+        } = read.position();
         if found != seq {
             let problem = format!(
                 "entry {seq} is missing or out of order: a different entry is at this position"
@@ -384,35 +393,38 @@ impl<'p> Replay<'p> {
         if prev != self.head {
             return Err(Box::new(chain_broken(&read.entry(), self.head)));
         }
-        let applied = self.state.apply(&mut self.log, read);
-        applied.map_err(|error| broken(seq, &error))?;
+
+        self.state
+            .apply(&mut self.log, read)
+            .map_err(|error| rule_finding(seq, &error))?;
         Ok(read)
     }
 
     /// Updates the audit's own state after an entry was applied, and notifies the watcher.
-    fn observe(&mut self, read: &Read) {
+    fn observe(&mut self, read: &HashedEntry) {
         self.seal = None;
         let is_watched = match &read.parsed {
             Parsed::Lookup(_) => self.watcher.as_ref().is_some_and(|watcher| watcher.lookups),
             Parsed::Write(_) => self.watcher.as_ref().is_some_and(|watcher| watcher.writes),
             Parsed::Record(_) => true,
             Parsed::Other(other) => {
-                self.observe_entry(&other.0);
+                self.observe_entry(&other.entry);
                 true
             }
         };
+
         match &read.parsed {
-            Parsed::Other(other) => self.observe_outside(&other.0),
+            Parsed::Other(other) => self.observe_outside(&other.entry),
             Parsed::Record(record) if anchoring::is_internal(&record.envelope.caller.tenant) => {
                 self.observe_outside(&record.to_entry());
             }
             _ => self.outside.require(self.size()),
         }
 
-        if !self.known.is_empty() {
+        if !self.known_roots.is_empty() {
             self.check_known_roots();
         }
-        if let Some(watcher) = self.watcher.as_mut().filter(|_| is_watched) {
+        if is_watched && let Some(watcher) = &mut self.watcher {
             (watcher.callback)(&read.entry());
         }
     }
@@ -438,18 +450,17 @@ impl<'p> Replay<'p> {
     fn check_genesis(&mut self, genesis: &Genesis) {
         self.thinned_after_ms = genesis.params.thin_minute_after_ms;
         self.retain_known_roots(&genesis.origin);
-        let named = |id: [u8; 32]| self.policy.keysets().iter().any(|keys| keys.id() == id);
-        let place = Seq(0);
+
+        let is_listed = |id: [u8; 32]| self.policy.keysets().iter().any(|keys| keys.id() == id);
+        let seq = Seq(0);
         match genesis.keys.key_set(&genesis.origin) {
-            Ok(keys) if named(keys.id()) => (),
+            Ok(keys) if is_listed(keys.id()) => (),
             Ok(keys) => {
                 let problem = format!(
                     "the policy does not list the initial key set of {}",
                     quoted(&genesis.origin)
                 );
-                let fault = Fault::PolicyNotMet;
-                let code = "keyset-not-named";
-                let finding = Finding::at(fault, code, place, problem);
+                let finding = Finding::at(Fault::PolicyNotMet, "keyset-not-named", seq, problem);
                 let ids = self
                     .policy
                     .keysets()
@@ -460,10 +471,8 @@ impl<'p> Replay<'p> {
                     .push(finding.diff(expected, hex::encode(keys.id())));
             }
             Err(error) => {
-                let fault = Fault::Tampered;
-                let code = "entry-malformed";
                 self.findings
-                    .push(Finding::at(fault, code, place, error.to_string()));
+                    .push(Finding::tampered("entry-malformed", seq, error.to_string()));
             }
         }
     }
@@ -471,34 +480,32 @@ impl<'p> Replay<'p> {
     /// Keeps only this log's known roots. Pins may belong to other logs, but a supplied checkpoint
     /// must belong to this one.
     fn retain_known_roots(&mut self, origin: &str) {
-        let of_others = |known: &&KnownRoot| known.tree.origin != origin;
-        let of_pin = |known: &&KnownRoot| known.authority == Authority::Pin;
-        for known in self
-            .known
-            .iter()
-            .filter(of_others)
-            .filter(|known| !of_pin(known))
-        {
+        for known in &self.known_roots {
+            if known.tree.origin == origin || known.authority == Authority::Pin {
+                continue;
+            }
+
             let problem = format!("{} belongs to a different log", known.source);
             let fault = Fault::OtherQuestion;
             let code = "other-origin";
             let finding = Finding::new(fault, code, known.source.clone(), problem);
-            let [expected, found] = [origin, &known.tree.origin].map(quoted);
-            self.findings.push(finding.diff(expected, found));
+            self.findings
+                .push(finding.diff(quoted(origin), quoted(&known.tree.origin)));
         }
 
-        self.known.retain(|known| known.tree.origin == origin);
+        self.known_roots.retain(|known| known.tree.origin == origin);
+
         // The genesis pin says nothing about the ledger's length.
-        let newest = self
-            .known
-            .back()
-            .filter(|known| known.tree.size > GENESIS_SIZE);
-        self.known_newest = newest.cloned().or(self.known_newest.take());
+        if let Some(newest) = self.known_roots.back()
+            && newest.tree.size > GENESIS_SIZE
+        {
+            self.known_newest = Some(newest.clone());
+        }
     }
 
     fn observe_seal(&mut self, entry: &Entry, keyset: [u8; 32]) {
         self.seals += 1;
-        self.trust.sealed(self.size());
+        self.trust.record_sealed(self.size());
         self.seal = Some(SealFields {
             seq: entry.seq,
             keyset,
@@ -507,11 +514,11 @@ impl<'p> Replay<'p> {
         self.missing_checkpoints
             .push_back((self.size(), entry.time));
 
-        let thinned = |time: &Micros| time.plus_millis(self.thinned_after_ms) < entry.time;
+        let may_be_pruned = |time: &Micros| time.plus_millis(self.thinned_after_ms) < entry.time;
         while self
             .missing_checkpoints
             .front()
-            .is_some_and(|(_, time)| thinned(time))
+            .is_some_and(|(_, time)| may_be_pruned(time))
         {
             self.missing_checkpoints.pop_front();
         }
@@ -520,13 +527,16 @@ impl<'p> Replay<'p> {
     /// Compares each signed line of the checkpoint with the replayed state.
     fn matches_ledger(&mut self, place: &str, checkpoint: &Checkpoint) -> bool {
         let size = self.size();
-        let Some(seal) = self.seal.clone().filter(|_| checkpoint.size == size) else {
-            let problem = "there is no seal at the checkpoint's size";
-            let code = "checkpoint-without-seal";
-            let finding = Finding::new(Fault::Tampered, code, place, problem);
-            self.findings
-                .push(finding.diff(format_args!("a seal at {size}"), checkpoint.size));
-            return false;
+        let seal = match &self.seal {
+            Some(seal) if checkpoint.size == size => seal.clone(),
+            _ => {
+                let problem = "there is no seal at the checkpoint's size";
+                let code = "checkpoint-without-seal";
+                let finding = Finding::new(Fault::Tampered, code, place, problem);
+                self.findings
+                    .push(finding.diff(format_args!("a seal at {size}"), checkpoint.size));
+                return false;
+            }
         };
 
         let root = self.tree.root();
@@ -544,6 +554,7 @@ impl<'p> Replay<'p> {
                 checkpoint.sealed.to_string(),
             ),
         ];
+
         let mut matches_ledger = true;
         for (line, expected, found) in lines {
             if expected != found {
@@ -570,7 +581,7 @@ impl<'p> Replay<'p> {
             return;
         };
 
-        self.waiting = Some(PendingMajority {
+        self.pending_majority = Some(PendingMajority {
             note,
             checkpoint: checkpoint.clone(),
             keys,
@@ -581,7 +592,10 @@ impl<'p> Replay<'p> {
 
     fn retry_members(&mut self) {
         let cosigners = self.cosigners();
-        let Some(waiting) = self.waiting.as_ref().filter(|_| !cosigners.is_empty()) else {
+        if cosigners.is_empty() {
+            return;
+        }
+        let Some(pending) = &self.pending_majority else {
             return;
         };
 
@@ -590,30 +604,30 @@ impl<'p> Replay<'p> {
             checkpoint,
             keys,
             ..
-        } = waiting;
+        } = pending;
         match check_cosigners(note, checkpoint.clone(), keys, &cosigners) {
             Ok(verified) if verified.vouched.len() >= majority(cosigners.len()) => {
-                self.waiting = None;
+                self.pending_majority = None;
             }
             Ok(_) => (),
             Err(error) => {
                 let code = "signature-bad";
-                let place = waiting.place.clone();
+                let place = pending.place.clone();
                 let finding = Finding::new(Fault::Tampered, code, place, error.to_string());
                 self.findings.push(finding);
-                self.waiting = None;
+                self.pending_majority = None;
             }
         }
     }
 
     /// Returns the current members according to the ledger.
     fn cosigners(&self) -> Vec<CosignerPublic> {
-        let log = self.log();
-        let members = log.iter().flat_map(|log| {
-            let of = |m: &Member| CosignerPublic::new(&log.origin, m.node, m.cosigner);
-            log.members.iter().map(of)
-        });
-        members.collect()
+        let Some(log) = &self.log else {
+            return Vec::new();
+        };
+        let cosigner =
+            |member: &Member| CosignerPublic::new(&log.origin, member.node, member.cosigner);
+        log.members.iter().map(cosigner).collect()
     }
 
     /// Reports a checkpoint that still lacks a majority at the next seal or at the end of the
@@ -621,7 +635,7 @@ impl<'p> Replay<'p> {
     fn require_majority(&mut self) {
         if let Some(PendingMajority {
             place, checkpoint, ..
-        }) = self.waiting.take()
+        }) = self.pending_majority.take()
         {
             if let Some(finding) = self.trust.take_open(&place) {
                 self.findings.push(finding);
@@ -640,7 +654,7 @@ impl<'p> Replay<'p> {
     }
 }
 
-fn broken(seq: Seq, error: &EvolveError) -> Box<Finding> {
+fn rule_finding(seq: Seq, error: &EvolveError) -> Box<Finding> {
     let (fault, code) = match error {
         EvolveError::Broken { .. } => (Fault::Tampered, "rule-broken"),
         EvolveError::NotUnderstood { .. } => (Fault::NotUnderstood, "entry-not-understood"),

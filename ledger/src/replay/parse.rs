@@ -4,7 +4,8 @@
 use std::borrow::Cow;
 
 use crate::fast::{
-    Envelope, ExactWrite, ExactWrites, Lookup, Lookups, RecordLine, RecordLines, SubjectKey,
+    Envelope, ExactWrite, ExactWriteParser, Lookup, LookupParser, RecordLine, RecordLineParser,
+    SubjectKey,
 };
 use crate::rules::Digests;
 use candor_verify::canonical::Value;
@@ -28,7 +29,7 @@ pub enum Mode {
 
 /// An entry that was parsed and hashed, but not yet checked against earlier entries.
 #[derive(Debug)]
-pub struct ReadEntry(pub(super) Result<Read, EntryError>);
+pub struct ReadEntry(pub(super) Result<HashedEntry, EntryError>);
 
 /// The parts of a [`candor_verify::entry::RecordAdd`] that schema validation needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,10 +43,17 @@ pub struct RecordText<'a> {
 }
 
 #[derive(Debug)]
-pub(super) struct Read {
+pub(super) struct HashedEntry {
     pub(super) head: ChainHash,
     pub(super) leaf: NodeHash,
     pub(super) parsed: Parsed,
+}
+
+/// The place in the ledger that an entry claims.
+pub(super) struct Position {
+    pub(super) seq: Seq,
+    pub(super) prev: ChainHash,
+    pub(super) time: Micros,
 }
 
 /// An entry's contents, as returned by a fast path or by the general parser.
@@ -56,7 +64,14 @@ pub(super) enum Parsed {
     Write(Box<ExactWrite>),
     /// A record whose request digest is verified.
     Record(Box<RecordLine>),
-    Other(Box<(Entry, Digests)>),
+    Other(Box<GeneralEntry>),
+}
+
+/// An entry from the general parser.
+#[derive(Debug)]
+pub(super) struct GeneralEntry {
+    pub(super) entry: Entry,
+    digests: Digests,
 }
 
 impl ReadEntry {
@@ -74,18 +89,22 @@ impl ReadEntry {
                     (ChainHash::of(line), parsed)
                 } else {
                     let entry = Entry::parse(line)?;
-                    let digests = Digests::of(&entry, line);
-                    (digests.head, Parsed::Other(Box::new((entry, digests))))
+                    let digests = Digests::compute(&entry, line);
+                    (
+                        digests.head,
+                        Parsed::Other(Box::new(GeneralEntry { entry, digests })),
+                    )
                 };
             let leaf = leaf_hash(line);
-            Ok(Read { head, leaf, parsed })
+            Ok(HashedEntry { head, leaf, parsed })
         };
+
         lines.iter().map(read).map(Self).collect()
     }
 
     /// Returns the entry if it is well-formed. Fast-path entries are rebuilt on each call.
     pub fn entry(&self) -> Option<Cow<'_, Entry>> {
-        self.0.as_ref().ok().map(Read::entry)
+        self.0.as_ref().ok().map(HashedEntry::entry)
     }
 
     /// Returns the entry's operation if it is well-formed.
@@ -96,7 +115,7 @@ impl ReadEntry {
             Parsed::Lookup(_) => Op::CacheReadHit,
             Parsed::Write(_) => Op::CacheWrite,
             Parsed::Record(_) => Op::RecordAdd,
-            Parsed::Other(other) => other.0.op(),
+            Parsed::Other(other) => other.entry.op(),
         })
     }
 
@@ -108,7 +127,7 @@ impl ReadEntry {
                 schema: line.schema(),
                 json: line.record().into(),
             }),
-            Parsed::Other(other) => RecordText::of(&other.0),
+            Parsed::Other(other) => RecordText::of(&other.entry),
             Parsed::Lookup(_) | Parsed::Write(_) => None,
         }
     }
@@ -131,9 +150,9 @@ impl<'a> RecordText<'a> {
 /// The parsers of the fast paths, which remember what consecutive lines share.
 #[derive(Default)]
 struct FastParser {
-    lookups: Lookups,
-    writes: ExactWrites,
-    records: RecordLines,
+    lookups: LookupParser,
+    writes: ExactWriteParser,
+    records: RecordLineParser,
 }
 
 impl FastParser {
@@ -151,9 +170,9 @@ impl FastParser {
     }
 }
 
-impl Read {
+impl HashedEntry {
     /// The envelope of a lookup or a write on the fast path.
-    pub(super) fn of_result(&self) -> Option<&Envelope> {
+    pub(super) fn result_envelope(&self) -> Option<&Envelope> {
         match &self.parsed {
             Parsed::Lookup(lookup) => Some(&lookup.envelope),
             Parsed::Write(write) => Some(&write.envelope),
@@ -162,23 +181,31 @@ impl Read {
     }
 
     /// The envelope of a record on the fast path.
-    pub(super) fn of_record(&self) -> Option<&Envelope<SubjectKey>> {
+    pub(super) fn record_envelope(&self) -> Option<&Envelope<SubjectKey>> {
         match &self.parsed {
             Parsed::Record(record) => Some(&record.envelope),
             _ => None,
         }
     }
 
-    /// Returns the entry's claimed position, previous hash and time.
-    pub(super) fn place(&self) -> (Seq, ChainHash, Micros) {
-        fn of<S>(envelope: &Envelope<S>) -> (Seq, ChainHash, Micros) {
-            (envelope.seq, envelope.prev, envelope.time)
+    pub(super) fn position(&self) -> Position {
+        fn from_envelope<S>(envelope: &Envelope<S>) -> Position {
+            Position {
+                seq: envelope.seq,
+                prev: envelope.prev,
+                time: envelope.time,
+            }
         }
+
         match &self.parsed {
-            Parsed::Lookup(lookup) => of(&lookup.envelope),
-            Parsed::Write(write) => of(&write.envelope),
-            Parsed::Record(record) => of(&record.envelope),
-            Parsed::Other(other) => (other.0.seq, other.0.prev, other.0.time),
+            Parsed::Lookup(lookup) => from_envelope(&lookup.envelope),
+            Parsed::Write(write) => from_envelope(&write.envelope),
+            Parsed::Record(record) => from_envelope(&record.envelope),
+            Parsed::Other(other) => Position {
+                seq: other.entry.seq,
+                prev: other.entry.prev,
+                time: other.entry.time,
+            },
         }
     }
 
@@ -187,19 +214,19 @@ impl Read {
             Parsed::Lookup(lookup) => Cow::Owned(lookup.to_entry()),
             Parsed::Write(write) => Cow::Owned(write.to_entry()),
             Parsed::Record(record) => Cow::Owned(record.to_entry()),
-            Parsed::Other(other) => Cow::Borrowed(&other.0),
+            Parsed::Other(other) => Cow::Borrowed(&other.entry),
         }
     }
 
     pub(super) fn digests(&self) -> Digests {
         match &self.parsed {
-            Parsed::Lookup(_) | Parsed::Record(_) => Digests::of_chain(self.head),
+            Parsed::Lookup(_) | Parsed::Record(_) => Digests::from_chain_hash(self.head),
             Parsed::Write(write) => Digests {
                 head: self.head,
                 fingerprint: Some(write.envelope.subject),
                 request: Some(write.unique.request),
             },
-            Parsed::Other(other) => other.1,
+            Parsed::Other(other) => other.digests,
         }
     }
 }

@@ -18,7 +18,11 @@ impl<'p> Replay<'p> {
     /// Returns what [`Replay::resume`] needs, a few hundred bytes and up to two policies. Returns
     /// `None` unless the entries so far are proved by a checkpoint of exactly their size.
     pub fn save(&self) -> Option<Vec<u8>> {
-        let seal = self.seal.as_ref().filter(|_| self.is_settled())?;
+        if !self.is_settled() {
+            return None;
+        }
+        let seal = self.seal.as_ref()?;
+
         let mut saved = Writer::default();
         saved.u8(VERSION).raw(&policy_id(self.policy)?);
         saved.bytes(&Record::Log(Box::new(self.log()?)).to_bytes());
@@ -59,10 +63,15 @@ impl<'p> Replay<'p> {
         let followed = [read_policy(&mut saved).ok()?, read_policy(&mut saved).ok()?];
         saved.finish().ok()?;
         replay.trust.restore(followed);
-        replay.known.retain(|known| known.tree.size > log.size);
+
+        replay
+            .known_roots
+            .retain(|known| known.tree.size > log.size);
         replay.retain_known_roots(&log.origin);
-        (replay.head, replay.state) = (log.head, State::LogOnly);
+        replay.head = log.head;
+        replay.state = State::LogOnly;
         replay.log = Some(*log);
+
         replay.remark("the audit was resumed: the tenants' rules were not checked".to_owned());
         replay.push_checkpoint("the saved checkpoint", note);
         replay.is_settled().then_some(replay)
@@ -72,7 +81,7 @@ impl<'p> Replay<'p> {
     fn is_settled(&self) -> bool {
         self.sealed() == self.size()
             && self.findings.is_empty()
-            && self.waiting.is_none()
+            && self.pending_majority.is_none()
             && self.trust.is_settled()
     }
 }

@@ -1,8 +1,6 @@
 //! The state of the rules during a replay.
 
-use candor_verify::entry::Entry;
-
-use super::parse::{Mode, Parsed, Read, ReadEntry};
+use super::parse::{HashedEntry, Mode, Parsed, ReadEntry};
 use crate::rules::{CompactState, EvolveError, LogState, MemoryState, advance};
 
 /// All state records except the log's own.
@@ -32,8 +30,9 @@ impl State {
     pub(super) fn prefetch(&self, next: &[ReadEntry]) {
         if let Self::Compact(state) = self {
             let next = || next.iter().flat_map(|read| &read.0);
-            let of_results = next().filter_map(Read::of_result);
-            state.prefetch(of_results, next().filter_map(Read::of_record));
+            let results = next().filter_map(HashedEntry::result_envelope);
+            let records = next().filter_map(HashedEntry::record_envelope);
+            state.prefetch(results, records);
         }
     }
 
@@ -41,7 +40,7 @@ impl State {
     pub(super) fn apply(
         &mut self,
         log: &mut Option<LogState>,
-        read: &Read,
+        read: &HashedEntry,
     ) -> Result<(), EvolveError> {
         if let (Self::Compact(state), Some(log)) = (&mut *self, &mut *log)
             && apply_fast(state, log, read)
@@ -49,14 +48,19 @@ impl State {
             return Ok(());
         }
 
-        let is_of_log = matches!(&read.parsed, Parsed::Other(it) if it.0.op().is_of_the_log());
-        if let (Self::LogOnly, Some(log), false) = (&*self, &mut *log, is_of_log) {
-            let (seq, _, time) = read.place();
-            log.advance_past(seq, time, read.head);
+        let is_of_log =
+            matches!(&read.parsed, Parsed::Other(other) if other.entry.op().is_of_the_log());
+        if matches!(self, Self::LogOnly)
+            && !is_of_log
+            && let Some(log) = log
+        {
+            let position = read.position();
+            log.advance_past(position.seq, position.time, read.head);
             return Ok(());
         }
 
-        let (entry, digests): (&Entry, _) = (&read.entry(), read.digests());
+        let entry = &*read.entry();
+        let digests = read.digests();
         match self {
             Self::Compact(state) => {
                 state.prepare(entry)?;
@@ -74,16 +78,17 @@ impl State {
 }
 
 /// Applies a lookup, write or record that the rules certainly allow. Returns `false` for any other.
-fn apply_fast(state: &mut CompactState, log: &mut LogState, read: &Read) -> bool {
+fn apply_fast(state: &mut CompactState, log: &mut LogState, read: &HashedEntry) -> bool {
     let applied = match &read.parsed {
         Parsed::Lookup(lookup) => state.try_apply_lookup(log, lookup),
         Parsed::Write(write) => state.try_apply_write(log, write),
         Parsed::Record(record) => state.try_apply_record(log, record),
         Parsed::Other(_) => false,
     };
+
     if applied {
-        let (seq, _, time) = read.place();
-        log.advance_past(seq, time, read.head);
+        let position = read.position();
+        log.advance_past(position.seq, position.time, read.head);
     }
     applied
 }

@@ -66,7 +66,8 @@ impl Trust {
         if let Some(updated) = &updated {
             self.members = updated.members();
         }
-        (self.rotated, self.updated) = (rotated, updated);
+        self.rotated = rotated;
+        self.updated = updated;
     }
 
     /// Whether no checkpoint waits for a later one.
@@ -75,7 +76,7 @@ impl Trust {
     }
 
     /// Notes a seal that ends at this size.
-    pub(super) fn sealed(&mut self, size: TreeSize) {
+    pub(super) fn record_sealed(&mut self, size: TreeSize) {
         self.handover = self.next_keys.take().map(|keys| (size, keys));
     }
 
@@ -83,6 +84,7 @@ impl Trust {
     fn update(&mut self, original: &Policy, members: Vec<CosignerPublic>) {
         self.excused += self.open.len();
         self.open.clear();
+
         if self.members.as_ref().is_some_and(|known| *known != members) {
             let original = self.rotated.as_ref().unwrap_or(original);
             self.updated = original
@@ -100,14 +102,19 @@ impl Trust {
     }
 
     /// Returns the findings that were never excused.
-    pub(super) fn end(&mut self) -> Vec<Finding> {
+    pub(super) fn take_unexcused(&mut self) -> Vec<Finding> {
         core::mem::take(&mut self.open)
     }
 
     pub(super) fn caveats(&self) -> Vec<String> {
         let mut caveats = Vec::new();
-        if let (Some(_), Some(members)) = (&self.updated, &self.members) {
-            let nodes: Vec<_> = members.iter().map(|m| m.node.to_string()).collect();
+        if self.updated.is_some()
+            && let Some(members) = &self.members
+        {
+            let nodes: Vec<_> = members
+                .iter()
+                .map(|member| member.node.to_string())
+                .collect();
             caveats.push(format!(
                 "the membership changed: your policy was extended to nodes {} through \
                      entries signed by members that it trusts",
@@ -140,7 +147,7 @@ impl Replay<'_> {
     pub(super) fn defer_if_keys_unknown(&mut self, place: &str, note: &[u8]) -> bool {
         let mut found = Vec::new();
         check_note(place.to_owned(), note, self.policy(), &mut found);
-        let is_unknown = matches!(&*found, [one] if one.code == "keyset-not-named");
+        let is_unknown = matches!(&*found, [finding] if finding.code == "keyset-not-named");
         if is_unknown {
             self.trust.deferred.push((place.to_owned(), note.to_vec()));
         }
@@ -179,6 +186,8 @@ impl Replay<'_> {
         if let Some(updated) = &mut self.trust.updated {
             *updated = followed;
         }
+
+        // The new keys may have signed a saved checkpoint that was set aside.
         for (place, note) in std::mem::take(&mut self.trust.deferred) {
             self.since(&place, &note);
         }
@@ -191,13 +200,16 @@ impl Replay<'_> {
     pub(super) fn check(&mut self, place: &str, note: &[u8]) -> CheckedNote {
         let mut found = Vec::new();
         let mut checked = check_note(place.to_owned(), note, self.policy(), &mut found);
-        let unmet = |found: &[Finding]| matches!(found, [one] if one.code == "quorum-not-met");
-        if self.trust.updated.is_some() && unmet(&found) {
+
+        let lacks_only_quorum =
+            |found: &[Finding]| matches!(found, [finding] if finding.code == "quorum-not-met");
+        if self.trust.updated.is_some() && lacks_only_quorum(&found) {
             found.clear();
             let original = self.trust.rotated.as_ref().unwrap_or(self.policy);
             checked = check_note(place.to_owned(), note, original, &mut found);
         }
-        if self.trust.members.is_some() && unmet(&found) {
+
+        if self.trust.members.is_some() && lacks_only_quorum(&found) {
             self.trust.open.append(&mut found);
             checked.accepted = true;
         }

@@ -99,12 +99,13 @@ pub fn effective<V: StateView>(
         }
         ResultStatus::Absent | ResultStatus::Revoked | ResultStatus::Superseded { .. } => None,
     };
-    let now = effective_given(record, successor, time);
-    Ok(match now {
-        Effective::Active(held) | Effective::Expired(held)
-            if view.is_erased(tenant, &held.output_hash)? =>
+
+    let state = effective_given(record, successor, time);
+    Ok(match state {
+        Effective::Active(stored) | Effective::Expired(stored)
+            if view.is_erased(tenant, &stored.output_hash)? =>
         {
-            Effective::Erased(held)
+            Effective::Erased(stored)
         }
         other => other,
     })
@@ -116,10 +117,10 @@ pub(super) fn effective_given(
     model_successor: Option<Subject>,
     time: Micros,
 ) -> Effective {
-    let (held, active) = match &record.standing {
+    let (stored, is_active) = match &record.standing {
         ResultStatus::Absent => return Effective::Absent,
-        ResultStatus::Active(held) => (held, true),
-        ResultStatus::Expired(held) => (held, false),
+        ResultStatus::Active(stored) => (stored, true),
+        ResultStatus::Expired(stored) => (stored, false),
         ResultStatus::Revoked => return Effective::Revoked,
         ResultStatus::Superseded { successor, .. } => {
             return Effective::Superseded(successor.clone());
@@ -129,16 +130,16 @@ pub(super) fn effective_given(
         return Effective::Superseded(to);
     }
 
-    if active && time < held.deadline {
-        Effective::Active(held.clone())
+    if is_active && time < stored.deadline {
+        Effective::Active(stored.clone())
     } else {
-        Effective::Expired(held.clone())
+        Effective::Expired(stored.clone())
     }
 }
 
 /// Returns the state of a subject that is not a fingerprint: ACTIVE unless it is a superseded
 /// model.
-pub(super) fn state_of<V: StateView>(
+pub(super) fn subject_state<V: StateView>(
     view: &V,
     tenant: &str,
     subject: &Subject,
@@ -171,7 +172,7 @@ pub(super) fn refuse_fields<V: StateView>(
     fields: &FingerprintFields,
     metadata: &Metadata,
 ) -> Result<Option<Refusal>, ViewError> {
-    let model_version = model_version_of(fields);
+    let model_version = stated_model_version(fields);
     if let Some(observed) = metadata.observed_model_version.as_deref()
         && observed != model_version
     {
@@ -242,10 +243,10 @@ pub(super) fn judge_set(
     }
 
     match effective {
-        Effective::Active(held) if held.output_hash == output_hash => {
-            SetVerdict::Renew(held.version)
+        Effective::Active(stored) if stored.output_hash == output_hash => {
+            SetVerdict::Renew(stored.version)
         }
-        Effective::Active(held) => SetVerdict::Conflict(held.clone()),
+        Effective::Active(stored) => SetVerdict::Conflict(stored.clone()),
         _ if record.revoked.len() >= REVOKED_MAX => SetVerdict::Refuse(Refusal::RevokedLimit),
         _ => next,
     }
@@ -259,19 +260,22 @@ pub(super) fn judge_supersede<V: StateView>(
     effective: &Effective,
     successor: Fingerprint,
 ) -> Result<Result<u64, Refusal>, ViewError> {
-    let held = match standing_result(effective) {
-        Ok(held) => held,
+    let stored = match current_result(effective) {
+        Ok(stored) => stored,
         Err(refusal) => return Ok(Err(refusal)),
     };
     let refusal = refuse_successor(view, tenant, fingerprint, successor)?;
-    Ok(refusal.map_or(Ok(held.version), Err))
+    Ok(match refusal {
+        Some(refusal) => Err(refusal),
+        None => Ok(stored.version),
+    })
 }
 
 /// Returns the version to revoke, or the refusal.
 pub(super) fn judge_revoke(effective: &Effective, output_hash: [u8; 32]) -> Result<u64, Refusal> {
-    let held = standing_result(effective)?;
-    if held.output_hash == output_hash {
-        Ok(held.version)
+    let stored = current_result(effective)?;
+    if stored.output_hash == output_hash {
+        Ok(stored.version)
     } else {
         Err(Refusal::OutputMismatch { output_hash })
     }
@@ -300,6 +304,7 @@ pub(super) fn judge_reinstate<V: StateView>(
     if let Some(refusal) = refuse_model(view, tenant, record.model())? {
         return Ok(Err(refusal));
     }
+
     let revoked = record.revoked(output_hash);
     if revoked.is_some()
         && let Some(refusal) = refuse_erased(view, tenant, output_hash)?
@@ -310,7 +315,7 @@ pub(super) fn judge_reinstate<V: StateView>(
     Ok(match (revoked, effective) {
         (None, _) => Err(Refusal::NotRevoked { output_hash }),
         (Some(_), Effective::Active(_)) => Err(Refusal::VersionActive { output_hash }),
-        (Some(held), _) => Ok(held.clone()),
+        (Some(stored), _) => Ok(stored.clone()),
     })
 }
 
@@ -326,14 +331,14 @@ pub(super) fn refuse_model_supersede<V: StateView>(
     }
 
     let successor = Subject::Model(to.clone());
-    let mut at = to.clone();
+    let mut current = to.clone();
     for _ in 0..SUCCESSORS_MAX {
-        if at == *from {
+        if current == *from {
             return Ok(Some(Refusal::SuccessorCircular { successor }));
         }
-        match get_model_superseded(view, tenant, &at)? {
+        match get_model_superseded(view, tenant, &current)? {
             None => return Ok(None),
-            Some(superseded) => at = superseded.to,
+            Some(superseded) => current = superseded.to,
         }
     }
     Ok(Some(Refusal::SuccessorChainTooLong { successor }))
@@ -364,6 +369,7 @@ pub(super) fn judge_change(log: &LogState, change: &Change) -> Result<bool, Chan
 /// Validates a genesis and returns its keys. The caller checks its rules version.
 pub(super) fn check_genesis(genesis: &Genesis) -> Result<KeySet, String> {
     genesis.params.check().map_err(|error| error.to_string())?;
+
     let mut members = genesis.members.iter();
     let problem = members_problem(&genesis.members)
         .or_else(|| members.find_map(|member| number_problem(member.node.0)))
@@ -371,8 +377,11 @@ pub(super) fn check_genesis(genesis: &Genesis) -> Result<KeySet, String> {
     if let Some(problem) = problem {
         return Err(problem);
     }
-    let keys = genesis.keys.key_set(&genesis.origin);
-    keys.map_err(|error| error.to_string())
+
+    genesis
+        .keys
+        .key_set(&genesis.origin)
+        .map_err(|error| error.to_string())
 }
 
 fn former_problem(genesis: &Genesis) -> Option<String> {
@@ -387,7 +396,7 @@ fn former_problem(genesis: &Genesis) -> Option<String> {
 }
 
 /// Returns the model version in the fields.
-pub(super) fn model_version_of(fields: &FingerprintFields) -> &str {
+pub(super) fn stated_model_version(fields: &FingerprintFields) -> &str {
     match fields {
         FingerprintFields::Exact(fields) | FingerprintFields::Semantic(fields) => {
             &fields.model_version
@@ -408,10 +417,12 @@ pub fn model_of(fields: &FingerprintFields) -> Option<Model> {
 }
 
 /// Returns the result that can be superseded or revoked, or a refusal if there is none.
-fn standing_result(effective: &Effective) -> Result<&StoredResult, Refusal> {
+fn current_result(effective: &Effective) -> Result<&StoredResult, Refusal> {
     match effective {
         Effective::Absent => Err(Refusal::Absent),
-        Effective::Active(held) | Effective::Erased(held) | Effective::Expired(held) => Ok(held),
+        Effective::Active(stored) | Effective::Erased(stored) | Effective::Expired(stored) => {
+            Ok(stored)
+        }
         Effective::Revoked => Err(Refusal::Revoked),
         Effective::Superseded(successor) => Err(Refusal::Superseded {
             successor: successor.clone(),
@@ -439,21 +450,21 @@ fn refuse_successor<V: StateView>(
     successor: Fingerprint,
 ) -> Result<Option<Refusal>, ViewError> {
     let named = Subject::Fingerprint(successor);
-    let mut at = successor;
+    let mut current = successor;
     for step in 0..SUCCESSORS_MAX {
-        if at == fingerprint {
+        if current == fingerprint {
             return Ok(Some(Refusal::SuccessorCircular { successor: named }));
         }
 
-        let standing = get_result(view, tenant, at)?.map(|record| record.standing);
-        match standing {
+        let status = get_result(view, tenant, current)?.map(|record| record.standing);
+        match status {
             None | Some(ResultStatus::Absent) if step == 0 => {
                 return Ok(Some(Refusal::SuccessorAbsent { successor }));
             }
             Some(ResultStatus::Superseded {
                 successor: Subject::Fingerprint(next),
                 ..
-            }) => at = next,
+            }) => current = next,
             _ => return Ok(None),
         }
     }
@@ -465,8 +476,9 @@ fn judge_keys(log: &LogState, change: &KeysChange) -> Result<bool, ChangeError> 
         return Err(ChangeError::Reason(problem));
     }
 
-    let keys = change.keys.key_set(&log.origin);
-    let id = keys
+    let id = change
+        .keys
+        .key_set(&log.origin)
         .map_err(|error| ChangeError::KeysUnusable(error.to_string()))?
         .id();
     match &log.keyset_next {

@@ -51,6 +51,7 @@ impl RequestKey<'_> {
         if sent > time.plus_millis(params.max_skew_ms) {
             return Ok(DedupStatus::Ahead);
         }
+
         let floor = get_floor(view, self.tenant)?.floor;
         Ok(match floor.filter(|floor| self.request_id <= *floor) {
             Some(floor) => DedupStatus::Stale(floor),
@@ -69,6 +70,7 @@ impl RequestKey<'_> {
         let mut floor = get_floor(view, self.tenant)?;
         floor.count = floor.count.saturating_add(1);
         changes.put(self.key(), Record::Request(Box::new(record)));
+
         let within = Prefix::requests(self.tenant);
         let mut after = None;
         let mut own = Some(self.key());
@@ -78,13 +80,13 @@ impl RequestKey<'_> {
             }
 
             // The view does not contain this request yet, so compare it separately.
-            let known = view.next(&within, after.as_ref())?.map(|(key, _)| key);
-            let own_first = match (&known, &own) {
-                (Some(known), Some(own)) => own.to_bytes() < known.to_bytes(),
+            let stored = view.next(&within, after.as_ref())?.map(|(key, _)| key);
+            let own_first = match (&stored, &own) {
+                (Some(stored), Some(own)) => own.to_bytes() < stored.to_bytes(),
                 (None, Some(_)) => true,
                 (_, None) => false,
             };
-            let Some(smallest) = (if own_first { own.take() } else { known }) else {
+            let Some(smallest) = (if own_first { own.take() } else { stored }) else {
                 break;
             };
 
@@ -93,7 +95,9 @@ impl RequestKey<'_> {
             }
             floor.count = floor.count.saturating_sub(1);
             changes.delete(smallest.clone());
-            after = if own_first { after } else { Some(smallest) };
+            if !own_first {
+                after = Some(smallest);
+            }
         }
 
         let tenant = self.tenant.to_owned();

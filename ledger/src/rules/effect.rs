@@ -12,7 +12,7 @@ use candor_verify::fingerprint::Pattern;
 use candor_verify::time::Micros;
 
 /// Returns whether an entry of this kind changes only a result's lifecycle.
-pub(super) fn is_only_counted(body: &Body) -> bool {
+pub(super) fn changes_only_lifecycle(body: &Body) -> bool {
     match body {
         Body::ReadMiss(body) => body.reason != MissReason::Expired,
         Body::Erase(_)
@@ -32,6 +32,7 @@ pub(super) fn effect(before: &ResultRecord, entry: &Entry) -> Option<ResultRecor
         n: entry.n,
         last: entry.seq,
     };
+
     match &entry.body {
         Body::Expire(_) => expire(&mut after)?,
         // The first lookup of an overdue result marks it EXPIRED.
@@ -40,7 +41,7 @@ pub(super) fn effect(before: &ResultRecord, entry: &Entry) -> Option<ResultRecor
         Body::Revoke(_) => revoke(&mut after)?,
         Body::Supersede(body) => supersede(&mut after, body)?,
         Body::Write(body) => write(&mut after, body, entry),
-        body if is_only_counted(body) => {}
+        body if changes_only_lifecycle(body) => {}
         _ => return None,
     }
     Some(after)
@@ -77,20 +78,20 @@ fn expire(after: &mut ResultRecord) -> Option<()> {
 }
 
 fn revoke(after: &mut ResultRecord) -> Option<()> {
-    let held = after.held()?.clone();
-    after.revoked.push(held);
+    let stored = after.held()?.clone();
+    after.revoked.push(stored);
     after.standing = ResultStatus::Revoked;
     Some(())
 }
 
 /// Restores a revoked result with its original deadline.
 fn reinstate(after: &mut ResultRecord, body: &Revocation, time: Micros) -> Option<()> {
-    let held = after.revoked(body.output_hash)?.clone();
-    after.revoked.retain(|other| *other != held);
-    after.standing = if time < held.deadline {
-        ResultStatus::Active(held)
+    let stored = after.revoked(body.output_hash)?.clone();
+    after.revoked.retain(|other| *other != stored);
+    after.standing = if time < stored.deadline {
+        ResultStatus::Active(stored)
     } else {
-        ResultStatus::Expired(held)
+        ResultStatus::Expired(stored)
     };
     Some(())
 }

@@ -36,7 +36,7 @@ pub const ID_FIELDS: [&str; 5] = [
 /// Returns the names under which an entry is indexed. Only records and writes have any.
 pub fn names(entry: &Entry) -> Vec<(Index, String)> {
     match &entry.body {
-        Body::RecordAdd(body) => names_of_record(entry, body),
+        Body::RecordAdd(body) => record_names(entry, body),
         Body::Write(body) => {
             let person = body.told.person.map(|person| person.to_string());
             let names = [
@@ -44,18 +44,21 @@ pub fn names(entry: &Entry) -> Vec<(Index, String)> {
                 (Index::Person, person),
                 (Index::Trace, body.told.trace_id.clone()),
             ];
-            let names = names.into_iter();
-            names.filter_map(|(by, name)| Some((by, name?))).collect()
+            names
+                .into_iter()
+                .filter_map(|(by, name)| Some((by, name?)))
+                .collect()
         }
         _ => Vec::new(),
     }
 }
 
-fn names_of_record(entry: &Entry, body: &RecordAdd) -> Vec<(Index, String)> {
+fn record_names(entry: &Entry, body: &RecordAdd) -> Vec<(Index, String)> {
     let field = |key| {
         let name = body.record.get(key)?.as_str()?;
         name_problem(name).is_none().then(|| name.to_owned())
     };
+
     let mut names = vec![
         (Index::Actor, entry.actor.clone()),
         (Index::Kind, body.kind.clone()),
@@ -81,11 +84,12 @@ fn names_of_record(entry: &Entry, body: &RecordAdd) -> Vec<(Index, String)> {
     // Not in `Index::Model`: released clients would reject these entries as results of a search
     // for a model.
     names.extend(field("observed_model").map(|name| (Index::Trace, observed_model_name(&name))));
+
     if let Some((name, version)) = model {
-        names.extend(version.map(|version| {
+        if let Some(version) = version {
             let name = name.clone();
-            (Index::Model, Model { name, version }.to_string())
-        }));
+            names.push((Index::Model, Model { name, version }.to_string()));
+        }
         names.push((Index::Model, model_name(&name)));
     }
     names

@@ -315,8 +315,9 @@ impl Request {
     }
 
     fn validate_attest(&self, attest: &Attest, origin: &str) -> Result<(), RequestError> {
-        check_tenants(&attest.subject)?;
+        check_tenant_subject(&attest.subject)?;
         check("size", number_problem(attest.size.0))?;
+
         if attest
             .to_body()
             .is_signed(origin, &self.tenant, &attest.subject)
@@ -343,23 +344,26 @@ impl AddRecord {
     /// Earlier rules allow it, so nodes refuse it on admission.
     pub fn field_of_version_4(&self) -> Option<&'static str> {
         let has = |name| self.record.get(name).is_some();
-        let fields = [
-            (tenant::is_subject(&self.subject), "subject"),
-            (self.kind == tenant::KIND, "kind"),
-            (has(tenant::KEY_FIELD), "record.candor_key"),
-            (has(tenant::PERSONS_FIELD), "record.candor_persons"),
-        ];
-        fields
-            .into_iter()
-            .find_map(|(is_used, field)| is_used.then_some(field))
+        if tenant::is_subject(&self.subject) {
+            Some("subject")
+        } else if self.kind == tenant::KIND {
+            Some("kind")
+        } else if has(tenant::KEY_FIELD) {
+            Some("record.candor_key")
+        } else if has(tenant::PERSONS_FIELD) {
+            Some("record.candor_persons")
+        } else {
+            None
+        }
     }
 
     fn validate(&self, params: &Params) -> Result<(), RequestError> {
-        check_recorded(&self.subject)?;
+        check_record_subject(&self.subject)?;
         check("kind", name_problem(&self.kind))?;
         check("schema", name_problem(&self.schema))?;
         check("record", record_problem(&self.record))?;
         check("content", contents_problem(self.content.len()))?;
+
         for (role, content) in &self.content {
             check("content", name_problem(role))?;
             check("media_type", media_type_problem(&content.media_type))?;
@@ -385,7 +389,7 @@ impl AddRecord {
 
 impl ReadContent {
     fn validate(&self) -> Result<(), RequestError> {
-        check_recorded(&self.subject)?;
+        check_record_subject(&self.subject)?;
         check("seq", number_problem(self.seq.0))?;
         check("role", name_problem(&self.role))
     }
@@ -393,7 +397,7 @@ impl ReadContent {
 
 impl EraseValue {
     fn validate(&self) -> Result<(), RequestError> {
-        check_tenants(&self.subject)?;
+        check_tenant_subject(&self.subject)?;
         check("reason", name_problem(&self.reason))?;
         check("approver", name_problem(&self.approver))
     }
@@ -426,6 +430,7 @@ impl Set {
     fn validate(&self, params: &Params) -> Result<(), RequestError> {
         self.fields.validate()?;
         check("media_type", media_type_problem(&self.media_type))?;
+
         let len = self.output_len;
         let len_max = params.value_len_max;
         if len > len_max {
@@ -548,6 +553,7 @@ pub(super) fn request_digest(
         ("subject", subject.to_string().into()),
         ("tenant", tenant.into()),
     ]);
+
     let args = |out: &mut String| body.write_without(&["request", "version"], out);
     let mut text = String::with_capacity(TEXT_LEN_USUAL);
     object.write_with("args", args, &mut text);
@@ -570,9 +576,9 @@ pub(super) fn check_semantic(
 }
 
 /// Checks that a subject can have records.
-fn check_recorded(subject: &Subject) -> Result<(), RequestError> {
+fn check_record_subject(subject: &Subject) -> Result<(), RequestError> {
     match subject {
-        Subject::Decision(_) | Subject::Model(_) => check_tenants(subject),
+        Subject::Decision(_) | Subject::Model(_) => check_tenant_subject(subject),
         other => refuse(
             "subject",
             format!("is `{other}`, not a decision or a model"),
@@ -581,7 +587,7 @@ fn check_recorded(subject: &Subject) -> Result<(), RequestError> {
 }
 
 /// Checks that a subject is valid and belongs to a tenant.
-fn check_tenants(subject: &Subject) -> Result<(), RequestError> {
+fn check_tenant_subject(subject: &Subject) -> Result<(), RequestError> {
     match subject {
         Subject::Decision(id) => check("subject", name_problem(id)),
         Subject::Fingerprint(_) => Ok(()),

@@ -16,20 +16,26 @@ use candor_verify::entry::tenant::{Change, Register};
 pub(super) struct Overlay<'a, V> {
     below: &'a V,
     changes: Changes,
-    read: RefCell<BTreeMap<Vec<u8>, Option<Record>>>,
+    read_cache: RefCell<BTreeMap<Vec<u8>, Option<Record>>>,
     /// For each scanned prefix, a key up to and including which all underlying keys are overridden
     /// here. Without it, a tick that removes 1,000 deadlines would scan past them 1,000 times.
-    passed: RefCell<BTreeMap<Vec<u8>, Key>>,
+    overridden_until: RefCell<BTreeMap<Vec<u8>, Key>>,
     /// For each scanned prefix, a key up to and including which all changes are deletions. Without
     /// it, each request in a full retry window would scan past the evictions of all earlier ones.
-    deleted: RefCell<BTreeMap<Vec<u8>, Vec<u8>>>,
+    deleted_until: RefCell<BTreeMap<Vec<u8>, Vec<u8>>>,
     /// Whether any change is an erasure.
     has_erasure: bool,
     /// The last tenant and model that were looked up, and the model's supersession. Most lookups in
     /// a command are for one model.
-    model: RefCell<Option<(String, Model, Option<ModelSuperseded>)>>,
+    model: RefCell<Option<ModelLookup>>,
     /// The changes of each tenant's register, in ledger order.
     register_changes: BTreeMap<String, Vec<Change>>,
+}
+
+struct ModelLookup {
+    tenant: String,
+    model: Model,
+    superseded: Option<ModelSuperseded>,
 }
 
 impl<'a, V: StateView> Overlay<'a, V> {
@@ -37,9 +43,9 @@ impl<'a, V: StateView> Overlay<'a, V> {
         Self {
             below,
             changes: Changes::default(),
-            read: RefCell::default(),
-            passed: RefCell::default(),
-            deleted: RefCell::default(),
+            read_cache: RefCell::default(),
+            overridden_until: RefCell::default(),
+            deleted_until: RefCell::default(),
             has_erasure: false,
             model: RefCell::default(),
             register_changes: BTreeMap::new(),
@@ -49,7 +55,7 @@ impl<'a, V: StateView> Overlay<'a, V> {
     /// Applies the changes of one entry.
     pub(super) fn apply(&mut self, changes: Changes) {
         for ((key, record), (bytes, _)) in changes.iter().zip(changes.by_bytes()) {
-            self.follow(bytes, key, record);
+            self.update_derived(bytes, key, record);
         }
         self.changes.merge(changes);
     }
@@ -58,22 +64,24 @@ impl<'a, V: StateView> Overlay<'a, V> {
         self.changes.add_hold_fact(edits.hold_fact.take());
         for (key, record) in edits {
             let bytes = key.to_bytes();
-            self.follow(&bytes, &key, record.as_ref());
+            self.update_derived(&bytes, &key, record.as_ref());
             self.changes.put_at(bytes, key, record);
         }
     }
 
     /// Updates everything that is derived from the changes.
-    fn follow(&mut self, bytes: &[u8], key: &Key, record: Option<&Record>) {
+    fn update_derived(&mut self, bytes: &[u8], key: &Key, record: Option<&Record>) {
         if matches!(key, Key::ModelSuperseded { .. }) {
             self.model.take();
         }
-
         self.has_erasure |= matches!(key, Key::Erased { .. });
+
+        // An insertion among keys that were known to be deleted makes that knowledge stale.
         if record.is_some() {
-            let deleted = self.deleted.get_mut();
+            let deleted = self.deleted_until.get_mut();
             deleted.retain(|within, last| !bytes.starts_with(within) || bytes > &last[..]);
         }
+
         if let Some((tenant, change)) = register::change_in(key) {
             let changes = self.register_changes.entry(tenant.to_owned());
             changes.or_default().push(change);
@@ -88,9 +96,10 @@ impl<'a, V: StateView> Overlay<'a, V> {
     fn next_here(&self, within: &Prefix, after: Option<&Key>) -> Option<(Key, Record)> {
         let within = within.as_bytes();
         let after = after.map(Key::to_bytes);
-        let mut deleted = self.deleted.borrow_mut();
+        let mut deleted = self.deleted_until.borrow_mut();
         let known = deleted.get(within).map(Vec::as_slice);
         let changes = self.changes.range(within, known.max(after.as_deref()));
+
         let mut last_deleted = None;
         let mut inserted = None;
         for (bytes, key, record) in changes {
@@ -101,7 +110,10 @@ impl<'a, V: StateView> Overlay<'a, V> {
             last_deleted = Some(bytes);
         }
 
-        if let Some(last) = last_deleted.filter(|_| after.is_none()) {
+        // Only a scan from the start shows that all earlier changes are deletions.
+        if after.is_none()
+            && let Some(last) = last_deleted
+        {
             deleted.insert(within.to_owned(), last.to_owned());
         }
         inserted
@@ -113,24 +125,29 @@ impl<'a, V: StateView> Overlay<'a, V> {
         within: &Prefix,
         after: Option<&Key>,
     ) -> Result<Option<(Key, Record)>, ViewError> {
-        let passed = self.passed.borrow().get(within.as_bytes()).cloned();
-        let mut at = match (after, passed) {
-            (Some(after), Some(passed)) if after.to_bytes() > passed.to_bytes() => {
+        let overridden = self
+            .overridden_until
+            .borrow()
+            .get(within.as_bytes())
+            .cloned();
+        let mut cursor = match (after, overridden) {
+            (Some(after), Some(overridden)) if after.to_bytes() > overridden.to_bytes() => {
                 Some(after.clone())
             }
             (after, None) => after.cloned(),
-            (_, passed) => passed,
+            (_, overridden) => overridden,
         };
+
         let from_start = after.is_none();
-        while let Some((key, record)) = self.below.next(within, at.as_ref())? {
+        while let Some((key, record)) = self.below.next(within, cursor.as_ref())? {
             if self.changes.get(&key).is_none() {
                 return Ok(Some((key, record)));
             }
             if from_start {
-                let mut passed = self.passed.borrow_mut();
-                passed.insert(within.as_bytes().to_owned(), key.clone());
+                let mut overridden = self.overridden_until.borrow_mut();
+                overridden.insert(within.as_bytes().to_owned(), key.clone());
             }
-            at = Some(key);
+            cursor = Some(key);
         }
         Ok(None)
     }
@@ -142,11 +159,12 @@ impl<V: StateView> StateView for Overlay<'_, V> {
         if let Some(changed) = self.changes.at(&bytes) {
             return Ok(changed.clone());
         }
-        if let Some(read) = self.read.borrow().get(&bytes) {
+        if let Some(read) = self.read_cache.borrow().get(&bytes) {
             return Ok(read.clone());
         }
+
         let record = self.below.get(key)?;
-        self.read.borrow_mut().insert(bytes, record.clone());
+        self.read_cache.borrow_mut().insert(bytes, record.clone());
         Ok(record)
     }
 
@@ -199,15 +217,19 @@ impl<V: StateView> StateView for Overlay<'_, V> {
         tenant: &str,
         model: &Model,
     ) -> Result<Option<ModelSuperseded>, ViewError> {
-        if let Some((of, known, superseded)) = &*self.model.borrow()
-            && of == tenant
-            && known == model
+        if let Some(cached) = &*self.model.borrow()
+            && cached.tenant == tenant
+            && cached.model == *model
         {
-            return Ok(superseded.clone());
+            return Ok(cached.superseded.clone());
         }
+
         let superseded = model_superseded_by_key(self, tenant, model)?;
-        let known = (tenant.to_owned(), model.clone(), superseded.clone());
-        self.model.replace(Some(known));
+        self.model.replace(Some(ModelLookup {
+            tenant: tenant.to_owned(),
+            model: model.clone(),
+            superseded: superseded.clone(),
+        }));
         Ok(superseded)
     }
 }
@@ -241,7 +263,8 @@ mod tests {
             for (at, number) in below {
                 base.apply(&change(at, Some(number)));
             }
-            let (mut overlay, mut applied) = (Overlay::new(&base), base.clone());
+            let mut overlay = Overlay::new(&base);
+            let mut applied = base.clone();
             let within = Prefix::cascades();
             for (at, number, after) in steps {
                 let changes = change(at, number);

@@ -133,7 +133,7 @@ impl PastBuilder {
             return Err(PastError::Hole { n, found: seq });
         }
 
-        in_time(entry, self.size, self.time)?;
+        check_not_later(entry, self.size, self.time)?;
         let after = effect(&progress.record, entry);
         progress.record = after.ok_or(PastError::Impossible(seq))?;
         if let Body::Erase(erase) = &entry.body {
@@ -153,10 +153,9 @@ impl PastBuilder {
     /// [`PastError`] if `supersession` is not an earlier supersession of the results' model.
     pub fn end(self, supersession: Option<&Entry>) -> Result<Past, PastError> {
         let Some(progress) = self.progress else {
-            let state = Effective::Absent;
             return Ok(Past {
                 record: None,
-                state,
+                state: Effective::Absent,
             });
         };
 
@@ -167,7 +166,7 @@ impl PastBuilder {
             ..
         } = progress;
         let successor = supersession.map(|entry| {
-            in_time(entry, self.size, self.time)?;
+            check_not_later(entry, self.size, self.time)?;
             match &entry.body {
                 Body::ModelSupersede(body)
                     if record.model() == Some(&body.from) && entry.tenant == tenant =>
@@ -177,11 +176,12 @@ impl PastBuilder {
                 _ => Err(PastError::Foreign(entry.seq)),
             }
         });
+
         let state = match effective_given(&record, successor.transpose()?, self.time) {
-            Effective::Active(held) | Effective::Expired(held)
-                if erased.contains(&held.output_hash) =>
+            Effective::Active(stored) | Effective::Expired(stored)
+                if erased.contains(&stored.output_hash) =>
             {
-                Effective::Erased(held)
+                Effective::Erased(stored)
             }
             other => other,
         };
@@ -192,7 +192,7 @@ impl PastBuilder {
     }
 }
 
-fn in_time(entry: &Entry, size: TreeSize, time: Micros) -> Result<(), PastError> {
+fn check_not_later(entry: &Entry, size: TreeSize, time: Micros) -> Result<(), PastError> {
     if size.covers(entry.seq) && entry.time <= time {
         return Ok(());
     }

@@ -35,7 +35,7 @@ pub(super) struct Breach {
 }
 
 /// Returns the breach of an entry with this subject and body, if it has one.
-pub(super) fn breach_of<V: StateView>(
+pub(super) fn find_breach<V: StateView>(
     view: &V,
     rules: u32,
     tenant: &str,
@@ -80,6 +80,7 @@ fn check_index_subject(subject: &Subject, rules: u32) -> Result<(), Breach> {
     if *subject == reserved::index_subject(rules) {
         return Ok(());
     }
+
     let problem = "is that of an index from before rules 4";
     refuse(
         "subject",
@@ -156,8 +157,11 @@ fn check_record(register: &Register, record: &Object) -> Result<(), Breach> {
         }
     }
 
-    // Without a key, the record is here because of its persons.
-    key.map_or_else(|| check_key(register, field, None), |_| Ok(()))
+    // Without a key, the record is here because of its persons, who need one.
+    if key.is_none() {
+        check_key(register, field, None)?;
+    }
+    Ok(())
 }
 
 /// Checks the person of a `cache.write`, which names its key in its media type.
@@ -172,6 +176,7 @@ fn check_cached_person(
     if person.algorithm != DigestAlgorithm::HmacSha3_256 {
         return refuse_unkeyed("told.person");
     }
+
     let id = media_type.strip_prefix(tenant::ENCRYPTED_MEDIA_TYPE);
     check_key(register, "media_type", id)
 }

@@ -9,15 +9,15 @@ use super::Signer;
 pub(super) const SEED_LEN: usize = 32;
 
 pub(super) fn from_seed(seed: &[u8]) -> Option<Box<dyn Signer>> {
-    Some(Box::new(Secret(SigningKey::from_bytes(
+    Some(Box::new(Ed25519Secret(SigningKey::from_bytes(
         seed.try_into().ok()?,
     ))))
 }
 
 /// Wiped by `SigningKey` itself.
-struct Secret(SigningKey);
+struct Ed25519Secret(SigningKey);
 
-impl Signer for Secret {
+impl Signer for Ed25519Secret {
     fn public_bytes(&self) -> Vec<u8> {
         self.0.verifying_key().to_bytes().to_vec()
     }

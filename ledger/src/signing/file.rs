@@ -43,13 +43,15 @@ pub(super) fn render(
     fields: &[(&str, &str)],
     secrets: &[(Algorithm, Zeroizing<Vec<u8>>)],
 ) -> Zeroizing<String> {
-    let public = fields
+    let fields_len: usize = fields
         .iter()
-        .map(|(name, value)| name.len() + value.len() + 2);
+        .map(|(name, value)| name.len() + value.len() + " \n".len())
+        .sum();
 
     // Allocate once: reallocating would leave copies of the secrets in memory.
-    let capacity = header.len() + 1 + public.sum::<usize>() + secrets.len() * SECRET_LINE_LEN_MAX;
+    let capacity = header.len() + 1 + fields_len + secrets.len() * SECRET_LINE_LEN_MAX;
     let mut text = Zeroizing::new(String::with_capacity(capacity));
+
     text.push_str(header);
     text.push('\n');
     for (name, value) in fields {
@@ -88,7 +90,7 @@ impl<'a> SecretFile<'a> {
         if file.next() == Some(header) {
             Ok(file)
         } else {
-            Err(file.wrong(&format!("`{header}`")))
+            Err(file.line_error(&format!("`{header}`")))
         }
     }
 
@@ -97,7 +99,7 @@ impl<'a> SecretFile<'a> {
         let value = self
             .next()
             .and_then(|line| line.strip_prefix(name)?.strip_prefix(' '));
-        value.ok_or_else(|| self.wrong(&format!("`{name} <value>`")))
+        value.ok_or_else(|| self.line_error(&format!("`{name} <value>`")))
     }
 
     /// The key in the next line, `secret <algorithm> <base64>`.
@@ -110,11 +112,12 @@ impl<'a> SecretFile<'a> {
         let encoded = value
             .strip_prefix(algorithm.name())
             .and_then(|rest| rest.strip_prefix(' '))
-            .ok_or_else(|| self.wrong(&format!("`secret {algorithm} <base64>`")))?;
+            .ok_or_else(|| self.line_error(&format!("`secret {algorithm} <base64>`")))?;
+
         let line = self.line;
-        let refused = || KeyFileError::Secret { line, algorithm };
-        let bytes = Zeroizing::new(BASE64_STANDARD.decode(encoded).map_err(|_| refused())?);
-        decode(&bytes).ok_or_else(refused)
+        let invalid = || KeyFileError::Secret { line, algorithm };
+        let bytes = Zeroizing::new(BASE64_STANDARD.decode(encoded).map_err(|_| invalid())?);
+        decode(&bytes).ok_or_else(invalid)
     }
 
     /// Checks that the file equals the canonical rendering of its keys.
@@ -126,7 +129,7 @@ impl<'a> SecretFile<'a> {
         }
     }
 
-    pub(super) fn wrong(&self, want: &str) -> KeyFileError {
+    pub(super) fn line_error(&self, want: &str) -> KeyFileError {
         KeyFileError::Line {
             line: self.line,
             want: want.to_owned(),

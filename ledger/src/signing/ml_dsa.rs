@@ -13,7 +13,7 @@ pub(super) const SEED_LEN: usize = 32;
 
 pub(super) fn from_seed(seed: &[u8]) -> Option<Box<dyn Signer>> {
     let array = Zeroizing::new(Seed::try_from(seed).ok()?);
-    Some(Box::new(Secret {
+    Some(Box::new(MlDsaSecret {
         seed: Zeroizing::new(seed.to_vec()),
         expanded: Box::new(ExpandedSigningKey::from_seed(&array)),
     }))
@@ -21,12 +21,12 @@ pub(super) fn from_seed(seed: &[u8]) -> Option<Box<dyn Signer>> {
 
 /// The seed and its expanded key, which is cached because expansion takes 0.2 ms. Both are wiped on
 /// drop.
-struct Secret {
+struct MlDsaSecret {
     seed: Zeroizing<Vec<u8>>,
     expanded: Box<ExpandedSigningKey<MlDsa65>>,
 }
 
-impl Signer for Secret {
+impl Signer for MlDsaSecret {
     fn public_bytes(&self) -> Vec<u8> {
         self.expanded.verifying_key().encode().to_vec()
     }
@@ -40,15 +40,15 @@ impl Signer for Secret {
     fn sign(&self, message: &[u8], fill: &mut dyn FnMut(&mut [u8])) -> Option<Vec<u8>> {
         let signature = self
             .expanded
-            .sign_randomized(message, &[], &mut Supplied(fill));
+            .sign_randomized(message, &[], &mut CallerRng(fill));
         Some(signature.ok()?.encode().to_vec())
     }
 }
 
 /// Adapts the caller's randomness to the crate's RNG traits.
-struct Supplied<'a>(&'a mut dyn FnMut(&mut [u8]));
+struct CallerRng<'a>(&'a mut dyn FnMut(&mut [u8]));
 
-impl TryRng for Supplied<'_> {
+impl TryRng for CallerRng<'_> {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -69,4 +69,4 @@ impl TryRng for Supplied<'_> {
     }
 }
 
-impl TryCryptoRng for Supplied<'_> {}
+impl TryCryptoRng for CallerRng<'_> {}

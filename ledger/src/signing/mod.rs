@@ -67,14 +67,18 @@ impl SigningKeys {
     /// [`KeySetError::Origin`].
     pub fn generate(origin: &str, fill: &mut dyn FnMut(&mut [u8])) -> Result<Self, KeySetError> {
         check_origin(origin)?;
+
         let unusable = |algorithm| KeyError::Unusable { algorithm };
         let [first, second, third] = Algorithm::SUITE_1;
         let secrets = [
-            ed25519::from_seed(&fresh::<{ ed25519::SEED_LEN }>(fill)[..]).ok_or(unusable(first))?,
-            ml_dsa::from_seed(&fresh::<{ ml_dsa::SEED_LEN }>(fill)[..]).ok_or(unusable(second))?,
-            slh_dsa::from_seed(&fresh::<{ slh_dsa::SEED_LEN }>(fill)[..]).ok_or(unusable(third))?,
+            ed25519::from_seed(&random_seed::<{ ed25519::SEED_LEN }>(fill)[..])
+                .ok_or(unusable(first))?,
+            ml_dsa::from_seed(&random_seed::<{ ml_dsa::SEED_LEN }>(fill)[..])
+                .ok_or(unusable(second))?,
+            slh_dsa::from_seed(&random_seed::<{ slh_dsa::SEED_LEN }>(fill)[..])
+                .ok_or(unusable(third))?,
         ];
-        Self::of(origin, secrets)
+        Self::new(origin, secrets)
     }
 
     /// Reads a key file.
@@ -95,7 +99,7 @@ impl SigningKeys {
         let origin = file.field("origin")?;
         let suite = file.field("suite")?;
         if suite != SUITE_1.to_string() {
-            return Err(file.wrong("`suite 1`"));
+            return Err(file.line_error("`suite 1`"));
         }
 
         let secrets = [
@@ -103,7 +107,7 @@ impl SigningKeys {
             file.secret(Algorithm::MlDsa65, ml_dsa::from_seed)?,
             file.secret(Algorithm::SlhDsaSha2128f, slh_dsa::from_secret)?,
         ];
-        let keys = Self::of(origin, secrets)?;
+        let keys = Self::new(origin, secrets)?;
         file.close(&keys.to_secret_text())?;
         Ok(keys)
     }
@@ -112,6 +116,7 @@ impl SigningKeys {
     pub fn to_secret_text(&self) -> Zeroizing<String> {
         let suite = self.key_set.suite().to_string();
         let fields = [("origin", self.key_set.origin()), ("suite", &suite)];
+
         let [a, b, c] = &self.secrets;
         let [first, second, third] = Algorithm::SUITE_1;
         let secrets = [
@@ -154,7 +159,7 @@ impl SigningKeys {
         ])
     }
 
-    fn of(origin: &str, secrets: [Box<dyn Signer>; 3]) -> Result<Self, KeySetError> {
+    fn new(origin: &str, secrets: [Box<dyn Signer>; 3]) -> Result<Self, KeySetError> {
         let raw = secrets.each_ref().map(|secret| secret.public_bytes());
         let key_set = KeySet::from_raw(origin, SUITE_1, raw.each_ref().map(Vec::as_slice))?;
         Ok(Self { key_set, secrets })
@@ -179,7 +184,7 @@ impl CosignerKey {
         fill: &mut dyn FnMut(&mut [u8]),
     ) -> Result<Self, KeySetError> {
         check_origin(origin)?;
-        Self::of(origin, node, fresh_ed25519(fill)?)
+        Self::new(origin, node, fresh_ed25519(fill)?)
     }
 
     /// Reads a key file.
@@ -195,11 +200,12 @@ impl CosignerKey {
     pub fn parse_secret_text(text: &str) -> Result<Self, KeyFileError> {
         let mut file = SecretFile::open(text, COSIGNER_KEY)?;
         let name = file.field("name")?;
-        let (origin, node) =
-            parse_cosigner_name(name).ok_or_else(|| file.wrong("`name <origin>/node/<id>`"))?;
+        let (origin, node) = parse_cosigner_name(name)
+            .ok_or_else(|| file.line_error("`name <origin>/node/<id>`"))?;
         let secret = file.secret(Algorithm::Ed25519, ed25519::from_seed)?;
+
         check_origin(origin)?;
-        let key = Self::of(origin, node, secret)?;
+        let key = Self::new(origin, node, secret)?;
         file.close(&key.to_secret_text())?;
         Ok(key)
     }
@@ -235,13 +241,16 @@ impl CosignerKey {
         let text = checkpoint.text();
         let message = cosigned_message(&text, time_unix_s);
         let algorithm = Algorithm::Ed25519;
-        let signature = self.secret.sign(message.as_bytes(), &mut |_| {});
-        let signature = signature.ok_or(SignError::Exhausted(algorithm))?;
+        let signature = self
+            .secret
+            .sign(message.as_bytes(), &mut |_| {})
+            .ok_or(SignError::Exhausted(algorithm))?;
+
         let blob = [&time_unix_s.to_be_bytes(), signature.as_slice()].concat();
         checked_line(&self.verifier, &text, blob)
     }
 
-    fn of(origin: &str, node: NodeId, secret: Box<dyn Signer>) -> Result<Self, KeySetError> {
+    fn new(origin: &str, node: NodeId, secret: Box<dyn Signer>) -> Result<Self, KeySetError> {
         let key = public_ed25519(secret.as_ref())?;
         let public = CosignerPublic::new(origin, node, key);
         let verifier = VerifierKey::for_cosigner(&public.name, &key)?;
@@ -265,7 +274,7 @@ impl AttestKey {
     /// # Errors
     /// [`KeyError`] if the bytes give an invalid key, which does not happen with random bytes.
     pub fn generate(fill: &mut dyn FnMut(&mut [u8])) -> Result<Self, KeyError> {
-        Self::of(fresh_ed25519(fill)?)
+        Self::new(fresh_ed25519(fill)?)
     }
 
     /// Reads a key file.
@@ -280,7 +289,7 @@ impl AttestKey {
     pub fn parse_secret_text(text: &str) -> Result<Self, KeyFileError> {
         let mut file = SecretFile::open(text, ATTEST_KEY)?;
         let secret = file.secret(Algorithm::Ed25519, ed25519::from_seed)?;
-        let key = Self::of(secret).map_err(KeySetError::from)?;
+        let key = Self::new(secret).map_err(KeySetError::from)?;
         file.close(&key.to_secret_text())?;
         Ok(key)
     }
@@ -307,16 +316,20 @@ impl AttestKey {
         }
 
         let algorithm = Algorithm::Ed25519;
-        let signature = self.secret.sign(statement.as_bytes(), &mut |_| {});
-        let signature = signature.ok_or(SignError::Exhausted(algorithm))?;
-        let checked = self.public.verify(statement.as_bytes(), &signature);
-        checked.map_err(|_| SignError::Faulty(algorithm))?;
+        let signature = self
+            .secret
+            .sign(statement.as_bytes(), &mut |_| {})
+            .ok_or(SignError::Exhausted(algorithm))?;
+        self.public
+            .verify(statement.as_bytes(), &signature)
+            .map_err(|_| SignError::Faulty(algorithm))?;
+
         Ok(signature
             .try_into()
             .expect("invariant: an Ed25519 signature has 64 bytes"))
     }
 
-    fn of(secret: Box<dyn Signer>) -> Result<Self, KeyError> {
+    fn new(secret: Box<dyn Signer>) -> Result<Self, KeyError> {
         let public = PublicKey::from_bytes(Algorithm::Ed25519, &secret.public_bytes())?;
         Ok(Self { public, secret })
     }
@@ -340,7 +353,7 @@ const LOG_KEYS: &str = "candor-log-keys v1";
 const COSIGNER_KEY: &str = "candor-cosigner-key v1";
 const ATTEST_KEY: &str = "candor-attest-key v1";
 
-fn fresh<const LEN: usize>(fill: &mut dyn FnMut(&mut [u8])) -> Zeroizing<[u8; LEN]> {
+fn random_seed<const LEN: usize>(fill: &mut dyn FnMut(&mut [u8])) -> Zeroizing<[u8; LEN]> {
     let mut bytes = Zeroizing::new([0; LEN]);
     fill(bytes.as_mut_slice());
     bytes
@@ -348,7 +361,7 @@ fn fresh<const LEN: usize>(fill: &mut dyn FnMut(&mut [u8])) -> Zeroizing<[u8; LE
 
 fn fresh_ed25519(fill: &mut dyn FnMut(&mut [u8])) -> Result<Box<dyn Signer>, KeyError> {
     let algorithm = Algorithm::Ed25519;
-    let seed = fresh::<{ ed25519::SEED_LEN }>(fill);
+    let seed = random_seed::<{ ed25519::SEED_LEN }>(fill);
     ed25519::from_seed(seed.as_slice()).ok_or(KeyError::Unusable { algorithm })
 }
 

@@ -18,7 +18,7 @@ pub(super) fn from_seed(seed: &[u8]) -> Option<Box<dyn Signer>> {
     let (sk_seed, rest) = seed.split_at(16);
     let (sk_prf, pk_seed) = rest.split_at(16);
     let key = SigningKey::slh_keygen_internal(sk_seed, sk_prf, pk_seed);
-    Some(Box::new(Secret(Box::new(key))))
+    Some(Box::new(SlhDsaSecret(Box::new(key))))
 }
 
 /// Decodes the stored form. Recomputes PK.root, and returns `None` if it differs from the stored
@@ -30,9 +30,9 @@ pub(super) fn from_secret(secret: &[u8]) -> Option<Box<dyn Signer>> {
 }
 
 /// Wiped by `SigningKey` itself.
-struct Secret(Box<SigningKey<Sha2_128f>>);
+struct SlhDsaSecret(Box<SigningKey<Sha2_128f>>);
 
-impl Signer for Secret {
+impl Signer for SlhDsaSecret {
     fn public_bytes(&self) -> Vec<u8> {
         let key: &::slh_dsa::VerifyingKey<Sha2_128f> = (*self.0).as_ref();
         key.to_bytes().to_vec()

@@ -62,6 +62,7 @@ impl HeadKey {
             let keyset = "none".to_owned();
             return Err(SignError::NotOurs { origin, keyset });
         }
+
         let text = head.text();
         let line = checked_line(&self.0.verifier, &text, self.0.sign(&text)?)?;
         let signatures = vec![line];
@@ -134,6 +135,7 @@ impl NamedKey {
             HEAD_KEY => VerifierKey::for_heads(name, &public)?,
             _ => VerifierKey::for_cosigner(name, &public)?,
         };
+
         Ok(Self {
             header,
             verifier,

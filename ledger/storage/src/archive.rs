@@ -114,8 +114,9 @@ impl Archive {
                 // Opening resolves the path, which blocks on a hung network mount.
                 let directory = directory.clone();
                 let open = move || LocalFileSystem::new_with_prefix(directory);
-                let opened = tokio::task::spawn_blocking(open).await?;
-                let opened = opened.context("cannot open the directory")?;
+                let opened = tokio::task::spawn_blocking(open)
+                    .await?
+                    .context("cannot open the directory")?;
                 Ok(Arc::new(opened.with_fsync(true)))
             }
             #[cfg(feature = "s3")]

@@ -106,13 +106,17 @@ impl Bucket {
             format!("invalid bucket address `{address}`: expected `s3://bucket/prefix`")
         })?;
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
+
         let timeout = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
         let mut builder = AmazonS3Builder::from_env()
             .with_bucket_name(bucket)
             .with_retry(retry.clone())
             .with_config(timeout, TRANSFER_TIMEOUT);
+
         let calculation = std::env::var("AWS_REQUEST_CHECKSUM_CALCULATION");
-        if checksums && !calculation.is_ok_and(|it| it.eq_ignore_ascii_case("when_required")) {
+        if checksums
+            && !calculation.is_ok_and(|setting| setting.eq_ignore_ascii_case("when_required"))
+        {
             builder = builder.with_checksum_algorithm(Checksum::SHA256);
         }
 
@@ -134,15 +138,16 @@ impl Bucket {
     /// Lists every version and delete marker directly below the prefix, by name and then by age,
     /// oldest first.
     pub async fn versions(&self) -> anyhow::Result<Vec<Version>> {
-        self.versions_of("").await
+        self.list_versions("").await
     }
 
-    /// Checks whether an object is known to have a version. A bucket that never had versioning
-    /// need not permit the question.
-    pub(crate) async fn shows_version_of(&self, name: &str) -> bool {
-        let versions = self.versions_of(name).await.unwrap_or_default();
-        let mut versions = versions.iter();
-        versions.any(|version| version.name == name && version.id != "null")
+    /// Checks whether an object is known to have a version. A failure to list counts as none,
+    /// because a bucket that never had versioning need not permit the request.
+    pub(crate) async fn has_known_version(&self, name: &str) -> bool {
+        let versions = self.list_versions(name).await.unwrap_or_default();
+        versions
+            .iter()
+            .any(|version| version.name == name && version.id != "null")
     }
 
     /// Removes every version of an object. Returns the reason if the bucket keeps one.
@@ -150,7 +155,7 @@ impl Bucket {
     /// The current version goes last, so that an object that is not entirely gone is still listed.
     pub(crate) async fn remove_versions(&self, name: &str) -> anyhow::Result<Option<String>> {
         let path = Path::parse(self.key(name))?;
-        let versions = self.versions_of(name).await?;
+        let versions = self.list_versions(name).await?;
         for version in versions.iter().filter(|version| version.name == name) {
             let query = [("versionId", version.id.as_str())];
             let (status, body) = self.request(&Method::DELETE, &path, &query).await?;
@@ -166,7 +171,7 @@ impl Bucket {
     }
 
     /// Lists the versions of the objects whose names begin with `start`, and have no later `/`.
-    async fn versions_of(&self, start: &str) -> anyhow::Result<Vec<Version>> {
+    async fn list_versions(&self, start: &str) -> anyhow::Result<Vec<Version>> {
         let prefix = self.key("");
         let start = self.key(start);
         let mut versions = Vec::new();
@@ -175,6 +180,7 @@ impl Bucket {
             let mut query = vec![("versions", ""), ("delimiter", "/"), ("prefix", &*start)];
             let names = ["key-marker", "version-id-marker"].into_iter();
             query.extend(names.zip(markers.iter().map(String::as_str)));
+
             let page: VersionPage = match self.query(&query).await? {
                 Ok(page) => page,
                 Err(ErrorBody { code }) => bail!(
@@ -193,9 +199,13 @@ impl Bucket {
                 break;
             }
 
-            let next = [page.next_key_marker, page.next_version_id_marker];
-            let next: Vec<_> = next.into_iter().map_while(|marker| marker).collect();
-            let next: Vec<_> = next.into_iter().filter(|it| !it.is_empty()).collect();
+            // A version marker has no meaning without a key marker.
+            let mut next = Vec::new();
+            if let Some(key_marker) = page.next_key_marker {
+                next.push(key_marker);
+                next.extend(page.next_version_id_marker);
+            }
+            next.retain(|marker| !marker.is_empty());
             ensure!(
                 !next.is_empty() && next != markers,
                 "the bucket's list of versions does not advance"
@@ -222,6 +232,7 @@ impl Bucket {
         };
         let path = Path::parse(self.key(&version.name))?;
         let read = async { self.store.get_opts(&path, options).await?.bytes().await };
+
         let name = &version.name;
         let id = &version.id;
         read.await
@@ -284,9 +295,11 @@ impl Bucket {
             if is_final || started.elapsed() > self.retry.retry_timeout {
                 return response;
             }
+
             tokio::time::sleep(delay).await;
             delay = delay.mul_f64(backoff.base).min(backoff.max_backoff);
         }
+
         self.request_once(method, path, query).await
     }
 

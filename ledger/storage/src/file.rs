@@ -92,12 +92,16 @@ impl<'a> AtomicWrite<'a> {
         contents: impl FnOnce(&mut BufWriter<&File>) -> io::Result<()>,
     ) -> io::Result<u64> {
         let (file, temporary) = self.create_temporary()?;
-        let written = self.fill(&file, contents);
-        let written = written.and_then(|size| self.publish(&temporary).map(|()| size));
+        let written = self
+            .fill(&file, contents)
+            .and_then(|size| self.publish(&temporary).map(|()| size));
+
+        // A new file is published as a hard link, which leaves the temporary name behind.
         if written.is_err() || self.is_new {
             // It may hold secrets, and takes space on a disk that may be full.
             drop(fs::remove_file(&temporary));
         }
+
         let size = written?;
         sync_parent(self.path)?;
         Ok(size)
@@ -105,6 +109,7 @@ impl<'a> AtomicWrite<'a> {
 
     fn create_temporary(&self) -> io::Result<(File, PathBuf)> {
         static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
+
         let mut options = write_options(self.is_private);
         options.create_new(true);
         if let Some(path) = self.temporary {
@@ -136,11 +141,13 @@ impl<'a> AtomicWrite<'a> {
         let mut out = BufWriter::new(file);
         contents(&mut out)?;
         out.flush()?;
+
         if let Some(other) = self.like {
             #[cfg(unix)]
             fchown(file, Some(other.uid()), Some(other.gid()))?;
             file.set_permissions(other.permissions())?;
         }
+
         file.sync_all()?;
         Ok(file.metadata()?.len())
     }
@@ -199,7 +206,9 @@ pub fn sync_directory(path: &Path) -> io::Result<()> {
 
 /// Returns the directory that contains `path`, which is `.` for a bare name.
 pub fn parent(path: &Path) -> &Path {
-    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+    let parent = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty());
     parent.unwrap_or(Path::new("."))
 }
 
@@ -215,11 +224,12 @@ fn write_options(is_private: bool) -> OpenOptions {
 
 fn remove_stale_files_once(directory: &Path) {
     static CLEANED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
-    let cleaned = CLEANED.lock();
-    if !cleaned
+
+    let is_first_visit = CLEANED
+        .lock()
         .unwrap_or_else(PoisonError::into_inner)
-        .insert(directory.to_owned())
-    {
+        .insert(directory.to_owned());
+    if !is_first_visit {
         return;
     }
 
@@ -231,8 +241,11 @@ fn remove_stale_files_once(directory: &Path) {
             && name.ends_with(TEMPORARY_SUFFIX)
             && age().is_some_and(|age| age > STALE_AFTER)
     };
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    for stale in entries.filter(is_stale) {
+
+    let Ok(entries) = fs::read_dir(directory) else {
+        return;
+    };
+    for stale in entries.flatten().filter(is_stale) {
         drop(fs::remove_file(stale.path()));
     }
 }
@@ -302,13 +315,10 @@ mod tests {
     fn only_our_stale_temporary_files_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let long_ago = std::time::SystemTime::now() - 2 * STALE_AFTER;
-        let [stale, foreign, config, fresh] = [
-            ".candor-0-0.tmp",
-            "other.tmp",
-            ".candor-rc",
-            ".candor-0-1.tmp",
-        ]
-        .map(|name| dir.path().join(name));
+        let stale = dir.path().join(".candor-0-0.tmp");
+        let foreign = dir.path().join("other.tmp");
+        let config = dir.path().join(".candor-rc");
+        let fresh = dir.path().join(".candor-0-1.tmp");
         for old in [&stale, &foreign, &config] {
             File::create(old).unwrap().set_modified(long_ago).unwrap();
         }

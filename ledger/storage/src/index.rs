@@ -34,9 +34,12 @@ impl Directory {
 
 impl Storage for Directory {
     fn open(&self, name: &str) -> io::Result<Box<dyn Blob>> {
-        let mut options = OpenOptions::new();
-        let file = options.read(true).write(true).create(true).truncate(false);
-        let file = file.open(self.0.join(name))?;
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(self.0.join(name))?;
         let size = file.metadata()?.len();
         file::sync_directory(&self.0)?;
         Ok(SizedFile::boxed(file, size))

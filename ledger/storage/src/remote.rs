@@ -29,6 +29,7 @@ impl Remote {
         let (scheme, location) = address.split_once("://").unwrap_or_default();
         let (name, prefix) = location.split_once('/').unwrap_or((location, ""));
         let timeout = ClientConfigKey::Timeout;
+
         let store: object_store::Result<Arc<dyn ObjectStore>> = match scheme {
             "s3" if !name.is_empty() => {
                 let bucket = Bucket::open_with(address, true, retry)?;
@@ -41,18 +42,19 @@ impl Remote {
                 .with_retry(retry)
                 .with_config(AzureConfigKey::Client(timeout), TRANSFER_TIMEOUT)
                 .build()
-                .map(|store| below(store, prefix)),
+                .map(|store| with_prefix(store, prefix)),
             "gs" if !name.is_empty() => GoogleCloudStorageBuilder::from_env()
                 .with_bucket_name(name)
                 .with_retry(retry)
                 .with_config(GoogleConfigKey::Client(timeout), TRANSFER_TIMEOUT)
                 .build()
-                .map(|store| below(store, prefix)),
+                .map(|store| with_prefix(store, prefix)),
             _ => bail!(
                 "invalid location `{address}`: expected a directory, `s3://bucket/prefix`, \
                  `az://container/prefix` or `gs://bucket/prefix`"
             ),
         };
+
         let store = store.with_context(|| format!("cannot open `{address}`"))?;
         Ok(Self { store, s3: None })
     }
@@ -68,6 +70,6 @@ impl Remote {
     }
 }
 
-fn below(store: impl ObjectStore, prefix: &str) -> Arc<dyn ObjectStore> {
+fn with_prefix(store: impl ObjectStore, prefix: &str) -> Arc<dyn ObjectStore> {
     Arc::new(PrefixStore::new(store, prefix))
 }

@@ -36,13 +36,17 @@ impl Storage {
     /// Opens a location. If `create` is set, a missing directory is created.
     pub fn open(name: &str, create: bool) -> anyhow::Result<Self> {
         // A mistyped bucket must not become a directory.
-        let is_bucket = ["s3:", "az:", "gs:"].iter().any(|it| name.starts_with(it));
+        let is_bucket = ["s3:", "az:", "gs:"]
+            .iter()
+            .any(|scheme| name.starts_with(scheme));
         let (store, kind) = if is_bucket || name.contains("://") {
-            bucket(name)?
+            open_bucket(name)?
         } else {
-            let store = folder(name, create).with_context(|| format!("cannot open `{name}`"))?;
+            let store =
+                open_directory(name, create).with_context(|| format!("cannot open `{name}`"))?;
             (store, Kind::Directory(name.into()))
         };
+
         Ok(Self {
             store,
             kind,
@@ -64,8 +68,11 @@ impl Storage {
         let Some(found) = self.get(file).await? else {
             return Ok(None);
         };
-        let bytes = found.bytes().await;
-        let bytes = bytes.map_err(|error| self.failure("read", file, error))?;
+
+        let bytes = found
+            .bytes()
+            .await
+            .map_err(|error| self.failure("read", file, error))?;
         self.bytes_read.fetch_add(bytes.len().try_into()?, Relaxed);
         Ok(Some(bytes))
     }
@@ -92,7 +99,9 @@ impl Storage {
                 Ok(found) => {
                     let files = found.objects.into_iter();
                     Ok(Some(
-                        files.map(|it| (it.location.into(), it.size)).collect(),
+                        files
+                            .map(|object| (object.location.into(), object.size))
+                            .collect(),
                     ))
                 }
                 Err(error) if is_unsupported(&error) => Ok(None),
@@ -121,7 +130,7 @@ impl Storage {
         match &self.kind {
             Kind::Directory(root) => match tokio::fs::remove_file(root.join(file)).await {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-                done => done.with_context(|| format!("cannot remove {}", self.describe(file))),
+                result => result.with_context(|| format!("cannot remove {}", self.describe(file))),
             },
             #[cfg(feature = "s3")]
             Kind::Bucket(_) => match self.store.delete(&Path::from(file)).await {
@@ -141,9 +150,9 @@ impl Storage {
             let has_versions = self.has_versions.load(Relaxed);
             match remote.s3() {
                 // A bucket whose versioning is suspended gives none, but keeps the earlier ones.
-                Some(bucket) if has_versions || bucket.shows_version_of(file).await => {
-                    let kept = bucket.remove_versions(file).await;
-                    return Ok(kept.unwrap_or_else(|error| Some(format!("{error:#}"))));
+                Some(bucket) if has_versions || bucket.has_known_version(file).await => {
+                    let refusal = bucket.remove_versions(file).await;
+                    return Ok(refusal.unwrap_or_else(|error| Some(format!("{error:#}"))));
                 }
                 None if has_versions && self.keeps_deleted_versions().await? => {
                     let reason = "the bucket keeps deleted objects as versions, which Candor can \
@@ -153,6 +162,7 @@ impl Storage {
                 _ => {}
             }
         }
+
         self.remove(file).await.map(|()| None)
     }
 
@@ -188,6 +198,7 @@ impl Storage {
             let options = object_store::GetOptions::new().with_version(version);
             self.store.get_opts(&path, options).await
         };
+
         match probe.await {
             Ok(_) => Ok(true),
             Err(Error::NotFound { .. }) => Ok(false),
@@ -206,11 +217,13 @@ impl Storage {
     async fn put(&self, file: &str, bytes: Bytes, mode: PutMode) -> object_store::Result<()> {
         let path = Path::from(file);
         let len = bytes.len().try_into().unwrap_or(u64::MAX);
-        let done = self
+        let result = self
             .store
             .put_opts(&path, bytes.into(), mode.into())
             .await?;
-        self.has_versions.fetch_or(done.version.is_some(), Relaxed);
+
+        self.has_versions
+            .fetch_or(result.version.is_some(), Relaxed);
         self.bytes_written.fetch_add(len, Relaxed);
         Ok(())
     }
@@ -245,6 +258,7 @@ fn list_directory(root: &std::path::Path, folder: &str) -> anyhow::Result<BTreeM
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(files),
         entries => entries?,
     };
+
     for entry in entries {
         let entry = entry?;
         let metadata = match std::fs::metadata(entry.path()) {
@@ -252,7 +266,9 @@ fn list_directory(root: &std::path::Path, folder: &str) -> anyhow::Result<BTreeM
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             metadata => metadata?,
         };
-        if let (Some(name), true) = (entry.file_name().to_str(), metadata.is_file()) {
+        if let Some(name) = entry.file_name().to_str()
+            && metadata.is_file()
+        {
             let path = format!("{folder}/{name}");
             files.insert(path.trim_start_matches('/').to_owned(), metadata.len());
         }
@@ -260,7 +276,7 @@ fn list_directory(root: &std::path::Path, folder: &str) -> anyhow::Result<BTreeM
     Ok(files)
 }
 
-fn folder(path: &str, create: bool) -> anyhow::Result<Arc<dyn ObjectStore>> {
+fn open_directory(path: &str, create: bool) -> anyhow::Result<Arc<dyn ObjectStore>> {
     if create {
         std::fs::create_dir_all(path)?;
     } else if !std::path::Path::new(path).is_dir() {
@@ -271,13 +287,13 @@ fn folder(path: &str, create: bool) -> anyhow::Result<Arc<dyn ObjectStore>> {
 }
 
 #[cfg(feature = "s3")]
-fn bucket(address: &str) -> anyhow::Result<(Arc<dyn ObjectStore>, Kind)> {
+fn open_bucket(address: &str) -> anyhow::Result<(Arc<dyn ObjectStore>, Kind)> {
     let remote = crate::Remote::open(address)?;
     Ok((remote.store(), Kind::Bucket(Box::new(remote))))
 }
 
 #[cfg(not(feature = "s3"))]
-fn bucket(address: &str) -> anyhow::Result<(Arc<dyn ObjectStore>, Kind)> {
+fn open_bucket(address: &str) -> anyhow::Result<(Arc<dyn ObjectStore>, Kind)> {
     bail!(
         "cannot open `{address}`: this build does not support buckets; rebuild with the `s3` feature"
     )

@@ -57,12 +57,14 @@ impl KeyCommand {
     /// If the command cannot start, fails, times out, or prints no text. The error has no secret.
     pub fn unwrap_key(&self, wrapped: &[u8]) -> io::Result<Zeroizing<String>> {
         let output = self.run(wrapped)?;
+
         // A key file has `-` in its first line, so it is never valid base64.
         let mut digits = output.clone();
         digits.retain(|byte| !byte.is_ascii_whitespace());
         let bytes = BASE64_STANDARD
             .decode(&*digits)
             .map_or(output, Zeroizing::new);
+
         match str::from_utf8(&bytes) {
             Ok(text) => Ok(Zeroizing::new(format!("{}\n", text.trim_end()))),
             Err(_) => Err(self.error("printed neither a key file nor its base64")),
@@ -93,13 +95,16 @@ impl KeyCommand {
         thread::spawn(move || stdin.map(|mut stdin| stdin.write_all(&input)));
         let output = collect(child.stdout.take());
         let diagnostics = collect(child.stderr.take());
+
         let remaining = || self.timeout.saturating_sub(started.elapsed());
         let timed_out = || self.error(&format!("did not finish within {:?}", self.timeout));
         let status = wait(&mut child, remaining)?.ok_or_else(timed_out)?;
         if !status.success() {
-            let diagnostics = diagnostics.recv_timeout(remaining()).ok();
-            let quoted = diagnostics.and_then(Result::ok).map(|it| quote(&it));
-            let problem = format!("failed with {status}: {}", quoted.unwrap_or_default());
+            let quoted = match diagnostics.recv_timeout(remaining()) {
+                Ok(Ok(bytes)) => quote(&bytes),
+                _ => String::new(),
+            };
+            let problem = format!("failed with {status}: {quoted}");
             return Err(self.error(problem.trim_end_matches([':', ' '])));
         }
 
@@ -127,11 +132,15 @@ impl KeyCommand {
         } else {
             program.into()
         };
-        let mut command = Command::new(path);
-        command.args(arguments).current_dir(&self.directory);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let child = command.stderr(Stdio::piped()).spawn();
-        child.map_err(|error| self.error(&format!("cannot be started: {error}")))
+
+        Command::new(path)
+            .args(arguments)
+            .current_dir(&self.directory)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .map_err(|error| self.error(&format!("cannot be started: {error}")))
     }
 
     /// Names only the program, because somebody may have put a credential among the arguments.
@@ -164,6 +173,7 @@ fn collect(pipe: Option<impl Read + Send + 'static>) -> Receiver<io::Result<Zero
         let mut bytes = Zeroizing::new(Vec::with_capacity(2 * OUTPUT_BYTES_MAX));
         let limit = u64::try_from(OUTPUT_BYTES_MAX + 1).ok()?;
         let read = pipe.by_ref().take(limit).read_to_end(&mut bytes);
+        // Drain the rest, so that the command does not block on a full pipe.
         let read = read.and_then(|_| io::copy(&mut pipe, &mut io::sink()));
         sender.send(read.map(|_| bytes)).ok()
     });
@@ -173,10 +183,10 @@ fn collect(pipe: Option<impl Read + Send + 'static>) -> Receiver<io::Result<Zero
 /// Returns the end of a command's diagnostics on one line. Commands quote input that they reject,
 /// so whatever looks like a secret is left out.
 fn quote(diagnostics: &[u8]) -> String {
-    let is_digit = |c: char| c.is_ascii_alphanumeric() || "+/=".contains(c);
+    let is_base64 = |c: char| c.is_ascii_alphanumeric() || "+/=".contains(c);
     let mut text = String::new();
-    for part in String::from_utf8_lossy(diagnostics).split_inclusive(|c| !is_digit(c)) {
-        let rest = part.trim_start_matches(is_digit);
+    for part in String::from_utf8_lossy(diagnostics).split_inclusive(|c| !is_base64(c)) {
+        let rest = part.trim_start_matches(is_base64);
         if part.len() - rest.len() >= SECRET_CHARS_MIN {
             text.extend(["[redacted]", rest]);
         } else {
@@ -184,8 +194,10 @@ fn quote(diagnostics: &[u8]) -> String {
         }
     }
 
-    let words = text.split(|c: char| c.is_whitespace() || c.is_control());
-    let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+    let words: Vec<_> = text
+        .split(|c: char| c.is_whitespace() || c.is_control())
+        .filter(|word| !word.is_empty())
+        .collect();
     let line = words.join(" ");
     let skipped = line.chars().count().saturating_sub(QUOTED_CHARS_MAX);
     line.chars().skip(skipped).collect()

@@ -20,19 +20,19 @@ fn former_names_are_aliases_of_the_current_ones() {
 
 #[test]
 fn renamed_types_and_functions_keep_their_former_names() {
-    let _: [fn(entry::Told) -> entry::Metadata; 1] = [|it| it];
-    let _: [fn(evidence::ShownEntry) -> evidence::EvidenceEntry; 1] = [|it| it];
-    let _: [fn(evidence::ShownValue) -> evidence::EvidenceValue; 1] = [|it| it];
-    let _: [fn(verify::Question) -> verify::ExpectedEvidence; 1] = [|it| it];
-    let _: [fn(check::ExportQuestion) -> check::ExpectedExport; 1] = [|it| it];
-    let _: [fn(policy::Vouched) -> policy::NodeCosignature; 1] = [|it| it];
-    let _: [fn(policy::Witnessed) -> policy::WitnessCosignature; 1] = [|it| it];
-    let _: [fn(fold::Answer) -> rules::Response; 1] = [|it| it];
-    let _: [fn(fold::Answered) -> rules::RecordedResponse; 1] = [|it| it];
-    let _: [fn(fold::Held) -> rules::StoredResult; 1] = [|it| it];
-    let _: [fn(fold::PastTeller) -> rules::PastBuilder; 1] = [|it| it];
-    let _: [fn(fold::Standing) -> rules::ResultStatus; 1] = [|it| it];
-    let _: [fn(fold::Ticked) -> rules::TickSummary; 1] = [|it| it];
+    let _: [fn(entry::Told) -> entry::Metadata; 1] = [|value| value];
+    let _: [fn(evidence::ShownEntry) -> evidence::EvidenceEntry; 1] = [|value| value];
+    let _: [fn(evidence::ShownValue) -> evidence::EvidenceValue; 1] = [|value| value];
+    let _: [fn(verify::Question) -> verify::ExpectedEvidence; 1] = [|value| value];
+    let _: [fn(check::ExportQuestion) -> check::ExpectedExport; 1] = [|value| value];
+    let _: [fn(policy::Vouched) -> policy::NodeCosignature; 1] = [|value| value];
+    let _: [fn(policy::Witnessed) -> policy::WitnessCosignature; 1] = [|value| value];
+    let _: [fn(fold::Answer) -> rules::Response; 1] = [|value| value];
+    let _: [fn(fold::Answered) -> rules::RecordedResponse; 1] = [|value| value];
+    let _: [fn(fold::Held) -> rules::StoredResult; 1] = [|value| value];
+    let _: [fn(fold::PastTeller) -> rules::PastBuilder; 1] = [|value| value];
+    let _: [fn(fold::Standing) -> rules::ResultStatus; 1] = [|value| value];
+    let _: [fn(fold::Ticked) -> rules::TickSummary; 1] = [|value| value];
 
     let text: shown::Shown<'_> = shown::shown("a\n");
     assert_eq!(text, escape::escaped("a\n"));

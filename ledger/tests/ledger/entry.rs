@@ -252,7 +252,8 @@ fn lines() -> Vec<String> {
         .find(|line| line.contains("ledger.seal"))
         .unwrap();
     let mut rules: Value = serde_json::from_str(seal).unwrap();
-    (rules["op"], rules["body"]) = (json!("ledger.rules"), json!({"rules": 2}));
+    rules["op"] = json!("ledger.rules");
+    rules["body"] = json!({"rules": 2});
     lines.push(canonical_text(&rules));
 
     let write = lines.iter().find(|line| line.contains("cache.write\""));
@@ -275,7 +276,8 @@ fn lines() -> Vec<String> {
             json!({"digest": digest, "reason": "a", "approver": "b", "request": digest}),
         ),
     ] {
-        (later["op"], later["body"]) = (json!(op), body);
+        later["op"] = json!(op);
+        later["body"] = body;
         lines.push(canonical_text(&later));
     }
     lines

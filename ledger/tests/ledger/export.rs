@@ -92,7 +92,8 @@ fn removed_added_hidden_and_foreign_entries_are_reported() {
             .collect()
     };
     let with = |folder: &Folder, change: &dyn Fn(&mut Vec<Vec<u8>>)| {
-        let (mut folder, mut changed) = (folder.clone(), lines(folder));
+        let mut changed = lines(folder);
+        let mut folder = folder.clone();
         change(&mut changed);
         let text = changed
             .into_iter()

@@ -177,7 +177,10 @@ fn a_witness_may_cosign_the_tree_with_ml_dsa_44() {
     let blob = &note.signatures.last().unwrap().blob;
     assert_eq!(key.verify(&note.text, blob), Ok(witness["time"].as_u64()));
 
-    let [origin, size, root] = [0, 1, 2].map(|line| note.text.lines().nth(line).unwrap());
+    let mut head_lines = note.text.lines();
+    let origin = head_lines.next().unwrap();
+    let size = head_lines.next().unwrap();
+    let root = head_lines.next().unwrap();
     for other in [
         note.text.replacen(origin, "other", 1),
         note.text.replacen(size, "14", 1),

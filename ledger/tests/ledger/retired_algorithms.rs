@@ -58,7 +58,8 @@ fn a_retired_algorithm_counts_only_for_entries_whose_signatures_were_stamped_bef
     let size = sample.sealed();
     let policy = sample.policy();
     let note = &sample.notes[&size.0];
-    let [timely, late] = [9, 11].map(|day| stamped(&sample, note, size, day));
+    let timely = stamped(&sample, note, size, 9);
+    let late = stamped(&sample, note, size, 11);
     let too_small = stamped(&sample, &sample.notes[&2], TreeSize(2), 9);
     let unsigned = stamped(&sample, &sample.head(size, &[]), size, 9);
     for policy in [&policy, &with_witnesses(&policy)] {
@@ -84,7 +85,7 @@ fn a_retired_algorithm_counts_only_for_entries_whose_signatures_were_stamped_bef
 #[test]
 fn only_a_witness_whose_own_algorithm_is_not_retired_shows_that_entries_are_older() {
     let vectors: Value = serde_json::from_str(include_str!("../vectors/note.json")).unwrap();
-    let text = |it: &Value| it.as_str().unwrap().to_owned();
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
     let witness = &vectors["tree_witness"];
     let policy = Policy::parse(&text(&vectors["policy"])).unwrap();
     let code = |line: &str, retired: &str| {

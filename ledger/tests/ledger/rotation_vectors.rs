@@ -39,7 +39,7 @@ fn evidence_across_a_rotation_is_judged_as_the_vectors_say() {
         let options = AuditOptions::default();
         let (report, _) = verify_evidence_file(&file, &policy, &expected, &options);
         let name = &case["name"];
-        let code = report.findings.first().map(|it| it.code);
+        let code = report.findings.first().map(|finding| finding.code);
         assert_eq!(code, case["finding"].as_str(), "{name}");
         assert_eq!(report.outcome == Outcome::Proved, code.is_none(), "{name}");
     }
@@ -55,7 +55,10 @@ fn a_tlog_proof_is_proved_only_if_its_evidence_is_and_has_the_same_entry_and_hea
 
     let policy = Policy::parse(policy_text(&vectors, &vector["policy"])).unwrap();
     let exported = policy.export_c2sp_heads().unwrap().text;
-    let exported: Value = exported.lines().filter(|it| !it.starts_with('#')).collect();
+    let exported: Value = exported
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .collect();
     assert_eq!(exported, vector["c2sp_policy"]);
 
     let expected = ExpectedEvidence::default();
@@ -67,10 +70,10 @@ fn a_tlog_proof_is_proved_only_if_its_evidence_is_and_has_the_same_entry_and_hea
         change(&mut proof.proof);
         proof.mismatch().unwrap().code
     };
-    assert_eq!(changed(|it| it.index.0 += 1), "entry-not-committed");
-    assert_eq!(changed(|it| it.path.reverse()), "entry-not-committed");
+    assert_eq!(changed(|proof| proof.index.0 += 1), "entry-not-committed");
+    assert_eq!(changed(|proof| proof.path.reverse()), "entry-not-committed");
     assert_eq!(
-        changed(|it| it.note.signatures.truncate(1)),
+        changed(|proof| proof.note.signatures.truncate(1)),
         "not-consistent"
     );
     let bare = WitnessedProof::parse(&proof.proof.encode());

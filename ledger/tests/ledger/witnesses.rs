@@ -72,7 +72,8 @@ fn ed25519_is_verified_without_the_cofactor() {
 #[test]
 fn a_policy_cannot_count_the_operator_as_an_outside_party() {
     let sample = Sample::empty("policy");
-    let (policy, [log_key, ..]) = (sample.policy(), sample.keys.key_set().vkeys());
+    let policy = sample.policy();
+    let [log_key, ..] = sample.keys.key_set().vkeys();
     let node_key = sample.cosigners[0].verifier_key();
     for (lines, problem) in [
         ("witnessed nodes".to_owned(), "group without nodes"),
@@ -205,7 +206,9 @@ fn retired_keys_cannot_be_revived_or_introduce_others() {
 
     let mut follower = PolicyFollower::new(&first);
     let receipts = to_second.iter().chain(&to_third);
-    let changed: Vec<_> = receipts.map(|it| follower.follow(it).unwrap()).collect();
+    let changed: Vec<_> = receipts
+        .map(|receipt| follower.follow(receipt).unwrap())
+        .collect();
     assert_eq!(changed, [false, true, false, true]);
     let rotated = follower.policy().clone();
     assert_eq!(Policy::parse(&rotated.to_text()).as_ref(), Ok(&rotated));

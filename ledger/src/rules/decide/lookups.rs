@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as MapEntry;
 
-use super::transaction::{Appended, Transaction};
+use super::transaction::{AppendedEntry, Transaction};
 use super::{DecideError, Item, Operation, Stamp, read_hit};
 use crate::rules::allowed::{Effective, effective};
 use crate::rules::operation::{Get, Request};
@@ -31,7 +31,7 @@ struct CachedRecord {
     /// The record, including the lookups so far.
     record: ResultRecord,
     /// The result to serve; `None` if nothing was ever set.
-    held: Option<StoredResult>,
+    stored: Option<StoredResult>,
 }
 
 impl Lookups {
@@ -57,27 +57,30 @@ impl Lookups {
         if !self.admits(transaction, stamp, request) {
             return Ok(None);
         }
+
         let cached = match self.results.entry(fingerprint) {
             MapEntry::Occupied(cached) => cached.into_mut(),
-            MapEntry::Vacant(place) => {
+            MapEntry::Vacant(slot) => {
                 match CachedRecord::read(transaction, &request.tenant, fingerprint)? {
-                    Some(cached) => place.insert(cached),
+                    Some(cached) => slot.insert(cached),
                     None => return Ok(None),
                 }
             }
         };
+
         let before = cached.record.lifecycle;
-        let Appended { seq, time, .. } =
+        let AppendedEntry { seq, time, .. } =
             transaction.append_lookup(request, fingerprint, before, cached.body());
         cached.record.lifecycle = Lifecycle {
             n: before.n.saturating_add(1),
             last: seq,
         };
-        Ok(Some(match &cached.held {
-            Some(held) => Outcome::Hit(Hit {
+
+        Ok(Some(match &cached.stored {
+            Some(stored) => Outcome::Hit(Hit {
                 seq,
                 time,
-                held: held.clone(),
+                held: stored.clone(),
             }),
             None => Outcome::Miss(Miss {
                 seq,
@@ -94,7 +97,7 @@ impl Lookups {
             return;
         };
         for (fingerprint, cached) in results {
-            transaction.count(&tenant, fingerprint, cached.record);
+            transaction.update_lifecycle(&tenant, fingerprint, cached.record);
         }
     }
 
@@ -108,8 +111,10 @@ impl Lookups {
     ) -> bool {
         let tenant = &request.tenant;
         let actor = &request.actor;
-        let last = self.caller.as_ref();
-        if last.is_some_and(|last| (&last.0, &last.1) == (tenant, actor)) {
+        let previous = self.caller.as_ref();
+        if previous
+            .is_some_and(|(last_tenant, last_actor)| last_tenant == tenant && last_actor == actor)
+        {
             return true;
         }
 
@@ -117,7 +122,8 @@ impl Lookups {
             log.rules == stamp.rules && request.validate(&log.origin, &log.params).is_ok()
         });
         if admitted {
-            if last.is_some_and(|last| last.0 != *tenant) {
+            // The results are cached by fingerprint alone, so they must all belong to one tenant.
+            if previous.is_some_and(|(last_tenant, _)| last_tenant != tenant) {
                 self.flush(transaction);
             }
             self.caller = Some((tenant.clone(), actor.clone()));
@@ -133,23 +139,23 @@ impl CachedRecord {
         fingerprint: Fingerprint,
     ) -> Result<Option<Self>, ViewError> {
         let view = transaction.view();
-        let nothing = || ResultRecord::absent(Lifecycle { n: 0, last: Seq(0) });
-        let record = get_result(view, tenant, fingerprint)?.unwrap_or_else(nothing);
+        let absent = || ResultRecord::absent(Lifecycle { n: 0, last: Seq(0) });
+        let record = get_result(view, tenant, fingerprint)?.unwrap_or_else(absent);
         if !matches!(record.pattern(), None | Some(Pattern::Exact)) {
             return Ok(None);
         }
 
-        let held = match effective(view, tenant, &record, transaction.time())? {
+        let stored = match effective(view, tenant, &record, transaction.time())? {
             Effective::Absent => None,
-            Effective::Active(held) => Some(held),
+            Effective::Active(stored) => Some(stored),
             _ => return Ok(None),
         };
-        Ok(Some(Self { record, held }))
+        Ok(Some(Self { record, stored }))
     }
 
     fn body(&self) -> Body {
-        match &self.held {
-            Some(held) => read_hit(held, None),
+        match &self.stored {
+            Some(stored) => read_hit(stored, None),
             None => Body::ReadMiss(ReadMiss {
                 reason: MissReason::Absent,
             }),

@@ -3,7 +3,7 @@
 use super::allowed::{
     Effective, RULES_KNOWN, SetVerdict, check_genesis, effective, forbids_erasure, judge_change,
     judge_reinstate, judge_revoke, judge_set, judge_supersede, refuse_erased, refuse_fields,
-    refuse_model_supersede, state_of,
+    refuse_model_supersede, subject_state,
 };
 use super::dedup::RequestKey;
 use super::operation::{
@@ -11,7 +11,7 @@ use super::operation::{
     request_digest,
 };
 use super::outcome::{ChangeError, Hit, Miss, Outcome, PastRead, RecordedResponse};
-use super::register::breach_of;
+use super::register::find_breach;
 use super::state::{Lifecycle, LogState, ResultRecord, StateView, StoredResult, get_result};
 use candor_verify::entry::{
     self, Body, Genesis, LOG_ACTOR, Params, ReadHit, ReadMiss, RecordAdd, RecordRead, Refusal,
@@ -29,7 +29,7 @@ mod transaction;
 pub use ruling::{DecideError, Ruling, SealDue, ValueName};
 
 use lookups::Lookups;
-use transaction::{Appended, Author, Transaction};
+use transaction::{AppendedEntry, Author, Transaction};
 
 /// Decides the items of one command in order, each against the state that the previous ones left.
 /// Appends a seal if the command closes its group.
@@ -57,16 +57,15 @@ pub fn decide<V: StateView>(
     let mut outcomes = Vec::with_capacity(items.len());
     let mut lookups = Lookups::default();
     for item in items {
-        let looked_up = lookups.decide(&mut transaction, stamp, item)?;
-        outcomes.push(if let Some(outcome) = looked_up {
-            outcome
+        if let Some(outcome) = lookups.decide(&mut transaction, stamp, item)? {
+            outcomes.push(outcome);
         } else {
             lookups.flush(&mut transaction);
-            decide_item(&mut transaction, stamp, item)?
-        });
+            outcomes.push(decide_item(&mut transaction, stamp, item)?);
+        }
     }
-
     lookups.flush(&mut transaction);
+
     let in_force = transaction
         .log()
         .is_some_and(|log| log.rules == stamp.rules);
@@ -103,7 +102,7 @@ fn decide_item<V: StateView>(
             if let Err(error) = check_request(log, request) {
                 return Ok(Outcome::Malformed(error));
             }
-            let log = LogFacts::of(log);
+            let log = LogFacts::from_log(log);
             decide_request(transaction, log, request)
         }
         Item::Genesis(_) => Ok(Outcome::AlreadyInitialised),
@@ -140,11 +139,14 @@ fn decide_genesis<V: StateView>(
 
 /// Returns the outcome of a change that needs no entry.
 fn judge_admin(log: &LogState, admin: &Admin) -> Option<Outcome> {
-    let reserved =
-        || (admin.actor == LOG_ACTOR).then(|| "is reserved for the log itself".to_owned());
-    if let Some(problem) = name_problem(&admin.actor).or_else(reserved) {
+    if let Some(problem) = name_problem(&admin.actor) {
         return Some(Outcome::ChangeRefused(ChangeError::Actor(problem)));
     }
+    if admin.actor == LOG_ACTOR {
+        let problem = "is reserved for the log itself".to_owned();
+        return Some(Outcome::ChangeRefused(ChangeError::Actor(problem)));
+    }
+
     match judge_change(log, &admin.change) {
         Err(error) => Some(Outcome::ChangeRefused(error)),
         Ok(false) => Some(Outcome::Done { seq: None }),
@@ -167,6 +169,7 @@ fn append_admin<V: StateView>(
         request_id: admin.request_id,
         ..Author::log()
     };
+
     let appended = transaction.append(author, body)?;
     Ok(Outcome::Done {
         seq: Some(appended.seq),
@@ -180,6 +183,7 @@ fn check_request(log: &LogState, request: &Request) -> Result<(), RequestError> 
     if rules <= log.rules {
         return Ok(());
     }
+
     let problem = format!(
         "requires rules version `{rules}`, but version `{}` is in force",
         log.rules
@@ -204,6 +208,7 @@ fn decide_request<V: StateView>(
         return Err(DecideError::Bug("a request without a draft".to_owned()));
     };
     let digest = request_digest(&request.actor, &request.tenant, &evaluation.subject, &draft);
+
     let request_key = RequestKey {
         tenant: &request.tenant,
         actor: &request.actor,
@@ -215,19 +220,19 @@ fn decide_request<V: StateView>(
         return Ok(outcome);
     }
 
+    let view = evaluation.transaction.view();
     if let Body::Erase(erase) = &draft
-        && let view = evaluation.transaction.view()
         && let Some(hold) = forbids_erasure(view, log.rules, &request.tenant, &erase.digest)?
     {
         let problem = format!("belongs to {hold}");
         return Ok(Outcome::Malformed(RequestError::new("digest", problem)));
     }
 
-    let view = evaluation.transaction.view();
     let subject = &evaluation.subject;
-    if let Some(breach) = breach_of(view, log.rules, &request.tenant, subject, &draft)? {
+    if let Some(breach) = find_breach(view, log.rules, &request.tenant, subject, &draft)? {
         return Ok(Outcome::Malformed(breach.into()));
     }
+
     evaluation.change(draft, digest)
 }
 
@@ -240,7 +245,7 @@ struct LogFacts {
 }
 
 impl LogFacts {
-    fn of(log: &LogState) -> Self {
+    fn from_log(log: &LogState) -> Self {
         Self {
             size: log.size,
             rules: log.rules,
@@ -262,7 +267,7 @@ struct Evaluation<'t, 'a, V> {
     /// The subject's record, if the subject is a fingerprint.
     record: ResultRecord,
     /// The subject's state at that time.
-    now: Effective,
+    current: Effective,
 }
 
 impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
@@ -279,9 +284,10 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
             Subject::Fingerprint(fingerprint) => get_result(view, tenant, fingerprint)?,
             _ => None,
         };
-        let nothing = Lifecycle { n: 0, last: Seq(0) };
-        let record = record.unwrap_or_else(|| ResultRecord::absent(nothing));
-        let now = effective(view, tenant, &record, time)?;
+        let no_entries = Lifecycle { n: 0, last: Seq(0) };
+        let record = record.unwrap_or_else(|| ResultRecord::absent(no_entries));
+        let current = effective(view, tenant, &record, time)?;
+
         Ok(Self {
             transaction,
             request,
@@ -290,7 +296,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
             subject,
             time,
             record,
-            now,
+            current,
         })
     }
 
@@ -299,19 +305,23 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
             return Ok(Outcome::Malformed(problem));
         }
 
-        match (self.now.miss(), &self.now) {
+        match (self.current.miss(), &self.current) {
             (Some(reason), _) => {
                 let body = ReadMiss {
                     reason: reason.clone(),
                 };
-                let Appended { seq, time, .. } = self.append(Body::ReadMiss(body))?;
+                let AppendedEntry { seq, time, .. } = self.append(Body::ReadMiss(body))?;
                 Ok(Outcome::Miss(Miss { seq, time, reason }))
             }
-            (None, Effective::Active(held)) => {
-                let held = held.clone();
-                let body = read_hit(&held, get.semantic.clone());
-                let Appended { seq, time, .. } = self.append(body)?;
-                Ok(Outcome::Hit(Hit { seq, time, held }))
+            (None, Effective::Active(stored)) => {
+                let stored = stored.clone();
+                let body = read_hit(&stored, get.semantic.clone());
+                let AppendedEntry { seq, time, .. } = self.append(body)?;
+                Ok(Outcome::Hit(Hit {
+                    seq,
+                    time,
+                    held: stored,
+                }))
             }
             (None, other) => {
                 let state = other.state();
@@ -327,7 +337,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
         if let Err(problem) = check_past(pattern, moment, self.log.size, self.time) {
             return Ok(Outcome::Malformed(problem));
         }
-        let Appended { seq, time, .. } = self.append(Body::ReadAsOf(moment))?;
+        let AppendedEntry { seq, time, .. } = self.append(Body::ReadAsOf(moment))?;
         Ok(Outcome::PastRead(PastRead { seq, time }))
     }
 
@@ -335,41 +345,44 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
     fn read_content(&mut self, read: &ReadContent) -> Result<Outcome, DecideError> {
         let view = self.transaction.view();
         let tenant = self.request.tenant.as_str();
-        let problem = if !self.log.size.covers(read.seq) {
-            RequestError::new("seq", "does not refer to an existing entry")
-        } else if view.is_erased(tenant, &read.digest)? {
-            RequestError::new("role", "was erased")
-        } else {
-            let body = RecordRead {
-                seq: read.seq,
-                role: read.role.clone(),
-                digest: read.digest,
-            };
-            let Appended { seq, time, .. } = self.append(Body::RecordRead(Box::new(body)))?;
-            return Ok(Outcome::ContentRead(PastRead { seq, time }));
+        if !self.log.size.covers(read.seq) {
+            let problem = RequestError::new("seq", "does not refer to an existing entry");
+            return Ok(Outcome::Malformed(problem));
+        }
+        if view.is_erased(tenant, &read.digest)? {
+            return Ok(Outcome::Malformed(RequestError::new("role", "was erased")));
+        }
+
+        let body = RecordRead {
+            seq: read.seq,
+            role: read.role.clone(),
+            digest: read.digest,
         };
-        Ok(Outcome::Malformed(problem))
+        let AppendedEntry { seq, time, .. } = self.append(Body::RecordRead(Box::new(body)))?;
+        Ok(Outcome::ContentRead(PastRead { seq, time }))
     }
 
     /// Decides a state-changing request, and appends an entry for its effect or refusal.
     fn change(&mut self, draft: Body, request: [u8; 32]) -> Result<Outcome, DecideError> {
         self.digest = Some(request);
-        let asked = draft.op();
+        let requested_op = draft.op();
         let body = match self.judge(draft, request)? {
             Ok(body) => body,
             Err(refusal) => Body::Refused(Box::new(Refused {
-                asked,
+                asked: requested_op,
                 state: self.state()?,
                 refusal,
                 request,
             })),
         };
-        let follows = matches!(body, Body::ModelSupersede(_));
+
+        let starts_cascade = matches!(body, Body::ModelSupersede(_));
         let appended = self.append(body)?;
-        if follows {
+        if starts_cascade {
             let entries_max = self.log.params.entries_per_operation_max;
-            let left = entries_max.saturating_sub(1);
-            tick::follow_cause(self.transaction, appended.seq, left)?;
+            // The `model.supersede` itself counts towards the limit.
+            let remaining = entries_max.saturating_sub(1);
+            tick::advance_cascade(self.transaction, appended.seq, remaining)?;
         }
 
         let missing = || DecideError::Bug("an entry without a response".to_owned());
@@ -377,7 +390,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
             seq: appended.seq,
             time: appended.time,
             replayed: false,
-            answer: appended.answer.ok_or_else(missing)?,
+            answer: appended.response.ok_or_else(missing)?,
         }))
     }
 
@@ -397,8 +410,10 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
             }
             Body::ModelSupersede(mut body) => {
                 body.request = request;
-                let refusal = refuse_model_supersede(view, tenant, &body.from, &body.to)?;
-                refusal.map_or(Ok(Body::ModelSupersede(body)), Err)
+                match refuse_model_supersede(view, tenant, &body.from, &body.to)? {
+                    Some(refusal) => Err(refusal),
+                    None => Ok(Body::ModelSupersede(body)),
+                }
             }
             Body::RecordAdd(mut body) => {
                 body.request = request;
@@ -408,18 +423,18 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
             Body::Reinstate(mut body) => {
                 body.request = request;
                 let hash = body.output_hash;
-                let held = judge_reinstate(view, tenant, &self.record, &self.now, hash)?;
-                held.map(|held| {
-                    body.version = held.version;
-                    if self.time < held.deadline {
-                        self.transaction.need_value(value_of(tenant, &held));
+                let stored = judge_reinstate(view, tenant, &self.record, &self.current, hash)?;
+                stored.map(|stored| {
+                    body.version = stored.version;
+                    if self.time < stored.deadline {
+                        self.transaction.need_value(value_name(tenant, &stored));
                     }
                     Body::Reinstate(body)
                 })
             }
             Body::Revoke(mut body) => {
                 body.request = request;
-                judge_revoke(&self.now, body.output_hash).map(|version| {
+                judge_revoke(&self.current, body.output_hash).map(|version| {
                     body.version = version;
                     Body::Revoke(body)
                 })
@@ -463,7 +478,8 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
 
         let view = self.transaction.view();
         let tenant = self.request.tenant.as_str();
-        let version = judge_supersede(view, tenant, *fingerprint, &self.now, successor)?;
+        let version = judge_supersede(view, tenant, *fingerprint, &self.current, successor)?;
+
         body.by = SupersedeBy::Client {
             successor,
             reason,
@@ -487,13 +503,13 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
         }
 
         let pattern = body.fields.pattern();
-        match judge_set(&self.record, &self.now, pattern, body.output_hash) {
-            SetVerdict::Conflict(held) => {
+        match judge_set(&self.record, &self.current, pattern, body.output_hash) {
+            SetVerdict::Conflict(stored) => {
                 return Ok(Ok(Body::WriteConflict(WriteConflict {
-                    held: held.output_hash,
+                    held: stored.output_hash,
                     offered: body.output_hash,
-                    version: held.version,
-                    write_seq: held.write_seq,
+                    version: stored.version,
+                    write_seq: stored.write_seq,
                     request: body.request,
                 })));
             }
@@ -534,8 +550,8 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
 
     fn state(&self) -> Result<SubjectState, DecideError> {
         match &self.subject {
-            Subject::Fingerprint(_) => Ok(self.now.state()),
-            other => Ok(state_of(
+            Subject::Fingerprint(_) => Ok(self.current.state()),
+            other => Ok(subject_state(
                 self.transaction.view(),
                 &self.request.tenant,
                 other,
@@ -543,7 +559,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
         }
     }
 
-    fn append(&mut self, body: Body) -> Result<Appended, DecideError> {
+    fn append(&mut self, body: Body) -> Result<AppendedEntry, DecideError> {
         let author = Author {
             tenant: &self.request.tenant,
             subject: self.subject.clone(),
@@ -558,11 +574,11 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
 }
 
 /// Returns the body of a hit on this result.
-fn read_hit(held: &StoredResult, semantic: Option<SemanticMatch>) -> Body {
+fn read_hit(stored: &StoredResult, semantic: Option<SemanticMatch>) -> Body {
     Body::ReadHit(ReadHit {
-        write_seq: held.write_seq,
-        version: held.version,
-        output_hash: held.output_hash,
+        write_seq: stored.write_seq,
+        version: stored.version,
+        output_hash: stored.output_hash,
         semantic,
     })
 }
@@ -570,9 +586,10 @@ fn read_hit(held: &StoredResult, semantic: Option<SemanticMatch>) -> Body {
 /// Checks that a lookup is valid for the fingerprint's pattern.
 fn check_lookup(pattern: Option<Pattern>, get: &Get) -> Result<(), RequestError> {
     check_pattern(pattern)?;
-    pattern.map_or(Ok(()), |pattern| {
-        check_semantic(pattern, get.semantic.as_ref())
-    })
+    match pattern {
+        Some(pattern) => check_semantic(pattern, get.semantic.as_ref()),
+        None => Ok(()),
+    }
 }
 
 /// Checks that a point-in-time lookup is valid and does not refer to the future.
@@ -609,10 +626,10 @@ fn check_pattern(pattern: Option<Pattern>) -> Result<(), RequestError> {
     Err(RequestError::new("fingerprint", problem))
 }
 
-fn value_of(tenant: &str, held: &StoredResult) -> ValueName {
+fn value_name(tenant: &str, stored: &StoredResult) -> ValueName {
     ValueName {
         tenant: tenant.to_owned(),
-        output_hash: held.output_hash,
-        output_len: held.output_len,
+        output_hash: stored.output_hash,
+        output_len: stored.output_len,
     }
 }

@@ -18,35 +18,35 @@ pub(super) fn decide_tick<V: StateView>(
     transaction: &mut Transaction<'_, V>,
     entries_max: u64,
 ) -> Result<TickSummary, DecideError> {
-    let mut ticked = TickSummary::default();
-    let mut left = entries_max;
-    while left > 0
+    let mut summary = TickSummary::default();
+    let mut remaining = entries_max;
+    while remaining > 0
         && let Some((Key::Cascade { cause }, _)) =
             transaction.view().next(&Prefix::cascades(), None)?
     {
-        let followed = follow_cause(transaction, cause, left)?;
-        ticked.superseded = ticked.superseded.saturating_add(followed);
-        left = left.saturating_sub(followed);
+        let count = advance_cascade(transaction, cause, remaining)?;
+        summary.superseded = summary.superseded.saturating_add(count);
+        remaining = remaining.saturating_sub(count);
     }
 
-    while left > 0
+    while remaining > 0
         && let Some(overdue) = first_overdue(transaction)?
     {
         expire(transaction, overdue)?;
-        ticked.expired = ticked.expired.saturating_add(1);
-        left = left.saturating_sub(1);
+        summary.expired = summary.expired.saturating_add(1);
+        remaining = remaining.saturating_sub(1);
     }
 
     let waiting = transaction.view().next(&Prefix::cascades(), None)?;
-    ticked.more = waiting.is_some() || first_overdue(transaction)?.is_some();
-    Ok(ticked)
+    summary.more = waiting.is_some() || first_overdue(transaction)?.is_some();
+    Ok(summary)
 }
 
-/// Supersedes at most `left` results for one `model.supersede`, and returns how many.
-pub(super) fn follow_cause<V: StateView>(
+/// Supersedes at most `remaining` results for one `model.supersede`, and returns how many.
+pub(super) fn advance_cascade<V: StateView>(
     transaction: &mut Transaction<'_, V>,
     cause: Seq,
-    left: u64,
+    remaining: u64,
 ) -> Result<u64, DecideError> {
     let Cascade { tenant, model } = match transaction.view().get(&Key::Cascade { cause })? {
         None => return Ok(0),
@@ -57,16 +57,17 @@ pub(super) fn follow_cause<V: StateView>(
     let successor = superseded
         .ok_or_else(|| missing("the superseded model"))?
         .to;
+
     let within = Prefix::by_model(&tenant, &model);
-    let mut followed = 0_u64;
-    while followed < left
+    let mut count = 0_u64;
+    while count < remaining
         && let Some((Key::ByModel { fingerprint, .. }, _)) =
             transaction.view().next(&within, None)?
     {
         let record = get_result(transaction.view(), &tenant, fingerprint)?;
-        let held = record.as_ref().and_then(|record| record.held());
+        let stored = record.as_ref().and_then(|record| record.held());
         let body = Supersede {
-            version: held
+            version: stored
                 .ok_or_else(|| missing("a result of the model"))?
                 .version,
             by: SupersedeBy::Model {
@@ -74,11 +75,12 @@ pub(super) fn follow_cause<V: StateView>(
                 successor: successor.clone(),
             },
         };
+
         let author = Author::log_about(&tenant, Subject::Fingerprint(fingerprint));
         transaction.append(author, Body::Supersede(body))?;
-        followed = followed.saturating_add(1);
+        count = count.saturating_add(1);
     }
-    Ok(followed)
+    Ok(count)
 }
 
 /// Returns the tenant and fingerprint of the longest overdue result at the next entry's time, if
@@ -106,10 +108,13 @@ fn expire<V: StateView>(
     (tenant, fingerprint): (String, Fingerprint),
 ) -> Result<(), DecideError> {
     let record = get_result(transaction.view(), &tenant, fingerprint)?;
-    let held = record.as_ref().and_then(|record| record.held());
+    let stored = record.as_ref().and_then(|record| record.held());
     let body = Expire {
-        write_seq: held.ok_or_else(|| missing("an overdue result"))?.write_seq,
+        write_seq: stored
+            .ok_or_else(|| missing("an overdue result"))?
+            .write_seq,
     };
+
     let author = Author::log_about(&tenant, Subject::Fingerprint(fingerprint));
     transaction.append(author, Body::Expire(body))?;
     Ok(())

@@ -41,10 +41,10 @@ pub(super) struct Author<'a> {
 }
 
 /// An entry that was appended.
-pub(super) struct Appended {
+pub(super) struct AppendedEntry {
     pub(super) seq: Seq,
     pub(super) time: Micros,
-    pub(super) answer: Option<Response>,
+    pub(super) response: Option<Response>,
 }
 
 impl<'a> Author<'a> {
@@ -114,34 +114,39 @@ impl<'a, V: StateView> Transaction<'a, V> {
         &mut self,
         author: Author<'_>,
         body: Body,
-    ) -> Result<Appended, DecideError> {
+    ) -> Result<AppendedEntry, DecideError> {
         let before = self.before(&author)?;
         let request = author.digest;
         let (entry, encoded) = self.compose(author, before, body);
         check_form(&entry, &encoded)?;
+
         let digests = Digests {
             request,
-            ..Digests::of_chain(ChainHash::of(&encoded))
+            ..Digests::from_chain_hash(ChainHash::of(&encoded))
         };
-        let Effects { edits, answer } = advance(&self.view, &mut self.log, &entry, &digests)?;
+        let Effects { edits, response } = advance(&self.view, &mut self.log, &entry, &digests)?;
         self.view.edit(edits);
 
         let seq = entry.seq;
         let time = entry.time;
         self.entries.push((entry, encoded));
-        Ok(Appended { seq, time, answer })
+        Ok(AppendedEntry {
+            seq,
+            time,
+            response,
+        })
     }
 
     /// Appends a lookup's entry. The caller has read the result, and must record the new lifecycle
-    /// with [`Self::count`]. This skips `evolve`, which would repeat those reads for each lookup;
-    /// tests replay such commands through it.
+    /// with [`Self::update_lifecycle`]. This skips `evolve`, which would repeat those reads for
+    /// each lookup; tests replay such commands through it.
     pub(super) fn append_lookup(
         &mut self,
         request: &Request,
         fingerprint: Fingerprint,
         before: Lifecycle,
         body: Body,
-    ) -> Appended {
+    ) -> AppendedEntry {
         let author = Author {
             tenant: &request.tenant,
             subject: Subject::Fingerprint(fingerprint),
@@ -152,6 +157,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
         };
         let before = Some(before).filter(|before| before.n > 0);
         let (entry, encoded) = self.compose(author, before, body);
+
         let seq = entry.seq;
         let time = entry.time;
         if let Some(log) = &mut self.log {
@@ -159,15 +165,23 @@ impl<'a, V: StateView> Transaction<'a, V> {
         }
 
         self.entries.push((entry, encoded));
-        let answer = None;
-        Appended { seq, time, answer }
+        AppendedEntry {
+            seq,
+            time,
+            response: None,
+        }
     }
 
     /// Stores a result's record in which only the lifecycle changed.
-    pub(super) fn count(&mut self, tenant: &str, fingerprint: Fingerprint, result: ResultRecord) {
+    pub(super) fn update_lifecycle(
+        &mut self,
+        tenant: &str,
+        fingerprint: Fingerprint,
+        result: ResultRecord,
+    ) {
         let mut edits = Edits::default();
         let lifecycle = result.lifecycle;
-        edits.count(tenant.to_owned(), fingerprint, result, lifecycle);
+        edits.update_lifecycle(tenant.to_owned(), fingerprint, result, lifecycle);
         self.view.edit(edits);
     }
 
@@ -195,6 +209,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
             nonce: self.nonce(),
             body,
         };
+
         let encoded = fast::encode(&entry);
         (entry, encoded)
     }
@@ -231,10 +246,15 @@ impl<'a, V: StateView> Transaction<'a, V> {
     }
 
     pub(super) fn finish(self, outcomes: Vec<Outcome>, seal: Option<SealDue>) -> Ruling {
-        let log = self.log.as_ref();
-        let (size, head) = log.map_or_else(Default::default, |log| (log.size, log.head));
+        let (size, head) = match &self.log {
+            Some(log) => (log.size, log.head),
+            None => (TreeSize(0), ChainHash::EMPTY),
+        };
+
         let mut changes = self.view.into_changes();
-        if let Some(log) = self.log.filter(|_| !self.entries.is_empty()) {
+        if let Some(log) = self.log
+            && !self.entries.is_empty()
+        {
             changes.put(Key::Log, Some(Record::Log(Box::new(log))));
         }
 
@@ -253,8 +273,8 @@ impl<'a, V: StateView> Transaction<'a, V> {
     /// The first half of `SHA3-256("candor.nonce.v1" || seed || u32 count)`, where `count` is the
     /// number of entries that the command has made so far.
     fn nonce(&self) -> Nonce {
-        let count = u32::try_from(self.entries.len());
-        let count = count.expect("invariant: a command has fewer than 2^32 entries");
+        let count = u32::try_from(self.entries.len())
+            .expect("invariant: a command has fewer than 2^32 entries");
         let hash = sha3_256_parts(&[b"candor.nonce.v1", &self.stamp.seed, &count.to_be_bytes()]);
         Nonce(*hash.first_chunk().expect("invariant: half of 32 bytes"))
     }

@@ -18,7 +18,7 @@ pub(crate) struct Digests {
 
 impl Digests {
     /// Computes all of them.
-    pub(crate) fn of(entry: &Entry, encoded: &[u8]) -> Self {
+    pub(crate) fn compute(entry: &Entry, encoded: &[u8]) -> Self {
         let fingerprint = match &entry.body {
             Body::Write(write) => Some(write.fields.fingerprint()),
             _ => None,
@@ -32,7 +32,7 @@ impl Digests {
     }
 
     /// Wraps only the chain hash.
-    pub(crate) fn of_chain(head: ChainHash) -> Self {
+    pub(crate) fn from_chain_hash(head: ChainHash) -> Self {
         Self {
             head,
             fingerprint: None,
@@ -44,6 +44,6 @@ impl Digests {
 /// Returns whether the request digest can be recomputed. Conflicts and refusals do not contain the
 /// request.
 pub(super) fn repeats_request(entry: &Entry) -> bool {
-    let of_another = matches!(entry.body, Body::Refused(_) | Body::WriteConflict(_));
-    !of_another && entry.body.request().is_some()
+    let omits_request = matches!(entry.body, Body::Refused(_) | Body::WriteConflict(_));
+    !omits_request && entry.body.request().is_some()
 }

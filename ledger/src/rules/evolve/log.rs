@@ -1,6 +1,6 @@
 //! Entries about the log itself.
 
-use super::{Step, broken};
+use super::{EntryCheck, broken};
 use crate::rules::allowed::{RULES_KNOWN, check_genesis, judge_change};
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::operation::Change;
@@ -11,7 +11,7 @@ use candor_verify::ids::{NodeId, Seq, TreeSize};
 use candor_verify::signature::KeySet;
 
 /// Checks the first entry and returns the initial state of the log.
-pub(super) fn first(entry: &Entry, head: ChainHash) -> Result<LogState, EvolveError> {
+pub(super) fn apply_genesis(entry: &Entry, head: ChainHash) -> Result<LogState, EvolveError> {
     let Body::Genesis(genesis) = &entry.body else {
         return Err(broken(
             Seq(0),
@@ -22,7 +22,7 @@ pub(super) fn first(entry: &Entry, head: ChainHash) -> Result<LogState, EvolveEr
     };
 
     let id = entry.request_id.map(|id| id.to_string());
-    let first = entry.subject_prev.map(|seq| seq.to_string());
+    let subject_prev = entry.subject_prev.map(|seq| seq.to_string());
     let null = || "null".to_owned();
     for (rule, expected, found) in [
         (Rule::Seq, "0", entry.seq.to_string()),
@@ -32,7 +32,7 @@ pub(super) fn first(entry: &Entry, head: ChainHash) -> Result<LogState, EvolveEr
             entry.prev.to_string(),
         ),
         (Rule::Lifecycle, "1", entry.n.to_string()),
-        (Rule::Lifecycle, "null", first.unwrap_or_else(null)),
+        (Rule::Lifecycle, "null", subject_prev.unwrap_or_else(null)),
         (Rule::Subject, "", entry.tenant.clone()),
         (Rule::Subject, "ledger", entry.subject.to_string()),
         (Rule::Actor, LOG_ACTOR, entry.actor.clone()),
@@ -49,12 +49,12 @@ pub(super) fn first(entry: &Entry, head: ChainHash) -> Result<LogState, EvolveEr
     }
 
     check_rules(entry, genesis.rules)?;
-    let keys = check_genesis(genesis);
-    let keys = keys.map_err(|error| broken(Seq(0), Rule::Genesis, "a valid genesis", error))?;
-    Ok(initial(entry, genesis, &keys, head))
+    let keys = check_genesis(genesis)
+        .map_err(|error| broken(Seq(0), Rule::Genesis, "a valid genesis", error))?;
+    Ok(initial_state(entry, genesis, &keys, head))
 }
 
-fn initial(entry: &Entry, genesis: &Genesis, keys: &KeySet, head: ChainHash) -> LogState {
+fn initial_state(entry: &Entry, genesis: &Genesis, keys: &KeySet, head: ChainHash) -> LogState {
     let nodes = genesis.members.iter().map(|member| member.node);
     LogState {
         size: TreeSize(1),
@@ -84,12 +84,13 @@ fn check_rules(entry: &Entry, rules: u32) -> Result<(), EvolveError> {
     if RULES_KNOWN.contains(&rules) {
         return Ok(());
     }
+
     let seq = entry.seq;
     let what = format!("rules version `{rules}` is unknown");
     Err(EvolveError::NotUnderstood { seq, what })
 }
 
-impl<V: StateView> Step<'_, V> {
+impl<V: StateView> EntryCheck<'_, V> {
     pub(super) fn change_log(&self, log: &mut LogState) -> Result<(), EvolveError> {
         match &self.entry.body {
             Body::Seal(seal) => self.seal(seal, log),
@@ -143,6 +144,7 @@ impl<V: StateView> Step<'_, V> {
     fn seal(&self, seal: &Seal, log: &mut LogState) -> Result<(), EvolveError> {
         self.require_digest(Rule::Keyset, log.keyset.id, seal.keyset)?;
         self.require_seq(Rule::PrevSeal, log.last_seal, seal.prev_seal)?;
+
         log.last_seal = Some(self.entry.seq);
         if let Some(next) = log.keyset_next.take() {
             log.keyset = next;

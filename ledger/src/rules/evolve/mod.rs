@@ -3,7 +3,7 @@
 use core::fmt::Display;
 
 use super::dedup::{DedupStatus, RequestKey};
-use super::effect::{effect, is_only_counted};
+use super::effect::{changes_only_lifecycle, effect};
 use super::error::{EvolveError, Rule};
 use super::operation::request_digest;
 use super::overlay::Overlay;
@@ -40,7 +40,7 @@ pub fn evolve<V: StateView>(
     entry: &Entry,
     encoded: &[u8],
 ) -> Result<Changes, EvolveError> {
-    let digests = Digests::of_chain(ChainHash::of(encoded));
+    let digests = Digests::from_chain_hash(ChainHash::of(encoded));
     let mut log = get_log(view)?;
     let mut edits = advance(view, &mut log, entry, &digests)?.edits;
     if let Some(log) = log {
@@ -71,7 +71,7 @@ pub(crate) struct Effects {
     /// All changes except that of [`Key::Log`].
     pub(crate) edits: Edits,
     /// The response to a state-changing request, now and on every retry.
-    pub(super) answer: Option<Response>,
+    pub(super) response: Option<Response>,
 }
 
 /// Checks an entry against the rules and moves `log` past it. The caller applies the other effects.
@@ -86,48 +86,50 @@ pub(crate) fn advance<V: StateView>(
 ) -> Result<Effects, EvolveError> {
     let mut effects = Effects::default();
     let Some(log) = log else {
-        *log = Some(log::first(entry, digests.head)?);
+        *log = Some(log::apply_genesis(entry, digests.head)?);
         return Ok(effects);
     };
 
-    let step = Step {
+    let check = EntryCheck {
         view,
         log,
         entry,
         digests,
     };
-    let before = step.check_place()?;
-    step.check_operation()?;
-    step.check_author()?;
-    step.check_subject()?;
+    let before = check.check_position()?;
+    check.check_operation()?;
+    check.check_author()?;
+    check.check_subject()?;
+
     if entry.op().is_of_the_log() {
-        let mut after = step.log.clone();
-        step.change_log(&mut after)?;
-        after.lifecycle = step.lifecycle();
+        let mut after = check.log.clone();
+        check.change_log(&mut after)?;
+        after.lifecycle = check.lifecycle();
         *log = after;
     } else {
-        step.check_holds()?;
-        step.change_register(&mut effects.edits)?;
-        effects.edits.hold_fact = HoldFact::of(entry, step.log.rules);
-        effects.answer = step.change_tenant(before, &mut effects.edits)?;
-        step.remember(effects.answer.as_ref(), &mut effects.edits)?;
+        check.check_holds()?;
+        check.change_register(&mut effects.edits)?;
+        effects.edits.hold_fact = HoldFact::of(entry, check.log.rules);
+        effects.response = check.change_tenant(before, &mut effects.edits)?;
+        check.remember(effects.response.as_ref(), &mut effects.edits)?;
     }
+
     log.advance_past(entry.seq, entry.time, digests.head);
     Ok(effects)
 }
 
 /// An entry together with the state that it is checked against.
-struct Step<'a, V> {
+struct EntryCheck<'a, V> {
     view: &'a V,
     log: &'a LogState,
     entry: &'a Entry,
     digests: &'a Digests,
 }
 
-impl<V: StateView> Step<'_, V> {
+impl<V: StateView> EntryCheck<'_, V> {
     /// Checks position, chain, time and lifecycle (INV-2). Returns the subject's record if the
     /// subject is a fingerprint.
-    fn check_place(&self) -> Result<Option<ResultRecord>, EvolveError> {
+    fn check_position(&self) -> Result<Option<ResultRecord>, EvolveError> {
         let log = self.log;
         let entry = self.entry;
         self.require(Rule::Seq, &log.size.0, &entry.seq.0)?;
@@ -146,9 +148,9 @@ impl<V: StateView> Step<'_, V> {
             Subject::Ledger => (None, Some(log.lifecycle)),
             other => (None, get_lifecycle(self.view, &entry.tenant, other)?),
         };
+
         let n = before.map_or(0, |before| before.n).saturating_add(1);
         self.require(Rule::Lifecycle, &n, &entry.n)?;
-
         let last = before.map(|before| before.last);
         self.require_seq(Rule::Lifecycle, last, entry.subject_prev)?;
         Ok(result)
@@ -160,6 +162,7 @@ impl<V: StateView> Step<'_, V> {
         if op.rules() <= rules {
             return Ok(());
         }
+
         let expected = format!("an operation of rules version `{rules}`");
         Err(self.broken(Rule::Operation, expected, op))
     }
@@ -173,16 +176,17 @@ impl<V: StateView> Step<'_, V> {
             _ => false,
         };
         let actor = &self.entry.actor;
-        let named = self.entry.request_id.is_some();
+        let has_id = self.entry.request_id.is_some();
         if by_log != (actor == LOG_ACTOR) {
             let expected = if by_log { LOG_ACTOR } else { "a client" };
             return Err(self.broken(Rule::Actor, expected, actor));
         }
 
-        let must_be_named = !by_log && !self.entry.op().is_of_the_log();
-        if (by_log && named) || (must_be_named && !named) {
-            let describe = |named| if named { "an id" } else { "null" };
-            return Err(self.broken(Rule::RequestId, describe(!named), describe(named)));
+        // An operator's change to the log may come with or without an id.
+        let needs_id = !by_log && !self.entry.op().is_of_the_log();
+        if (by_log && has_id) || (needs_id && !has_id) {
+            let describe = |has_id| if has_id { "an id" } else { "null" };
+            return Err(self.broken(Rule::RequestId, describe(!has_id), describe(has_id)));
         }
         Ok(())
     }
@@ -227,12 +231,12 @@ impl<V: StateView> Step<'_, V> {
         match &self.entry.subject {
             Subject::Fingerprint(fingerprint) => self.change_result(*fingerprint, before, changes),
             subject => {
-                let answer = self.change_other(changes)?;
+                let response = self.change_other(changes)?;
                 let tenant = self.entry.tenant.clone();
                 let subject = subject.clone();
                 let lifecycle = Record::Lifecycle(self.lifecycle());
                 changes.put(Key::Subject { tenant, subject }, lifecycle);
-                Ok(answer)
+                Ok(response)
             }
         }
     }
@@ -244,11 +248,11 @@ impl<V: StateView> Step<'_, V> {
         changes: &mut Edits,
     ) -> Result<Option<Response>, EvolveError> {
         let before = before.unwrap_or_else(|| ResultRecord::absent(self.lifecycle()));
-        let answer = self.check_result(fingerprint, &before, changes)?;
+        let response = self.check_result(fingerprint, &before, changes)?;
         let tenant = self.entry.tenant.clone();
-        if is_only_counted(&self.entry.body) {
-            changes.count(tenant, fingerprint, before, self.lifecycle());
-            return Ok(answer);
+        if changes_only_lifecycle(&self.entry.body) {
+            changes.update_lifecycle(tenant, fingerprint, before, self.lifecycle());
+            return Ok(response);
         }
 
         let after = effect(&before, self.entry).ok_or_else(|| {
@@ -256,12 +260,13 @@ impl<V: StateView> Step<'_, V> {
             self.broken(Rule::State, expected, before.state())
         })?;
         self.index(fingerprint, &before, &after, changes);
+
         let key = Key::Result {
             tenant,
             fingerprint,
         };
         changes.put(key, Record::Result(Box::new(after)));
-        Ok(answer)
+        Ok(response)
     }
 
     /// Updates the indexes of ACTIVE results by deadline and by model.
@@ -273,12 +278,12 @@ impl<V: StateView> Step<'_, V> {
         changes: &mut Edits,
     ) {
         let keys = |record: &ResultRecord| {
-            let ResultStatus::Active(held) = &record.standing else {
+            let ResultStatus::Active(stored) = &record.standing else {
                 return Vec::new();
             };
 
             let deadline = Key::Deadline {
-                deadline: held.deadline,
+                deadline: stored.deadline,
                 tenant: self.entry.tenant.clone(),
                 fingerprint,
             };
@@ -289,6 +294,7 @@ impl<V: StateView> Step<'_, V> {
             });
             [Some(deadline), by_model].into_iter().flatten().collect()
         };
+
         let before = keys(before);
         let after = keys(after);
         for key in &before {
@@ -306,8 +312,12 @@ impl<V: StateView> Step<'_, V> {
 
     /// Records the request for deduplication. INV-7: a state-changing request takes effect once,
     /// under the digest of its contents.
-    fn remember(&self, answer: Option<&Response>, changes: &mut Edits) -> Result<(), EvolveError> {
-        let (Some(digest), Some(answer)) = (self.entry.body.request(), answer) else {
+    fn remember(
+        &self,
+        response: Option<&Response>,
+        changes: &mut Edits,
+    ) -> Result<(), EvolveError> {
+        let (Some(digest), Some(response)) = (self.entry.body.request(), response) else {
             return Ok(());
         };
         let Some(request_id) = self.entry.request_id else {
@@ -340,7 +350,7 @@ impl<V: StateView> Step<'_, V> {
             digest,
             seq: self.entry.seq,
             time: self.entry.time,
-            answer: answer.clone(),
+            answer: response.clone(),
         };
         request_key.remember(self.view, self.log, record, changes)?;
         Ok(())
@@ -351,8 +361,8 @@ impl<V: StateView> Step<'_, V> {
         if !digests::repeats_request(entry) {
             return Ok(());
         }
-        let expected = self.digests.request;
-        let expected = expected.unwrap_or_else(|| {
+
+        let expected = self.digests.request.unwrap_or_else(|| {
             request_digest(&entry.actor, &entry.tenant, &entry.subject, &entry.body)
         });
         self.require_digest(Rule::RequestDigest, expected, found)

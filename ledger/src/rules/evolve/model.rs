@@ -1,6 +1,6 @@
 //! Entries about models and decisions.
 
-use super::Step;
+use super::EntryCheck;
 use crate::rules::allowed::refuse_model_supersede;
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::state::{
@@ -8,7 +8,7 @@ use crate::rules::state::{
 };
 use candor_verify::entry::{Attestation, Body, ModelSupersede};
 
-impl<V: StateView> Step<'_, V> {
+impl<V: StateView> EntryCheck<'_, V> {
     /// Applies an entry whose subject is not a fingerprint.
     pub(super) fn change_other(
         &self,
@@ -19,8 +19,8 @@ impl<V: StateView> Step<'_, V> {
             Body::ModelSupersede(body) => self.model_supersede(body, changes).map(Some),
             Body::RecordAdd(body) => self.record_add(body, changes).map(Some),
             Body::RecordRead(body) => self.record_read(body),
-            Body::Refused(refused) => self.refused_other(refused).map(Some),
-            Body::Verify(attestation) => self.attested(attestation).map(Some),
+            Body::Refused(refused) => self.check_other_refusal(refused).map(Some),
+            Body::Verify(attestation) => self.check_attestation(attestation).map(Some),
             _ => Err(self.broken(Rule::Subject, "a fingerprint", &self.entry.subject)),
         }
     }
@@ -34,11 +34,12 @@ impl<V: StateView> Step<'_, V> {
     ) -> Result<Response, EvolveError> {
         let tenant = &self.entry.tenant;
         let refusal = refuse_model_supersede(self.view, tenant, &body.from, &body.to)?;
-        self.refuse_none(refusal)?;
+        self.require_no_refusal(refusal)?;
+
         let tenant = tenant.clone();
         let model = body.from.clone();
-        let following = self.view.next(&Prefix::by_model(&tenant, &model), None)?;
-        if following.is_some() {
+        let first_result = self.view.next(&Prefix::by_model(&tenant, &model), None)?;
+        if first_result.is_some() {
             let cause = self.entry.seq;
             let cascade = Cascade {
                 tenant: tenant.clone(),
@@ -58,7 +59,10 @@ impl<V: StateView> Step<'_, V> {
 
     /// Checks an attestation's size and signature. Its root cannot be checked, because the state
     /// holds no tree.
-    pub(super) fn attested(&self, attestation: &Attestation) -> Result<Response, EvolveError> {
+    pub(super) fn check_attestation(
+        &self,
+        attestation: &Attestation,
+    ) -> Result<Response, EvolveError> {
         let size = attestation.size.0;
         let seq = self.entry.seq.0;
         if size > seq {

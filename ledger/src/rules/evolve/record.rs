@@ -1,16 +1,16 @@
 //! Records of decisions and models, their contents, and erasures.
 
-use super::Step;
+use super::EntryCheck;
 use crate::rules::allowed::{RULES_V4, forbids_erasure};
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::index::names;
-use crate::rules::register::breach_of;
-use crate::rules::state::register::key_of_change;
+use crate::rules::register::find_breach;
+use crate::rules::state::register::change_key;
 use crate::rules::state::{Edits, Key, Record, Response, StateView};
 use candor_verify::entry::tenant::{Change, is_register};
 use candor_verify::entry::{Body, Entry, Erase, RecordAdd, RecordRead};
 
-impl<V: StateView> Step<'_, V> {
+impl<V: StateView> EntryCheck<'_, V> {
     /// Applies a record. A reference to an erased content is kept, but the
     /// bytes are not stored again.
     pub(super) fn record_add(
@@ -24,6 +24,7 @@ impl<V: StateView> Step<'_, V> {
                 let expected = format!("content of at most `{len_max}` bytes");
                 return Err(self.broken(Rule::Limit, expected, content.len));
             }
+
             let tenant = &self.entry.tenant;
             let digest = content.digest;
             if self.view.finds_again() && !self.view.is_erased(tenant, &digest)? {
@@ -31,6 +32,7 @@ impl<V: StateView> Step<'_, V> {
                 changes.put(Key::Content { tenant, digest }, Record::Present);
             }
         }
+
         self.index_names(changes);
         Ok(Response::Recorded)
     }
@@ -53,11 +55,13 @@ impl<V: StateView> Step<'_, V> {
         let Body::Erase(body) = &self.entry.body else {
             return Ok(());
         };
+
         let hold = forbids_erasure(self.view, self.log.rules, &self.entry.tenant, &body.digest)?;
-        hold.map_or(Ok(()), |hold| {
-            let found = format!("a value of {hold}");
-            Err(self.broken(Rule::State, "a value that may be erased", found))
-        })
+        let Some(hold) = hold else {
+            return Ok(());
+        };
+        let found = format!("a value of {hold}");
+        Err(self.broken(Rule::State, "a value that may be erased", found))
     }
 
     /// Checks that the tenant's register allows the entry, and stores the entry's change to it.
@@ -68,7 +72,7 @@ impl<V: StateView> Step<'_, V> {
             body,
             ..
         } = self.entry;
-        if let Some(breach) = breach_of(self.view, self.log.rules, tenant, subject, body)? {
+        if let Some(breach) = find_breach(self.view, self.log.rules, tenant, subject, body)? {
             let expected = "an entry that the tenant's register allows";
             return Err(self.broken(Rule::State, expected, format!("that {breach}")));
         }
@@ -78,10 +82,7 @@ impl<V: StateView> Step<'_, V> {
             && let Body::RecordAdd(add) = body
             && let Ok(change) = Change::read(&add.record)
         {
-            changes.put(
-                key_of_change(tenant, self.entry.seq, &change),
-                Record::Present,
-            );
+            changes.put(change_key(tenant, self.entry.seq, &change), Record::Present);
         }
         Ok(())
     }

@@ -1,23 +1,26 @@
 //! Checks of refusals: an operation that the state allows must not be refused.
 
-use super::Step;
+use super::EntryCheck;
 use crate::rules::allowed::{
     Effective, SetVerdict, judge_reinstate, judge_revoke, judge_set, judge_supersede,
-    refuse_erased, refuse_model, refuse_model_supersede, state_of,
+    refuse_erased, refuse_model, refuse_model_supersede, subject_state,
 };
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::state::{Response, ResultRecord, StateView};
 use candor_verify::entry::{Op, Refusal, Refused, Subject, SubjectState};
 use candor_verify::fingerprint::{Fingerprint, Pattern};
 
-impl<V: StateView> Step<'_, V> {
+impl<V: StateView> EntryCheck<'_, V> {
     /// Fails if the entry's operation should have been refused.
-    pub(super) fn refuse_none(&self, refusal: Option<Refusal>) -> Result<(), EvolveError> {
-        self.allowed(refusal.map_or(Ok(()), Err))
+    pub(super) fn require_no_refusal(&self, refusal: Option<Refusal>) -> Result<(), EvolveError> {
+        match refusal {
+            Some(refusal) => self.require_allowed(Err(refusal)),
+            None => Ok(()),
+        }
     }
 
     /// Unwraps a verdict, or fails because the entry's operation should have been refused.
-    pub(super) fn allowed<T>(&self, verdict: Result<T, Refusal>) -> Result<T, EvolveError> {
+    pub(super) fn require_allowed<T>(&self, verdict: Result<T, Refusal>) -> Result<T, EvolveError> {
         verdict.map_err(|refusal| {
             let expected = format!("`cache.refused` for `{refusal}`");
             self.broken(Rule::Refusal, expected, self.entry.op())
@@ -26,7 +29,7 @@ impl<V: StateView> Step<'_, V> {
 
     /// Checks a refusal about a fingerprint by deciding the request again, as far as the entry
     /// records it.
-    pub(super) fn refused_result(
+    pub(super) fn check_result_refusal(
         &self,
         fingerprint: Fingerprint,
         record: &ResultRecord,
@@ -34,31 +37,32 @@ impl<V: StateView> Step<'_, V> {
         refused: &Refused,
     ) -> Result<Response, EvolveError> {
         self.require(Rule::State, &effective.state(), &refused.state)?;
+
         let view = self.view;
         let tenant = self.entry.tenant.as_str();
         let found = &refused.refusal;
-        let output_hash = output_of(found);
+        let output_hash = named_output(found);
         let expected = match refused.asked {
             Op::CacheReinstate => {
                 judge_reinstate(view, tenant, record, effective, output_hash)?.err()
             }
             Op::CacheRevoke => judge_revoke(effective, output_hash).err(),
             Op::CacheSupersede => {
-                let successor = successor_of(found);
+                let successor = named_successor(found);
                 judge_supersede(view, tenant, fingerprint, effective, successor)?.err()
             }
             Op::CacheVerify => self.size_ahead(found),
-            Op::CacheWrite => self.refused_write(record, effective, found)?,
+            Op::CacheWrite => self.recompute_write_refusal(record, effective, found)?,
             _ => None,
         };
         self.require_refusal(expected, refused)
     }
 
     /// Checks a refusal about a model or decision.
-    pub(super) fn refused_other(&self, refused: &Refused) -> Result<Response, EvolveError> {
+    pub(super) fn check_other_refusal(&self, refused: &Refused) -> Result<Response, EvolveError> {
         let view = self.view;
         let tenant = self.entry.tenant.as_str();
-        let state = state_of(view, tenant, &self.entry.subject)?;
+        let state = subject_state(view, tenant, &self.entry.subject)?;
         self.require(Rule::State, &state, &refused.state)?;
         let Subject::Model(model) = &self.entry.subject else {
             return self.require_refusal(self.size_ahead(&refused.refusal), refused);
@@ -86,7 +90,7 @@ impl<V: StateView> Step<'_, V> {
 
     /// Recomputes the refusal of a write. The entry records only the refusal's details, not the
     /// write's fields.
-    fn refused_write(
+    fn recompute_write_refusal(
         &self,
         record: &ResultRecord,
         effective: &Effective,
@@ -107,17 +111,18 @@ impl<V: StateView> Step<'_, V> {
                 Ok(refuse_model(self.view, &self.entry.tenant, Some(model))?)
             }
             _ => {
-                let gone = refuse_model(self.view, &self.entry.tenant, record.model())?;
-                if gone.is_some() {
-                    return Ok(gone);
+                let superseded = refuse_model(self.view, &self.entry.tenant, record.model())?;
+                if superseded.is_some() {
+                    return Ok(superseded);
                 }
 
-                let erased = refuse_erased(self.view, &self.entry.tenant, output_of(found))?;
+                let erased = refuse_erased(self.view, &self.entry.tenant, named_output(found))?;
                 if erased.is_some() {
                     return Ok(erased);
                 }
+
                 let pattern = record.pattern().unwrap_or(Pattern::Exact);
-                match judge_set(record, effective, pattern, output_of(found)) {
+                match judge_set(record, effective, pattern, named_output(found)) {
                     SetVerdict::Refuse(refusal) => Ok(Some(refusal)),
                     _ => Ok(None),
                 }
@@ -144,10 +149,10 @@ impl<V: StateView> Step<'_, V> {
             });
         }
 
-        let asked = refused.asked;
+        let op = refused.asked;
         let expected = match expected {
-            None => format!("`{asked}` not to be refused for this reason"),
-            Some(refusal) => format!("`{asked}` to be refused for `{}`", refusal.to_text()),
+            None => format!("`{op}` not to be refused for this reason"),
+            Some(refusal) => format!("`{op}` to be refused for `{}`", refusal.to_text()),
         };
         let found = format!("refused for `{}`", refused.refusal.to_text());
         Err(self.broken(Rule::Refusal, expected, found))
@@ -156,7 +161,7 @@ impl<V: StateView> Step<'_, V> {
 
 /// Returns the output that the refusal names. Other refusals do not depend on the output, so a
 /// placeholder is returned.
-fn output_of(refusal: &Refusal) -> [u8; 32] {
+fn named_output(refusal: &Refusal) -> [u8; 32] {
     match refusal {
         Refusal::NotRevoked { output_hash }
         | Refusal::OutputErased { output_hash }
@@ -167,8 +172,8 @@ fn output_of(refusal: &Refusal) -> [u8; 32] {
     }
 }
 
-/// Returns the successor that the refusal names, like [`output_of`].
-fn successor_of(refusal: &Refusal) -> Fingerprint {
+/// Returns the successor that the refusal names, like [`named_output`].
+fn named_successor(refusal: &Refusal) -> Fingerprint {
     match refusal.successor() {
         Some(Subject::Fingerprint(successor)) => successor,
         _ => Fingerprint([0; 32]),

@@ -1,6 +1,6 @@
 //! Entries about results.
 
-use super::Step;
+use super::EntryCheck;
 use crate::rules::allowed::{
     Effective, RULES_V2, SetVerdict, effective, judge_reinstate, judge_revoke, judge_set,
     judge_supersede, refuse_erased, refuse_fields,
@@ -17,7 +17,7 @@ use candor_verify::entry::{
 use candor_verify::fingerprint::{Fingerprint, Pattern};
 use candor_verify::ids::TreeSize;
 
-impl<V: StateView> Step<'_, V> {
+impl<V: StateView> EntryCheck<'_, V> {
     /// Checks an entry about a result against the rules.
     pub(super) fn check_result(
         &self,
@@ -25,34 +25,36 @@ impl<V: StateView> Step<'_, V> {
         before: &ResultRecord,
         changes: &mut Edits,
     ) -> Result<Option<Response>, EvolveError> {
-        let now = effective(self.view, &self.entry.tenant, before, self.entry.time)?;
+        let current = effective(self.view, &self.entry.tenant, before, self.entry.time)?;
         match &self.entry.body {
             Body::Erase(body) => Ok(Some(self.erase(body, changes))),
             Body::Expire(body) => self.expire(fingerprint, before, *body),
             Body::ReadAsOf(body) => self.read_as_of(before, *body),
-            Body::ReadHit(body) => self.read_hit(before, &now, body),
-            Body::ReadMiss(body) => self.read_miss(before, &now, body),
+            Body::ReadHit(body) => self.read_hit(before, &current, body),
+            Body::ReadMiss(body) => self.read_miss(before, &current, body),
             Body::Refused(body) => {
-                let answer = self.refused_result(fingerprint, before, &now, body)?;
-                Ok(Some(answer))
+                let response = self.check_result_refusal(fingerprint, before, &current, body)?;
+                Ok(Some(response))
             }
-            Body::Reinstate(body) => self.reinstate(before, &now, body),
-            Body::Revoke(body) => self.revoke(&now, body),
+            Body::Reinstate(body) => self.reinstate(before, &current, body),
+            Body::Revoke(body) => self.revoke(&current, body),
             Body::Supersede(body) => match &body.by {
                 SupersedeBy::Client { successor, .. } => {
-                    self.supersede(fingerprint, *successor, &now, body)
+                    self.supersede(fingerprint, *successor, &current, body)
                 }
-                SupersedeBy::Model { .. } => self.follow_model(fingerprint, before, body, changes),
+                SupersedeBy::Model { .. } => {
+                    self.check_cascade_step(fingerprint, before, body, changes)
+                }
             },
-            Body::Verify(body) => Ok(Some(self.attested(body)?)),
+            Body::Verify(body) => Ok(Some(self.check_attestation(body)?)),
             Body::Write(body) => {
-                let answer = self.write(fingerprint, before, &now, body)?;
+                let response = self.write(fingerprint, before, &current, body)?;
                 if self.log.rules >= RULES_V2 {
                     self.index_names(changes);
                 }
-                Ok(answer)
+                Ok(response)
             }
-            Body::WriteConflict(body) => self.write_conflict(before, &now, *body),
+            Body::WriteConflict(body) => self.write_conflict(before, &current, *body),
             _ => Err(self.broken(Rule::Subject, "another subject", &self.entry.subject)),
         }
     }
@@ -61,27 +63,33 @@ impl<V: StateView> Step<'_, V> {
         &self,
         fingerprint: Fingerprint,
         before: &ResultRecord,
-        now: &Effective,
+        current: &Effective,
         body: &Write,
     ) -> Result<Option<Response>, EvolveError> {
-        let named = self.digests.fingerprint;
-        let named = named.unwrap_or_else(|| body.fields.fingerprint());
-        self.require(Rule::Fingerprint, &named, &fingerprint)?;
+        let computed = self
+            .digests
+            .fingerprint
+            .unwrap_or_else(|| body.fields.fingerprint());
+        self.require(Rule::Fingerprint, &computed, &fingerprint)?;
         self.check_limits(body)?;
+
         let tenant = &self.entry.tenant;
-        self.refuse_none(refuse_fields(self.view, tenant, &body.fields, &body.told)?)?;
-        self.refuse_none(refuse_erased(self.view, tenant, body.output_hash)?)?;
+        self.require_no_refusal(refuse_fields(self.view, tenant, &body.fields, &body.told)?)?;
+        self.require_no_refusal(refuse_erased(self.view, tenant, body.output_hash)?)?;
+
         let pattern = body.fields.pattern();
-        let (version, renewed) = match judge_set(before, now, pattern, body.output_hash) {
-            SetVerdict::Conflict(held) => {
-                self.require_digest(Rule::Output, held.output_hash, body.output_hash)?;
-                (held.version, true)
+        let (version, renewed) = match judge_set(before, current, pattern, body.output_hash) {
+            SetVerdict::Conflict(stored) => {
+                // The outputs differ in a conflict, so this fails and names both.
+                self.require_digest(Rule::Output, stored.output_hash, body.output_hash)?;
+                (stored.version, true)
             }
             SetVerdict::New(version) => (version, false),
-            SetVerdict::Refuse(refusal) => return self.allowed(Err(refusal)),
+            SetVerdict::Refuse(refusal) => return self.require_allowed(Err(refusal)),
             SetVerdict::Renew(version) => (version, true),
         };
         self.require(Rule::Version, &version, &body.version)?;
+
         Ok(Some(Response::Written {
             version,
             renewed,
@@ -107,49 +115,51 @@ impl<V: StateView> Step<'_, V> {
     fn write_conflict(
         &self,
         before: &ResultRecord,
-        now: &Effective,
+        current: &Effective,
         body: WriteConflict,
     ) -> Result<Option<Response>, EvolveError> {
-        self.refuse_none(refuse_erased(self.view, &self.entry.tenant, body.offered)?)?;
+        self.require_no_refusal(refuse_erased(self.view, &self.entry.tenant, body.offered)?)?;
         let pattern = before.pattern().unwrap_or(Pattern::Exact);
-        let verdict = judge_set(before, now, pattern, body.offered);
-        let SetVerdict::Conflict(held) = verdict else {
+        let verdict = judge_set(before, current, pattern, body.offered);
+        let SetVerdict::Conflict(stored) = verdict else {
             let expected = "a write that conflicts with an active result";
-            return Err(self.broken(Rule::State, expected, now.state()));
+            return Err(self.broken(Rule::State, expected, current.state()));
         };
 
-        self.require_digest(Rule::Output, held.output_hash, body.held)?;
-        self.require(Rule::Version, &held.version, &body.version)?;
-        self.require(Rule::WriteSeq, &held.write_seq, &body.write_seq)?;
-        let answer = Response::Conflict {
+        self.require_digest(Rule::Output, stored.output_hash, body.held)?;
+        self.require(Rule::Version, &stored.version, &body.version)?;
+        self.require(Rule::WriteSeq, &stored.write_seq, &body.write_seq)?;
+
+        let response = Response::Conflict {
             held: body.held,
             offered: body.offered,
             version: body.version,
             write_seq: body.write_seq,
         };
-        Ok(Some(answer))
+        Ok(Some(response))
     }
 
     /// INV-6: only a result that is ACTIVE at this position is disclosed.
     fn read_hit(
         &self,
         before: &ResultRecord,
-        now: &Effective,
+        current: &Effective,
         body: &ReadHit,
     ) -> Result<Option<Response>, EvolveError> {
         let pattern = self.check_lookup(before)?;
-        let Effective::Active(held) = now else {
-            return Err(self.broken(Rule::State, SubjectState::Active, now.state()));
+        let Effective::Active(stored) = current else {
+            return Err(self.broken(Rule::State, SubjectState::Active, current.state()));
         };
 
-        self.require_digest(Rule::Output, held.output_hash, body.output_hash)?;
-        self.require(Rule::Version, &held.version, &body.version)?;
-        self.require(Rule::WriteSeq, &held.write_seq, &body.write_seq)?;
-        let wanted = pattern == Some(Pattern::Semantic);
-        if wanted != body.semantic.is_some() {
-            let describe = |there| if there { "a similarity" } else { "none" };
-            let expected = describe(wanted);
-            let found = describe(!wanted);
+        self.require_digest(Rule::Output, stored.output_hash, body.output_hash)?;
+        self.require(Rule::Version, &stored.version, &body.version)?;
+        self.require(Rule::WriteSeq, &stored.write_seq, &body.write_seq)?;
+
+        let is_semantic = pattern == Some(Pattern::Semantic);
+        if is_semantic != body.semantic.is_some() {
+            let describe = |is_present| if is_present { "a similarity" } else { "none" };
+            let expected = describe(is_semantic);
+            let found = describe(!is_semantic);
             return Err(self.broken(Rule::Semantic, expected, found));
         }
         Ok(None)
@@ -158,11 +168,11 @@ impl<V: StateView> Step<'_, V> {
     fn read_miss(
         &self,
         before: &ResultRecord,
-        now: &Effective,
+        current: &Effective,
         body: &ReadMiss,
     ) -> Result<Option<Response>, EvolveError> {
         self.check_lookup(before)?;
-        let expected = now.miss();
+        let expected = current.miss();
         if expected.as_ref() != Some(&body.reason) {
             let expected = expected.map_or("a hit".to_owned(), |reason| reason.to_string());
             return Err(self.broken(Rule::Reason, expected, &body.reason));
@@ -206,18 +216,18 @@ impl<V: StateView> Step<'_, V> {
         &self,
         fingerprint: Fingerprint,
         successor: Fingerprint,
-        now: &Effective,
+        current: &Effective,
         body: &Supersede,
     ) -> Result<Option<Response>, EvolveError> {
         let tenant = &self.entry.tenant;
-        let verdict = judge_supersede(self.view, tenant, fingerprint, now, successor)?;
-        let version = self.allowed(verdict)?;
+        let verdict = judge_supersede(self.view, tenant, fingerprint, current, successor)?;
+        let version = self.require_allowed(verdict)?;
         self.require(Rule::Version, &version, &body.version)?;
         Ok(Some(Response::Superseded { version }))
     }
 
     /// Checks that a superseded model's results are superseded one by one, in fingerprint order.
-    fn follow_model(
+    fn check_cascade_step(
         &self,
         fingerprint: Fingerprint,
         before: &ResultRecord,
@@ -231,12 +241,16 @@ impl<V: StateView> Step<'_, V> {
         let key = Key::Cascade { cause: *cause };
         let tenant = self.entry.tenant.clone();
         let model = match self.view.get(&key)? {
-            Some(Record::Cascade(Cascade { tenant: of, model })) if of == tenant => model,
+            Some(Record::Cascade(Cascade {
+                tenant: owner,
+                model,
+            })) if owner == tenant => model,
             _ => {
                 let expected = "a `model.supersede` with results still to supersede";
                 return Err(self.broken(Rule::Cause, expected, cause));
             }
         };
+
         let within = Prefix::by_model(&tenant, &model);
         let due = self.view.next(&within, None)?.map(|(key, _)| key);
         let own = Key::ByModel {
@@ -245,14 +259,20 @@ impl<V: StateView> Step<'_, V> {
             fingerprint,
         };
         self.require_first(due, &own)?;
+
+        // The cascade ends with the model's last result.
         if self.view.next(&within, Some(&own))?.is_none() {
             changes.delete(key);
         }
 
-        let to = get_model_superseded(self.view, &self.entry.tenant, &model)?;
-        let to = to.map_or_else(String::new, |to| to.to.to_string());
-        self.require(Rule::Cause, &to, &successor.to_string())?;
-        let version = before.held().map_or(0, |held| held.version);
+        let expected_successor = match get_model_superseded(self.view, &self.entry.tenant, &model)?
+        {
+            Some(superseded) => superseded.to.to_string(),
+            None => String::new(),
+        };
+        self.require(Rule::Cause, &expected_successor, &successor.to_string())?;
+
+        let version = before.held().map_or(0, |stored| stored.version);
         self.require(Rule::Version, &version, &body.version)?;
         Ok(None)
     }
@@ -265,15 +285,15 @@ impl<V: StateView> Step<'_, V> {
         before: &ResultRecord,
         body: Expire,
     ) -> Result<Option<Response>, EvolveError> {
-        let ResultStatus::Active(held) = &before.standing else {
+        let ResultStatus::Active(stored) = &before.standing else {
             return Err(self.broken(Rule::State, SubjectState::Active, before.state()));
         };
-        if self.entry.time < held.deadline {
-            let expected = format!("`{}` or later", held.deadline);
+        if self.entry.time < stored.deadline {
+            let expected = format!("`{}` or later", stored.deadline);
             return Err(self.broken(Rule::Deadline, expected, self.entry.time));
         }
 
-        self.require(Rule::WriteSeq, &held.write_seq, &body.write_seq)?;
+        self.require(Rule::WriteSeq, &stored.write_seq, &body.write_seq)?;
         if self.view.next(&Prefix::cascades(), None)?.is_some() {
             let expected = "pending model supersessions to be applied first";
             return Err(self.broken(Rule::Order, expected, self.entry.op()));
@@ -281,7 +301,7 @@ impl<V: StateView> Step<'_, V> {
 
         let due = self.view.next(&Prefix::deadlines(), None)?;
         let own = Key::Deadline {
-            deadline: held.deadline,
+            deadline: stored.deadline,
             tenant: self.entry.tenant.clone(),
             fingerprint,
         };
@@ -301,8 +321,12 @@ impl<V: StateView> Step<'_, V> {
         Err(self.broken(Rule::Order, first, &self.entry.subject))
     }
 
-    fn revoke(&self, now: &Effective, body: &Revocation) -> Result<Option<Response>, EvolveError> {
-        let version = self.allowed(judge_revoke(now, body.output_hash))?;
+    fn revoke(
+        &self,
+        current: &Effective,
+        body: &Revocation,
+    ) -> Result<Option<Response>, EvolveError> {
+        let version = self.require_allowed(judge_revoke(current, body.output_hash))?;
         self.require(Rule::Version, &version, &body.version)?;
         Ok(Some(Response::Revoked { version }))
     }
@@ -310,14 +334,15 @@ impl<V: StateView> Step<'_, V> {
     fn reinstate(
         &self,
         before: &ResultRecord,
-        now: &Effective,
+        current: &Effective,
         body: &Revocation,
     ) -> Result<Option<Response>, EvolveError> {
         let tenant = &self.entry.tenant;
-        let verdict = judge_reinstate(self.view, tenant, before, now, body.output_hash)?;
-        let held = self.allowed(verdict)?;
-        self.require(Rule::Version, &held.version, &body.version)?;
-        let state = if self.entry.time < held.deadline {
+        let verdict = judge_reinstate(self.view, tenant, before, current, body.output_hash)?;
+        let stored = self.require_allowed(verdict)?;
+        self.require(Rule::Version, &stored.version, &body.version)?;
+
+        let state = if self.entry.time < stored.deadline {
             SubjectState::Active
         } else {
             SubjectState::Expired

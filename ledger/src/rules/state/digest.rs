@@ -29,7 +29,8 @@ impl StateDigest {
         let mut carry = 0;
         for (sum, byte) in self.0.iter_mut().zip(other.0).rev() {
             let [high, low] = (u16::from(*sum) + u16::from(byte) + carry).to_be_bytes();
-            (carry, *sum) = (u16::from(high), low);
+            *sum = low;
+            carry = u16::from(high);
         }
     }
 
@@ -52,9 +53,7 @@ impl StateDigest {
     pub fn subtract(&mut self, key: &[u8], record: &[u8]) {
         let mut borrow = false;
         for (sum, byte) in self.0.iter_mut().zip(record_hash(key, record)).rev() {
-            let (less, below) = sum.overflowing_sub(byte);
-            let (less, below_too) = less.overflowing_sub(u8::from(borrow));
-            (borrow, *sum) = (below || below_too, less);
+            (*sum, borrow) = sum.borrowing_sub(byte, borrow);
         }
     }
 }

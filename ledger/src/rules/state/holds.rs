@@ -101,6 +101,7 @@ impl HoldFact {
             }
             _ => return None,
         };
+
         Some(Self {
             tenant: entry.tenant.clone(),
             subject,
@@ -118,6 +119,7 @@ impl Holds {
         let subject = fact.subject.to_string();
         let references = fact.digests.iter().map(|digest| (*digest, subject.clone()));
         tenant.references.extend(references);
+
         if let Some(action) = fact.action {
             let latest = tenant.latest.entry(subject).or_insert((fact.seq, action));
             if latest.0 < fact.seq {
@@ -139,20 +141,27 @@ impl Holds {
 
     /// Like [`Holds::protecting`], for the union of several collections.
     pub(in crate::rules) fn protecting_in(
-        all: &[&Self],
+        collections: &[&Self],
         tenant: &str,
         digest: &[u8; 32],
     ) -> Option<LegalHold> {
-        let tenants = all.iter().filter_map(|holds| holds.tenants.get(tenant));
+        let tenants = collections
+            .iter()
+            .filter_map(|holds| holds.tenants.get(tenant));
         let subjects = tenants.flat_map(|tenant| {
-            let from = tenant.references.range((*digest, String::new())..);
-            from.map_while(|(of, subject)| (of == digest).then_some(subject))
+            let references_from_digest = tenant.references.range((*digest, String::new())..);
+            references_from_digest
+                .map_while(|(other, subject)| (other == digest).then_some(subject))
         });
+
         let held = subjects.filter_map(|subject| {
-            let records = all.iter().filter_map(|holds| holds.latest(tenant, subject));
+            let records = collections
+                .iter()
+                .filter_map(|holds| holds.latest(tenant, subject));
             let (seq, action) = records.max_by_key(|(seq, _)| *seq)?;
             (action == HoldAction::Set).then_some((subject, seq))
         });
+
         let (subject, seq) = held.min()?;
         let subject = subject.clone();
         Some(LegalHold { subject, seq })

@@ -155,14 +155,18 @@ impl Prefix {
     /// The entries that are indexed under a name, newest first.
     pub fn indexed(tenant: &str, by: Index, name: &str) -> Self {
         let mut writer = Writer::default();
-        writer.u8(INDEXED).name(tenant).u8(code_of(by)).name(name);
+        writer
+            .u8(INDEXED)
+            .name(tenant)
+            .u8(index_code(by))
+            .name(name);
         Self(writer.finish())
     }
 
     /// The changes of a tenant's register, in no useful order.
     pub(super) fn register(tenant: &str) -> Self {
         let mut writer = Writer::default();
-        writer.u8(INDEXED).name(tenant).u8(code_of(Index::Trace));
+        writer.u8(INDEXED).name(tenant).u8(index_code(Index::Trace));
         writer.raw(REGISTER_NAME.as_bytes());
         Self(writer.finish())
     }
@@ -250,6 +254,7 @@ impl Key {
     pub fn family(bytes: &[u8]) -> &[u8] {
         let tenant_end = || bytes.iter().position(|byte| *byte == 0);
         let len = match bytes.first() {
+            // The tenant's terminating zero, and the index's code.
             Some(&INDEXED) => tenant_end().map_or(bytes.len(), |end| end + 2),
             _ => 1,
         };
@@ -275,115 +280,118 @@ impl Key {
         Ok(key)
     }
 
-    fn write(&self, w: &mut Writer) {
+    fn write(&self, writer: &mut Writer) {
         match self {
-            Self::Log => w.u8(LOG),
+            Self::Log => writer.u8(LOG),
             Self::Result {
                 tenant,
                 fingerprint,
-            } => w.u8(RESULT).name(tenant).raw(&fingerprint.0),
+            } => writer.u8(RESULT).name(tenant).raw(&fingerprint.0),
             Self::Subject { tenant, subject } => {
-                w.u8(SUBJECT).name(tenant).name(&subject.to_string())
+                writer.u8(SUBJECT).name(tenant).name(&subject.to_string())
             }
             Self::ModelSuperseded { tenant, model } => {
-                w.u8(MODEL_SUPERSEDED).name(tenant);
-                w.name(&model.name).name(&model.version)
+                writer.u8(MODEL_SUPERSEDED).name(tenant);
+                writer.name(&model.name).name(&model.version)
             }
-            Self::Content { tenant, digest } => w.u8(CONTENT).name(tenant).raw(digest),
-            Self::Erased { tenant, digest } => w.u8(ERASED).name(tenant).raw(digest),
+            Self::Content { tenant, digest } => writer.u8(CONTENT).name(tenant).raw(digest),
+            Self::Erased { tenant, digest } => writer.u8(ERASED).name(tenant).raw(digest),
             Self::Deadline {
                 deadline,
                 tenant,
                 fingerprint,
             } => {
-                w.u8(DEADLINE).u64(deadline.0);
-                w.name(tenant).raw(&fingerprint.0)
+                writer.u8(DEADLINE).u64(deadline.0);
+                writer.name(tenant).raw(&fingerprint.0)
             }
             Self::ByModel {
                 tenant,
                 model,
                 fingerprint,
             } => {
-                w.u8(BY_MODEL).name(tenant).name(&model.name);
-                w.name(&model.version).raw(&fingerprint.0)
+                writer.u8(BY_MODEL).name(tenant).name(&model.name);
+                writer.name(&model.version).raw(&fingerprint.0)
             }
-            Self::Cascade { cause } => w.u8(CASCADE).u64(cause.0),
+            Self::Cascade { cause } => writer.u8(CASCADE).u64(cause.0),
             Self::Request {
                 tenant,
                 request_id,
                 actor,
             } => {
-                w.u8(REQUEST).name(tenant);
-                w.raw(&request_id.to_bytes()).name(actor)
+                writer.u8(REQUEST).name(tenant);
+                writer.raw(&request_id.to_bytes()).name(actor)
             }
-            Self::DedupFloor { tenant } => w.u8(DEDUP_FLOOR).name(tenant),
+            Self::DedupFloor { tenant } => writer.u8(DEDUP_FLOOR).name(tenant),
             Self::Indexed {
                 tenant,
                 by,
                 name,
                 seq,
             } => {
-                w.u8(INDEXED).name(tenant).u8(code_of(*by));
-                w.name(name).u64(u64::MAX - seq.0)
+                writer.u8(INDEXED).name(tenant).u8(index_code(*by));
+                // Inverted, so that the newest entry sorts first.
+                writer.name(name).u64(u64::MAX - seq.0)
             }
         };
     }
 
-    fn read(r: &mut Reader<'_>) -> Result<Self, Malformed> {
-        Ok(match r.u8()? {
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok(match reader.u8()? {
             LOG => Self::Log,
             RESULT => Self::Result {
-                tenant: r.name()?,
-                fingerprint: Fingerprint(r.array()?),
+                tenant: reader.name()?,
+                fingerprint: Fingerprint(reader.array()?),
             },
             SUBJECT => Self::Subject {
-                tenant: r.name()?,
-                subject: read_subject(r)?,
+                tenant: reader.name()?,
+                subject: read_subject(reader)?,
             },
             MODEL_SUPERSEDED => Self::ModelSuperseded {
-                tenant: r.name()?,
-                model: read_model(r)?,
+                tenant: reader.name()?,
+                model: read_model(reader)?,
             },
             CONTENT => Self::Content {
-                tenant: r.name()?,
-                digest: r.array()?,
+                tenant: reader.name()?,
+                digest: reader.array()?,
             },
             ERASED => Self::Erased {
-                tenant: r.name()?,
-                digest: r.array()?,
+                tenant: reader.name()?,
+                digest: reader.array()?,
             },
             DEADLINE => Self::Deadline {
-                deadline: r.micros()?,
-                tenant: r.name()?,
-                fingerprint: Fingerprint(r.array()?),
+                deadline: reader.micros()?,
+                tenant: reader.name()?,
+                fingerprint: Fingerprint(reader.array()?),
             },
             BY_MODEL => Self::ByModel {
-                tenant: r.name()?,
-                model: read_model(r)?,
-                fingerprint: Fingerprint(r.array()?),
+                tenant: reader.name()?,
+                model: read_model(reader)?,
+                fingerprint: Fingerprint(reader.array()?),
             },
             CASCADE => Self::Cascade {
-                cause: Seq(r.u64()?),
+                cause: Seq(reader.u64()?),
             },
             REQUEST => Self::Request {
-                tenant: r.name()?,
-                request_id: super::read_request_id(r)?,
-                actor: r.name()?,
+                tenant: reader.name()?,
+                request_id: super::read_request_id(reader)?,
+                actor: reader.name()?,
             },
-            DEDUP_FLOOR => Self::DedupFloor { tenant: r.name()? },
+            DEDUP_FLOOR => Self::DedupFloor {
+                tenant: reader.name()?,
+            },
             INDEXED => Self::Indexed {
-                tenant: r.name()?,
-                by: read_index(r)?,
-                name: r.name()?,
-                seq: Seq(u64::MAX - r.u64()?),
+                tenant: reader.name()?,
+                by: read_index(reader)?,
+                name: reader.name()?,
+                seq: Seq(u64::MAX - reader.u64()?),
             },
-            _ => return Err(r.refused("unknown kind")),
+            _ => return Err(reader.refused("unknown kind")),
         })
     }
 }
 
 /// Returns the index's code in keys. Codes are stored and must never be reused.
-fn code_of(by: Index) -> u8 {
+fn index_code(by: Index) -> u8 {
     match by {
         Index::Actor => 1,
         Index::Decision => 2,
@@ -396,7 +404,7 @@ fn code_of(by: Index) -> u8 {
 
 fn read_index(reader: &mut Reader<'_>) -> Result<Index, Malformed> {
     let code = reader.u8()?;
-    let found = Index::ALL.into_iter().find(|by| code_of(*by) == code);
+    let found = Index::ALL.into_iter().find(|by| index_code(*by) == code);
     found.ok_or_else(|| reader.refused("unknown index"))
 }
 

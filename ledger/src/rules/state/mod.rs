@@ -126,7 +126,11 @@ pub struct ViewError(pub String);
 
 /// A set of insertions and deletions, with at most one per key, and the entries' [`HoldFact`]s.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Changes(BTreeMap<Vec<u8>, (Key, Option<Record>)>, Vec<HoldFact>);
+pub struct Changes {
+    /// By encoded key. A record of `None` is a deletion.
+    records: BTreeMap<Vec<u8>, (Key, Option<Record>)>,
+    hold_facts: Vec<HoldFact>,
+}
 
 /// Insertions and deletions in the order they were made. The last change to a key wins.
 #[derive(Debug, Default)]
@@ -134,12 +138,12 @@ pub(crate) struct Edits {
     changes: Vec<(Key, Option<Record>)>,
     /// A result in which only the lifecycle changes, as after a lookup. This is by far the most
     /// frequent change.
-    counted: Option<Box<Counted>>,
+    lifecycle_update: Option<Box<LifecycleUpdate>>,
     pub(super) hold_fact: Option<HoldFact>,
 }
 
 #[derive(Debug)]
-struct Counted {
+struct LifecycleUpdate {
     tenant: String,
     fingerprint: Fingerprint,
     /// The record with its new lifecycle.
@@ -157,24 +161,26 @@ pub struct MemoryState {
 impl Changes {
     /// Whether nothing changes.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.records.is_empty()
     }
 
     /// The number of changed keys.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.records.len()
     }
 
     /// Returns the changes in key byte order; `None` is a deletion.
     pub fn iter(&self) -> impl Iterator<Item = (&Key, Option<&Record>)> {
-        let changes = self.0.values();
-        changes.map(|(key, record)| (key, record.as_ref()))
+        self.records
+            .values()
+            .map(|(key, record)| (key, record.as_ref()))
     }
 
     /// Returns the changes with their encoded keys, in ascending order; `None` is a deletion.
     pub fn by_bytes(&self) -> impl Iterator<Item = (&[u8], Option<&Record>)> {
-        let changes = self.0.iter();
-        changes.map(|(key, (_, record))| (key.as_slice(), record.as_ref()))
+        self.records
+            .iter()
+            .map(|(key, (_, record))| (key.as_slice(), record.as_ref()))
     }
 
     /// Returns the change to a key, or `None` if it is unchanged.
@@ -184,18 +190,18 @@ impl Changes {
 
     /// Merges later changes, which win on conflicts.
     pub fn merge(&mut self, later: Self) {
-        self.0.extend(later.0);
-        self.1.extend(later.1);
+        self.records.extend(later.records);
+        self.hold_facts.extend(later.hold_facts);
     }
 
     /// Returns the entries' facts about legal holds, in ledger order.
     pub fn hold_facts(&self) -> &[HoldFact] {
-        &self.1
+        &self.hold_facts
     }
 
     /// Adds the fact of a later entry.
     pub(super) fn add_hold_fact(&mut self, fact: Option<HoldFact>) {
-        self.1.extend(fact);
+        self.hold_facts.extend(fact);
     }
 
     /// Adds a later change.
@@ -205,12 +211,12 @@ impl Changes {
 
     /// Like [`Changes::put`], for a key that is already encoded.
     pub(super) fn put_at(&mut self, bytes: Vec<u8>, key: Key, record: Option<Record>) {
-        self.0.insert(bytes, (key, record));
+        self.records.insert(bytes, (key, record));
     }
 
     /// Like [`Changes::get`], for an encoded key.
     pub(super) fn at(&self, key: &[u8]) -> Option<&Option<Record>> {
-        self.0.get(key).map(|(_, record)| record)
+        self.records.get(key).map(|(_, record)| record)
     }
 
     /// Returns the changes whose keys start with `within` and are greater than `after`.
@@ -219,10 +225,10 @@ impl Changes {
         within: &'a [u8],
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = (&'a [u8], &'a Key, Option<&'a Record>)> + use<'a> {
-        let range = (start(within, after), Bound::Unbounded);
-        let range = self.0.range::<[u8], _>(range);
-        let range = range.take_while(move |(bytes, _)| bytes.starts_with(within));
-        range.map(|(bytes, (key, record))| (bytes.as_slice(), key, record.as_ref()))
+        self.records
+            .range::<[u8], _>((lower_bound(within, after), Bound::Unbounded))
+            .take_while(move |(bytes, _)| bytes.starts_with(within))
+            .map(|(bytes, (key, record))| (bytes.as_slice(), key, record.as_ref()))
     }
 }
 
@@ -236,14 +242,14 @@ impl Edits {
     }
 
     /// Records a change that affects only a result's lifecycle.
-    pub(super) fn count(
+    pub(super) fn update_lifecycle(
         &mut self,
         tenant: String,
         fingerprint: Fingerprint,
         before: ResultRecord,
         lifecycle: Lifecycle,
     ) {
-        self.counted = Some(Box::new(Counted {
+        self.lifecycle_update = Some(Box::new(LifecycleUpdate {
             tenant,
             fingerprint,
             result: ResultRecord {
@@ -260,18 +266,18 @@ impl IntoIterator for Edits {
 
     fn into_iter(self) -> Self::IntoIter {
         let mut changes = self.changes;
-        changes.extend(self.counted.map(|counted| {
-            let Counted {
+        if let Some(lifecycle_update) = self.lifecycle_update {
+            let LifecycleUpdate {
                 tenant,
                 fingerprint,
                 result,
-            } = *counted;
+            } = *lifecycle_update;
             let key = Key::Result {
                 tenant,
                 fingerprint,
             };
-            (key, Some(Record::Result(Box::new(result))))
-        }));
+            changes.push((key, Some(Record::Result(Box::new(result)))));
+        }
         changes.into_iter()
     }
 }
@@ -279,13 +285,13 @@ impl IntoIterator for Edits {
 impl FromIterator<(Key, Option<Record>)> for Changes {
     /// The last change to a key wins.
     fn from_iter<I: IntoIterator<Item = (Key, Option<Record>)>>(changes: I) -> Self {
-        let changes = changes.into_iter();
-        Self(
-            changes
+        Self {
+            records: changes
+                .into_iter()
                 .map(|(key, record)| (key.to_bytes(), (key, record)))
                 .collect(),
-            Vec::new(),
-        )
+            hold_facts: Vec::new(),
+        }
     }
 }
 
@@ -310,7 +316,7 @@ impl MemoryState {
             self.holds.add(fact);
         }
 
-        for (bytes, (_, record)) in &changes.0 {
+        for (bytes, (_, record)) in &changes.records {
             let before = match record {
                 Some(record) => {
                     self.digest.add(bytes, &record.to_bytes());
@@ -341,8 +347,9 @@ impl MemoryState {
 
     /// Returns all records in key byte order.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &Record)> {
-        let records = self.records.iter();
-        records.map(|(key, record)| (key.as_slice(), record))
+        self.records
+            .iter()
+            .map(|(key, record)| (key.as_slice(), record))
     }
 }
 
@@ -372,7 +379,7 @@ fn next_in(
 ) -> Result<Option<(Key, Record)>, ViewError> {
     let after = after.map(Key::to_bytes);
     let within = within.as_bytes();
-    let start = start(within, after.as_deref());
+    let start = lower_bound(within, after.as_deref());
     let first = records.range::<[u8], _>((start, Bound::Unbounded)).next();
     match first.filter(|(key, _)| key.starts_with(within)) {
         None => Ok(None),
@@ -387,6 +394,6 @@ impl From<Malformed> for ViewError {
 }
 
 /// Returns the lower bound of a scan within a prefix.
-fn start<'a>(within: &'a [u8], after: Option<&'a [u8]>) -> Bound<&'a [u8]> {
+fn lower_bound<'a>(within: &'a [u8], after: Option<&'a [u8]>) -> Bound<&'a [u8]> {
     after.map_or(Bound::Included(within), Bound::Excluded)
 }

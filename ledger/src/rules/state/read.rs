@@ -99,6 +99,7 @@ pub(in crate::rules) fn model_superseded_by_key<V: StateView + ?Sized>(
 }
 
 pub(in crate::rules) fn wrong_kind(wanted: &str, found: &Record) -> ViewError {
+    // The kind's code follows the version byte.
     let kind = found.to_bytes().get(1).copied().unwrap_or_default();
     ViewError(format!(
         "expected {wanted}, found a record of kind `{kind:#04x}`"
@@ -119,8 +120,10 @@ pub fn resolve_prefix<V: StateView>(
 ) -> Result<Vec<Fingerprint>, ViewError> {
     let mut found = Vec::new();
     let mut after = None;
-    let whole = hex_digits.get(..hex_digits.len() & !1);
-    let Some(head) = whole.and_then(|whole| hex::decode(whole).ok()) else {
+
+    // An odd last digit is half a byte, so it is compared below, as text.
+    let even_digits = hex_digits.get(..hex_digits.len() / 2 * 2);
+    let Some(head) = even_digits.and_then(|digits| hex::decode(digits).ok()) else {
         return Ok(found);
     };
 

@@ -257,7 +257,8 @@ impl LogState {
     /// Advances past an entry whose bytes have this hash.
     pub(crate) fn advance_past(&mut self, seq: Seq, time: Micros, head: ChainHash) {
         self.size = TreeSize(seq.0.saturating_add(1));
-        (self.head, self.time) = (head, time);
+        self.head = head;
+        self.time = time;
     }
 
     /// Returns whether there are entries after the last seal.
@@ -306,8 +307,9 @@ impl ResultRecord {
 
     /// Returns the revoked result with this output.
     pub fn revoked(&self, output_hash: [u8; 32]) -> Option<&StoredResult> {
-        let mut revoked = self.revoked.iter();
-        revoked.find(|held| held.output_hash == output_hash)
+        self.revoked
+            .iter()
+            .find(|stored| stored.output_hash == output_hash)
     }
 
     /// Returns the state according to the result's own entries, ignoring its deadline and model.

@@ -13,7 +13,7 @@ use super::{Key, Prefix, StateView, ViewError};
 use crate::rules::index::Index;
 
 /// Returns the key that stores the change which this entry made.
-pub(in crate::rules) fn key_of_change(tenant: &str, seq: Seq, change: &Change) -> Key {
+pub(in crate::rules) fn change_key(tenant: &str, seq: Seq, change: &Change) -> Key {
     let change = Value::Object(change.to_object()).to_text();
     Key::Indexed {
         tenant: tenant.to_owned(),
@@ -34,6 +34,7 @@ pub fn change_in(key: &Key) -> Option<(&str, Change)> {
     else {
         return None;
     };
+
     let record = parse_canonical(name.strip_prefix(REGISTER_NAME)?.as_bytes()).ok()?;
     Some((tenant, Change::read(record.as_object()?).ok()?))
 }
@@ -56,6 +57,7 @@ pub fn changes<V: StateView + ?Sized>(
         changes.push((*seq, change));
         after = Some(key);
     }
+
     changes.sort_by_key(|(seq, _)| *seq);
     Ok(changes)
 }
@@ -79,7 +81,8 @@ pub fn requires_keys(register: &Register) -> bool {
 
 /// Returns whether a text is a pseudonym or digest under a tenant key.
 pub fn is_keyed(text: &str) -> bool {
-    TaggedDigest::parse_tagged(text).is_some_and(|it| it.algorithm == DigestAlgorithm::HmacSha3_256)
+    TaggedDigest::parse_tagged(text)
+        .is_some_and(|digest| digest.algorithm == DigestAlgorithm::HmacSha3_256)
 }
 
 /// Returns whether a media type is that of a value encrypted with a usable key.

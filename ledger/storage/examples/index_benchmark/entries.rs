@@ -55,7 +55,8 @@ impl Entries {
             body.record.insert("person".to_owned(), person.into());
         }
 
-        (entry.seq, entry.prev) = (Seq(self.size), self.head);
+        entry.seq = Seq(self.size);
+        entry.prev = self.head;
         self.size += 1;
         entry
     }
@@ -64,7 +65,8 @@ impl Entries {
         let keyset = [0; 32];
         let prev_seal = None;
         self.other.body = Body::Seal(Seal { keyset, prev_seal });
-        (self.other.tenant, self.other.subject) = (String::new(), Subject::Ledger);
+        self.other.tenant = String::new();
+        self.other.subject = Subject::Ledger;
         self.place();
         self.head = ChainHash::of(&self.other.encode());
         &self.other
@@ -82,7 +84,8 @@ impl Entries {
     }
 
     fn place(&mut self) {
-        (self.other.seq, self.other.prev) = (Seq(self.size), self.head);
+        self.other.seq = Seq(self.size);
+        self.other.prev = self.head;
         self.size += 1;
     }
 }

@@ -8,14 +8,14 @@ use candor_storage::index::Directory;
 
 use crate::entries::Entries;
 
-struct Both {
+struct TimedIndexes {
     builder: Builder,
     checker: Checker,
     building: Duration,
     checking: Duration,
 }
 
-impl Both {
+impl TimedIndexes {
     fn push(&mut self, entry: &Entry) -> Result<(), IndexError> {
         timed(&mut self.building, || self.builder.push(entry))?;
         timed(&mut self.checking, || self.checker.push(entry))
@@ -24,31 +24,32 @@ impl Both {
 
 pub(crate) fn run(count: u64, runs: u64) -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
-    let mut both = Both {
+    let mut indexes = TimedIndexes {
         builder: Builder::open(Directory::open(&dir.path().join("builder"))?)?,
         checker: Checker::open(Directory::open(&dir.path().join("checker"))?)?,
         building: Duration::ZERO,
         checking: Duration::ZERO,
     };
+
     let mut entries = Entries::new(count.div_ceil(10));
     for round in 1..=runs {
         while entries.size < count * round / runs {
-            both.push(entries.next())?;
+            indexes.push(entries.next())?;
         }
-        both.push(entries.seal())?;
-        if let Some(run) = timed(&mut both.building, || both.builder.build())? {
+        indexes.push(entries.seal())?;
+        if let Some(run) = timed(&mut indexes.building, || indexes.builder.build())? {
             let record = entries.run(run.run());
-            both.push(record)?;
-            both.builder.commit(run, record.seq)?;
+            indexes.push(record)?;
+            indexes.builder.commit(run, record.seq)?;
         }
     }
 
-    let summary = both.checker.summary();
+    let summary = indexes.checker.summary();
     println!(
         "{} entries, {} leaves, {} runs",
         entries.size, summary.leaves, summary.runs
     );
-    for (name, time) in [("builder", both.building), ("checker", both.checking)] {
+    for (name, time) in [("builder", indexes.building), ("checker", indexes.checking)] {
         let mut bytes = 0;
         for file in std::fs::read_dir(dir.path().join(name))? {
             bytes += file?.metadata()?.len();

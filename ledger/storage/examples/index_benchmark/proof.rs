@@ -55,6 +55,7 @@ impl Ledger {
             keyset: keys.key_set().id(),
             sealed: seal.time,
         };
+
         let text = checkpoint.text();
         let mut members = Vec::new();
         let mut node_lines = BTreeMap::new();
@@ -80,6 +81,7 @@ impl Ledger {
         let cover = self.builder.cover();
         file.to = cover.size().last().context("there is no run")?;
         file.runs = cover.prove(TENANT, &file.names, &(file.from..=file.to), MATCHES_MAX)?;
+
         for (seq, line) in &self.lines {
             let is_match = line.contains(&format!(r#""person":"{}""#, pseudonym(person)));
             if is_match || file.runs.iter().any(|run| run.record == *seq) {
@@ -100,6 +102,7 @@ pub(crate) fn run(count: u64, runs: u64) -> anyhow::Result<()> {
         lines: BTreeMap::new(),
         persons,
     };
+
     let mut entries = Entries::new(persons);
     for round in 1..=runs {
         while entries.size < count * round / runs {
@@ -118,16 +121,19 @@ pub(crate) fn run(count: u64, runs: u64) -> anyhow::Result<()> {
     let (checkpoint, note, policy) = ledger.sign(seal)?;
     let mut expected = ExpectedIndex::default();
     expected.replayed = Some((checkpoint.size, checkpoint.root));
+
     let merged = ledger.builder.cover().runs().len();
     println!(
         "{} entries in {merged} runs; the checkpoint has {} bytes",
         checkpoint.size,
         note.len()
     );
+
     for person in [0, persons] {
         let start = Instant::now();
         let text = ledger.prove(person, &note)?.render();
         let produced = start.elapsed();
+
         let start = Instant::now();
         let file = IndexEvidence::parse(text.as_bytes())?;
         let report = verify_index_evidence(&file, &policy, &expected, &AuditOptions::default());

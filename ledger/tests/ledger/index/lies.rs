@@ -34,7 +34,7 @@ fn judge_with(
     assert_eq!(is_complete, report.outcome == Outcome::Proved);
     (
         report.outcome,
-        report.findings.first().map_or("", |it| it.code),
+        report.findings.first().map_or("", |finding| finding.code),
     )
 }
 
@@ -172,10 +172,8 @@ fn a_file_that_hides_part_of_a_true_index_is_refuted() {
     let ledger = Indexed::honest();
     let ann = person("ann");
     let run = &ledger.runs[1].1;
-    let (honest, (start, end)) = (
-        ledger.checked(ledger.file(&[person("ann")])),
-        run.span(&ann),
-    );
+    let honest = ledger.checked(ledger.file(&[person("ann")]));
+    let (start, end) = run.span(&ann);
     assert_eq!(judge(&ledger, &honest), (Outcome::Proved, ""));
 
     let refuted = |code, change: &dyn Fn(&mut IndexEvidence)| {
@@ -263,7 +261,8 @@ fn a_true_answer_to_another_question_is_rejected() {
 
     let mut partial = file.clone();
     let mut lenient = expected.clone();
-    (partial.from, lenient.allow_partial) = (ledger.of_ann[2], true);
+    partial.from = ledger.of_ann[2];
+    lenient.allow_partial = true;
     partial.runs.remove(0);
     assert_eq!(
         judge_with(&ledger, &partial, &expected),

@@ -83,14 +83,17 @@ impl Ledger {
 
     fn register(&mut self, number: u32) {
         let mut change = Change::default();
-        (change.key, change.fold_case) = (Some(key(number)), Some(true));
+        change.key = Some(key(number));
+        change.fold_case = Some(true);
         let sample = &mut self.indexed.sample;
         let kind = (tenant::KIND, tenant::SCHEMA);
         indexed::add(sample, TENANT, tenant::DECISION, kind, change.to_object());
     }
 
     fn decide(&mut self, number: u32, persons: &[&str]) -> Seq {
-        let mut persons = persons.iter().map(|it| Value::from(keyed(number, it)));
+        let mut persons = persons
+            .iter()
+            .map(|person| Value::from(keyed(number, person)));
         let fields = Object::from([
             ("person", persons.next().unwrap()),
             (tenant::KEY_FIELD, key(number).id.into()),
@@ -118,7 +121,9 @@ impl Ledger {
         sample.seal();
         self.builder = Builder::open(self.disk.clone()).unwrap();
         let mut entries = sample.entries.iter();
-        entries.try_for_each(|it| self.builder.push(it)).unwrap();
+        entries
+            .try_for_each(|entry| self.builder.push(entry))
+            .unwrap();
         let run = self.builder.build().unwrap().unwrap();
         let Subject::Decision(id) = self.builder.subject() else {
             panic!("not a decision");
@@ -158,7 +163,8 @@ impl Ledger {
 
     fn verify(&self, file: &IndexEvidence, person: Option<ExpectedPerson>) -> IndexReport {
         let mut expected = ExpectedIndex::default();
-        (expected.person, expected.allow_partial) = (person, true);
+        expected.person = person;
+        expected.allow_partial = true;
         let file = IndexEvidence::parse(file.render().as_bytes()).unwrap();
         let policy = self.indexed.policy();
         let options = AuditOptions::default();
@@ -220,7 +226,9 @@ fn a_key_or_spelling_that_is_left_out_is_named_and_nothing_is_proved() {
     let unasked = verify(&ledger.about(&person("ann", 1..=9)), None);
     assert_refused(&unasked, "key-not-covered", "only 9");
     let mut forged = part.clone();
-    forged.add_key(RegisteredKey::new(&last, key(11).check), |it| keyed(11, it));
+    forged.add_key(RegisteredKey::new(&last, key(11).check), |person| {
+        keyed(11, person)
+    });
     let report = verify(&ledger.about(&forged), Some(forged));
     assert_refused(&report, "key-missing", "not the one");
 
@@ -256,7 +264,8 @@ fn a_file_cannot_leave_out_the_register_or_a_part_of_it() {
     // Each slice is genuine, and together they would count no entry without a key.
     refused("index-not-enclosed", &|file| {
         let slices = &mut file.register[0].slices;
-        (slices[1], slices[2]) = (slices[3].clone(), slices[4].clone());
+        slices[1] = slices[3].clone();
+        slices[2] = slices[4].clone();
     });
     let mut older = Ledger::new();
     decide_for(&mut older.indexed.sample, TENANT, &keyed(1, "Ann"));
@@ -275,7 +284,7 @@ fn a_file_from_before_rules_4_is_proved_and_says_what_it_does_not_show() {
     let own = ledger.decide(1, &["ann", "bob"]);
     ledger.index();
     let ann = person("ann", [1]);
-    let names = [pseudonym("ann"), keyed(1, "ann")].map(|it| Name::person(&it));
+    let names = [pseudonym("ann"), keyed(1, "ann")].map(|person| Name::person(&person));
     let mut file = ledger.file(names.into(), None);
     assert_eq!(ledger.builder.cover().runs().next().unwrap().leaves, 3 + 4);
     file.register.clear();

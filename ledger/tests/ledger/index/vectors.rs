@@ -36,7 +36,9 @@ fn names_runs_and_proofs_match_an_independent_implementation() {
     assert_eq!(*stored.run(), run);
     builder.commit(stored, record.seq).unwrap();
     for vector in vectors["slices_of_the_last_run"].as_array().unwrap() {
-        let [tenant, by, name] = ["tenant", "by", "name"].map(|key| vector[key].as_str().unwrap());
+        let tenant = vector["tenant"].as_str().unwrap();
+        let by = vector["by"].as_str().unwrap();
+        let name = vector["name"].as_str().unwrap();
         let names = [Name::parse(by, name).unwrap()];
         let entries = Seq(0)..=run.to;
         let proofs = builder.cover().prove(tenant, &names, &entries, 9).unwrap();

@@ -177,20 +177,20 @@ fn counts_members_and_keys_never_lines() {
 fn swapped_names_vouch_for_nobody() {
     let keys = log_keys("a");
     let mut note = good_note(&keys);
-    let one = note.signatures[3].name.clone();
+    let first = note.signatures[3].name.clone();
     let two = note.signatures[4].name.clone();
     note.signatures[3].name = two;
-    note.signatures[4].name = one;
+    note.signatures[4].name = first;
 
     // The key id covers the name, so with swapped names the ids match no key.
     let verified = verify_note(&note, keys.key_set(), &members(&[1, 2])).unwrap();
     assert_eq!((verified.vouched.len(), verified.unknown.len()), (0, 2));
 
     // With swapped ids as well, known keys fail.
-    let one = note.signatures[3].key_id;
+    let first = note.signatures[3].key_id;
     let two = note.signatures[4].key_id;
     note.signatures[3].key_id = two;
-    note.signatures[4].key_id = one;
+    note.signatures[4].key_id = first;
     let error = verify_note(&note, keys.key_set(), &members(&[1, 2])).unwrap_err();
     assert!(
         matches!(error, NoteError::BadSignature { line: 12, .. }),

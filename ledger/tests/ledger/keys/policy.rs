@@ -242,16 +242,19 @@ fn a_verdict_reports_the_caveats_of_its_policy() {
     assert_eq!(caveats(&["quorum none".to_owned()], &[1, 2]), both);
     assert_eq!(caveats(&[node_line(1), "quorum n1".to_owned()], &[1]), both);
 
-    let one = node_line(1);
+    let first_node = node_line(1);
     let two = node_line(2);
     let any = ["group g any n1 n2", "quorum g"].map(str::to_owned);
     assert_eq!(
-        caveats(&[&[one.clone(), two.clone()], &any[..]].concat(), &[1, 2]),
+        caveats(
+            &[&[first_node.clone(), two.clone()], &any[..]].concat(),
+            &[1, 2]
+        ),
         both
     );
 
     let all = ["group g all n1 n2", "quorum g"].map(str::to_owned);
-    let caveats = caveats(&[&[one, two], &all[..]].concat(), &[1, 2]);
+    let caveats = caveats(&[&[first_node, two], &all[..]].concat(), &[1, 2]);
     assert_eq!(caveats, [Caveat::NotWitnessed]);
     assert_eq!(
         Caveat::OneMachine.to_string(),

@@ -197,7 +197,9 @@ fn a_reinstated_result_keeps_the_deadline_that_it_had() {
 #[test]
 fn ticks_expire_by_deadline_and_a_renewal_moves_it() {
     let mut world = World::new();
-    let [first, second, renewed] = ["a", "b", "c"].map(exact);
+    let first = exact("a");
+    let second = exact("b");
+    let renewed = exact("c");
     world.ask(set(second.clone(), "x", 2 * TTL_MS));
     world.ask(set(first.clone(), "x", TTL_MS));
     world.ask(set(renewed.clone(), "x", TTL_MS));

@@ -63,9 +63,9 @@ fn busy(random: &mut Random, all: &[FingerprintFields]) -> World {
         ..Params::DEFAULT
     });
     for _ in 0..STEPS {
-        let one = random.below(all.len());
+        let chosen = random.below(all.len());
         let other = random.below(all.len());
-        let a = &all[one];
+        let a = &all[chosen];
         let b = all[other].fingerprint();
         let text = ["x", "y", "z"][random.below(3)];
         let operation = match random.below(200) {
@@ -75,8 +75,8 @@ fn busy(random: &mut Random, all: &[FingerprintFields]) -> World {
             140..160 => rules::Operation::Reinstate(revocation(a.fingerprint(), text)),
             160..163 => supersede(a.fingerprint(), b),
             163 => {
-                let [from, to] = [random.below(MODELS), random.below(MODELS)];
-                let [from, to] = [from, to].map(|version| model(&format!("v{version}")));
+                let from = model(&format!("v{}", random.below(MODELS)));
+                let to = model(&format!("v{}", random.below(MODELS)));
                 model_supersede(from, to)
             }
             164..168 => attest_by_anyone(subject(a)),

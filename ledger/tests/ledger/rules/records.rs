@@ -19,7 +19,9 @@ fn state() -> MemoryState {
         ..Params::DEFAULT
     })
     .upgraded();
-    let [one, two, three] = ["one", "two", "three"].map(exact);
+    let one = exact("one");
+    let two = exact("two");
+    let three = exact("three");
     let f1 = one.fingerprint();
     let f2 = two.fingerprint();
     for fields in [&one, &two, &three, &exact("four"), &result_only()] {

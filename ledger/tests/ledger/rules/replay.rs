@@ -46,7 +46,8 @@ proptest! {
     fn a_batch_does_what_its_items_do_one_by_one(
         steps in prop::collection::vec((0..9_u8, 0..6_usize, 0..6_usize, 0..2_000_u64), 1..25)
     ) {
-        let (mut together, mut apart) = (World::with(small()), World::with(small()));
+        let mut together = World::with(small());
+        let mut apart = World::with(small());
         let items: Vec<_> = steps.iter().map(|step| item(&mut together, *step)).collect();
         let batch = together.command(&items, false);
         apart.now = together.now;

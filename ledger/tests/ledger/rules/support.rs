@@ -138,7 +138,8 @@ pub(crate) fn replay(lines: &[Vec<u8>]) -> Result<MemoryState, rules::EvolveErro
         .iter()
         .find(|first| Some(&first.line) == lines.first())
     {
-        (state, rest) = (first.state.clone(), &lines[1..]);
+        state = first.state.clone();
+        rest = &lines[1..];
     }
 
     drop(known);

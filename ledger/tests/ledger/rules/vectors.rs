@@ -223,7 +223,8 @@ fn semantic(args: &Value) -> Option<SemanticMatch> {
     let mut args = args.clone();
     args.as_object().filter(|args| !args.is_empty())?;
     args["output_hash"] = json!(format!("sha3-256:{}", "00".repeat(32)));
-    (args["version"], args["write_seq"]) = (json!(0), json!(0));
+    args["version"] = json!(0);
+    args["write_seq"] = json!(0);
     let about = format!("fingerprint:sha3-256:{}", "00".repeat(32));
     match body("cache.read_hit", &about, &args) {
         Body::ReadHit(body) => body.semantic,

@@ -19,28 +19,28 @@ const INDEXED_MIN: usize = if cfg!(test) { 4 } else { 1 << 17 };
 const SCAN_RATIO: usize = 16;
 
 #[derive(Clone, Debug)]
-pub(super) struct Active {
-    /// The deadlines before [`Active::horizon`], or all of them if it is `None`.
+pub(super) struct ActiveIndexes {
+    /// The deadlines before [`ActiveIndexes::horizon`], or all of them if it is `None`.
     pub(super) deadlines: BTreeMap<Vec<u8>, Record>,
     horizon: Option<Micros>,
     /// The number of deadlines after the index was last trimmed.
-    left: usize,
+    len_after_trim: usize,
     /// All ACTIVE results by model; `None` until a model is superseded.
     pub(super) models: Option<BTreeMap<Vec<u8>, Record>>,
 }
 
-impl Default for Active {
+impl Default for ActiveIndexes {
     fn default() -> Self {
         Self {
             deadlines: BTreeMap::new(),
             horizon: Some(Micros(0)),
-            left: 0,
+            len_after_trim: 0,
             models: None,
         }
     }
 }
 
-impl Active {
+impl ActiveIndexes {
     /// Indexes a new result. Most results need no key in either index.
     pub(super) fn add(&mut self, write: &ExactWrite, deadline: Micros) {
         let caller = &write.envelope.caller;
@@ -71,7 +71,7 @@ impl Active {
 
     /// Applies a change to either index.
     pub(super) fn change(&mut self, key: &Key, record: Option<Record>) {
-        let held = match key {
+        let index = match key {
             Key::Deadline { deadline, .. } if self.is_before_horizon(*deadline) => {
                 &mut self.deadlines
             }
@@ -81,9 +81,10 @@ impl Active {
             },
             _ => return,
         };
+
         match record {
-            Some(record) => held.insert(key.to_bytes(), record),
-            None => held.remove(&key.to_bytes()),
+            Some(record) => index.insert(key.to_bytes(), record),
+            None => index.remove(&key.to_bytes()),
         };
     }
 
@@ -91,28 +92,34 @@ impl Active {
         self.horizon.is_none_or(|horizon| deadline < horizon)
     }
 
-    /// Trims the index to the earliest `most / 2` deadlines if it has more than `most`.
-    fn trim(&mut self, most: usize) {
+    /// Trims the index to the earliest `len_max / 2` deadlines if it has more than `len_max`.
+    fn trim(&mut self, len_max: usize) {
         // A pass over equal deadlines removes none, so it must not be repeated for every entry.
-        if self.deadlines.len() <= most.max(self.left + self.left / 2) {
+        if self.deadlines.len() <= len_max.max(self.len_after_trim + self.len_after_trim / 2) {
             return;
         }
 
-        let middle = self.deadlines.keys().nth(most / 2);
-        let middle = middle.and_then(|key| Key::from_bytes(key).ok());
+        let middle = self
+            .deadlines
+            .keys()
+            .nth(len_max / 2)
+            .and_then(|key| Key::from_bytes(key).ok());
         if let Some(Key::Deadline { deadline, .. }) = middle {
             // Keep equal deadlines together.
-            let later = |key: &Vec<u8>| match Key::from_bytes(key) {
-                Ok(Key::Deadline { deadline: of, .. }) => of > deadline,
+            let is_later = |key: &Vec<u8>| match Key::from_bytes(key) {
+                Ok(Key::Deadline {
+                    deadline: other, ..
+                }) => other > deadline,
                 _ => false,
             };
-            let first = self.deadlines.keys().find(|key| later(key)).cloned();
+            let first = self.deadlines.keys().find(|key| is_later(key)).cloned();
             if let Some(first) = first {
                 self.deadlines.split_off(&first);
                 self.horizon = Some(Micros(deadline.0 + 1));
             }
         }
-        self.left = self.deadlines.len();
+
+        self.len_after_trim = self.deadlines.len();
     }
 }
 
@@ -134,8 +141,8 @@ impl CompactState {
 
     /// Limits the size of the deadline index.
     pub(super) fn trim_deadlines(&mut self) {
-        let most = INDEXED_MIN.max(self.results.len() / SCAN_RATIO);
-        self.active.trim(2 * most);
+        let len_max = INDEXED_MIN.max(self.results.len() / SCAN_RATIO);
+        self.active.trim(2 * len_max);
     }
 
     /// Refills the deadline index once it is empty.
@@ -148,18 +155,20 @@ impl CompactState {
         for (_, _, bytes) in self.results.iter() {
             deadlines.extend(active_deadline(bytes)?);
         }
-        let most = INDEXED_MIN.max(self.results.len() / SCAN_RATIO);
-        self.active.horizon = (deadlines.len() > most).then(|| {
-            let (_, last, _) = deadlines.select_nth_unstable(most);
-            Micros(last.0 + 1)
-        });
+
+        let len_max = INDEXED_MIN.max(self.results.len() / SCAN_RATIO);
+        self.active.horizon = if deadlines.len() > len_max {
+            let (_, last, _) = deadlines.select_nth_unstable(len_max);
+            Some(Micros(last.0 + 1))
+        } else {
+            None
+        };
         drop(deadlines);
 
-        let mut soon = BTreeMap::new();
+        let mut earliest = BTreeMap::new();
         for (tenant, fingerprint, bytes) in self.results.iter() {
-            let deadline = active_deadline(bytes)?;
-            if let Some(deadline) =
-                deadline.filter(|deadline| self.active.is_before_horizon(*deadline))
+            if let Some(deadline) = active_deadline(bytes)?
+                && self.active.is_before_horizon(deadline)
             {
                 let tenant = self.strings.text(tenant).unwrap_or_default().to_owned();
                 let key = Key::Deadline {
@@ -167,10 +176,10 @@ impl CompactState {
                     tenant,
                     fingerprint,
                 };
-                soon.insert(key.to_bytes(), Record::Present);
+                earliest.insert(key.to_bytes(), Record::Present);
             }
         }
-        self.active.deadlines = soon;
+        self.active.deadlines = earliest;
         Ok(())
     }
 
@@ -235,16 +244,18 @@ mod tests {
 
     #[test]
     fn equal_deadlines_are_not_walked_for_each_new_one() {
-        let mut active = Active {
+        let mut active = ActiveIndexes {
             horizon: None,
-            ..Active::default()
+            ..ActiveIndexes::default()
         };
         let mut passes = 0;
         for name in 0..=u8::MAX {
-            let left = active.left;
+            let len_after_trim = active.len_after_trim;
             active.change(&deadline(name, 1), Some(Record::Present));
             active.trim(8);
-            passes += usize::from(active.left != left);
+            if active.len_after_trim != len_after_trim {
+                passes += 1;
+            }
         }
         assert_eq!(active.deadlines.len(), 256);
         assert!((1..=10).contains(&passes), "{passes}");
@@ -256,14 +267,16 @@ mod tests {
         fn the_earliest_deadline_is_found_however_few_are_held(
             steps in prop::collection::vec((0..60_u8, prop::option::weighted(0.7, 1..40_u64)), 1..600)
         ) {
-            let (mut state, mut active) = (CompactState::default(), BTreeMap::new());
+            let mut state = CompactState::default();
+            let mut active = BTreeMap::new();
             let mut ever_left_out = false;
             for (name, ttl_ms) in steps {
                 let mut edits = Edits::default();
                 if let Some(before) = active.remove(&name) {
                     edits.delete(deadline(name, before));
                 }
-                let (tenant, fingerprint) = (TENANT.to_owned(), Fingerprint([name; 32]));
+                let tenant = TENANT.to_owned();
+                let fingerprint = Fingerprint([name; 32]);
                 let key = Key::Result { tenant, fingerprint };
                 if let Some(ttl_ms) = ttl_ms {
                     active.insert(name, ttl_ms);

@@ -31,7 +31,8 @@ struct Link {
 impl CompactHolds {
     /// Adds a fact of the tenant with this number.
     pub(super) fn add(&mut self, tenant: u64, mut fact: HoldFact) -> Result<(), Full> {
-        let subject = SubjectKey::of(&fact.subject);
+        let subject = SubjectKey::new(&fact.subject);
+        // The subject's first hold takes over the values that were recorded before it.
         if fact.action.is_some() && self.tracked.insert((tenant, subject.0)) {
             let mut next = self.newest(tenant, subject);
             while let Some(link) = self.link(next) {
@@ -39,6 +40,7 @@ impl CompactHolds {
                 next = link.previous;
             }
         }
+
         if self.tracked.contains(&(tenant, subject.0)) {
             self.holds.add(&fact);
             return Ok(());
@@ -53,9 +55,10 @@ impl CompactHolds {
         subject: SubjectKey,
         digests: &[[u8; 32]],
     ) -> bool {
-        digests.is_empty()
-            || (!self.tracked.contains(&(tenant, subject.0))
-                && self.push(tenant, subject, digests).is_ok())
+        if digests.is_empty() {
+            return true;
+        }
+        !self.tracked.contains(&(tenant, subject.0)) && self.push(tenant, subject, digests).is_ok()
     }
 
     fn push(&mut self, tenant: u64, subject: SubjectKey, digests: &[[u8; 32]]) -> Result<(), Full> {
@@ -68,9 +71,10 @@ impl CompactHolds {
     }
 
     fn newest(&self, tenant: u64, subject: SubjectKey) -> u32 {
-        let bytes = self.newest.get(tenant, &subject.0);
-        let bytes = bytes.and_then(<[u8]>::first_chunk);
-        bytes.map_or(0, |bytes| u32::from_le_bytes(*bytes))
+        self.newest
+            .get(tenant, &subject.0)
+            .and_then(<[u8]>::first_chunk)
+            .map_or(0, |bytes| u32::from_le_bytes(*bytes))
     }
 
     fn link(&self, number: u32) -> Option<Link> {

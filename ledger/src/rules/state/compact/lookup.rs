@@ -15,21 +15,25 @@ impl CompactState {
     /// Loads the records of these entries' subjects into the processor's cache.
     pub(crate) fn prefetch<'a>(
         &self,
-        of_results: impl Iterator<Item = &'a Envelope>,
-        of_records: impl Iterator<Item = &'a Envelope<SubjectKey>>,
+        result_entries: impl Iterator<Item = &'a Envelope>,
+        record_entries: impl Iterator<Item = &'a Envelope<SubjectKey>>,
     ) {
         // Adjacent entries share the same tenant string.
-        let mut last = "";
+        let mut last_tenant = "";
         let mut number = None;
-        let mut named = |tenant: &'a str, key: &'a Fingerprint| {
-            if !std::ptr::eq(tenant, last) {
-                (last, number) = (tenant, self.strings.number(tenant));
+        let mut table_key = |tenant: &'a str, key: &'a Fingerprint| {
+            if !std::ptr::eq(tenant, last_tenant) {
+                last_tenant = tenant;
+                number = self.strings.number(tenant);
             }
             Some((number?, key))
         };
-        let results = of_results.filter_map(|it| named(&it.caller.tenant, &it.subject));
+
+        let results =
+            result_entries.filter_map(|entry| table_key(&entry.caller.tenant, &entry.subject));
         self.results.prefetch(results);
-        let lifecycles = of_records.filter_map(|it| named(&it.caller.tenant, &it.subject.0));
+        let lifecycles =
+            record_entries.filter_map(|entry| table_key(&entry.caller.tenant, &entry.subject.0));
         self.lifecycles.prefetch(lifecycles);
     }
 
@@ -45,37 +49,42 @@ impl CompactState {
 
         let tenant = self.strings.number_for(&lookup.envelope.caller.tenant);
         let mut after = Writer::reusing(std::mem::take(&mut self.buffer));
-        let taken = self.count_lookup(tenant, lookup, &mut after);
+        let is_applied = self.count_lookup(tenant, lookup, &mut after);
         self.buffer = after.finish();
-        taken
+        is_applied
     }
 
     fn count_lookup(&mut self, tenant: u64, lookup: &Lookup, after: &mut Writer) -> bool {
         let Lookup { envelope, hit } = lookup;
-        let is_right = |rest: &&[u8]| match hit {
+        let matches_result = |rest: &&[u8]| match hit {
+            // A result that was never set has nothing after its lifecycle.
             None => rest.is_empty(),
             Some(hit) => {
                 let model = model_of_hit(rest, hit, envelope.time);
                 matches!(model, Ok(Some(model)) if !self.superseded.contains(&model))
             }
         };
+
         let lifecycle = after.varint(envelope.n).varint(envelope.seq.0).written();
         if let Some(before) = self.results.get_mut(tenant, &envelope.subject) {
-            let Some(rest) = continued(before, envelope).filter(is_right) else {
+            let Some(rest) = strip_lifecycle(before, envelope).filter(matches_result) else {
                 return false;
             };
-            let (counted, rest) = before.split_at_mut(before.len() - rest.len());
+
+            let (old_lifecycle, rest) = before.split_at_mut(before.len() - rest.len());
             // Varints rarely get longer, so most results are updated in place.
-            if counted.len() == lifecycle.len() {
-                counted.copy_from_slice(lifecycle);
+            if old_lifecycle.len() == lifecycle.len() {
+                old_lifecycle.copy_from_slice(lifecycle);
                 return true;
             }
             after.raw(rest);
         } else if hit.is_some() || !is_first(envelope) {
             return false;
         }
-        let put = self.results.put(tenant, &envelope.subject, after.written());
-        put.is_ok()
+
+        self.results
+            .put(tenant, &envelope.subject, after.written())
+            .is_ok()
     }
 }
 
@@ -91,7 +100,7 @@ pub(super) fn is_first<S>(envelope: &Envelope<S>) -> bool {
 
 /// Returns the bytes after a packed result's lifecycle, if the entry continues that lifecycle.
 #[inline]
-pub(super) fn continued<'b, S>(before: &'b [u8], envelope: &Envelope<S>) -> Option<&'b [u8]> {
+pub(super) fn strip_lifecycle<'b, S>(before: &'b [u8], envelope: &Envelope<S>) -> Option<&'b [u8]> {
     let mut reader = Reader::new("packed result", before);
     let n = reader.varint().ok()?;
     let last = Seq(reader.varint().ok()?);

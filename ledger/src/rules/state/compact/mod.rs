@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{
-    Counted, Edits, Holds, Key, Kind, Lifecycle, ModelSuperseded, Prefix, Record, ResultRecord,
-    StateView, ViewError, next_in, read, register,
+    Edits, Holds, Key, Kind, Lifecycle, LifecycleUpdate, ModelSuperseded, Prefix, Record,
+    ResultRecord, StateView, ViewError, next_in, read, register,
 };
 use crate::codec::{Reader, Writer};
 use crate::fast::SubjectKey;
@@ -23,9 +23,9 @@ mod requests;
 mod table;
 mod write;
 
-use active::Active;
+use active::ActiveIndexes;
 use holds::CompactHolds;
-use packed::{Interner, ModelNumbers, pack, recount, unpack};
+use packed::{Interner, ModelNumbers, pack, replace_lifecycle, unpack};
 use requests::Requests;
 use table::{Full, Table};
 
@@ -44,7 +44,7 @@ pub(crate) struct CompactState {
     registers: BTreeMap<String, Arc<Register>>,
     requests: Requests,
     strings: Interner,
-    active: Active,
+    active: ActiveIndexes,
     others: BTreeMap<Vec<u8>, Record>,
     /// Superseded models and erased digests of all tenants. These filter lookups in `others`.
     superseded: BTreeSet<ModelNumbers>,
@@ -59,12 +59,12 @@ impl CompactState {
     /// # Errors
     /// Fails if the table of results is full.
     pub(crate) fn apply(&mut self, mut edits: Edits) -> Result<(), ViewError> {
-        if let Some(counted) = edits.counted.take() {
-            self.count(&counted)?;
+        if let Some(lifecycle_update) = edits.lifecycle_update.take() {
+            self.update_lifecycle(&lifecycle_update)?;
         }
         if let Some(fact) = edits.hold_fact.take() {
             let tenant = self.strings.number_for(&fact.tenant);
-            self.holds.add(tenant, fact).map_err(full)?;
+            self.holds.add(tenant, fact).map_err(table_full)?;
         }
 
         for (key, record) in edits {
@@ -92,7 +92,7 @@ impl CompactState {
                 }
                 (Key::Subject { tenant, subject }, Some(Record::Lifecycle(lifecycle))) => {
                     let tenant = self.strings.number_for(&tenant);
-                    self.put_lifecycle(tenant, SubjectKey::of(&subject), lifecycle)?;
+                    self.put_lifecycle(tenant, SubjectKey::new(&subject), lifecycle)?;
                 }
                 (key, Some(record)) => self.put_other(&key, record),
                 (key, None) => {
@@ -104,12 +104,12 @@ impl CompactState {
     }
 
     /// Stores a result in which only the lifecycle changed.
-    fn count(&mut self, counted: &Counted) -> Result<(), ViewError> {
-        let fingerprint = counted.fingerprint;
-        let result = &counted.result;
-        let tenant = self.strings.number_for(&counted.tenant);
+    fn update_lifecycle(&mut self, lifecycle_update: &LifecycleUpdate) -> Result<(), ViewError> {
+        let fingerprint = lifecycle_update.fingerprint;
+        let result = &lifecycle_update.result;
+        let tenant = self.strings.number_for(&lifecycle_update.tenant);
         let bytes = match self.results.get(tenant, &fingerprint) {
-            Some(before) => recount(before, result.lifecycle)?,
+            Some(before) => replace_lifecycle(before, result.lifecycle)?,
             None => pack(result, &mut self.strings),
         };
         self.put_bytes(tenant, fingerprint, &bytes)
@@ -145,15 +145,16 @@ impl CompactState {
     ) -> Result<(), ViewError> {
         let mut bytes = Writer::with_capacity(16);
         bytes.varint(lifecycle.n).varint(lifecycle.last.0);
-        let put = self.lifecycles.put(tenant, &subject.0, bytes.written());
-        put.map_err(full)
+        self.lifecycles
+            .put(tenant, &subject.0, bytes.written())
+            .map_err(table_full)
     }
 
     fn lifecycle(&self, tenant: &str, subject: &Subject) -> Result<Option<Lifecycle>, ViewError> {
         let Some(tenant) = self.strings.number(tenant) else {
             return Ok(None);
         };
-        let Some(bytes) = self.lifecycles.get(tenant, &SubjectKey::of(subject).0) else {
+        let Some(bytes) = self.lifecycles.get(tenant, &SubjectKey::new(subject).0) else {
             return Ok(None);
         };
 
@@ -170,12 +171,13 @@ impl CompactState {
         fingerprint: Fingerprint,
         bytes: &[u8],
     ) -> Result<(), ViewError> {
-        let put = self.results.put(tenant, &fingerprint, bytes);
-        put.map_err(full)
+        self.results
+            .put(tenant, &fingerprint, bytes)
+            .map_err(table_full)
     }
 }
 
-fn full(_: Full) -> ViewError {
+fn table_full(_: Full) -> ViewError {
     ViewError("the ledger has more subjects than the in-memory table can store".to_owned())
 }
 
@@ -205,15 +207,15 @@ impl StateView for CompactState {
         within: &Prefix,
         after: Option<&Key>,
     ) -> Result<Option<(Key, Record)>, ViewError> {
-        let not_held = || ViewError("the index for this range was not built".to_owned());
-        let held = match within.kind() {
+        let not_built = || ViewError("the index for this range was not built".to_owned());
+        let index = match within.kind() {
             Kind::Deadlines => &self.active.deadlines,
-            Kind::Models => self.active.models.as_ref().ok_or_else(not_held)?,
+            Kind::Models => self.active.models.as_ref().ok_or_else(not_built)?,
             Kind::Requests => return Ok(self.requests.next(within, after)?),
-            Kind::Results => return Err(not_held()),
+            Kind::Results => return Err(not_built()),
             Kind::Other => &self.others,
         };
-        next_in(held, within, after)
+        next_in(index, within, after)
     }
 
     fn result(

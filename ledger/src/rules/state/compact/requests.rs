@@ -13,13 +13,13 @@ use candor_verify::time::Micros;
 
 /// The remembered requests of each tenant.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Requests(BTreeMap<String, Remembered>);
+pub(super) struct Requests(BTreeMap<String, TenantWindow>);
 
 #[derive(Clone, Debug, Default)]
-struct Remembered {
+struct TenantWindow {
     floor: Option<DedupFloor>,
     /// By request id and actor.
-    known: BTreeMap<(RequestId, Actor), Box<Packed>>,
+    requests: BTreeMap<(RequestId, Actor), Box<PackedRequest>>,
     actors: BTreeSet<Actor>,
 }
 
@@ -28,7 +28,7 @@ type Actor = Arc<String>;
 
 /// A [`RequestRecord`] in less than half of its size.
 #[derive(Clone, Debug)]
-struct Packed {
+struct PackedRequest {
     digest: [u8; 32],
     seq: Seq,
     time: Micros,
@@ -61,9 +61,10 @@ impl Requests {
         if sent > envelope.time.plus_millis(params.max_skew_ms) {
             return false;
         }
-        self.0.get(&caller.tenant).is_none_or(|remembered| {
-            let floor = remembered.floor.and_then(|floor| floor.floor);
-            floor < Some(*request_id) && remembered.find(*request_id, &caller.actor).is_none()
+
+        self.0.get(&caller.tenant).is_none_or(|window| {
+            let floor = window.floor.and_then(|floor| floor.floor);
+            floor < Some(*request_id) && window.find(*request_id, &caller.actor).is_none()
         })
     }
 
@@ -81,14 +82,16 @@ impl Requests {
             time: envelope.time,
             answer,
         };
-        let remembered = self.of(envelope.caller.tenant.clone());
-        remembered.insert(envelope.request_id, &envelope.caller.actor, record);
+        let window = self.window_mut(envelope.caller.tenant.clone());
+        window.insert(envelope.request_id, &envelope.caller.actor, record);
 
-        let Remembered { floor, known, .. } = remembered;
+        let TenantWindow {
+            floor, requests, ..
+        } = window;
         let floor = floor.get_or_insert_default();
         floor.count = floor.count.saturating_add(1);
         for _ in (params.dedup_window..floor.count).take(DedupFloor::EVICT_MAX) {
-            let smallest = known.pop_first().map(|((request_id, _), _)| request_id);
+            let smallest = requests.pop_first().map(|((request_id, _), _)| request_id);
             floor.floor = floor.floor.max(smallest);
             floor.count -= 1;
         }
@@ -98,7 +101,7 @@ impl Requests {
     pub(super) fn change(&mut self, key: Key, record: Option<Record>) {
         match (key, record) {
             (Key::DedupFloor { tenant }, Some(Record::DedupFloor(floor))) => {
-                self.of(tenant).floor = Some(floor);
+                self.window_mut(tenant).floor = Some(floor);
             }
             (
                 Key::Request {
@@ -108,10 +111,10 @@ impl Requests {
                 },
                 record,
             ) => {
-                let remembered = self.of(tenant);
+                let window = self.window_mut(tenant);
                 match record {
-                    Some(Record::Request(record)) => remembered.insert(request_id, &actor, *record),
-                    _ => drop(remembered.known.remove(&(request_id, Arc::new(actor)))),
+                    Some(Record::Request(record)) => window.insert(request_id, &actor, *record),
+                    _ => drop(window.requests.remove(&(request_id, Arc::new(actor)))),
                 }
             }
             _ => {}
@@ -125,9 +128,9 @@ impl Requests {
         after: Option<&Key>,
     ) -> Result<Option<(Key, Record)>, Malformed> {
         let mut reader = Reader::new("prefix of requests", within.as_bytes());
-        reader.u8()?;
+        let _kind = reader.u8()?;
         let tenant = reader.name()?;
-        let Some(Remembered { known, .. }) = self.0.get(&tenant) else {
+        let Some(TenantWindow { requests, .. }) = self.0.get(&tenant) else {
             return Ok(None);
         };
 
@@ -136,10 +139,11 @@ impl Requests {
                 request_id, actor, ..
             }) => {
                 let after = Bound::Excluded((*request_id, Arc::new(actor.clone())));
-                known.range((after, Bound::Unbounded)).next()
+                requests.range((after, Bound::Unbounded)).next()
             }
-            _ => known.first_key_value(),
+            _ => requests.first_key_value(),
         };
+
         Ok(next.map(|((request_id, actor), record)| {
             let key = Key::Request {
                 tenant,
@@ -150,34 +154,35 @@ impl Requests {
         }))
     }
 
-    fn of(&mut self, tenant: String) -> &mut Remembered {
+    fn window_mut(&mut self, tenant: String) -> &mut TenantWindow {
         self.0.entry(tenant).or_default()
     }
 }
 
-impl Remembered {
+impl TenantWindow {
     fn insert(&mut self, request_id: RequestId, actor: &String, record: RequestRecord) {
         let actor = self.actors.get(actor).cloned().unwrap_or_else(|| {
             let actor = Arc::new(actor.clone());
             self.actors.insert(Arc::clone(&actor));
             actor
         });
-        self.known
+        self.requests
             .insert((request_id, actor), Box::new(record.into()));
     }
 
-    fn find(&self, request_id: RequestId, actor: &String) -> Option<&Packed> {
+    fn find(&self, request_id: RequestId, actor: &String) -> Option<&PackedRequest> {
         // Most ids are new and greater than all others.
-        let (newest, _) = self.known.last_key_value()?;
-        if newest.0 < request_id {
+        let ((newest_id, _), _) = self.requests.last_key_value()?;
+        if *newest_id < request_id {
             return None;
         }
+
         let actor = Arc::clone(self.actors.get(actor)?);
-        Some(self.known.get(&(request_id, actor))?)
+        Some(self.requests.get(&(request_id, actor))?)
     }
 }
 
-impl From<RequestRecord> for Packed {
+impl From<RequestRecord> for PackedRequest {
     fn from(record: RequestRecord) -> Self {
         Self {
             digest: record.digest,
@@ -188,7 +193,7 @@ impl From<RequestRecord> for Packed {
     }
 }
 
-impl Packed {
+impl PackedRequest {
     fn unpack(&self) -> Record {
         Record::Request(Box::new(RequestRecord {
             digest: self.digest,

@@ -35,10 +35,13 @@ pub(super) struct Table {
     buffer: Vec<u8>,
 }
 
-/// A record's position in [`UNIT`]s from 1, or 0 for a free slot; then a [`Mark`].
+/// A record's position in [`UNIT`]s from 1, or 0 for a free slot; then a [`Tag`].
 type Slot = ([u8; 4], [u8; 2]);
 
 const FREE: Slot = ([0; 4], [0; 2]);
+
+/// The number of slots of a new table.
+const SLOTS_MIN: usize = 64;
 
 /// The number of slots probed for a key.
 const PROBES: u16 = 32;
@@ -62,7 +65,7 @@ pub(super) struct Full;
 impl Table {
     pub(super) fn get(&self, number: u64, fingerprint: &Fingerprint) -> Option<&[u8]> {
         match self.find(number, fingerprint) {
-            Probe::At { place, .. } => Some(self.record(place)?.bytes),
+            Probe::At { position, .. } => Some(self.record(position)?.bytes),
             Probe::Free { .. } => None,
             Probe::Overflow => Some(self.overflow.get(&(number, *fingerprint))?),
         }
@@ -77,31 +80,39 @@ impl Table {
         if bytes.len() > BYTES_MAX {
             return Err(Full);
         }
+        // At most seven eighths of the slots may be occupied.
         if (self.occupied + 1) * 8 > self.slots.len() * 7 {
             self.grow()?;
         }
 
-        let (slot, mark, before) = match self.find(number, fingerprint) {
-            Probe::At { slot, mark, place } => (slot, mark, Some(place)),
-            Probe::Free { slot, mark } => (slot, mark, None),
+        let (slot, tag, before) = match self.find(number, fingerprint) {
+            Probe::At {
+                slot,
+                tag,
+                position,
+            } => (slot, tag, Some(position)),
+            Probe::Free { slot, tag } => (slot, tag, None),
             Probe::Overflow => {
                 self.overflow
                     .insert((number, *fingerprint), bytes.to_owned());
                 return Ok(());
             }
         };
+
         let mut record = Writer::reusing(std::mem::take(&mut self.buffer));
         record
             .raw(&fingerprint.0)
             .varint(number)
             .varint_bytes(bytes);
 
-        let place = match before {
-            Some(place) => self.replace(place, record.written())?,
+        let position = match before {
+            Some(position) => self.replace(position, record.written())?,
             None => self.add(record.written())?,
         };
-        self.occupied += usize::from(before.is_none());
-        self.set(slot, place, mark);
+        if before.is_none() {
+            self.occupied += 1;
+        }
+        self.set(slot, position, tag);
         self.buffer = record.finish();
         Ok(())
     }
@@ -109,9 +120,9 @@ impl Table {
     /// Returns a key's bytes for modification in place.
     pub(super) fn get_mut(&mut self, number: u64, fingerprint: &Fingerprint) -> Option<&mut [u8]> {
         match self.find(number, fingerprint) {
-            Probe::At { place, .. } => {
-                let (block, at) = block_of(place);
-                let record = self.record(place)?;
+            Probe::At { position, .. } => {
+                let (block, at) = block_and_offset(position);
+                let record = self.record(position)?;
                 let end = at + record.len;
                 let start = end - record.bytes.len();
                 self.blocks.get_mut(block)?.get_mut(start..end)
@@ -123,20 +134,20 @@ impl Table {
 
     /// Loads the slots of these keys into the cache, then their records. The loops are short, so
     /// the processor overlaps many memory accesses.
-    pub(super) fn prefetch<'f>(&self, names: impl Iterator<Item = (u64, &'f Fingerprint)>) {
+    pub(super) fn prefetch<'f>(&self, keys: impl Iterator<Item = (u64, &'f Fingerprint)>) {
         let home = |(number, fingerprint)| self.home(hash(number, fingerprint));
-        let homes: Vec<_> = names.map(home).collect();
+        let homes: Vec<_> = keys.map(home).collect();
         for home in &homes {
             black_box(self.slots.get(home.start).copied());
         }
 
         let likely = |home| match self.search(home, |_| true) {
-            Probe::At { place, .. } => Some(place),
+            Probe::At { position, .. } => Some(position),
             Probe::Free { .. } | Probe::Overflow => None,
         };
-        let places: Vec<_> = homes.into_iter().filter_map(likely).collect();
-        for place in places {
-            let bytes = self.bytes(place);
+        let positions: Vec<_> = homes.into_iter().filter_map(likely).collect();
+        for position in positions {
+            let bytes = self.bytes(position);
             // Touch every cache line of a result that was set once.
             black_box([0, 52, 104].map(|at| bytes.get(at).copied()));
         }
@@ -150,7 +161,7 @@ impl Table {
     /// Returns all records in arbitrary order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u64, Fingerprint, &[u8])> {
         let placed = self.slots.iter().filter_map(|slot| {
-            let record = self.record(place_of(*slot)?)?;
+            let record = self.record(slot_position(*slot)?)?;
             Some((
                 record.number,
                 Fingerprint(*record.fingerprint),
@@ -158,37 +169,47 @@ impl Table {
             ))
         });
         let overflow = self.overflow.iter();
-        placed.chain(overflow.map(|((number, of), bytes)| (*number, *of, bytes.as_slice())))
+        placed.chain(
+            overflow
+                .map(|((number, fingerprint), bytes)| (*number, *fingerprint, bytes.as_slice())),
+        )
     }
 
     /// Replaces the record at a position and returns the new record's position.
-    fn replace(&mut self, place: u32, record: &[u8]) -> Result<u32, Full> {
-        let before = self.record(place).map_or(0, |record| record.units());
+    fn replace(&mut self, position: u32, record: &[u8]) -> Result<u32, Full> {
+        let before = self.record(position).map_or(0, |record| record.units());
         if before == units(record) {
-            self.write(place, record);
-            return Ok(place);
+            self.write(position, record);
+            return Ok(position);
         }
-        self.free_lists.entry(before).or_default().push(place);
+
+        self.free_lists.entry(before).or_default().push(position);
         self.add(record)
     }
 
     #[inline]
     fn find(&self, number: u64, fingerprint: &Fingerprint) -> Probe {
-        self.search(self.home(hash(number, fingerprint)), |place| {
-            let record = self.record(place);
-            record.is_some_and(|it| it.number == number && *it.fingerprint == fingerprint.0)
+        self.search(self.home(hash(number, fingerprint)), |position| {
+            let record = self.record(position);
+            record.is_some_and(|record| {
+                record.number == number && *record.fingerprint == fingerprint.0
+            })
         })
     }
 
-    /// Probes from `home`, calling `has_key` for each record whose slot has a matching mark.
+    /// Probes from `home`, calling `has_key` for each record whose slot has a matching tag.
     fn search(&self, home: Home, has_key: impl Fn(u32) -> bool) -> Probe {
-        for (slot, mark) in self.probes(home) {
+        for (slot, tag) in self.probes(home) {
             let found = self.slots.get(slot).copied().unwrap_or(FREE);
-            let Some(place) = place_of(found) else {
-                return Probe::Free { slot, mark };
+            let Some(position) = slot_position(found) else {
+                return Probe::Free { slot, tag };
             };
-            if found.1 == mark && has_key(place) {
-                return Probe::At { slot, mark, place };
+            if found.1 == tag && has_key(position) {
+                return Probe::At {
+                    slot,
+                    tag,
+                    position,
+                };
             }
         }
         Probe::Overflow
@@ -197,41 +218,45 @@ impl Table {
     /// Returns the home slot for a hash.
     fn home(&self, hash: u64) -> Home {
         let bits = self.slots.len().max(1).trailing_zeros();
-        let more = (hash >> bits) & ((1 << self.extra_bits) - 1);
+        let extra_hash = (hash >> bits) & ((1 << self.extra_bits) - 1);
         Home {
             start: usize::try_from(hash & ((1 << bits) - 1)).unwrap_or_default(),
-            more: u16::try_from(more).unwrap_or_default(),
+            extra_hash: u16::try_from(extra_hash).unwrap_or_default(),
         }
     }
 
-    /// Returns the slots to probe for a key, each with the mark that the key would have there.
-    fn probes(&self, home: Home) -> impl Iterator<Item = (usize, Mark)> + use<> {
+    /// Returns the slots to probe for a key, each with the tag that the key would have there.
+    fn probes(&self, home: Home) -> impl Iterator<Item = (usize, Tag)> + use<> {
         let len = self.slots.len();
         (0..PROBES).take(len).map(move |probe| {
-            let mark = (home.more * PROBES + probe).to_le_bytes();
-            ((home.start + usize::from(probe)) & (len - 1), mark)
+            let tag = (home.extra_hash * PROBES + probe).to_le_bytes();
+            ((home.start + usize::from(probe)) & (len - 1), tag)
         })
     }
 
     /// Doubles the number of slots.
     fn grow(&mut self) -> Result<(), Full> {
-        let slots = vec![FREE; (self.slots.len() * 2).max(64)];
+        let slots = vec![FREE; (self.slots.len() * 2).max(SLOTS_MIN)];
         let before = std::mem::replace(&mut self.slots, slots);
         let overflow = std::mem::take(&mut self.overflow);
+
+        // Once the tags have no hash bits left, each key is read and hashed again.
         let knows_home = self.extra_bits > 0;
         self.extra_bits = self.extra_bits.checked_sub(1).unwrap_or(EXTRA_BITS);
         self.occupied = 0;
+
         for (at, slot) in before.iter().enumerate() {
-            let Some(place) = place_of(*slot) else {
+            let Some(position) = slot_position(*slot) else {
                 continue;
             };
             let home = if knows_home {
                 Some(home_after(at, slot.1, before.len()))
             } else {
-                let record = self.record(place);
-                record.map(|it| self.home(hash(it.number, &Fingerprint(*it.fingerprint))))
+                let record = self.record(position);
+                record
+                    .map(|record| self.home(hash(record.number, &Fingerprint(*record.fingerprint))))
             };
-            self.place_again(place, home.ok_or(Full)?);
+            self.reinsert(position, home.ok_or(Full)?);
         }
 
         for ((number, fingerprint), bytes) in overflow {
@@ -241,63 +266,64 @@ impl Table {
     }
 
     /// Reinserts a record after the table has grown.
-    fn place_again(&mut self, place: u32, home: Home) {
-        let is_free = |(at, _): &(usize, Mark)| self.slots.get(*at) == Some(&FREE);
-        if let Some((slot, mark)) = self.probes(home).find(is_free) {
-            self.set(slot, place, mark);
+    fn reinsert(&mut self, position: u32, home: Home) {
+        let is_free = |(at, _): &(usize, Tag)| self.slots.get(*at) == Some(&FREE);
+        if let Some((slot, tag)) = self.probes(home).find(is_free) {
+            self.set(slot, position, tag);
             self.occupied += 1;
-        } else if let Some(record) = self.record(place) {
-            let name = (record.number, Fingerprint(*record.fingerprint));
+        } else if let Some(record) = self.record(position) {
+            let key = (record.number, Fingerprint(*record.fingerprint));
             let size = record.units();
             let bytes = record.bytes.into();
-            self.overflow.insert(name, bytes);
-            self.free_lists.entry(size).or_default().push(place);
+            self.overflow.insert(key, bytes);
+            self.free_lists.entry(size).or_default().push(position);
         }
     }
 
-    fn set(&mut self, slot: usize, place: u32, mark: Mark) {
+    fn set(&mut self, slot: usize, position: u32, tag: Tag) {
         if let Some(slot) = self.slots.get_mut(slot) {
-            *slot = (place.to_le_bytes(), mark);
+            *slot = (position.to_le_bytes(), tag);
         }
     }
 
     /// Writes a new record and returns its position.
     fn add(&mut self, record: &[u8]) -> Result<u32, Full> {
         let size = units(record);
-        let free_lists = self.free_lists.get_mut(&size).and_then(Vec::pop);
-        let place = match free_lists {
-            Some(place) => place,
-            None => self.new_place(size)?,
+        let position = match self.free_lists.get_mut(&size).and_then(Vec::pop) {
+            Some(position) => position,
+            None => self.allocate(size)?,
         };
-        self.write(place, record);
-        Ok(place)
+        self.write(position, record);
+        Ok(position)
     }
 
-    fn new_place(&mut self, size: usize) -> Result<u32, Full> {
+    fn allocate(&mut self, size: usize) -> Result<u32, Full> {
         if self.blocks.is_empty() || self.end + size * UNIT > BLOCK {
             self.blocks.push(vec![0; BLOCK].into());
             self.end = 0;
         }
-        let place = ((self.blocks.len() - 1) * BLOCK + self.end) / UNIT + 1;
+
+        let position = ((self.blocks.len() - 1) * BLOCK + self.end) / UNIT + 1;
         self.end += size * UNIT;
-        u32::try_from(place).map_err(|_| Full)
+        u32::try_from(position).map_err(|_| Full)
     }
 
-    fn write(&mut self, place: u32, record: &[u8]) {
-        let (block, at) = block_of(place);
-        let block = self.blocks.get_mut(block);
-        let to = block.and_then(|block| block.get_mut(at..at + record.len()));
-        to.expect("invariant: a place is as long as its record")
+    fn write(&mut self, position: u32, record: &[u8]) {
+        let (block, at) = block_and_offset(position);
+        self.blocks
+            .get_mut(block)
+            .and_then(|block| block.get_mut(at..at + record.len()))
+            .expect("invariant: a place is as long as its record")
             .copy_from_slice(record);
     }
 
-    fn record(&self, place: u32) -> Option<StoredRecord<'_>> {
-        StoredRecord::read(self.bytes(place))
+    fn record(&self, position: u32) -> Option<StoredRecord<'_>> {
+        StoredRecord::read(self.bytes(position))
     }
 
     /// Returns the bytes from a position to the end of its block.
-    fn bytes(&self, place: u32) -> &[u8] {
-        let (block, at) = block_of(place);
+    fn bytes(&self, position: u32) -> &[u8] {
+        let (block, at) = block_and_offset(position);
         let block = self.blocks.get(block);
         block.and_then(|block| block.get(at..)).unwrap_or_default()
     }
@@ -333,47 +359,46 @@ impl<'t> StoredRecord<'t> {
 #[derive(Clone, Copy)]
 struct Home {
     start: usize,
-    more: u16,
+    extra_hash: u16,
 }
 
 /// A key's extra hash bits, then the slot's distance from the key's home slot; little-endian.
-type Mark = [u8; 2];
+type Tag = [u8; 2];
 
 #[derive(Clone, Copy)]
 enum Probe {
     At {
         slot: usize,
-        mark: Mark,
-        place: u32,
+        tag: Tag,
+        position: u32,
     },
     /// The key is absent and belongs in this slot.
-    Free {
-        slot: usize,
-        mark: Mark,
-    },
+    Free { slot: usize, tag: Tag },
     /// All of the key's slots are occupied by other keys.
     Overflow,
 }
 
 /// Returns the home of a slot's key after the table has doubled.
-fn home_after(at: usize, mark: Mark, slots_before: usize) -> Home {
-    let mark = u16::from_le_bytes(mark);
-    let more = mark / PROBES;
-    let probe = mark % PROBES;
+fn home_after(at: usize, tag: Tag, slots_before: usize) -> Home {
+    let tag = u16::from_le_bytes(tag);
+    let extra_hash = tag / PROBES;
+    let probe = tag % PROBES;
     let start = at.wrapping_sub(usize::from(probe)) & (slots_before - 1);
+
+    // The next bit of the hash chooses between the lower and the upper half of the new table.
     Home {
-        start: start + usize::from(more & 1) * slots_before,
-        more: more >> 1,
+        start: start + usize::from(extra_hash & 1) * slots_before,
+        extra_hash: extra_hash >> 1,
     }
 }
 
-fn place_of((place, _): Slot) -> Option<u32> {
-    Some(u32::from_le_bytes(place)).filter(|place| *place > 0)
+fn slot_position((position, _): Slot) -> Option<u32> {
+    Some(u32::from_le_bytes(position)).filter(|position| *position > 0)
 }
 
-fn block_of(place: u32) -> (usize, usize) {
-    let place = usize::try_from(place).unwrap_or(usize::MAX);
-    let at = place.saturating_sub(1).saturating_mul(UNIT);
+fn block_and_offset(position: u32) -> (usize, usize) {
+    let position = usize::try_from(position).unwrap_or(usize::MAX);
+    let at = position.saturating_sub(1).saturating_mul(UNIT);
     (at / BLOCK, at % BLOCK)
 }
 
@@ -427,7 +452,7 @@ mod tests {
 
             let found = table
                 .iter()
-                .map(|(number, of, bytes)| ((number, of), bytes.to_vec()));
+                .map(|(number, fingerprint, bytes)| ((number, fingerprint), bytes.to_vec()));
             assert_eq!(found.collect::<BTreeMap<_, _>>(), map);
             for ((number, fingerprint), bytes) in &map {
                 assert_eq!(table.get(*number, fingerprint), Some(bytes.as_slice()));

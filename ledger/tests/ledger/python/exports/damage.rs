@@ -200,15 +200,16 @@ const CHANGES_OF_EXPORT: [(&str, Change); 13] = [
 
 /// Each file of the first replaced by that of another export of the same ledger.
 fn of_two_folders(good: &[Case]) -> Vec<Case> {
-    let one = &good[0];
+    let first = &good[0];
     let other = &good[1];
     let replaced = |name: &&'static str| {
-        let mut folder = one.folder.clone();
+        let mut folder = first.folder.clone();
         folder.insert(*name, other.folder[*name].clone());
-        let name = format!("{}: {name} of {}", one.name, other.name);
+        let name = format!("{}: {name} of {}", first.name, other.name);
         Case { name, folder }
     };
-    one.folder
+    first
+        .folder
         .keys()
         .collect::<Vec<_>>()
         .into_iter()

@@ -97,7 +97,8 @@ const CRIMES: [(&str, Violation); 31] = [
             subject("never"),
             Body::Expire(Expire { write_seq: WRITE }),
         );
-        (entry.n, entry.subject_prev) = (2, Some(Seq(OF_ANOTHER)));
+        entry.n = 2;
+        entry.subject_prev = Some(Seq(OF_ANOTHER));
         s.push_entry(entry);
     }),
     ("fields of another fingerprint", |s| {

@@ -98,7 +98,9 @@ fn an_allowed_model_supersession_cannot_be_refused() {
 #[test]
 fn a_set_for_a_superseded_model_is_refused_for_that_model_only() {
     let mut scene = Scene::new();
-    let [old, new, other] = ["checkpoint-1", "checkpoint-2", "checkpoint-0"].map(model);
+    let old = model("checkpoint-1");
+    let new = model("checkpoint-2");
+    let other = model("checkpoint-0");
     for gone in [&old, &other] {
         scene.world.ask(model_supersede(gone.clone(), new.clone()));
     }

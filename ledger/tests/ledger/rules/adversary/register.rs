@@ -43,7 +43,8 @@ fn record(json: &str) -> Operation {
 fn change(json: &str) -> Operation {
     edited(record(json), |add| {
         add.subject = tenant::subject();
-        (add.kind, add.schema) = (tenant::KIND.to_owned(), tenant::SCHEMA.to_owned());
+        tenant::KIND.clone_into(&mut add.kind);
+        tenant::SCHEMA.clone_into(&mut add.schema);
     })
 }
 
@@ -115,13 +116,16 @@ fn a_record_may_name_only_a_registered_key_that_is_not_retired() {
 #[test]
 fn an_index_from_before_rules_4_cannot_record_a_run() {
     let mut world = World::new().upgraded_to(RULES_V4);
-    let [old, new] = [RULES_V3, RULES_V4].map(|rules| {
+    let mut index_request = |rules| {
         let mut request = world.request(edited(record("{}"), |add| {
-            (add.subject, add.kind) = (reserved::index_subject(rules), reserved::INDEX.to_owned());
+            add.subject = reserved::index_subject(rules);
+            add.kind = reserved::INDEX.to_owned();
         }));
         request.tenant = reserved::TENANT.to_owned();
         request
-    });
+    };
+    let old = index_request(RULES_V3);
+    let new = index_request(RULES_V4);
     assert_request_forbidden(&mut world, old, "subject");
     assert!(matches!(world.send(new), Outcome::Answered(_)));
 }
@@ -195,7 +199,8 @@ fn the_register_takes_only_valid_changes_and_its_subject_nothing_else() {
     assert_allowed(&mut world, change(FIRST));
     assert_allowed(&mut world, change(FIRST));
     let with_content = edited(add(tenant::subject(), &["note"]), |add| {
-        (add.kind, add.schema) = (tenant::KIND.to_owned(), tenant::SCHEMA.to_owned());
+        add.kind = tenant::KIND.to_owned();
+        add.schema = tenant::SCHEMA.to_owned();
         add.record = fields(SECOND);
     });
     let elsewhere = Subject::Decision("1".to_owned());
@@ -227,7 +232,7 @@ fn the_register_takes_only_valid_changes_and_its_subject_nothing_else() {
 fn refusals(world: &mut World, operations: impl IntoIterator<Item = Operation>) -> Vec<usize> {
     let items = operations
         .into_iter()
-        .map(|it| Item::Client(world.request(it)));
+        .map(|operation| Item::Client(world.request(operation)));
     let items: Vec<_> = items.collect();
     let outcomes = world
         .command(&items, false)
