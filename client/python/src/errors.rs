@@ -31,11 +31,19 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
         Error::OutcomeUnknown { request_id, .. } => Some(request_id.to_string()),
         _ => None,
     };
+
     let exception = py.import("candor.errors").and_then(|errors| {
         let arguments = (error.to_string(), error.code(), fault, request_id);
-        errors.getattr(name)?.call1(arguments)
+        let exception = errors.getattr(name)?.call1(arguments)?;
+        if error.is_erased() {
+            exception.setattr("_is_erased", true)?;
+        }
+        Ok(exception)
     });
-    exception.map_or_else(|import_error| import_error, PyErr::from_value)
+    match exception {
+        Ok(exception) => PyErr::from_value(exception),
+        Err(import_error) => import_error,
+    }
 }
 
 /// Returns the Python exception for an invalid argument.
@@ -58,8 +66,12 @@ pub(crate) fn spool_exception(py: Python<'_>, error: SpoolError) -> PyErr {
         SpoolError::Closed => ("SpoolError", "SPOOL_CLOSED", "caller"),
         _ => ("SpoolError", "SPOOL_IO", "caller"),
     };
+
     let exception = py
         .import("candor.errors")
         .and_then(|errors| errors.getattr(name)?.call1((message, code, fault)));
-    exception.map_or_else(|import_error| import_error, PyErr::from_value)
+    match exception {
+        Ok(exception) => PyErr::from_value(exception),
+        Err(import_error) => import_error,
+    }
 }

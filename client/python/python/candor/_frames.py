@@ -154,7 +154,9 @@ class FrameBuilder:
         """Yields the row, entry and role of each content to read."""
         for row, entry in zip(self._rows, self.entries, strict=True):
             stored = entry.entry["body"].get("content", {}) if self._roles else {}
-            yield from ((row, entry.seq, role) for role in self._roles if role in stored)
+            # Contents that were added over plain gRPC may have no key, which `read` needs.
+            if "key" in stored:
+                yield from ((row, entry.seq, role) for role in self._roles if role in stored)
 
     def build(self, retracted: Iterable[int]) -> Any:
         pandas = self._pandas
@@ -183,7 +185,7 @@ def unless_erased() -> Iterator[None]:
     try:
         yield
     except Rejected as error:
-        if error.code != "INVALID_FIELD":
+        if not error._is_erased:
             raise
 
 
