@@ -3,57 +3,37 @@
 //! An entry in one accepted checkpoint is at the same position in every later one, because each is
 //! proved to extend its predecessors.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use candor_ledger::entry::Entry;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_proto::header;
+use candor_runtime::locked;
+use quick_cache::unsync::Cache;
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 
-/// Writes per generation. Two generations at 1 KB per write take 4 MB.
-const GENERATION: usize = 2_048;
+/// At 1 KB per write, they take 4 MB.
+const WRITES_MAX: usize = 4_096;
 
 /// The latest verified write of each recently requested result.
-#[derive(Default)]
-pub(crate) struct WriteCache(Mutex<Generations>);
+pub(crate) struct WriteCache(Mutex<Cache<Fingerprint, Arc<Entry>>>);
 
-#[derive(Default)]
-struct Generations {
-    young: BTreeMap<Fingerprint, Arc<Entry>>,
-    old: BTreeMap<Fingerprint, Arc<Entry>>,
+impl Default for WriteCache {
+    fn default() -> Self {
+        Self(Mutex::new(Cache::new(WRITES_MAX)))
+    }
 }
 
 impl WriteCache {
     /// Returns the cached write of a result.
     pub(crate) fn get(&self, fingerprint: Fingerprint) -> Option<Arc<Entry>> {
-        let mut cached = self.lock();
-        if let Some(entry) = cached.young.get(&fingerprint) {
-            return Some(Arc::clone(entry));
-        }
-        let entry = cached.old.remove(&fingerprint)?;
-        cached.insert(fingerprint, &entry);
-        Some(entry)
+        locked(&self.0).get(&fingerprint).cloned()
     }
 
     /// Caches a verified write.
     pub(crate) fn insert(&self, fingerprint: Fingerprint, entry: &Arc<Entry>) {
-        self.lock().insert(fingerprint, entry);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Generations> {
-        // An interrupted insert either happened or did not, and both are fine.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Generations {
-    fn insert(&mut self, fingerprint: Fingerprint, entry: &Arc<Entry>) {
-        if self.young.len() >= GENERATION {
-            self.old = std::mem::take(&mut self.young);
-        }
-        self.young.insert(fingerprint, Arc::clone(entry));
+        locked(&self.0).insert(fingerprint, Arc::clone(entry));
     }
 }
 
