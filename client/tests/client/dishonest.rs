@@ -99,7 +99,7 @@ const LIES: &[(&str, Lie)] = &[
     ("no write", |_, r| hit(r).write = None),
     ("a write that claims no proof", |_, r| write(r).size = 0),
     ("another prompt's write", |cluster, r| {
-        let other = entry_of(cluster, "Capital of Italy?");
+        let other = find_entry(cluster, "Capital of Italy?");
         show_write(cluster, r, other);
         hit(r).value = "Rome".into();
         hit(r).output_hash = tagged_output(cluster, other);
@@ -244,7 +244,7 @@ fn tagged_output(cluster: &MockCluster, seq: u64) -> String {
 }
 
 /// Returns the sequence number of this tenant's write for a prompt.
-fn entry_of(cluster: &MockCluster, prompt: &str) -> u64 {
+fn find_entry(cluster: &MockCluster, prompt: &str) -> u64 {
     let wanted = candor_client::Fields::to_fingerprint_fields(&fields(prompt)).unwrap();
     let is_it = |seq: &u64| match cluster.entry(*seq).body {
         Body::Write(write) => write.fields == wanted,
@@ -268,11 +268,11 @@ fn set_for_other_tenant(cluster: &mut MockCluster, of: FingerprintFields) {
         millis >> 16,
         millis & 0xffff
     );
-    let set = set_of(wanted, b"Paris");
+    let set = set_operation(wanted, b"Paris");
     cluster.ask("other", RequestId::parse(&id).unwrap(), set);
 }
 
-fn set_of(fields: LedgerFields, output: &[u8]) -> Operation {
+fn set_operation(fields: LedgerFields, output: &[u8]) -> Operation {
     Operation::Set(Box::new(rules::Set {
         fields,
         output_hash: candor_ledger::digest::sha3_256(output),

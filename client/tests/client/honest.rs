@@ -280,12 +280,12 @@ async fn a_batch_has_an_outcome_and_an_id_for_each_item() {
 #[tokio::test]
 async fn concurrent_callers_share_one_history() {
     let (cluster, client) = with_paris().await;
-    let one = |at: usize| {
+    let spawn_call = |index: usize| {
         let client = client.clone();
         tokio::spawn(async move {
-            let request = fields(&format!("question {at}"));
+            let request = fields(&format!("question {index}"));
             client
-                .set_attested(&request, format!("answer {at}"), HOUR)
+                .set_attested(&request, format!("answer {index}"), HOUR)
                 .await
                 .unwrap();
             client
@@ -295,7 +295,7 @@ async fn concurrent_callers_share_one_history() {
                 .unwrap()
         })
     };
-    let tasks: Vec<_> = (0..24).map(one).collect();
+    let tasks: Vec<_> = (0..24).map(spawn_call).collect();
     for (at, task) in tasks.into_iter().enumerate() {
         assert_eq!(task.await.unwrap(), format!("answer {at}"));
     }
@@ -306,18 +306,18 @@ async fn concurrent_callers_share_one_history() {
 #[tokio::test]
 async fn concurrent_lookups_share_one_call_and_each_gets_its_own_result() {
     let (cluster, client) = with_paris().await;
-    let one = |at: usize| {
+    let spawn_call = |index: usize| {
         let client = client.clone();
         tokio::spawn(async move {
-            let request = match at % 2 {
+            let request = match index % 2 {
                 0 => fields("Capital of France?"),
-                _ => fields(&format!("question {at}")),
+                _ => fields(&format!("question {index}")),
             };
             client.get_verified::<String>(&request).await.unwrap()
         })
     };
     let before = lock(&cluster).lookups;
-    let tasks: Vec<_> = (0..64).map(one).collect();
+    let tasks: Vec<_> = (0..64).map(spawn_call).collect();
     for (at, task) in tasks.into_iter().enumerate() {
         let expected = (at % 2 == 0).then(|| "Paris".to_owned());
         assert_eq!(task.await.unwrap(), expected);
@@ -347,7 +347,9 @@ async fn an_unsealed_value_is_withheld_and_an_unsealed_set_has_no_proof() {
     // The same holds if the last attempt was sent too late to be admitted.
     let mut tries = 0;
     lock(&cluster).gate = Some(Box::new(move |cluster, method, _| {
-        tries += usize::from(method == "get");
+        if method == "get" {
+            tries += 1;
+        }
         (tries > 1).then(|| cluster.refused(ErrorCode::DeadlinePassed))
     }));
     assert_code(client.get_verified::<String>(&request).await, "WITHHELD");

@@ -30,7 +30,7 @@ fn writes(cluster: &Shared) -> Vec<Write> {
 }
 
 /// Returns the encodings and digests that someone who guessed the input would search for.
-fn functions_of(input: &str) -> Vec<Vec<u8>> {
+fn derived_forms(input: &str) -> Vec<Vec<u8>> {
     let input = input.as_bytes();
     let mut found = vec![input.to_vec()];
     for digest in [sha3_256(input), sha256_parts(&[input])] {
@@ -158,7 +158,7 @@ async fn a_tenant_key_leaves_nothing_guessable_and_changes_nothing_for_the_calle
         .map(Vec::as_slice)
         .collect();
     for input in [&inputs[..], &["France's capital?", "Paris", "2 + 2?"]].concat() {
-        for needle in functions_of(input) {
+        for needle in derived_forms(input) {
             let holds = |hay: &&&[u8]| hay.windows(needle.len()).any(|part| part == needle);
             let found = haystack.iter().find(holds);
             assert!(found.is_none(), "a function of `{input}` is out");

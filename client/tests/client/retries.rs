@@ -4,20 +4,54 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use candor_client::{ChangeOptions, Error, SetItem, SetOptions};
+use candor_client::{ChangeOptions, Client, Environment, Error, SetItem, SetOptions};
 use candor_ledger::ids::RequestId;
 use candor_ledger::rules::Request;
 use candor_proto::ErrorCode;
+use futures::FutureExt as _;
 use hyper_util::rt::TokioIo;
 use tonic::Status;
 use tonic::transport::Uri;
 
 use crate::{HOUR, assert_code, fields, keys, with_paris};
-use candor_test_support::mock::{self, Gate, MockCluster, lock};
+use candor_test_support::mock::{self, Gate, MockCluster, Shared, lock};
 
-fn ids_of(cluster: &MockCluster, method: &str) -> Vec<RequestId> {
-    let of = |(name, id): &(String, RequestId)| (name == method).then_some(*id);
-    cluster.requests.iter().filter_map(of).collect()
+/// Longer than any machine needs for a few attempts. [`expiring_client`] skips it.
+const TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Returns a client for which [`TIMEOUT`] passes at its third backoff. A short timeout in real time
+/// could instead run out during an attempt, or before the first.
+fn expiring_client(cluster: &Shared, endpoints: &[String]) -> Client {
+    let clock = cluster.clone();
+    let backoffs = AtomicU64::new(0);
+    let environment = Environment::real()
+        .with_clock(move || lock(&clock).now)
+        .with_random(move |bytes| {
+            rand::fill(bytes);
+
+            // A backoff draws a `u64` for its jitter. A request id is longer.
+            let is_backoff = bytes.len() == size_of::<u64>();
+            if is_backoff && backoffs.fetch_add(1, Ordering::Relaxed) == 2 {
+                tokio::time::pause();
+                // The first poll moves the clock, and the rest only yields.
+                let _ = tokio::time::advance(TIMEOUT).now_or_never();
+                tokio::time::resume();
+            }
+        });
+
+    mock::builder(&[cluster], endpoints)
+        .environment(environment)
+        .build()
+        .unwrap()
+}
+
+fn request_ids(cluster: &MockCluster, method: &str) -> Vec<RequestId> {
+    cluster
+        .requests
+        .iter()
+        .filter(|(name, _)| name == method)
+        .map(|(_, id)| *id)
+        .collect()
 }
 
 fn writes(cluster: &MockCluster) -> usize {
@@ -28,9 +62,11 @@ fn writes(cluster: &MockCluster) -> usize {
 /// Drops the responses to this many sets after they have taken effect.
 fn losing(mut responses: usize) -> Gate {
     Box::new(move |_, method, _| {
-        let lose = method == "set decided" && responses > 0;
-        responses -= usize::from(lose);
-        lose.then(|| Status::unavailable("the connection broke"))
+        if method != "set decided" || responses == 0 {
+            return None;
+        }
+        responses -= 1;
+        Some(Status::unavailable("the connection broke"))
     })
 }
 
@@ -39,7 +75,7 @@ async fn a_lost_response_is_retried_with_the_same_id() {
     let (cluster, client) = with_paris().await;
     let before = {
         let cluster = lock(&cluster);
-        (writes(&cluster), ids_of(&cluster, "set").len())
+        (writes(&cluster), request_ids(&cluster, "set").len())
     };
     lock(&cluster).gate = Some(losing(3));
     let set = client
@@ -50,7 +86,7 @@ async fn a_lost_response_is_retried_with_the_same_id() {
 
     let cluster = lock(&cluster);
     assert_eq!(writes(&cluster), before.0 + 1);
-    let attempts = ids_of(&cluster, "set").split_off(before.1);
+    let attempts = request_ids(&cluster, "set").split_off(before.1);
     assert_eq!(attempts.len(), 4);
     assert_eq!(attempts.iter().collect::<BTreeSet<_>>().len(), 1);
 }
@@ -65,11 +101,13 @@ async fn an_id_with_a_lost_attempt_is_never_replaced() {
     ];
     for lost in codes.map(Some).into_iter().chain([None]) {
         let (cluster, client) = with_paris().await;
-        let before = ids_of(&lock(&cluster), "set").len();
+        let before = request_ids(&lock(&cluster), "set").len();
         let mut attempts = 0;
         lock(&cluster).gate = Some(Box::new(
             move |cluster, method, request: Option<&Request>| {
-                attempts += usize::from(request.is_some());
+                if request.is_some() {
+                    attempts += 1;
+                }
                 match (method, attempts, lost) {
                     ("set", 1, Some(code)) => Some(cluster.refused(code)),
                     ("set", 1, None) => Some(Status::unavailable("the connection broke")),
@@ -87,7 +125,7 @@ async fn an_id_with_a_lost_attempt_is_never_replaced() {
             panic!("{error}")
         };
 
-        let attempts = ids_of(&lock(&cluster), "set").split_off(before);
+        let attempts = request_ids(&lock(&cluster), "set").split_off(before);
         assert_eq!(attempts, [request_id; 2]);
         assert_code(client.receipt_of(request_id).await, "UNKNOWN_REQUEST");
     }
@@ -99,7 +137,7 @@ async fn an_id_rejected_on_first_use_is_replaced_using_the_ledger_time() {
         let cluster = MockCluster::new(&keys()).shared();
         let endpoints = [mock::serve(&cluster).await];
         let theirs = cluster.clone();
-        let around = candor_client::Environment::real().with_clock(move || {
+        let around = Environment::real().with_clock(move || {
             let offset = hours * 3_600_000_000;
             candor_ledger::time::Micros(lock(&theirs).now.0.checked_add_signed(offset).unwrap())
         });
@@ -125,7 +163,7 @@ async fn an_id_rejected_on_first_use_is_replaced_using_the_ledger_time() {
             .unwrap();
 
         let cluster = lock(&cluster);
-        let attempts = ids_of(&cluster, "set");
+        let attempts = request_ids(&cluster, "set");
         assert_eq!(attempts.len(), 3, "one replaced, then none");
         let off = |id: &RequestId| id.unix_millis().abs_diff(cluster.now.as_millis());
         assert!(
@@ -137,7 +175,8 @@ async fn an_id_rejected_on_first_use_is_replaced_using_the_ledger_time() {
 #[tokio::test]
 async fn the_leader_is_followed_and_other_nodes_are_tried() {
     let (cluster, _) = with_paris().await;
-    let (leader, follower) = (mock::serve(&cluster).await, lock(&cluster).fork().shared());
+    let leader = mock::serve(&cluster).await;
+    let follower = lock(&cluster).fork().shared();
     let address = leader.trim_start_matches("http://").to_owned();
     lock(&follower).gate = Some(Box::new(move |cluster, _, _| {
         Some(cluster.refused_with(ErrorCode::NotLeader, &[("leader_address", &address)]))
@@ -232,19 +271,21 @@ async fn retries_stop_at_the_deadline_and_at_the_end_of_the_budget() {
     );
     assert_eq!(lock(&cluster).requests.len(), before + 4);
 
-    let patient = mock::client(&[&cluster], &endpoints);
+    let patient = expiring_client(&cluster, &endpoints);
     let options = SetOptions {
-        timeout: Some(Duration::from_millis(300)),
+        timeout: Some(TIMEOUT),
         ..SetOptions::default()
     };
     assert_code(
         patient.set(&fields("down?"), "yes", HOUR, options).await,
         "UNAVAILABLE",
     );
-    lock(&cluster).gate = Some(losing(usize::MAX));
+    assert_eq!(lock(&cluster).requests.len(), before + 7);
 
+    lock(&cluster).gate = Some(losing(usize::MAX));
+    let patient = expiring_client(&cluster, &endpoints);
     let options = SetOptions {
-        timeout: Some(Duration::from_millis(300)),
+        timeout: Some(TIMEOUT),
         ..SetOptions::default()
     };
     assert_code(
@@ -260,10 +301,10 @@ async fn a_call_ends_at_its_deadline_though_a_connection_hangs() {
     let hangs = tower::service_fn(|_: Uri| {
         std::future::pending::<std::io::Result<TokioIo<tokio::io::DuplexStream>>>()
     });
-    let around = candor_client::Environment::real()
-        .with_dial(move |endpoint| endpoint.connect_with_connector_lazy(hangs));
+    let environment =
+        Environment::real().with_dial(move |endpoint| endpoint.connect_with_connector_lazy(hangs));
     let client = mock::builder(&[&cluster], &["http://127.0.0.1:1".to_owned()])
-        .environment(around)
+        .environment(environment)
         .build()
         .unwrap();
     let timeout = Duration::from_millis(300);
@@ -283,7 +324,7 @@ async fn a_call_ends_at_its_deadline_though_a_connection_hangs() {
 #[tokio::test]
 async fn batch_items_are_retried_independently() {
     let (cluster, client) = with_paris().await;
-    let before = ids_of(&lock(&cluster), "set").len();
+    let before = request_ids(&lock(&cluster), "set").len();
     let mut seen = 0;
     lock(&cluster).gate = Some(Box::new(move |cluster, method, _| {
         if method != "set" {
@@ -306,7 +347,7 @@ async fn batch_items_are_retried_independently() {
     assert_code(outcomes.remove(2), "PERMISSION_DENIED");
     assert!(outcomes.iter().all(Result::is_ok));
 
-    let attempts = ids_of(&lock(&cluster), "set").split_off(before);
+    let attempts = request_ids(&lock(&cluster), "set").split_off(before);
     assert_eq!(attempts.len(), 6);
     assert_ne!(attempts[0], attempts[4], "a stale id is replaced");
     assert_eq!(
@@ -318,13 +359,14 @@ async fn batch_items_are_retried_independently() {
 #[tokio::test]
 async fn a_batch_item_that_may_have_been_applied_is_never_reported_as_failed() {
     for later in [ErrorCode::QueueFull, ErrorCode::PermissionDenied] {
-        let (cluster, client) = with_paris().await;
+        let (cluster, _) = with_paris().await;
+        let client = expiring_client(&cluster, &[mock::serve(&cluster).await]);
         let mut codes = [ErrorCode::OutcomeUnknown].into_iter();
         lock(&cluster).gate = Some(Box::new(move |cluster, method, _| {
             (method == "set").then(|| cluster.refused(codes.next().unwrap_or(later)))
         }));
         let item = SetItem::new(&fields("applied?"), "x", HOUR).unwrap();
-        let timeout = Some(Duration::from_millis(500));
+        let timeout = Some(TIMEOUT);
         let mut outcomes = client.set_batch(vec![item], None, timeout).await.unwrap();
         assert_code(outcomes.remove(0), "OUTCOME_UNKNOWN");
     }
@@ -337,7 +379,7 @@ async fn a_batch_retries_a_full_queue_until_its_deadline_and_reports_why() {
     // Small random numbers keep the backoff short.
     let theirs = cluster.clone();
     let drawn = AtomicU64::new(0);
-    let around = candor_client::Environment::real()
+    let environment = Environment::real()
         .with_clock(move || lock(&theirs).now)
         .with_random(move |bytes| {
             bytes.fill(0);
@@ -345,17 +387,20 @@ async fn a_batch_retries_a_full_queue_until_its_deadline_and_reports_why() {
             let ends = bytes.iter_mut().rev().zip(next.iter().rev());
             ends.for_each(|(byte, next)| *byte = *next);
         });
-    let client = mock::builder(&[&cluster], &endpoints).environment(around);
+    let client = mock::builder(&[&cluster], &endpoints).environment(environment);
     let client = client.build().unwrap();
     let full = |mut times: usize| -> Gate {
         Box::new(move |cluster, method, _| {
-            let is_full = method == "set" && times > 0;
-            times -= usize::from(is_full);
-            is_full.then(|| cluster.refused(ErrorCode::QueueFull))
+            if method != "set" || times == 0 {
+                return None;
+            }
+            times -= 1;
+            Some(cluster.refused(ErrorCode::QueueFull))
         })
     };
     let mut sets = Vec::new();
-    for (times, timeout) in [(40, None), (usize::MAX, Some(Duration::from_secs(2)))] {
+    let expiring = expiring_client(&cluster, &endpoints);
+    for (client, times, timeout) in [(client, 40, None), (expiring, usize::MAX, Some(TIMEOUT))] {
         lock(&cluster).gate = Some(full(times));
         let item = SetItem::new(&fields("room?"), "x", HOUR).unwrap();
         sets.extend(client.set_batch(vec![item], None, timeout).await.unwrap());
@@ -363,8 +408,7 @@ async fn a_batch_retries_a_full_queue_until_its_deadline_and_reports_why() {
 
     let refusal = lock(&cluster).refused(ErrorCode::QueueFull);
     let error = sets.pop().unwrap().unwrap_err();
-    // On a busy machine, the deadline may pass during an attempt.
-    assert!(["UNAVAILABLE", "OUTCOME_UNKNOWN"].contains(&error.code()));
+    assert_eq!(error.code(), "UNAVAILABLE");
     assert!(error.to_string().contains(refusal.message()), "{error}");
     assert!(sets.pop().unwrap().is_ok());
 }
@@ -391,7 +435,7 @@ async fn every_call_can_be_spawned() {
 #[tokio::test]
 async fn an_output_above_the_limit_is_refused_and_nothing_is_sent() {
     let (cluster, client) = with_paris().await;
-    let sent = ids_of(&lock(&cluster), "set").len();
+    let sent = request_ids(&lock(&cluster), "set").len();
     let limit = 8 << 20;
     let long = vec![b'x'; limit + 1];
     let error = assert_code(
@@ -402,7 +446,7 @@ async fn an_output_above_the_limit_is_refused_and_nothing_is_sent() {
 
     let item = SetItem::new(&fields("long?"), &long, HOUR).unwrap();
     assert!(client.set_batch(vec![item], None, None).await.is_err());
-    assert_eq!(ids_of(&lock(&cluster), "set").len(), sent);
+    assert_eq!(request_ids(&lock(&cluster), "set").len(), sent);
     let most = &long[..limit];
     let kept = client.set_attested(&fields("long?"), most, HOUR).await;
     assert!(kept.is_ok());
