@@ -22,7 +22,7 @@ use crate::transport::endpoint::{NodeChannel, bearer};
 /// The protobuf messages of `candor.access.v1`.
 pub use candor_proto::access_v1 as messages;
 
-type Node = AccessServiceClient<UnaryChannel>;
+type AccessClient = AccessServiceClient<UnaryChannel>;
 
 /// The holder of a credential, and what it may do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,18 +49,24 @@ pub struct Caller {
 impl Caller {
     /// Whether it has this right.
     pub fn may(&self, right: &str) -> bool {
-        self.rights.iter().any(|own| own == right)
+        self.rights.iter().any(|granted| granted == right)
     }
 
     /// Returns the holder of a listed token.
     pub fn of(token: &wire::Token) -> Self {
-        Self::of_grant(token.id.clone(), token.grant.clone().unwrap_or_default())
+        Self::from_grant(token.id.clone(), token.grant.clone().unwrap_or_default())
     }
 
-    fn of_grant(token_id: String, grant: wire::Grant) -> Self {
+    fn from_grant(token_id: String, grant: wire::Grant) -> Self {
         let micros = |time| Micros(candor_proto::unix_us(&time).unwrap_or_default());
         let from = grant.records_from.map(micros);
         let to = grant.records_to.map(micros);
+        let period = if from.is_some() || to.is_some() {
+            Some(from.unwrap_or_default()..=to.unwrap_or(Micros::MAX))
+        } else {
+            None
+        };
+
         Self {
             token_id,
             tenant: grant.tenant,
@@ -69,9 +75,7 @@ impl Caller {
             expires: grant.expires.map(micros),
             rate: grant.rate,
             max_bytes: grant.max_bytes,
-            period: from
-                .or(to)
-                .map(|_| from.unwrap_or_default()..=to.unwrap_or(Micros::MAX)),
+            period,
         }
     }
 
@@ -84,8 +88,8 @@ impl Caller {
             expires: self.expires.as_ref().map(timestamp),
             rate: self.rate,
             max_bytes: self.max_bytes,
-            records_from: self.period.as_ref().map(|it| timestamp(it.start())),
-            records_to: self.period.as_ref().map(|it| timestamp(it.end())),
+            records_from: self.period.as_ref().map(|period| timestamp(period.start())),
+            records_to: self.period.as_ref().map(|period| timestamp(period.end())),
         }
     }
 }
@@ -117,12 +121,14 @@ impl Client {
             }
             async move { channel.access().get_caller(request).await }
         };
+
         let accept = |_, _, response: wire::GetCallerResponse| async move {
             let grant = response
                 .grant
                 .ok_or(Unproven::Missing("the caller's grant"))?;
-            Ok(Caller::of_grant(response.token_id, grant))
+            Ok(Caller::from_grant(response.token_id, grant))
         };
+
         match self.inner.read(None, send, accept).await {
             Err(error) if error.is_unimplemented() => Ok(None),
             caller => caller.map(Some),
@@ -156,15 +162,15 @@ impl Admin<'_> {
         rand::fill(&mut random[..]);
         let secret = Zeroizing::new(format!("candor_{}", hex::encode(&random[..])));
         let hash = sha3_256_parts(&[b"candor.token.v1\n", secret.as_bytes()]);
+
         let request = wire::CreateTokenRequest {
             token_hash: Bytes::copy_from_slice(&hash),
             grant: Some(holder.to_grant()),
         };
-        let send = |mut node: Node, request| async move { node.create_token(request).await };
-        Ok((
-            secret,
-            self.call(request, send).await?.token.unwrap_or_default(),
-        ))
+        let send =
+            |mut node: AccessClient, request| async move { node.create_token(request).await };
+        let response = self.call(request, send).await?;
+        Ok((secret, response.token.unwrap_or_default()))
     }
 
     /// Lists the tokens in the ledger and in the leader's token file.
@@ -173,7 +179,7 @@ impl Admin<'_> {
     /// See [`Admin`].
     pub async fn tokens(&self) -> Result<Vec<wire::Token>, Error> {
         let request = wire::ListTokensRequest {};
-        let send = |mut node: Node, request| async move { node.list_tokens(request).await };
+        let send = |mut node: AccessClient, request| async move { node.list_tokens(request).await };
         Ok(self.call(request, send).await?.tokens)
     }
 
@@ -186,7 +192,8 @@ impl Admin<'_> {
             id: id.to_owned(),
             expires: at.map(|time| candor_proto::timestamp(time.0)),
         };
-        let send = |mut node: Node, request| async move { node.expire_token(request).await };
+        let send =
+            |mut node: AccessClient, request| async move { node.expire_token(request).await };
         Ok(self.call(request, send).await?.token.unwrap_or_default())
     }
 
@@ -196,7 +203,8 @@ impl Admin<'_> {
     /// See [`Admin`].
     pub async fn revoke_tokens(&self, ids: &[String]) -> Result<(), Error> {
         let request = wire::RevokeTokensRequest { ids: ids.to_vec() };
-        let send = |mut node: Node, request| async move { node.revoke_tokens(request).await };
+        let send =
+            |mut node: AccessClient, request| async move { node.revoke_tokens(request).await };
         self.call(request, send).await.map(drop)
     }
 
@@ -209,7 +217,8 @@ impl Admin<'_> {
             name: name.to_owned(),
             quota_bytes,
         };
-        let send = |mut node: Node, request| async move { node.create_tenant(request).await };
+        let send =
+            |mut node: AccessClient, request| async move { node.create_tenant(request).await };
         Ok(self.call(request, send).await?.created)
     }
 
@@ -219,7 +228,8 @@ impl Admin<'_> {
     /// See [`Admin`].
     pub async fn tenants(&self) -> Result<wire::ListTenantsResponse, Error> {
         let request = wire::ListTenantsRequest {};
-        let send = |mut node: Node, request| async move { node.list_tenants(request).await };
+        let send =
+            |mut node: AccessClient, request| async move { node.list_tenants(request).await };
         self.call(request, send).await
     }
 
@@ -232,7 +242,7 @@ impl Admin<'_> {
             name: name.to_owned(),
             quota_bytes,
         };
-        let send = |mut node: Node, request| async move { node.set_quota(request).await };
+        let send = |mut node: AccessClient, request| async move { node.set_quota(request).await };
         self.call(request, send).await.map(drop)
     }
 
@@ -245,7 +255,8 @@ impl Admin<'_> {
             name: name.to_owned(),
             approver: approver.to_owned(),
         };
-        let send = |mut node: Node, request| async move { node.remove_tenant(request).await };
+        let send =
+            |mut node: AccessClient, request| async move { node.remove_tenant(request).await };
         self.call(request, send).await.map(drop)
     }
 
@@ -253,7 +264,7 @@ impl Admin<'_> {
     async fn call<M, R, F>(
         &self,
         message: M,
-        send: impl Fn(Node, Request<M>) -> F + Sync,
+        send: impl Fn(AccessClient, Request<M>) -> F + Sync,
     ) -> Result<R, Error>
     where
         M: Clone + Sync,
@@ -264,6 +275,7 @@ impl Admin<'_> {
             |channel: NodeChannel, _| send(channel.access(), channel.request(message.clone()));
         let accept = |_, _, response| async move { Ok(response) };
         let mut result = self.0.inner.read(None, attempt, accept).await;
+
         if let Err(error) = &mut result
             && error.is_unimplemented()
             && let Error::Rejected { message, .. } = error

@@ -9,23 +9,23 @@ use candor_ledger::ids::{RequestId, Seq, TreeSize};
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1 as wire;
-use candor_proto::audit_v1::get_receipt_request::Entry as Wanted;
+use candor_proto::audit_v1::get_receipt_request::Entry as EntrySelector;
 use candor_proto::{ErrorCode, timestamp};
 use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
 use crate::proof::checkpoint::VerifiedCheckpoint;
-use crate::proof::unproven::{Unproven, same};
+use crate::proof::unproven::{Unproven, check_equal};
 use crate::request::options::{ChangeOptions, acknowledgement};
 use crate::response::recorded::Recorded;
 use crate::response::report::ComplianceReport;
 use crate::response::trail::AuditTrail;
 use crate::transport::change::ChangeResponse;
-use crate::transport::checkpoint::consistent;
+use crate::transport::checkpoint::check_consistency;
 use crate::transport::endpoint::NodeChannel;
 use crate::verify::change;
-use crate::verify::entry::recorded;
+use crate::verify::entry::verify_entry;
 use crate::verify::lifecycle::LifecycleReader;
 
 /// Entries requested per page.
@@ -74,11 +74,12 @@ impl Client {
             Subject::Ledger => "",
             _ => self.tenant(),
         };
+
         let mut reader = LifecycleReader::new(tenant, subject.clone());
-        let mut token = String::new();
+        let mut page_token = String::new();
         for _ in 0..PAGES_MAX {
-            (reader, token) = self.page(reader, token, &subject, deadline).await?;
-            if token.is_empty() {
+            (reader, page_token) = self.page(reader, page_token, &subject, deadline).await?;
+            if page_token.is_empty() {
                 break;
             }
         }
@@ -129,8 +130,9 @@ impl Client {
                 .changes
                 .refresh(&channel, checkpoint, &trust.current())
                 .await;
-            Ok(trust.changes.checkpoint(checkpoint))
+            Ok(trust.changes.covered_by(checkpoint))
         };
+
         self.inner.read(None, send, verify).await
     }
 
@@ -138,7 +140,7 @@ impl Client {
         &self,
         mut checkpoint: Arc<VerifiedCheckpoint>,
     ) -> Arc<VerifiedCheckpoint> {
-        let changes = self.inner.trust.changes.checkpoint(&checkpoint);
+        let changes = self.inner.trust.changes.covered_by(&checkpoint);
         if !changes.is_empty() {
             Arc::make_mut(&mut checkpoint).changes = changes;
         }
@@ -172,23 +174,27 @@ impl Client {
         };
         match Subject::parse(text) {
             Ok(subject) => Ok(subject),
-            Err(_) if text.is_empty() => Err(invalid(
-                "is empty: expected a decision id, a fingerprint or its first 8 digits, `model:<name>/<version>` or `ledger`"
-                    .to_owned(),
-            ))?,
-            Err(error) => Ok(candor_records::parse_subject(text).map_err(|_| invalid(format!("is invalid: {error}")))?),
+            Err(_) if text.is_empty() => {
+                let problem = "is empty: expected a decision id, a fingerprint or its first 8 digits, \
+                               `model:<name>/<version>` or `ledger`";
+                Err(invalid(problem.to_owned()).into())
+            }
+            Err(error) => candor_records::parse_subject(text)
+                .map_err(|_| invalid(format!("is invalid: {error}")).into()),
         }
     }
 
     /// Hex digits can begin a fingerprint or be the id of a decision.
     async fn resolve_digits(&self, text: &str, digits: &str) -> Result<Subject, Error> {
+        // With a tag or an ellipsis, the text can only mean a fingerprint.
+        let is_bare = text.len() == digits.len();
         match self.resolve(digits).await {
             Err(Error::Rejected {
                 code,
                 field,
                 endpoint,
                 ..
-            }) if code == ErrorCode::UnknownFingerprint.as_str() && text.len() == digits.len() => {
+            }) if is_bare && ErrorCode::parse(&code) == Some(ErrorCode::UnknownFingerprint) => {
                 let decision = Subject::Decision(text.to_owned());
                 if !self.lifecycle(decision.clone()).await?.entries.is_empty() {
                     return Ok(decision);
@@ -221,11 +227,13 @@ impl Client {
                 other => format!("is `{}`: {EXPECTED_DIGITS}", escaped(other)),
             },
         })?;
+
         let send = |channel: NodeChannel, _| {
             let prefix = prefix.clone();
             let request = channel.request(wire::ResolveFingerprintRequest { prefix });
             async move { channel.audit().resolve_fingerprint(request).await }
         };
+
         let verify = |channel: NodeChannel, _, response: wire::ResolveFingerprintResponse| async move {
             let candidates: Result<Vec<_>, _> = response
                 .candidates
@@ -269,12 +277,13 @@ impl Client {
             let request = channel.request(wire::GetEntryRequest { seq, known_size });
             async move { channel.audit().get_entry(request).await }
         };
+
         let verify = |channel: NodeChannel, _, response: wire::GetEntryResponse| async move {
             let checkpoint = inner
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
                 .await?;
-            let fetched = recorded(response.proof.as_ref(), checkpoint.as_ref())?;
-            same("the entry's seq", seq, fetched.seq())?;
+            let fetched = verify_entry(response.proof.as_ref(), checkpoint.as_ref())?;
+            check_equal("the entry's seq", seq, fetched.seq())?;
             Ok(fetched)
         };
         inner.read(None, send, verify).await
@@ -285,7 +294,9 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn receipt(&self, seq: Seq) -> Result<Recorded, Error> {
-        self.inner.receipt(&Wanted::Seq(seq.0), None, None).await
+        self.inner
+            .receipt(&EntrySelector::Seq(seq.0), None, None)
+            .await
     }
 
     /// Looks up the entry that one of this principal's state-changing requests created. Use it to
@@ -295,7 +306,7 @@ impl Client {
     /// [`Error::Rejected`] with `UNKNOWN_REQUEST` if the ledger does not know the id. The request
     /// may still be in flight.
     pub async fn receipt_of(&self, request_id: RequestId) -> Result<Recorded, Error> {
-        let wanted = Wanted::RequestId(request_id.to_string());
+        let wanted = EntrySelector::RequestId(request_id.to_string());
         self.inner.receipt(&wanted, None, None).await
     }
 
@@ -317,11 +328,12 @@ impl Client {
             });
             async move { channel.audit().get_checkpoint(request).await }
         };
+
         let verify = |channel: NodeChannel, _, response: wire::GetCheckpointResponse| async move {
             let latest = inner
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
-                .await?;
-            let latest = latest.ok_or(Unproven::Missing("a checkpoint"))?;
+                .await?
+                .ok_or(Unproven::Missing("a checkpoint"))?;
             let size = latest.size();
             let sealed = latest.sealed();
             if min_sealed.is_some_and(|min| sealed < min) {
@@ -359,6 +371,7 @@ impl Client {
             problem,
         })?;
         let newest = self.checkpoint(None).await?;
+
         let from = &old;
         let to = &newest;
         let send = |channel: NodeChannel, _| {
@@ -368,8 +381,9 @@ impl Client {
             });
             async move { channel.audit().get_consistency(request).await }
         };
+
         let verify = |_, _, response: wire::GetConsistencyResponse| async move {
-            consistent(from, to, &response.path)
+            check_consistency(from, to, &response.path)
         };
         inner.read(None, send, verify).await?;
         Ok((old, newest))
@@ -391,6 +405,7 @@ impl Client {
             Some(newest) => newest,
             None => self.checkpoint(None).await?,
         };
+
         let mut attestation = Attestation {
             result: finding,
             size: examined.size(),
@@ -420,35 +435,38 @@ impl Client {
             });
             async move { channel.audit().attest(request).await }
         };
-        let check = |entry: &Entry| change::attested(entry, attestation);
-        let change = self
+
+        let check = |entry: &Entry| change::check_attestation(entry, attestation);
+        let (recorded, ()) = self
             .inner
-            .change(Op::CacheVerify, subject, options, send, check);
-        Ok(change.await?.0)
+            .change(Op::CacheVerify, subject, options, send, check)
+            .await?;
+        Ok(recorded)
     }
 
     /// Reads one more page of a lifecycle. A response that fails verification adds nothing.
     async fn page(
         &self,
         reader: LifecycleReader,
-        token: String,
+        page_token: String,
         subject: &Subject,
         deadline: Instant,
     ) -> Result<(LifecycleReader, String), Error> {
         let inner = &*self.inner;
         let reader = &reader;
-        let token = &token;
+        let page_token = &page_token;
         let send = |channel: NodeChannel, _| {
             // Later pages are verified against the first page's checkpoint.
             let channel = channel.announcing(reader.checkpoint());
             let request = channel.request(wire::ListLifecycleRequest {
                 subject: subject.to_string(),
                 page_size: PAGE_SIZE,
-                page_token: token.clone(),
+                page_token: page_token.clone(),
                 known_size: channel.known_size(),
             });
             async move { channel.audit().list_lifecycle(request).await }
         };
+
         let verify = |channel: NodeChannel, _, response: wire::ListLifecycleResponse| async move {
             let channel = channel.announcing(reader.checkpoint());
             let checkpoint = inner
@@ -461,6 +479,7 @@ impl Client {
                     .refresh(&channel, checkpoint, &trust.current())
                     .await;
             }
+
             let reader = reader.clone().page(&response, checkpoint)?;
             Ok((reader, response.next_page_token))
         };
@@ -488,6 +507,7 @@ fn hex_digits(text: &str) -> Option<String> {
     for tag in ["fingerprint:", "sha3-256:", "sha-256:", "sha256:"] {
         digits = digits.strip_prefix(tag).unwrap_or(digits);
     }
+
     let is_hex = digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     ((8..=64).contains(&digits.len()) && is_hex).then(|| digits.to_owned())
 }

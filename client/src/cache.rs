@@ -22,7 +22,7 @@ use crate::transport::change::ChangeResponse;
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
 use crate::transport::lookup_queue::PendingGet;
-use crate::transport::register::Needs;
+use crate::transport::register::WriteRequirements;
 use crate::transport::write_cache::with_known_writes;
 use crate::verify::lookup::VerifiedLookup;
 use crate::verify::{change, lookup, tagged};
@@ -89,6 +89,7 @@ impl Client {
             let field = "fingerprint";
             return Err(FieldError { field, problem }.into());
         }
+
         self.look_up(fields.fingerprint(), semantic, options).await
     }
 
@@ -109,21 +110,29 @@ impl Client {
             return self.look_up_unbatched(&pending, options, deadline).await;
         }
 
+        // Wait in the queue if enough calls are in flight. Otherwise start one, with any others
+        // that are ready.
         let outcome = match inner.lookup_queue.enter(&pending) {
             Some(outcome) => outcome,
             None => match InFlightCall(self.clone()).try_batch(&pending).await {
                 Ok(outcome) => outcome,
+                // The guard counts this call as in flight until it returns.
                 Err(_in_flight) => {
                     return self.look_up_unbatched(&pending, options, deadline).await;
                 }
             },
         };
-        match tokio::time::timeout_at(deadline, outcome).await {
-            Ok(Ok(Ok(verified))) => Ok(verified),
-            // Retry outside the batch: another node may serve what this one withheld, and any error
-            // is then specific to this lookup.
-            _ => self.look_up_unbatched(&pending, options, deadline).await,
+
+        if let Ok(received) = tokio::time::timeout_at(deadline, outcome).await
+            && let Ok(result) = received
+            && let Ok(verified) = result
+        {
+            return Ok(verified);
         }
+
+        // Retry outside the batch: another node may serve what this one withheld, and any error is
+        // then specific to this lookup.
+        self.look_up_unbatched(&pending, options, deadline).await
     }
 
     async fn look_up_unbatched(
@@ -144,12 +153,14 @@ impl Client {
             let request = with_known_writes(channel.request(message), pending.cached_write.iter());
             async move { channel.cache().get(request).await }
         };
+
         let verify = |channel: NodeChannel, request_id: RequestId, response: wire::GetResponse| async move {
             let checkpoint = inner
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
                 .await?;
             let result = response.result.ok_or(Unproven::Missing("a result"))?;
             inner.observe_time(result.recorded.as_ref());
+
             let context = lookup::LookupContext {
                 context: inner.request_context(&pending.subject, request_id),
                 fingerprint: pending.fingerprint,
@@ -159,7 +170,7 @@ impl Client {
                 cached_write: pending.cached_write.as_ref(),
                 value_hash: None,
             };
-            let verified = lookup::lookup(&context, result, checkpoint.as_ref())?;
+            let verified = lookup::verify_lookup(&context, result, checkpoint.as_ref())?;
             finish_lookup(inner, pending.fingerprint, verified).map_err(VerificationError::Final)
         };
         inner.read(Some(deadline), send, verify).await
@@ -183,10 +194,13 @@ impl Client {
         let inner = &*self.inner;
         inner.ensure_writer()?;
         let item = inner.conceal_item(item)?;
+
         let deadline = inner.deadline(options.timeout);
-        let needs = [Needs::of_result(&item)];
+        let needs = [WriteRequirements::for_result(&item)];
         let state = self.admit_all(&needs, deadline).await?;
         let outcome = self.send_set(&item, &options, deadline).await;
+
+        // If the tenant's keys changed meanwhile, report that as the cause of a rejection.
         if let Some(state) = self.changed_since(&state, outcome.as_ref().err()).await {
             inner.check_writing(&state, &needs[0])?;
         }
@@ -209,6 +223,7 @@ impl Client {
             };
             async move { channel.cache().set(channel.request(message)).await }
         };
+
         let verify = |channel: NodeChannel, request_id: RequestId, response: wire::SetResponse| async move {
             let checkpoint = inner
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
@@ -216,8 +231,9 @@ impl Client {
             let result = response.result.ok_or(Unproven::Missing("a result"))?;
             inner.observe_time(result.recorded.as_ref());
             let context = inner.request_context(subject, request_id);
-            change::set(&context, item, &result, checkpoint.as_ref())
+            change::verify_set(&context, item, &result, checkpoint.as_ref())
         };
+
         let set = inner.call(CallKind::Change, deadline, send, verify).await?;
         with_seal(inner, set.value, options.wait_for, deadline).await
     }
@@ -244,11 +260,15 @@ impl Client {
             };
             async move { channel.cache().supersede(channel.request(message)).await }
         };
-        let check = |entry: &Entry| change::superseded(entry, successor, reason);
+
+        let check = |entry: &Entry| change::check_supersession(entry, successor, reason);
         let op = Op::CacheSupersede;
         let subject = Subject::Fingerprint(fingerprint);
-        let change = self.inner.change(op, &subject, options, send, check);
-        Ok(change.await?.0)
+        let (recorded, ()) = self
+            .inner
+            .change(op, &subject, options, send, check)
+            .await?;
+        Ok(recorded)
     }
 
     /// Revokes the latest result, identified by its output hash. That output is refused for the
@@ -274,11 +294,15 @@ impl Client {
             };
             async move { channel.cache().revoke(channel.request(message)).await }
         };
+
         let op = Op::CacheRevoke;
-        let check = |entry: &Entry| change::revocation(entry, op, &output_hash, reason);
+        let check = |entry: &Entry| change::check_revocation(entry, op, &output_hash, reason);
         let subject = Subject::Fingerprint(fingerprint);
-        let change = self.inner.change(op, &subject, options, send, check);
-        Ok(revoked(change.await?))
+        let (recorded, revocation) = self
+            .inner
+            .change(op, &subject, options, send, check)
+            .await?;
+        Ok(to_revoked(recorded, &revocation))
     }
 
     /// Reverses a revocation.
@@ -303,11 +327,15 @@ impl Client {
             };
             async move { channel.cache().reinstate(channel.request(message)).await }
         };
+
         let op = Op::CacheReinstate;
-        let check = |entry: &Entry| change::revocation(entry, op, &output_hash, reason);
+        let check = |entry: &Entry| change::check_revocation(entry, op, &output_hash, reason);
         let subject = Subject::Fingerprint(fingerprint);
-        let change = self.inner.change(op, &subject, options, send, check);
-        Ok(revoked(change.await?))
+        let (recorded, revocation) = self
+            .inner
+            .change(op, &subject, options, send, check)
+            .await?;
+        Ok(to_revoked(recorded, &revocation))
     }
 
     /// Supersedes all results of a model version. This takes effect for every lookup at once.
@@ -327,15 +355,16 @@ impl Client {
         };
         let from = &encode(from);
         let to = &encode(to);
-        let model = |model: &Model| wire::ModelVersion {
+
+        let to_wire = |model: &Model| wire::ModelVersion {
             name: model.name.clone(),
             version: model.version.clone(),
         };
         let send = |channel: NodeChannel, id: RequestId| {
             let message = wire::SupersedeModelRequest {
                 request_id: id.to_string(),
-                from: Some(model(from)),
-                to: Some(model(to)),
+                from: Some(to_wire(from)),
+                to: Some(to_wire(to)),
                 reason: reason.to_owned(),
                 wait_for: acknowledgement(options.wait_for),
                 known_size: channel.known_size(),
@@ -347,11 +376,15 @@ impl Client {
                     .await
             }
         };
-        let check = |entry: &Entry| change::model_superseded(entry, from, to, reason);
+
+        let check = |entry: &Entry| change::check_model_supersession(entry, from, to, reason);
         let op = Op::ModelSupersede;
         let subject = Subject::Model(from.clone());
-        let change = self.inner.change(op, &subject, options, send, check);
-        Ok(change.await?.0)
+        let (recorded, ()) = self
+            .inner
+            .change(op, &subject, options, send, check)
+            .await?;
+        Ok(recorded)
     }
 
     /// Computes the fingerprint that this client uses for a computation. The result depends on the
@@ -403,6 +436,7 @@ fn finish_lookup(
     if let Some(write) = write {
         inner.writes.insert(fingerprint, &write);
     }
+
     if let Lookup::Hit(hit) = &mut outcome {
         let provenance = &mut hit.provenance;
         let value = std::mem::take(&mut hit.value);
@@ -420,14 +454,14 @@ async fn with_seal(
     deadline: Instant,
 ) -> Result<Attested, Error> {
     let recorded = attested.recorded.clone();
-    let recorded = inner.settle(recorded, wait_for, deadline).await?;
+    let recorded = inner.wait_for_seal(recorded, wait_for, deadline).await?;
     Ok(Attested {
         recorded,
         ..attested
     })
 }
 
-fn revoked((recorded, revocation): (Recorded, Revocation)) -> Revoked {
+fn to_revoked(recorded: Recorded, revocation: &Revocation) -> Revoked {
     Revoked {
         version: revocation.version,
         output_hash: revocation.output_hash,

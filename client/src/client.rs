@@ -263,14 +263,14 @@ impl ClientBuilder {
             .into());
         }
 
-        let tenant = self.tenant.filter(|tenant| !tenant.is_empty());
-        let tenant = tenant.ok_or_else(|| {
-            ConfigError::setting("tenant", "is missing: responses are verified against it")
-        })?;
-        if let Some(key) = self
-            .tenant_key
-            .as_ref()
-            .filter(|key| key.tenant() != tenant)
+        let tenant = self
+            .tenant
+            .filter(|tenant| !tenant.is_empty())
+            .ok_or_else(|| {
+                ConfigError::setting("tenant", "is missing: responses are verified against it")
+            })?;
+        if let Some(key) = &self.tenant_key
+            && key.tenant() != tenant
         {
             let problem = format!(
                 "holds the key of tenant `{}`, not of `{tenant}`",
@@ -286,12 +286,14 @@ impl ClientBuilder {
             Some(files) => env.with_tls(files).map_err(ConfigError::from)?,
             None => env,
         };
+
         let checkpoint_dir = self.checkpoint_file.as_deref().and_then(Path::parent);
         let misbehaviour_dir = self
             .misbehaviour_dir
             .as_deref()
             .or(checkpoint_dir)
             .unwrap_or(Path::new(""));
+
         let trust = TrustStore::open(policy, origin.clone(), self.checkpoint_file.as_deref());
         let inner = Inner {
             endpoints: Endpoints::new(&self.endpoints, self.token.as_deref(), env.clone())?,
@@ -343,11 +345,9 @@ impl From<Config> for ClientBuilder {
 
 impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let origin = &self.inner.origin;
-        let tenant = &self.inner.tenant;
         f.debug_struct("Client")
-            .field("origin", origin)
-            .field("tenant", tenant)
+            .field("origin", &self.inner.origin)
+            .field("tenant", &self.inner.tenant)
             .finish_non_exhaustive()
     }
 }
@@ -364,10 +364,10 @@ fn parse_policy(text: Option<&str>) -> Result<Policy, ConfigError> {
 }
 
 /// Selects the configured origin, or else the only origin that the policy has keys for.
-fn select_origin(policy: &Policy, given: Option<String>) -> Result<String, ConfigError> {
+fn select_origin(policy: &Policy, configured: Option<String>) -> Result<String, ConfigError> {
     let origins = || policy.keysets().iter().map(KeySet::origin);
     let invalid = |problem| Err(ConfigError::setting("origin", problem));
-    match given {
+    match configured {
         Some(origin) if origins().any(|known| known == origin) => Ok(origin),
         Some(origin) => invalid(format!("`{origin}` has no key set in the policy")),
         None => {

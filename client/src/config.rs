@@ -5,12 +5,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use candor_ledger::text;
 use candor_proto::tls::{TlsError, TlsFiles};
 use candor_records::privacy::PrivacyPolicy;
+use candor_runtime::locked;
 use candor_storage::file::parent;
 use candor_storage::wrapping::{self, KeyCommand};
 use serde::Deserialize;
@@ -84,8 +85,7 @@ impl ConfigError {
 
 impl From<TlsError> for ConfigError {
     fn from(error: TlsError) -> Self {
-        let path = error.path;
-        let problem = error.problem;
+        let TlsError { path, problem, .. } = error;
         Self::Certificate { path, problem }
     }
 }
@@ -197,11 +197,12 @@ impl Config {
             (token, None) => token,
             (None, Some(name)) => Some(read_text(&resolve_path(&name))?.trim().to_owned()),
         };
+
         Ok(Self {
             endpoints: file.endpoints,
             tenant: file.tenant,
             tenant_key: match file.tenant_key_file {
-                Some(name) => Some(key_ring(&resolve_path(&name), unwrap.as_ref())?.to_key()),
+                Some(name) => Some(read_key_ring(&resolve_path(&name), unwrap.as_ref())?.to_key()),
                 None => None,
             },
             origin: file.origin,
@@ -247,6 +248,7 @@ impl Connection {
             resolve(file.certificate_file),
             resolve(file.key_file),
         );
+
         Ok(Self {
             endpoints: file.endpoints,
             tls: tls?,
@@ -284,13 +286,15 @@ impl ConfigFile {
         &self,
         path: &Path,
     ) -> Result<(Option<KeyCommand>, Option<KeyCommand>), ConfigError> {
-        let timeout = self.tenant_key_command_timeout_ms;
-        let timeout = timeout.map_or(wrapping::DEFAULT_TIMEOUT, Duration::from_millis);
+        let timeout = self
+            .tenant_key_command_timeout_ms
+            .map_or(wrapping::DEFAULT_TIMEOUT, Duration::from_millis);
         let command = |arguments: &Option<Vec<String>>| {
             Some(KeyCommand::new(arguments.clone()?, parent(path), timeout))
         };
         let unwrap = command(&self.tenant_key_unwrap_command);
         let wrap = command(&self.tenant_key_wrap_command);
+
         let problem = match (&unwrap, &wrap) {
             (None, Some(_)) => "is missing: `tenant_key_wrap_command` needs it",
             // Going on without a key would send contents unencrypted.
@@ -336,7 +340,7 @@ pub fn find_config(given: Option<&Path>) -> Result<PathBuf, ConfigError> {
     }
 }
 
-fn key_ring(path: &Path, unwrap: Option<&KeyCommand>) -> Result<KeyRing, ConfigError> {
+fn read_key_ring(path: &Path, unwrap: Option<&KeyCommand>) -> Result<KeyRing, ConfigError> {
     let text = if let Some(command) = unwrap {
         unwrap_once(path, command)?
     } else {
@@ -352,23 +356,31 @@ fn key_ring(path: &Path, unwrap: Option<&KeyCommand>) -> Result<KeyRing, ConfigE
 /// Unwraps a file, unless this process has done so already. The console, for one, reads its
 /// configuration at each sign-in, which must not depend on the KMS.
 fn unwrap_once(path: &Path, command: &KeyCommand) -> Result<Zeroizing<String>, ConfigError> {
-    type Unwrapped = ((KeyCommand, Vec<u8>), Zeroizing<String>);
-    static KNOWN: Mutex<Vec<Unwrapped>> = Mutex::new(Vec::new());
-    let known = || KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    struct UnwrappedKey {
+        command: KeyCommand,
+        wrapped: Vec<u8>,
+        text: Zeroizing<String>,
+    }
+    static CACHE: Mutex<Vec<UnwrappedKey>> = Mutex::new(Vec::new());
+
     let wrapped = fs::read(path).map_err(|error| ConfigError::Unreadable {
         path: path.to_owned(),
         problem: error.to_string(),
     })?;
-    let source = (command.clone(), wrapped);
-    if let Some((_, text)) = known().iter().find(|(other, _)| *other == source) {
-        return Ok(text.clone());
+    let is_same = |key: &&UnwrappedKey| key.command == *command && key.wrapped == wrapped;
+    if let Some(key) = locked(&CACHE).iter().find(is_same) {
+        return Ok(key.text.clone());
     }
 
-    let text = command.unwrap_key(&source.1).map_err(|error| {
+    let text = command.unwrap_key(&wrapped).map_err(|error| {
         let problem = format!("cannot unwrap `{}`: {error}", path.display());
         ConfigError::setting(UNWRAP_SETTING, problem)
     })?;
-    known().push((source, text.clone()));
+    locked(&CACHE).push(UnwrappedKey {
+        command: command.clone(),
+        wrapped,
+        text: text.clone(),
+    });
     Ok(text)
 }
 
@@ -383,6 +395,7 @@ fn check_secret_permissions(path: &Path) -> Result<(), ConfigError> {
             problem,
         };
         let metadata = fs::metadata(path).map_err(|error| unreadable(error.to_string()))?;
+
         let mode = metadata.mode() & 0o777;
         let forbidden = if metadata.uid() == 0 { 0o037 } else { 0o077 };
         if mode & forbidden != 0 {
@@ -432,15 +445,15 @@ mod tests {
         assert_eq!(config.policy, "candor-policy v1\n");
         assert_eq!(config.max_age, Some(Duration::from_millis(500)));
 
-        let error_of = |toml: &str| read(toml).err().unwrap().to_string();
-        assert!(error_of(&format!("{MINIMAL}tokn = \"a\"\n")).contains("tokn"));
-        assert!(error_of("endpoints = []\n").contains("tenant"));
+        let read_error = |toml: &str| read(toml).err().unwrap().to_string();
+        assert!(read_error(&format!("{MINIMAL}tokn = \"a\"\n")).contains("tokn"));
+        assert!(read_error("endpoints = []\n").contains("tenant"));
         assert!(
-            error_of(&format!("{MINIMAL}token = \"a\"\ntoken_file = \"token\"\n"))
+            read_error(&format!("{MINIMAL}token = \"a\"\ntoken_file = \"token\"\n"))
                 .contains("token")
         );
-        assert!(error_of(&format!("{MINIMAL}token_file = \"gone\"\n")).contains("gone"));
-        assert!(error_of(&format!("{MINIMAL}tenant_key_file = \"token\"\n")).contains("mode"));
+        assert!(read_error(&format!("{MINIMAL}token_file = \"gone\"\n")).contains("gone"));
+        assert!(read_error(&format!("{MINIMAL}tenant_key_file = \"token\"\n")).contains("mode"));
     }
 
     #[cfg(unix)]

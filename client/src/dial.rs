@@ -20,7 +20,7 @@ const TLS_TIMEOUT: Duration = Duration::from_secs(4);
 /// Creates a plain-text channel that connects on first use.
 pub(crate) fn dial_plain(endpoint: &Endpoint) -> Channel {
     endpoint.connect_with_connector_lazy(tower::service_fn(async |uri: Uri| {
-        let stream = connect(address_of(&uri)).await?;
+        let stream = connect(host_and_port(&uri)).await?;
         std::io::Result::Ok(TokioIo::new(CoalescingStream::client(stream)))
     }))
 }
@@ -35,7 +35,8 @@ pub(crate) fn dial_tls(tls: &Arc<Tls>, endpoint: &Endpoint) -> Channel {
             if let News::Refused(problem) = tls.refresh() {
                 tracing::warn!(%problem, "rejected the new certificates; still using the previous ones");
             }
-            let address = address_of(&uri);
+
+            let address = host_and_port(&uri);
             let stream = tokio::time::timeout(CONNECT_TIMEOUT, connect(address)).await??;
             let secured = tls.connect(host_of(address), stream).await?;
             std::io::Result::Ok(TokioIo::new(CoalescingStream::client(secured)))
@@ -43,7 +44,7 @@ pub(crate) fn dial_tls(tls: &Arc<Tls>, endpoint: &Endpoint) -> Channel {
     }))
 }
 
-fn address_of(uri: &Uri) -> &str {
+fn host_and_port(uri: &Uri) -> &str {
     uri.authority().map_or("", |authority| authority.as_str())
 }
 

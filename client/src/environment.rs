@@ -4,7 +4,6 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use candor_ledger::time::Micros;
 use candor_proto::tls::{Tls, TlsError, TlsFiles};
@@ -29,7 +28,7 @@ impl Environment {
     /// Uses this machine's clock, randomness and network.
     pub fn real() -> Self {
         Self {
-            clock: Arc::new(wall_clock),
+            clock: Arc::new(candor_runtime::now),
             fill: Arc::new(|bytes| rand::fill(bytes)),
             dial: Arc::new(dial::dial_plain),
             tls: None,
@@ -80,7 +79,7 @@ impl Environment {
 
     /// Returns a random number below `bound`, or 0 if `bound` is 0. The modulo bias is below 2^-32
     /// for the retry delays that use it.
-    pub(crate) fn below(&self, bound: u64) -> u64 {
+    pub(crate) fn random_below(&self, bound: u64) -> u64 {
         let mut bytes = [0; 8];
         self.fill(&mut bytes);
         u64::from_be_bytes(bytes).checked_rem(bound).unwrap_or(0)
@@ -117,21 +116,15 @@ const KEY_VARIABLE: &str = "CANDOR_KEY_FILE";
 /// # Errors
 /// [`TlsError`] if one is set without the others that it requires.
 pub fn tls_from_environment() -> Result<Option<TlsFiles>, TlsError> {
-    let names = [CA_VARIABLE, CERTIFICATE_VARIABLE, KEY_VARIABLE];
-    let [ca, certificate, key] = names.map(|name| variable(name).map(PathBuf::from));
-    TlsFiles::from_optional(ca, certificate, key)
+    let path = |name| variable(name).map(PathBuf::from);
+    TlsFiles::from_optional(
+        path(CA_VARIABLE),
+        path(CERTIFICATE_VARIABLE),
+        path(KEY_VARIABLE),
+    )
 }
 
 /// Reads an environment variable, treating an empty value as unset.
 pub(crate) fn variable(name: &str) -> Option<std::ffi::OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
-}
-
-/// Reads the system clock. A time before 1970 reads as 1970, so every check against it fails
-/// closed.
-fn wall_clock() -> Micros {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    Micros(u64::try_from(since.as_micros()).unwrap_or(Micros::MAX.0))
 }

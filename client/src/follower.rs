@@ -6,12 +6,12 @@
 //! stored data needs [`Follower::is_prefix`] only once after a start.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::tree::Frontier;
-use candor_runtime::Backoff;
+use candor_runtime::{Backoff, locked};
 use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
@@ -32,7 +32,7 @@ const LAG_ATTEMPTS: u32 = 50;
 pub struct Follower {
     client: Client,
     /// When all nodes were last asked for a recent checkpoint.
-    probed: Mutex<Option<Instant>>,
+    last_probe: Mutex<Option<Instant>>,
     /// Whether a node has confirmed that the token is not limited to a period.
     is_unlimited: AtomicBool,
 }
@@ -56,11 +56,10 @@ pub struct Poller {
 impl Follower {
     /// Creates a follower. It sends no request yet.
     pub fn new(client: Client) -> Self {
-        let (probed, is_unlimited) = Default::default();
         Self {
             client,
-            probed,
-            is_unlimited,
+            last_probe: Mutex::new(None),
+            is_unlimited: AtomicBool::new(false),
         }
     }
 
@@ -70,11 +69,9 @@ impl Follower {
         if self.is_unlimited.load(Ordering::Relaxed) {
             return Ok(());
         }
-        if self
-            .client
-            .caller()
-            .await?
-            .is_some_and(|it| it.period.is_some())
+
+        if let Some(caller) = self.client.caller().await?
+            && caller.period.is_some()
         {
             let problem = "is limited to a period of records, so it cannot follow the ledger";
             return Err(ConfigError::setting("token", problem).into());
@@ -95,11 +92,13 @@ impl Follower {
     ) -> Result<Result<Arc<VerifiedCheckpoint>, Diverged>, Error> {
         let mut latest = self.recent(warn).await?;
         self.require_all_periods().await?;
+
         for _ in 0..LAG_ATTEMPTS {
-            if latest.size() < passed {
-                sleep(LAG_PAUSE).await;
-                latest = self.client.checkpoint(None).await?;
+            if latest.size() >= passed {
+                break;
             }
+            sleep(LAG_PAUSE).await;
+            latest = self.client.checkpoint(None).await?;
         }
 
         let sealed = latest.size();
@@ -131,6 +130,7 @@ impl Follower {
         if !checkpoint.size().covers(next) {
             return Ok(tree.root() == checkpoint.checkpoint().root);
         }
+
         // The proof of a range includes the verified frontier of the tree before it.
         let mut range = self.pages(next, 1, checkpoint);
         range.page().await?;
@@ -174,9 +174,12 @@ impl Follower {
     }
 
     fn may_probe(&self) -> bool {
-        let mut probed = self.probed.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = probed.is_none_or(|at| at.elapsed() >= Duration::from_millis(STALE_AFTER_MS));
-        *probed = probed.filter(|_| !is_due).or(Some(Instant::now()));
+        let mut last_probe = locked(&self.last_probe);
+        let is_due =
+            last_probe.is_none_or(|time| time.elapsed() >= Duration::from_millis(STALE_AFTER_MS));
+        if is_due {
+            *last_probe = Some(Instant::now());
+        }
         is_due
     }
 }
@@ -204,7 +207,9 @@ impl Poller {
     /// Waits for the next round. `report` gets only the first of consecutive errors.
     pub async fn wait<E>(&mut self, result: Result<(), E>, report: impl FnOnce(E)) {
         let has_failed = result.is_err();
-        if let (Err(error), false) = (result, self.is_failing) {
+        if !self.is_failing
+            && let Err(error) = result
+        {
             report(error);
         }
         sleep(self.pause(has_failed)).await;

@@ -83,8 +83,10 @@ impl Operator {
     /// unreachable. The same holds for all other methods.
     pub async fn status(&self) -> Result<wire::GetStatusResponse, Error> {
         let request = wire::GetStatusRequest {};
-        self.call(request, async |mut c, r| c.get_status(r).await)
-            .await
+        self.call(request, async |mut client, request| {
+            client.get_status(request).await
+        })
+        .await
     }
 
     /// Returns the node's identity.
@@ -93,8 +95,10 @@ impl Operator {
     /// See [`Operator::status`].
     pub async fn identity(&self) -> Result<wire::GetIdentityResponse, Error> {
         let request = wire::GetIdentityRequest {};
-        self.call(request, async |mut c, r| c.get_identity(r).await)
-            .await
+        self.call(request, async |mut client, request| {
+            client.get_identity(request).await
+        })
+        .await
     }
 
     /// Returns the cluster's public keys as a trust policy. This is trust on first use, so compare
@@ -105,7 +109,9 @@ impl Operator {
     pub async fn policy(&self) -> Result<String, Error> {
         let request = wire::GetPolicyRequest::default();
         Ok(self
-            .call(request, async |mut c, r| c.get_policy(r).await)
+            .call(request, async |mut client, request| {
+                client.get_policy(request).await
+            })
             .await?
             .policy)
     }
@@ -135,7 +141,7 @@ impl Operator {
     async fn follow(
         &self,
         trusted: &Policy,
-        policy_of: impl Fn(&PolicyFollower) -> Policy,
+        to_policy: impl Fn(&PolicyFollower) -> Policy,
     ) -> Result<Option<Policy>, Error> {
         let current = Policy::parse(&self.policy().await?).ok();
         let Some(current) = current.filter(|current| current.members().is_some()) else {
@@ -152,7 +158,7 @@ impl Operator {
         }
 
         let channel = self.endpoints.channel(0, self.timeout);
-        let followed = follow(&channel, trusted).await.as_ref().map(policy_of);
+        let followed = follow(&channel, trusted).await.as_ref().map(to_policy);
         Ok(followed.filter(is_current))
     }
 
@@ -180,7 +186,9 @@ impl Operator {
             members,
         };
         Ok(self
-            .call(request, async |mut c, r| c.prepare_genesis(r).await)
+            .call(request, async |mut client, request| {
+                client.prepare_genesis(request).await
+            })
             .await?
             .genesis_digest)
     }
@@ -192,7 +200,9 @@ impl Operator {
     /// See [`Operator::status`].
     pub async fn accept_clock(&self) -> Result<Option<i64>, Error> {
         let request = wire::AcceptClockRequest {};
-        let accepted = self.call(request, async |mut c, r| c.accept_clock(r).await);
+        let accepted = self.call(request, async |mut client, request| {
+            client.accept_clock(request).await
+        });
         Ok(accepted.await?.step_ms)
     }
 
@@ -204,8 +214,10 @@ impl Operator {
         &self,
         request: wire::RevokeTokenRequest,
     ) -> Result<wire::RevokeTokenResponse, Error> {
-        self.call(request, async |mut c, r| c.revoke_token(r).await)
-            .await
+        self.call(request, async |mut client, request| {
+            client.revoke_token(request).await
+        })
+        .await
     }
 
     /// Initializes the cluster and starts consensus. Returns the cluster id.
@@ -214,7 +226,9 @@ impl Operator {
     /// See [`Operator::status`].
     pub async fn initialize(&self, request: wire::InitializeRequest) -> Result<String, Error> {
         Ok(self
-            .call(request, async |mut c, r| c.initialize(r).await)
+            .call(request, async |mut client, request| {
+                client.initialize(request).await
+            })
             .await?
             .cluster_id)
     }
@@ -226,7 +240,9 @@ impl Operator {
     pub async fn add_node(&self, node: wire::Node) -> Result<u64, Error> {
         let request = wire::AddNodeRequest { node: Some(node) };
         Ok(self
-            .call(request, async |mut c, r| c.add_node(r).await)
+            .call(request, async |mut client, request| {
+                client.add_node(request).await
+            })
             .await?
             .seq)
     }
@@ -237,8 +253,10 @@ impl Operator {
     /// See [`Operator::status`].
     pub async fn move_node(&self, node: wire::Node) -> Result<(), Error> {
         let request = wire::MoveNodeRequest { node: Some(node) };
-        self.call(request, async |mut c, r| c.move_node(r).await)
-            .await?;
+        self.call(request, async |mut client, request| {
+            client.move_node(request).await
+        })
+        .await?;
         Ok(())
     }
 
@@ -249,7 +267,9 @@ impl Operator {
     pub async fn promote_node(&self, node_id: u64) -> Result<Vec<u64>, Error> {
         let request = wire::PromoteNodeRequest { node_id };
         Ok(self
-            .call(request, async |mut c, r| c.promote_node(r).await)
+            .call(request, async |mut client, request| {
+                client.promote_node(request).await
+            })
             .await?
             .voters)
     }
@@ -260,8 +280,10 @@ impl Operator {
     /// See [`Operator::status`].
     pub async fn remove_node(&self, node_id: u64) -> Result<wire::RemoveNodeResponse, Error> {
         let request = wire::RemoveNodeRequest { node_id };
-        self.call(request, async |mut c, r| c.remove_node(r).await)
-            .await
+        self.call(request, async |mut client, request| {
+            client.remove_node(request).await
+        })
+        .await
     }
 
     /// Transfers leadership to the given node, or else to the most up-to-date voter.
@@ -272,10 +294,13 @@ impl Operator {
         &self,
         to: Option<u64>,
     ) -> Result<wire::TransferLeadershipResponse, Error> {
+        // Zero leaves the choice to the leader.
         let to = to.unwrap_or(0);
         let request = wire::TransferLeadershipRequest { to };
-        self.call(request, async |mut c, r| c.transfer_leadership(r).await)
-            .await
+        self.call(request, async |mut client, request| {
+            client.transfer_leadership(request).await
+        })
+        .await
     }
 
     /// Activates the latest version of the ledger rules that all members support.
@@ -284,8 +309,10 @@ impl Operator {
     /// See [`Operator::status`].
     pub async fn upgrade_rules(&self) -> Result<wire::UpgradeRulesResponse, Error> {
         let request = wire::UpgradeRulesRequest {};
-        self.call(request, async |mut c, r| c.upgrade_rules(r).await)
-            .await
+        self.call(request, async |mut client, request| {
+            client.upgrade_rules(request).await
+        })
+        .await
     }
 
     /// Brings all nodes to the same position in the log.
@@ -295,7 +322,9 @@ impl Operator {
     pub async fn settle(&self) -> Result<Vec<wire::SettledNode>, Error> {
         let request = wire::SettleRequest {};
         Ok(self
-            .call(request, async |mut c, r| c.settle(r).await)
+            .call(request, async |mut client, request| {
+                client.settle(request).await
+            })
             .await?
             .nodes)
     }

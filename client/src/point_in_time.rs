@@ -41,7 +41,11 @@ impl Client {
     ) -> Result<PastLookup, Error> {
         let deadline = self.inner.deadline(None);
         let response = self.request_as_of(fingerprint, moment, deadline).await?;
-        let read = self.inner.settle(response.own, None, deadline).await?;
+        let read = self
+            .inner
+            .wait_for_seal(response.own, None, deadline)
+            .await?;
+
         let trail = self.auditlog(&fingerprint.to_string()).await?;
         let size = response.size;
         let time = response.time;
@@ -85,6 +89,7 @@ impl Client {
             // If this saturates, no ledger has such an entry and the node rejects the request.
             Moment::After(seq) => AsOf::Size(seq.0.saturating_add(1)),
         };
+
         let send = |channel: NodeChannel, id: RequestId| {
             let request = channel.request(wire::GetAsOfRequest {
                 request_id: id.to_string(),
@@ -95,6 +100,7 @@ impl Client {
             });
             async move { channel.cache().get_as_of(request).await }
         };
+
         let verify = |channel: NodeChannel, id: RequestId, response: wire::GetAsOfResponse| async move {
             inner.observe_time(response.recorded.as_ref());
             let checkpoint = inner
@@ -133,28 +139,38 @@ impl Client {
         let is_past = |event: &TrailEntry| {
             event.path.is_some() && size.covers(event.entry.seq) && event.entry.time <= time
         };
-        let count = trail.entries.iter().take_while(|event| is_past(event));
-        let later = trail.entries.split_off(count.count());
-        let next = later.first().filter(|event| event.path.is_some());
-        let next = next.map(|event| event.entry.seq);
+        let past_count = trail
+            .entries
+            .iter()
+            .take_while(|event| is_past(event))
+            .count();
+        let later = trail.entries.split_off(past_count);
+        let next = later
+            .first()
+            .filter(|event| event.path.is_some())
+            .map(|event| event.entry.seq);
 
         // All writes of a fingerprint name the same model.
-        let model = trail.newest_write();
-        let model = model.and_then(|(_, write)| rules::model_of(&write.fields));
-        let gave_way = match &model {
-            Some(model) => self.gave_way(model, is_past).await?,
+        let model = trail
+            .newest_write()
+            .and_then(|(_, write)| rules::model_of(&write.fields));
+        let supersession = match &model {
+            Some(model) => self.find_supersession(model, is_past).await?,
             None => None,
         };
         let past = match trail.subject {
-            Subject::Fingerprint(_) => Some(derive_state(&trail, gave_way.as_ref(), size, time)?),
+            Subject::Fingerprint(_) => {
+                Some(derive_state(&trail, supersession.as_ref(), size, time)?)
+            }
             _ => None,
         };
+
         Ok(PastTrail {
             trail,
             time,
             past,
             next,
-            gave_way,
+            gave_way: supersession,
             model,
         })
     }
@@ -164,6 +180,7 @@ impl Client {
         let checkpoint = trail.checkpoint.as_deref();
         let covered = checkpoint.map_or(TreeSize(0), VerifiedCheckpoint::size);
         let sealed = checkpoint.map_or(Micros(0), VerifiedCheckpoint::sealed);
+
         match as_of {
             // Entries with the same timestamp as the seal could still follow it.
             Moment::At(time) if time < sealed => Ok((covered, time)),
@@ -174,7 +191,7 @@ impl Client {
                 let own_event = trail.entries.iter().find(|event| event.entry.seq == seq);
                 let time = match own_event {
                     Some(event) => event.entry.time,
-                    None => self.time_of(seq).await?,
+                    None => self.entry_time(seq).await?,
                 };
                 Ok((seq.size_including().unwrap_or(covered), time))
             }
@@ -184,10 +201,10 @@ impl Client {
         }
     }
 
-    async fn time_of(&self, seq: Seq) -> Result<Micros, Error> {
+    async fn entry_time(&self, seq: Seq) -> Result<Micros, Error> {
         match self.receipt(seq).await {
             Ok(recorded) => Ok(recorded.entry.time),
-            Err(error) if is_code(&error, ErrorCode::EntryNotFound) => {
+            Err(error) if error.error_code() == Some(ErrorCode::EntryNotFound) => {
                 Err(invalid_moment(&format!(
                     "entry {seq} belongs to another tenant, and only a cluster-wide auditor may \
                      read its time; specify a time or one of your own entries"
@@ -198,7 +215,7 @@ impl Client {
     }
 
     /// Finds the entry that had superseded a model by that moment, if any.
-    async fn gave_way(
+    async fn find_supersession(
         &self,
         model: &Model,
         is_past: impl Fn(&TrailEntry) -> bool,
@@ -206,26 +223,33 @@ impl Client {
         let subject = Subject::Model(model.clone()).to_string();
         let trail = match self.auditlog(&subject).await {
             Ok(trail) => trail,
-            Err(error) if is_code(&error, ErrorCode::UnknownFingerprint) => return Ok(None),
+            Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
+                return Ok(None);
+            }
             Err(error) => return Err(error),
         };
-        let gave_way = |event: &TrailEntry| matches!(event.entry.body, Body::ModelSupersede(_));
+
+        let is_supersession =
+            |event: &TrailEntry| matches!(event.entry.body, Body::ModelSupersede(_));
         let mut events = trail.entries.into_iter();
-        Ok(events.find(|event| gave_way(event) && is_past(event)))
+        Ok(events.find(|event| is_supersession(event) && is_past(event)))
     }
 }
 
 /// Derives a fingerprint's state from its events, using the ledger rules.
 fn derive_state(
     trail: &AuditTrail,
-    gave_way: Option<&TrailEntry>,
+    supersession: Option<&TrailEntry>,
     size: TreeSize,
     time: Micros,
 ) -> Result<Past, Error> {
-    let events = trail.entries.iter().map(|event| event.entry.clone());
-    let events: Vec<_> = events.collect();
-    let gave_way = gave_way.map(|event| &event.entry);
-    rules::past(size, time, &events, gave_way).map_err(|problem| Error::Unproven {
+    let events: Vec<_> = trail
+        .entries
+        .iter()
+        .map(|event| event.entry.clone())
+        .collect();
+    let supersession = supersession.map(|event| &event.entry);
+    rules::past(size, time, &events, supersession).map_err(|problem| Error::Unproven {
         endpoint: "the lifecycle".to_owned(),
         problem: Unproven::differs("the past", "a history that the rules allow", problem),
     })
@@ -235,9 +259,9 @@ fn derive_state(
 fn check_size(trail: &AuditTrail, size: TreeSize, time: Micros) -> Result<(), Unproven> {
     for event in &trail.entries {
         let seq = event.entry.seq;
-        let at = event.entry.time;
-        if size.covers(seq) != (at <= time) {
-            let got = format!("{size}, with entry {seq} at {at}");
+        let event_time = event.entry.time;
+        if size.covers(seq) != (event_time <= time) {
+            let got = format!("{size}, with entry {seq} at {event_time}");
             let want = "a size consistent with the events";
             return Err(Unproven::differs("the size at that time", want, got));
         }
@@ -248,10 +272,6 @@ fn check_size(trail: &AuditTrail, size: TreeSize, time: Micros) -> Result<(), Un
 fn unproven(problem: Unproven) -> Error {
     let endpoint = "the point-in-time lookup".to_owned();
     Error::Unproven { endpoint, problem }
-}
-
-fn is_code(error: &Error, code: ErrorCode) -> bool {
-    matches!(error, Error::Rejected { code: actual, .. } if actual == code.as_str())
 }
 
 fn invalid_moment(problem: &str) -> Error {

@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use candor_ledger::entry::Entry;
+use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash, verify_consistency};
 use candor_proto::audit_v1 as wire;
-use candor_proto::audit_v1::get_receipt_request::Entry as Wanted;
+use candor_proto::audit_v1::get_receipt_request::Entry as EntrySelector;
 use candor_proto::audit_v1::range_item::Item;
 
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
 use crate::proof::checkpoint::VerifiedCheckpoint;
-use crate::proof::entry::hashes;
+use crate::proof::entry::parse_hashes;
 use crate::proof::unproven::Unproven;
 use crate::response::recorded::Recorded;
 use crate::transport::endpoint::NodeChannel;
@@ -69,16 +70,16 @@ impl Client {
         to: Seq,
         checkpoint: Arc<VerifiedCheckpoint>,
     ) -> Result<RangeReader<'_>, Error> {
-        let end = to
-            .size_including()
-            .filter(|_| from <= to && checkpoint.size().covers(to));
-        let Some(end) = end else {
-            let field = "range";
-            let size = checkpoint.size();
-            let problem = format!("from {from} to {to} is not within the {size} sealed entries");
-            return Err(candor_ledger::fingerprint::FieldError { field, problem }.into());
-        };
-        Ok(self.range_until(from, end, checkpoint))
+        if from <= to
+            && checkpoint.size().covers(to)
+            && let Some(end) = to.size_including()
+        {
+            return Ok(self.range_until(from, end, checkpoint));
+        }
+
+        let size = checkpoint.size();
+        let problem = format!("from {from} to {to} is not within the {size} sealed entries");
+        Err(FieldError::new("range", problem).into())
     }
 
     /// Reads the entries from `first` up to the size `end`, which must be within the checkpoint.
@@ -111,21 +112,23 @@ impl Client {
     ) -> Result<RangeBoundary, Error> {
         let mut low = 0;
         let mut high = checkpoint.size().0;
-        let mut located = RangeBoundary::default();
+        let mut boundary = RangeBoundary::default();
         while low < high {
             let middle = low + (high - low) / 2;
             match self.first_visible(middle, high, checkpoint).await? {
                 Some((seq, time)) if !is_late(time) => {
-                    located.before = Some(seq);
+                    boundary.before = Some(seq);
                     low = seq.0 + 1;
                 }
-                late => {
-                    located.from = late.map(|(seq, _)| seq).or(located.from);
+                Some((seq, _)) => {
+                    boundary.from = Some(seq);
                     high = middle;
                 }
+                // Everything from `middle` on is hidden.
+                None => high = middle,
             }
         }
-        Ok(located)
+        Ok(boundary)
     }
 
     /// Reads an entry with its proof against exactly this checkpoint.
@@ -137,7 +140,7 @@ impl Client {
         seq: Seq,
         checkpoint: &Arc<VerifiedCheckpoint>,
     ) -> Result<Recorded, Error> {
-        let wanted = Wanted::Seq(seq.0);
+        let wanted = EntrySelector::Seq(seq.0);
         self.inner.receipt(&wanted, Some(checkpoint), None).await
     }
 
@@ -149,7 +152,7 @@ impl Client {
         checkpoint: &Arc<VerifiedCheckpoint>,
     ) -> Result<Option<(Seq, Micros)>, Error> {
         let mut range = self.range(Seq(start), Seq(end - 1), Arc::clone(checkpoint))?;
-        while let Some(page) = range.page_of(PROBE_SIZE).await? {
+        while let Some(page) = range.read_page(PROBE_SIZE).await? {
             for item in page {
                 if let RangeItem::Entry(line) = item {
                     let entry = Entry::parse(&line).map_err(|problem| Error::Unproven {
@@ -174,7 +177,8 @@ impl RangeReader<'_> {
     /// [`Error::Unproven`] if no endpoint returns a valid page, or [`Error::Rejected`] with
     /// `PERMISSION_DENIED` if the principal lacks the right. See [`Error`] for the rest.
     pub async fn page(&mut self) -> Result<Option<Vec<RangeItem>>, Error> {
-        self.page_of(0).await
+        // Zero selects the node's default size.
+        self.read_page(0).await
     }
 
     /// The tree before the range: the roots of its complete subtrees, largest first. Available
@@ -189,7 +193,7 @@ impl RangeReader<'_> {
         &self.path
     }
 
-    async fn page_of(&mut self, page_size: u32) -> Result<Option<Vec<RangeItem>>, Error> {
+    async fn read_page(&mut self, page_size: u32) -> Result<Option<Vec<RangeItem>>, Error> {
         let start = self
             .current
             .as_ref()
@@ -212,9 +216,11 @@ impl RangeReader<'_> {
             let request = channel.request(message);
             async move { channel.audit().list_range(request).await }
         };
+
         let verify = |_, _, response: wire::ListRangeResponse| async move {
-            Page::prove(&response, (start, end), current.as_ref(), checkpoint)
+            Page::prove(&response, start, end, current.as_ref(), checkpoint)
         };
+
         let page = inner.read(None, send, verify).await?;
         self.before.get_or_insert(page.before);
         self.current = Some(page.after);
@@ -235,15 +241,17 @@ impl Page {
     /// signed root.
     fn prove(
         response: &wire::ListRangeResponse,
-        (start, end): (u64, TreeSize),
+        start: u64,
+        end: TreeSize,
         current: Option<&Frontier>,
         checkpoint: &VerifiedCheckpoint,
     ) -> Result<Self, VerificationError> {
         let before = match current {
             Some(current) => current.clone(),
-            None => Frontier::from_nodes(TreeSize(start), hashes(&response.frontier)?)
+            None => Frontier::from_nodes(TreeSize(start), parse_hashes(&response.frontier)?)
                 .map_err(|error| Unproven::differs("the frontier", "that of the start", error))?,
         };
+
         let mut after = before.clone();
         let mut items = Vec::with_capacity(response.items.len());
         for item in &response.items {
@@ -254,11 +262,11 @@ impl Page {
             after.push(leaf);
             items.push(item);
         }
-
         if items.is_empty() {
             return Err(Unproven::Missing("a position").into());
         }
-        let path = hashes(&response.path)?;
+
+        let path = parse_hashes(&response.path)?;
         let known = checkpoint.size();
         let received = after.size();
         let signed = &checkpoint.checkpoint().root;
@@ -268,6 +276,7 @@ impl Page {
                 shown: received,
             }
         })?;
+
         Ok(Self {
             items,
             before,
@@ -281,7 +290,7 @@ fn read_item(item: &wire::RangeItem) -> Result<(RangeItem, NodeHash), Verificati
     match &item.item {
         Some(Item::Entry(line)) => Ok((RangeItem::Entry(line.clone()), leaf_hash(line))),
         Some(Item::LeafHash(hash)) => {
-            let hash = hashes(std::slice::from_ref(hash))?;
+            let hash = parse_hashes(std::slice::from_ref(hash))?;
             let leaf = *hash.first().ok_or(Unproven::Missing("a leaf hash"))?;
             Ok((RangeItem::Hidden(leaf), leaf))
         }

@@ -18,22 +18,22 @@ use zeroize::Zeroizing;
 
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
-use crate::proof::unproven::{Unproven, same};
-use crate::record::conceal::{conceal, needs_of, spell, spell_subject};
+use crate::proof::unproven::{Unproven, check_equal};
+use crate::record::conceal::{conceal, normalize_fields, normalize_subject, write_requirements};
 use crate::request::options::{ChangeOptions, acknowledgement};
 use crate::request::privacy::TenantKey;
 use crate::request::record::{KEY_ROLE, NewContent, NewRecord, Search};
 use crate::response::recorded::{RecordContent, Recorded};
 use crate::response::story::Story;
 use crate::response::trail::AuditTrail;
-use crate::transport::batch::{ItemOutcome, Round, complete, done};
+use crate::transport::batch::{ItemOutcome, Round, check_result_count, to_item_outcome};
 use crate::transport::call::CallKind;
 use crate::transport::change::ChangeResponse;
 use crate::transport::endpoint::NodeChannel;
-use crate::transport::register::{Needs, TenantState};
-use crate::verify::entry::proved;
-use crate::verify::own_entry::own_entry;
-use crate::verify::{operation, tagged};
+use crate::transport::register::{TenantState, WriteRequirements};
+use crate::verify::entry::verify_sealed_entry;
+use crate::verify::own_entry::verify_own_entry;
+use crate::verify::{tagged, unexpected_operation};
 
 mod by_id;
 mod conceal;
@@ -72,7 +72,7 @@ struct PreparedRecord {
     record: NewRecord,
     text: String,
     len: usize,
-    needs: Needs,
+    needs: WriteRequirements,
 }
 
 /// Records that are ready for [`Client::add_prepared`].
@@ -153,6 +153,8 @@ impl Client {
         }
 
         let (state, mut outcomes) = self.add_admitted(batch, options).await;
+
+        // The nodes may have rejected records that were prepared for an outdated register.
         let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         if self.changed_since(&state, errors).await.is_some() {
             let (rejected, records): (Vec<_>, Vec<_>) = outcomes
@@ -161,10 +163,10 @@ impl Client {
                 .filter(|(outcome, _)| matches!(outcome, Err(Error::Rejected { .. })))
                 .map(|(outcome, record)| (outcome, record.clone()))
                 .unzip();
-            let mut again = self.prepare_records(records);
-            again.not_after = batch.not_after;
+            let mut retry = self.prepare_records(records);
+            retry.not_after = batch.not_after;
 
-            let (_, repeated) = self.add_admitted(&again, options).await;
+            let (_, repeated) = self.add_admitted(&retry, options).await;
             for (outcome, repeated) in rejected.into_iter().zip(repeated) {
                 *outcome = repeated;
             }
@@ -187,14 +189,24 @@ impl Client {
         batch: &PreparedRecords,
         options: ChangeOptions,
     ) -> (Arc<TenantState>, Vec<Result<Recorded, Error>>) {
-        let needs = batch.prepared.iter().flatten().map(|it| it.needs.clone());
-        let needs: Vec<_> = needs.collect();
+        let needs: Vec<_> = batch
+            .prepared
+            .iter()
+            .flatten()
+            .map(|record| record.needs.clone())
+            .collect();
         let deadline = self.inner.deadline(options.timeout);
         let admitted = self.admit(&needs, deadline).await;
         let state = Arc::clone(admitted.as_ref().unwrap_or(&batch.state));
-        let is_outdated = !Arc::ptr_eq(&state, &batch.state);
-        let again = is_outdated.then(|| self.prepare_all(&batch.records, &state));
-        let prepared = again.as_ref().unwrap_or(&batch.prepared);
+
+        let prepared_again;
+        let prepared = if Arc::ptr_eq(&state, &batch.state) {
+            &batch.prepared
+        } else {
+            prepared_again = self.prepare_all(&batch.records, &state);
+            &prepared_again
+        };
+
         let checked = prepared.iter().map(|record| {
             let record = record.as_ref().map_err(FieldError::clone)?;
             match &admitted {
@@ -203,22 +215,20 @@ impl Client {
             }
             Ok(record)
         });
-        let outcomes = self.add_checked(checked.collect(), options, batch.not_after);
-        let outcomes = outcomes.await;
+        let outcomes = self
+            .add_checked(checked.collect(), options, batch.not_after)
+            .await;
         (state, outcomes)
     }
 
+    /// Sends the valid records in chunks. An error stays in its position among the outcomes.
     async fn add_checked(
         &self,
         records: Vec<Result<&PreparedRecord, Error>>,
         options: ChangeOptions,
         not_after: Option<Micros>,
     ) -> Vec<Result<Recorded, Error>> {
-        let mut errors = Vec::new();
-        let mut valid = Vec::new();
-        for record in records {
-            errors.push(record.map(|record| valid.push(record)).err());
-        }
+        let valid: Vec<&PreparedRecord> = records.iter().flatten().copied().collect();
 
         let mut outcomes = Vec::new();
         let mut chunk = Vec::new();
@@ -227,17 +237,21 @@ impl Client {
             let len = record.len;
             if !chunk.is_empty() && (chunk.len() == ITEMS_MAX || bytes + len > BYTES_MAX) {
                 outcomes.extend(self.add_chunk(&chunk, options, not_after).await);
-                (chunk, bytes) = (Vec::new(), 0);
+                chunk.clear();
+                bytes = 0;
             }
             bytes += len;
             chunk.push(record);
         }
-
         outcomes.extend(self.add_chunk(&chunk, options, not_after).await);
+
         let mut outcomes = outcomes.into_iter();
-        errors
+        records
             .into_iter()
-            .filter_map(|error| error.map_or_else(|| outcomes.next(), |error| Some(Err(error))))
+            .filter_map(|record| match record {
+                Ok(_) => outcomes.next(),
+                Err(error) => Some(Err(error)),
+            })
             .collect()
     }
 
@@ -257,17 +271,29 @@ impl Client {
     /// pseudonyms, and with keyed hashes of its contents and the key's id if the client has a tenant
     /// key. It goes by the register as last fetched; [`Client::is_recorded_in`] does not depend on that.
     pub fn ledger_fields(&self, record: &NewRecord) -> Object {
-        let record = record.under(&self.privacy);
-        self.stored_fields(&record, &self.inner.register.known(), &needs_of(&record))
+        let record = record.with_policy(&self.privacy);
+        self.stored_fields(
+            &record,
+            &self.inner.register.known(),
+            &write_requirements(&record),
+        )
     }
 
     /// Spells and conceals the permanent fields of a record, and names their key.
-    fn stored_fields(&self, record: &NewRecord, state: &TenantState, needs: &Needs) -> Object {
+    fn stored_fields(
+        &self,
+        record: &NewRecord,
+        state: &TenantState,
+        needs: &WriteRequirements,
+    ) -> Object {
         let key = self.inner.writing_key(state, needs);
         let fold_case = state.register.folds_case();
-        let fields = spell(&record.kind, record.record.clone(), fold_case);
+        let fields = normalize_fields(&record.kind, record.record.clone(), fold_case);
         let mut fields = conceal(record, fields, key, Keyed::All);
-        if let Some(key) = key.filter(|_| needs.is_protected && state.can_register()) {
+        if let Some(key) = key
+            && needs.is_protected
+            && state.can_register()
+        {
             fields.insert(KEY_FIELD.to_owned(), key.id().into());
         }
         fields
@@ -280,25 +306,31 @@ impl Client {
         state: &TenantState,
     ) -> Result<PreparedRecord, FieldError> {
         schema::check_subject(record)?;
-        let given = &record.record;
-        let mut record = record.under(&self.privacy);
-        let is_set = |name: &&str| given.get(name).or(record.record.get(name)).is_some();
+        let original_fields = &record.record;
+        let mut record = record.with_policy(&self.privacy);
+        let is_set = |name: &&str| {
+            original_fields
+                .get(name)
+                .or(record.record.get(name))
+                .is_some()
+        };
         if let Some(name) = [KEY_FIELD, PERSONS_FIELD].into_iter().find(is_set) {
             let problem = format!("cannot have the field `{name}`, which the SDK sets");
             return Err(FieldError::new("record", problem));
         }
 
-        let needs = needs_of(&record);
+        let needs = write_requirements(&record);
         let key = self.inner.writing_key(state, &needs);
         if !record.contents.is_empty() {
             self.encrypt(&mut record.contents, key)?;
         }
 
-        record.subject = spell_subject(&record.subject);
+        record.subject = normalize_subject(&record.subject);
         record.record = self.stored_fields(&record, state, &needs);
         let text = Value::Object(record.record.clone()).to_text();
         #[cfg(feature = "schemas")]
         schema::check(&record, &text)?;
+
         let contents = record.contents.iter().map(|content| content.value.len());
         Ok(PreparedRecord {
             len: RECORD_BYTES + text.len() + contents.sum::<usize>(),
@@ -321,8 +353,8 @@ impl Client {
             return Err(FieldError::new("contents", problem));
         }
 
-        let key = TenantKey::generate(&inner.tenant, &mut |bytes| inner.env.fill(bytes));
-        let key = key.map_err(|error| FieldError::new("tenant", error.to_string()))?;
+        let key = TenantKey::generate(&inner.tenant, &mut |bytes| inner.env.fill(bytes))
+            .map_err(|error| FieldError::new("tenant", error.to_string()))?;
         for content in contents.iter_mut() {
             if content.role == KEY_ROLE {
                 let problem = format!("cannot use the reserved role `{KEY_ROLE}`");
@@ -356,10 +388,11 @@ impl Client {
         let text = Value::Object(record.record.clone()).to_text();
         let prepared = PreparedRecord {
             len: text.len(),
-            needs: Needs::default(),
+            needs: WriteRequirements::default(),
             record,
             text,
         };
+
         let mut outcomes = self.add_chunk(&[&prepared], options, None).await;
         outcomes
             .pop()
@@ -374,10 +407,10 @@ impl Client {
     ) -> Vec<Result<Recorded, Error>> {
         let inner = &*self.inner;
         let send = |channel: NodeChannel, round: Round| {
-            let of_item =
+            let to_wire =
                 |(index, id): &(usize, RequestId)| Some(records.get(*index)?.to_wire(*id));
             let message = wire::BatchAddRequest {
-                items: round.iter().filter_map(of_item).collect(),
+                items: round.iter().filter_map(to_wire).collect(),
                 wait_for: acknowledgement(options.wait_for),
                 known_size: channel.known_size(),
             };
@@ -391,11 +424,13 @@ impl Client {
             }
             async move { channel.records().batch_add(request).await }
         };
+
         let verify = |channel: NodeChannel, round: Round, response: wire::BatchAddResponse| async move {
             let checkpoint = inner
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
                 .await?;
-            complete(&round, response.results.len())?;
+            check_result_count(&round, response.results.len())?;
+
             let mut outcomes = Vec::new();
             for ((index, request_id), result) in round.into_iter().zip(response.results) {
                 let Some(pending) = records.get(index) else {
@@ -408,21 +443,29 @@ impl Client {
 
                 inner.observe_time(result.recorded.as_ref());
                 let context = inner.request_context(&pending.record.subject, request_id);
-                let own = own_entry(&context, result.recorded.as_ref(), checkpoint.as_ref());
-                let own = own.and_then(|own| {
-                    pending.check(&own.entry)?;
-                    Ok(own)
-                });
-                outcomes.push(done(own)?);
+                let recorded =
+                    verify_own_entry(&context, result.recorded.as_ref(), checkpoint.as_ref())
+                        .and_then(|recorded| {
+                            pending.check(&recorded.entry)?;
+                            Ok(recorded)
+                        });
+                outcomes.push(to_item_outcome(recorded)?);
             }
             Ok(outcomes)
         };
+
         let deadline = inner.deadline(options.timeout);
-        let outcomes = inner.batch(CallKind::Change, deadline, records.len(), send, verify);
+        let outcomes = inner
+            .batch(CallKind::Change, deadline, records.len(), send, verify)
+            .await;
         let mut settled = Vec::new();
-        for outcome in outcomes.await {
+        for outcome in outcomes {
             settled.push(match outcome {
-                Ok(own) => inner.settle(own, options.wait_for, deadline).await,
+                Ok(recorded) => {
+                    inner
+                        .wait_for_seal(recorded, options.wait_for, deadline)
+                        .await
+                }
                 Err(error) => Err(error),
             });
         }
@@ -433,7 +476,8 @@ impl Client {
     /// bytes are returned.
     ///
     /// # Errors
-    /// [`Error::Rejected`] with `INVALID_FIELD` if the record has no such content or it was erased.
+    /// [`Error::Rejected`] with `INVALID_FIELD` if the record has no such content or it was erased,
+    /// which [`Error::is_erased`] tells apart.
     /// [`Error::NotOpened`] if it was encrypted with another tenant key.
     pub async fn read_content(&self, record: Seq, role: &str) -> Result<RecordContent, Error> {
         let content = self.read_stored(record, role).await?;
@@ -445,6 +489,8 @@ impl Client {
             seq: record,
             problem,
         };
+
+        // Each record has its own key, which is encrypted too if the writer had a tenant key.
         let key = self.read_stored(record, KEY_ROLE).await?;
         let (media_type, secret) = if key.media_type == KEY_MEDIA_TYPE {
             (key.media_type, key.value)
@@ -457,6 +503,7 @@ impl Client {
             Ok(key) if media_type == KEY_MEDIA_TYPE => key,
             _ => return Err(not_opened(forged)),
         };
+
         let (media_type, value) = key
             .open(&content.media_type, &content.value)
             .map_err(not_opened)?;
@@ -472,7 +519,7 @@ impl Client {
     pub async fn story(&self, subject: &Subject, with_contents: bool) -> Result<Story, Error> {
         let trail = self.auditlog(&subject.to_string()).await?;
         let mut models = Vec::new();
-        for (model, model_version) in Story::models_of(&trail) {
+        for (model, model_version) in Story::referenced_models(&trail) {
             let search = Search {
                 model: Some(model),
                 model_version,
@@ -485,6 +532,7 @@ impl Client {
         // A record without a version has found the events of all versions.
         let mut seen = std::collections::BTreeSet::new();
         models.retain(|event| seen.insert(event.seq()));
+
         let results = match subject {
             Subject::Decision(id) => {
                 let search = Search {
@@ -495,6 +543,7 @@ impl Client {
             }
             _ => Vec::new(),
         };
+
         let is_result = |item: &Recorded| !matches!(item.entry.body, Body::RecordAdd(_));
         let mut story = Story {
             models,
@@ -514,14 +563,15 @@ impl Client {
         trail: &AuditTrail,
     ) -> Result<BTreeMap<(Seq, String), RecordContent>, Error> {
         let mut contents = BTreeMap::new();
-        let erased = trail
+        let erased: Vec<_> = trail
             .entries
             .iter()
             .filter_map(|event| match &event.entry.body {
                 Body::Erase(erase) => Some(erase.digest),
                 _ => None,
-            });
-        let erased: Vec<_> = erased.collect();
+            })
+            .collect();
+
         for event in &trail.entries {
             let Body::RecordAdd(record) = &event.entry.body else {
                 continue;
@@ -565,6 +615,7 @@ impl Client {
             });
             async move { channel.records().read_content(request).await }
         };
+
         let verify = |channel: NodeChannel,
                       request_id: RequestId,
                       response: wire::ReadContentResponse| async move {
@@ -575,25 +626,25 @@ impl Client {
             let verified = checkpoint
                 .as_ref()
                 .ok_or(Unproven::Missing("the record's checkpoint"))?;
-            let entry = proved("the record", response.record.as_ref(), verified)?;
-            same("the record's seq", record, entry.seq)?;
+            let entry = verify_sealed_entry("the record", response.record.as_ref(), verified)?;
+            check_equal("the record's seq", record, entry.seq)?;
 
-            let content = content_of(&entry, role)?;
-            let own = own_entry(
+            let content = find_content(&entry, role)?;
+            let recorded = verify_own_entry(
                 &inner.request_context(&entry.subject, request_id),
                 response.recorded.as_ref(),
                 checkpoint.as_ref(),
             )?;
-            let Body::RecordRead(read) = &own.entry.body else {
-                return Err(operation("record.read", &own.entry).into());
+            let Body::RecordRead(read) = &recorded.entry.body else {
+                return Err(unexpected_operation("record.read", &recorded.entry).into());
             };
 
-            same("the record that was read", record, read.seq)?;
-            same("the role", role, &read.role)?;
+            check_equal("the record that was read", record, read.seq)?;
+            check_equal("the role", role, &read.role)?;
             let expected = content.digest;
             let actual = sha3_256(&response.value);
-            same("the digest", tagged(&expected), tagged(&read.digest))?;
-            same("the content", tagged(&expected), tagged(&actual))?;
+            check_equal("the digest", tagged(&expected), tagged(&read.digest))?;
+            check_equal("the content", tagged(&expected), tagged(&actual))?;
             Ok::<_, VerificationError>(RecordContent {
                 media_type: content.media_type.clone(),
                 value: response.value,
@@ -629,16 +680,18 @@ impl Client {
         };
         let check = |entry: &Entry| {
             let Body::Erase(erase) = &entry.body else {
-                return Err(operation("value.erase", entry));
+                return Err(unexpected_operation("value.erase", entry));
             };
-            same("the digest", tagged(&digest), tagged(&erase.digest))?;
-            same("the reason", reason, &erase.reason)?;
-            same("the approver", approver, &erase.approver)
+            check_equal("the digest", tagged(&digest), tagged(&erase.digest))?;
+            check_equal("the reason", reason, &erase.reason)?;
+            check_equal("the approver", approver, &erase.approver)
         };
-        let change = self
+
+        let (recorded, ()) = self
             .inner
-            .change(Op::ValueErase, subject, options, send, check);
-        Ok(change.await?.0)
+            .change(Op::ValueErase, subject, options, send, check)
+            .await?;
+        Ok(recorded)
     }
 }
 
@@ -663,30 +716,30 @@ impl PreparedRecord {
     /// Checks that the entry matches the record that was sent.
     fn check(&self, entry: &Entry) -> Result<(), Unproven> {
         let Body::RecordAdd(actual) = &entry.body else {
-            return Err(operation("record.add", entry));
+            return Err(unexpected_operation("record.add", entry));
         };
 
         let sent = &self.record;
-        same("the kind", &sent.kind, &actual.kind)?;
-        same("the schema", &sent.schema, &actual.schema)?;
+        check_equal("the kind", &sent.kind, &actual.kind)?;
+        check_equal("the schema", &sent.schema, &actual.schema)?;
         if actual.record != sent.record {
             let text = Value::Object(actual.record.clone()).to_text();
-            same("the record", &self.text, &text)?;
+            check_equal("the record", &self.text, &text)?;
         }
 
-        same("the contents", sent.contents.len(), actual.content.len())?;
+        check_equal("the contents", sent.contents.len(), actual.content.len())?;
         for content in &sent.contents {
-            let stored = content_of(entry, &content.role)?;
+            let stored = find_content(entry, &content.role)?;
             let digest = sha3_256(&content.value);
-            same("the content", tagged(&digest), tagged(&stored.digest))?;
+            check_equal("the content", tagged(&digest), tagged(&stored.digest))?;
         }
         Ok(())
     }
 }
 
-fn content_of<'e>(entry: &'e Entry, role: &str) -> Result<&'e Content, Unproven> {
+fn find_content<'e>(entry: &'e Entry, role: &str) -> Result<&'e Content, Unproven> {
     let Body::RecordAdd(record) = &entry.body else {
-        return Err(operation("record.add", entry));
+        return Err(unexpected_operation("record.add", entry));
     };
     record
         .content

@@ -21,7 +21,7 @@ use crate::anchor::AnchorOptions;
 use crate::client::Client;
 use crate::error::Error;
 use crate::proof::checkpoint::VerifiedCheckpoint;
-use crate::proof::unproven::{Unproven, same};
+use crate::proof::unproven::{Unproven, check_equal};
 
 #[cfg(feature = "page")]
 mod report;
@@ -39,12 +39,16 @@ impl Client {
     /// [`Error::Unproven`] if the evidence is of another log, or the ledger lacks one of its
     /// entries: then the file is forged or the ledger was rewritten. See [`Error`] for the rest.
     pub async fn renew_evidence(&self, old: &Evidence) -> Result<Evidence, Error> {
-        same("its origin", self.origin(), &*old.origin).map_err(contradiction)?;
+        check_equal("its origin", self.origin(), &*old.origin).map_err(contradiction)?;
         let checkpoint = self.checkpoint(None).await?;
         let note = checkpoint.note().encode();
         let size = checkpoint.size();
-        let shown = old.entries.iter().map(|it| (it.index, it.line.as_bytes()));
-        let mut receipts = self.confirm_all(shown.collect(), &checkpoint).await?;
+
+        let lines = old
+            .entries
+            .iter()
+            .map(|entry| (entry.index, entry.line.as_bytes()));
+        let mut receipts = self.confirm_all(lines.collect(), &checkpoint).await?;
         receipts.push(self.sealed_receipt(Seq(0), &checkpoint).await?);
 
         // A change of members or keys must stay under the checkpoint that its predecessors signed.
@@ -52,7 +56,11 @@ impl Client {
         let mut changes = Vec::new();
         if !old.tenant.is_empty() {
             changes = self.membership_changes(&checkpoint).await?;
-            receipts.retain(|it| changes.iter().all(|c| c.proof.index != it.proof.index));
+            receipts.retain(|receipt| {
+                changes
+                    .iter()
+                    .all(|change| change.proof.index != receipt.proof.index)
+            });
         }
 
         let mut builder = EvidenceBuilder::new(&old.origin, &old.tenant, &old.subject);
@@ -63,12 +71,12 @@ impl Client {
             builder = builder.entry(&line, proof.index, &proof.path, (&note, size));
         }
 
-        let builder = old.values.iter().fold(builder, |b, it| b.value(&it.bytes));
-        let builder = old
-            .claims
-            .iter()
-            .cloned()
-            .fold(builder, EvidenceBuilder::claim);
+        for value in &old.values {
+            builder = builder.value(&value.bytes);
+        }
+        for claim in &old.claims {
+            builder = builder.claim(claim.clone());
+        }
         builder.finish().map_err(cannot_renew)
     }
 
@@ -86,6 +94,7 @@ impl Client {
         let Some(anchors) = anchors else {
             return Ok(evidence.into());
         };
+
         let newest = evidence.notes.first().map_or("", String::as_str);
         let tree = Head::parse_prefix(newest).map_err(cannot_renew)?;
         let mut file = self.anchor_evidence(evidence, anchors).await?;
@@ -100,7 +109,7 @@ impl Client {
     /// See [`Client::renew_evidence`].
     pub async fn renew_receipt(&self, old: &Receipt) -> Result<Receipt, Error> {
         let origin = old.note().text.lines().next().unwrap_or_default();
-        same("its origin", self.origin(), origin).map_err(contradiction)?;
+        check_equal("its origin", self.origin(), origin).map_err(contradiction)?;
         let checkpoint = self.checkpoint(None).await?;
         self.confirm(old.proof.index, &old.entry, &checkpoint).await
     }
@@ -115,23 +124,31 @@ impl Client {
         old: &IndexEvidence,
         anchors: Option<&AnchorOptions>,
     ) -> Result<IndexEvidence, Error> {
-        same("its origin", self.origin(), &*old.origin).map_err(contradiction)?;
+        check_equal("its origin", self.origin(), &*old.origin).map_err(contradiction)?;
         let checkpoint = self.checkpoint(None).await?;
+
         let mut file = old.clone();
-        let shown = old.entries.iter().map(|it| (it.index, it.line.as_bytes()));
-        let receipts = self.confirm_all(shown.collect(), &checkpoint).await?;
+        let lines = old
+            .entries
+            .iter()
+            .map(|entry| (entry.index, entry.line.as_bytes()));
+        let receipts = self.confirm_all(lines.collect(), &checkpoint).await?;
         for (entry, receipt) in file.entries.iter_mut().zip(receipts) {
             entry.path = receipt.proof.path;
         }
 
         file.note = checkpoint.note().encode();
         file.changes = self.membership_changes(&checkpoint).await?;
-        let ends = [old.entries.first(), old.entries.last()];
-        let [first, last] = ends.map(|entry| entry.map(|it| it.index).unwrap_or_default());
-        let renewed = (&*checkpoint, &*file.changes);
-        let old = &old.outside;
+        let first = old.entries.first().map_or(Seq(0), |entry| entry.index);
+        let last = old.entries.last().map_or(Seq(0), |entry| entry.index);
         file.outside = self
-            .renew_outside(renewed, first..=last, old, anchors)
+            .renew_outside(
+                &checkpoint,
+                &file.changes,
+                first..=last,
+                &old.outside,
+                anchors,
+            )
             .await?;
         Ok(file)
     }
@@ -142,17 +159,26 @@ impl Client {
     /// # Errors
     /// See [`Client::renew_evidence`].
     pub async fn renew_path(&self, old: &Head, checkpoint: &Head) -> Result<Vec<NodeHash>, Error> {
-        same("its origin", &checkpoint.origin, &old.origin).map_err(contradiction)?;
-        let known = checkpoint.size;
-        let shown = old.size;
-        let inconsistent = || contradiction(Unproven::Consistency { known, shown });
-        if shown > known {
+        check_equal("its origin", &checkpoint.origin, &old.origin).map_err(contradiction)?;
+        let inconsistent = || {
+            contradiction(Unproven::Consistency {
+                known: checkpoint.size,
+                shown: old.size,
+            })
+        };
+        if old.size > checkpoint.size {
             return Err(inconsistent());
         }
 
-        let path = self.consistency_path(shown, known).await?;
-        verify_consistency(shown, &old.root, known, &checkpoint.root, &path)
-            .map_err(|_| inconsistent())?;
+        let path = self.consistency_path(old.size, checkpoint.size).await?;
+        verify_consistency(
+            old.size,
+            &old.root,
+            checkpoint.size,
+            &checkpoint.root,
+            &path,
+        )
+        .map_err(|_| inconsistent())?;
         Ok(path)
     }
 
@@ -169,7 +195,7 @@ impl Client {
         new: &mut OutsideProofs,
     ) -> Result<(), Error> {
         let mut heads = old.heads.clone();
-        heads.retain(|old| new.heads.iter().all(|it| it.note != old.note));
+        heads.retain(|old| new.heads.iter().all(|head| head.note != old.note));
         let excess = (heads.len() + new.heads.len()).saturating_sub(HEADS_MAX);
         for mut head in heads.into_iter().skip(excess) {
             head.path = self.link_note(checkpoint, &head.note).await?;
@@ -177,16 +203,18 @@ impl Client {
         }
 
         let mut stamps = old.timestamps.clone();
-        stamps.retain(|old| new.timestamps.iter().all(|it| it.token != old.token));
+        stamps.retain(|old| new.timestamps.iter().all(|stamp| stamp.token != old.token));
         stamps.truncate(HEADS_MAX.saturating_sub(new.timestamps.len()));
         for mut stamp in stamps {
             stamp.path = self.link_note(checkpoint, &stamp.note).await?;
             new.timestamps.push(stamp);
         }
 
-        let links = old.links.iter();
-        let links = links.filter(|old| new.links.iter().all(|it| it.size != old.size));
-        let trees = links.map(|it| Head::new(&checkpoint.origin, it.size, it.root));
+        let links = old
+            .links
+            .iter()
+            .filter(|old| new.links.iter().all(|link| link.size != old.size));
+        let trees = links.map(|link| Head::new(&checkpoint.origin, link.size, link.root));
         let room = LINKS_MAX.saturating_sub(new.links.len());
         let trees: Vec<_> = trees.take(room).collect();
         new.links.extend(self.links(checkpoint, &trees).await?);
@@ -197,8 +225,9 @@ impl Client {
     /// verdict may need a checker.
     async fn renew_outside(
         &self,
-        (checkpoint, changes): (&VerifiedCheckpoint, &[Receipt]),
-        shown: RangeInclusive<Seq>,
+        checkpoint: &VerifiedCheckpoint,
+        changes: &[Receipt],
+        entries: RangeInclusive<Seq>,
         old: &OutsideProofs,
         anchors: Option<&AnchorOptions>,
     ) -> Result<OutsideProofs, Error> {
@@ -212,7 +241,7 @@ impl Client {
 
         let anchors = anchors.clone().for_checker().since(genesis);
         proofs = self
-            .anchors_across(&tree, shown, changes, &anchors)
+            .anchors_across(&tree, entries, changes, &anchors)
             .await?
             .proofs;
         self.carry_over(old, &tree, &mut proofs).await?;
@@ -226,11 +255,11 @@ impl Client {
 
     async fn confirm_all(
         &self,
-        shown: Vec<(Seq, &[u8])>,
+        lines: Vec<(Seq, &[u8])>,
         checkpoint: &Arc<VerifiedCheckpoint>,
     ) -> Result<Vec<Receipt>, Error> {
         let confirm = |(index, line)| self.confirm(index, line, checkpoint);
-        let confirmed: Vec<_> = shown.into_iter().map(confirm).collect();
+        let confirmed: Vec<_> = lines.into_iter().map(confirm).collect();
         let confirmed = stream::iter(confirmed).buffered(CONCURRENCY);
         confirmed.try_collect().await
     }
@@ -248,10 +277,11 @@ impl Client {
         }
 
         let receipt = self.sealed_receipt(index, checkpoint).await?;
-        let [held, shown] = [&receipt.entry, line].map(ChainHash::of);
-        if held != shown {
-            let shown = format!("{shown} at position {index}");
-            let problem = Unproven::differs("the hash of an entry", held, shown);
+        let ledger_hash = ChainHash::of(&receipt.entry);
+        let file_hash = ChainHash::of(line);
+        if ledger_hash != file_hash {
+            let file_hash = format!("{file_hash} at position {index}");
+            let problem = Unproven::differs("the hash of an entry", ledger_hash, file_hash);
             return Err(contradiction(problem));
         }
         Ok(receipt)

@@ -86,6 +86,7 @@ impl Source {
     /// [`Error::Rejected`] if the node rejects the request, or [`Error::Unavailable`] if it is
     /// unreachable. The same holds for all other methods.
     pub async fn newest_note(&self) -> Result<Bytes, Error> {
+        // Size 0 selects the latest.
         self.note(0).await
     }
 
@@ -96,9 +97,7 @@ impl Source {
     pub async fn stored_note(&self, size: TreeSize) -> Result<Option<Bytes>, Error> {
         match self.note(size.0).await {
             Ok(note) => Ok(Some(note)),
-            Err(Error::Rejected { code, .. }) if code == ErrorCode::UnknownCheckpoint.as_str() => {
-                Ok(None)
-            }
+            Err(error) if error.error_code() == Some(ErrorCode::UnknownCheckpoint) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -189,6 +188,7 @@ impl Source {
             let response = channel.response(backup.report_backup(request)).await;
             response.map(drop)
         };
+
         let mut outcome = send(0).await;
         for node in 1..self.nodes() {
             outcome = outcome.or(send(node).await);

@@ -42,7 +42,7 @@ pub(crate) fn after(time: Micros, duration: Duration) -> Micros {
 }
 
 /// Checks that the checkpoint was sealed at most `max_age` ago and not in the future.
-pub(crate) fn fresh(
+pub(crate) fn check_freshness(
     checkpoint: &VerifiedCheckpoint,
     max_age: Duration,
     now: Micros,
@@ -61,7 +61,7 @@ pub(crate) fn fresh(
 }
 
 /// Builds the error for an entry whose operation does not match the outcome.
-pub(crate) fn operation(want: &'static str, entry: &Entry) -> Unproven {
+pub(crate) fn unexpected_operation(want: &'static str, entry: &Entry) -> Unproven {
     Unproven::differs("the operation", want, entry.op())
 }
 

@@ -30,10 +30,12 @@ impl Client {
         for seq in (entries.start.0..entries.end.0).rev() {
             match self.entry(Seq(seq)).await {
                 Ok(read) if is_routine(&read.entry) => {}
-                Err(error) if error.code() != ErrorCode::EntryNotFound.as_str() => {
-                    return Err(error);
+                Ok(_) => return Ok(true),
+                // This principal may not read the entry, so it may be anything.
+                Err(error) if error.error_code() == Some(ErrorCode::EntryNotFound) => {
+                    return Ok(true);
                 }
-                _ => return Ok(true),
+                Err(error) => return Err(error),
             }
         }
         Ok(false)
@@ -51,14 +53,18 @@ impl Client {
     ) -> Result<Option<Seq>, Error> {
         /// Positions read at a time.
         const STEP: u64 = 1_000;
+
         let mut end = checkpoint.size().0;
         while from.0 < end {
             let start = end.saturating_sub(STEP).max(from.0);
             let mut range = self.range(Seq(start), Seq(end - 1), Arc::clone(checkpoint))?;
             let mut last = None;
             while let Some(page) = range.page().await? {
-                last = page.iter().rev().find_map(activity_in).or(last);
+                if let Some(seq) = page.iter().rev().find_map(activity_in) {
+                    last = Some(seq);
+                }
             }
+
             if last.is_some() {
                 return Ok(last);
             }
@@ -73,7 +79,10 @@ fn activity_in(item: &RangeItem) -> Option<Seq> {
         return None;
     };
     let entry = Entry::parse(line).ok()?;
-    (!is_routine(&entry)).then_some(entry.seq)
+    if is_routine(&entry) {
+        return None;
+    }
+    Some(entry.seq)
 }
 
 fn is_routine(entry: &Entry) -> bool {

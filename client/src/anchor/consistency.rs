@@ -8,7 +8,7 @@ use candor_proto::audit_v1::{GetConsistencyRequest, GetConsistencyResponse};
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::proof::entry::hashes;
+use crate::proof::entry::parse_hashes;
 use crate::proof::unproven::Unproven;
 use crate::transport::endpoint::NodeChannel;
 
@@ -28,10 +28,12 @@ impl Client {
         trees.sort_by_key(|tree| tree.size);
         let [old, new] = trees;
         let check = |path: &[NodeHash]| {
-            let known = known.size;
-            let shown = other.size;
-            verify_consistency(old.size, &old.root, new.size, &new.root, path)
-                .map_err(|_| Unproven::Consistency { known, shown })
+            verify_consistency(old.size, &old.root, new.size, &new.root, path).map_err(|_| {
+                Unproven::Consistency {
+                    known: known.size,
+                    shown: other.size,
+                }
+            })
         };
         self.read_path(old.size, new.size, check).await
     }
@@ -57,13 +59,15 @@ impl Client {
     ) -> Result<Vec<NodeHash>, Error> {
         let check = &check;
         let send = |channel: NodeChannel, _| {
-            let old_size = old.0;
-            let new_size = new.0;
-            let request = channel.request(GetConsistencyRequest { old_size, new_size });
+            let request = channel.request(GetConsistencyRequest {
+                old_size: old.0,
+                new_size: new.0,
+            });
             async move { channel.audit().get_consistency(request).await }
         };
+
         let verify = |_, _, response: GetConsistencyResponse| async move {
-            let path = hashes(&response.path)?;
+            let path = parse_hashes(&response.path)?;
             check(&path)?;
             Ok(path)
         };

@@ -97,13 +97,15 @@ impl Client {
         evidence: Evidence,
         options: &AnchorOptions,
     ) -> Result<EvidenceFile, Error> {
-        let trees: Vec<_> = evidence.notes.iter().map(|note| tree_of(note)).collect();
-        let mut readable = trees.iter().flatten();
-        let newest = readable.find(|tree| tree.size == evidence.size);
-        let newest = newest.ok_or_else(|| FieldError {
-            field: "evidence",
-            problem: format!("has no checkpoint of its size, {}", evidence.size),
-        })?;
+        let trees: Vec<_> = evidence.notes.iter().map(|note| parse_tree(note)).collect();
+        let newest = trees
+            .iter()
+            .flatten()
+            .find(|tree| tree.size == evidence.size)
+            .ok_or_else(|| FieldError {
+                field: "evidence",
+                problem: format!("has no checkpoint of its size, {}", evidence.size),
+            })?;
 
         // A verifier follows a key rotation only if its checkpoint is witnessed too.
         let rotations = evidence.entries.iter().filter(|entry| is_rotation(entry));
@@ -111,18 +113,26 @@ impl Client {
             let tree = trees.get(usize::try_from(entry.note).ok()?)?.as_ref()?;
             tree.size.last()
         });
-        let events = events_of(&evidence);
-        let last = rotated.chain([*events.end()]).max().unwrap_or_default();
+        let events = event_range(&evidence);
+        let last = rotated.fold(*events.end(), Seq::max);
         let mut proofs = self.witnessed_heads(newest, last, options).await?.proofs;
         proofs.timestamps = self.timestamps(newest, &events).await?;
 
         let mut others = options.since.clone();
         let genesis = self.policy().genesis(&newest.origin);
-        if let (Some(leaf), None) = (genesis, evidence.entry(Seq(0))) {
+        if let Some(leaf) = genesis
+            && evidence.entry(Seq(0)).is_none()
+        {
             others.push(Head::new(&newest.origin, TreeSize(1), leaf));
         }
         if !proofs.is_empty() || !others.is_empty() {
-            others.extend(trees.iter().flatten().filter(|it| *it != newest).cloned());
+            others.extend(
+                trees
+                    .iter()
+                    .flatten()
+                    .filter(|tree| *tree != newest)
+                    .cloned(),
+            );
         }
         proofs.links = self.links(newest, &others).await?;
         Ok(EvidenceFile::new(evidence, proofs))
@@ -157,7 +167,7 @@ impl Client {
         let trees = || {
             changes
                 .iter()
-                .filter_map(|it| Head::parse_prefix(&it.note().text).ok())
+                .filter_map(|receipt| Head::parse_prefix(&receipt.note().text).ok())
         };
         let seals = trees().filter_map(|tree| tree.size.last());
         let last = seals.fold(*entries.end(), Seq::max);
@@ -186,18 +196,23 @@ impl Client {
         let started = Instant::now();
         let (heads, witnessed) = loop {
             let (heads, witnessed) = self.newest_heads(last, options.checker).await?;
-            match options.wait {
-                Some(wait) if !witnessed.covers(last) && started.elapsed() >= wait => {
-                    return Err(Error::NotWitnessed {
-                        seq: last,
-                        witnessed,
-                        waited: wait,
-                    });
-                }
-                Some(_) if !witnessed.covers(last) => tokio::time::sleep(POLL_INTERVAL).await,
-                _ => break (heads, witnessed),
+            let Some(wait) = options.wait else {
+                break (heads, witnessed);
+            };
+            if witnessed.covers(last) {
+                break (heads, witnessed);
             }
+
+            if started.elapsed() >= wait {
+                return Err(Error::NotWitnessed {
+                    seq: last,
+                    witnessed,
+                    waited: wait,
+                });
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
+
         let mut proofs = OutsideProofs::default();
         for stored in heads {
             let path = self.link_trees(checkpoint, &stored.head).await?;
@@ -205,6 +220,7 @@ impl Client {
                 .heads
                 .push(LinkedHead::new(stored.note.encode(), path));
         }
+
         let witnessed = witnessed.min(checkpoint.size);
         Ok(Anchors { proofs, witnessed })
     }
@@ -215,12 +231,16 @@ impl Client {
         last: Seq,
         needs_checker: bool,
     ) -> Result<(Vec<StoredHead>, TreeSize), Error> {
-        let mut found = (Vec::new(), TreeSize(0));
+        let mut newest = (Vec::new(), TreeSize(0));
         for limit in HEAD_PAGES {
             let mut heads = self.stored_heads(limit).await?;
             // Older records cannot help once the heads have become too small.
-            let is_final =
-                heads.len() < limit || heads.last().is_some_and(|it| !it.head.size.covers(last));
+            let is_final = heads.len() < limit
+                || heads
+                    .last()
+                    .is_some_and(|oldest| !oldest.head.size.covers(last));
+
+            // The heads come newest first, so one is needed only if it adds a signer.
             let mut signers = BTreeSet::new();
             heads.retain(|stored| {
                 let before = signers.len();
@@ -231,12 +251,12 @@ impl Client {
             heads.truncate(HEADS_MAX);
 
             let witnessed = witnessed_size(&heads, self.policy(), needs_checker);
-            found = (heads, witnessed);
+            newest = (heads, witnessed);
             if is_final || witnessed.covers(last) {
                 break;
             }
         }
-        Ok(found)
+        Ok(newest)
     }
 
     /// Returns the earliest time stamps that cover the first and the last of these entries.
@@ -274,12 +294,13 @@ impl Client {
                 break;
             };
 
-            for authority in stamp
-                .authorities()
-                .filter(|it| seen.insert((*it).to_owned()))
-            {
+            for authority in stamp.authorities() {
+                if !seen.insert(authority.to_owned()) {
+                    continue;
+                }
+
                 let (note, token) = self.read_timestamp(&stamp, authority).await?;
-                if let Some(tree) = tree_of(&note) {
+                if let Some(tree) = parse_tree(&note) {
                     let path = self.link_trees(checkpoint, &tree).await?;
                     linked.push(LinkedTimestamp::new(note, token, path));
                 }
@@ -303,7 +324,7 @@ impl Client {
     ) -> Result<Vec<Link>, Error> {
         let trees = receipts
             .iter()
-            .filter_map(|it| Head::parse_prefix(&it.note().text).ok());
+            .filter_map(|receipt| Head::parse_prefix(&receipt.note().text).ok());
         self.links(checkpoint, &trees.collect::<Vec<_>>()).await
     }
 
@@ -320,10 +341,10 @@ impl Client {
     ) -> Result<Vec<Link>, Error> {
         let mut links = Vec::new();
         let mut distinct = BTreeSet::new();
-        for other in others
-            .iter()
-            .filter(|it| distinct.insert((it.size, it.root.0)))
-        {
+        for other in others {
+            if !distinct.insert((other.size, other.root.0)) {
+                continue;
+            }
             let path = self.link_trees(checkpoint, other).await?;
             links.push(Link::new(other.size, other.root, path));
         }
@@ -340,16 +361,16 @@ fn witnessed_size(heads: &[StoredHead], policy: &Policy, needs_checker: bool) ->
         return sizes.max().unwrap_or_default();
     }
 
-    let mut seen = Observations::default();
+    let mut observations = Observations::default();
     for verified in heads
         .iter()
-        .filter_map(|it| policy.check_head(&it.note).ok())
+        .filter_map(|stored| policy.check_head(&stored.note).ok())
     {
-        seen.add_head(verified.head.size, &verified.cosignatures);
+        observations.add_head(verified.head.size, &verified.cosignatures);
     }
 
     // Whether a retired algorithm still counts depends on time stamps, which only an audit checks.
-    let report = seen.report(&policy.without_retired_algorithms(), TreeSize(0));
+    let report = observations.report(&policy.without_retired_algorithms(), TreeSize(0));
     let witnessed = report.witnessed.unwrap_or_default();
     if needs_checker && listed.iter().any(|witness| witness.is_checker) {
         let checked = report.checked().map(|checker| checker.size);
@@ -359,13 +380,18 @@ fn witnessed_size(heads: &[StoredHead], policy: &Policy, needs_checker: bool) ->
 }
 
 /// Returns the first and the last entry that the evidence is about.
-fn events_of(evidence: &Evidence) -> RangeInclusive<Seq> {
+fn event_range(evidence: &Evidence) -> RangeInclusive<Seq> {
     let is_about_the_log = evidence.subject == Subject::Ledger.to_string();
     let is_event = |source: &&EvidenceEntry| {
         let entry = Entry::parse(source.line.as_bytes());
         is_about_the_log || entry.is_ok_and(|entry| entry.subject != Subject::Ledger)
     };
-    let mut events = evidence.entries.iter().filter(is_event).map(|it| it.index);
+
+    let mut events = evidence
+        .entries
+        .iter()
+        .filter(is_event)
+        .map(|event| event.index);
     let first = events.next().or(evidence.size.last()).unwrap_or_default();
     first..=events.next_back().unwrap_or(first)
 }
@@ -375,7 +401,7 @@ fn is_rotation(source: &EvidenceEntry) -> bool {
         && Entry::parse(source.line.as_bytes()).is_ok_and(|entry| entry.op() == Op::LedgerKeys)
 }
 
-fn tree_of(note: &str) -> Option<Head> {
+fn parse_tree(note: &str) -> Option<Head> {
     let note = Note::parse(note.as_bytes()).ok()?;
     Some(Head::of(&Checkpoint::parse(&note.text).ok()?))
 }

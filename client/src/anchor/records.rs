@@ -50,7 +50,7 @@ pub struct StoredTimestamp {
 impl StoredTimestamp {
     /// Returns the names of the authorities whose tokens it holds.
     pub fn authorities(&self) -> impl Iterator<Item = &str> {
-        let record = record_of(&self.recorded, reserved::TIMESTAMP);
+        let record = record_with_kind(&self.recorded, reserved::TIMESTAMP);
         let roles = record.into_iter().flat_map(|record| record.content.keys());
         roles.filter_map(|role| role.strip_prefix(TOKEN_ROLE))
     }
@@ -68,7 +68,7 @@ impl Client {
         signed: &Note,
         cosignatures: Vec<NoteSignature>,
     ) -> Result<(), Error> {
-        for note in spread(signed, cosignatures) {
+        for note in spread_cosignatures(signed, cosignatures) {
             let record = Object::from([
                 ("note", base64(note.encode().as_bytes()).into()),
                 ("size", Value::number(size.0)),
@@ -85,12 +85,13 @@ impl Client {
     /// See [`Error`].
     pub async fn stored_heads(&self, limit: usize) -> Result<Vec<StoredHead>, Error> {
         let read = |recorded: &Recorded| {
-            let record = &record_of(recorded, reserved::HEAD)?.record;
+            let record = &record_with_kind(recorded, reserved::HEAD)?.record;
             let note = Note::parse(&parse_base64(record.get("note")?.as_str()?)?).ok()?;
             let head = Head::parse(&note.text).ok()?;
             let time = recorded.entry.time;
             Some(StoredHead { head, note, time })
         };
+
         let records = self.reserved_records(&head_subject(), limit).await?;
         Ok(records.iter().filter_map(read).collect())
     }
@@ -121,6 +122,7 @@ impl Client {
             ("complete", Value::Bool(is_complete)),
             ("size", Value::number(checkpoint.size().0)),
         ]);
+
         let subject = timestamp_subject(round);
         let contents = tokens.chain([note]).collect();
         self.add_reserved(subject, reserved::TIMESTAMP, record, contents)
@@ -144,27 +146,33 @@ impl Client {
         seq: Seq,
         first: u64,
     ) -> Result<(u64, Option<StoredTimestamp>), Error> {
-        let is_too_early = |found: &Option<StoredTimestamp>| {
-            found.as_ref().is_some_and(|stamp| !stamp.size.covers(seq))
+        let is_too_early = |candidate: &Option<StoredTimestamp>| {
+            candidate
+                .as_ref()
+                .is_some_and(|stamp| !stamp.size.covers(seq))
         };
 
-        // Rounds below `low` are too early, and `high` is not.
+        // Double `high` until it is not too early, then bisect. Rounds below `low` are too early.
         let mut low = first;
         let mut high = first;
-        let mut found = self.stored_timestamp(high).await?;
-        while is_too_early(&found) && high <= u64::MAX / 4 {
-            (low, high) = (high + 1, high * 2);
-            found = self.stored_timestamp(high).await?;
+        let mut candidate = self.stored_timestamp(high).await?;
+        while is_too_early(&candidate) && high <= u64::MAX / 4 {
+            low = high + 1;
+            high *= 2;
+            candidate = self.stored_timestamp(high).await?;
         }
 
         while low < high {
             let middle = low.midpoint(high);
-            match self.stored_timestamp(middle).await? {
-                stamp if is_too_early(&stamp) => low = middle + 1,
-                stamp => (high, found) = (middle, stamp),
+            let stamp = self.stored_timestamp(middle).await?;
+            if is_too_early(&stamp) {
+                low = middle + 1;
+            } else {
+                high = middle;
+                candidate = stamp;
             }
         }
-        Ok((high, found))
+        Ok((high, candidate))
     }
 
     pub(super) async fn stored_timestamp(
@@ -173,7 +181,7 @@ impl Client {
     ) -> Result<Option<StoredTimestamp>, Error> {
         let mut records = self.reserved_records(&timestamp_subject(round), 1).await?;
         Ok(records.pop().and_then(|recorded| {
-            let record = &record_of(&recorded, reserved::TIMESTAMP)?.record;
+            let record = &record_with_kind(&recorded, reserved::TIMESTAMP)?.record;
             Some(StoredTimestamp {
                 size: TreeSize(record.get("size")?.as_u64()?),
                 is_complete: record.get("complete")?.as_bool()?,
@@ -200,7 +208,7 @@ impl Client {
 }
 
 /// Adds the cosignatures to as few copies of the head as fit in one record each.
-fn spread(signed: &Note, cosignatures: Vec<NoteSignature>) -> Vec<Note> {
+fn spread_cosignatures(signed: &Note, cosignatures: Vec<NoteSignature>) -> Vec<Note> {
     let mut notes: Vec<Note> = Vec::new();
     for line in cosignatures {
         let with_line = |note: &Note| {
@@ -216,7 +224,7 @@ fn spread(signed: &Note, cosignatures: Vec<NoteSignature>) -> Vec<Note> {
     notes
 }
 
-fn record_of<'a>(recorded: &'a Recorded, kind: &str) -> Option<&'a RecordAdd> {
+fn record_with_kind<'a>(recorded: &'a Recorded, kind: &str) -> Option<&'a RecordAdd> {
     match &recorded.entry.body {
         Body::RecordAdd(record) if record.kind == kind => Some(record),
         _ => None,
@@ -248,7 +256,7 @@ mod tests {
         };
 
         // The lengths of Ed25519 and ML-DSA-44 cosignatures.
-        let notes = spread(&signed, [72, 2_428, 72, 2_428, 2_428].map(line).into());
+        let notes = spread_cosignatures(&signed, [72, 2_428, 72, 2_428, 2_428].map(line).into());
         let lines: Vec<_> = notes.iter().map(|note| note.signatures.len()).collect();
         assert_eq!(lines, [4, 2, 2]);
     }

@@ -45,10 +45,12 @@ impl Client {
         let missing = || unproven(Unproven::Missing("an inclusion proof"));
         let sealed = recorded.sealed.as_ref().ok_or_else(missing)?;
         let tree = Head::of(sealed.checkpoint.checkpoint());
-        let (head, note) = self.head_over(seq, options).await?;
+        let (head, note) = self.wait_for_covering_head(seq, options).await?;
 
-        let onward = self.consistency_path(TreeSize(seq.0 + 1), head.size);
-        let path = path_to(seq, (tree.size, &sealed.path), &onward.await?);
+        let onward = self
+            .consistency_path(TreeSize(seq.0 + 1), head.size)
+            .await?;
+        let path = derive_inclusion_path(seq, tree.size, &sealed.path, &onward);
         let index = seq;
         let size = head.size;
         verify_inclusion(&leaf_hash(&recorded.line), index, size, &path, &head.root)
@@ -59,16 +61,21 @@ impl Client {
         outside.heads.push(linked);
         let known = [options.since.clone(), vec![self.genesis_tree().await?]].concat();
         outside.links = self.links(&tree, &known).await?;
-        let evidence = EvidenceFile::new(evidence_of(&recorded, sealed)?, outside);
+
+        let evidence = EvidenceFile::new(single_entry_evidence(&recorded, sealed)?, outside);
         Ok(WitnessedProof::new(
             TlogProof { index, path, note },
             evidence,
         ))
     }
 
-    async fn head_over(&self, seq: Seq, options: &AnchorOptions) -> Result<(Head, Note), Error> {
+    async fn wait_for_covering_head(
+        &self,
+        seq: Seq,
+        options: &AnchorOptions,
+    ) -> Result<(Head, Note), Error> {
         let started = Instant::now();
-        let waited = options.wait.unwrap_or_default();
+        let timeout = options.wait.unwrap_or_default();
         loop {
             let mut witnessed = TreeSize(0);
             for limit in HEAD_PAGES {
@@ -78,16 +85,17 @@ impl Client {
                     Some((head, _)) => witnessed = head.size,
                     None => (),
                 }
-                if stored.len() < limit || stored.iter().any(|it| !it.head.size.covers(seq)) {
+                if stored.len() < limit || stored.iter().any(|stored| !stored.head.size.covers(seq))
+                {
                     break;
                 }
             }
 
-            if started.elapsed() >= waited {
+            if started.elapsed() >= timeout {
                 return Err(Error::NotWitnessed {
                     seq,
                     witnessed,
-                    waited,
+                    waited: timeout,
                 });
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -97,12 +105,13 @@ impl Client {
 
 /// Returns evidence of one entry. It has no receipts of changes and no time stamps, because some
 /// verifiers read no line above 64 KiB.
-fn evidence_of(recorded: &Recorded, sealed: &Sealed) -> Result<Evidence, FieldError> {
+fn single_entry_evidence(recorded: &Recorded, sealed: &Sealed) -> Result<Evidence, FieldError> {
     let entry = &recorded.entry;
     let checkpoint = &sealed.checkpoint;
     let line = String::from_utf8_lossy(&recorded.line);
     let note = checkpoint.note().encode();
     let subject = entry.subject.to_string();
+
     let builder = EvidenceBuilder::new(&checkpoint.checkpoint().origin, &entry.tenant, &subject)
         .entry(&line, entry.seq, &sealed.path, (&note, checkpoint.size()))
         .claim(Claim::Entry { seq: entry.seq });
@@ -121,12 +130,16 @@ fn newest_witnessed(stored: &[StoredHead], policy: &Policy) -> Option<(Head, Not
         Ok(head) => !lists_witnesses || !head.cosignatures.is_empty(),
         Err(_) => false,
     };
+
     stored.iter().find_map(|newest| {
         let mut note = newest.note.clone();
         let copies = stored.iter().filter(|other| other.head == newest.head);
         for line in copies.flat_map(|copy| &copy.note.signatures) {
-            let mut lines = note.signatures.iter();
-            if !lines.any(|it| it.name == line.name && it.key_id == line.key_id) {
+            let is_present = note
+                .signatures
+                .iter()
+                .any(|other| other.name == line.name && other.key_id == line.key_id);
+            if !is_present {
                 note.signatures.push(line.clone());
             }
         }
@@ -137,21 +150,29 @@ fn newest_witnessed(stored: &[StoredHead], policy: &Policy) -> Option<(Head, Not
 /// Derives an entry's inclusion path in one tree from that in another, and from the consistency
 /// path `onward` from the entries up to it to the wanted tree. Nodes prove entries only under the
 /// checkpoints that they still store.
-fn path_to(seq: Seq, (size, path): (TreeSize, &[NodeHash]), onward: &[NodeHash]) -> Vec<NodeHash> {
+fn derive_inclusion_path(
+    seq: Seq,
+    size: TreeSize,
+    path: &[NodeHash],
+    onward: &[NodeHash],
+) -> Vec<NodeHash> {
     let path = path.iter().copied().zip(0_u32..);
     if onward.is_empty() {
         // The last entry of a tree has only siblings on its left, which are the same in every tree.
-        let inner = u64::BITS - (seq.0 ^ size.0.saturating_sub(1)).leading_zeros();
-        let left = path.filter(|(_, level)| *level >= inner || (seq.0 >> level) & 1 == 1);
+        // From the level where its path joins that of the tree's last entry, all siblings are on the
+        // left. Below it, the bits of `seq` tell.
+        let join_level = u64::BITS - (seq.0 ^ size.0.saturating_sub(1)).leading_zeros();
+        let left = path.filter(|(_, level)| *level >= join_level || (seq.0 >> level) & 1 == 1);
         return left.map(|(hash, _)| hash).collect();
     }
 
     // `onward` climbs from the complete subtree that the entry ends. It starts with that subtree's
     // root, unless the subtree starts at entry 0.
     let below = path.take_while(|(_, level)| *level < seq.0.trailing_ones());
-    let above = onward
-        .iter()
-        .skip(usize::from(!(seq.0 + 1).is_power_of_two()));
+    let mut above = onward.iter();
+    if !(seq.0 + 1).is_power_of_two() {
+        above.next();
+    }
     below.map(|(hash, _)| hash).chain(above.copied()).collect()
 }
 
@@ -168,7 +189,9 @@ mod tests {
     #[test]
     fn the_derived_path_is_the_inclusion_path_in_every_small_tree() {
         let mut nodes = MemoryNodes::new();
-        (0..34_u8).for_each(|it| nodes.push(leaf_hash(&[it])));
+        for leaf in 0..34_u8 {
+            nodes.push(leaf_hash(&[leaf]));
+        }
         for known in (1..=34).map(TreeSize) {
             for (seq, wanted) in (0..known.0).flat_map(|i| (i + 1..=34).map(move |m| (i, m))) {
                 let seq = Seq(seq);
@@ -176,7 +199,7 @@ mod tests {
                 let path = inclusion_path(&nodes, seq, known).unwrap();
                 let onward = consistency_path(&nodes, TreeSize(seq.0 + 1), wanted).unwrap();
                 assert_eq!(
-                    path_to(seq, (known, &path), &onward),
+                    derive_inclusion_path(seq, known, &path, &onward),
                     inclusion_path(&nodes, seq, wanted).unwrap(),
                     "entry {seq} from size {known} to {wanted}"
                 );

@@ -17,12 +17,12 @@ use crate::request::item::SetItem;
 use crate::request::options::{GetOptions, WaitFor, acknowledgement};
 use crate::response::output::Lookup;
 use crate::response::recorded::Attested;
-use crate::transport::batch::{ItemOutcome, Round, complete, done};
+use crate::transport::batch::{ItemOutcome, Round, check_result_count, to_item_outcome};
 use crate::transport::call::CallKind;
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
 use crate::transport::lookup_queue::PendingGet;
-use crate::transport::register::Needs;
+use crate::transport::register::WriteRequirements;
 use crate::transport::write_cache::with_known_writes;
 use crate::verify::{change, lookup};
 
@@ -49,19 +49,20 @@ impl Client {
         options: GetOptions,
     ) -> Result<Vec<Result<Lookup, Error>>, Error> {
         let inner = &*self.inner;
-        let prepare = |fields: &&(dyn Fields + Sync)| {
-            let prepare = inner.conceal(fields.to_fingerprint_fields()?)?;
-            Ok((prepare, fields.semantic_match()?))
-        };
-        let prepare = fields.iter().map(prepare);
-        let (fields, semantic): (Vec<_>, Vec<_>) = prepare
-            .collect::<Result<Vec<_>, FieldError>>()?
+        let mut concealed = Vec::with_capacity(fields.len());
+        let mut semantic_matches = Vec::with_capacity(fields.len());
+        for request in fields {
+            concealed.push(inner.conceal(request.to_fingerprint_fields()?)?);
+            semantic_matches.push(request.semantic_match()?);
+        }
+
+        let lookups = Fingerprint::of_each(&concealed)
             .into_iter()
-            .unzip();
-        let lookups = Fingerprint::of_each(&fields).into_iter().zip(semantic);
+            .zip(semantic_matches);
         let items: Vec<_> = lookups
             .map(|(fingerprint, semantic)| PendingGet::new(inner, fingerprint, semantic))
             .collect();
+
         let mut outcomes = Vec::new();
         for items in items.chunks(ITEMS_MAX) {
             outcomes.extend(self.get_chunk(items, options).await);
@@ -91,11 +92,16 @@ impl Client {
             .into_iter()
             .map(prepare)
             .collect::<Result<_, FieldError>>()?;
-        let needs: Vec<_> = items.iter().map(|it| Needs::of_result(&it.item)).collect();
+
+        let needs: Vec<_> = items
+            .iter()
+            .map(|pending| WriteRequirements::for_result(&pending.item))
+            .collect();
         let state = match self.admit_all(&needs, self.inner.deadline(timeout)).await {
             Ok(state) => state,
             Err(error) => return Ok(vec![Err(error); items.len()]),
         };
+
         let mut outcomes = Vec::new();
         let mut chunk = Vec::new();
         let mut bytes = 0;
@@ -109,8 +115,8 @@ impl Client {
             bytes += len;
             chunk.push(item);
         }
-
         outcomes.extend(self.set_chunk(&chunk, wait_for, timeout).await);
+
         // The next batch then fails with the cause, before it is sent.
         let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         self.changed_since(&state, errors).await;
@@ -125,24 +131,26 @@ impl Client {
         let inner = &*self.inner;
         let max_age = options.max_age.unwrap_or(inner.max_age);
         let send = |channel: NodeChannel, round: Round| {
-            let of_item = |(index, id): &(usize, RequestId)| Some(items.get(*index)?.to_wire(*id));
+            let to_wire = |(index, id): &(usize, RequestId)| Some(items.get(*index)?.to_wire(*id));
             let message = wire::BatchGetRequest {
-                items: round.iter().filter_map(of_item).collect(),
+                items: round.iter().filter_map(to_wire).collect(),
                 wait_for: acknowledgement(options.wait_for),
                 known_size: channel.known_size(),
                 max_age_ms: millis(max_age),
             };
-            let cached_write = round
+            let cached_writes = round
                 .iter()
                 .filter_map(|(index, _)| items.get(*index)?.cached_write.as_ref());
-            let request = with_known_writes(channel.request(message), cached_write);
+            let request = with_known_writes(channel.request(message), cached_writes);
             async move { channel.cache().batch_get(request).await }
         };
+
         let verify = |channel: NodeChannel, round: Round, response: wire::BatchGetResponse| async move {
             let checkpoint = inner
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
                 .await?;
-            complete(&round, response.results.len())?;
+            check_result_count(&round, response.results.len())?;
+
             let hashes = value_hashes(&response.results);
             let mut outcomes = Vec::with_capacity(round.len());
             let results = round.into_iter().zip(response.results).zip(hashes);
@@ -165,15 +173,16 @@ impl Client {
                     cached_write: item.cached_write.as_ref(),
                     value_hash: Some(value_hash),
                 };
-                let verified = lookup::lookup(&context, result, checkpoint.as_ref());
-                let verified = verified.and_then(|verified| {
-                    finish_lookup(inner, item.fingerprint, verified)
-                        .map_err(VerificationError::Final)
-                });
-                outcomes.push(done(verified)?);
+                let verified = lookup::verify_lookup(&context, result, checkpoint.as_ref())
+                    .and_then(|verified| {
+                        finish_lookup(inner, item.fingerprint, verified)
+                            .map_err(VerificationError::Final)
+                    });
+                outcomes.push(to_item_outcome(verified)?);
             }
             Ok(outcomes)
         };
+
         let deadline = inner.deadline(options.timeout);
         inner
             .batch(CallKind::Read, deadline, items.len(), send, verify)
@@ -188,20 +197,22 @@ impl Client {
     ) -> Vec<Result<Attested, Error>> {
         let inner = &*self.inner;
         let send = |channel: NodeChannel, round: Round| {
-            let of_item =
+            let to_wire =
                 |(index, id): &(usize, RequestId)| Some(set_item(&items.get(*index)?.item, *id));
             let message = wire::BatchSetRequest {
-                items: round.iter().filter_map(of_item).collect(),
+                items: round.iter().filter_map(to_wire).collect(),
                 wait_for: acknowledgement(wait_for),
                 known_size: channel.known_size(),
             };
             async move { channel.cache().batch_set(channel.request(message)).await }
         };
+
         let verify = |channel: NodeChannel, round: Round, response: wire::BatchSetResponse| async move {
             let checkpoint = inner
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
                 .await?;
-            complete(&round, response.results.len())?;
+            check_result_count(&round, response.results.len())?;
+
             let mut outcomes = Vec::new();
             for ((index, request_id), result) in round.into_iter().zip(response.results) {
                 let Some(pending) = items.get(index) else {
@@ -214,15 +225,17 @@ impl Client {
 
                 inner.observe_time(result.recorded.as_ref());
                 let context = inner.request_context(&pending.subject, request_id);
-                let set = change::set(&context, &pending.item, &result, checkpoint.as_ref());
-                outcomes.push(done(set)?);
+                let set = change::verify_set(&context, &pending.item, &result, checkpoint.as_ref());
+                outcomes.push(to_item_outcome(set)?);
             }
             Ok(outcomes)
         };
+
         let deadline = inner.deadline(timeout);
         let outcomes = inner
             .batch(CallKind::Change, deadline, items.len(), send, verify)
             .await;
+
         let mut settled = Vec::new();
         for outcome in outcomes {
             settled.push(match outcome {
@@ -242,6 +255,7 @@ fn value_hashes(results: &[wire::GetResult]) -> Vec<[u8; 32]> {
             _ => &[],
         }
     }
+
     let values: Vec<_> = results.iter().map(value).collect();
     sha3_256_each(&values)
 }

@@ -25,6 +25,7 @@ impl InFlightCall {
         if lookups.is_empty() {
             return Err(self);
         }
+
         let (sender, outcome) = oneshot::channel();
         lookups.push((pending.clone(), sender));
         // Spawn a task, because the caller that started the batch may be cancelled.

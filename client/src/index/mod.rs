@@ -13,8 +13,7 @@ use candor_ledger::entry::{Body, Entry, Op, Subject};
 use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{
-    By, ExpectedIndex, IndexEntry, IndexEvidence, Leaf, Name, ProvedRegister, RunProof,
-    verify_index_evidence,
+    By, ExpectedIndex, IndexEntry, IndexEvidence, Leaf, Name, ProvedRegister, verify_index_evidence,
 };
 use candor_ledger::receipt::Receipt;
 use candor_ledger::tree::leaf_hash;
@@ -64,8 +63,13 @@ impl Client {
             endpoint: options.endpoint.clone(),
             problem,
         };
-        let newest = runs.iter().chain(&register).map(|run| run.record).max();
-        let newest = newest.ok_or_else(|| unproven(Unproven::Missing("an index run")))?;
+
+        let newest = runs
+            .iter()
+            .chain(&register)
+            .map(|run| run.record)
+            .max()
+            .ok_or_else(|| unproven(Unproven::Missing("an index run")))?;
         let sealed = self.receipt(newest).await?.sealed;
         let checkpoint = sealed
             .ok_or_else(|| unproven(Unproven::Missing("a sealed run")))?
@@ -73,13 +77,17 @@ impl Client {
 
         let note = checkpoint.note().encode();
         let mut file = IndexEvidence::new(self.origin(), self.tenant(), names, note);
-        (file.from, file.to, file.runs) = (*query.entries.start(), to, runs);
+        file.from = *query.entries.start();
+        file.to = to;
+        file.runs = runs;
         file.register = register;
         if file.register.is_empty() {
             drop_unused_clear_names(&mut file);
         }
 
-        let mut entries = self.receipts(needed(&file), &checkpoint).await?;
+        let mut entries = self
+            .receipts(referenced_entries(&file), &checkpoint)
+            .await?;
         if file.names.iter().any(Name::is_person) {
             let erasures = self.erasures(&entries, checkpoint.size()).await?;
             entries.append(&mut self.receipts(erasures, &checkpoint).await?);
@@ -87,9 +95,10 @@ impl Client {
 
         file.entries = entries.into_values().map(index_entry).collect();
         file.changes = self.membership_changes(&checkpoint).await?;
-        let position = |entry: Option<&IndexEntry>| entry.map(|it| it.index).unwrap_or_default();
-        let shown = position(file.entries.first())..=position(file.entries.last());
-        let outside = self.outside_proofs(&checkpoint, &file.changes, shown, &options.anchors);
+        let position =
+            |entry: Option<&IndexEntry>| entry.map(|entry| entry.index).unwrap_or_default();
+        let covered = position(file.entries.first())..=position(file.entries.last());
+        let outside = self.outside_proofs(&checkpoint, &file.changes, covered, &options.anchors);
         file.outside = outside.await?;
 
         let expected = ExpectedIndex::default();
@@ -98,7 +107,7 @@ impl Client {
         match report
             .findings
             .iter()
-            .find(|it| it.fault >= Fault::NotUnderstood)
+            .find(|finding| finding.fault >= Fault::NotUnderstood)
         {
             Some(finding) => Err(unproven(Unproven::differs(
                 "the index",
@@ -119,7 +128,10 @@ impl Client {
         if let Some(person) = query.typed_person() {
             // A proof fails for a missing key just as a search does.
             self.pseudonyms(person).await?;
-            ever_folded = self.register().await?.is_some_and(|it| it.ever_folded());
+            ever_folded = self
+                .register()
+                .await?
+                .is_some_and(|register| register.ever_folded());
         }
 
         let mut names = query.names(self.tenant(), self.key_ring(), ever_folded)?;
@@ -155,6 +167,7 @@ impl Client {
                 .insert("authorization", token.clone());
             async move { channel.audit().get_entry(request).await }
         };
+
         let verify = |_, _, response: GetEntryResponse| async move {
             let entry = response
                 .proof
@@ -201,8 +214,11 @@ impl Client {
         let mut erasures = BTreeSet::new();
         while let Some(trail) = trails.try_next().await? {
             for entry in trail.entries.iter().map(|event| &event.entry) {
-                if matches!(&entry.body, Body::Erase(erase) if digests.contains(&erase.digest)) {
-                    erasures.extend(size.covers(entry.seq).then_some(entry.seq));
+                if let Body::Erase(erase) = &entry.body
+                    && digests.contains(&erase.digest)
+                    && size.covers(entry.seq)
+                {
+                    erasures.insert(entry.seq);
                 }
             }
         }
@@ -219,52 +235,55 @@ impl Client {
         &self,
         checkpoint: &VerifiedCheckpoint,
         changes: &[Receipt],
-        shown: RangeInclusive<Seq>,
+        covered: RangeInclusive<Seq>,
         anchors: &AnchorOptions,
     ) -> Result<OutsideProofs, Error> {
         let rotations: Vec<Head> = changes.iter().filter_map(rotation_tree).collect();
         let rotated = rotations.iter().filter_map(|tree| tree.size.last());
-        let (first, last) = shown.into_inner();
+        let (first, last) = covered.into_inner();
         let last = rotated.fold(last, Seq::max);
+
         let genesis = leaf_hash(&self.entry(Seq(0)).await?.line);
         let mut anchors = anchors.clone().for_checker();
         anchors
             .since
             .push(Head::new(self.origin(), TreeSize(1), genesis));
         anchors.since.extend(rotations);
+
         let head = Head::of(checkpoint.checkpoint());
         Ok(self.anchors(&head, first..=last, &anchors).await?.proofs)
     }
 }
 
 /// Returns the entries that a file's proofs refer to.
-fn needed(file: &IndexEvidence) -> BTreeSet<Seq> {
-    let listed = |run: &RunProof| {
-        let mut seqs = vec![run.record];
+fn referenced_entries(file: &IndexEvidence) -> BTreeSet<Seq> {
+    let mut seqs = BTreeSet::new();
+    for run in &file.runs {
+        seqs.insert(run.record);
         for (name, slice) in file.names.iter().zip(&run.slices) {
+            if name.is_wildcard() {
+                continue;
+            }
             let bounds = Leaf::bounds(&file.tenant, name, &(file.from..=file.to));
             let matches = slice.leaves.iter().filter(|leaf| bounds.contains(leaf));
-            seqs.extend(
-                matches
-                    .filter(|_| !name.is_wildcard())
-                    .map(|leaf| leaf.seq()),
-            );
+            seqs.extend(matches.map(|leaf| leaf.seq()));
         }
-        seqs
-    };
-    let register = ProvedRegister::entries(&file.tenant, &file.register);
-    file.runs.iter().flat_map(listed).chain(register).collect()
+    }
+
+    seqs.extend(ProvedRegister::entries(&file.tenant, &file.register));
+    seqs
 }
 
 /// Removes the names in clear text that no entry has, so that verifiers of 0.1.0 can read the file.
 fn drop_unused_clear_names(file: &mut IndexEvidence) {
-    let is_needed = |(at, name): (usize, &Name)| {
+    let is_needed = |(position, name): (usize, &Name)| {
         let bounds = Leaf::bounds(&file.tenant, name, &(file.from..=file.to));
-        let slices = file.runs.iter().filter_map(|run| run.slices.get(at));
+        let slices = file.runs.iter().filter_map(|run| run.slices.get(position));
         let mut leaves = slices.flat_map(|slice| &slice.leaves);
         name.by() != By::ClearPerson || leaves.any(|leaf| bounds.contains(leaf))
     };
     let needed: Vec<_> = file.names.iter().enumerate().map(is_needed).collect();
+
     retain_marked(&mut file.names, &needed);
     for run in &mut file.runs {
         retain_marked(&mut run.slices, &needed);
@@ -286,8 +305,8 @@ fn index_entry(recorded: Recorded) -> IndexEntry {
 }
 
 fn rotation_tree(receipt: &Receipt) -> Option<Head> {
-    Entry::parse(&receipt.entry)
-        .ok()
-        .filter(|entry| entry.op() == Op::LedgerKeys)?;
+    if Entry::parse(&receipt.entry).ok()?.op() != Op::LedgerKeys {
+        return None;
+    }
     Some(Head::of(&Checkpoint::parse(&receipt.proof.note.text).ok()?))
 }

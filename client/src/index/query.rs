@@ -103,10 +103,13 @@ impl IndexQuery {
         }
 
         let expected = self.expected(keys);
-        let of_person = expected.person.map(|it| it.names(tenant, ever_folded));
-        let mut names = of_person.unwrap_or(expected.names);
+        let mut names = match expected.person {
+            Some(person) => person.names(tenant, ever_folded),
+            None => expected.names,
+        };
         names.sort();
         names.dedup();
+
         if let Some(name) = names.iter().find(|name| !name.is_possible()) {
             let problem = format!("is {}: expected 1 to 200 characters", quoted(name.text()));
             return Err(FieldError::new(name.by().as_str(), problem));
@@ -115,7 +118,6 @@ impl IndexQuery {
             let problem = format!("has more than {NAMES_MAX_V2} pseudonyms, the limit of a proof");
             return Err(FieldError::new("person", problem));
         }
-
         if self.entries.is_empty() {
             return Err(FieldError::new("entries", "end before they start"));
         }

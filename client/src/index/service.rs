@@ -56,7 +56,7 @@ impl Client {
         entries: &RangeInclusive<Seq>,
         options: &IndexOptions,
     ) -> Result<IndexProofs, Error> {
-        self.prove((names, groups, None), entries, options).await
+        self.prove(names, groups, None, entries, options).await
     }
 
     /// Like [`Client::request_proofs`], for all names of some kinds and then some events.
@@ -70,13 +70,15 @@ impl Client {
         options: &IndexOptions,
     ) -> Result<IndexProofs, Error> {
         let entries = Seq(0)..=Seq(u64::MAX);
-        self.prove((&[], groups, Some(events)), &entries, options)
+        self.prove(&[], groups, Some(events), &entries, options)
             .await
     }
 
     async fn prove(
         &self,
-        (names, groups, events): (&[Name], &[By], Option<WireEvents>),
+        names: &[Name],
+        groups: &[By],
+        events: Option<WireEvents>,
         entries: &RangeInclusive<Seq>,
         options: &IndexOptions,
     ) -> Result<IndexProofs, Error> {
@@ -90,9 +92,11 @@ impl Client {
             register: names.iter().any(Name::is_person),
             events,
             from,
-            to: (to != u64::MAX).then_some(to),
+            to: if to == u64::MAX { None } else { Some(to) },
             min_size: self.checkpoint(None).await?.size().0,
         });
+
+        // The service refuses with a bare gRPC status, which `response` would report as an outage.
         let mut refusal = None;
         let call = async {
             let mut grpc = channel.grpc();
@@ -113,6 +117,7 @@ impl Client {
             },
             (None, error) => error,
         })?;
+
         let mut proofs = IndexProofs {
             to: Seq(response.to),
             runs: response.runs.iter().map(Into::into).collect(),
@@ -132,11 +137,12 @@ impl Client {
         let channel = self
             .inner
             .endpoints
-            .other(&options.endpoint, options.timeout);
-        let channel = channel.map_err(|error| match error {
-            ConfigError::Setting { problem, .. } => ConfigError::setting("index", problem),
-            error => error,
-        })?;
+            .other(&options.endpoint, options.timeout)
+            .map_err(|error| match error {
+                ConfigError::Setting { problem, .. } => ConfigError::setting("index", problem),
+                error => error,
+            })?;
+
         if channel.uri.starts_with("http:") && !is_loopback(&channel.uri) {
             let uri = &channel.uri;
             let problem =

@@ -17,8 +17,10 @@ impl Operator {
     /// `UNIMPLEMENTED`.
     pub async fn keys(&self) -> Result<wire::GetKeysResponse, Error> {
         let request = wire::GetKeysRequest {};
-        self.call_keys(request, async |mut c, r| c.get_keys(r).await)
-            .await
+        self.call_keys(request, async |mut client, request| {
+            client.get_keys(request).await
+        })
+        .await
     }
 
     /// Stores secret log keys on the node.
@@ -26,8 +28,10 @@ impl Operator {
     /// # Errors
     /// See [`Operator::keys`].
     pub async fn install_keys(&self, request: wire::InstallKeysRequest) -> Result<(), Error> {
-        self.call_keys(request, async |mut c, r| c.install_keys(r).await)
-            .await?;
+        self.call_keys(request, async |mut client, request| {
+            client.install_keys(request).await
+        })
+        .await?;
         Ok(())
     }
 
@@ -38,8 +42,10 @@ impl Operator {
     pub async fn test_keys(&self, keyset_id: [u8; 32]) -> Result<(), Error> {
         let keyset_id = keyset_id.to_vec().into();
         let request = wire::TestKeysRequest { keyset_id };
-        self.call_keys(request, async |mut c, r| c.test_keys(r).await)
-            .await?;
+        self.call_keys(request, async |mut client, request| {
+            client.test_keys(request).await
+        })
+        .await?;
         Ok(())
     }
 
@@ -51,8 +57,10 @@ impl Operator {
         &self,
         request: wire::RotateKeysRequest,
     ) -> Result<wire::RotateKeysResponse, Error> {
-        self.call_keys(request, async |mut c, r| c.rotate_keys(r).await)
-            .await
+        self.call_keys(request, async |mut client, request| {
+            client.rotate_keys(request).await
+        })
+        .await
     }
 
     async fn call_keys<M, R>(
@@ -71,6 +79,7 @@ impl Operator {
                 result => result.map(|response| response.map(Some)),
             }
         };
+
         let response = channel.response(if_implemented).await?;
         response.ok_or_else(|| Error::Rejected {
             code: "UNIMPLEMENTED".to_owned(),

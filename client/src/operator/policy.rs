@@ -49,7 +49,9 @@ impl Client {
         let origin = self.origin();
         let reported = self.reported_policy().await?;
         let checkpoint = self.checkpoint(None).await?;
-        let changes = if has_signers_of(trusted, &reported) && !lacks_until(trusted, &reported) {
+        let changes = if has_current_signers(trusted, &reported)
+            && !trusts_retired_keys(trusted, &reported)
+        {
             Vec::new()
         } else {
             self.membership_changes(&checkpoint).await?
@@ -58,12 +60,15 @@ impl Client {
         // Witnesses are checked below, once for all changes.
         let mut follower = PolicyFollower::new(&trusted.without_witnessed());
         // A change from before the policy fails, because the policy does not list its signers.
-        let refusals = changes.iter().filter_map(|it| follower.follow(it).err());
-        let refusal = refusals.last().map(|it| format!(": {it}"));
-        if !has_signers_of(follower.policy(), &reported) {
+        let mut last_refusal = String::new();
+        for change in &changes {
+            if let Err(refusal) = follower.follow(change) {
+                last_refusal = format!(": {refusal}");
+            }
+        }
+        if !has_current_signers(follower.policy(), &reported) {
             return Err(unproven(format!(
-                "no signed changes lead to the cluster's keys and members{}",
-                refusal.unwrap_or_default()
+                "no signed changes lead to the cluster's keys and members{last_refusal}"
             )));
         }
 
@@ -74,8 +79,7 @@ impl Client {
         };
         let pinned_genesis = trusted.genesis(origin) != genesis;
         if follower.last().is_some() || pinned_genesis {
-            let file = (&*checkpoint, changes.as_slice());
-            self.audit_changes(&pinned(trusted), file, anchors, audit)
+            self.audit_changes(&pinned(trusted), &checkpoint, &changes, anchors, audit)
                 .await?;
         }
 
@@ -96,24 +100,28 @@ impl Client {
     async fn audit_changes(
         &self,
         policy: &Policy,
-        (checkpoint, changes): (&VerifiedCheckpoint, &[Receipt]),
+        checkpoint: &VerifiedCheckpoint,
+        changes: &[Receipt],
         anchors: &AnchorOptions,
         audit: &AuditOptions,
     ) -> Result<(), Error> {
         let tree = Head::of(checkpoint.checkpoint());
-        let mut trees: Vec<_> = changes.iter().map(tree_under).collect::<Result<_, _>>()?;
+        let mut trees: Vec<_> = changes.iter().map(receipt_tree).collect::<Result<_, _>>()?;
         let needed = trees
             .iter()
-            .map(|it| it.size)
+            .map(|tree| tree.size)
             .fold(GENESIS_SIZE, TreeSize::max);
-        let genesis = policy.genesis(&tree.origin);
-        trees.extend(genesis.map(|leaf| Head::new(&tree.origin, GENESIS_SIZE, leaf)));
+        if let Some(leaf) = policy.genesis(&tree.origin) {
+            trees.push(Head::new(&tree.origin, GENESIS_SIZE, leaf));
+        }
 
         let mut proofs = OutsideProofs::default();
         if policy.witnessed().is_some() || policy.retired_algorithms().next().is_some() {
             let last = Seq(needed.0 - 1);
             let mut anchors = anchors.clone();
-            anchors.wait = anchors.wait.filter(|_| policy.witnessed().is_some());
+            if policy.witnessed().is_none() {
+                anchors.wait = None;
+            }
             proofs = self.anchors(&tree, last..=last, &anchors).await?.proofs;
         }
 
@@ -143,7 +151,7 @@ impl Client {
 
 /// Whether a policy has the keys in force and the members of the reported one. A quorum that is no
 /// majority of nodes is its author's choice, and stays.
-fn has_signers_of(policy: &Policy, reported: &Policy) -> bool {
+fn has_current_signers(policy: &Policy, reported: &Policy) -> bool {
     let in_force = reported.keysets().last();
     let members = policy.members();
     in_force.is_some_and(|keys| policy.keysets().contains(keys))
@@ -151,12 +159,12 @@ fn has_signers_of(policy: &Policy, reported: &Policy) -> bool {
 }
 
 /// Whether a policy trusts a retired key set without a limit.
-fn lacks_until(policy: &Policy, reported: &Policy) -> bool {
+fn trusts_retired_keys(policy: &Policy, reported: &Policy) -> bool {
     let mut ids = policy.keysets().iter().map(KeySet::id);
     ids.any(|id| policy.last_size(&id).is_none() && reported.last_size(&id).is_some())
 }
 
-fn tree_under(change: &Receipt) -> Result<Head, Error> {
+fn receipt_tree(change: &Receipt) -> Result<Head, Error> {
     Head::parse_prefix(&change.note().text).map_err(|error| unproven(error.to_string()))
 }
 

@@ -138,11 +138,12 @@ impl VerifiedCheckpoint {
             ));
         }
 
-        (first.sealed > second.sealed).then(|| {
-            format!(
+        if first.sealed > second.sealed {
+            return Some(format!(
                 "size {} was sealed at {}, later than the greater size {} at {}",
                 first.size, first.sealed, second.size, second.sealed
-            )
-        })
+            ));
+        }
+        None
     }
 }

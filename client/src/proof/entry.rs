@@ -7,7 +7,7 @@ use candor_ledger::tree::{NodeHash, leaf_hash, verify_inclusion};
 use candor_proto::audit_v1::Proof;
 
 use crate::proof::checkpoint::VerifiedCheckpoint;
-use crate::proof::unproven::{Unproven, same};
+use crate::proof::unproven::{Unproven, check_equal};
 
 /// An entry and its inclusion path as received from an endpoint, not yet verified.
 #[derive(Clone, Debug)]
@@ -37,12 +37,12 @@ impl From<Unproven> for EntryProofError {
 impl<'a> EntryProof<'a> {
     /// # Errors
     /// Fails if a hash is not 32 bytes long.
-    pub(crate) fn of(proof: &'a Proof) -> Result<Self, Unproven> {
+    pub(crate) fn from_wire(proof: &'a Proof) -> Result<Self, Unproven> {
         Ok(Self {
             index: Seq(proof.index),
             size: TreeSize(proof.size),
             line: &proof.entry,
-            path: hashes(&proof.path)?,
+            path: parse_hashes(&proof.path)?,
         })
     }
 
@@ -54,7 +54,7 @@ impl<'a> EntryProof<'a> {
     /// Parses an entry that no checkpoint covers yet. Only its format and position can be checked.
     pub(crate) fn unsealed(&self) -> Result<Entry, Unproven> {
         let entry = Entry::parse(self.line).map_err(|error| self.unreadable(&error))?;
-        same("the entry's seq", self.index, entry.seq)?;
+        check_equal("the entry's seq", self.index, entry.seq)?;
         Ok(entry)
     }
 
@@ -79,6 +79,7 @@ impl<'a> EntryProof<'a> {
                 return Err(EntryProofError::Signed(explanation));
             }
         };
+
         match contradiction(&entry, self, checkpoint) {
             None => Ok(entry),
             Some(explanation) => Err(EntryProofError::Signed(explanation)),
@@ -93,7 +94,7 @@ impl<'a> EntryProof<'a> {
 }
 
 /// Converts hashes from their wire format.
-pub(crate) fn hashes(path: &[bytes::Bytes]) -> Result<Vec<NodeHash>, Unproven> {
+pub(crate) fn parse_hashes(path: &[bytes::Bytes]) -> Result<Vec<NodeHash>, Unproven> {
     path.iter()
         .map(|hash| match <[u8; 32]>::try_from(hash.as_ref()) {
             Ok(hash) => Ok(NodeHash(hash)),
@@ -131,6 +132,7 @@ fn contradiction(
             ));
         }
     }
+
     if checkpoint.size().last() == Some(index) {
         return seal_contradiction(entry, received, checkpoint);
     }
@@ -151,7 +153,7 @@ fn seal_contradiction(
         ));
     };
 
-    let differs = if seal.keyset != checkpoint.keyset {
+    let property = if seal.keyset != checkpoint.keyset {
         "key set"
     } else if entry.time != checkpoint.sealed {
         "time"
@@ -161,7 +163,7 @@ fn seal_contradiction(
         return None;
     };
     Some(format!(
-        "the checkpoint of size {} has a different {differs} than its seal",
+        "the checkpoint of size {} has a different {property} than its seal",
         checkpoint.size
     ))
 }

@@ -52,7 +52,7 @@ pub struct ContradictingEntry {
 }
 
 impl Misbehaviour {
-    pub(crate) fn of_two(
+    pub(crate) fn from_checkpoints(
         explanation: String,
         first: &VerifiedCheckpoint,
         second: &VerifiedCheckpoint,
@@ -67,7 +67,7 @@ impl Misbehaviour {
         }
     }
 
-    pub(crate) fn of_entry(
+    pub(crate) fn from_entry(
         explanation: String,
         checkpoint: &VerifiedCheckpoint,
         received: &EntryProof<'_>,
@@ -127,6 +127,7 @@ impl Misbehaviour {
             "candor-misbehaviour-{}.json",
             digest.get(..16).unwrap_or(&digest)
         );
+
         let path = dir.join(name);
         candor_storage::file::replace(&path, &json)?;
         self.file = Some(path);

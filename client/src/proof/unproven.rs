@@ -73,7 +73,7 @@ impl Unproven {
 }
 
 /// Checks that a value in the response equals the expected one.
-pub(crate) fn same<T: ToString + PartialEq<U>, U: ToString>(
+pub(crate) fn check_equal<T: ToString + PartialEq<U>, U: ToString>(
     what: &'static str,
     want: T,
     got: U,

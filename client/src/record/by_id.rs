@@ -2,7 +2,7 @@
 
 use candor_ledger::rules::{id_name, observed_model_name};
 
-use super::search::{NextPage, SearchPage, spellings, vary};
+use super::search::{NextPage, SearchPage, expand_searches, spellings};
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::record::Search;
@@ -19,7 +19,7 @@ impl Client {
             ..Search::default()
         };
         let searches = spellings(id).into_iter().map(search);
-        self.find_more(&NextPage::of(searches)).await
+        self.find_more(&NextPage::new(searches)).await
     }
 
     /// Returns the newest records that have `name` as their `observed_model` and match `search`.
@@ -32,14 +32,20 @@ impl Client {
         name: &str,
         search: &Search,
     ) -> Result<SearchPage, Error> {
-        let names = spellings(name).into_iter();
-        let names: Vec<_> = names.map(|name| observed_model_name(&name)).collect();
+        let names: Vec<_> = spellings(name)
+            .into_iter()
+            .map(|name| observed_model_name(&name))
+            .collect();
         let mut searches = self.searches(search).await?;
+
         // Both names are in one index, of which a request can use only one.
         if search.trace_id.is_some() {
-            return self.find_more(&NextPage::of(searches).having(names)).await;
+            return self
+                .find_more(&NextPage::new(searches).with_trace_filter(names))
+                .await;
         }
-        vary(&mut searches, &names, |it| &mut it.trace_id);
-        self.find_more(&NextPage::of(searches)).await
+
+        expand_searches(&mut searches, &names, |search| &mut search.trace_id);
+        self.find_more(&NextPage::new(searches)).await
     }
 }

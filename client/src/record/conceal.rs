@@ -11,15 +11,15 @@ use candor_records::digests::{self, Keyed};
 use candor_records::names;
 use candor_records::privacy::{self, Storage, USER_FIELD};
 
-use super::person::{Deferred, stated, written};
+use super::person::{DeferredPseudonym, person_digest, stated_persons};
 use crate::request::privacy::TenantKey;
 use crate::request::record::NewRecord;
-use crate::transport::register::Needs;
+use crate::transport::register::WriteRequirements;
 
 /// The fields that searches go by, apart from `person` and [`ID_FIELDS`].
 const NAME_FIELDS: [&str; 4] = ["model", "model_version", "observed_model", "trace_id"];
 
-pub(super) fn spell_subject(subject: &Subject) -> Subject {
+pub(super) fn normalize_subject(subject: &Subject) -> Subject {
     match subject {
         Subject::Decision(id) => Subject::Decision(names::name(id)),
         Subject::Model(model) => Subject::Model(Model {
@@ -31,10 +31,11 @@ pub(super) fn spell_subject(subject: &Subject) -> Subject {
 }
 
 /// Spells a record's names. Its persons become unkeyed digests, of which the first stays in `person`.
-pub(super) fn spell(kind: &str, mut fields: Object, fold_case: bool) -> Object {
-    let user = fields.get(USER_FIELD).and_then(Value::as_str);
-    if let Some(user) = user.filter(|_| kind == "inference") {
-        let digest = written(user, fold_case).to_string();
+pub(super) fn normalize_fields(kind: &str, mut fields: Object, fold_case: bool) -> Object {
+    if kind == "inference"
+        && let Some(user) = fields.get(USER_FIELD).and_then(Value::as_str)
+    {
+        let digest = person_digest(user, fold_case).to_string();
         fields.insert(USER_FIELD.to_owned(), digest.into());
     }
 
@@ -46,18 +47,25 @@ pub(super) fn spell(kind: &str, mut fields: Object, fold_case: bool) -> Object {
 
     // Anything else is left for schema validation to reject.
     let is_text = |value: &Value| value.as_str().is_some();
-    let is_list = |value: &Value| value.as_array().is_some_and(|it| it.iter().all(is_text));
+    let is_list = |value: &Value| {
+        value
+            .as_array()
+            .is_some_and(|items| items.iter().all(is_text))
+    };
     if !fields
         .get("person")
-        .is_some_and(|it| is_text(it) || is_list(it))
+        .is_some_and(|person| is_text(person) || is_list(person))
     {
         return fields;
     }
 
     let mut seen = BTreeSet::new();
-    let persons = stated(&fields).into_iter();
-    let persons = persons.map(|person| written(person, fold_case).to_string());
-    let persons: Vec<_> = persons.filter(|it| seen.insert(it.clone())).collect();
+    let persons: Vec<_> = stated_persons(&fields)
+        .into_iter()
+        .map(|person| person_digest(person, fold_case).to_string())
+        .filter(|person| seen.insert(person.clone()))
+        .collect();
+
     let mut persons = persons.into_iter().map(Value::from);
     match persons.next() {
         Some(first) => fields.insert("person".to_owned(), first),
@@ -70,21 +78,22 @@ pub(super) fn spell(kind: &str, mut fields: Object, fold_case: bool) -> Object {
 }
 
 /// Describes a record that is not concealed yet.
-pub(super) fn needs_of(record: &NewRecord) -> Needs {
-    let persons = stated(&record.record);
-    let key = |person: &&str| Some(Deferred::parse(person)?.key?.to_owned());
+pub(super) fn write_requirements(record: &NewRecord) -> WriteRequirements {
+    let persons = stated_persons(&record.record);
+    let key_id = |person: &&str| Some(DeferredPseudonym::parse(person)?.key?.to_owned());
     let is_concealed = |(name, _): (&str, _)| {
         name != "person"
             && (privacy::storage_in_entry(name) == Storage::Pseudonym
                 || name.ends_with("_pseudonym"))
     };
-    Needs {
+
+    WriteRequirements {
         is_protected: !persons.is_empty()
             || !record.contents.is_empty()
             || record.record.iter().any(is_concealed)
             || digests::has_any((&record.kind, &record.schema), &record.record),
         persons: persons.iter().collect::<BTreeSet<_>>().len(),
-        person_keys: persons.iter().filter_map(key).collect(),
+        person_keys: persons.iter().filter_map(key_id).collect(),
     }
 }
 
@@ -101,18 +110,25 @@ pub(super) fn conceal(
             key.map_or(digest, |key| key.pseudonym("person", digest))
         })
     };
+
     if let Some(others) = fields.get(PERSONS_FIELD).and_then(Value::as_array) {
-        let others = others.iter().filter_map(Value::as_str);
-        let others = others.map(|person| pseudonym(person).into()).collect();
+        let others = others
+            .iter()
+            .filter_map(Value::as_str)
+            .map(|person| pseudonym(person).into())
+            .collect();
         fields.insert(PERSONS_FIELD.to_owned(), Value::Array(others));
     }
 
-    let concealed = |(name, value): (&str, &Value)| {
-        let text = value.as_str()?;
-        let is_pseudonym = privacy::storage_in_entry(name) == Storage::Pseudonym;
-        is_pseudonym.then(|| (name.to_owned(), pseudonym(text)))
-    };
-    for (name, text) in fields.iter().filter_map(concealed).collect::<Vec<_>>() {
+    let mut replacements = Vec::new();
+    for (name, value) in fields.iter() {
+        if let Some(text) = value.as_str()
+            && privacy::storage_in_entry(name) == Storage::Pseudonym
+        {
+            replacements.push((name.to_owned(), pseudonym(text)));
+        }
+    }
+    for (name, text) in replacements {
         fields.insert(name, text.into());
     }
 

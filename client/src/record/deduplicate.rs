@@ -12,7 +12,7 @@ use futures::future::try_join_all;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::conceal::{conceal, spell, spell_subject};
+use crate::record::conceal::{conceal, normalize_fields, normalize_subject};
 use crate::record::search::NextPage;
 use crate::request::key_ring::{KeyError, KeyRing};
 use crate::request::options::{GetOptions, WaitFor};
@@ -80,7 +80,8 @@ impl Deduplicator {
     pub async fn find_duplicates(&mut self, records: &[NewRecord]) -> Result<Vec<bool>, Error> {
         // A shipped log line is one record, whichever release mapped its fields.
         let by_source = |record: &NewRecord| {
-            is_captured(&record.record, "shipped") || group_of(record).1 == ANY_KIND
+            let (_, kind) = group_key(record);
+            is_captured(&record.record, "shipped") || kind == ANY_KIND
         };
         self.fetch(records).await?;
         Ok(self.find_by(records, by_source, |_| Vec::new()))
@@ -99,13 +100,18 @@ impl Deduplicator {
         earlier_forms: impl Fn(usize) -> Vec<Object>,
     ) -> Result<Vec<bool>, Error> {
         self.fetch(records).await?;
+
         let state = self.client.inner.register.known();
-        let missing = self.foreign_keys.iter();
-        let missing = missing.filter(|id| state.register.is_usable(id));
-        let missing: Vec<_> = missing.cloned().collect();
+        let missing: Vec<_> = self
+            .foreign_keys
+            .iter()
+            .filter(|id| state.register.is_usable(id))
+            .cloned()
+            .collect();
         if !missing.is_empty() {
             return Err(KeyError::Missing(missing).into());
         }
+
         Ok(self.find_by(records, |_| true, earlier_forms))
     }
 
@@ -114,6 +120,8 @@ impl Deduplicator {
         self.len > KNOWN_MAX
     }
 
+    /// Returns, for each record, whether the cache has it, and adds it if not. `by_source` selects
+    /// the records that their source identifies, rather than all their fields.
     fn find_by(
         &mut self,
         records: &[NewRecord],
@@ -123,26 +131,35 @@ impl Deduplicator {
         let inner = &*self.client.inner;
         let key = inner.tenant_key.as_deref();
         let state = inner.register.known();
-        let folds = state.register.folds_case();
-        let duplicates = records.iter().enumerate().map(|(at, record)| {
+        let fold_case = state.register.folds_case();
+
+        let duplicates = records.iter().enumerate().map(|(index, record)| {
             let kind = &record.kind;
             let schema = &record.schema;
-            // The other fields then make no difference, so they need no policy and no pseudonyms.
-            let fields = only_source(record).filter(|_| by_source(record));
-            let fields = fields.unwrap_or_else(|| record.under(&self.client.privacy).record);
+            // If the source identifies it, the other fields need no policy and no pseudonyms.
+            let fields = if by_source(record)
+                && let Some(source) = only_source(record)
+            {
+                source
+            } else {
+                record.with_policy(&self.client.privacy).record
+            };
             let identity = |fields: Object| match source_digest(&fields) {
                 Some(source) if by_source(record) => source,
                 _ => digest(schema, fields),
             };
-            let known = self.known.entry(group_of(record)).or_default();
+
+            let known = self.known.entry(group_key(record)).or_default();
             let is_proxied = is_captured(&record.record, "telemetry")
-                && response_digest(kind, &record.record).is_some_and(|it| known.contains(&it));
+                && response_digest(kind, &record.record)
+                    .is_some_and(|digest| known.contains(&digest));
             let stored = identity(conceal(
                 record,
-                spell(kind, fields.clone(), folds),
+                normalize_fields(kind, fields.clone(), fold_case),
                 key,
                 Keyed::All,
             ));
+
             let has_any = |fields: &Object, identity: &dyn Fn(Object) -> [u8; 32]| {
                 let is_known = |stored| known.contains(&identity(stored));
                 self.client.any_stored_form(record, fields, &is_known)
@@ -150,9 +167,10 @@ impl Deduplicator {
             let is_duplicate = !known.is_empty()
                 && (is_proxied
                     || has_any(&fields, &identity)
-                    || earlier_forms(at)
+                    || earlier_forms(index)
                         .iter()
                         .any(|fields| has_any(fields, &|fields| digest(schema, fields))));
+
             if !is_duplicate {
                 known.insert(stored);
                 self.len += 1;
@@ -172,30 +190,32 @@ impl Deduplicator {
             self.client.inner.fetch_register(None).await?;
         }
 
-        let keys = records.iter().map(group_of);
+        let keys = records.iter().map(group_key);
         let unknown: Vec<_> = keys
             .filter(|(subject, _)| matches!(subject, Subject::Decision(_) | Subject::Model(_)))
             .filter(|key| !self.known.contains_key(key))
             .collect::<BTreeSet<_>>()
             .into_iter()
             .collect();
+
         for keys in unknown.chunks(SEARCHES_MAX) {
             let searches: Vec<_> = keys.iter().map(search_for).collect();
             let pages = self.client.start_searches(&searches).await?;
-            let mut found = Vec::new();
+            let mut found_keys = Vec::new();
             let mut reads = Vec::new();
             for (key, page) in keys.iter().zip(pages) {
                 if page.has_more() {
-                    found.push(key);
+                    found_keys.push(key);
                     reads.push(self.client.known_digests(&key.0, page));
                 }
             }
 
-            for (key, (digests, named)) in found.into_iter().zip(try_join_all(reads).await?) {
+            for (key, (digests, key_ids)) in found_keys.into_iter().zip(try_join_all(reads).await?)
+            {
                 let ring = self.client.key_ring();
                 let is_foreign = |id: &String| ring.is_none_or(|ring| ring.key(id).is_none());
                 self.foreign_keys
-                    .extend(named.into_iter().filter(is_foreign));
+                    .extend(key_ids.into_iter().filter(is_foreign));
                 self.len += digests.len();
                 self.known.insert(key.clone(), digests);
             }
@@ -216,18 +236,20 @@ impl Client {
     /// Returns whether an entry holds this record, under any key of the ring and any spelling. As in
     /// [`Deduplicator`], contents are not compared.
     pub fn is_recorded_in(&self, record: &NewRecord, entry: &Entry) -> bool {
-        let subjects = [record.subject.clone(), spell_subject(&record.subject)];
+        let subjects = [record.subject.clone(), normalize_subject(&record.subject)];
         let add = match &entry.body {
             Body::RecordAdd(add) if add.kind == record.kind => add,
             _ => return false,
         };
         let mut fields = add.record.clone();
         fields.remove(KEY_FIELD);
-        let mut one = Deduplicator::new(self.clone());
+
+        let mut deduplicator = Deduplicator::new(self.clone());
         let known = HashSet::from([digest(&add.schema, fields)]);
-        one.known.insert(group_of(record), known);
+        deduplicator.known.insert(group_key(record), known);
         subjects.contains(&entry.subject)
-            && one.find_by(std::slice::from_ref(record), |_| false, |_| Vec::new()) == [true]
+            && deduplicator.find_by(std::slice::from_ref(record), |_| false, |_| Vec::new())
+                == [true]
     }
 
     /// Returns whether the test passes for a form that the ledger may have of a record's fields:
@@ -239,18 +261,27 @@ impl Client {
         test: &dyn Fn(Object) -> bool,
     ) -> bool {
         let ever_folded = self.inner.register.known().register.ever_folded();
-        let spelled = [ever_folded, false].map(|fold| spell(&record.kind, fields.clone(), fold));
-        let mut spellings = Vec::from(spelled);
-        spellings.push(fields.clone());
+        let mut spellings = vec![
+            normalize_fields(&record.kind, fields.clone(), ever_folded),
+            normalize_fields(&record.kind, fields.clone(), false),
+            fields.clone(),
+        ];
         spellings.dedup();
+        let passes = |key, keyed| {
+            spellings
+                .iter()
+                .any(|fields| test(conceal(record, fields.clone(), key, keyed)))
+        };
+
         let keys = self.key_ring().map(KeyRing::keys).unwrap_or_default();
-        let keyings = keys.iter().rev().flat_map(|key| {
-            [Keyed::All, Keyed::Contents, Keyed::None].map(|keyed| (Some(&**key), keyed))
-        });
-        keyings.chain([(None, Keyed::None)]).any(|(key, keyed)| {
-            let mut spellings = spellings.iter();
-            spellings.any(|fields| test(conceal(record, fields.clone(), key, keyed)))
-        })
+        for key in keys.iter().rev() {
+            for keyed in [Keyed::All, Keyed::Contents, Keyed::None] {
+                if passes(Some(&**key), keyed) {
+                    return true;
+                }
+            }
+        }
+        passes(None, Keyed::None)
     }
 
     /// Read barrier: makes everything recorded before this call visible to this client's later
@@ -273,8 +304,9 @@ impl Client {
     ) -> Result<(HashSet<[u8; 32]>, BTreeSet<String>), Error> {
         let mut next = Some(first);
         let mut known_digests = HashSet::new();
-        let subjects = [subject.clone(), spell_subject(subject)];
+        let subjects = [subject.clone(), normalize_subject(subject)];
         let mut keys = BTreeSet::new();
+
         while let Some(request) = next {
             let page = self.find_more(&request).await?;
             for fetched in page.entries {
@@ -303,7 +335,7 @@ fn is_captured(fields: &Object, capture: &str) -> bool {
 }
 
 /// Returns the subject and the kind of the records that this one may duplicate.
-fn group_of(record: &NewRecord) -> (Subject, String) {
+fn group_key(record: &NewRecord) -> (Subject, String) {
     let is_telemetry = is_captured(&record.record, "telemetry")
         && TELEMETRY_KINDS.contains(&record.kind.as_str())
         && source_digest(&record.record).is_some();
@@ -314,7 +346,11 @@ fn group_of(record: &NewRecord) -> (Subject, String) {
 /// Returns the search for the records of one kind about a decision or model.
 pub(super) fn search_for((subject, kind): &(Subject, String)) -> Search {
     let mut search = Search {
-        kind: (kind != ANY_KIND).then(|| kind.clone()),
+        kind: if kind == ANY_KIND {
+            None
+        } else {
+            Some(kind.clone())
+        },
         ..Search::default()
     };
     match subject {
@@ -341,14 +377,20 @@ fn source_digest(record: &Object) -> Option<[u8; 32]> {
     if let Some(id) = text("source_id") {
         return Some(sha3_256(id.as_bytes()));
     }
+    if !is_captured(record, "telemetry") {
+        return None;
+    }
+
     let span = format!("span\n{}\n{}", text("trace_id")?, text("span_id")?);
-    is_captured(record, "telemetry").then(|| sha3_256(span.as_bytes()))
+    Some(sha3_256(span.as_bytes()))
 }
 
 fn response_digest(kind: &str, record: &Object) -> Option<[u8; 32]> {
     let id = record.get("response_id")?.as_str()?;
-    (kind == "inference" && id.len() >= UNIQUE_ID_LEN_MIN)
-        .then(|| sha3_256(format!("response\n{id}").as_bytes()))
+    if kind != "inference" || id.len() < UNIQUE_ID_LEN_MIN {
+        return None;
+    }
+    Some(sha3_256(format!("response\n{id}").as_bytes()))
 }
 
 fn digest(schema: &str, record: Object) -> [u8; 32] {

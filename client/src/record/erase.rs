@@ -9,13 +9,14 @@ use candor_ledger::entry::{Body, Entry, RecordAdd, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::{FieldError, name_problem};
 use candor_ledger::ids::Seq;
+use candor_proto::ErrorCode;
 use candor_records::privacy::{self, PrivacyPolicy, Storage};
 use candor_records::retraction::Retraction;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::conceal::spell_subject;
-use crate::record::erasure_request::{Request, decision_target, decision_targets};
+use crate::record::conceal::normalize_subject;
+use crate::record::erasure_request::{ErasureRequest, decision_target, decision_targets};
 use crate::record::person::{Coverage, Gap, is_keyed};
 use crate::request::options::{ChangeOptions, WaitFor};
 use crate::request::record::{KEY_ROLE, Search};
@@ -146,16 +147,18 @@ impl Client {
     ) -> Result<Erasure, Error> {
         check_request(person, reason, approver)?;
         let targets = request_targets(self.coverage(person).await?).into_iter();
-        let requests = targets.map(|target| Request::new(target, &[], reason, approver));
-        let requests: Vec<_> = requests.collect();
+        let requests: Vec<_> = targets
+            .map(|target| ErasureRequest::new(target, &[], reason, approver))
+            .collect();
 
         // Requests also are a read barrier: searches see only sealed entries, and a node may lag.
         if requests.is_empty() {
             self.read_barrier().await?;
         }
-        Request::record(&requests, self).await?;
+        ErasureRequest::record(&requests, self).await?;
+
         let mut eraser = Eraser::new(self, reason, approver, WaitFor::Committed);
-        eraser.person(person).await?;
+        eraser.erase_person(person).await?;
         if !eraser.result.erased.is_empty() {
             self.read_barrier().await?;
         }
@@ -170,8 +173,9 @@ impl Client {
     pub async fn preview_person_erasure(&self, person: &str) -> Result<ErasurePreview, Error> {
         let mut eraser = Eraser::new(self, "", "", WaitFor::Committed);
         eraser.dry_run = Some(Vec::new());
-        eraser.person(person).await?;
+        eraser.erase_person(person).await?;
         Gap::ensure_no_missing_key(&eraser.result.not_covered)?;
+
         Ok(ErasurePreview {
             erasable: eraser.dry_run.unwrap_or_default(),
             remaining: eraser.result.remaining,
@@ -193,30 +197,35 @@ impl Client {
         approver: &str,
     ) -> Result<Erasure, Error> {
         let mut eraser = Eraser::new(self, reason, approver, WaitFor::Sealed);
-        let spelled = spell_subject(subject);
+        let spelled = normalize_subject(subject);
         if matches!(spelled, Subject::Decision(_)) {
             let trail = self.trail_or_empty(&spelled).await?;
-            let mut targets = vec![decision_target(&spelled)];
-            if trail.entries.is_empty() && self.key_ring().is_some() {
+            let unkeyed = decision_target(&spelled);
+            let targets = if trail.entries.is_empty() && self.key_ring().is_some() {
                 // One for each key, because a program may still hold only an older one.
-                let unkeyed = std::mem::replace(&mut targets, decision_targets(&spelled, self));
-                targets.retain(|target| !unkeyed.contains(target));
-            }
-            let request = |target| Request::new(target, roles, reason, approver);
+                let mut keyed = decision_targets(&spelled, self);
+                keyed.retain(|target| *target != unkeyed);
+                keyed
+            } else {
+                vec![unkeyed]
+            };
+
+            let request = |target| ErasureRequest::new(target, roles, reason, approver);
             let requests: Vec<_> = targets.into_iter().map(request).collect();
-            Request::record(&requests, self).await?;
+            ErasureRequest::record(&requests, self).await?;
         } else if matches!(spelled, Subject::Model(_))
             && self.trail_or_empty(&spelled).await?.hold().is_some()
         {
-            let request = Request::new(decision_target(&spelled), roles, reason, approver);
-            Request::record(&[request], self).await?;
+            let request = ErasureRequest::new(decision_target(&spelled), roles, reason, approver);
+            ErasureRequest::record(&[request], self).await?;
         }
 
-        eraser.subject(&spelled, roles).await?;
+        eraser.erase_subject(&spelled, roles).await?;
+
         // Earlier releases stored an id as it was typed.
         let is_valid = matches!(subject, Subject::Decision(id) if name_problem(id).is_none());
         if is_valid && *subject != spelled {
-            eraser.subject(subject, roles).await?;
+            eraser.erase_subject(subject, roles).await?;
         }
         Ok(eraser.result)
     }
@@ -226,7 +235,7 @@ impl Client {
         &self,
         subject: &Subject,
         seq: Seq,
-        request: &Request,
+        request: &ErasureRequest,
     ) -> Result<(), Error> {
         let trail = self.trail_or_empty(subject).await?;
         let event = trail.entries.iter().find(|event| event.entry.seq == seq);
@@ -238,9 +247,11 @@ impl Client {
         }
 
         let mut eraser = Eraser::new(self, &request.reason, &request.approver, WaitFor::Committed);
-        eraser.contents(&trail, seq, record, &request.roles).await?;
+        eraser
+            .erase_contents(&trail, seq, record, &request.roles)
+            .await?;
         if request.roles.is_empty() {
-            eraser.cached_outputs(&trail, &[record]).await?;
+            eraser.erase_cached_outputs(&trail, &[record]).await?;
         }
         Ok(())
     }
@@ -250,7 +261,7 @@ impl Client {
     pub(super) async fn trail_or_empty(&self, subject: &Subject) -> Result<AuditTrail, Error> {
         match self.auditlog(&subject.to_string()).await {
             Err(error)
-                if error.code() == "UNKNOWN_FINGERPRINT"
+                if error.error_code() == Some(ErrorCode::UnknownFingerprint)
                     && matches!(subject, Subject::Decision(_)) =>
             {
                 Ok(AuditTrail {
@@ -279,15 +290,11 @@ fn request_targets(coverage: Coverage) -> Vec<String> {
 }
 
 fn check_request(person: &str, reason: &str, approver: &str) -> Result<(), FieldError> {
-    let invalid = |field, problem: &str| {
-        let problem = problem.to_owned();
-        Err(FieldError { field, problem })
-    };
     for (field, text) in [("reason", reason), ("approver", approver)] {
         if privacy::mentions(text, person) {
             let problem = "contains the person's identifier, and would stay in the ledger \
                            permanently: use other words";
-            return invalid(field, problem);
+            return Err(FieldError::new(field, problem));
         }
     }
     Ok(())
@@ -314,47 +321,47 @@ impl<'e> Eraser<'e> {
             wait_for: Some(wait_for),
             ..ChangeOptions::default()
         };
-        let (held, seen_outputs, result) = Default::default();
         Self {
             client,
             reason,
             approver,
             options,
             pseudonyms: None,
-            held,
-            seen_outputs,
+            held: BTreeSet::new(),
+            seen_outputs: BTreeSet::new(),
             dry_run: None,
-            result,
+            result: Erasure::default(),
         }
     }
 
-    async fn person(&mut self, person: &str) -> Result<(), Error> {
+    async fn erase_person(&mut self, person: &str) -> Result<(), Error> {
         let coverage = self.client.coverage(person).await?;
         let names = coverage.names();
         let found = self.client.find_pseudonyms(&names).await?;
         self.pseudonyms = Some(names);
         self.result.not_covered = coverage.gaps;
+
         let subjects: BTreeSet<_> = found
             .iter()
             .filter(|item| matches!(item.entry.body, Body::RecordAdd(_)))
             .map(|item| &item.entry.subject)
             .collect();
         for subject in subjects {
-            self.subject(subject, &[]).await?;
+            self.erase_subject(subject, &[]).await?;
         }
 
         for item in &found {
-            self.cached_output(&item.entry).await?;
+            self.erase_cached_output(&item.entry).await?;
         }
         Ok(())
     }
 
-    async fn subject(&mut self, subject: &Subject, roles: &[String]) -> Result<(), Error> {
+    async fn erase_subject(&mut self, subject: &Subject, roles: &[String]) -> Result<(), Error> {
         let trail = self.client.trail_or_empty(subject).await?;
         if let Some(hold) = trail.hold() {
             let time = hold.entry.time;
             let seq = hold.entry.seq;
-            self.remains(
+            self.add_remaining(
                 subject,
                 RemainingReason::LegalHold,
                 format!("under a legal hold since {time} (entry {seq})"),
@@ -365,36 +372,44 @@ impl<'e> Eraser<'e> {
             return Ok(());
         }
 
-        let mut own = Vec::new();
+        let mut own_records = Vec::new();
         for event in &trail.entries {
             match &event.entry.body {
                 Body::RecordAdd(record) if self.is_about_another(record) => {
                     let description = self.describe_other(&event.entry, &trail);
-                    self.remains(subject, RemainingReason::OtherPerson, description);
+                    self.add_remaining(subject, RemainingReason::OtherPerson, description);
                 }
                 Body::RecordAdd(record) => {
-                    self.contents(&trail, event.entry.seq, record, roles)
+                    self.erase_contents(&trail, event.entry.seq, record, roles)
                         .await?;
-                    own.push(&**record);
+                    own_records.push(&**record);
                 }
                 _ => {}
             }
         }
 
         if roles.is_empty() {
-            self.cached_outputs(&trail, &own).await?;
+            self.erase_cached_outputs(&trail, &own_records).await?;
         }
-        if !own.is_empty() {
-            self.remains(subject, RemainingReason::Permanent, permanent_fields(&own));
+        if !own_records.is_empty() {
+            self.add_remaining(
+                subject,
+                RemainingReason::Permanent,
+                permanent_fields(&own_records),
+            );
         }
         Ok(())
     }
 
     fn is_about_another(&self, record: &RecordAdd) -> bool {
+        let Some(pseudonyms) = &self.pseudonyms else {
+            return false;
+        };
+
         let mut persons = tenant::persons_of(&record.record).peekable();
-        self.pseudonyms.as_ref().is_some_and(|own| {
-            persons.peek().is_some() && !persons.any(|person| own.iter().any(|own| own == person))
-        })
+        let names_anybody = persons.peek().is_some();
+        names_anybody
+            && !persons.any(|person| pseudonyms.iter().any(|pseudonym| pseudonym == person))
     }
 
     fn describe_other(&self, entry: &Entry, trail: &AuditTrail) -> String {
@@ -402,10 +417,11 @@ impl<'e> Eraser<'e> {
         let mut retractions = case.filter_map(Retraction::of);
         let ring = self.client.key_ring();
         let seq = entry.seq;
-        match tenant::key_id(entry).filter(|id| ring.is_none_or(|it| it.check(id).is_none())) {
+
+        match tenant::key_id(entry).filter(|id| ring.is_none_or(|ring| ring.check(id).is_none())) {
             Some(id) => format!("entry {seq} names its person under the missing key `{id}`"),
             // A wrong column for the person is a likely reason for the retraction.
-            None if retractions.any(|it| it.covers(entry))
+            None if retractions.any(|retraction| retraction.covers(entry))
                 && !trail.remaining_contents(seq).is_empty() =>
             {
                 format!(
@@ -417,7 +433,7 @@ impl<'e> Eraser<'e> {
         }
     }
 
-    async fn contents(
+    async fn erase_contents(
         &mut self,
         trail: &AuditTrail,
         seq: Seq,
@@ -428,6 +444,7 @@ impl<'e> Eraser<'e> {
         let mut contents: Vec<_> = record.content.iter().collect();
         // Without the key, contents that an interrupted erasure leaves are unreadable already.
         contents.sort_by_key(|(role, _)| *role != KEY_ROLE);
+
         for (role, content) in contents {
             if remaining.contains(&content.digest) && (roles.is_empty() || roles.contains(role)) {
                 self.erase(
@@ -442,13 +459,13 @@ impl<'e> Eraser<'e> {
     }
 
     /// Erases what was cached for a decision, what was served to it, or a fingerprint's own output.
-    async fn cached_outputs(
+    async fn erase_cached_outputs(
         &mut self,
         trail: &AuditTrail,
         records: &[&RecordAdd],
     ) -> Result<(), Error> {
         if let Some((event, _)) = trail.newest_write() {
-            return self.cached_output(&event.entry).await;
+            return self.erase_cached_output(&event.entry).await;
         }
         let Subject::Decision(id) = &trail.subject else {
             return Ok(());
@@ -459,7 +476,7 @@ impl<'e> Eraser<'e> {
             ..Search::default()
         };
         for item in self.client.find_all(&search).await? {
-            self.cached_output(&item.entry).await?;
+            self.erase_cached_output(&item.entry).await?;
         }
 
         for read_seq in records
@@ -467,16 +484,16 @@ impl<'e> Eraser<'e> {
             .filter_map(|record| record.record.get("read_seq")?.as_u64())
         {
             match self.client.entry(Seq(read_seq)).await {
-                Ok(read) => self.cached_output(&read.entry).await?,
+                Ok(read) => self.erase_cached_output(&read.entry).await?,
                 // Any caller can put any number into the field.
-                Err(error) if error.code() == "ENTRY_NOT_FOUND" => {}
+                Err(error) if error.error_code() == Some(ErrorCode::EntryNotFound) => {}
                 Err(error) => return Err(error),
             }
         }
         Ok(())
     }
 
-    async fn cached_output(&mut self, entry: &Entry) -> Result<(), Error> {
+    async fn erase_cached_output(&mut self, entry: &Entry) -> Result<(), Error> {
         let (digest, decision) = match &entry.body {
             Body::Write(write) => (write.output_hash, write.told.decision.as_ref()),
             Body::ReadHit(hit) => (hit.output_hash, None),
@@ -521,8 +538,8 @@ impl<'e> Eraser<'e> {
                 digest,
                 recorded,
             }),
-            Err(error) if error.code() == "LEGAL_HOLD" => {
-                self.remains(
+            Err(error) if error.error_code() == Some(ErrorCode::LegalHold) => {
+                self.add_remaining(
                     subject,
                     RemainingReason::LegalHold,
                     format!("{description} is under a legal hold"),
@@ -533,7 +550,7 @@ impl<'e> Eraser<'e> {
         Ok(())
     }
 
-    fn remains(&mut self, subject: &Subject, reason: RemainingReason, description: String) {
+    fn add_remaining(&mut self, subject: &Subject, reason: RemainingReason, description: String) {
         self.result.remaining.push(Remaining {
             subject: subject.clone(),
             reason,
@@ -554,12 +571,12 @@ fn permanent_fields(records: &[&RecordAdd]) -> String {
 
             let is_sensitive =
                 PrivacyPolicy::default().storage(&record.kind, &name, &value) == Storage::Erasable;
+            let name = escaped(&name).to_string();
             if is_sensitive {
-                &mut sensitive
+                sensitive.insert(name);
             } else {
-                &mut names
+                names.insert(name);
             }
-            .insert(escaped(&name).to_string());
         }
     }
 

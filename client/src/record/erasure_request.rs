@@ -24,7 +24,7 @@ const FIELDS: [&str; 4] = [
 
 /// An order to erase what was produced about a decision or a person until a point in time.
 #[derive(Clone, Debug)]
-pub(super) struct Request {
+pub(super) struct ErasureRequest {
     pub(super) target: String,
     /// The roles of the contents to erase. If it is empty, all contents and the cached outputs.
     pub(super) roles: Vec<String>,
@@ -36,23 +36,23 @@ pub(super) struct Request {
 
 /// Returns the name in a request of a decision that the ledger has, and whose id is no secret.
 pub(super) fn decision_target(subject: &Subject) -> String {
-    format!("{DECISION_PREFIX}{}", digest_of(subject))
+    format!("{DECISION_PREFIX}{}", subject_digest(subject))
 }
 
 /// Returns all names that a decision may have in a request. One that the ledger does not have gets
 /// only the keyed ones, because what the user typed may be a person and no decision.
 pub(super) fn decision_targets(subject: &Subject, client: &Client) -> Vec<String> {
-    let digests = client.under_each_key(digest_of(subject)).into_iter();
+    let digests = client.under_each_key(subject_digest(subject)).into_iter();
     digests
         .map(|digest| format!("{DECISION_PREFIX}{digest}"))
         .collect()
 }
 
-fn digest_of(subject: &Subject) -> TaggedDigest {
+fn subject_digest(subject: &Subject) -> TaggedDigest {
     TaggedDigest::sha3(sha3_256(subject.to_string().as_bytes()))
 }
 
-impl Request {
+impl ErasureRequest {
     pub(super) fn new(target: String, roles: &[String], reason: &str, approver: &str) -> Self {
         Self {
             target,
@@ -63,7 +63,7 @@ impl Request {
         }
     }
 
-    pub(super) fn of(entry: &Entry) -> Option<Self> {
+    pub(super) fn from_entry(entry: &Entry) -> Option<Self> {
         let record = match &entry.body {
             Body::RecordAdd(add) if is_request(&entry.subject, &add.kind) => &add.record,
             _ => return None,
@@ -89,8 +89,10 @@ impl Request {
 
     /// Adds requests to the ledger, and waits until they are sealed.
     pub(super) async fn record(requests: &[Self], client: &Client) -> Result<(), Error> {
-        let records = requests.iter().map(Self::to_record);
-        let records = records.collect::<Result<_, _>>()?;
+        let records = requests
+            .iter()
+            .map(Self::to_record)
+            .collect::<Result<_, _>>()?;
         let options = ChangeOptions {
             wait_for: Some(WaitFor::Sealed),
             ..ChangeOptions::default()
@@ -98,8 +100,11 @@ impl Request {
         let client = client
             .clone()
             .with_permanent_fields(&FIELDS.map(str::to_owned));
-        let outcomes = client.add_records(records, options).await;
-        outcomes.into_iter().try_for_each(|it| it.map(drop))
+
+        for outcome in client.add_records(records, options).await {
+            outcome?;
+        }
+        Ok(())
     }
 
     fn to_record(&self) -> Result<NewRecord, FieldError> {

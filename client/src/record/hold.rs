@@ -13,7 +13,7 @@ use candor_ledger::time::Micros;
 use candor_records::schema_of;
 use serde_json::json;
 
-use super::erasure_request::{Request, decision_targets};
+use super::erasure_request::{ErasureRequest, decision_targets};
 use super::search::NextPage;
 use crate::client::Client;
 use crate::error::Error;
@@ -55,7 +55,7 @@ pub struct WaitingErasure {
 
 impl fmt::Display for WaitingErasure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = match (&self.person, self.roles.as_slice()) {
+        let scope = match (&self.person, self.roles.as_slice()) {
             (Some(_), _) => "a person in this case".to_owned(),
             (None, []) => "this case".to_owned(),
             (None, roles) => format!("`{}` in this case", escaped(&roles.join(", "))),
@@ -64,7 +64,7 @@ impl fmt::Display for WaitingErasure {
         let approver = escaped(&self.approver);
         write!(
             f,
-            "the erasure of {what}, requested {} (entry {}) for `{reason}` and approved by \
+            "the erasure of {scope}, requested {} (entry {}) for `{reason}` and approved by \
              `{approver}`, waited for the hold: erase again to carry it out",
             self.time, self.seq
         )
@@ -130,13 +130,14 @@ impl Client {
     }
 
     async fn examine_hold(&self, change: &mut HoldChange) -> Result<(), Error> {
-        let own = &change.recorded.entry;
-        let trail = self.trail_or_empty(&own.subject).await?;
+        let hold = &change.recorded.entry;
+        let trail = self.trail_or_empty(&hold.subject).await?;
         let mut entries: Vec<_> = trail.entries.iter().map(|event| &event.entry).collect();
-        let name = escaped(&own.subject.to_string()).to_string();
-        if is_hold_set(own) != Some(false) {
+        let name = escaped(&hold.subject.to_string()).to_string();
+
+        if is_hold_set(hold) != Some(false) {
             let is_other_record =
-                |it: &&Entry| matches!(&it.body, Body::RecordAdd(add) if add.kind != HOLD);
+                |entry: &&Entry| matches!(&entry.body, Body::RecordAdd(add) if add.kind != HOLD);
             if !entries.iter().any(is_other_record) {
                 change.warnings.push(format!(
                     "`{name}` has no records, so check the ID. The hold is recorded, and protects \
@@ -146,14 +147,15 @@ impl Client {
             return Ok(());
         }
 
-        entries.retain(|entry| entry.seq < own.seq);
-        entries.push(own);
+        entries.retain(|entry| entry.seq < hold.seq);
+        entries.push(hold);
         let periods = held_periods(&entries);
-        if periods.last().is_none_or(|last| last.end != own.seq) {
+        if periods.last().is_none_or(|last| last.end != hold.seq) {
             let warning = format!("`{name}` was not under a hold, so check the ID");
             change.warnings.push(warning);
         }
-        change.waiting = self.blocked_erasures(own, &entries, &periods).await?;
+
+        change.waiting = self.blocked_erasures(hold, &entries, &periods).await?;
         Ok(())
     }
 
@@ -171,9 +173,13 @@ impl Client {
         let targets = self.erasure_targets(&lift.subject, entries);
         let mut waiting: Vec<WaitingErasure> = Vec::new();
         for (seq, request) in self.requests_for(&targets, first.start..lift.seq).await? {
-            let person = targets.get(&request.target).and_then(|it| it.0.clone());
+            let person = targets
+                .get(&request.target)
+                .and_then(|target| target.person.clone());
             let is_same =
                 |other: &WaitingErasure| other.person == person && other.roles == request.roles;
+
+            // A request outside the holds was carried out, so those that it covers no longer wait.
             if !periods.iter().any(|period| period.contains(&seq)) {
                 let is_total = person.is_none() && request.roles.is_empty();
                 waiting.retain(|other| !is_total && !is_same(other));
@@ -201,8 +207,17 @@ impl Client {
     }
 
     fn erasure_targets(&self, subject: &Subject, entries: &[&Entry]) -> Targets {
-        let own = decision_targets(subject, self).into_iter();
-        let mut targets: Targets = own.map(|target| (target, (None, Micros(0)))).collect();
+        let mut targets = Targets::new();
+        for name in decision_targets(subject, self) {
+            targets.insert(
+                name,
+                ErasureTarget {
+                    person: None,
+                    since: Micros(0),
+                },
+            );
+        }
+
         let state = self.inner.register.known();
         for entry in entries {
             let Body::RecordAdd(add) = &entry.body else {
@@ -212,11 +227,12 @@ impl Client {
             // A record that waited in a journal existed before its entry.
             let since = occurred(entry).min(entry.time);
             for person in tenant::persons_of(&add.record) {
-                for target in self.pseudonyms_under(&state.register, person) {
-                    let known = targets
-                        .entry(target)
-                        .or_insert_with(|| (Some(person.to_owned()), since));
-                    known.1 = known.1.min(since);
+                for name in self.pseudonyms_under(&state.register, person) {
+                    let target = targets.entry(name).or_insert_with(|| ErasureTarget {
+                        person: Some(person.to_owned()),
+                        since,
+                    });
+                    target.since = target.since.min(since);
                 }
             }
         }
@@ -228,35 +244,54 @@ impl Client {
         &self,
         targets: &Targets,
         seqs: Range<Seq>,
-    ) -> Result<Vec<(Seq, Request)>, Error> {
+    ) -> Result<Vec<(Seq, ErasureRequest)>, Error> {
         let search = Search {
             decision: Some(DECISION.to_owned()),
             kind: Some(KIND.to_owned()),
             ..Search::default()
         };
-        let applies = |request: &Request| {
+        let applies = |request: &ErasureRequest| {
             let target = targets.get(&request.target);
-            target.is_some_and(|(_, since)| *since <= request.time)
+            target.is_some_and(|target| target.since <= request.time)
         };
-        let mut next = Some(NextPage::of([search]));
+
+        let mut next = Some(NextPage::new([search]));
         let mut requests = Vec::new();
         while let Some(cursor) = next {
             let page = self.find_more(&cursor).await?;
-            for item in page.entries.iter().filter(|it| seqs.contains(&it.seq())) {
-                let request = Request::of(&item.entry).filter(applies);
-                requests.extend(request.map(|request| (item.seq(), request)));
+            for item in &page.entries {
+                if seqs.contains(&item.seq())
+                    && let Some(request) = ErasureRequest::from_entry(&item.entry)
+                    && applies(&request)
+                {
+                    requests.push((item.seq(), request));
+                }
             }
-            let is_past = page.entries.last().is_some_and(|it| it.seq() < seqs.start);
-            next = page.next.filter(|_| !is_past);
+
+            if page
+                .entries
+                .last()
+                .is_some_and(|oldest| oldest.seq() < seqs.start)
+            {
+                break;
+            }
+            next = page.next;
         }
+
         requests.reverse();
         Ok(requests)
     }
 }
 
-/// Maps each name by which a request can reach a subject to the person whom it stands for, if any,
-/// and to the time from which the subject has had data about them.
-type Targets = BTreeMap<String, (Option<String>, Micros)>;
+/// The names by which a request can reach a subject.
+type Targets = BTreeMap<String, ErasureTarget>;
+
+struct ErasureTarget {
+    /// The person whom the name stands for, or `None` if it names the subject itself.
+    person: Option<String>,
+    /// The time from which the subject has had data about them.
+    since: Micros,
+}
 
 /// Returns whether an entry sets a hold or lifts one, or `None` if it does neither.
 fn is_hold_set(entry: &Entry) -> Option<bool> {
@@ -275,7 +310,11 @@ fn held_periods(entries: &[&Entry]) -> Vec<Range<Seq>> {
     for entry in entries {
         match is_hold_set(entry) {
             Some(true) => start = start.or(Some(entry.seq)),
-            Some(false) => periods.extend(start.take().map(|start| start..entry.seq)),
+            Some(false) => {
+                if let Some(start) = start.take() {
+                    periods.push(start..entry.seq);
+                }
+            }
             None => {}
         }
     }

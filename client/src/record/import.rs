@@ -10,9 +10,9 @@ use candor_ledger::ids::Seq;
 use candor_records::retraction;
 use candor_records::view::Record;
 
-use super::conceal::spell_subject;
+use super::conceal::normalize_subject;
 use super::deduplicate::{ANY_KIND, search_for};
-use super::person::stated;
+use super::person::stated_persons;
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::key_ring::KeyError;
@@ -136,7 +136,7 @@ impl ImportCheck {
             self.is_current = false;
         }
 
-        let groups: BTreeSet<_> = records.iter().map(|record| group_of(record)).collect();
+        let groups: BTreeSet<_> = records.iter().map(|record| group_key(record)).collect();
         let mut groups = Vec::from_iter(groups);
         groups.retain(|group| !self.cases.contains_key(group));
         if !self.is_current && !groups.is_empty() {
@@ -148,17 +148,22 @@ impl ImportCheck {
         let searches: Vec<_> = groups.iter().map(search_for).collect();
         let found = self.client.find_each(&searches).await?;
         for (group, found) in groups.into_iter().zip(found) {
-            let subjects = [&group.0, &spell_subject(&group.0)];
-            let entries = found.iter().rev().map(|item| &item.entry);
-            let entries: Vec<_> = entries
-                .filter(|it| subjects.contains(&&it.subject))
+            let (subject, _) = &group;
+            let subjects = [subject, &normalize_subject(subject)];
+            let entries: Vec<_> = found
+                .iter()
+                .rev()
+                .map(|item| &item.entry)
+                .filter(|entry| subjects.contains(&&entry.subject))
                 .collect();
             self.ensure_keys(&entries)?;
+
             let retracted = retraction::retracted(&entries);
             self.cases.insert(group.clone(), Vec::new());
             self.len += 1;
             for record in entries.into_iter().filter_map(Record::of) {
-                let seen = SeenRecord::of(record, retracted.contains_key(&record.entry.seq));
+                let seen =
+                    SeenRecord::from_record(record, retracted.contains_key(&record.entry.seq));
                 self.insert(group.clone(), seen);
             }
         }
@@ -172,14 +177,23 @@ impl ImportCheck {
 
     /// Looks for this very row, by its `source_id`. Returns whether it is present, and its entry.
     pub fn find(&mut self, record: &NewRecord, file: ImportedFile) -> (bool, Option<Seq>) {
-        let id = text(&record.record, "source_id").and_then(TaggedDigest::parse_tagged);
-        let ids = id.filter(|_| !self.case(record).is_empty());
-        let ids = ids.map(|id| self.client.under_each_key(id));
-        let position = ids.unwrap_or_default().iter().find_map(|id| {
-            let key = (group_of(record), record.kind.clone(), id.to_string());
+        match self.position_by_source(record) {
+            Some(position) => (true, self.assign_to_file(record, position, file)),
+            None => (false, None),
+        }
+    }
+
+    /// Returns the position in its case of the record with the same `source_id`, under any key.
+    fn position_by_source(&self, record: &NewRecord) -> Option<usize> {
+        let id = text(&record.record, "source_id").and_then(TaggedDigest::parse_tagged)?;
+        if self.case(record).is_empty() {
+            return None;
+        }
+
+        self.client.under_each_key(id).iter().find_map(|id| {
+            let key = (group_key(record), record.kind.clone(), id.to_string());
             self.sources.get(&key).copied()
-        });
-        (position.is_some(), self.claim(record, position, file))
+        })
     }
 
     /// Looks for a record with exactly these fields, as releases before 0.1.0 stored the row.
@@ -194,8 +208,12 @@ impl ImportCheck {
             position.set(case.iter().position(is_same));
             position.get().is_some()
         });
-        self.claim(record, position.get(), file);
-        position.get().is_some()
+
+        let Some(position) = position.get() else {
+            return false;
+        };
+        self.assign_to_file(record, position, file);
+        true
     }
 
     /// Returns a record under the same id that is about another person, or that is a decision of
@@ -206,31 +224,38 @@ impl ImportCheck {
             return None;
         }
 
-        let own = self.pseudonyms(record);
-        let named = case.iter().filter(|it| !it.is_retracted && it.has_person());
-        let is_about_same =
-            |seen: &SeenRecord| seen.persons().any(|it| own.iter().any(|o| o == it));
-        if let Some(other) = named.clone().next().filter(|_| !own.is_empty())
-            && !named.clone().any(is_about_same)
+        let pseudonyms = self.pseudonyms(record);
+        let with_person = || {
+            case.iter()
+                .filter(|seen| !seen.is_retracted && seen.has_person())
+        };
+        if !pseudonyms.is_empty()
+            && let Some(other) = with_person().next()
+            && !with_person().any(|seen| seen.names_any(&pseudonyms))
         {
-            let entry = other.seq;
-            let model = None;
-            return Some(RowConflict { entry, model });
+            return Some(RowConflict {
+                entry: other.seq,
+                model: None,
+            });
         }
 
         // The calls of one run may go to several models.
-        let is_call = record.kind == "inference" && step_of(&record.record).is_none();
-        let rivals = case.iter().filter(|seen| {
+        let is_call = record.kind == "inference" && step_ids(&record.record).is_none();
+        let mut candidates = case.iter().filter(|seen| {
             // Erasing the person of a retracted record still reaches the records that name nobody.
-            let counts = !seen.is_retracted || (seen.has_person() && own.is_empty());
-            let is_rival = record.kind == "decision" || (is_call && !seen.is_from(file));
-            counts && is_rival && seen.kind == record.kind
+            let counts = !seen.is_retracted || (seen.has_person() && pseudonyms.is_empty());
+            let needs_same_model = record.kind == "decision" || (is_call && !seen.is_from(file));
+            counts && needs_same_model && seen.kind == record.kind
         });
-        let other = rivals.clone().next()?;
+
+        let other = candidates.clone().next()?;
         let fields = self.client.ledger_fields(record);
         let model = text(&fields, "model")?;
-        let mut models = rivals.map(|seen| text(&seen.fields, "model"));
-        (!models.any(|it| it == Some(model))).then(|| RowConflict {
+        if candidates.any(|seen| text(&seen.fields, "model") == Some(model)) {
+            return None;
+        }
+
+        Some(RowConflict {
             entry: other.seq,
             model: Some(text(&other.fields, "model").unwrap_or_default().to_owned()),
         })
@@ -247,32 +272,35 @@ impl ImportCheck {
         }
 
         let fields = self.client.ledger_fields(record);
-        let own = self.pseudonyms(record);
+        let pseudonyms = self.pseudonyms(record);
         let is_decision = record.kind == "decision";
-        let step = step_of(&fields);
+        let step = step_ids(&fields);
+
         let changes = others.filter_map(|seen| {
-            let is_own = seen.is_from(file);
-            let is_same_step = step_of(&seen.fields) == step
+            let is_same_file = seen.is_from(file);
+            let is_same_step = step_ids(&seen.fields) == step
                 && text(&seen.fields, "model") == text(&fields, "model");
-            let is_about_same = seen.persons().any(|it| own.iter().any(|o| o == it));
-            let is_about_other = seen.has_person() && !own.is_empty() && !is_about_same;
-            if !is_same_step || is_about_other || (is_own && !is_decision) {
+            let is_about_same = seen.names_any(&pseudonyms);
+            let is_about_other = seen.has_person() && !pseudonyms.is_empty() && !is_about_same;
+            if !is_same_step || is_about_other || (is_same_file && !is_decision) {
                 return None;
             }
 
             let mut differing = differences(&seen.fields, &fields);
-            let is_identified = !is_own && (is_decision || step.is_some());
+            let is_identified = !is_same_file && (is_decision || step.is_some());
             if !is_identified && differing.next().is_some() {
                 return None;
             }
 
             let mut fields: BTreeSet<_> = differing.map(str::to_owned).collect();
-            if seen.has_person() == own.is_empty() {
+            let row_has_person = !pseudonyms.is_empty();
+            if seen.has_person() != row_has_person {
                 fields.insert("person".to_owned());
             }
-            let entry = seen.seq;
-            let fields = Vec::from_iter(fields);
-            Some(RowChange { entry, fields })
+            Some(RowChange {
+                entry: seen.seq,
+                fields: Vec::from_iter(fields),
+            })
         });
         changes.min_by_key(|change| change.fields.len())
     }
@@ -287,12 +315,14 @@ impl ImportCheck {
             is_retracted: false,
             file: Some(file.number),
         };
-        self.insert(group_of(record), seen);
+        self.insert(group_key(record), seen);
     }
 
     fn insert(&mut self, group: Group, seen: SeenRecord) {
         let case = self.cases.entry(group.clone()).or_default();
-        if let Some(id) = text(&seen.fields, "source_id").filter(|_| !seen.is_retracted) {
+        if !seen.is_retracted
+            && let Some(id) = text(&seen.fields, "source_id")
+        {
             let key = (group, seen.kind.clone(), id.to_owned());
             self.sources.insert(key, case.len());
         }
@@ -300,30 +330,40 @@ impl ImportCheck {
         self.len += 1;
     }
 
-    fn claim(&mut self, record: &NewRecord, at: Option<usize>, file: ImportedFile) -> Option<Seq> {
-        let at = at?;
-        let seen = self.cases.get_mut(&group_of(record))?.get_mut(at)?;
+    /// Remembers that `file` has the record at this position of the case, and returns its entry.
+    fn assign_to_file(
+        &mut self,
+        record: &NewRecord,
+        position: usize,
+        file: ImportedFile,
+    ) -> Option<Seq> {
+        let seen = self.cases.get_mut(&group_key(record))?.get_mut(position)?;
         seen.file = Some(file.number);
         seen.seq
     }
 
     fn case(&self, record: &NewRecord) -> &[SeenRecord] {
-        self.cases.get(&group_of(record)).map_or(&[], Vec::as_slice)
+        self.cases
+            .get(&group_key(record))
+            .map_or(&[], Vec::as_slice)
     }
 
     /// Returns every pseudonym that the ledger may have of a row's persons.
     fn pseudonyms(&self, record: &NewRecord) -> Vec<String> {
         let state = self.client.inner.register.known();
-        let of_person = |person| self.client.pseudonyms_under(&state.register, person);
-        let persons = stated(&record.record).into_iter();
-        persons.flat_map(of_person).collect()
+        stated_persons(&record.record)
+            .into_iter()
+            .flat_map(|person| self.client.pseudonyms_under(&state.register, person))
+            .collect()
     }
 
     fn ensure_keys(&self, entries: &[&Entry]) -> Result<(), KeyError> {
         let ring = self.client.key_ring();
         let state = self.client.inner.register.known();
-        let is_missing =
-            |id: &&str| ring.is_none_or(|it| it.key(id).is_none()) && state.register.is_usable(id);
+        let is_missing = |id: &&str| {
+            ring.is_none_or(|ring| ring.key(id).is_none()) && state.register.is_usable(id)
+        };
+
         let records = entries.iter().filter(|entry| Record::of(entry).is_some());
         let ids = records.filter_map(|entry| tenant::key_id(entry));
         let missing: BTreeSet<_> = ids.filter(is_missing).map(str::to_owned).collect();
@@ -335,7 +375,7 @@ impl ImportCheck {
 }
 
 impl SeenRecord {
-    fn of(record: Record<'_>, is_retracted: bool) -> Self {
+    fn from_record(record: Record<'_>, is_retracted: bool) -> Self {
         Self {
             seq: Some(record.entry.seq),
             kind: record.body.kind.clone(),
@@ -347,11 +387,22 @@ impl SeenRecord {
     }
 
     fn is_from(&self, file: ImportedFile) -> bool {
-        self.file == Some(file.number) || file.first_entry.is_some_and(|it| Some(it) <= self.seq)
+        if self.file == Some(file.number) {
+            return true;
+        }
+        match (file.first_entry, self.seq) {
+            (Some(first), Some(seq)) => first <= seq,
+            _ => false,
+        }
     }
 
     fn persons(&self) -> impl Iterator<Item = &str> {
         tenant::persons_of(&self.fields)
+    }
+
+    fn names_any(&self, pseudonyms: &[String]) -> bool {
+        self.persons()
+            .any(|person| pseudonyms.iter().any(|pseudonym| pseudonym == person))
     }
 
     fn has_person(&self) -> bool {
@@ -360,7 +411,7 @@ impl SeenRecord {
 }
 
 /// A search for a model's records of all kinds would find all its decisions.
-fn group_of(record: &NewRecord) -> Group {
+fn group_key(record: &NewRecord) -> Group {
     let kind = match record.subject {
         Subject::Decision(_) => ANY_KIND,
         _ => &record.kind,
@@ -368,22 +419,27 @@ fn group_of(record: &NewRecord) -> Group {
     (record.subject.clone(), kind.to_owned())
 }
 
-fn step_of(fields: &Object) -> Option<[Option<&Value>; STEP_FIELDS.len()]> {
+fn step_ids(fields: &Object) -> Option<[Option<&Value>; STEP_FIELDS.len()]> {
     let ids = STEP_FIELDS.map(|name| fields.get(name));
     ids.iter().any(Option::is_some).then_some(ids)
 }
 
 /// Returns the names of the fields that differ, some of them twice. Hashes under two keys cannot be
 /// compared.
-fn differences<'f>(one: &'f Object, other: &'f Object) -> impl Iterator<Item = &'f str> {
-    let has_two_keys = one.get(KEY_FIELD) != other.get(KEY_FIELD);
-    let names = one.iter().chain(other.iter()).map(|(name, _)| name);
+fn differences<'f>(first: &'f Object, second: &'f Object) -> impl Iterator<Item = &'f str> {
+    let has_two_keys = first.get(KEY_FIELD) != second.get(KEY_FIELD);
+    let names = first.iter().chain(second.iter()).map(|(name, _)| name);
     names.filter(move |name| {
-        let values = [one, other].map(|fields| fields.get(name));
-        let is_keyed = |value: &&Value| value.to_text().contains("hmac-");
-        !KEYED_FIELDS.contains(name)
-            && values.first() != values.last()
-            && !(has_two_keys && values.into_iter().flatten().any(|it| is_keyed(&it)))
+        let first_value = first.get(name);
+        let second_value = second.get(name);
+        if KEYED_FIELDS.contains(name) || first_value == second_value {
+            return false;
+        }
+
+        let is_keyed = |value: &Value| value.to_text().contains("hmac-");
+        let is_incomparable = has_two_keys
+            && (first_value.is_some_and(is_keyed) || second_value.is_some_and(is_keyed));
+        !is_incomparable
     })
 }
 

@@ -24,13 +24,13 @@ impl Client {
         after: Option<Seq>,
         since: Micros,
     ) -> Result<Vec<Entry>, Error> {
-        let first = NextPage::of(self.searches(search).await?);
-        let mut next = Some(first.sized(FIRST_PAGE_SIZE));
+        let first = NextPage::new(self.searches(search).await?);
+        let mut next = Some(first.with_page_size(FIRST_PAGE_SIZE));
         let mut entries = Vec::new();
         while let Some(request) = next {
             let page = self.find_more(&request).await?;
             for item in page.entries {
-                if Some(item.seq()) <= after || item.entry.time < since {
+                if after.is_some_and(|after| item.seq() <= after) || item.entry.time < since {
                     return Ok(entries);
                 }
                 entries.push(item.entry);

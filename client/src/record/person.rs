@@ -53,11 +53,13 @@ impl Gap {
     /// # Errors
     /// [`KeyError::Missing`] names all of them.
     pub fn ensure_no_missing_key(gaps: &[Self]) -> Result<(), KeyError> {
-        let missing = gaps.iter().filter_map(|gap| match gap {
-            Self::MissingKey(id) => Some(id.clone()),
-            _ => None,
-        });
-        let missing: Vec<_> = missing.collect();
+        let missing: Vec<_> = gaps
+            .iter()
+            .filter_map(|gap| match gap {
+                Self::MissingKey(id) => Some(id.clone()),
+                _ => None,
+            })
+            .collect();
         if missing.is_empty() {
             return Ok(());
         }
@@ -108,14 +110,14 @@ impl Coverage {
 }
 
 /// A person's pseudonym under both settings of `fold_case`.
-pub(super) struct Deferred<'t> {
+pub(super) struct DeferredPseudonym<'t> {
     /// The id of the key, if they are keyed.
     pub(super) key: Option<&'t str>,
     exact: TaggedDigest,
     folded: TaggedDigest,
 }
 
-impl<'t> Deferred<'t> {
+impl<'t> DeferredPseudonym<'t> {
     pub(super) fn parse(text: &'t str) -> Option<Self> {
         let (key, digests) = text.strip_prefix(DEFERRED)?.split_once(',')?;
         let (exact, folded) = digests.split_once(',')?;
@@ -133,14 +135,15 @@ impl Client {
     /// compare with entries, use [`Client::pseudonyms`].
     pub fn pseudonym(&self, person: &str) -> String {
         let fold_case = self.inner.register.known().register.folds_case();
-        self.keyed(written(person, fold_case)).to_string()
+        self.keyed(person_digest(person, fold_case)).to_string()
     }
 
     /// Returns a text that can stand in a record's `person` and does not reveal the identifier, for
     /// programs that queue records on disk. Unlike a pseudonym, it stays right whatever the register
     /// says when the record is added.
     pub fn deferred_pseudonym(&self, person: &str) -> String {
-        let [exact, folded] = [false, true].map(|fold| self.keyed(written(person, fold)));
+        let exact = self.keyed(person_digest(person, false));
+        let folded = self.keyed(person_digest(person, true));
         let key = self.inner.tenant_key.as_ref().map(|key| key.id());
         format!("{DEFERRED}{},{exact},{folded}", key.unwrap_or_default())
     }
@@ -180,46 +183,54 @@ impl Client {
         }
 
         let state = self.inner.fetch_register(None).await?;
-        let keys = state.register.keys().len();
-        let gaps = if is_keyed(written(person, false)) {
-            let has_others = keys > 1 || !state.has_always(Register::is_strict);
-            Vec::from_iter(has_others.then_some(Gap::OtherKeys))
+        let key_count = state.register.keys().len();
+        let gaps = if is_keyed(person_digest(person, false)) {
+            let has_others = key_count > 1 || !state.has_always(Register::is_strict);
+            if has_others {
+                vec![Gap::OtherKeys]
+            } else {
+                Vec::new()
+            }
         } else {
             self.gaps(&state)
         };
+
         let pseudonyms = self.pseudonyms_under(&state.register, person);
-        let mut clear = names::person_spellings(person, state.register.ever_folded());
-        let is_possible = !state.is_new_ledger() && Deferred::parse(person).is_none();
-        clear.retain(|it| is_possible && name_problem(it).is_none() && !pseudonyms.contains(it));
+        let mut clear = Vec::new();
+        if !state.is_new_ledger() && DeferredPseudonym::parse(person).is_none() {
+            clear = names::person_spellings(person, state.register.ever_folded());
+            clear.retain(|name| name_problem(name).is_none() && !pseudonyms.contains(name));
+        }
+
         Ok(Coverage {
             pseudonyms,
             clear,
             gaps,
-            is_keyed: keys > 0,
+            is_keyed: key_count > 0,
         })
     }
 
     pub(super) fn pseudonyms_under(&self, register: &Register, person: &str) -> Vec<String> {
-        let mut digests = vec![written(person, register.folds_case())];
-        if let Some(deferred) = Deferred::parse(person) {
+        let mut digests = vec![person_digest(person, register.folds_case())];
+        if let Some(deferred) = DeferredPseudonym::parse(person) {
             digests.push(deferred.exact);
-            digests.extend(register.ever_folded().then_some(deferred.folded));
+            if register.ever_folded() {
+                digests.push(deferred.folded);
+            }
         } else {
             let spellings = names::person_spellings(person, register.ever_folded());
             digests.extend(spellings.iter().map(|spelling| digest(spelling)));
         }
 
-        let keys = self.key_ring().map(KeyRing::keys).unwrap_or_default();
-        let mut all = Vec::new();
+        let mut pseudonyms = Vec::new();
         for digest in digests {
-            let keyed = keys.iter().rev().map(|key| key.pseudonym("person", digest));
-            for pseudonym in keyed.chain([digest]) {
-                if !all.contains(&pseudonym) {
-                    all.push(pseudonym);
+            for pseudonym in self.under_each_key(digest) {
+                if !pseudonyms.contains(&pseudonym) {
+                    pseudonyms.push(pseudonym);
                 }
             }
         }
-        all.iter().map(ToString::to_string).collect()
+        pseudonyms.iter().map(ToString::to_string).collect()
     }
 
     fn gaps(&self, state: &TenantState) -> Vec<Gap> {
@@ -231,13 +242,11 @@ impl Client {
         let mut gaps = Vec::new();
         for key in register.keys() {
             if !self.key_ring().is_some_and(|ring| ring.holds(key)) {
-                let is_lost = self.lost_keys.contains(&key.id);
-                let gap = if is_lost {
-                    Gap::LostKey
+                if self.lost_keys.contains(&key.id) {
+                    gaps.push(Gap::LostKey(key.id.clone()));
                 } else {
-                    Gap::MissingKey
-                };
-                gaps.push(gap(key.id.clone()));
+                    gaps.push(Gap::MissingKey(key.id.clone()));
+                }
             }
         }
 
@@ -257,18 +266,21 @@ impl Client {
 }
 
 /// Returns the persons in a record that is not concealed yet. A blank identifier names nobody.
-pub(super) fn stated(fields: &Object) -> Vec<&str> {
-    let all = match fields.get("person") {
+pub(super) fn stated_persons(fields: &Object) -> Vec<&str> {
+    let persons = match fields.get("person") {
         Some(Value::Array(items)) => items.as_slice(),
-        one => one.map(std::slice::from_ref).unwrap_or_default(),
+        Some(person) => std::slice::from_ref(person),
+        None => &[],
     };
-    let all = all.iter().filter_map(Value::as_str);
-    all.filter(|it| !names::normalise(it).is_empty()).collect()
+    let persons = persons.iter().filter_map(Value::as_str);
+    persons
+        .filter(|person| !names::normalise(person).is_empty())
+        .collect()
 }
 
 /// Returns the digest from which a writer computes a person's pseudonym.
-pub(super) fn written(person: &str, fold_case: bool) -> TaggedDigest {
-    match Deferred::parse(person) {
+pub(super) fn person_digest(person: &str, fold_case: bool) -> TaggedDigest {
+    match DeferredPseudonym::parse(person) {
         Some(deferred) if fold_case => deferred.folded,
         Some(deferred) => deferred.exact,
         None => digest(&names::person(person, fold_case)),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use candor_ledger::entry::tenant::{self, Change, Register, RegisteredKey};
+use candor_proto::ErrorCode;
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -11,7 +12,7 @@ use crate::request::key_ring::{KeyError, KeyRing};
 use crate::request::options::{ChangeOptions, WaitFor};
 use crate::request::record::NewRecord;
 use crate::response::recorded::Recorded;
-use crate::transport::register::{Needs, TenantState};
+use crate::transport::register::{TenantState, WriteRequirements};
 
 impl Client {
     /// Returns this client's tenant keys.
@@ -48,7 +49,7 @@ impl Client {
     /// Like [`Self::admit`], but fails unless the register allows all of the writes.
     pub(crate) async fn admit_all(
         &self,
-        needs: &[Needs],
+        needs: &[WriteRequirements],
         deadline: Instant,
     ) -> Result<Arc<TenantState>, Error> {
         let state = self.admit(needs, deadline).await?;
@@ -61,7 +62,7 @@ impl Client {
     /// all, so a refusal never rests on an outdated register.
     pub(super) async fn admit(
         &self,
-        needs: &[Needs],
+        needs: &[WriteRequirements],
         deadline: Instant,
     ) -> Result<Arc<TenantState>, Error> {
         let inner = &*self.inner;
@@ -72,23 +73,25 @@ impl Client {
         let cached = || {
             let state = inner.register.fetched()?;
             let is_allowed = |needs| inner.check_writing(&state, needs).is_ok();
-            (self.first_change(&state, needs).is_none() && needs.iter().all(is_allowed))
-                .then_some(state)
+            if self.first_change(&state, needs).is_some() || !needs.iter().all(is_allowed) {
+                return None;
+            }
+            Some(state)
         };
         inner.refresh_register(deadline).await;
         if let Some(state) = cached() {
             return Ok(state);
         }
 
-        // A write whose time has run out goes on without its turn, and fails at once.
-        let _turn = tokio::time::timeout_at(deadline, inner.register.admission.lock()).await;
+        // A write whose time has run out goes on without the lock, and fails at once.
+        let _guard = tokio::time::timeout_at(deadline, inner.register.admission.lock()).await;
         if let Some(state) = cached() {
             return Ok(state);
         }
 
         let state = inner.fetch_register(Some(deadline)).await?;
         match self.first_change(&state, needs) {
-            Some(change) => Box::pin(self.begin(&state, change, needs, deadline)).await,
+            Some(change) => Box::pin(self.add_first_change(&state, change, needs, deadline)).await,
             None => Ok(state),
         }
     }
@@ -100,21 +103,28 @@ impl Client {
         admitted: &Arc<TenantState>,
         errors: impl IntoIterator<Item = &'e Error>,
     ) -> Option<Arc<TenantState>> {
-        let is_suspect =
-            |error: &Error| matches!(error, Error::Rejected { code, .. } if code != "RATE_LIMIT");
+        let is_suspect = |error: &Error| {
+            matches!(error, Error::Rejected { .. })
+                && error.error_code() != Some(ErrorCode::RateLimit)
+        };
         if !admitted.can_register() || !errors.into_iter().any(is_suspect) {
             return None;
         }
+
         let state = self.inner.fetch_register(None).await.ok()?;
-        (!Arc::ptr_eq(&state, admitted)).then_some(state)
+        if Arc::ptr_eq(&state, admitted) {
+            return None;
+        }
+        Some(state)
     }
 
     /// Returns the change that creates the register or registers the tenant's first key, if these
     /// writes call for it.
-    fn first_change(&self, state: &TenantState, needs: &[Needs]) -> Option<Change> {
+    fn first_change(&self, state: &TenantState, needs: &[WriteRequirements]) -> Option<Change> {
         if !state.can_register() || !state.register.keys().is_empty() {
             return None;
         }
+
         let mut change = Change::default();
         let key = self.inner.tenant_key.as_ref();
         change.key = key.map(|key| RegisteredKey::new(key.id(), key.check()));
@@ -122,11 +132,11 @@ impl Client {
         (creates || change.key.is_some()).then_some(change)
     }
 
-    async fn begin(
+    async fn add_first_change(
         &self,
         state: &TenantState,
         change: Change,
-        needs: &[Needs],
+        needs: &[WriteRequirements],
         deadline: Instant,
     ) -> Result<Arc<TenantState>, Error> {
         let options = ChangeOptions {
@@ -140,8 +150,10 @@ impl Client {
             Err(error @ Error::Rejected { .. }) => {
                 // Another client may have come first.
                 let state = self.inner.fetch_register(Some(deadline)).await?;
-                self.first_change(&state, needs)
-                    .map_or(Ok(state), |_| Err(error))
+                match self.first_change(&state, needs) {
+                    Some(_) => Err(error),
+                    None => Ok(state),
+                }
             }
             Err(error) => Err(error),
         }

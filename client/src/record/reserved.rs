@@ -8,16 +8,19 @@ use candor_ledger::entry::{Subject, reserved};
 use candor_ledger::ids::RequestId;
 use candor_proto::{ErrorCode, audit_v1, record_v1};
 
-use super::content_of;
+use super::find_content;
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
-use crate::proof::unproven::same;
+use crate::proof::unproven::check_equal;
 use crate::request::options::ChangeOptions;
 use crate::request::record::{NewContent, NewRecord};
 use crate::response::recorded::Recorded;
 use crate::transport::endpoint::NodeChannel;
-use crate::verify::entry::recorded;
+use crate::verify::entry::verify_entry;
 use crate::verify::tagged;
+
+/// The most records that one call returns.
+const PAGE_SIZE_MAX: usize = 1_000;
 
 impl Client {
     /// Adds a record of a reserved kind and waits until it is sealed. Needs the right `anchor`.
@@ -56,29 +59,31 @@ impl Client {
         let send = |channel: NodeChannel, _| {
             let request = channel.request(audit_v1::ListLifecycleRequest {
                 subject: format!("{}/{subject}", reserved::TENANT),
-                page_size: u32::try_from(limit.clamp(1, 1_000)).unwrap_or(1),
+                page_size: u32::try_from(limit.clamp(1, PAGE_SIZE_MAX)).unwrap_or(1),
                 page_token: String::new(),
                 known_size: channel.known_size(),
             });
             async move { channel.audit().list_lifecycle(request).await }
         };
+
         let verify = |channel: NodeChannel, _, page: audit_v1::ListLifecycleResponse| async move {
             let checkpoint = inner
                 .verify_checkpoint(&channel, page.checkpoint.as_ref())
                 .await?;
             let mut records = Vec::new();
             for proof in page.entries.iter().take(limit) {
-                let item = recorded(Some(proof), checkpoint.as_ref())?;
-                same("the entry's tenant", reserved::TENANT, &item.entry.tenant)?;
-                same("the entry's subject", subject, &item.entry.subject)?;
+                let item = verify_entry(Some(proof), checkpoint.as_ref())?;
+                check_equal("the entry's tenant", reserved::TENANT, &item.entry.tenant)?;
+                check_equal("the entry's subject", subject, &item.entry.subject)?;
                 records.push(item);
             }
             Ok(records)
         };
+
         match inner.read(None, send, verify).await {
             // Nodes of earlier releases reject the subject, and store no such records.
             Err(Error::Rejected { code, field, .. })
-                if code == ErrorCode::UnknownFingerprint.as_str()
+                if ErrorCode::parse(&code) == Some(ErrorCode::UnknownFingerprint)
                     || field.as_deref() == Some("subject") =>
             {
                 Ok(Vec::new())
@@ -102,10 +107,11 @@ impl Client {
             });
             async move { channel.records().read_content(request).await }
         };
+
         let verify = |_, _, response: record_v1::ReadContentResponse| async move {
-            let expected = content_of(&record.entry, role)?.digest;
+            let expected = find_content(&record.entry, role)?.digest;
             let actual = sha3_256(&response.value);
-            same("the content", tagged(&expected), tagged(&actual))?;
+            check_equal("the content", tagged(&expected), tagged(&actual))?;
             Ok::<_, VerificationError>(response.value)
         };
         self.inner.read(None, send, verify).await

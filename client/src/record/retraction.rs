@@ -28,10 +28,12 @@ impl Client {
     pub async fn retracted_among(&self, entries: &[&Entry]) -> Result<BTreeSet<Seq>, Error> {
         let mut entries = entries.to_vec();
         entries.retain(|entry| retraction::is_retractable(entry));
+
         let subjects: BTreeSet<_> = entries.iter().map(|entry| &entry.subject).collect();
         let search = |subject: &Subject| search_for(&(subject.clone(), KIND.to_owned()));
         let searches: Vec<_> = subjects.into_iter().map(search).collect();
         let found = self.find_each(&searches).await?;
+
         entries.extend(found.iter().flatten().map(|item| &item.entry));
         Ok(retraction::retracted(&entries).into_keys().collect())
     }
@@ -56,9 +58,13 @@ impl Client {
         }
 
         let mut cases: BTreeMap<_, BTreeSet<u64>> = BTreeMap::new();
-        for entry in entries.iter().filter(|it| retraction::is_retractable(it)) {
+        for entry in entries
+            .iter()
+            .filter(|entry| retraction::is_retractable(entry))
+        {
             cases.entry(&entry.subject).or_default().insert(entry.seq.0);
         }
+
         let mut records = Vec::new();
         for (subject, seqs) in cases {
             for seqs in Vec::from_iter(seqs).chunks(LISTED_MAX) {
@@ -69,18 +75,21 @@ impl Client {
                 records.push(NewRecord::new(subject.clone(), KIND, &schema, &fields)?);
             }
         }
-        let outcomes = self.add_records(records, options).await;
-        outcomes.into_iter().try_for_each(|it| it.map(drop))
+
+        for outcome in self.add_records(records, options).await {
+            outcome?;
+        }
+        Ok(())
     }
 
     /// Returns all results of each search, newest first, with few calls.
     pub(super) async fn find_each(&self, searches: &[Search]) -> Result<Vec<Vec<Recorded>>, Error> {
-        let mut all = Vec::with_capacity(searches.len());
+        let mut results = Vec::with_capacity(searches.len());
         for searches in searches.chunks(SEARCHES_MAX) {
             let pages = self.start_searches(searches).await?.into_iter();
             let reads: Vec<_> = pages.map(|first| self.find_rest(first)).collect();
-            all.extend(try_join_all(reads).await?);
+            results.extend(try_join_all(reads).await?);
         }
-        Ok(all)
+        Ok(results)
     }
 }

@@ -50,7 +50,8 @@ impl NewRecord {
         policy: &candor_records::privacy::PrivacyPolicy,
     ) -> Result<(), FieldError> {
         check_subject(self)?;
-        let fields = super::conceal::spell(&self.kind, self.under(policy).record, false);
+        let fields =
+            super::conceal::normalize_fields(&self.kind, self.with_policy(policy).record, false);
         let fields =
             super::conceal::conceal(self, fields, None, candor_records::digests::Keyed::All);
         check(
@@ -64,15 +65,19 @@ impl NewRecord {
     pub fn explain_missing(&self, violations: &mut [candor_records::Violation]) {
         let role = candor_records::privacy::ERASABLE_FIELDS_ROLE;
         let content = self.contents.iter().find(|content| content.role == role);
-        let erasable = content.and_then(|it| serde_json::from_slice(&it.value).ok());
-        let erasable: serde_json::Value = erasable.unwrap_or_default();
-        for one in violations
+        let erasable: serde_json::Value = content
+            .and_then(|content| serde_json::from_slice(&content.value).ok())
+            .unwrap_or_default();
+
+        for violation in violations
             .iter_mut()
-            .filter(|it| it.problem == "is missing")
+            .filter(|violation| violation.problem == "is missing")
         {
-            if self.record.get(&one.field).is_some() || erasable.get(&one.field).is_some() {
+            if self.record.get(&violation.field).is_some()
+                || erasable.get(&violation.field).is_some()
+            {
                 "is permanent, but its value looks like personal data or prose: use a code or an ID"
-                    .clone_into(&mut one.problem);
+                    .clone_into(&mut violation.problem);
             }
         }
     }

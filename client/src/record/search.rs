@@ -10,19 +10,19 @@ use candor_ledger::ids::Seq;
 use candor_ledger::rules::{self, Index};
 use candor_ledger::time::Micros;
 use candor_proto::audit_v1::Proof;
-use candor_proto::record_v1 as wire;
+use candor_proto::{ErrorCode, record_v1 as wire};
 use candor_records::names;
 use futures::future::try_join_all;
 
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
 use crate::proof::checkpoint::VerifiedCheckpoint;
-use crate::proof::unproven::{Unproven, same};
+use crate::proof::unproven::{Unproven, check_equal};
 use crate::record::person::Gap;
 use crate::request::record::Search;
 use crate::response::recorded::Recorded;
 use crate::transport::endpoint::NodeChannel;
-use crate::verify::entry::recorded;
+use crate::verify::entry::verify_entry;
 
 /// The kinds that a search by time alone covers. The nodes have no index by time.
 pub const SEARCHED_KINDS: &[&str] = &[
@@ -77,7 +77,7 @@ pub struct SearchPage {
 /// The cursor for the next page of a search.
 #[derive(Clone, Debug)]
 pub struct NextPage {
-    cursors: Vec<Cursor>,
+    cursors: Vec<SearchCursor>,
     size: u32,
     /// Further names in the trace index, of which entries must have one. The client applies them.
     filter: Option<Vec<String>>,
@@ -87,7 +87,7 @@ pub struct NextPage {
 
 /// The position in the results of one search by the nodes.
 #[derive(Clone, Debug)]
-struct Cursor {
+struct SearchCursor {
     search: Search,
     /// The token of the next page, or `None` after the last.
     token: Option<String>,
@@ -98,23 +98,33 @@ struct Cursor {
     fetched: Vec<Recorded>,
 }
 
-impl Cursor {
-    fn move_on(
+impl SearchCursor {
+    fn set_page(
         &mut self,
         entries: Vec<Recorded>,
         token: String,
         checkpoint: Option<Arc<VerifiedCheckpoint>>,
     ) {
         self.fetched = entries;
-        self.token = Some(token).filter(|token| !token.is_empty());
+        self.token = if token.is_empty() { None } else { Some(token) };
         self.checkpoint = checkpoint;
+    }
+
+    /// Returns the position from which all of this cursor's matches were returned.
+    fn position(&self) -> Option<Seq> {
+        if let Some(newest) = self.fetched.first() {
+            return Some(Seq(newest.seq().0.saturating_add(1)));
+        }
+
+        let (_checkpoint_size, position) = self.token.as_ref()?.split_once('.')?;
+        position.parse().ok().map(Seq)
     }
 }
 
 impl NextPage {
     /// Returns the cursor for the first page of searches whose names are as the ledger stores them.
-    pub(super) fn of(searches: impl IntoIterator<Item = Search>) -> Self {
-        let cursor = |search| Cursor {
+    pub(super) fn new(searches: impl IntoIterator<Item = Search>) -> Self {
+        let cursor = |search| SearchCursor {
             search,
             token: Some(String::new()),
             checkpoint: None,
@@ -129,11 +139,11 @@ impl NextPage {
     }
 
     /// Sets the size of this page only.
-    pub(super) fn sized(self, size: u32) -> Self {
+    pub(super) fn with_page_size(self, size: u32) -> Self {
         Self { size, ..self }
     }
 
-    pub(super) fn having(self, names: Vec<String>) -> Self {
+    pub(super) fn with_trace_filter(self, names: Vec<String>) -> Self {
         let filter = Some(names);
         Self { filter, ..self }
     }
@@ -141,24 +151,22 @@ impl NextPage {
     /// Returns the position from which [`Client::find_before`] continues this search: the earlier
     /// pages had all matches from it on.
     pub fn position(&self) -> Option<Seq> {
-        let of = |cursor: &Cursor| match (cursor.fetched.first(), &cursor.token) {
-            (Some(newest), _) => Some(Seq(newest.seq().0.saturating_add(1))),
-            (None, token) => token.as_ref()?.split_once('.')?.1.parse().ok().map(Seq),
-        };
-        self.cursors.iter().filter_map(of).max()
+        self.cursors.iter().filter_map(SearchCursor::position).max()
     }
 
     /// Returns whether a further page can have an entry.
     pub(super) fn has_more(&self) -> bool {
-        let has_more = |it: &Cursor| it.token.is_some() || !it.fetched.is_empty();
+        let has_more = |cursor: &SearchCursor| cursor.token.is_some() || !cursor.fetched.is_empty();
         self.cursors.iter().any(has_more)
     }
 
     /// Takes the entries that are newer than all that are still to be fetched.
     fn take_ready(&mut self) -> Vec<Recorded> {
-        let unfinished = self.cursors.iter().filter(|it| it.token.is_some());
-        let oldest = |it: &Cursor| it.fetched.last().map_or(Seq(u64::MAX), Recorded::seq);
+        let unfinished = self.cursors.iter().filter(|cursor| cursor.token.is_some());
+        let oldest =
+            |cursor: &SearchCursor| cursor.fetched.last().map_or(Seq(u64::MAX), Recorded::seq);
         let bound = unfinished.map(oldest).max().unwrap_or(Seq(0));
+
         let mut ready = Vec::new();
         for cursor in &mut self.cursors {
             let count = cursor.fetched.partition_point(|item| item.seq() >= bound);
@@ -180,7 +188,7 @@ impl Client {
     /// registered. See [`Error`] for the rest.
     pub async fn find_records(&self, search: &Search) -> Result<SearchPage, Error> {
         let searches = self.searches(search).await?;
-        self.find_more(&NextPage::of(searches)).await
+        self.find_more(&NextPage::new(searches)).await
     }
 
     /// Like [`Client::find_records`], for the entries that [occurred](Recorded::occurred) in a
@@ -196,10 +204,14 @@ impl Client {
     ) -> Result<SearchPage, Error> {
         let mut searches = self.searches(search).await?;
         if *search == Search::default() {
-            let kinds: Vec<_> = SEARCHED_KINDS.iter().map(|it| (*it).to_owned()).collect();
-            vary(&mut searches, &kinds, |it| &mut it.kind);
+            let kinds: Vec<_> = SEARCHED_KINDS
+                .iter()
+                .map(|kind| (*kind).to_owned())
+                .collect();
+            expand_searches(&mut searches, &kinds, |search| &mut search.kind);
         }
-        let mut first = NextPage::of(searches);
+
+        let mut first = NextPage::new(searches);
         first.period = Some(period);
         self.find_more(&first).await
     }
@@ -215,17 +227,18 @@ impl Client {
         position: Option<Seq>,
         size: u32,
     ) -> Result<SearchPage, Error> {
-        let mut first = NextPage::of(self.searches(search).await?).sized(size);
+        let mut first = NextPage::new(self.searches(search).await?).with_page_size(size);
         let Some(position) = position else {
             return self.find_more(&first).await;
         };
 
         let checkpoint = self.checkpoint(None).await?;
+
         // A node's token names a checkpoint and an entry. Few entries are newer than the checkpoint.
         if checkpoint.size().covers(position) {
             for cursor in &mut first.cursors {
                 let token = format!("{}.{position}", checkpoint.size());
-                cursor.move_on(Vec::new(), token, Some(Arc::clone(&checkpoint)));
+                cursor.set_page(Vec::new(), token, Some(Arc::clone(&checkpoint)));
             }
         }
 
@@ -239,10 +252,14 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn find_more(&self, page: &NextPage) -> Result<SearchPage, Error> {
-        let mut next = page.clone().sized(PAGE_SIZE);
+        let mut next = page.clone().with_page_size(PAGE_SIZE);
         for cursors in next.cursors.chunks_mut(REQUESTS_MAX) {
-            let drained = cursors.iter_mut().filter(|it| it.fetched.is_empty());
-            let requests: Vec<_> = drained.map(|it| self.advance(it, page.size)).collect();
+            let drained = cursors
+                .iter_mut()
+                .filter(|cursor| cursor.fetched.is_empty());
+            let requests: Vec<_> = drained
+                .map(|cursor| self.advance(cursor, page.size))
+                .collect();
             try_join_all(requests).await?;
         }
 
@@ -253,7 +270,10 @@ impl Client {
             entries.retain(|item| rules::names(&item.entry).iter().any(is_wanted));
         }
 
-        let checkpoints = next.cursors.iter().filter_map(|it| it.checkpoint.clone());
+        let checkpoints = next
+            .cursors
+            .iter()
+            .filter_map(|cursor| cursor.checkpoint.clone());
         let mut has_more = next.has_more();
         if let Some(period) = &page.period {
             let oldest = Micros(period.start().0.saturating_sub(AHEAD_MAX_MICROS));
@@ -269,47 +289,65 @@ impl Client {
     }
 
     pub(crate) async fn find_all(&self, search: &Search) -> Result<Vec<Recorded>, Error> {
-        self.find_rest(NextPage::of(self.searches(search).await?))
+        self.find_rest(NextPage::new(self.searches(search).await?))
             .await
     }
 
     /// Returns all entries about any of these pseudonyms.
-    pub(super) async fn find_pseudonyms(&self, all: &[String]) -> Result<Vec<Recorded>, Error> {
+    pub(super) async fn find_pseudonyms(
+        &self,
+        pseudonyms: &[String],
+    ) -> Result<Vec<Recorded>, Error> {
         let mut searches = vec![Search::default()];
-        vary(&mut searches, all, |it| &mut it.person);
-        self.find_rest(NextPage::of(searches)).await
+        expand_searches(&mut searches, pseudonyms, |search| &mut search.person);
+        self.find_rest(NextPage::new(searches)).await
     }
 
     pub(super) async fn find_rest(&self, first: NextPage) -> Result<Vec<Recorded>, Error> {
         let mut next = Some(first);
-        let mut all = Vec::new();
+        let mut entries = Vec::new();
         while let Some(request) = next {
             let mut page = self.find_more(&request).await?;
-            all.append(&mut page.entries);
+            entries.append(&mut page.entries);
             next = page.next;
         }
-        Ok(all)
+        Ok(entries)
     }
 
     /// Returns a search for each combination of the names that the ledger may have stored.
     pub(super) async fn searches(&self, search: &Search) -> Result<Vec<Search>, Error> {
-        let of = |name: &Option<String>| name.as_deref().map(spellings).unwrap_or_default();
-        let mut all = vec![search.clone()];
-        vary(&mut all, &of(&search.decision), |it| &mut it.decision);
-        vary(&mut all, &of(&search.trace_id), |it| &mut it.trace_id);
-        vary(&mut all, &of(&search.model), |it| &mut it.model);
-        let versions = of(&search.model_version);
-        vary(&mut all, &versions, |it| &mut it.model_version);
+        let spellings_if_set =
+            |name: &Option<String>| name.as_deref().map(spellings).unwrap_or_default();
+
+        let mut searches = vec![search.clone()];
+        expand_searches(
+            &mut searches,
+            &spellings_if_set(&search.decision),
+            |search| &mut search.decision,
+        );
+        expand_searches(
+            &mut searches,
+            &spellings_if_set(&search.trace_id),
+            |search| &mut search.trace_id,
+        );
+        expand_searches(&mut searches, &spellings_if_set(&search.model), |search| {
+            &mut search.model
+        });
+        let versions = spellings_if_set(&search.model_version);
+        expand_searches(&mut searches, &versions, |search| &mut search.model_version);
+
         if let Some(person) = &search.person {
             let coverage = self.coverage(person).await?;
             Gap::ensure_no_missing_key(&coverage.gaps)?;
-            vary(&mut all, &coverage.names(), |it| &mut it.person);
+            expand_searches(&mut searches, &coverage.names(), |search| {
+                &mut search.person
+            });
         }
-        Ok(all)
+        Ok(searches)
     }
 
     /// Fetches a cursor's next page, if it has one.
-    async fn advance(&self, cursor: &mut Cursor, size: u32) -> Result<(), Error> {
+    async fn advance(&self, cursor: &mut SearchCursor, size: u32) -> Result<(), Error> {
         let inner = &*self.inner;
         let search = &cursor.search;
         let known = cursor.checkpoint.as_ref();
@@ -326,6 +364,7 @@ impl Client {
             });
             async move { channel.records().find(request).await }
         };
+
         let verify = |channel: NodeChannel, _, response: wire::FindResponse| async move {
             let channel = channel.announcing(known);
             let checkpoint = inner
@@ -334,8 +373,9 @@ impl Client {
             let entries = self.verify_page(search, &response.entries, checkpoint.as_ref())?;
             Ok((entries, response.next_page_token, checkpoint))
         };
+
         let (entries, token, checkpoint) = inner.read(None, send, verify).await?;
-        cursor.move_on(entries, token, checkpoint);
+        cursor.set_page(entries, token, checkpoint);
         Ok(())
     }
 
@@ -344,20 +384,31 @@ impl Client {
     pub(super) async fn start_searches(&self, searches: &[Search]) -> Result<Vec<NextPage>, Error> {
         let mut pages = Vec::with_capacity(searches.len());
         for search in searches {
-            pages.push(NextPage::of(self.searches(search).await?));
+            pages.push(NextPage::new(self.searches(search).await?));
         }
 
-        let mut cursors: Vec<_> = pages.iter_mut().flat_map(|it| &mut it.cursors).collect();
+        let mut cursors: Vec<_> = pages
+            .iter_mut()
+            .flat_map(|page| &mut page.cursors)
+            .collect();
         while !cursors.is_empty() {
-            let batch = cursors.iter().take(BATCH_MAX).map(|it| &it.search);
-            let batch: Vec<_> = batch.collect();
+            let batch: Vec<_> = cursors
+                .iter()
+                .take(BATCH_MAX)
+                .map(|cursor| &cursor.search)
+                .collect();
             let (results, checkpoint) = match self.batch_find(&batch).await {
                 // A token may have a limit on the size of a request.
-                Err(error) if error.is_unimplemented() || error.code() == "TOO_LARGE" => break,
+                Err(error)
+                    if error.is_unimplemented()
+                        || error.error_code() == Some(ErrorCode::TooLarge) =>
+                {
+                    break;
+                }
                 found => found?,
             };
             for (cursor, (entries, token)) in cursors.drain(..results.len()).zip(results) {
-                cursor.move_on(entries, token, checkpoint.clone());
+                cursor.set_page(entries, token, checkpoint.clone());
             }
         }
         Ok(pages)
@@ -368,11 +419,15 @@ impl Client {
         let inner = &*self.inner;
         let send = |channel: NodeChannel, _| {
             let request = channel.request(wire::BatchFindRequest {
-                searches: searches.iter().map(|it| to_wire(it, PAGE_SIZE)).collect(),
+                searches: searches
+                    .iter()
+                    .map(|search| to_wire(search, PAGE_SIZE))
+                    .collect(),
                 known_size: channel.known_size(),
             });
             async move { channel.search().batch_find(request).await }
         };
+
         let verify = |channel: NodeChannel, _, response: wire::BatchFindResponse| async move {
             let checkpoint = inner
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
@@ -402,17 +457,17 @@ impl Client {
     ) -> Result<Vec<Recorded>, VerificationError> {
         let mut entries: Vec<Recorded> = Vec::new();
         for proof in proofs {
-            let item = recorded(Some(proof), checkpoint)?;
-            same("the entry's tenant", &self.inner.tenant, &item.entry.tenant)?;
+            let item = verify_entry(Some(proof), checkpoint)?;
+            check_equal("the entry's tenant", &self.inner.tenant, &item.entry.tenant)?;
             if !search.matches(&item.entry) {
-                let want = "an entry that matches the search";
-                let got = item.seq();
-                return Err(Unproven::differs("an entry", want, got).into());
+                let expected = "an entry that matches the search";
+                let actual = item.seq();
+                return Err(Unproven::differs("an entry", expected, actual).into());
             }
             if entries.last().is_some_and(|last| last.seq() <= item.seq()) {
-                let want = "an older entry";
-                let got = item.seq();
-                return Err(Unproven::differs("the next entry", want, got).into());
+                let expected = "an older entry";
+                let actual = item.seq();
+                return Err(Unproven::differs("the next entry", expected, actual).into());
             }
             entries.push(item);
         }
@@ -445,7 +500,7 @@ pub(super) fn spellings(typed: &str) -> Vec<String> {
 }
 
 /// Replaces each search with one for each name, unless there is no name.
-pub(super) fn vary(
+pub(super) fn expand_searches(
     searches: &mut Vec<Search>,
     names: &[String],
     criterion: fn(&mut Search) -> &mut Option<String>,
@@ -453,6 +508,7 @@ pub(super) fn vary(
     if names.is_empty() {
         return;
     }
+
     for search in std::mem::take(searches) {
         searches.extend(names.iter().map(|name| {
             let mut search = search.clone();

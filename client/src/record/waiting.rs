@@ -13,11 +13,12 @@ use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::erasure_request::{DECISION, KIND};
 use candor_ledger::time::Micros;
+use candor_proto::ErrorCode;
 use tokio::time::Instant;
 
-use super::conceal::spell_subject;
-use super::erasure_request::{Request, decision_target, decision_targets};
-use super::person::stated;
+use super::conceal::normalize_subject;
+use super::erasure_request::{ErasureRequest, decision_target, decision_targets};
+use super::person::stated_persons;
 use super::search::NextPage;
 use crate::client::Client;
 use crate::error::Error;
@@ -35,8 +36,6 @@ const FIRST_PAGE_SIZE: u32 = 2;
 /// The limit of watched records, which accumulate only while nothing is sealed.
 const WATCHED_MAX: usize = 100_000;
 
-const PERMISSION_DENIED: &str = "PERMISSION_DENIED";
-
 /// Keeps a program that queues records from adding contents that were erased in the meantime.
 ///
 /// Call [`refresh`](Self::refresh) and [`redact`](Self::redact) before sending records,
@@ -44,7 +43,7 @@ const PERMISSION_DENIED: &str = "PERMISSION_DENIED";
 pub struct ErasureGuard {
     client: Client,
     /// The requests by target. One about a person is also listed under each of their decisions.
-    requests: HashMap<String, Vec<Request>>,
+    requests: HashMap<String, Vec<ErasureRequest>>,
     /// All requests from this time on are known.
     horizon: Micros,
     newest: Option<Seq>,
@@ -71,14 +70,14 @@ impl WaitingRecord {
         let others = record
             .record
             .get(PERSONS_FIELD)
-            .and_then(|it| it.as_array());
-        let others = others
+            .and_then(|value| value.as_array())
             .unwrap_or_default()
             .iter()
-            .filter_map(|it| it.as_str());
-        let persons = stated(&record.record).into_iter().chain(others);
+            .filter_map(|value| value.as_str());
+        let persons = stated_persons(&record.record).into_iter().chain(others);
+
         Self {
-            subject: spell_subject(&record.subject),
+            subject: normalize_subject(&record.subject),
             persons: persons.map(str::to_owned).collect(),
             since,
         }
@@ -117,9 +116,10 @@ impl ErasureGuard {
 
         self.is_denied = match self.load(since).await {
             Ok(()) => false,
-            Err(error) if error.code() == PERMISSION_DENIED => true,
+            Err(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => true,
             Err(error) => return Err(error),
         };
+
         let interval = if self.is_denied {
             DENIED_INTERVAL
         } else {
@@ -147,12 +147,14 @@ impl ErasureGuard {
         if trail.hold().is_some() {
             return Ok(None);
         }
-        let is_total = |request: &Request| {
+
+        let is_total = |request: &ErasureRequest| {
             request.roles.is_empty() || request.roles.iter().any(|role| role == KEY_ROLE)
         };
         if requests.iter().any(is_total) {
             return Ok(Some(Vec::new()));
         }
+
         let roles = requests.into_iter().flat_map(|request| request.roles);
         Ok(Some(roles.collect()))
     }
@@ -160,7 +162,7 @@ impl ErasureGuard {
     /// Removes the contents with these roles from a record, or all if there are none. That includes
     /// the fields that the client's privacy policy would store as a content.
     pub fn redact(&self, record: &mut NewRecord, roles: &[String]) {
-        *record = record.under(&self.client.privacy);
+        *record = record.with_policy(&self.client.privacy);
         record
             .contents
             .retain(|content| !roles.is_empty() && !roles.contains(&content.role));
@@ -188,6 +190,7 @@ impl ErasureGuard {
         if self.is_denied {
             self.added.clear();
         }
+
         let covered = self.covered;
         while let Some((record, seq)) = self.added.pop_front_if(|(_, seq)| seq.0 < covered.0) {
             for request in self.covering(&record) {
@@ -195,7 +198,7 @@ impl ErasureGuard {
                     .client
                     .erase_late_record(&record.subject, seq, &request);
                 if let Err(error) = erased.await {
-                    if error.code() != PERMISSION_DENIED {
+                    if error.error_code() != Some(ErrorCode::PermissionDenied) {
                         self.added.push_front((record, seq));
                     }
                     return Err(error);
@@ -206,14 +209,19 @@ impl ErasureGuard {
     }
 
     /// Returns the requests that cover a record.
-    fn covering(&mut self, record: &WaitingRecord) -> Vec<Request> {
+    fn covering(&mut self, record: &WaitingRecord) -> Vec<ErasureRequest> {
         if self.requests.is_empty() {
             return Vec::new();
         }
 
         let state = self.client.inner.register.known();
-        let of_person = |person: &String| self.client.pseudonyms_under(&state.register, person);
-        let pseudonyms: Vec<_> = record.persons.iter().flat_map(of_person).collect();
+        let pseudonyms: Vec<_> = record
+            .persons
+            .iter()
+            .flat_map(|person| self.client.pseudonyms_under(&state.register, person))
+            .collect();
+
+        // A request about a person also covers those records of the decision that name nobody.
         let decision = decision_target(&record.subject);
         for pseudonym in &pseudonyms {
             for request in self.requests.get(pseudonym).cloned().unwrap_or_default() {
@@ -223,7 +231,7 @@ impl ErasureGuard {
             }
         }
 
-        let is_about_another = |request: &Request| {
+        let is_about_another = |request: &ErasureRequest| {
             request.is_about_a_person()
                 && !pseudonyms.is_empty()
                 && !pseudonyms.contains(&request.target)
@@ -239,11 +247,12 @@ impl ErasureGuard {
             .collect()
     }
 
-    fn insert(&mut self, target: String, request: Request) {
+    fn insert(&mut self, target: String, request: ErasureRequest) {
         let known = self.requests.entry(target).or_default();
-        let is_same = |other: &Request| {
-            (&other.target, &other.roles, other.time)
-                == (&request.target, &request.roles, request.time)
+        let is_same = |other: &ErasureRequest| {
+            other.target == request.target
+                && other.roles == request.roles
+                && other.time == request.time
         };
         if !known.iter().any(is_same) {
             known.push(request);
@@ -251,38 +260,46 @@ impl ErasureGuard {
     }
 
     async fn load(&mut self, since: Micros) -> Result<(), Error> {
-        let known = self.newest.filter(|_| since >= self.horizon);
+        // To move the horizon back, the search has to read past the requests that are known.
+        let stop_at = if since >= self.horizon {
+            self.newest
+        } else {
+            None
+        };
         let horizon = since.min(self.horizon);
+
         let search = Search {
             decision: Some(DECISION.to_owned()),
             kind: Some(KIND.to_owned()),
             ..Search::default()
         };
-        let first = NextPage::of([search]).sized(FIRST_PAGE_SIZE);
+        let first = NextPage::new([search]).with_page_size(FIRST_PAGE_SIZE);
         let mut page = self.client.find_more(&first).await?;
         let covered = page.checkpoint.as_ref().map(|checkpoint| checkpoint.size());
         let newest = page.entries.first().map(|item| item.entry.seq);
+
         'pages: loop {
             for item in &page.entries {
-                if Some(item.seq()) <= known || item.entry.time < horizon {
+                if stop_at.is_some_and(|seq| item.seq() <= seq) || item.entry.time < horizon {
                     break 'pages;
                 }
-                if let Some(request) = Request::of(&item.entry) {
-                    self.learn(request).await?;
+                if let Some(request) = ErasureRequest::from_entry(&item.entry) {
+                    self.add_request(request).await?;
                 }
             }
             let Some(next) = &page.next else { break };
             page = self.client.find_more(next).await?;
         }
 
-        (self.horizon, self.newest) = (horizon, newest.max(self.newest));
+        self.horizon = horizon;
+        self.newest = newest.max(self.newest);
         self.covered = covered.unwrap_or(self.covered);
         Ok(())
     }
 
     /// Stores a request. Erasing a person also erases those records of their decisions that name
     /// nobody.
-    async fn learn(&mut self, request: Request) -> Result<(), Error> {
+    async fn add_request(&mut self, request: ErasureRequest) -> Result<(), Error> {
         if request.is_about_a_person() && TaggedDigest::parse_tagged(&request.target).is_some() {
             // This also fetches the register, which says how to spell the persons that wait.
             let pseudonyms = self.client.coverage(&request.target).await?.pseudonyms;

@@ -30,18 +30,25 @@ impl Client {
         let tree = Head::of(checkpoint.checkpoint());
 
         let first = bundle.spans.iter().map(Span::start).min();
-        let spans = bundle.spans.iter_mut();
-        let spans = spans.map(|it| self.renew_span(it, &old.origin, &tree));
+        let spans = bundle
+            .spans
+            .iter_mut()
+            .map(|span| self.renew_span(span, &old.origin, &tree));
         let spans = stream::iter(spans.collect::<Vec<_>>()).buffered(CONCURRENCY);
         let last = spans.try_collect::<Vec<_>>().await?.into_iter().max();
-        let shown = first.unwrap_or_default()..=last.unwrap_or_default();
+        let entries = first.unwrap_or_default()..=last.unwrap_or_default();
 
         let changes = self.membership_changes(&checkpoint).await?;
-        let outside = self.renew_outside((&checkpoint, &changes), shown, &outside, anchors);
-        bundle.outside = outside.await?.render();
+        bundle.outside = self
+            .renew_outside(&checkpoint, &changes, entries, &outside, anchors)
+            .await?
+            .render();
         bundle.note = checkpoint.note().encode();
-        let texts = changes.iter().map(|it| String::from_utf8(it.encode()));
+        let texts = changes
+            .iter()
+            .map(|change| String::from_utf8(change.encode()));
         bundle.changes = texts.collect::<Result<_, _>>().map_err(cannot_renew)?;
+
         for attached in bundle.unverified.attachments.values_mut() {
             let old = EvidenceFile::parse(attached.as_bytes()).map_err(cannot_renew)?;
             *attached = self.renew_evidence_file(&old, anchors).await?.render();

@@ -24,10 +24,10 @@ pub fn finish_reason(media_type: &str, output: &[u8]) -> Option<String> {
     let declared = media_type.split(';').skip(1);
     let declared = declared
         .map(str::trim)
-        .find_map(|p| p.strip_prefix(PARAMETER));
+        .find_map(|parameter| parameter.strip_prefix(PARAMETER));
     declared
         .map(ToOwned::to_owned)
-        .or_else(|| of_response(output))
+        .or_else(|| from_response(output))
 }
 
 /// Whether a finish reason means that a token limit truncated the output.
@@ -74,14 +74,14 @@ struct Incomplete {
     reason: Option<String>,
 }
 
-fn of_response(output: &[u8]) -> Option<String> {
+fn from_response(output: &[u8]) -> Option<String> {
     if !output.trim_ascii_start().starts_with(b"{") {
         return None;
     }
 
     let response: Response = serde_json::from_slice(output).ok()?;
     match (response.object.as_deref(), response.kind.as_deref()) {
-        (Some("chat.completion" | "text_completion"), _) => of_choices(response.choices),
+        (Some("chat.completion" | "text_completion"), _) => from_choices(response.choices),
         (Some("response"), _) => {
             let incomplete = response
                 .incomplete_details
@@ -94,13 +94,17 @@ fn of_response(output: &[u8]) -> Option<String> {
 }
 
 /// Picks one finish reason from several choices, preferring a truncation.
-fn of_choices(choices: Vec<Choice>) -> Option<String> {
+fn from_choices(choices: Vec<Choice>) -> Option<String> {
     let mut reasons: Vec<String> = choices
         .into_iter()
         .filter_map(|choice| choice.finish_reason)
         .collect();
+    if reasons.is_empty() {
+        return None;
+    }
+
     let truncated = reasons.iter().position(|reason| is_truncated(reason));
-    (!reasons.is_empty()).then(|| reasons.swap_remove(truncated.unwrap_or(0)))
+    Some(reasons.swap_remove(truncated.unwrap_or(0)))
 }
 
 #[cfg(test)]

@@ -75,7 +75,7 @@ impl FieldsWithParameters {
             return Err(invalid("has no `model`".to_owned()));
         };
 
-        let system = system_prompt(&mut members);
+        let system = take_system_prompt(&mut members);
         let prompt = take(&mut members, &PROMPT_FIELDS);
         if prompt.is_empty() {
             let problem = "has no prompt: expected `messages`, `input` or `prompt`";
@@ -86,14 +86,16 @@ impl FieldsWithParameters {
             model_name,
             model_version: model_version.into(),
             prompt_hash: digest(Json::Object(prompt)),
-            temperature: decimal(&mut members, "temperature"),
-            top_p: decimal(&mut members, "top_p"),
+            temperature: take_decimal(&mut members, "temperature"),
+            top_p: take_decimal(&mut members, "top_p"),
             system_prompt_hash: system.map(digest).unwrap_or_default(),
             hardware_class: hardware_class.into(),
         };
-        let parameters = members.into_iter().fold(Parameters::new(), |all, member| {
-            all.with(member.0, parameter(member.1))
-        });
+
+        let mut parameters = Parameters::new();
+        for (name, value) in members {
+            parameters = parameters.with(name, parameter(value));
+        }
         Ok(fields.with_parameters(parameters))
     }
 }
@@ -121,7 +123,7 @@ fn remove_nested_markers(items: &mut [Json]) {
 
 /// Extracts the system prompt. System messages also stay in the prompt, because their position
 /// matters.
-fn system_prompt(members: &mut JsonObject) -> Option<Json> {
+fn take_system_prompt(members: &mut JsonObject) -> Option<Json> {
     let is_system = |item: &&Json| match item {
         Json::Object(item) => match item.get("role") {
             Some(Json::Text(role)) => role == "system" || role == "developer",
@@ -129,6 +131,7 @@ fn system_prompt(members: &mut JsonObject) -> Option<Json> {
         },
         _ => false,
     };
+
     let mut system = take(members, &["instructions", "system"]);
     for name in ["input", "messages"] {
         let Some(Json::List(items)) = members.get(name) else {
@@ -139,7 +142,11 @@ fn system_prompt(members: &mut JsonObject) -> Option<Json> {
             system.insert(name.to_owned(), Json::List(messages));
         }
     }
-    (!system.is_empty()).then_some(Json::Object(system))
+
+    if system.is_empty() {
+        return None;
+    }
+    Some(Json::Object(system))
 }
 
 fn take(members: &mut JsonObject, names: &[&str]) -> JsonObject {
@@ -149,7 +156,7 @@ fn take(members: &mut JsonObject, names: &[&str]) -> JsonObject {
 
 /// Extracts a number that has its own fingerprint field. A value that does not fit there remains a
 /// parameter.
-fn decimal(members: &mut JsonObject, name: &str) -> String {
+fn take_decimal(members: &mut JsonObject, name: &str) -> String {
     let decimal = match members.get(name) {
         Some(Json::Number(text)) => Decimal::normalise(text).ok(),
         _ => None,

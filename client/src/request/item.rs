@@ -58,9 +58,10 @@ impl SetItem {
     /// Spells the metadata's names as the ledger stores them. The observed model version is encoded
     /// like the version in the fields, because nodes compare the two.
     pub(crate) fn with_encoded_names(mut self) -> Self {
-        let told = &mut self.options.told;
-        told.observed_model_version = told.observed_model_version.as_deref().map(encode_name);
-        for name in [&mut told.decision, &mut told.trace_id] {
+        let metadata = &mut self.options.told;
+        metadata.observed_model_version =
+            metadata.observed_model_version.as_deref().map(encode_name);
+        for name in [&mut metadata.decision, &mut metadata.trace_id] {
             *name = name.as_deref().map(names::name);
         }
         self

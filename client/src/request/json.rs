@@ -50,14 +50,14 @@ fn quoted(text: &str) -> String {
 }
 
 impl<'de> Deserialize<'de> for Json {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(Reader)
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(JsonVisitor)
     }
 }
 
-struct Reader;
+struct JsonVisitor;
 
-impl<'de> Visitor<'de> for Reader {
+impl<'de> Visitor<'de> for JsonVisitor {
     type Value = Json;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -86,6 +86,7 @@ impl<'de> Visitor<'de> for Reader {
         if number.abs() >= ROUNDED {
             return Err(E::custom("a number needs more than 64 bits"));
         }
+
         // Adding zero turns -0 into 0.
         Ok(Json::Number((number + 0.0).to_string()))
     }
@@ -94,17 +95,17 @@ impl<'de> Visitor<'de> for Reader {
         Ok(Json::Text(text.to_owned()))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut from: A) -> Result<Json, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<Json, A::Error> {
         let mut items = Vec::new();
-        while let Some(item) = from.next_element()? {
+        while let Some(item) = sequence.next_element()? {
             items.push(item);
         }
         Ok(Json::List(items))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut from: A) -> Result<Json, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Json, A::Error> {
         let mut members = JsonObject::new();
-        while let Some((name, value)) = from.next_entry::<String, Json>()? {
+        while let Some((name, value)) = map.next_entry::<String, Json>()? {
             // Servers differ in which duplicate they use.
             if members.contains_key(&name) {
                 let name = name.escape_debug();

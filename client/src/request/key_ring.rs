@@ -8,6 +8,9 @@ use zeroize::Zeroizing;
 
 use crate::request::privacy::{TenantKey, TenantKeyError};
 
+/// The header, the tenant and the secret.
+const KEY_FILE_LINES: usize = 3;
+
 /// The keys of one tenant. The last one writes, and all of them read and search. An auditor's ring
 /// computes the same pseudonyms, and can neither encrypt nor decrypt.
 #[derive(Clone, Debug)]
@@ -67,17 +70,24 @@ impl KeyRing {
     /// # Errors
     /// [`TenantKeyError`] if the text is anything else.
     pub fn parse_secret_text(text: &str) -> Result<Self, TenantKeyError> {
-        let lines = text.split_inclusive('\n');
-        let lines: Vec<_> = lines.filter(|line| *line != "\n").collect();
+        let lines: Vec<_> = text
+            .split_inclusive('\n')
+            .filter(|line| *line != "\n")
+            .collect();
         let parse = |lines: &[&str]| {
             let text = Zeroizing::new(lines.concat());
             let key = TenantKey::parse_auditor_text(&text);
             key.or_else(|_| TenantKey::parse_secret_text(&text))
                 .map(Arc::new)
         };
-        let mut keys = lines.chunks(3).map(parse);
-        let first = Self::from(keys.next().ok_or(TenantKeyError::Malformed)??);
-        keys.try_fold(first, |ring, key| ring.with_last(key?))
+
+        let mut files = lines.chunks(KEY_FILE_LINES);
+        let first = files.next().ok_or(TenantKeyError::Malformed)?;
+        let mut ring = Self::from(parse(first)?);
+        for file in files {
+            ring = ring.with_last(parse(file)?)?;
+        }
+        Ok(ring)
     }
 
     /// Returns the text of the ring's file.
@@ -99,7 +109,12 @@ impl KeyRing {
 
     /// Returns the key that writes, which is the last. An auditor's ring has none.
     pub fn current(&self) -> Option<&Arc<TenantKey>> {
-        Some(self.last()).filter(|key| !key.is_for_auditor())
+        let key = self.last();
+        if key.is_for_auditor() {
+            None
+        } else {
+            Some(key)
+        }
     }
 
     /// Returns the key with this id, if it can decrypt.
@@ -125,8 +140,11 @@ impl KeyRing {
     /// Returns the ring for an auditor.
     #[must_use]
     pub fn for_auditor(&self) -> Self {
-        let keys = self.keys.iter().map(|key| Arc::new(key.for_auditor()));
-        let keys = keys.collect();
+        let keys = self
+            .keys
+            .iter()
+            .map(|key| Arc::new(key.for_auditor()))
+            .collect();
         Self { keys }
     }
 
@@ -143,6 +161,7 @@ impl KeyRing {
         {
             return Err(TenantKeyError::Malformed);
         }
+
         self.keys.retain(|other| other.id() != id);
         self.keys.push(key);
         Ok(self)
@@ -157,7 +176,7 @@ impl KeyRing {
     pub(crate) fn to_key(&self) -> Arc<TenantKey> {
         let mut earlier = self.keys.clone();
         earlier.pop();
-        Arc::new(self.last().after(earlier))
+        Arc::new(self.last().with_earlier(earlier))
     }
 
     fn last(&self) -> &Arc<TenantKey> {

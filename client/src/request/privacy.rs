@@ -36,7 +36,10 @@ const AUDITOR_HEADER: &str = "candor-auditor-key v1";
 const DERIVATION: &str = "candor.tenant-key.v1/";
 
 /// Associated data of every ciphertext.
-const VALUE: &[u8] = b"candor.value.v1";
+const ASSOCIATED_DATA: &[u8] = b"candor.value.v1";
+
+/// More than a key file needs beside its header and the tenant's name: two labels and the secret.
+const FILE_OVERHEAD_BYTES: usize = 72;
 
 /// A tenant's secret, from which its pseudonyms and ciphertexts are derived.
 ///
@@ -104,7 +107,7 @@ impl TenantKey {
     pub fn generate(tenant: &str, fill: &mut dyn FnMut(&mut [u8])) -> Result<Self, TenantKeyError> {
         let mut secret = Zeroizing::new([0; 32]);
         fill(secret.as_mut_slice());
-        Self::of(tenant, secret)
+        Self::from_root(tenant, secret)
     }
 
     /// Parses a key file.
@@ -115,7 +118,7 @@ impl TenantKey {
         let (tenant, secret) = read_file(text, HEADER).ok_or(TenantKeyError::Malformed)?;
         let secret = <[u8; 32]>::try_from(secret.as_slice());
         let secret = Zeroizing::new(secret.map_err(|_| TenantKeyError::Malformed)?);
-        Self::of(tenant, secret)?.written_as(text)
+        Self::from_root(tenant, secret)?.require_canonical(text)
     }
 
     /// Parses an auditor's key file.
@@ -131,12 +134,16 @@ impl TenantKey {
                 earlier: Vec::new(),
             })
         };
-        read().ok_or(TenantKeyError::Malformed)?.written_as(text)
+        read()
+            .ok_or(TenantKeyError::Malformed)?
+            .require_canonical(text)
     }
 
-    fn written_as(self, text: &str) -> Result<Self, TenantKeyError> {
-        let is_exact = *self.to_secret_text() == *text;
-        is_exact.then_some(self).ok_or(TenantKeyError::Malformed)
+    fn require_canonical(self, text: &str) -> Result<Self, TenantKeyError> {
+        if *self.to_secret_text() != *text {
+            return Err(TenantKeyError::Malformed);
+        }
+        Ok(self)
     }
 
     /// Returns the three lines of the key file.
@@ -147,7 +154,7 @@ impl TenantKey {
         };
 
         // Allocate once: growing the string would leave copies of the secret in memory.
-        let capacity = header.len() + self.tenant.len() + 72;
+        let capacity = header.len() + self.tenant.len() + FILE_OVERHEAD_BYTES;
         let mut text = Zeroizing::new(String::with_capacity(capacity));
         for part in [header, "\ntenant ", &self.tenant, "\nsecret "] {
             text.push_str(part);
@@ -194,11 +201,15 @@ impl TenantKey {
     /// [`FieldError`] if the fields cannot be normalized.
     pub fn conceal(&self, fields: FingerprintFields) -> Result<FingerprintFields, FieldError> {
         Ok(match fields.normalise()? {
-            FingerprintFields::Exact(fields) => FingerprintFields::Exact(self.exact(fields)?),
-            FingerprintFields::Semantic(fields) => FingerprintFields::Semantic(self.exact(fields)?),
+            FingerprintFields::Exact(fields) => {
+                FingerprintFields::Exact(self.conceal_exact(fields)?)
+            }
+            FingerprintFields::Semantic(fields) => {
+                FingerprintFields::Semantic(self.conceal_exact(fields)?)
+            }
             FingerprintFields::ResultOnly(fields) => {
                 FingerprintFields::ResultOnly(ResultOnlyFields {
-                    parameters: self.parameters(&fields.parameters)?,
+                    parameters: self.conceal_parameters(&fields.parameters)?,
                     ..fields
                 })
             }
@@ -222,14 +233,15 @@ impl TenantKey {
         })?;
         let len = u8::try_from(media_type.len())
             .ok()
-            .filter(|len| usize::from(*len) <= candor_ledger::entry::MEDIA_TYPE_LEN_MAX);
-        let len = len.ok_or_else(|| FieldError {
-            field: "media_type",
-            problem: format!("is too long: `{}` bytes", media_type.len()),
-        })?;
+            .filter(|len| usize::from(*len) <= candor_ledger::entry::MEDIA_TYPE_LEN_MAX)
+            .ok_or_else(|| FieldError {
+                field: "media_type",
+                problem: format!("is too long: `{}` bytes", media_type.len()),
+            })?;
+
         let framed = Zeroizing::new([&[len], media_type.as_bytes(), output].concat());
         let sealed = cipher
-            .encrypt([VALUE], &framed)
+            .encrypt([ASSOCIATED_DATA], &framed)
             .expect("invariant: one header, and any length of plaintext");
         Ok((format!("{MEDIA_TYPE}{}", self.id()), sealed.into()))
     }
@@ -255,9 +267,10 @@ impl TenantKey {
         };
 
         let framed = cipher
-            .decrypt([VALUE], value)
+            .decrypt([ASSOCIATED_DATA], value)
             .map_err(|_| OpenError::Forged)?;
         let framed = Bytes::from(framed);
+
         let read = || {
             let (len, rest) = framed.split_first()?;
             let (media_type, _) = rest.split_at_checked(usize::from(*len))?;
@@ -282,7 +295,7 @@ impl TenantKey {
     }
 
     /// Returns this key as the last of a ring.
-    pub(super) fn after(&self, earlier: Vec<Arc<Self>>) -> Self {
+    pub(super) fn with_earlier(&self, earlier: Vec<Arc<Self>>) -> Self {
         Self {
             secrets: self.secrets.clone(),
             earlier,
@@ -319,7 +332,7 @@ impl TenantKey {
         }
     }
 
-    fn of(tenant: &str, root: Zeroizing<[u8; 32]>) -> Result<Self, TenantKeyError> {
+    fn from_root(tenant: &str, root: Zeroizing<[u8; 32]>) -> Result<Self, TenantKeyError> {
         if tenant.is_empty() || !tenant.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(TenantKeyError::Tenant(tenant.to_owned()));
         }
@@ -330,6 +343,7 @@ impl TenantKey {
         derive(&root, "digest", tenant, digest.as_mut_slice());
         derive(&root, "value", tenant, value.as_mut_slice());
         derive(&root, "id", tenant, &mut id);
+
         Ok(Self {
             tenant: tenant.to_owned(),
             digest,
@@ -344,24 +358,25 @@ impl TenantKey {
         Some(Aes256Siv::new_from_slice(value).expect("invariant: 64 bytes"))
     }
 
-    fn exact(&self, fields: ExactFields) -> Result<ExactFields, FieldError> {
+    fn conceal_exact(&self, fields: ExactFields) -> Result<ExactFields, FieldError> {
         Ok(ExactFields {
-            prompt_hash: self.field("prompt_hash", &fields.prompt_hash),
-            system_prompt_hash: self.field("system_prompt_hash", &fields.system_prompt_hash),
-            parameters: self.parameters(&fields.parameters)?,
+            prompt_hash: self.conceal_field("prompt_hash", &fields.prompt_hash),
+            system_prompt_hash: self
+                .conceal_field("system_prompt_hash", &fields.system_prompt_hash),
+            parameters: self.conceal_parameters(&fields.parameters)?,
             ..fields
         })
     }
 
     /// Pseudonymizes a digest field. An empty string means no digest and is unchanged.
-    fn field(&self, field: &str, text: &str) -> String {
+    fn conceal_field(&self, field: &str, text: &str) -> String {
         match TaggedDigest::parse(text) {
             Ok(digest) => self.pseudonym(field, digest).to_string(),
             Err(_) => text.to_owned(),
         }
     }
 
-    fn parameters(&self, text: &str) -> Result<String, FieldError> {
+    fn conceal_parameters(&self, text: &str) -> Result<String, FieldError> {
         let parameters = Parameters::parse(text)?;
         let concealed = parameters.map_strings(|name, text| {
             // 64 bare hex digits may not be a digest, but a pseudonym identifies them just as well.
@@ -462,13 +477,13 @@ mod tests {
     #[test]
     fn a_value_decrypts_only_with_its_own_key_and_if_unmodified() {
         let vectors = vectors();
-        let of = |at: usize| {
-            TenantKey::parse_secret_text(vectors[at]["file"].as_str().unwrap()).unwrap()
+        let parse_key = |index: usize| {
+            TenantKey::parse_secret_text(vectors[index]["file"].as_str().unwrap()).unwrap()
         };
 
         // The first and the last are two keys of one tenant.
-        let key = of(0);
-        let other = of(3);
+        let key = parse_key(0);
+        let other = parse_key(3);
         let (media_type, sealed) = key.seal("text/plain", b"Paris").unwrap();
         assert!(matches!(
             other.open(&media_type, &sealed),

@@ -100,19 +100,20 @@ impl NewRecord {
         fields
             .permanent
             .insert("source_id".to_owned(), row.source_id().into());
-        let record = Self::from_fields(
+
+        let mut record = Self::from_fields(
             row.subject.clone(),
             &row.kind,
             &schema_of(&row.kind),
             fields,
         )?;
-        Ok(row
-            .contents
-            .iter()
-            .fold(record, |record, (role, content)| match content.as_str() {
+        for (role, content) in &row.contents {
+            record = match content.as_str() {
                 Some(text) => record.with(role, "text/plain; charset=utf-8", text.to_owned()),
                 None => record.with(role, JSON, content.to_string()),
-            }))
+            };
+        }
+        Ok(record)
     }
 
     fn from_fields(
@@ -123,16 +124,15 @@ impl NewRecord {
     ) -> Result<Self, FieldError> {
         typed::check(&fields.permanent).map_err(invalid)?;
         PrivacyPolicy::default().apply(kind, &mut fields);
-        let kind = kind.to_owned();
-        let schema = schema.to_owned();
+
         let record = Self {
             subject,
-            kind,
-            schema,
+            kind: kind.to_owned(),
+            schema: schema.to_owned(),
             record: Object::new(),
             contents: Vec::new(),
-        };
-        let record = record.with_fields(&fields);
+        }
+        .with_fields(&fields);
 
         // The record may still be nested too deeply.
         let text = Value::Object(record.record.clone()).to_bytes();
@@ -141,31 +141,35 @@ impl NewRecord {
     }
 
     /// Moves fields between the entry and the erasable content, as a client's policy demands.
-    pub(crate) fn under(&self, policy: &PrivacyPolicy) -> Self {
+    pub(crate) fn with_policy(&self, policy: &PrivacyPolicy) -> Self {
         let mut fields = Fields::new(json::from_canonical(&self.record), Map::new());
         // A program may have set fields after `new`.
-        let stated = fields.permanent.clone();
+        let original = fields.permanent.clone();
         typed::normalise(&self.kind, &self.schema, &mut fields.permanent);
         let is_permanent = |(name, value): (&String, _)| {
             policy.storage(&self.kind, name, value) != Storage::Erasable
         };
-        if !policy.lists_fields() && fields.permanent == stated && stated.iter().all(is_permanent) {
+        if !policy.lists_fields()
+            && fields.permanent == original
+            && original.iter().all(is_permanent)
+        {
             return self.clone();
         }
 
         let mut record = self.clone();
-        if let Some(at) = record
+        if let Some(position) = record
             .contents
             .iter()
             .position(|content| content.role == ERASABLE_FIELDS_ROLE)
         {
-            let content = record.contents.remove(at);
+            let content = record.contents.remove(position);
             match serde_json::from_slice(&content.value) {
                 Ok(erasable) if content.media_type == JSON => fields.erasable = erasable,
                 // The caller has used the role for something else.
                 _ => record.contents.push(content),
             }
         }
+
         policy.apply(&self.kind, &mut fields);
         record.with_fields(&fields)
     }
@@ -219,9 +223,11 @@ impl Search {
             (Index::Actor, self.actor.clone()),
             (Index::Kind, self.kind.clone()),
         ];
+
         let indexed = names(entry);
-        let mut wanted = wanted.into_iter();
-        wanted.all(|(by, name)| name.is_none_or(|name| indexed.contains(&(by, name))))
+        wanted
+            .into_iter()
+            .all(|(index, name)| name.is_none_or(|name| indexed.contains(&(index, name))))
     }
 }
 
@@ -251,8 +257,7 @@ mod tests {
 
         let parsed = record(
             r#"{"model": "my model", "reason": "they asked", "person": "Anna B", "steps": ["a", "b c"]}"#,
-        );
-        let parsed = parsed.unwrap();
+        ).unwrap();
         let permanent = Value::Object(parsed.record).to_text();
         assert_eq!(permanent, r#"{"model":"my%20model","person":"Anna B"}"#);
 

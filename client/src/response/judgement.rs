@@ -11,8 +11,17 @@ impl Story {
     /// The model's events come from a node's search, which is not proved to be complete. The
     /// console and the auditor work on all entries, so only they can rule out a withheld event.
     pub fn judge(&self, approvers: &[String]) -> Judgement {
-        let entries: Vec<_> = self.trail.entries.iter().map(|one| &one.entry).collect();
-        let sealed = self.trail.checkpoint.as_ref().map(|one| one.sealed());
+        let entries: Vec<_> = self
+            .trail
+            .entries
+            .iter()
+            .map(|event| &event.entry)
+            .collect();
+        let sealed = self
+            .trail
+            .checkpoint
+            .as_ref()
+            .map(|checkpoint| checkpoint.sealed());
         let as_of = sealed.unwrap_or_default();
         judge(&entries, &self.approvals(), approvers, as_of)
     }

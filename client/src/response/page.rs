@@ -11,6 +11,9 @@ use candor_report::timeline_html;
 use crate::response::report::ComplianceReport;
 use crate::response::story::Story;
 
+/// The characters of the title that name the evidence file.
+const FILE_STEM_LEN_MAX: usize = 80;
+
 /// The reason why a timeline cannot be rendered.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -32,7 +35,7 @@ struct Article {
 
 #[derive(Template)]
 #[template(path = "story.html")]
-struct Page {
+struct StoryPage {
     title: String,
     style: &'static str,
     origin: String,
@@ -83,7 +86,8 @@ impl Story {
                 '-'
             }
         });
-        let page = Page {
+
+        let page = StoryPage {
             title: escaped(&name).to_string(),
             style: Self::STYLE,
             origin: self.trail.origin.clone(),
@@ -95,7 +99,10 @@ impl Story {
             }),
             article: self.article()?,
             evidence: STANDARD.encode(evidence.render()),
-            file: format!("{}.json", letters.take(80).collect::<String>()),
+            file: format!(
+                "{}.json",
+                letters.take(FILE_STEM_LEN_MAX).collect::<String>()
+            ),
         };
         Ok(page.render()?)
     }

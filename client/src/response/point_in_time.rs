@@ -108,7 +108,9 @@ impl PastTrail {
                     .to_owned(),
             );
         }
-        if let (Some(model), None) = (&self.model, &self.gave_way) {
+        if let Some(model) = &self.model
+            && self.gave_way.is_none()
+        {
             caveats.push(format!(
                 "only the responding node asserts that model {model} had not been \
                      superseded by then"

@@ -100,7 +100,7 @@ impl Recorded {
 
 pub(crate) fn occurred(entry: &Entry) -> Micros {
     let stated = match &entry.body {
-        Body::RecordAdd(add) => add.record.get("occurred").and_then(|it| it.as_str()),
+        Body::RecordAdd(add) => add.record.get("occurred").and_then(|value| value.as_str()),
         _ => None,
     };
     let stated = stated.and_then(|time| candor_records::parse_timestamp(time).ok());

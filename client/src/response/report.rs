@@ -116,6 +116,7 @@ impl fmt::Display for ComplianceReport {
             tenant => format!("Tenant: {}", escaped(tenant)),
         };
         writeln!(f, "Log: {}   {owner}", escaped(&trail.origin))?;
+
         if matches!(trail.subject, Subject::Fingerprint(_)) {
             self.write_conditions(f)?;
             self.write_result(f)?;
@@ -140,6 +141,7 @@ impl ComplianceReport {
         let Some(conditions) = &self.conditions else {
             return writeln!(f, "\nNo result was ever recorded for this fingerprint.");
         };
+
         writeln!(f, "\nProduced under exactly these conditions:")?;
         writeln!(f, "  pattern: {}", conditions.pattern())?;
         for (name, value) in conditions.fields() {
@@ -172,8 +174,10 @@ impl ComplianceReport {
 
     pub(crate) fn write_verdict(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "\nVerification summary:")?;
-        let mut statements = self.verdict().into_iter();
-        statements.try_for_each(|lines| writeln!(f, "  {}", lines.join("\n    ")))
+        for lines in self.verdict() {
+            writeln!(f, "  {}", lines.join("\n    "))?;
+        }
+        Ok(())
     }
 
     /// Returns the three properties of an audit trail (tamper-evident, independently verifiable,
@@ -185,7 +189,7 @@ impl ComplianceReport {
             .iter()
             .filter(|event| event.path.is_some())
             .count();
-        let all = trail.entries.len();
+        let total = trail.entries.len();
         let Some(checkpoint) = &trail.checkpoint else {
             let nothing = "nothing is proved yet: no event is in a signed checkpoint.";
             return vec![vec![nothing.to_owned()]];
@@ -198,17 +202,17 @@ impl ComplianceReport {
             .collect();
         let nodes = match nodes.as_slice() {
             [] => "no node is known to have recomputed the checkpoint".to_owned(),
-            [one] => format!("node {one} recomputed the checkpoint"),
+            [node] => format!("node {node} recomputed the checkpoint"),
             nodes => format!("nodes {} recomputed the checkpoint", nodes.join(", ")),
         };
-        let verdict = if sealed == all {
+        let verdict = if sealed == total {
             "proved"
         } else {
             "proved for the sealed events"
         };
 
         // A report on one person leaves out the events about others.
-        let is_next = |one: &&TrailEntry, next: &&TrailEntry| one.entry.n + 1 == next.entry.n;
+        let is_next = |event: &&TrailEntry, next: &&TrailEntry| event.entry.n + 1 == next.entry.n;
         let gaps = if trail.entries.iter().is_sorted_by(is_next) {
             "without gaps"
         } else {
@@ -218,11 +222,12 @@ impl ComplianceReport {
         let time = checkpoint.sealed();
         let tamper_evident = vec![
             format!(
-                "tamper-evident: {verdict}. {sealed} of {all} events are included, in this order \
+                "tamper-evident: {verdict}. {sealed} of {total} events are included, in this order \
                  and {gaps},"
             ),
             format!("in the checkpoint of {size} entries sealed at {time}."),
         ];
+
         let witnesses = match checkpoint.witnessed() {
             [] => "none".to_owned(),
             names => names.join(", "),
@@ -353,18 +358,24 @@ fn describe_record(actor: &Escaped<'_>, record: &RecordAdd) -> String {
 }
 
 fn format_record(actor: &Escaped<'_>, description: &str, record: &RecordAdd) -> String {
-    let members = record.record.iter().map(|(name, value)| {
+    let mut lines = vec![format!("{actor} recorded {description}")];
+    for (name, value) in record.record.iter() {
         let value = value
             .as_str()
             .map_or_else(|| value.to_text(), str::to_owned);
         let name = name.replace('_', " ");
-        format!("{}: {}", escaped(&name), escaped(&value))
-    });
-    let roles = record.content.keys().filter(|role| *role != KEY_ROLE);
-    let roles: Vec<_> = roles.map(|role| escaped(role).to_string()).collect();
-    let content = (!roles.is_empty()).then(|| format!("contents: {}", roles.join(", ")));
-    let lines = [format!("{actor} recorded {description}")].into_iter();
-    let lines: Vec<_> = lines.chain(members).chain(content).collect();
+        lines.push(format!("{}: {}", escaped(&name), escaped(&value)));
+    }
+
+    let roles: Vec<_> = record
+        .content
+        .keys()
+        .filter(|role| *role != KEY_ROLE)
+        .map(|role| escaped(role).to_string())
+        .collect();
+    if !roles.is_empty() {
+        lines.push(format!("contents: {}", roles.join(", ")));
+    }
     lines.join("\n      ")
 }
 

@@ -30,7 +30,7 @@ pub struct Story {
 
 impl Story {
     /// Returns the names and versions of the models that the records refer to.
-    pub(crate) fn models_of(trail: &AuditTrail) -> BTreeSet<(String, Option<String>)> {
+    pub(crate) fn referenced_models(trail: &AuditTrail) -> BTreeSet<(String, Option<String>)> {
         let models = trail.entries.iter().filter_map(|event| {
             let record = Record::of(&event.entry)?;
             let text = |name| record.text(name).map(str::to_owned);
@@ -47,12 +47,17 @@ impl Story {
     /// Returns whether this is the timeline of the tenant's register, which is no case.
     pub fn is_register(&self) -> bool {
         let entries = &self.trail.entries;
-        !entries.is_empty() && entries.iter().all(|one| tenant::is_register(&one.entry))
+        !entries.is_empty()
+            && entries
+                .iter()
+                .all(|event| tenant::is_register(&event.entry))
     }
 
     pub(crate) fn title(&self) -> String {
+        if self.is_register() {
+            return "the tenant's register".to_owned();
+        }
         match &self.trail.subject {
-            _ if self.is_register() => "the tenant's register".to_owned(),
             Subject::Decision(id) => format!("decision {id}"),
             other => other.to_string(),
         }
@@ -60,9 +65,14 @@ impl Story {
 
     pub(crate) fn timeline(&self) -> Timeline<'_> {
         let mut timeline = Timeline::default();
-        timeline.entries = self.trail.entries.iter().map(|one| &one.entry).collect();
-        timeline.models = self.models.iter().map(|one| &one.entry).collect();
-        timeline.results = self.results.iter().map(|one| &one.entry).collect();
+        timeline.entries = self
+            .trail
+            .entries
+            .iter()
+            .map(|event| &event.entry)
+            .collect();
+        timeline.models = self.models.iter().map(|event| &event.entry).collect();
+        timeline.results = self.results.iter().map(|event| &event.entry).collect();
         for ((seq, role), content) in &self.contents {
             let read = (content.media_type.as_str(), &*content.value);
             timeline.contents.insert((*seq, role.as_str()), read);

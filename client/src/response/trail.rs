@@ -65,8 +65,13 @@ impl AuditTrail {
         let Body::RecordAdd(record) = &last.entry.body else {
             return None;
         };
+
         let action = record.record.get("action").and_then(Value::as_str);
-        (action != Some("lift")).then_some(last)
+        if action == Some("lift") {
+            None
+        } else {
+            Some(last)
+        }
     }
 
     /// Returns the model events that are irregular, such as a deployment without an approval, each
@@ -84,8 +89,7 @@ impl AuditTrail {
         };
 
         let is_erased = |digest: &[u8; 32]| {
-            let mut entries = self.entries.iter();
-            entries.any(
+            self.entries.iter().any(
                 |event| matches!(&event.entry.body, Body::Erase(erase) if erase.digest == *digest),
             )
         };
@@ -126,44 +130,44 @@ impl AuditTrail {
     pub fn evidence(&self, values: &[&[u8]]) -> Result<Evidence, EvidenceError> {
         let subject = self.subject.to_string();
         let mut builder = EvidenceBuilder::new(&self.origin, &self.tenant, &subject);
-        if let Some(checkpoint) = &self.checkpoint {
-            let note = checkpoint.note().encode();
-            let sealed = || {
-                self.entries
-                    .iter()
-                    .filter_map(|event| Some((event, event.path.as_ref()?)))
-            };
-            for (event, path) in sealed() {
-                let line = String::from_utf8_lossy(&event.line);
-                builder = builder.entry(&line, event.entry.seq, path, (&note, checkpoint.size()));
-            }
+        let Some(checkpoint) = &self.checkpoint else {
+            return builder.finish();
+        };
 
-            if let Some((line, path)) = &checkpoint.genesis {
-                builder = builder.entry(line, Seq(0), path, (&note, checkpoint.size()));
-            }
-            if let (Some((first, _)), Some((last, _))) = (sealed().next(), sealed().next_back()) {
-                builder = builder.claim(Claim::SubjectLifecycle {
-                    from_n: first.entry.n,
-                    to_n: last.entry.n,
-                });
-            }
-
-            for (at, value) in values.iter().enumerate() {
-                let seq = self.write_of(value).ok_or_else(|| EvidenceError::Field {
-                    at: format!("values[{at}]"),
-                    problem: "no sealed write of this subject matches it; if the result is stored \
-                         encrypted, pass the ciphertext"
-                        .to_owned(),
-                })?;
-                builder = builder.value(value).claim(Claim::Value { seq });
-            }
-
-            // Evidence about the log itself already includes these entries.
-            for change in checkpoint
-                .changes
+        let note = checkpoint.note().encode();
+        let sealed = || {
+            self.entries
                 .iter()
-                .filter(|_| self.subject != Subject::Ledger)
-            {
+                .filter_map(|event| Some((event, event.path.as_ref()?)))
+        };
+        for (event, path) in sealed() {
+            let line = String::from_utf8_lossy(&event.line);
+            builder = builder.entry(&line, event.entry.seq, path, (&note, checkpoint.size()));
+        }
+
+        if let Some((line, path)) = &checkpoint.genesis {
+            builder = builder.entry(line, Seq(0), path, (&note, checkpoint.size()));
+        }
+        if let (Some((first, _)), Some((last, _))) = (sealed().next(), sealed().next_back()) {
+            builder = builder.claim(Claim::SubjectLifecycle {
+                from_n: first.entry.n,
+                to_n: last.entry.n,
+            });
+        }
+
+        for (index, value) in values.iter().enumerate() {
+            let seq = self.find_write(value).ok_or_else(|| EvidenceError::Field {
+                at: format!("values[{index}]"),
+                problem: "no sealed write of this subject matches it; if the result is stored \
+                         encrypted, pass the ciphertext"
+                    .to_owned(),
+            })?;
+            builder = builder.value(value).claim(Claim::Value { seq });
+        }
+
+        // Evidence about the log itself already includes these entries.
+        if self.subject != Subject::Ledger {
+            for change in &checkpoint.changes {
                 let line = String::from_utf8_lossy(&change.entry);
                 let proof = &change.proof;
                 // The evidence keeps the size of its own checkpoint, which is at least as recent.
@@ -175,7 +179,7 @@ impl AuditTrail {
     }
 
     /// Finds the latest sealed write of a value.
-    fn write_of(&self, value: &[u8]) -> Option<Seq> {
+    fn find_write(&self, value: &[u8]) -> Option<Seq> {
         let digest = sha3_256(value);
         let writes_value = |event: &&TrailEntry| match &event.entry.body {
             Body::Write(write) => event.path.is_some() && write.output_hash == digest,

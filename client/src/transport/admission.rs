@@ -9,13 +9,13 @@ use candor_proto::record_v1::{GetRegisterRequest, GetRegisterResponse};
 use tokio::time::Instant;
 
 use crate::error::Error;
-use crate::proof::unproven::{Unproven, same};
+use crate::proof::unproven::{Unproven, check_equal};
 use crate::request::key_ring::KeyError;
 use crate::request::privacy::TenantKey;
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
-use crate::transport::register::{Needs, TenantState};
-use crate::verify::entry::proved;
+use crate::transport::register::{TenantState, WriteRequirements};
+use crate::verify::entry::verify_sealed_entry;
 
 /// The longest that a write waits for a refresh of the register.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,6 +31,7 @@ impl Inner {
             let request = channel.request(GetRegisterRequest { known_size });
             async move { channel.tenant().get_register(request).await }
         };
+
         let verify = |channel: NodeChannel, _, response: GetRegisterResponse| async move {
             let checkpoint = self
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
@@ -40,15 +41,15 @@ impl Inner {
                 let checkpoint = checkpoint.as_ref();
                 let checkpoint =
                     checkpoint.ok_or(Unproven::Missing("the register's checkpoint"))?;
-                let entry = proved("the register's entry", Some(proof), checkpoint)?;
-                same("the entry's tenant", &self.tenant, &entry.tenant)?;
-                same("the entry's subject", &tenant::subject(), &entry.subject)?;
+                let entry = verify_sealed_entry("the register's entry", Some(proof), checkpoint)?;
+                check_equal("the entry's tenant", &self.tenant, &entry.tenant)?;
+                check_equal("the entry's subject", &tenant::subject(), &entry.subject)?;
                 entries.push(entry);
             }
 
-            let rules = response.rules;
-            let genesis_rules = response.genesis_rules;
-            Ok(self.register.merge(entries, rules, genesis_rules))
+            Ok(self
+                .register
+                .merge(entries, response.rules, response.genesis_rules))
         };
 
         // The box keeps the futures of all writes small.
@@ -63,6 +64,8 @@ impl Inner {
         if !self.register.take_refresh() {
             return;
         }
+
+        // Leave most of the time to the write itself.
         let now = Instant::now();
         let timeout = REFRESH_TIMEOUT.min(deadline.saturating_duration_since(now) / 4);
         if let Err(error) = self.fetch_register(Some(now + timeout)).await {
@@ -79,15 +82,26 @@ impl Inner {
 
     /// Returns the current key, or the key of a queued pseudonym while that may still write, so that
     /// the record has only one.
-    pub(crate) fn writing_key(&self, state: &TenantState, needs: &Needs) -> Option<&TenantKey> {
+    pub(crate) fn writing_key(
+        &self,
+        state: &TenantState,
+        needs: &WriteRequirements,
+    ) -> Option<&TenantKey> {
         let usable = |id: &&String| state.register.is_usable(id);
-        let earlier = needs.person_keys.first().filter(usable);
-        let earlier = earlier.and_then(|id| self.key_ring.as_ref()?.key(id));
+        let earlier = needs
+            .person_keys
+            .first()
+            .filter(usable)
+            .and_then(|id| self.key_ring.as_ref()?.key(id));
         earlier.or(self.tenant_key.as_ref()).map(Arc::as_ref)
     }
 
     /// Checks that searches and erasures will find what this client is about to write.
-    pub(crate) fn check_writing(&self, state: &TenantState, needs: &Needs) -> Result<(), Error> {
+    pub(crate) fn check_writing(
+        &self,
+        state: &TenantState,
+        needs: &WriteRequirements,
+    ) -> Result<(), Error> {
         if needs.persons > 1 && !state.can_register() {
             let problem = "names several persons, which this ledger cannot index: upgrade its \
                            nodes, and run `candor cluster upgrade`";
@@ -109,12 +123,17 @@ impl Inner {
 
 fn check_key(register: &Register, key: Option<&TenantKey>) -> Result<(), KeyError> {
     let Some(key) = key else {
-        let newest = register.keys().last();
-        return newest.map_or(Ok(()), |key| Err(KeyError::Required(key.id.clone())));
+        return match register.keys().last() {
+            Some(newest) => Err(KeyError::Required(newest.id.clone())),
+            None => Ok(()),
+        };
     };
 
     let id = key.id();
-    if register.key(&id).is_none_or(|it| it.check != key.check()) {
+    if register
+        .key(&id)
+        .is_none_or(|registered| registered.check != key.check())
+    {
         Err(KeyError::Unregistered(id))
     } else if register.is_usable(&id) {
         Ok(())

@@ -30,20 +30,20 @@ impl Inner {
     /// Sends rounds of calls until every item has an outcome. An item that was not admitted is
     /// resent with the same id, or with a new id if the ledger rejected an id that was sent only
     /// once.
-    pub(crate) async fn batch<R, T, SF, JF>(
+    pub(crate) async fn batch<R, T, SF, VF>(
         &self,
         kind: CallKind,
         deadline: Instant,
         count: usize,
         send: impl Fn(NodeChannel, Round) -> SF + Send + Sync,
-        verify: impl Fn(NodeChannel, Round, R) -> JF + Send + Sync,
+        verify: impl Fn(NodeChannel, Round, R) -> VF + Send + Sync,
     ) -> Vec<Result<T, Error>>
     where
         T: Send,
         SF: Future<Output = Result<tonic::Response<R>, tonic::Status>> + Send,
-        JF: Future<Output = Result<Vec<ItemOutcome<T>>, VerificationError>> + Send,
+        VF: Future<Output = Result<Vec<ItemOutcome<T>>, VerificationError>> + Send,
     {
-        let mut done = BTreeMap::new();
+        let mut outcomes = BTreeMap::new();
         let mut pending: Round = (0..count)
             .map(|index| (index, self.ids.generate(&self.env)))
             .collect();
@@ -52,63 +52,62 @@ impl Inner {
         let mut unconfirmed = BTreeMap::new();
         let mut backoff = Backoff::default();
         let mut is_first = true;
-        let mut last = String::new();
+        let mut last_message = String::new();
         while !pending.is_empty() {
             let send = &send;
             let verify = &verify;
             let items = &pending;
-            let called = self.call(
+            let call = self.call(
                 kind,
                 deadline,
                 |channel, _| send(channel, items.clone()),
                 |channel, _, response| verify(channel, items.clone(), response),
             );
-            let result = match called.await {
+            let result = match call.await {
                 Ok(result) => result,
                 Err(mut error) => {
-                    // The deadline may have cut this round short, which would hide the cause.
-                    if let Error::OutcomeUnknown { last: cause, .. }
-                    | Error::Unavailable { last: cause } = &mut error
-                        && !last.is_empty()
-                    {
-                        *cause = format!("{cause}; before that: {last}");
+                    add_earlier_cause(&mut error, &last_message);
+                    for (index, id) in pending.drain(..) {
+                        outcomes.insert(index, Err(for_item(&error, id)));
                     }
-
-                    let each = pending
-                        .iter()
-                        .map(|(index, id)| (*index, Err(for_item(&error, *id))));
-                    done.extend(each);
-                    pending.clear();
                     break;
                 }
             };
+
             let mut retries = Round::new();
             for ((index, id), outcome) in pending.into_iter().zip(result.value) {
                 match outcome {
                     ItemOutcome::Done(outcome) => {
                         unconfirmed.remove(&index);
-                        done.insert(index, outcome);
+                        outcomes.insert(index, outcome);
                     }
                     ItemOutcome::NotAdmitted(error) => {
                         let effect = ErrorCode::parse(&error.code).map(ErrorCode::effect);
                         let may_be_applied = result.tried_before || effect == Some(Effect::Unknown);
-                        let unknown = may_be_applied && kind == CallKind::Change;
-                        if unknown {
+                        let is_unconfirmed = may_be_applied && kind == CallKind::Change;
+                        if is_unconfirmed {
                             unconfirmed.insert(index, id);
                         }
 
-                        last.clone_from(&error.message);
-                        match self.next_id(&result.endpoint, &error, id, unknown || !is_first) {
+                        last_message.clone_from(&error.message);
+                        match self.next_id(
+                            &result.endpoint,
+                            &error,
+                            id,
+                            is_unconfirmed || !is_first,
+                        ) {
                             Ok(id) => retries.push((index, id)),
                             Err(error) => {
-                                done.insert(index, Err(error));
+                                outcomes.insert(index, Err(error));
                             }
                         }
                     }
                 }
             }
 
-            (pending, is_first) = (retries, false);
+            pending = retries;
+            is_first = false;
+
             let wait = backoff.next(&self.env, Duration::ZERO);
             if Instant::now() + wait + RETRY_TIME_MIN >= deadline {
                 break;
@@ -118,16 +117,16 @@ impl Inner {
             }
         }
 
-        let unfinished = pending
-            .into_iter()
-            .map(|(index, _)| (index, Err(Error::Unavailable { last: last.clone() })));
-        done.extend(unfinished);
+        for (index, _) in pending {
+            let last = last_message.clone();
+            outcomes.insert(index, Err(Error::Unavailable { last }));
+        }
         for (index, request_id) in unconfirmed {
-            if let Some(Err(error)) = done.get_mut(&index) {
+            if let Some(Err(error)) = outcomes.get_mut(&index) {
                 mark_unknown(error, request_id);
             }
         }
-        done.into_values().collect()
+        outcomes.into_values().collect()
     }
 
     /// Returns the id with which to resend an item that was not admitted.
@@ -159,7 +158,11 @@ impl Inner {
             _ => Err(Error::Rejected {
                 code: error.code.clone(),
                 message: error.message.clone(),
-                field: Some(error.field.clone()).filter(|field| !field.is_empty()),
+                field: if error.field.is_empty() {
+                    None
+                } else {
+                    Some(error.field.clone())
+                },
                 endpoint: endpoint.to_owned(),
             }),
         }
@@ -167,7 +170,7 @@ impl Inner {
 }
 
 /// Checks that a response has a result for every item.
-pub(crate) fn complete(round: &Round, results: usize) -> Result<(), Unproven> {
+pub(crate) fn check_result_count(round: &Round, results: usize) -> Result<(), Unproven> {
     if round.len() == results {
         Ok(())
     } else {
@@ -181,7 +184,7 @@ pub(crate) fn complete(round: &Round, results: usize) -> Result<(), Unproven> {
 
 /// Turns an error that concerns one item into that item's outcome. Other errors reject the entire
 /// response.
-pub(crate) fn done<T>(
+pub(crate) fn to_item_outcome<T>(
     verified: Result<T, VerificationError>,
 ) -> Result<ItemOutcome<T>, VerificationError> {
     match verified {
@@ -191,6 +194,16 @@ pub(crate) fn done<T>(
             Ok(ItemOutcome::Done(Err(Error::Withheld { write_seq })))
         }
         Err(error) => Err(error),
+    }
+}
+
+/// Appends the message of an earlier round. The deadline may have cut the last round short, which
+/// would hide the cause.
+fn add_earlier_cause(error: &mut Error, earlier: &str) {
+    if let Error::OutcomeUnknown { last, .. } | Error::Unavailable { last } = error
+        && !earlier.is_empty()
+    {
+        *last = format!("{last}; before that: {earlier}");
     }
 }
 

@@ -26,7 +26,7 @@ use crate::transport::retry::Backoff;
 /// Maximum number of times that a call replaces its id. The first replacement uses the ledger time
 /// just learned. Another is needed only if that time moves by more than its tolerance within one
 /// round trip.
-const REPLACED_MAX: u32 = 3;
+const ID_REPLACEMENTS_MAX: u32 = 3;
 
 /// Minimum remaining time for a retry. A node reserves 20 ms of a deadline for the response, and an
 /// attempt that is cut off in flight turns a known outcome into an unknown one.
@@ -56,34 +56,35 @@ impl Inner {
     ///
     /// `send` makes one attempt. `verify` checks a response and may send further requests to the
     /// same endpoint.
-    pub(crate) async fn call<R, A, SF, JF>(
+    pub(crate) async fn call<R, A, SF, VF>(
         &self,
         kind: CallKind,
         deadline: Instant,
         send: impl Fn(NodeChannel, RequestId) -> SF + Send,
-        verify: impl Fn(NodeChannel, RequestId, R) -> JF + Send,
+        verify: impl Fn(NodeChannel, RequestId, R) -> VF + Send,
     ) -> Result<CallResult<A>, Error>
     where
         SF: Future<Output = Result<Response<R>, Status>> + Send,
-        JF: Future<Output = Result<A, VerificationError>> + Send,
+        VF: Future<Output = Result<A, VerificationError>> + Send,
     {
         let mut attempts = Attempts::new(self, kind, deadline);
         loop {
             self.ensure_trusted()?;
             let channel = attempts.channel()?;
             let id = attempts.id;
-            let mut leader = None;
+
             let outcome = tokio::time::timeout(channel.timeout, send(channel.clone(), id)).await;
             let failure = match outcome {
                 Err(_) => AttemptError::lost(format!("`{}` timed out", channel.uri)),
-                Ok(Err(status)) => AttemptError::of(&status, &channel),
+                Ok(Err(status)) => AttemptError::from_status(&status, &channel),
                 Ok(Ok(response)) => {
-                    match verify(channel.clone(), id, take_leader(response, &mut leader)).await {
+                    let leader = leader_address(&response);
+                    match verify(channel.clone(), id, response.into_inner()).await {
                         Ok(value) => {
                             self.budget.deposit();
                             self.endpoints
-                                .note_response(channel.index, leader.as_deref());
-                            let tried_before = attempts.unknown;
+                                .record_response(channel.index, leader.as_deref());
+                            let tried_before = attempts.may_have_applied;
                             return Ok(CallResult {
                                 value,
                                 endpoint: channel.uri,
@@ -94,21 +95,22 @@ impl Inner {
                     }
                 }
             };
+
             tracing::debug!(endpoint = channel.uri, request_id = %id, trouble = %failure, "attempt failed");
             attempts.after_failure(failure, &channel).await?;
         }
     }
 
     /// Makes a read-only call.
-    pub(crate) async fn read<R, A, SF, JF>(
+    pub(crate) async fn read<R, A, SF, VF>(
         &self,
         deadline: Option<Instant>,
         send: impl Fn(NodeChannel, RequestId) -> SF + Send,
-        verify: impl Fn(NodeChannel, RequestId, R) -> JF + Send,
+        verify: impl Fn(NodeChannel, RequestId, R) -> VF + Send,
     ) -> Result<A, Error>
     where
         SF: Future<Output = Result<Response<R>, Status>> + Send,
-        JF: Future<Output = Result<A, VerificationError>> + Send,
+        VF: Future<Output = Result<A, VerificationError>> + Send,
     {
         let deadline = deadline.unwrap_or_else(|| self.deadline(None));
         let result = self.call(CallKind::Read, deadline, send, verify).await?;
@@ -116,11 +118,10 @@ impl Inner {
     }
 }
 
-/// Returns a response's message, and sets `leader` if the node forwarded the request to the leader.
-fn take_leader<R>(response: Response<R>, leader: &mut Option<String>) -> R {
-    let header = response.metadata().get(header::LEADER);
-    *leader = header.and_then(|address| Some(address.to_str().ok()?.to_owned()));
-    response.into_inner()
+/// Returns the leader's address if the node forwarded the request to it.
+fn leader_address<R>(response: &Response<R>) -> Option<String> {
+    let address = response.metadata().get(header::LEADER)?;
+    Some(address.to_str().ok()?.to_owned())
 }
 
 /// The reason why an attempt failed.
@@ -161,11 +162,16 @@ impl AttemptError {
     }
 
     fn missed_deadline(&self) -> bool {
-        let too_late = Some(ErrorCode::DeadlinePassed);
-        matches!(self, Self::Status { code, .. } if *code == too_late)
+        matches!(
+            self,
+            Self::Status {
+                code: Some(ErrorCode::DeadlinePassed),
+                ..
+            }
+        )
     }
 
-    fn of(status: &Status, channel: &NodeChannel) -> Self {
+    fn from_status(status: &Status, channel: &NodeChannel) -> Self {
         let details = status.get_error_details();
         let info = details
             .error_info()
@@ -183,6 +189,7 @@ impl AttemptError {
             Some(code) => (code.effect(), code.is_retriable()),
             None => (transport_effect(status), transport_retriable(status.code())),
         };
+
         Self::Status {
             code,
             name: info.map_or_else(|| grpc_name(status.code()), |info| info.reason.clone()),
@@ -243,9 +250,9 @@ struct Attempts<'a> {
     kind: CallKind,
     deadline: Instant,
     id: RequestId,
-    replaced: u32,
+    id_replacements: u32,
     /// Whether an attempt with this id may have taken effect.
-    unknown: bool,
+    may_have_applied: bool,
     /// Index of the endpoint for the next attempt.
     next: usize,
     /// Attempts since the last backoff.
@@ -272,8 +279,8 @@ impl<'a> Attempts<'a> {
             kind,
             deadline,
             id: inner.ids.generate(&inner.env),
-            replaced: 0,
-            unknown: false,
+            id_replacements: 0,
+            may_have_applied: false,
             next: inner.endpoints.preferred(),
             in_round: 0,
             excluded: BTreeSet::new(),
@@ -338,7 +345,7 @@ impl<'a> Attempts<'a> {
                 effect,
                 ..
             } => {
-                self.unknown |= effect == Effect::Unknown;
+                self.may_have_applied |= effect == Effect::Unknown;
                 if self.outcome_is_unknown() {
                     return Err(self.give_up());
                 }
@@ -361,9 +368,11 @@ impl<'a> Attempts<'a> {
                 if code.is_none() {
                     self.inner.endpoints.mark_unreachable(channel.index);
                 }
-                self.unknown |= effect == Effect::Unknown;
-                let leader = leader.and_then(|address| self.inner.endpoints.learn(&address));
-                let leader = leader.filter(|index| *index != channel.index);
+                self.may_have_applied |= effect == Effect::Unknown;
+
+                let leader = leader
+                    .and_then(|address| self.inner.endpoints.learn(&address))
+                    .filter(|index| *index != channel.index);
                 self.prepare_retry(leader, channel, wait).await
             }
         }
@@ -375,7 +384,7 @@ impl<'a> Attempts<'a> {
         channel: &NodeChannel,
     ) -> Result<(), Error> {
         // An unverified response says nothing about whether the request took effect.
-        self.unknown = true;
+        self.may_have_applied = true;
         match rejection {
             VerificationError::Final(error) => return Err(error),
             VerificationError::Misbehaviour(proof) => return Err(self.inner.distrust(*proof)),
@@ -412,7 +421,8 @@ impl<'a> Attempts<'a> {
         if let Some(ledger_time) = ledger_time {
             inner.ids.learn(ledger_time, inner.env.now());
         }
-        if self.unknown {
+
+        if self.may_have_applied {
             return match code {
                 // The ledger time advances, and an earlier attempt may still arrive.
                 ErrorCode::RequestIdAhead => self.pause(Duration::ZERO).await,
@@ -420,10 +430,10 @@ impl<'a> Attempts<'a> {
             };
         }
 
-        if self.replaced == REPLACED_MAX {
+        if self.id_replacements == ID_REPLACEMENTS_MAX {
             return Err(self.give_up());
         }
-        self.replaced += 1;
+        self.id_replacements += 1;
         self.id = inner.ids.generate(&inner.env);
         Ok(())
     }
@@ -468,7 +478,7 @@ impl<'a> Attempts<'a> {
     }
 
     fn outcome_is_unknown(&self) -> bool {
-        self.unknown && self.kind == CallKind::Change
+        self.may_have_applied && self.kind == CallKind::Change
     }
 
     fn give_up(&mut self) -> Error {
@@ -487,20 +497,14 @@ impl<'a> Attempts<'a> {
             return Error::OutcomeUnknown { request_id, last };
         }
 
-        match failures {
-            Failures {
-                unproven: Some((endpoint, problem)),
-                ..
-            } => Error::Unproven { endpoint, problem },
-            Failures {
-                stale: Some((seen, problem)),
-                ..
-            } => Error::Stale { seen, problem },
-            Failures {
-                withheld: Some(write_seq),
-                ..
-            } => Error::Withheld { write_seq },
-            _ => Error::Unavailable { last },
+        if let Some((endpoint, problem)) = failures.unproven {
+            Error::Unproven { endpoint, problem }
+        } else if let Some((seen, problem)) = failures.stale {
+            Error::Stale { seen, problem }
+        } else if let Some(write_seq) = failures.withheld {
+            Error::Withheld { write_seq }
+        } else {
+            Error::Unavailable { last }
         }
     }
 }

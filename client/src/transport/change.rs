@@ -5,21 +5,21 @@ use std::sync::Arc;
 use candor_ledger::entry::{Entry, Op, Subject};
 use candor_ledger::ids::{RequestId, Seq};
 use candor_proto::audit_v1 as wire;
-use candor_proto::audit_v1::get_receipt_request::Entry as Wanted;
+use candor_proto::audit_v1::get_receipt_request::Entry as EntrySelector;
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
 use crate::error::{Error, VerificationError};
 use crate::proof::checkpoint::VerifiedCheckpoint;
-use crate::proof::unproven::{Unproven, same};
+use crate::proof::unproven::{Unproven, check_equal};
 use crate::request::options::{ChangeOptions, WaitFor};
 use crate::response::recorded::Recorded;
 use crate::transport::call::CallKind;
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
 use crate::verify::change::refusal;
-use crate::verify::entry::recorded;
-use crate::verify::own_entry::own_entry;
+use crate::verify::entry::verify_entry;
+use crate::verify::own_entry::verify_own_entry;
 
 /// The parts common to all responses to state changes.
 pub(crate) struct ChangeResponse {
@@ -46,28 +46,35 @@ impl Inner {
     {
         let check = &check;
         let verify = |channel: NodeChannel, request_id: RequestId, response: R| async move {
-            let changed = response.into();
-            self.observe_time(changed.recorded.as_ref());
+            let response = response.into();
+            self.observe_time(response.recorded.as_ref());
             let checkpoint = self
-                .verify_checkpoint(&channel, changed.checkpoint.as_ref())
+                .verify_checkpoint(&channel, response.checkpoint.as_ref())
                 .await?;
+
             let context = self.request_context(subject, request_id);
-            let own = own_entry(&context, changed.recorded.as_ref(), checkpoint.as_ref())?;
-            if let Some(refused) = &changed.refused {
-                return Err(refusal(&own.entry, refused, op));
+            let recorded =
+                verify_own_entry(&context, response.recorded.as_ref(), checkpoint.as_ref())?;
+            if let Some(refused) = &response.refused {
+                return Err(refusal(&recorded.entry, refused, op));
             }
-            let effect = check(&own.entry)?;
-            Ok::<_, VerificationError>((own, effect))
+            let effect = check(&recorded.entry)?;
+            Ok::<_, VerificationError>((recorded, effect))
         };
+
         let deadline = self.deadline(options.timeout);
         let changed = self.call(CallKind::Change, deadline, send, verify).await?;
-        let (own, effect) = changed.value;
-        Ok((self.settle(own, options.wait_for, deadline).await?, effect))
+        let (recorded, effect) = changed.value;
+        Ok((
+            self.wait_for_seal(recorded, options.wait_for, deadline)
+                .await?,
+            effect,
+        ))
     }
 
     /// Waits until the deadline for the requested seal. A committed entry stays committed, so if
     /// the seal does not arrive, the entry is returned without it.
-    pub(crate) async fn settle(
+    pub(crate) async fn wait_for_seal(
         &self,
         recorded: Recorded,
         wait_for: Option<WaitFor>,
@@ -78,7 +85,7 @@ impl Inner {
         }
 
         let replayed = recorded.replayed;
-        let wanted = Wanted::Seq(recorded.seq().0);
+        let wanted = EntrySelector::Seq(recorded.seq().0);
         match self.receipt(&wanted, None, Some(deadline)).await {
             Ok(sealed) if sealed.line == recorded.line => Ok(Recorded { replayed, ..sealed }),
             // A different entry is proved to be at that position, so the first response was false.
@@ -102,7 +109,7 @@ impl Inner {
     /// node waits for the seal.
     pub(crate) async fn receipt(
         &self,
-        wanted: &Wanted,
+        wanted: &EntrySelector,
         checkpoint: Option<&Arc<VerifiedCheckpoint>>,
         deadline: Option<Instant>,
     ) -> Result<Recorded, Error> {
@@ -114,24 +121,29 @@ impl Inner {
             });
             async move { channel.audit().get_receipt(request).await }
         };
+
         let verify = |channel: NodeChannel, _, response: wire::GetReceiptResponse| async move {
             let channel = channel.announcing(checkpoint);
             let verified = self
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
                 .await?;
-            let fetched = recorded(response.proof.as_ref(), verified.as_ref())?;
-            let sealed = fetched.sealed.as_ref();
-            let sealed = sealed.ok_or(Unproven::Missing("the entry's inclusion path"))?;
+            let fetched = verify_entry(response.proof.as_ref(), verified.as_ref())?;
+            let sealed = fetched
+                .sealed
+                .as_ref()
+                .ok_or(Unproven::Missing("the entry's inclusion path"))?;
             if let Some(checkpoint) = checkpoint {
                 let size = sealed.checkpoint.size();
-                same("the checkpoint's size", checkpoint.size(), size)?;
+                check_equal("the checkpoint's size", checkpoint.size(), size)?;
             }
 
             match wanted {
-                Wanted::Seq(seq) => same("the entry's seq", Seq(*seq), fetched.seq())?,
-                Wanted::RequestId(id) => {
+                EntrySelector::Seq(seq) => {
+                    check_equal("the entry's seq", Seq(*seq), fetched.seq())?;
+                }
+                EntrySelector::RequestId(id) => {
                     let request_id = fetched.entry.request_id.map(|id| id.to_string());
-                    same(
+                    check_equal(
                         "the entry's request id",
                         id,
                         &request_id.unwrap_or_default(),

@@ -9,7 +9,7 @@ use candor_proto::audit_v1::{CheckpointProof, GetConsistencyRequest};
 
 use crate::error::VerificationError;
 use crate::proof::checkpoint::VerifiedCheckpoint;
-use crate::proof::entry::hashes;
+use crate::proof::entry::parse_hashes;
 use crate::proof::misbehaviour::Misbehaviour;
 use crate::proof::unproven::Unproven;
 use crate::transport::endpoint::NodeChannel;
@@ -26,7 +26,7 @@ struct TreeHead {
 }
 
 impl TreeHead {
-    fn of(checkpoint: &VerifiedCheckpoint) -> Self {
+    fn new(checkpoint: &VerifiedCheckpoint) -> Self {
         Self {
             size: checkpoint.size(),
             root: checkpoint.checkpoint().root,
@@ -65,8 +65,11 @@ impl Inner {
 
         let size = TreeSize(proof.size);
         if proof.note.is_empty() {
-            let known = channel.known.as_ref().filter(|known| known.size() == size);
-            let known = known.ok_or(Unproven::Missing("the checkpoint's note"))?;
+            let known = channel
+                .known
+                .as_ref()
+                .filter(|known| known.size() == size)
+                .ok_or(Unproven::Missing("the checkpoint's note"))?;
             return Ok(Some(Arc::clone(known)));
         }
         if let Some(accepted) = self.already_verified(channel, size, &proof.note) {
@@ -108,7 +111,7 @@ impl Inner {
             }
             accepted => accepted?,
         };
-        let received = TreeHead::of(&checkpoint);
+        let received = TreeHead::new(&checkpoint);
         if received.size != TreeSize(proof.size) {
             return Err(
                 Unproven::differs("the checkpoint's size", proof.size, received.size).into(),
@@ -116,16 +119,23 @@ impl Inner {
         }
 
         if let Some((stored, explanation)) = self.checkpoints.contradiction(&checkpoint) {
-            let misbehaviour = Misbehaviour::of_two(explanation, &stored, &checkpoint);
+            let misbehaviour = Misbehaviour::from_checkpoints(explanation, &stored, &checkpoint);
             return Err(VerificationError::Misbehaviour(Box::new(misbehaviour)));
         }
+
         match self.checkpoints.newest() {
             None => self.link_to_pins(channel, received).await?,
             Some(newest) => {
                 reject_lagging(channel, received, proof)?;
+                // The response's proof starts at the announced checkpoint. If another call has
+                // stored a newer one since, a proof from that one has to be fetched.
                 let is_announced = newest.size().0 == channel.known_size();
-                let sent = is_announced.then_some(proof.consistency.as_slice());
-                self.link(channel, TreeHead::of(&newest), received, sent)
+                let sent = if is_announced {
+                    Some(proof.consistency.as_slice())
+                } else {
+                    None
+                };
+                self.link(channel, TreeHead::new(&newest), received, sent)
                     .await?;
             }
         }
@@ -142,14 +152,19 @@ impl Inner {
         channel: &NodeChannel,
         received: TreeHead,
     ) -> Result<(), VerificationError> {
-        let pins = self.trust.configured.pins().iter();
-        let pins = pins.filter(|pin| pin.origin == self.origin);
-        let pins = pins.map(|pin| (pin.size, pin.root));
+        let pins = self
+            .trust
+            .configured
+            .pins()
+            .iter()
+            .filter(|pin| pin.origin == self.origin)
+            .map(|pin| (pin.size, pin.root));
         for (size, root) in pins.chain(self.checkpoints.former()) {
             if received.size < size {
-                let received = received.size;
-                let known = size;
-                return Err(VerificationError::Behind { received, known });
+                return Err(VerificationError::Behind {
+                    received: received.size,
+                    known: size,
+                });
             }
             let known = TreeHead { size, root };
             self.link(channel, known, received, None).await?;
@@ -168,7 +183,7 @@ impl Inner {
         sent: Option<&[bytes::Bytes]>,
     ) -> Result<(), VerificationError> {
         let path = match sent {
-            Some(path) => hashes(path)?,
+            Some(path) => parse_hashes(path)?,
             None => consistency_path(channel, known.size, received.size).await?,
         };
         Ok(known.link(received, &path)?)
@@ -176,16 +191,16 @@ impl Inner {
 }
 
 /// Verifies with a consistency proof that two checkpoints belong to the same log.
-pub(crate) fn consistent(
+pub(crate) fn check_consistency(
     first: &VerifiedCheckpoint,
     second: &VerifiedCheckpoint,
     path: &[bytes::Bytes],
 ) -> Result<(), VerificationError> {
     if let Some(explanation) = first.contradicts(second) {
-        let misbehaviour = Misbehaviour::of_two(explanation, first, second);
+        let misbehaviour = Misbehaviour::from_checkpoints(explanation, first, second);
         return Err(VerificationError::Misbehaviour(Box::new(misbehaviour)));
     }
-    Ok(TreeHead::of(first).link(TreeHead::of(second), &hashes(path)?)?)
+    Ok(TreeHead::new(first).link(TreeHead::new(second), &parse_hashes(path)?)?)
 }
 
 /// Rejects a checkpoint smaller than the one that the request announced. The endpoint is merely
@@ -195,18 +210,19 @@ fn reject_lagging(
     received: TreeHead,
     proof: &CheckpointProof,
 ) -> Result<(), VerificationError> {
-    let announced = channel.known.as_deref().map(TreeHead::of);
+    let announced = channel.known.as_deref().map(TreeHead::new);
     let Some(announced) = announced.filter(|announced| received.size < announced.size) else {
         return Ok(());
     };
 
-    let path = hashes(&proof.consistency)?;
+    let path = parse_hashes(&proof.consistency)?;
     if !path.is_empty() {
         announced.link(received, &path)?;
     }
-    let received = received.size;
-    let known = announced.size;
-    Err(VerificationError::Behind { received, known })
+    Err(VerificationError::Behind {
+        received: received.size,
+        known: announced.size,
+    })
 }
 
 async fn consistency_path(
@@ -228,5 +244,5 @@ async fn consistency_path(
         .response(channel.audit().get_consistency(request))
         .await
         .map_err(VerificationError::ProofUnavailable)?;
-    Ok(hashes(&response.path)?)
+    Ok(parse_hashes(&response.path)?)
 }

@@ -15,6 +15,7 @@ use candor_ledger::note::Note;
 use candor_ledger::text;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
+use candor_runtime::locked;
 
 use crate::error::Error;
 use crate::proof::checkpoint::VerifiedCheckpoint;
@@ -35,14 +36,14 @@ pub(crate) struct CheckpointStore {
     /// policy. It no longer proves anything, but the log must still extend it.
     former: Option<(TreeSize, NodeHash)>,
     /// Locked only briefly, never across an await.
-    state: Mutex<State>,
+    state: Mutex<StoreState>,
     /// Held while a call verifies a new checkpoint against the latest, so that the latest cannot
     /// change meanwhile.
     pub(crate) advance: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
-struct State {
+struct StoreState {
     /// Mutually consistent checkpoints by size. The last is the latest.
     recent: BTreeMap<TreeSize, Arc<VerifiedCheckpoint>>,
     /// The size in the file, and the time when it was written.
@@ -55,7 +56,7 @@ impl CheckpointStore {
     /// # Errors
     /// [`Error::Memory`] if the file is unreadable or the trust policy rejects it.
     pub(crate) fn open(file: Option<PathBuf>, trust: &TrustStore) -> Result<Self, Error> {
-        let mut state = State::default();
+        let mut state = StoreState::default();
         let mut former = None;
         if let Some(path) = &file
             && let Some(note) = read(path)?
@@ -66,10 +67,10 @@ impl CheckpointStore {
                     state.recent.insert(size, Arc::new(checkpoint));
                     state.written = Some((size, Micros(0)));
                 }
-                Err(Unproven::Quorum(_)) => former = head_of(note.as_bytes()),
+                Err(Unproven::Quorum(_)) => former = parse_tree_head(note.as_bytes()),
                 // The policy that was followed to these keys is gone, and is fetched again.
                 Err(_) if trust.names_unknown_keys(note.as_bytes()) => {
-                    former = head_of(note.as_bytes());
+                    former = parse_tree_head(note.as_bytes());
                 }
                 Err(problem) => return Err(unusable(path, problem)),
             }
@@ -130,10 +131,10 @@ impl CheckpointStore {
             recent.pop_first();
         }
 
-        let due = state
+        let is_due = state
             .written
-            .is_none_or(|(_, at)| at.0.saturating_add(WRITE_INTERVAL_US) <= now.0);
-        if due {
+            .is_none_or(|(_, time)| time.0.saturating_add(WRITE_INTERVAL_US) <= now.0);
+        if is_due {
             self.write(&mut state, now)
         } else {
             Ok(())
@@ -145,27 +146,26 @@ impl CheckpointStore {
         self.write(&mut self.lock(), now)
     }
 
-    fn write(&self, state: &mut State, now: Micros) -> Result<(), Error> {
+    fn write(&self, state: &mut StoreState, now: Micros) -> Result<(), Error> {
         let (Some(path), Some(newest)) = (&self.file, state.recent.values().next_back()) else {
             return Ok(());
         };
         if state.written.is_some_and(|(size, _)| size >= newest.size()) {
             return Ok(());
         }
+
         candor_storage::file::replace(path, newest.note().encode().as_bytes())
             .map_err(|error| unusable(path, error))?;
         state.written = Some((newest.size(), now));
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state
-            .lock()
-            .expect("invariant: no code panics while holding this lock")
+    fn lock(&self) -> MutexGuard<'_, StoreState> {
+        locked(&self.state)
     }
 }
 
-fn head_of(note: &[u8]) -> Option<(TreeSize, NodeHash)> {
+fn parse_tree_head(note: &[u8]) -> Option<(TreeSize, NodeHash)> {
     let note = Note::parse(note).ok()?;
     let checkpoint = Checkpoint::parse(&note.text).ok()?;
     Some((checkpoint.size, checkpoint.root))

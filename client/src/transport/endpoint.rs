@@ -16,6 +16,7 @@ use candor_proto::record_v1::search_service_client::SearchServiceClient;
 use candor_proto::record_v1::tenant_service_client::TenantServiceClient;
 use candor_proto::tls::host_of;
 use candor_proto::unary::UnaryChannel;
+use candor_runtime::locked;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
@@ -38,6 +39,10 @@ const FRAME_LEN_MAX: u32 = 256 * 1024;
 
 /// Limit on the number of endpoints, beyond which no more leader addresses are learned.
 const ENDPOINTS_MAX: usize = 16;
+
+/// The pause between HTTP/2 pings, and the time after which an unanswered one ends the connection.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// All known nodes. Clones share them.
 #[derive(Clone)]
@@ -183,9 +188,7 @@ impl Endpoints {
     }
 
     fn lock(&self) -> MutexGuard<'_, Nodes> {
-        self.nodes
-            .lock()
-            .expect("invariant: no code panics while holding this lock")
+        locked(&self.nodes)
     }
 }
 
@@ -242,7 +245,9 @@ impl NodeChannel {
 
     /// Announces this checkpoint to the node instead, if one is given.
     pub(crate) fn announcing(mut self, checkpoint: Option<&Arc<VerifiedCheckpoint>>) -> Self {
-        self.known = checkpoint.cloned().or(self.known);
+        if let Some(checkpoint) = checkpoint {
+            self.known = Some(Arc::clone(checkpoint));
+        }
         self
     }
 
@@ -355,13 +360,14 @@ impl Node {
                 "includes `{uri}`: expected `http://host:port` or `https://host:port`"
             ))
         })?;
+
         let endpoint = Endpoint::from_shared(Bytes::from(uri.clone()))
             .map_err(|error| invalid(format!("includes `{uri}`: {error}")))?
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
             .max_frame_size(FRAME_LEN_MAX)
-            .http2_keep_alive_interval(Duration::from_secs(10))
-            .keep_alive_timeout(Duration::from_secs(5));
+            .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
+            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
         let channel = env.dial(&endpoint);
         let reachability = Reachability::default();
         Ok(Self {
@@ -377,8 +383,10 @@ fn normalize_uri(uri: &str) -> Option<String> {
     let uri = uri.trim().trim_end_matches('/');
     let Some((scheme, address)) = uri.split_once("://") else {
         let (_, port) = uri.rsplit_once(':')?;
-        return port.parse::<u16>().is_ok().then(|| format!("http://{uri}"));
+        port.parse::<u16>().ok()?;
+        return Some(format!("http://{uri}"));
     };
+
     let scheme = ["http", "https"]
         .into_iter()
         .find(|known| scheme.eq_ignore_ascii_case(known))?;

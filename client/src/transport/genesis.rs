@@ -8,7 +8,7 @@ use candor_proto::audit_v1::{GetConsistencyRequest, GetEntryRequest, GetEntryRes
 
 use crate::error::Error;
 use crate::proof::checkpoint::VerifiedCheckpoint;
-use crate::proof::entry::hashes;
+use crate::proof::entry::parse_hashes;
 use crate::proof::unproven::Unproven;
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::inner::Inner;
@@ -29,33 +29,38 @@ impl Inner {
         let size = checkpoint.size();
         let root = &checkpoint.checkpoint().root;
         let send = |channel: NodeChannel, _| async move {
-            let seq = 0;
-            let known_size = size.0;
-            let request = channel.request(GetEntryRequest { seq, known_size });
+            let request = channel.request(GetEntryRequest {
+                seq: 0,
+                known_size: size.0,
+            });
             let mut response = channel.audit().get_entry(request).await?;
 
             // The checkpoint may have come from the leader, through a follower that does not have
             // it yet and so proves the entry under an older one. The consistency path from size 1
             // is the same path, and a node returns that for exactly the requested size.
-            let proof = response.get_mut().proof.as_mut();
-            if let Some(proof) = proof.filter(|proof| proof.size != size.0) {
-                let old_size = 1;
-                let new_size = size.0;
-                let request = channel.request(GetConsistencyRequest { old_size, new_size });
+            if let Some(proof) = &mut response.get_mut().proof
+                && proof.size != size.0
+            {
+                let request = channel.request(GetConsistencyRequest {
+                    old_size: 1,
+                    new_size: size.0,
+                });
                 let consistency = channel.audit().get_consistency(request).await?;
                 proof.path = consistency.into_inner().path;
             }
             Ok(response)
         };
+
         let verify = |_, _, response: GetEntryResponse| async move {
             let missing = || Unproven::Missing("the genesis entry with its inclusion path");
             let proof = response.proof.ok_or_else(missing)?;
-            let path = hashes(&proof.path)?;
+            let path = parse_hashes(&proof.path)?;
             verify_inclusion(&leaf_hash(&proof.entry), Seq(0), size, &path, root)
                 .map_err(|_| missing())?;
             let line = String::from_utf8(proof.entry.to_vec()).map_err(|_| missing())?;
             Ok((line, path))
         };
+
         if self.trust.configured.genesis(&self.origin).is_some() {
             return self.read(None, send, verify).await.map(Some);
         }

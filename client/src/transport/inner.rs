@@ -131,6 +131,7 @@ impl Inner {
             Some(key) => item.concealed(key)?,
             None => item,
         };
+
         let len = item.output.len();
         let len_max = Params::DEFAULT.value_len_max;
         if u64::try_from(len).is_ok_and(|len| len <= len_max) {

@@ -7,12 +7,12 @@
 
 use std::time::Duration;
 
+use candor_proto::cluster_v1::GetIdentityRequest;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::endpoint::Endpoints;
 use super::reachability::Reachability;
-use candor_proto::cluster_v1::GetIdentityRequest;
 
 /// Time before an unreachable address is probed again.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -23,7 +23,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 impl Endpoints {
     /// Notes a response from the node at this index, which may have forwarded the request to
     /// `leader`.
-    pub(crate) fn note_response(&self, index: usize, leader: Option<&str>) {
+    pub(crate) fn record_response(&self, index: usize, leader: Option<&str>) {
         let leader = leader.and_then(|address| self.learn(address));
         let Some(leader) = leader.filter(|leader| *leader != index) else {
             self.set_reachability(index, Reachability::Reachable);
@@ -50,10 +50,9 @@ impl Endpoints {
     }
 
     fn probe(&self, index: usize) {
-        self.set_reachability(
-            index,
-            Reachability::RetryAt(Instant::now() + PROBE_INTERVAL),
-        );
+        // Until the probe succeeds. This also keeps other calls from starting a second one.
+        self.mark_unreachable(index);
+
         let channel = self.channel(index, PROBE_TIMEOUT);
         let endpoints = self.clone();
         tokio::spawn(async move {

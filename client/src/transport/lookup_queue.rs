@@ -1,9 +1,10 @@
 //! The queue of lookups that wait to be sent in a batch.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use candor_ledger::entry::{Entry, SemanticMatch, Subject};
 use candor_ledger::fingerprint::Fingerprint;
+use candor_runtime::locked;
 use tokio::sync::oneshot;
 
 use crate::error::Error;
@@ -31,10 +32,10 @@ pub(crate) type Outcome = oneshot::Receiver<Result<Lookup, Error>>;
 
 /// A client's queued lookups and its count of calls in flight.
 #[derive(Default)]
-pub(crate) struct LookupQueue(Mutex<State>);
+pub(crate) struct LookupQueue(Mutex<QueueState>);
 
 #[derive(Default)]
-struct State {
+struct QueueState {
     calls: usize,
     /// Whether a call is about to be sent. Lookups that arrive before then join it.
     is_collecting: bool,
@@ -51,6 +52,7 @@ impl LookupQueue {
             state.is_collecting = true;
             return None;
         }
+
         let (sender, outcome) = oneshot::channel();
         state.lookups.push((pending.clone(), sender));
         Some(outcome)
@@ -73,12 +75,13 @@ impl LookupQueue {
             state.calls -= 1;
             return None;
         }
+
         let count = state.lookups.len().min(limit);
         Some(state.lookups.drain(..count).collect())
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
         // Every critical section leaves the state consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 }

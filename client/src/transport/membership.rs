@@ -1,7 +1,7 @@
 //! The receipts of membership changes and key rotations. They link an older trust policy to the
 //! current members and keys, so evidence and exports include them.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use candor_ledger::entry::{Body, Entry};
@@ -10,6 +10,7 @@ use candor_ledger::policy::{Policy, Refusal};
 use candor_ledger::receipt::Receipt;
 use candor_ledger::tree::{leaf_hash, verify_inclusion};
 use candor_proto::cluster_v1::GetPolicyRequest;
+use candor_runtime::locked;
 use tokio::time::Instant;
 
 use crate::proof::checkpoint::VerifiedCheckpoint;
@@ -26,6 +27,7 @@ const FRESH_FOR: Duration = Duration::from_secs(10);
 pub(crate) async fn fetch(channel: &NodeChannel, mut from: u64) -> Option<Vec<Receipt>> {
     let mut channel = channel.clone();
     channel.timeout = channel.timeout.min(PAGE_TIMEOUT);
+
     let mut receipts = Vec::new();
     for _ in 0..PAGES_MAX {
         let changes_from = Some(from);
@@ -49,17 +51,21 @@ pub(crate) async fn fetch(channel: &NodeChannel, mut from: u64) -> Option<Vec<Re
 
 /// A cache of the receipts that this client has seen.
 #[derive(Default)]
-pub(crate) struct MembershipChanges(Mutex<Cached>);
+pub(crate) struct MembershipChanges(Mutex<ReceiptCache>);
 
 #[derive(Default)]
-struct Cached {
+struct ReceiptCache {
     receipts: Vec<Receipt>,
     /// The time of the last fetch, and who had signed the checkpoint then.
     last_fetch: Option<(Instant, Signers)>,
 }
 
 /// The nodes and the key set that signed a checkpoint.
-type Signers = (Vec<NodeId>, [u8; 32]);
+#[derive(PartialEq, Eq)]
+struct Signers {
+    nodes: Vec<NodeId>,
+    keyset: [u8; 32],
+}
 
 impl MembershipChanges {
     /// Fetches new changes if there may be some up to this checkpoint. Failures are ignored,
@@ -72,14 +78,15 @@ impl MembershipChanges {
         checkpoint: &VerifiedCheckpoint,
         policy: &Policy,
     ) {
-        let signers = (
-            checkpoint.vouched().to_vec(),
-            checkpoint.checkpoint().keyset,
-        );
+        let signers = Signers {
+            nodes: checkpoint.vouched().to_vec(),
+            keyset: checkpoint.checkpoint().keyset,
+        };
         let from = {
             let cached = self.lock();
-            let is_fresh =
-                |(at, then): &(Instant, Signers)| at.elapsed() < FRESH_FOR && *then == signers;
+            let is_fresh = |(time, last_signers): &(Instant, Signers)| {
+                time.elapsed() < FRESH_FOR && *last_signers == signers
+            };
             if cached.last_fetch.as_ref().is_some_and(is_fresh) {
                 return;
             }
@@ -92,11 +99,13 @@ impl MembershipChanges {
             return;
         };
 
-        let signed = fetched
+        let signed: Vec<Receipt> = fetched
             .into_iter()
-            .skip_while(|it| from == 0 && predates(it, policy))
-            .take_while(|it| is_signed_change(it, policy));
-        let signed: Vec<Receipt> = signed.collect();
+            .skip_while(|receipt| from == 0 && predates(receipt, policy))
+            .take_while(|receipt| is_signed_change(receipt, policy))
+            .collect();
+
+        // Another call may have added some of them meanwhile.
         let mut cached = self.lock();
         for receipt in signed {
             if cached
@@ -111,17 +120,17 @@ impl MembershipChanges {
     }
 
     /// Returns the changes that a checkpoint covers, oldest first.
-    pub(crate) fn checkpoint(&self, checkpoint: &VerifiedCheckpoint) -> Vec<Receipt> {
+    pub(crate) fn covered_by(&self, checkpoint: &VerifiedCheckpoint) -> Vec<Receipt> {
         let cached = self.lock();
         let covered = cached
             .receipts
             .iter()
-            .filter(|it| checkpoint.size().covers(it.proof.index));
+            .filter(|receipt| checkpoint.size().covers(receipt.proof.index));
         covered.cloned().collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Cached> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, ReceiptCache> {
+        locked(&self.0)
     }
 }
 
@@ -142,13 +151,12 @@ fn is_signed_change(receipt: &Receipt, policy: &Policy) -> bool {
     let proof = &receipt.proof;
     let is_change =
         |entry: Entry| matches!(entry.body, Body::Member(_) | Body::Keys(_) | Body::Seal(_));
-    verify_inclusion(
+    let inclusion = verify_inclusion(
         &leaf,
         proof.index,
         checkpoint.size,
         &proof.path,
         &checkpoint.root,
-    )
-    .is_ok()
-        && Entry::parse(&receipt.entry).is_ok_and(is_change)
+    );
+    inclusion.is_ok() && Entry::parse(&receipt.entry).is_ok_and(is_change)
 }

@@ -2,7 +2,9 @@
 //! another endpoint responds instead.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
+
+use candor_runtime::locked;
 
 /// An endpoint whose responses failed verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,18 +24,20 @@ pub(crate) struct Penalties(Mutex<BTreeMap<Option<String>, EndpointPenalty>>);
 impl Penalties {
     pub(crate) fn add(&self, endpoint: Option<&str>, reason: String) {
         let endpoint = endpoint.map(str::to_owned);
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let penalty = all.entry(endpoint.clone()).or_insert(EndpointPenalty {
-            endpoint,
-            answers: 0,
-            last: String::new(),
-        });
+        let mut penalties = locked(&self.0);
+        let penalty = penalties
+            .entry(endpoint.clone())
+            .or_insert(EndpointPenalty {
+                endpoint,
+                answers: 0,
+                last: String::new(),
+            });
         penalty.answers += 1;
         penalty.last = reason;
     }
 
     pub(crate) fn all(&self) -> Vec<EndpointPenalty> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.values().cloned().collect()
+        let penalties = locked(&self.0);
+        penalties.values().cloned().collect()
     }
 }

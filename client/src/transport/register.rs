@@ -1,12 +1,13 @@
 //! The client's copy of the tenant's register.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use candor_ledger::entry::Entry;
 use candor_ledger::entry::tenant::Register;
 use candor_ledger::ids::Seq;
+use candor_runtime::locked;
 use tokio::time::Instant;
 
 use crate::request::item::SetItem;
@@ -28,7 +29,7 @@ pub(crate) struct TenantState {
 
 /// The properties of a record or cached result that the register has to allow.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Needs {
+pub(crate) struct WriteRequirements {
     /// Whether it has a person, a digest or a content, which a tenant key protects.
     pub(crate) is_protected: bool,
     pub(crate) persons: usize,
@@ -38,10 +39,16 @@ pub(crate) struct Needs {
 
 #[derive(Default)]
 pub(crate) struct RegisterCache {
-    /// The state, and when it was last requested.
-    known: Mutex<(Arc<TenantState>, Option<Instant>)>,
+    cached: Mutex<CachedRegister>,
     /// Held while a write fetches or creates the register, so that concurrent writes do so once.
     pub(crate) admission: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct CachedRegister {
+    state: Arc<TenantState>,
+    /// When the register was last requested, or `None` if it was never fetched.
+    requested_at: Option<Instant>,
 }
 
 impl TenantState {
@@ -63,11 +70,14 @@ impl TenantState {
     }
 }
 
-impl Needs {
-    pub(crate) fn of_result(item: &SetItem) -> Self {
+impl WriteRequirements {
+    pub(crate) fn for_result(item: &SetItem) -> Self {
         Self {
             is_protected: true,
-            persons: item.options.told.person.iter().len(),
+            persons: match item.options.told.person {
+                Some(_) => 1,
+                None => 0,
+            },
             person_keys: Vec::new(),
         }
     }
@@ -76,13 +86,16 @@ impl Needs {
 impl RegisterCache {
     /// Returns the last known state, without a call.
     pub(crate) fn known(&self) -> Arc<TenantState> {
-        Arc::clone(&self.lock().0)
+        Arc::clone(&self.lock().state)
     }
 
     /// Returns the last known state, unless the register was never fetched.
     pub(crate) fn fetched(&self) -> Option<Arc<TenantState>> {
-        let (state, time) = &*self.lock();
-        time.map(|_| Arc::clone(state))
+        let cached = self.lock();
+        cached
+            .requested_at
+            .is_some()
+            .then(|| Arc::clone(&cached.state))
     }
 
     /// Adds an entry that this client has recorded.
@@ -97,31 +110,35 @@ impl RegisterCache {
         rules: u32,
         genesis_rules: u32,
     ) -> Arc<TenantState> {
-        let (known, time) = &mut *self.lock();
-        let mut state = TenantState::clone(known);
+        let mut cached = self.lock();
+        let mut state = TenantState::clone(&cached.state);
         let entries = entries.into_iter().map(|entry| (entry.seq, entry));
         state.entries.extend(entries);
         state.register = Register::of(state.entries.values());
         state.rules = state.rules.max(rules);
         state.genesis_rules = state.genesis_rules.max(genesis_rules);
-        if state != **known {
-            *known = Arc::new(state);
+
+        // Callers detect a change by comparing the pointers.
+        if state != *cached.state {
+            cached.state = Arc::new(state);
         }
-        *time = Some(Instant::now());
-        Arc::clone(known)
+        cached.requested_at = Some(Instant::now());
+        Arc::clone(&cached.state)
     }
 
     /// Returns `true` to one caller for each interval.
     pub(super) fn take_refresh(&self) -> bool {
-        let time = &mut self.lock().1;
-        let is_due = time.is_some_and(|time| time.elapsed() >= REFRESH_INTERVAL);
+        let mut cached = self.lock();
+        let is_due = cached
+            .requested_at
+            .is_some_and(|time| time.elapsed() >= REFRESH_INTERVAL);
         if is_due {
-            *time = Some(Instant::now());
+            cached.requested_at = Some(Instant::now());
         }
         is_due
     }
 
-    fn lock(&self) -> MutexGuard<'_, (Arc<TenantState>, Option<Instant>)> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, CachedRegister> {
+        locked(&self.cached)
     }
 }

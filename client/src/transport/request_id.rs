@@ -20,15 +20,15 @@ impl RequestIdGenerator {
     pub(crate) fn generate(&self, env: &Environment) -> RequestId {
         let offset = self.offset_us.load(Ordering::Relaxed);
         let ledger_now = Micros(env.now().0.saturating_add_signed(offset));
+
         let mut bytes = [0; 16];
         env.fill(&mut bytes);
-        let [.., version, _, variant, _, _, _, _, _, _, _] = &mut bytes;
-        *version = 0x70 | (*version & 0x0f);
-        *variant = 0x80 | (*variant & 0x3f);
+
+        // 48 bits of time, then version 7 and variant 0b10 in the top bits of bytes 6 and 8.
         let millis = ledger_now.as_millis().to_be_bytes();
-        for (to, from) in bytes.iter_mut().zip(millis.iter().skip(2)) {
-            *to = *from;
-        }
+        bytes[..6].copy_from_slice(&millis[2..]);
+        bytes[6] = 0x70 | (bytes[6] & 0x0f);
+        bytes[8] = 0x80 | (bytes[8] & 0x3f);
         RequestId::from_bytes(bytes).expect("invariant: version and variant are set above")
     }
 

@@ -30,7 +30,7 @@ impl Backoff {
     pub(crate) fn next(&mut self, env: &Environment, at_least: Duration) -> Duration {
         let longest = self.0.next_delay().as_micros();
         let longest = u64::try_from(longest).expect("invariant: below a second");
-        at_least + Duration::from_micros(env.below(longest))
+        at_least + Duration::from_micros(env.random_below(longest))
     }
 }
 
@@ -43,15 +43,15 @@ pub(crate) struct RetryBudget {
 }
 
 /// The cost of one retry.
-const RETRY: u64 = 1_000;
+const RETRY_COST: u64 = 1_000;
 
 /// The refund for a success: a fifth of a retry, so that sustained retries add at most 20% load.
-const SUCCESS: u64 = 200;
+const SUCCESS_REFUND: u64 = 200;
 
 impl RetryBudget {
     /// Creates a full budget of `retries_max` retries.
     pub(crate) fn new(retries_max: u32) -> Self {
-        let max = u64::from(retries_max) * RETRY;
+        let max = u64::from(retries_max) * RETRY_COST;
         Self {
             balance: AtomicU64::new(max),
             max,
@@ -60,14 +60,14 @@ impl RetryBudget {
 
     /// Spends one retry. Returns `false` if none is left.
     pub(crate) fn withdraw(&self) -> bool {
-        let taken = self.change(|balance| balance.checked_sub(RETRY));
+        let taken = self.change(|balance| balance.checked_sub(RETRY_COST));
         taken.is_ok()
     }
 
     /// Credits a successful call.
     pub(crate) fn deposit(&self) {
         let max = self.max;
-        let _ = self.change(|balance| Some(balance.saturating_add(SUCCESS).min(max)));
+        let _ = self.change(|balance| Some(balance.saturating_add(SUCCESS_REFUND).min(max)));
     }
 
     fn change(&self, change: impl Fn(u64) -> Option<u64>) -> Result<u64, u64> {

@@ -14,6 +14,7 @@ use candor_ledger::digest::sha3_256;
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
 use candor_ledger::succession::{FollowError, PolicyFollower, SuccessionError};
+use candor_runtime::locked;
 
 use crate::proof::checkpoint::VerifiedCheckpoint;
 use crate::proof::unproven::Unproven;
@@ -42,6 +43,7 @@ impl TrustStore {
         let text = file.as_ref().and_then(|file| fs::read_to_string(file).ok());
         let stored = text.filter(|text| text.lines().nth(1) == Some(&source_line(&configured)));
         let followed = stored.and_then(|text| Policy::parse(&text).ok());
+
         Self {
             followed: Mutex::new(followed.map(Arc::new)),
             configured,
@@ -54,7 +56,7 @@ impl TrustStore {
     /// Returns the policy with the current members and keys, as far as this client knows them.
     pub(crate) fn current(&self) -> Policy {
         let followed = self.lock().clone();
-        followed.map_or_else(|| self.configured.clone(), |policy| Policy::clone(&policy))
+        followed.as_deref().unwrap_or(&self.configured).clone()
     }
 
     /// Verifies a note against the current members and keys.
@@ -117,11 +119,16 @@ impl TrustStore {
         };
 
         let checkpoint = VerifiedCheckpoint::accept(note, &policy, &self.origin)?;
+
         let members = policy.members().unwrap_or_default();
-        let nodes: Vec<_> = members.iter().map(|m| m.node.to_string()).collect();
+        let nodes: Vec<_> = members
+            .iter()
+            .map(|member| member.node.to_string())
+            .collect();
         let nodes = nodes.join(", ");
         let keyset = hex::encode(checkpoint.checkpoint().keyset);
         tracing::info!(%nodes, keyset, "updated the trust policy after a change of members or keys");
+
         if let Some(file) = &self.file {
             let source = format!("\n{}\n", source_line(&self.configured));
             let text = policy.to_text().replacen('\n', &source, 1);
@@ -147,16 +154,14 @@ impl TrustStore {
         let known = self.current();
         known.keysets().iter().all(|keys| {
             let id = keys.id();
-            let last_size = known.last_size(&keys.id());
+            let last_size = known.last_size(&id);
             policy.keysets().contains(keys)
                 && (last_size.is_none() || policy.last_size(&id) == last_size)
         })
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Arc<Policy>>> {
-        self.followed
-            .lock()
-            .expect("invariant: no code panics while holding this lock")
+        locked(&self.followed)
     }
 }
 
@@ -176,7 +181,9 @@ pub(crate) async fn follow(channel: &NodeChannel, configured: &Policy) -> Option
             Err(problem) => tracing::debug!(%problem, "ignoring a change of members or keys"),
         }
     }
-    follower.last().map(|_| follower)
+
+    let has_changed = follower.last().is_some();
+    has_changed.then_some(follower)
 }
 
 /// Returns the second line of a stored policy, which names the policy that it was derived from.

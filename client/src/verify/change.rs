@@ -9,22 +9,22 @@ use candor_proto::cache_v1::set_result::Outcome;
 use candor_proto::cache_v1::{SetResult, Written};
 use candor_proto::unix_us;
 
-use super::own_entry::{RequestContext, own_entry};
-use super::{operation, tagged};
+use super::own_entry::{RequestContext, verify_own_entry};
+use super::{tagged, unexpected_operation};
 use crate::error::{Error, VerificationError};
 use crate::proof::checkpoint::VerifiedCheckpoint;
-use crate::proof::unproven::{Unproven, same};
+use crate::proof::unproven::{Unproven, check_equal};
 use crate::request::item::SetItem;
 use crate::response::recorded::Attested;
 
 /// Verifies one result of a set or a set batch. The caller handles per-item errors.
-pub(crate) fn set(
+pub(crate) fn verify_set(
     context: &RequestContext<'_>,
     item: &SetItem,
     result: &SetResult,
     checkpoint: Option<&Arc<VerifiedCheckpoint>>,
 ) -> Result<Attested, VerificationError> {
-    let own = own_entry(context, result.recorded.as_ref(), checkpoint)?;
+    let own = verify_own_entry(context, result.recorded.as_ref(), checkpoint)?;
     match &result.outcome {
         Some(Outcome::Written(written)) => {
             let write = check_write(item, &own.entry, written)?;
@@ -38,18 +38,19 @@ pub(crate) fn set(
         }
         Some(Outcome::Conflict(conflict)) => {
             let Body::WriteConflict(body) = &own.entry.body else {
-                return Err(operation("cache.write_conflict", &own.entry).into());
+                return Err(unexpected_operation("cache.write_conflict", &own.entry).into());
             };
 
             let held = tagged(&body.held);
             let offered = tagged(&body.offered);
-            same("the offered output", &tagged(&item.output_hash), &offered)?;
+            check_equal("the offered output", &tagged(&item.output_hash), &offered)?;
             let claimed = &conflict.offered_output_hash;
-            same("the offered output", &offered, claimed)?;
-            same("the cached output", &held, &conflict.held_output_hash)?;
+            check_equal("the offered output", &offered, claimed)?;
+            check_equal("the cached output", &held, &conflict.held_output_hash)?;
             if held == offered {
                 return Err(Unproven::differs("the cached output", "another", held).into());
             }
+
             let seq = own.entry.seq;
             Err(Error::Conflict { seq, held, offered }.into())
         }
@@ -64,7 +65,7 @@ fn check_write<'e>(
     written: &Written,
 ) -> Result<&'e Write, Unproven> {
     let Body::Write(write) = &entry.body else {
-        return Err(operation("cache.write", entry));
+        return Err(unexpected_operation("cache.write", entry));
     };
 
     check_as_sent("the recorded fields", write.fields == item.fields)?;
@@ -73,19 +74,21 @@ fn check_write<'e>(
         "the recorded semantic match",
         write.semantic == item.semantic,
     )?;
+
     let sent = tagged(&item.output_hash);
     let recorded = tagged(&write.output_hash);
-    same("the output hash", sent, recorded)?;
+    check_equal("the output hash", sent, recorded)?;
 
     let sent = item.output.len().to_string();
     let recorded = write.output_len.to_string();
-    same("the output's length", sent, recorded)?;
-    same("the media type", &item.media_type(), &write.media_type)?;
-    same("the time to live", item.ttl_ms, write.ttl_ms)?;
-    same("the version", write.version, written.version)?;
+    check_equal("the output's length", sent, recorded)?;
+    check_equal("the media type", &item.media_type(), &write.media_type)?;
+    check_equal("the time to live", item.ttl_ms, write.ttl_ms)?;
+    check_equal("the version", write.version, written.version)?;
+
     let expires = entry.time.plus_millis(write.ttl_ms).0;
     let claimed = written.expires.as_ref().and_then(unix_us);
-    same("the deadline", expires, claimed.unwrap_or_default())?;
+    check_equal("the deadline", expires, claimed.unwrap_or_default())?;
     Ok(write)
 }
 
@@ -100,22 +103,26 @@ fn check_as_sent(what: &'static str, is_equal: bool) -> Result<(), Unproven> {
 /// Verifies a refusal. Returns the caller's error if it is valid, and a verification failure
 /// otherwise.
 pub(crate) fn refusal(entry: &Entry, refused: &Refused, op: Op) -> VerificationError {
-    check_refusal(entry, refused, op).map_or_else(VerificationError::from, VerificationError::from)
+    match check_refusal(entry, refused, op) {
+        Ok(error) => VerificationError::Final(error),
+        Err(problem) => VerificationError::Unproven(problem),
+    }
 }
 
 fn check_refusal(entry: &Entry, refused: &Refused, op: Op) -> Result<Error, Unproven> {
     let Body::Refused(body) = &entry.body else {
-        return Err(operation("cache.refused", entry));
+        return Err(unexpected_operation("cache.refused", entry));
     };
 
     let reason = body.refusal.code();
-    same("the refused operation", op, body.asked)?;
-    same("the reason of the refusal", reason, &refused.reason)?;
+    check_equal("the refused operation", op, body.asked)?;
+    check_equal("the reason of the refusal", reason, &refused.reason)?;
     let state = state_name(refused.state());
-    same("the state", body.state.as_str(), state)?;
-    let successor = body.refusal.successor().map(|body| body.to_string());
-    let named = successor.as_deref().unwrap_or_default();
-    same("the successor", named, &refused.successor)?;
+    check_equal("the state", body.state.as_str(), state)?;
+    let successor = body.refusal.successor().map(|subject| subject.to_string());
+    let recorded = successor.as_deref().unwrap_or_default();
+    check_equal("the successor", recorded, &refused.successor)?;
+
     Ok(Error::Refused {
         seq: entry.seq,
         reason: reason.to_owned(),
@@ -132,13 +139,13 @@ fn state_name(state: ResultState) -> String {
 }
 
 /// Checks the entry of a supersession.
-pub(crate) fn superseded(
+pub(crate) fn check_supersession(
     entry: &Entry,
     successor: Fingerprint,
     reason: &str,
 ) -> Result<(), Unproven> {
     let Body::Supersede(body) = &entry.body else {
-        return Err(operation("cache.supersede", entry));
+        return Err(unexpected_operation("cache.supersede", entry));
     };
     let SupersedeBy::Client {
         successor: recorded,
@@ -146,52 +153,57 @@ pub(crate) fn superseded(
         ..
     } = &body.by
     else {
-        let want = "the client's";
-        let got = "the log's own";
-        return Err(Unproven::differs("the supersession", want, got));
+        return Err(Unproven::differs(
+            "the supersession",
+            "the client's",
+            "the log's own",
+        ));
     };
-    same("the successor", successor, *recorded)?;
-    same("the reason", reason, recorded_reason)
+
+    check_equal("the successor", successor, *recorded)?;
+    check_equal("the reason", reason, recorded_reason)
 }
 
 /// Checks the entry of a revocation or a reinstatement, as selected by `op`.
-pub(crate) fn revocation(
+pub(crate) fn check_revocation(
     entry: &Entry,
     op: Op,
     output_hash: &[u8; 32],
     reason: &str,
 ) -> Result<Revocation, Unproven> {
-    same("the operation", op, entry.op())?;
+    check_equal("the operation", op, entry.op())?;
     let (Body::Revoke(body) | Body::Reinstate(body)) = &entry.body else {
-        return Err(operation(op.as_str(), entry));
+        return Err(unexpected_operation(op.as_str(), entry));
     };
+
     let sent = tagged(output_hash);
     let recorded = tagged(&body.output_hash);
-    same("the output", sent, recorded)?;
-    same("the reason", reason, &body.reason)?;
+    check_equal("the output", sent, recorded)?;
+    check_equal("the reason", reason, &body.reason)?;
     Ok(body.clone())
 }
 
 /// Checks the entry of a model's supersession.
-pub(crate) fn model_superseded(
+pub(crate) fn check_model_supersession(
     entry: &Entry,
     from: &Model,
     to: &Model,
     reason: &str,
 ) -> Result<(), Unproven> {
     let Body::ModelSupersede(body) = &entry.body else {
-        return Err(operation("model.supersede", entry));
+        return Err(unexpected_operation("model.supersede", entry));
     };
-    same("the model", from, &body.from)?;
-    same("the model's successor", to, &body.to)?;
-    same("the reason", reason, &body.reason)
+    check_equal("the model", from, &body.from)?;
+    check_equal("the model's successor", to, &body.to)?;
+    check_equal("the reason", reason, &body.reason)
 }
 
 /// Checks the entry of an attestation.
-pub(crate) fn attested(entry: &Entry, sent: &Attestation) -> Result<(), Unproven> {
+pub(crate) fn check_attestation(entry: &Entry, sent: &Attestation) -> Result<(), Unproven> {
     let Body::Verify(body) = &entry.body else {
-        return Err(operation("cache.verify", entry));
+        return Err(unexpected_operation("cache.verify", entry));
     };
+
     // The log adds the digest of the request.
     let request = body.request;
     let sent = Attestation {

@@ -14,11 +14,11 @@ use crate::response::recorded::{Recorded, Sealed};
 
 /// Verifies an entry against the response's checkpoint. An entry newer than the checkpoint is
 /// returned without proof.
-pub(crate) fn recorded(
+pub(crate) fn verify_entry(
     proof: Option<&Proof>,
     verified: Option<&Arc<VerifiedCheckpoint>>,
 ) -> Result<Recorded, VerificationError> {
-    let received = EntryProof::of(proof.ok_or(Unproven::Missing("the entry's bytes"))?)?;
+    let received = EntryProof::from_wire(proof.ok_or(Unproven::Missing("the entry's bytes"))?)?;
     let line = received.line.to_vec();
     let (entry, sealed) = if received.is_unsealed() {
         (received.unsealed()?, None)
@@ -29,6 +29,7 @@ pub(crate) fn recorded(
         let checkpoint = Arc::clone(verified);
         (entry, Some(Sealed { path, checkpoint }))
     };
+
     Ok(Recorded {
         entry,
         line,
@@ -42,13 +43,13 @@ pub(crate) fn recorded(
 /// # Errors
 /// `Unproven` if the path does not lead to the root. `Misbehaviour` if it does but the entry
 /// contradicts its position, the checkpoint or itself, because then the log has signed it.
-pub(crate) fn proved(
+pub(crate) fn verify_sealed_entry(
     what: &'static str,
     proof: Option<&Proof>,
     checkpoint: &VerifiedCheckpoint,
 ) -> Result<Entry, VerificationError> {
     sealed(
-        &EntryProof::of(proof.ok_or(Unproven::Missing(what))?)?,
+        &EntryProof::from_wire(proof.ok_or(Unproven::Missing(what))?)?,
         checkpoint,
     )
 }
@@ -60,7 +61,7 @@ fn sealed(
     received.sealed(checkpoint).map_err(|error| match error {
         EntryProofError::Unproven(problem) => problem.into(),
         EntryProofError::Signed(explanation) => {
-            let misbehaviour = Misbehaviour::of_entry(explanation, checkpoint, received);
+            let misbehaviour = Misbehaviour::from_entry(explanation, checkpoint, received);
             VerificationError::Misbehaviour(Box::new(misbehaviour))
         }
     })

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use candor_ledger::entry::{Entry, Subject};
 use candor_proto::audit_v1::{ListLifecycleResponse, Proof};
 
-use super::entry::recorded;
+use super::entry::verify_entry;
 use crate::error::VerificationError;
 use crate::proof::checkpoint::VerifiedCheckpoint;
-use crate::proof::unproven::{Unproven, same};
+use crate::proof::unproven::{Unproven, check_equal};
 use crate::response::recorded::Recorded;
 use crate::response::trail::TrailEntry;
 
@@ -44,10 +44,13 @@ impl LifecycleReader {
         page: &ListLifecycleResponse,
         checkpoint: Option<Arc<VerifiedCheckpoint>>,
     ) -> Result<Self, VerificationError> {
-        same("the subject", &self.subject.to_string(), &page.subject)?;
-        if !self.entries.is_empty() && checkpoint.as_ref().map(|u| u.size()) != self.size() {
+        check_equal("the subject", &self.subject.to_string(), &page.subject)?;
+        if !self.entries.is_empty()
+            && checkpoint.as_ref().map(|checkpoint| checkpoint.size()) != self.size()
+        {
             return Err(Unproven::Missing("one checkpoint for all pages").into());
         }
+
         self.checkpoint = checkpoint;
         for proof in &page.entries {
             let entry = self.entry(proof)?;
@@ -69,6 +72,7 @@ impl LifecycleReader {
             let n = oldest.entry.n;
             return Err(Unproven::differs("the number of the first event", 1, n));
         }
+
         let mut entries = self.entries;
         entries.reverse();
         Ok((entries, self.checkpoint))
@@ -84,17 +88,18 @@ impl LifecycleReader {
             line,
             sealed,
             ..
-        } = recorded(Some(proof), self.checkpoint.as_ref())?;
+        } = verify_entry(Some(proof), self.checkpoint.as_ref())?;
         let covers = |checkpoint: &Arc<VerifiedCheckpoint>| checkpoint.size().covers(entry.seq);
         if sealed.is_none() && self.checkpoint.as_ref().is_some_and(covers) {
             return Err(Unproven::Missing("the path of a sealed entry").into());
         }
 
-        same("the entry's tenant", &self.tenant, &entry.tenant)?;
-        same("the entry's subject", &self.subject, &entry.subject)?;
+        check_equal("the entry's tenant", &self.tenant, &entry.tenant)?;
+        check_equal("the entry's subject", &self.subject, &entry.subject)?;
         if let Some(newer) = self.entries.last() {
             check_adjacent(&newer.entry, &entry)?;
         }
+
         let path = sealed.map(|sealed| sealed.path);
         Ok(TrailEntry { entry, line, path })
     }
@@ -106,9 +111,10 @@ fn check_adjacent(newer: &Entry, older: &Entry) -> Result<(), Unproven> {
         .subject_prev
         .map(|seq| seq.to_string())
         .unwrap_or_default();
-    same("the previous event", claimed, older.seq.to_string())?;
+    check_equal("the previous event", claimed, older.seq.to_string())?;
     let n = newer.n.saturating_sub(1);
-    same("the number of the previous event", n, older.n)?;
+    check_equal("the number of the previous event", n, older.n)?;
+
     if older.seq < newer.seq && older.time <= newer.time {
         Ok(())
     } else {

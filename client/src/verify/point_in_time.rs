@@ -14,13 +14,13 @@ use candor_proto::cache_v1::get_as_of_response::Outcome;
 use candor_proto::cache_v1::{GetAsOfResponse, PastResult};
 use candor_proto::unix_us;
 
-use super::entry::proved;
-use super::lookup::same_miss;
-use super::own_entry::{RequestContext, own_entry};
-use super::{operation, tagged};
+use super::entry::verify_sealed_entry;
+use super::lookup::check_miss_reason;
+use super::own_entry::{RequestContext, verify_own_entry};
+use super::{tagged, unexpected_operation};
 use crate::error::VerificationError;
 use crate::proof::checkpoint::VerifiedCheckpoint;
-use crate::proof::unproven::{Unproven, same};
+use crate::proof::unproven::{Unproven, check_equal};
 use crate::request::options::Moment;
 use crate::response::point_in_time::{PastOutcome, PastValue};
 use crate::response::recorded::Recorded;
@@ -45,39 +45,41 @@ pub(crate) fn verify_response(
     response: GetAsOfResponse,
     checkpoint: &Arc<VerifiedCheckpoint>,
 ) -> Result<AsOfResponse, VerificationError> {
-    let own = own_entry(context, response.recorded.as_ref(), Some(checkpoint))?;
+    let own = verify_own_entry(context, response.recorded.as_ref(), Some(checkpoint))?;
     let Body::ReadAsOf(ReadAsOf {
         as_of,
         time: recorded_time,
     }) = own.entry.body
     else {
-        return Err(operation("cache.read_as_of", &own.entry).into());
+        return Err(unexpected_operation("cache.read_as_of", &own.entry).into());
     };
 
-    same("the size at the moment", as_of, TreeSize(response.size))?;
+    check_equal("the size at the moment", as_of, TreeSize(response.size))?;
     if !checkpoint.size().covers(as_of.last().unwrap_or_default()) || as_of == TreeSize(0) {
         return Err(Unproven::Missing("a checkpoint that covers the moment").into());
     }
+
     let recorded_time = recorded_time
         .map(|time| time.to_string())
         .unwrap_or_default();
     let time = match moment {
         Moment::At(time) => {
-            same("the recorded time", time.to_string(), recorded_time)?;
+            check_equal("the recorded time", time.to_string(), recorded_time)?;
             time
         }
         Moment::After(seq) => {
             let size = seq.size_including().unwrap_or_default();
-            same("the size at the moment", size, as_of)?;
-            same("the recorded time", "", recorded_time)?;
+            check_equal("the size at the moment", size, as_of)?;
+            check_equal("the recorded time", "", recorded_time)?;
             let what = "the entry before the moment";
-            let entry = proved(what, response.moment.as_ref(), checkpoint)?;
-            same(what, seq, entry.seq)?;
+            let entry = verify_sealed_entry(what, response.moment.as_ref(), checkpoint)?;
+            check_equal(what, seq, entry.seq)?;
             entry.time
         }
     };
+
     let claimed_time = response.time.as_ref().and_then(unix_us).unwrap_or_default();
-    same("the time of the moment", time.0, claimed_time)?;
+    check_equal("the time of the moment", time.0, claimed_time)?;
     Ok(AsOfResponse {
         own,
         size: as_of,
@@ -101,17 +103,21 @@ pub(crate) fn outcome(
         ))
     };
     match (claimed, state, state.miss()) {
-        (Outcome::Active(result), Effective::Active(held), _) => value(held, events, result),
+        (Outcome::Active(result), Effective::Active(held), _) => verify_value(held, events, result),
         (Outcome::Active(_), ..) => differs("active"),
         (Outcome::Miss(miss), _, Some(reason)) => {
-            same_miss(&reason, &miss)?;
+            check_miss_reason(&reason, &miss)?;
             Ok(PastOutcome::Nothing(reason))
         }
         (Outcome::Miss(miss), _, None) => differs(miss.reason().as_str_name()),
     }
 }
 
-fn value(held: &Held, events: &[TrailEntry], claimed: PastResult) -> Result<PastOutcome, Unproven> {
+fn verify_value(
+    held: &Held,
+    events: &[TrailEntry],
+    claimed: PastResult,
+) -> Result<PastOutcome, Unproven> {
     let write = events
         .iter()
         .find(|event| event.entry.seq == held.write_seq);
@@ -119,18 +125,19 @@ fn value(held: &Held, events: &[TrailEntry], claimed: PastResult) -> Result<Past
         return Err(Unproven::Missing("the write that was active at the moment"));
     };
 
-    same("the write", held.write_seq, Seq(claimed.write_seq))?;
-    same("the version", held.version, claimed.version)?;
-    same("the media type", &write.media_type, &claimed.media_type)?;
+    check_equal("the write", held.write_seq, Seq(claimed.write_seq))?;
+    check_equal("the version", held.version, claimed.version)?;
+    check_equal("the media type", &write.media_type, &claimed.media_type)?;
     let output_hash = tagged(&write.output_hash);
-    same("the output hash", &output_hash, &claimed.output_hash)?;
+    check_equal("the output hash", &output_hash, &claimed.output_hash)?;
+
     let held = held.clone();
     let Some(bytes) = claimed.value else {
         return Ok(PastOutcome::NotKept(held));
     };
 
     let actual = tagged(&sha3_256(&bytes));
-    same("the hash of the value", output_hash, actual)?;
+    check_equal("the hash of the value", output_hash, actual)?;
     let media_type = held.media_type.clone();
     Ok(PastOutcome::Value(PastValue {
         bytes,

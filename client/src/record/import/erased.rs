@@ -13,8 +13,8 @@ use futures::future::try_join_all;
 use super::{ImportCheck, SeenRecord, text};
 use crate::client::Client;
 use crate::error::Error;
-use crate::record::conceal::spell_subject;
-use crate::record::erasure_request::{Request, decision_targets};
+use crate::record::conceal::normalize_subject;
+use crate::record::erasure_request::{ErasureRequest, decision_targets};
 use crate::record::search::NextPage;
 use crate::request::record::{KEY_ROLE, NewRecord, Search};
 
@@ -27,11 +27,11 @@ const READS_MAX: usize = 16;
 /// The tenant's erasure requests.
 #[derive(Default)]
 pub(super) struct Erasures {
-    by_target: HashMap<String, Vec<Erased>>,
+    by_target: HashMap<String, Vec<RequestedErasure>>,
     newest: Option<Seq>,
 }
 
-struct Erased {
+struct RequestedErasure {
     seq: Seq,
     time: Micros,
     /// With [`KEY_ROLE`] among them, all contents are gone.
@@ -45,36 +45,43 @@ impl Erasures {
             kind: Some(KIND.to_owned()),
             ..Search::default()
         };
-        let mut next = Some(NextPage::of([search]).sized(FIRST_PAGE_SIZE));
+        let mut next = Some(NextPage::new([search]).with_page_size(FIRST_PAGE_SIZE));
         let mut newest = self.newest;
+
         while let Some(request) = next {
             let page = client.find_more(&request).await?;
             next = page.next;
             for item in page.entries {
                 let seq = item.seq();
-                if Some(seq) <= self.newest {
+                if self.newest.is_some_and(|known| seq <= known) {
                     next = None;
                     break;
                 }
 
                 newest = newest.max(Some(seq));
-                if let Some(request) = Request::of(&item.entry) {
+                if let Some(request) = ErasureRequest::from_entry(&item.entry) {
                     let time = request.time;
                     let mut roles = request.roles;
                     if roles.is_empty() {
                         roles.push(KEY_ROLE.to_owned());
                     }
                     let erasures = self.by_target.entry(request.target).or_default();
-                    erasures.push(Erased { seq, time, roles });
+                    erasures.push(RequestedErasure { seq, time, roles });
                 }
             }
         }
+
         self.newest = newest;
         Ok(())
     }
 
-    fn of<'e>(&'e self, targets: &'e [String]) -> impl Iterator<Item = &'e Erased> {
-        let requests = targets.iter().filter_map(|it| self.by_target.get(it));
+    fn for_targets<'e>(
+        &'e self,
+        targets: &'e [String],
+    ) -> impl Iterator<Item = &'e RequestedErasure> {
+        let requests = targets
+            .iter()
+            .filter_map(|target| self.by_target.get(target));
         requests.flatten()
     }
 }
@@ -94,17 +101,21 @@ impl ImportCheck {
         self.erasures.refresh(&self.client).await?;
         let mut redacted = Vec::with_capacity(records.len());
         for records in records.chunks_mut(READS_MAX) {
-            let reads: Vec<_> = records.iter().map(|it| self.erased_roles(it)).collect();
-            let all = try_join_all(reads).await?;
-            for (record, roles) in records.iter_mut().zip(all) {
+            let reads: Vec<_> = records
+                .iter()
+                .map(|record| self.erased_roles(record))
+                .collect();
+            let erased_roles = try_join_all(reads).await?;
+            for (record, roles) in records.iter_mut().zip(erased_roles) {
                 if roles.is_empty() {
                     redacted.push(false);
                     continue;
                 }
+
                 // Before the policy, which may make a field of a content permanent, and after it,
                 // because it may also move a field into one.
                 let had_any = remove_contents(record, &roles);
-                *record = record.under(&self.client.privacy);
+                *record = record.with_policy(&self.client.privacy);
                 redacted.push(remove_contents(record, &roles) || had_any);
             }
         }
@@ -113,25 +124,30 @@ impl ImportCheck {
 
     async fn erased_roles(&self, record: &NewRecord) -> Result<BTreeSet<String>, Error> {
         let mut roles = self.requested_roles(record);
-        let is_twin = |seen: &SeenRecord| seen.kind == record.kind && seen.has_contents;
-        if roles.contains(KEY_ROLE) || !self.case(record).iter().any(is_twin) {
+        let has_similar_contents =
+            |seen: &SeenRecord| seen.kind == record.kind && seen.has_contents;
+        if roles.contains(KEY_ROLE) || !self.case(record).iter().any(has_similar_contents) {
             return Ok(roles);
         }
 
         // Erasures by digest, and those of releases before 0.1.0, leave no request.
-        let subject = spell_subject(&record.subject);
+        let subject = normalize_subject(&record.subject);
         let trail = self.client.trail_or_empty(&subject).await?;
         let bodies = || trail.entries.iter().map(|event| &event.entry.body);
-        let erased = bodies().filter_map(|body| match body {
-            Body::Erase(erase) => Some(erase.digest),
-            _ => None,
-        });
-        let erased: BTreeSet<_> = erased.collect();
+        let erased: BTreeSet<_> = bodies()
+            .filter_map(|body| match body {
+                Body::Erase(erase) => Some(erase.digest),
+                _ => None,
+            })
+            .collect();
+
         for body in bodies() {
             if let Body::RecordAdd(add) = body {
-                let gone = add.content.iter();
-                let gone = gone.filter(|(_, content)| erased.contains(&content.digest));
-                roles.extend(gone.map(|(role, _)| role.clone()));
+                for (role, content) in &add.content {
+                    if erased.contains(&content.digest) {
+                        roles.insert(role.clone());
+                    }
+                }
             }
         }
         Ok(roles)
@@ -149,16 +165,20 @@ impl ImportCheck {
             persons.extend(case.iter().flat_map(SeenRecord::persons).map(str::to_owned));
         }
 
-        let occurred = text(&record.record, "occurred").and_then(|it| Micros::parse(it).ok());
-        let began = case.iter().find_map(|seen| seen.seq);
-        let is_covered = |erased: &&Erased| {
+        let occurred = text(&record.record, "occurred").and_then(|time| Micros::parse(time).ok());
+        let first_seq = case.iter().find_map(|seen| seen.seq);
+        let is_covered = |erased: &&RequestedErasure| {
             occurred.is_none_or(|time| time <= erased.time)
-                || began.is_some_and(|seq| seq < erased.seq)
+                || first_seq.is_some_and(|seq| seq < erased.seq)
         };
-        let decisions = decision_targets(&spell_subject(&record.subject), &self.client);
-        let requests = self.erasures.of(&persons).filter(is_covered);
-        let requests = requests.chain(self.erasures.of(&decisions));
-        requests.flat_map(|it| it.roles.clone()).collect()
+
+        let decisions = decision_targets(&normalize_subject(&record.subject), &self.client);
+        self.erasures
+            .for_targets(&persons)
+            .filter(is_covered)
+            .chain(self.erasures.for_targets(&decisions))
+            .flat_map(|erasure| erasure.roles.clone())
+            .collect()
     }
 }
 

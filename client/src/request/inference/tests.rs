@@ -13,7 +13,7 @@ fn key(body: &str) -> String {
     fields.unwrap().fingerprint().to_string()
 }
 
-fn error_of(body: &str) -> String {
+fn error_message(body: &str) -> String {
     let fields = FieldsWithParameters::of_request(body, "1", HARDWARE_UNDISCLOSED);
     fields.unwrap_err().to_string()
 }
@@ -74,7 +74,7 @@ fn every_field_counts_whether_known_or_not() {
     }
 
     // The same text in a different field is a different request.
-    let of = |rest: &str| key(&format!(r#"{{"model":"m",{rest}}}"#));
+    let key_with = |rest: &str| key(&format!(r#"{{"model":"m",{rest}}}"#));
     let keys = [
         r#""prompt":"[1]""#,
         r#""prompt":[1]"#,
@@ -91,7 +91,7 @@ fn every_field_counts_whether_known_or_not() {
         r#""prompt":"[1]","system":"1""#,
         r#""prompt":"[1]","instructions":"1""#,
     ]
-    .map(of);
+    .map(key_with);
     let different: std::collections::BTreeSet<_> = keys.iter().collect();
     assert_eq!(different.len(), keys.len());
 }
@@ -168,7 +168,7 @@ fn an_invalid_or_ambiguous_body_is_rejected_with_the_reason() {
             "64 bits",
         ),
     ] {
-        let error_of = error_of(body);
-        assert!(error_of.contains(expected), "{error_of}");
+        let message = error_message(body);
+        assert!(message.contains(expected), "{message}");
     }
 }
