@@ -10,7 +10,7 @@ use pyo3::prelude::*;
 use crate::call::SIGNAL_POLL_INTERVAL;
 use crate::connection::Connection;
 use crate::errors::spool_exception;
-use crate::process::{self, PerProcess};
+use crate::process::{self, PerProcess, ProcessOwned};
 use crate::records::RawRecord;
 use crate::termination;
 
@@ -66,21 +66,25 @@ impl Buffer {
                 }
                 record
             });
-        let spool = &self.spool(py)?.1;
+
+        let spool = &self.spool(py)?.value;
         spool
             .append(records.collect())
             .map_err(|error| spool_exception(py, error))?;
+
         termination::stop_if_terminating();
         Ok(spool.take_warning())
     }
 
     /// Waits until the ledger has the records. Returns `false` after `timeout` seconds.
     fn flush(&self, py: Python<'_>, timeout: f64) -> PyResult<bool> {
-        let spool = &self.spool(py)?.1;
+        let spool = &self.spool(py)?.value;
         let started = Instant::now();
         let timeout = to_duration(timeout);
+
         let raise = |error: SpoolError| spool_exception(py, error);
         let ticket = py.detach(|| spool.start_flush()).map_err(raise)?;
+
         loop {
             let interval = timeout
                 .saturating_sub(started.elapsed())
@@ -95,24 +99,28 @@ impl Buffer {
 
     /// Returns the pending bytes, the number of dead letters and the last error.
     fn status(&self) -> (u64, u64, Option<String>) {
-        let status = self.spool.existing().map(|spool| spool.1.status());
-        status.map_or((0, 0, None), |status| {
-            (status.pending_bytes, status.dead_letters, status.error)
-        })
+        let Some(spool) = self.spool.existing() else {
+            return (0, 0, None);
+        };
+        let status = spool.value.status();
+        (status.pending_bytes, status.dead_letters, status.error)
     }
 
     fn describe_backlog(&self) -> Option<String> {
-        Some(self.spool.existing()?.1.describe_backlog())
+        Some(self.spool.existing()?.value.describe_backlog())
     }
 
     /// Returns the warning about the records that remain, if any do.
     fn describe_leftover(&self) -> Option<String> {
-        let spool = &self.spool.existing()?.1;
-        (spool.status().pending_bytes > 0).then(|| termination::describe_leftover(spool))
+        let spool = &self.spool.existing()?.value;
+        if spool.status().pending_bytes == 0 {
+            return None;
+        }
+        Some(termination::describe_leftover(spool))
     }
 
     fn take_warning(&self) -> Option<String> {
-        self.spool.existing()?.1.take_warning()
+        self.spool.existing()?.value.take_warning()
     }
 
     /// False in a forked process that has not used the buffer.
@@ -126,20 +134,20 @@ impl Buffer {
             return Ok(());
         };
         termination::stop_if_terminating();
-        py.detach(|| spool.1.close())
+        py.detach(|| spool.value.close())
             .map_err(|error| spool_exception(py, error))
     }
 
     /// Must be called in the child after a fork.
     fn after_fork(&self) {
         if let Some(inherited) = self.spool.inherited() {
-            inherited.1.close_inherited_lock();
+            inherited.value.close_inherited_lock();
         }
     }
 }
 
 impl Buffer {
-    fn spool(&self, py: Python<'_>) -> PyResult<Arc<(u32, Spool)>> {
+    fn spool(&self, py: Python<'_>) -> PyResult<Arc<ProcessOwned<Spool>>> {
         if let Some(spool) = self.spool.existing() {
             return Ok(spool);
         }
@@ -150,7 +158,7 @@ impl Buffer {
             spool.map_err(|error| spool_exception(py, error))
         })?;
         if let Some(timeout) = self.sigterm_timeout {
-            termination::guard(py, &spool, timeout)?;
+            termination::flush_on_sigterm(py, &spool, timeout)?;
         }
         Ok(spool)
     }

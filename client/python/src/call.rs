@@ -9,10 +9,11 @@ use std::os::fd::{AsRawFd as _, RawFd};
 use std::os::unix::net::UnixStream;
 use std::pin::Pin;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use candor_client::Error;
+use candor_runtime::locked;
 use pyo3::IntoPyObjectExt as _;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
@@ -46,7 +47,10 @@ struct Channel {
 }
 
 /// Reports the end of a call when it is dropped, so that a panic does not leave its caller waiting.
-struct EndGuard(Arc<Channel>, u64);
+struct EndGuard {
+    channel: Arc<Channel>,
+    call_id: u64,
+}
 
 impl Call {
     pub(crate) fn new<T, F>(call: F) -> Self
@@ -63,6 +67,7 @@ impl Call {
             });
             output
         };
+
         Self {
             future: Mutex::new(Some(Box::pin(future))),
             task: Mutex::default(),
@@ -76,8 +81,12 @@ impl Call {
     /// Starts the call. `id` appears in `completions` when it ends.
     fn start(&self, completions: &Completions, id: u64) -> PyResult<()> {
         let future = locked(&self.future).take().ok_or_else(no_result)?;
-        let guard = EndGuard(Arc::clone(&completions.0), id);
+        let guard = EndGuard {
+            channel: Arc::clone(&completions.0),
+            call_id: id,
+        };
         let slot = Arc::clone(&self.output);
+
         let task = process::handle()?.spawn(async move {
             let output = future.await;
             *locked(&slot) = Some(output);
@@ -131,21 +140,17 @@ impl Completions {
 
 impl Drop for EndGuard {
     fn drop(&mut self) {
-        let mut ids = locked(&self.0.ids);
+        let mut ids = locked(&self.channel.ids);
         if ids.is_empty() {
             // The socket is empty and both of its ends are open, so this cannot block or fail.
-            let _ = (&self.0.writer).write_all(&[0]);
+            let _ = (&self.channel.writer).write_all(&[0]);
         }
-        ids.push(self.1);
+        ids.push(self.call_id);
     }
 }
 
 fn no_result() -> PyErr {
     PyRuntimeError::new_err("the call's task stopped without a result")
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Waits with the GIL released. Aborts the call if a signal handler raises.
@@ -159,12 +164,16 @@ where
         // The receiver is gone if a signal interrupted the wait.
         let _ = sender.send(call.await);
     });
+
     loop {
+        // The closure must be `Send`, which a reference to a receiver is not. So the receiver moves
+        // in and out.
         let result;
         (receiver, result) = py.detach(move || {
             let result = receiver.recv_timeout(SIGNAL_POLL_INTERVAL);
             (receiver, result)
         });
+
         match result {
             Ok(result) => return Ok(result),
             Err(RecvTimeoutError::Timeout) => {

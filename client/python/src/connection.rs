@@ -47,26 +47,24 @@ impl Connection {
         is_async: bool,
     ) -> PyResult<Self> {
         let raise = |error: Error| to_exception(py, &error);
-        let path = candor_client::find_config(config.as_deref());
-        let path = path.map_err(|error| raise(error.into()))?;
+        let path =
+            candor_client::find_config(config.as_deref()).map_err(|error| raise(error.into()))?;
         let mut settings = Config::read(&path).map_err(|error| raise(error.into()))?;
-        let connection = candor_client::Connection::read(&path);
-        let tls = connection.map_err(|error| raise(error.into()))?.tls;
+        let tls = candor_client::Connection::read(&path)
+            .map_err(|error| raise(error.into()))?
+            .tls;
         let privacy =
             candor_client::read_privacy_policy(&path).map_err(|error| raise(error.into()))?;
+
         if let Some(endpoint) = endpoint {
             settings.endpoints.retain(|other| *other != endpoint);
             settings.endpoints.insert(0, endpoint);
         }
 
         if let Some(seconds) = timeout {
-            let timeout = Duration::try_from_secs_f64(seconds);
-            let timeout = timeout.map_err(|error| {
-                let problem = format!("is invalid: {error}");
-                let field = "timeout";
-                raise(FieldError { field, problem }.into())
-            });
-            settings.timeout = Some(timeout?);
+            let timeout = Duration::try_from_secs_f64(seconds)
+                .map_err(|error| raise(field_error("timeout", format!("is invalid: {error}"))))?;
+            settings.timeout = Some(timeout);
         }
 
         let connection = Self {
@@ -103,24 +101,28 @@ impl Connection {
         let kind = "decision";
         let fields = format!(r#"{{"input_hash":"{digest}"}}"#);
         let subject = Subject::Decision(String::new());
-        let record = NewRecord::new(subject, kind, &candor_records::schema_of(kind), &fields);
-        let record = record.map_err(|error| to_exception(py, &error.into()))?;
+        let record = NewRecord::new(subject, kind, &candor_records::schema_of(kind), &fields)
+            .map_err(|error| to_exception(py, &error.into()))?;
+
         let stored = self.client(py)?.ledger_fields(&record);
         Ok(stored
             .get("input_hash")
-            .and_then(|it| it.as_str())
+            .and_then(|value| value.as_str())
             .map(str::to_owned))
     }
 
     /// Returns the reason why a record is invalid, if it is.
     fn find_problem(&self, record: RawRecord) -> Option<String> {
-        let checked = records::to_new_record(record).and_then(|it| Ok(it.validate(&self.privacy)?));
+        let checked =
+            records::to_new_record(record).and_then(|record| Ok(record.validate(&self.privacy)?));
         checked.err().map(|error| error.to_string())
     }
 
     fn fingerprint(&self, py: Python<'_>, fields: &Bound<'_, Fields>) -> PyResult<String> {
-        let fingerprint = self.client(py)?.fingerprint(&fields.get().fields);
-        let fingerprint = fingerprint.map_err(|error| to_exception(py, &error.into()))?;
+        let fingerprint = self
+            .client(py)?
+            .fingerprint(&fields.get().fields)
+            .map_err(|error| to_exception(py, &error.into()))?;
         Ok(fingerprint.to_string())
     }
 
@@ -202,6 +204,7 @@ impl Connection {
                 .map(Duration::try_from_secs_f64)
                 .transpose()
                 .map_err(|error| field_error("wait_for_witness", format!("is invalid: {error}")))?;
+
             let trail = client.auditlog(&subject).await?;
             let evidence = trail.evidence(&[]).map_err(|error| {
                 field_error(
@@ -223,7 +226,11 @@ impl Connection {
         sealed: bool,
         deduplicate: bool,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let wait_for = (!sealed).then_some(WaitFor::Committed);
+        let wait_for = if sealed {
+            None
+        } else {
+            Some(WaitFor::Committed)
+        };
         self.run(py, async move |client: Client| {
             let options = ChangeOptions {
                 wait_for,
@@ -243,7 +250,9 @@ impl Connection {
     ) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
             let (outcomes, redacted) = rows::add(&client, rows, merge).await?;
-            let outcomes = outcomes.into_iter().map(|(at, it)| (at, Outcome(it)));
+            let outcomes = outcomes
+                .into_iter()
+                .map(|(position, outcome)| (position, Outcome(outcome)));
             Ok((outcomes.collect::<Vec<_>>(), redacted))
         })
     }
@@ -270,8 +279,10 @@ impl Connection {
                 since,
                 until,
             ] = filters;
+
             let results = match next {
                 Some(Some(next)) => Some(client.find_more(&next).await?),
+                // `after` was the last page.
                 Some(None) => None,
                 None => {
                     let search = Search {
@@ -299,9 +310,10 @@ impl Connection {
     fn read<'py>(&self, py: Python<'py>, seq: u64, role: String) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
             let content = client.read_content(Seq(seq), &role).await?;
-            let media_type = content.media_type;
-            let value = content.value;
-            Ok(Value { media_type, value })
+            Ok(Value {
+                media_type: content.media_type,
+                value: content.value,
+            })
         })
     }
 
@@ -320,6 +332,7 @@ impl Connection {
             };
             let digest = TaggedDigest::parse(&digest)
                 .map_err(|error| field_error("digest", format!("is invalid: {error}")))?;
+
             let options = ChangeOptions::default();
             let erased = client.erase(&subject, digest.bytes, &reason, &approver, options);
             Ok(Recorded::from(erased.await?))
@@ -364,7 +377,10 @@ impl Connection {
         py: Python<'py>,
         entries: Vec<Bound<'py, Recorded>>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let entries: Vec<_> = entries.iter().map(|it| it.get().to_sdk().entry).collect();
+        let entries: Vec<_> = entries
+            .iter()
+            .map(|recorded| recorded.get().to_sdk().entry)
+            .collect();
         self.run(py, async move |client: Client| {
             let entries: Vec<_> = entries.iter().collect();
             let retracted = client.retracted_among(&entries).await?;
@@ -390,12 +406,14 @@ impl Connection {
         let make = || {
             let runtime = process::handle()?;
             let _guard = runtime.enter();
+
             // Read from the OS: a userspace generator would repeat its output after a fork.
             let environment = Environment::real().with_random(|bytes| {
                 SysRng
                     .try_fill_bytes(bytes)
                     .expect("invariant: the OS provides random bytes");
             });
+
             let mut builder = ClientBuilder::from(self.settings.clone())
                 .privacy_policy(self.privacy.clone())
                 .environment(environment);
@@ -404,7 +422,7 @@ impl Connection {
             }
             builder.build().map_err(|error| to_exception(py, &error))
         };
-        Ok(self.client.get(make)?.1.clone())
+        Ok(self.client.get(make)?.value.clone())
     }
 
     /// Runs a call. Blocks for its result, or returns an awaitable if the connection is async.
@@ -423,11 +441,13 @@ impl Connection {
                 .import("candor._asyncio")?
                 .call_method1("wait", (Call::new(call),));
         }
+
         let result = call::wait(py, call)?.map_err(|error| to_exception(py, &error))?;
         result.into_bound_py_any(py)
     }
 }
 
+/// The result for one record of a batch. Python gets an error as a value: it is not raised.
 struct Outcome(Result<candor_client::Recorded, Error>);
 
 impl<'py> IntoPyObject<'py> for Outcome {

@@ -24,8 +24,8 @@ impl Fields {
         model_version: String,
         hardware_class: String,
     ) -> PyResult<Self> {
-        let fields = FieldsWithParameters::of_request(body, model_version, hardware_class);
-        let fields = fields.map_err(|error| field_exception(py, error))?;
+        let fields = FieldsWithParameters::of_request(body, model_version, hardware_class)
+            .map_err(|error| field_exception(py, error))?;
         Ok(Self { fields })
     }
 
@@ -54,6 +54,7 @@ impl Fields {
                 *field = value.str()?.to_string();
             }
         }
+
         fields.parameters = parameters;
         Ok(Self { fields })
     }
@@ -96,13 +97,14 @@ fn with_parameter(
         let field = "parameters";
         field_exception(py, FieldError { field, problem })
     };
+
+    // In Python a `bool` is also an `int`, so it comes first.
     if value.is_instance_of::<PyBool>() {
         return Ok(parameters.with(name, value.extract::<bool>()?));
     }
     if let Ok(number) = value.extract::<i64>() {
         return Ok(parameters.with(name, number));
     }
-
     if value.is_instance_of::<PyString>() {
         return Ok(parameters.with(name, value.extract::<String>()?));
     }

@@ -11,7 +11,19 @@ use tokio::runtime::{Builder, Handle, Runtime};
 /// A value that is created separately in each process. It uses no locks, because a fork could leave
 /// one held forever.
 pub(crate) struct PerProcess<T> {
-    current: ArcSwapOption<(u32, T)>,
+    current: ArcSwapOption<ProcessOwned<T>>,
+}
+
+/// A value, with the process that created it.
+pub(crate) struct ProcessOwned<T> {
+    process_id: u32,
+    pub(crate) value: T,
+}
+
+impl<T> ProcessOwned<T> {
+    fn is_inherited(&self) -> bool {
+        self.process_id != process::id()
+    }
 }
 
 impl<T> PerProcess<T> {
@@ -22,17 +34,17 @@ impl<T> PerProcess<T> {
     }
 
     /// Returns the value that this process inherited through a fork, if it has none of its own.
-    pub(crate) fn inherited(&self) -> Option<Arc<(u32, T)>> {
+    pub(crate) fn inherited(&self) -> Option<Arc<ProcessOwned<T>>> {
         self.current
             .load_full()
-            .filter(|current| current.0 != process::id())
+            .filter(|current| current.is_inherited())
     }
 
     /// Returns this process's value, if it has one.
-    pub(crate) fn existing(&self) -> Option<Arc<(u32, T)>> {
+    pub(crate) fn existing(&self) -> Option<Arc<ProcessOwned<T>>> {
         self.current
             .load_full()
-            .filter(|current| current.0 == process::id())
+            .filter(|current| !current.is_inherited())
     }
 
     /// Drops this process's value, if it has one.
@@ -43,11 +55,18 @@ impl<T> PerProcess<T> {
     }
 
     /// Returns this process's value, creating it on first use.
-    pub(crate) fn get(&self, create: impl FnOnce() -> PyResult<T>) -> PyResult<Arc<(u32, T)>> {
+    pub(crate) fn get(
+        &self,
+        create: impl FnOnce() -> PyResult<T>,
+    ) -> PyResult<Arc<ProcessOwned<T>>> {
         if let Some(current) = self.existing() {
             return Ok(current);
         }
-        let value = Arc::new((process::id(), create()?));
+
+        let value = Arc::new(ProcessOwned {
+            process_id: process::id(),
+            value: create()?,
+        });
         if let Some(inherited) = self.current.swap(Some(Arc::clone(&value))) {
             // Its threads exist only in the parent, so dropping it would block forever.
             std::mem::forget(inherited);
@@ -59,12 +78,10 @@ impl<T> PerProcess<T> {
 impl<T> Drop for PerProcess<T> {
     fn drop(&mut self) {
         // An inherited value may hold locks that belong to the parent's threads.
-        if let Some(inherited) = self
-            .current
-            .swap(None)
-            .filter(|current| current.0 != process::id())
+        if let Some(current) = self.current.swap(None)
+            && current.is_inherited()
         {
-            std::mem::forget(inherited);
+            std::mem::forget(current);
         }
     }
 }
@@ -83,5 +100,5 @@ pub(crate) fn handle() -> PyResult<Handle> {
                 PyRuntimeError::new_err(format!("failed to start the runtime's threads: {error}"))
             })
     };
-    Ok(RUNTIME.get(create)?.1.handle().clone())
+    Ok(RUNTIME.get(create)?.value.handle().clone())
 }

@@ -45,15 +45,17 @@ pub(crate) async fn add(
     options: ChangeOptions,
 ) -> Vec<Outcome> {
     let mut outcomes = BTreeMap::new();
-    let (mut new, mut uncertain) = (Vec::new(), Vec::new());
+    let mut new = Vec::new();
+    let mut uncertain = Vec::new();
+
     // With `deduplicate`, equal records of one call share the outcome of the first.
-    let mut first_of = HashMap::new();
+    let mut first_index_by_key = HashMap::new();
     let mut copies = Vec::new();
     for (index, (raw, attempt)) in records.into_iter().zip(unconfirmed).enumerate() {
         if deduplicate {
             let (subject, kind, schema, fields, _) = &raw;
             let key = [subject, kind, schema, fields].map(String::clone);
-            let first = *first_of.entry(key).or_insert(index);
+            let first = *first_index_by_key.entry(key).or_insert(index);
             if first != index {
                 copies.push((index, first));
                 continue;
@@ -68,7 +70,9 @@ pub(crate) async fn add(
                 attempt,
             }),
             Ok(record) => new.push((index, record)),
-            Err(error) => drop(outcomes.insert(index, Err(error))),
+            Err(error) => {
+                outcomes.insert(index, Err(error));
+            }
         }
     }
 
@@ -76,10 +80,10 @@ pub(crate) async fn add(
     for items in uncertain.chunks(LOOKUPS_MAX) {
         let records: Vec<_> = items.iter().map(|item| item.record.clone()).collect();
         // This also waits until searches see everything that was committed before.
-        let found = duplicates.find_duplicates(&records).await;
+        let is_duplicate = duplicates.find_duplicates(&records).await;
         for (position, item) in items.iter().enumerate() {
-            let existing = match &found {
-                Ok(found) if found.get(position) == Some(&false) => Ok(None),
+            let existing = match &is_duplicate {
+                Ok(is_duplicate) if is_duplicate.get(position) == Some(&false) => Ok(None),
                 Ok(_) => find_existing(client, item, deduplicate).await,
                 Err(error) => Err(error.clone()),
             };
@@ -96,14 +100,13 @@ pub(crate) async fn add(
 
     new.sort_by_key(|(index, _)| *index);
     let (indexes, records): (Vec<_>, Vec<_>) = new.into_iter().unzip();
-    outcomes.extend(
-        indexes
-            .into_iter()
-            .zip(client.add_records(records, options).await),
-    );
+    let sent = client.add_records(records, options).await;
+    outcomes.extend(indexes.into_iter().zip(sent));
+
     for (index, first) in copies {
-        let copy = outcomes.get(&first).cloned();
-        outcomes.extend(copy.map(|outcome| (index, outcome)));
+        if let Some(outcome) = outcomes.get(&first).cloned() {
+            outcomes.insert(index, outcome);
+        }
     }
     outcomes.into_values().collect()
 }
@@ -128,14 +131,15 @@ async fn find_existing(
         _ => return Ok(None),
     }
 
-    let is_match = |found: &Recorded| {
-        client.is_recorded_in(record, &found.entry)
-            && (deduplicate || found.entry.request_id == item.attempt)
+    let is_match = |recorded: &Recorded| {
+        client.is_recorded_in(record, &recorded.entry)
+            && (deduplicate || recorded.entry.request_id == item.attempt)
     };
+
     let mut page = client.find_records(&search).await?;
     loop {
-        if let Some(found) = page.entries.into_iter().find(is_match) {
-            return Ok(Some(found));
+        if let Some(recorded) = page.entries.into_iter().find(is_match) {
+            return Ok(Some(recorded));
         }
         let Some(next) = page.next else {
             return Ok(None);
@@ -181,14 +185,21 @@ pub(crate) fn parse_period(
     since: Option<&str>,
     until: Option<&str>,
 ) -> Result<Option<RangeInclusive<Micros>>, Error> {
-    if since.or(until).is_none() {
+    if since.is_none() && until.is_none() {
         return Ok(None);
     }
 
-    let start = since.map_or(Ok(Micros(0)), candor_records::parse_timestamp);
-    let start = start.map_err(|error| field_error("since", format!("is an {error}")))?;
-    let end = until.map_or(Ok(Micros(u64::MAX)), candor_records::parse_period_end);
-    let end = end.map_err(|error| field_error("until", format!("is an {error}")))?;
+    let start = match since {
+        Some(since) => candor_records::parse_timestamp(since)
+            .map_err(|error| field_error("since", format!("is an {error}")))?,
+        None => Micros(0),
+    };
+    let end = match until {
+        Some(until) => candor_records::parse_period_end(until)
+            .map_err(|error| field_error("until", format!("is an {error}")))?,
+        None => Micros(u64::MAX),
+    };
+
     if end < start {
         return Err(field_error("until", "is before `since`".to_owned()));
     }

@@ -86,8 +86,10 @@ impl Recorded {
         let subject = self.subject();
         let seq = self.seq();
         let sealed = if self.sealed() { "True" } else { "False" };
-        let kind = self.kind().map(|kind| format!(", kind={kind:?}"));
-        let kind = kind.unwrap_or_default();
+        let kind = self
+            .kind()
+            .map(|kind| format!(", kind={kind:?}"))
+            .unwrap_or_default();
         format!("Recorded(subject={subject:?}{kind}, seq={seq}, sealed={sealed})")
     }
 }
@@ -128,8 +130,10 @@ impl AuditTrail {
 
     /// Returns the sealed entries as evidence, which `candor-audit verify` checks offline.
     fn evidence(&self) -> PyResult<String> {
-        let evidence = self.trail.evidence(&[]);
-        let evidence = evidence.map_err(|error| PyValueError::new_err(error.to_string()))?;
+        let evidence = self
+            .trail
+            .evidence(&[])
+            .map_err(|error| PyValueError::new_err(error.to_string()))?;
         Ok(evidence.render())
     }
 
@@ -231,10 +235,17 @@ type RawErasure = (
 );
 
 pub(crate) fn raw_erasure(erasure: sdk::Erasure) -> RawErasure {
-    let erased = erasure.erased.into_iter().map(|it| it.recorded.into());
-    let remaining = erasure.remaining.into_iter();
-    let remaining =
-        remaining.map(|it| (it.subject.to_string(), it.reason.as_str(), it.description));
+    let erased = erasure
+        .erased
+        .into_iter()
+        .map(|value| value.recorded.into());
+    let remaining = erasure.remaining.into_iter().map(|value| {
+        (
+            value.subject.to_string(),
+            value.reason.as_str(),
+            value.description,
+        )
+    });
     let gaps = erasure.not_covered.iter().map(ToString::to_string);
     (erased.collect(), remaining.collect(), gaps.collect())
 }
@@ -252,16 +263,16 @@ type RawWaiting = (
 
 /// Returns the warnings and the waiting erasures of a hold.
 pub(crate) fn raw_hold(change: sdk::HoldChange) -> (Vec<String>, Vec<RawWaiting>) {
-    let waiting = change.waiting.into_iter().map(|it| {
-        let time = it.time.to_string();
-        let description = it.to_string();
+    let waiting = change.waiting.into_iter().map(|erasure| {
+        let time = erasure.time.to_string();
+        let description = erasure.to_string();
         (
-            it.seq.0,
+            erasure.seq.0,
             time,
-            it.person,
-            it.roles,
-            it.reason,
-            it.approver,
+            erasure.person,
+            erasure.roles,
+            erasure.reason,
+            erasure.approver,
             description,
         )
     });

@@ -23,24 +23,28 @@ pub(crate) async fn add(
     let mut positions = Vec::new();
     let mut new = Vec::new();
     let mut redacted = 0;
+
     let mut rows = rows.into_iter().enumerate().peekable();
     while rows.peek().is_some() {
         let mut batch = Vec::new();
         for (position, row) in rows.by_ref().take(LOOKUPS_MAX) {
-            batch.push((position, identified(row)?));
+            batch.push((position, with_source_id(row)?));
         }
 
         let records: Vec<_> = batch.iter().map(|(_, record)| record).collect();
         check.load(&records).await?;
+
         let mut accepted = Vec::new();
         for (position, record) in batch {
-            if check.find(&record, file).0 {
+            let (is_recorded, _) = check.find(&record, file);
+            if is_recorded {
                 continue;
             }
-            if !merge && let Some(problem) = objection(&check, &record, file) {
+            if !merge && let Some(problem) = describe_conflict(&check, &record, file) {
                 let problem = format!("has a row at position {position} {problem}. None was added");
                 return Err(field_error("frame", problem));
             }
+
             check.accept(&record, file);
             positions.push(position);
             accepted.push(record);
@@ -50,26 +54,36 @@ pub(crate) async fn add(
         redacted += losses.into_iter().filter(|has_lost| *has_lost).count();
         new.append(&mut accepted);
     }
+
     let outcomes = client.add_records(new, ChangeOptions::default()).await;
     Ok((positions.into_iter().zip(outcomes).collect(), redacted))
 }
 
 /// Gives a row the `source_id` by which it is recognised later.
-fn identified(row: RawRecord) -> Result<NewRecord, Error> {
+fn with_source_id(row: RawRecord) -> Result<NewRecord, Error> {
     let (subject, kind, _, fields, contents) = &row;
     let mut bytes = format!("{subject}\n{kind}\n{fields}\n").into_bytes();
     for (_, _, value) in contents {
         bytes.extend(sha3_256(value));
     }
     let id = TaggedDigest::sha3(sha3_256(&bytes)).to_string();
+
     let mut record = to_new_record(row)?;
     record.record.insert("source_id".to_owned(), id.into());
     Ok(record)
 }
 
-fn objection(check: &ImportCheck, record: &NewRecord, file: ImportedFile) -> Option<String> {
+fn describe_conflict(
+    check: &ImportCheck,
+    record: &NewRecord,
+    file: ImportedFile,
+) -> Option<String> {
     if let Some(conflict) = check.conflict(record, file) {
-        let other = conflict.model.map_or("person", |_| "model");
+        let other = if conflict.model.is_some() {
+            "model"
+        } else {
+            "person"
+        };
         return Some(format!(
             "whose ID is in use for another {other}: pass `id_prefix` to keep the cases apart, or \
              `merge=True` if they are one"
@@ -77,13 +91,13 @@ fn objection(check: &ImportCheck, record: &NewRecord, file: ImportedFile) -> Opt
     }
 
     let fields = check.change(record, file)?.fields;
-    let what = if fields.is_empty() {
+    let differences = if fields.is_empty() {
         "contents".to_owned()
     } else {
         fields.join(", ")
     };
     Some(format!(
-        "that differs from the recorded one in {what}: drop it, pass `merge=True` to record it too, \
+        "that differs from the recorded one in {differences}: drop it, pass `merge=True` to record it too, \
          or pass `id_prefix` if it is another case"
     ))
 }

@@ -6,16 +6,17 @@
 
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 use std::{fs, process, thread};
 
 use candor_journal::Spool;
+use candor_runtime::locked;
 use pyo3::prelude::*;
 use signal_hook::consts::SIGTERM;
 use signal_hook::{flag, low_level};
 
-use crate::process::PerProcess;
+use crate::process::{PerProcess, ProcessOwned};
 
 /// The handler sets a flag. A pipe would be shared with forked children.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -26,11 +27,15 @@ static IS_RECEIVED: AtomicBool = AtomicBool::new(false);
 static IS_UNWATCHED: AtomicBool = AtomicBool::new(true);
 
 /// The spools of this process, each with the time that its flush may take.
-type Spools = Mutex<Vec<(Weak<(u32, Spool)>, Duration)>>;
+type Spools = Mutex<Vec<(Weak<ProcessOwned<Spool>>, Duration)>>;
 static SPOOLS: PerProcess<Spools> = PerProcess::new();
 
-/// Has a spool flushed on SIGTERM, unless the program handles that signal.
-pub(crate) fn guard(py: Python<'_>, spool: &Arc<(u32, Spool)>, timeout: Duration) -> PyResult<()> {
+/// Registers a spool to be flushed on SIGTERM, unless the program handles that signal.
+pub(crate) fn flush_on_sigterm(
+    py: Python<'_>,
+    spool: &Arc<ProcessOwned<Spool>>,
+    timeout: Duration,
+) -> PyResult<()> {
     let signal = py.import("signal")?;
     let handler = signal.call_method1("getsignal", (SIGTERM,))?;
     let is_default = handler.eq(signal.getattr("SIG_DFL")?)?;
@@ -47,9 +52,10 @@ pub(crate) fn guard(py: Python<'_>, spool: &Arc<(u32, Spool)>, timeout: Duration
         thread.spawn(watch)?;
         Ok(Spools::default())
     })?;
-    let mut spools = spools.1.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut spools = locked(&spools.value);
     spools.retain(|(spool, _)| spool.strong_count() > 0);
     spools.push((Arc::downgrade(spool), timeout));
+
     IS_UNWATCHED.store(false, Ordering::SeqCst);
     if !IS_INSTALLED.swap(true, Ordering::SeqCst) {
         flag::register(SIGTERM, &IS_RECEIVED)?;
@@ -74,11 +80,13 @@ pub(crate) fn after_fork() {
     }
 }
 
-/// Whether another native library handles SIGTERM. Only Linux tells.
+/// Whether another native library handles SIGTERM. Without Linux's `/proc`, it assumes not.
 fn has_native_handler() -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let caught = status.lines().find_map(|it| it.strip_prefix("SigCgt:"));
-    let caught = caught.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
+    let caught = status
+        .lines()
+        .find_map(|line| line.strip_prefix("SigCgt:"))
+        .and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
     caught.is_some_and(|mask| mask & (1 << (SIGTERM - 1)) != 0)
 }
 
@@ -88,13 +96,13 @@ fn watch() {
     }
 
     let started = Instant::now();
-    let spools = SPOOLS.existing().map(|spools| {
-        let spools = spools.1.lock().unwrap_or_else(PoisonError::into_inner);
-        spools.clone()
-    });
-    for (spool, timeout) in spools.unwrap_or_default() {
+    let spools = match SPOOLS.existing() {
+        Some(spools) => locked(&spools.value).clone(),
+        None => Vec::new(),
+    };
+    for (spool, timeout) in spools {
         if let Some(spool) = spool.upgrade() {
-            flush(&spool.1, timeout.saturating_sub(started.elapsed()));
+            flush(&spool.value, timeout.saturating_sub(started.elapsed()));
         }
     }
     terminate();
@@ -102,8 +110,14 @@ fn watch() {
 
 /// Warns on standard error, because this thread must not enter the interpreter.
 fn flush(spool: &Spool, timeout: Duration) {
-    let flushed = spool.start_flush().and_then(|it| spool.wait(it, timeout));
-    let leftover = (!matches!(flushed, Ok(true))).then(|| describe_leftover(spool));
+    let flushed = spool
+        .start_flush()
+        .and_then(|ticket| spool.wait(ticket, timeout));
+    let leftover = match flushed {
+        Ok(true) => None,
+        _ => Some(describe_leftover(spool)),
+    };
+
     for warning in spool.take_warning().into_iter().chain(leftover) {
         // There is nowhere else to report a failure to.
         let _ = io::stderr().write_all(format!("candor: {warning}\n").as_bytes());

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::disk::has_room;
-use crate::file::len_of;
+use crate::file::byte_count;
 use crate::record::PendingRecord;
 
 const DIRECTORY: &str = "dead-letters";
@@ -72,14 +72,20 @@ impl DeadLetter {
             DeadLetterContent {
                 role: role.clone(),
                 media_type: media_type.clone(),
-                base64: text.is_none().then(|| encoded.clone()),
+                base64: match text {
+                    Some(_) => None,
+                    None => Some(encoded.clone()),
+                },
                 text,
             }
         };
+
         let is_exact = |fields: &Value| {
-            fields.is_object() && serde_json::to_string(fields).is_ok_and(|t| t == record.record)
+            fields.is_object()
+                && serde_json::to_string(fields).is_ok_and(|text| text == record.record)
         };
         let fields = serde_json::from_str(&record.record).ok().filter(is_exact);
+
         if let Some((end, _)) = reason.char_indices().nth(REASON_CHARS_MAX) {
             reason.truncate(end);
         }
@@ -102,6 +108,7 @@ impl DeadLetter {
             };
             (content.role.clone(), content.media_type.clone(), encoded)
         };
+
         PendingRecord {
             subject: self.subject.clone(),
             kind: self.kind.clone(),
@@ -117,20 +124,21 @@ impl DeadLetter {
 
     /// Applies an erasure of the contents with these roles. With no roles, nothing remains.
     pub(crate) fn without(mut self, roles: &[String]) -> Option<Self> {
+        if roles.is_empty() {
+            return None;
+        }
+
         self.contents
             .retain(|content| !roles.contains(&content.role));
-        (!roles.is_empty()).then_some(self)
+        Some(self)
     }
 
     /// Returns a name that is the same whenever this record is rejected.
     pub(crate) fn id(&self) -> String {
         let fields = self.fields_text();
         let parts = [&self.subject, "\n", &self.kind, "\n", &fields];
-        hex::encode(
-            sha3_256_parts(&parts.map(str::as_bytes))
-                .split_at(ID_BYTES)
-                .0,
-        )
+        let digest = sha3_256_parts(&parts.map(str::as_bytes));
+        hex::encode(&digest[..ID_BYTES])
     }
 
     /// Returns the contents of its file.
@@ -176,11 +184,15 @@ impl DeadLetters {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries?,
         };
+
         let mut ids = Vec::new();
         for entry in entries {
             let name = entry?.file_name();
-            let id = name.to_str().and_then(|name| name.strip_suffix(".json"));
-            ids.extend(id.filter(|id| is_id(id)).map(str::to_owned));
+            if let Some(id) = name.to_str().and_then(|name| name.strip_suffix(".json"))
+                && is_id(id)
+            {
+                ids.push(id.to_owned());
+            }
         }
         Ok(ids)
     }
@@ -233,14 +245,19 @@ impl DeadLetters {
         // The gateway creates both, so that they belong to it even if root runs `retry`.
         create_private_directory(&self.queued().path)?;
         sync_parent(&self.path)?;
+
         let path = self.file(id)?;
         let temporary = self.temporary_file();
         let bytes = letter.to_bytes();
-        if !has_room(&self.path, len_of(&bytes)) {
+        if !has_room(&self.path, byte_count(&bytes)) {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let write = AtomicWrite::new(&path).temporary(&temporary).private();
-        write.write(&bytes).map(|()| len_of(&bytes))
+
+        AtomicWrite::new(&path)
+            .temporary(&temporary)
+            .private()
+            .write(&bytes)?;
+        Ok(byte_count(&bytes))
     }
 
     /// Returns the file that a crash during `write` may leave behind.

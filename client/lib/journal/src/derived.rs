@@ -10,31 +10,37 @@ use candor_ledger::entry::Subject;
 use crate::record::PendingRecord;
 
 /// The subjects that stand for one derived ID.
-pub(crate) struct Derived {
+pub(crate) struct DerivedSubjects {
     /// The subject to write.
     pub(crate) subject: Subject,
     /// Those under which earlier keys, or none, may have recorded it.
     pub(crate) earlier: Vec<Subject>,
 }
 
-impl Derived {
+impl DerivedSubjects {
     /// Returns `None` unless `subject` is derived from `pending`, or from its stand-in.
-    pub(crate) fn of(subject: &Subject, pending: &PendingRecord, client: &Client) -> Option<Self> {
+    pub(crate) fn detect(
+        subject: &Subject,
+        pending: &PendingRecord,
+        client: &Client,
+    ) -> Option<Self> {
         let Subject::Decision(id) = subject else {
             return None;
         };
 
         let digest = TaggedDigest::parse(id).ok()?;
-        let source_id = serde_json::from_str::<serde_json::Value>(&pending.record).ok();
-        let source_id = source_id
+        let fields = serde_json::from_str::<serde_json::Value>(&pending.record).ok();
+        let source_id = fields
             .as_ref()
-            .and_then(|it| it.get("source_id")?.as_str());
+            .and_then(|fields| fields.get("source_id")?.as_str());
         if source_id != Some(&digest.to_string()) && digest != pending.digest() {
             return None;
         }
 
-        let digests = client.under_each_key(digest).into_iter();
-        let mut subjects = digests.map(|digest| Subject::Decision(hex::encode(digest.bytes)));
+        let mut subjects = client
+            .under_each_key(digest)
+            .into_iter()
+            .map(|digest| Subject::Decision(hex::encode(digest.bytes)));
         Some(Self {
             subject: subjects.next()?,
             earlier: subjects.collect(),

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use crate::file::{FILE_MODE, len_of};
+use crate::file::{FILE_MODE, byte_count};
 
 pub(crate) const RESERVE_FILE: &str = "reserve";
 
@@ -17,6 +17,9 @@ const RESERVE_DIVISOR: u64 = 16;
 
 /// The space that a write may need beyond its length, for whole blocks and metadata.
 const WRITE_OVERHEAD_BYTES: u64 = 8 << 10;
+
+/// The size of the buffer with which a file is filled or rewritten.
+const BLOCK_BYTES: usize = 64 << 10;
 
 /// A file whose only purpose is to take up space, which it gives to writes that must not fail.
 pub(crate) struct Reserve {
@@ -30,10 +33,14 @@ impl Reserve {
     /// Opens the reserve as it is, because the disk may be full.
     pub(crate) fn open(folder: &Path) -> io::Result<Self> {
         let path = folder.join(RESERVE_FILE);
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).mode(FILE_MODE);
-        let file = options.open(&path)?;
-        let share = Space::of(folder).map(|space| space.total / RESERVE_DIVISOR);
+        let file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(FILE_MODE)
+            .open(&path)?;
+
+        let share = Space::measure(folder).map(|space| space.total / RESERVE_DIVISOR);
         Ok(Self {
             len: file.metadata()?.len(),
             target: share.unwrap_or(RESERVE_BYTES).min(RESERVE_BYTES),
@@ -49,8 +56,9 @@ impl Reserve {
         }
 
         // A file system may compress zeros to nothing.
-        let mut block = vec![0_u8; 64 << 10];
+        let mut block = vec![0_u8; BLOCK_BYTES];
         rand::fill(block.as_mut_slice());
+
         while self.len < self.target {
             block.truncate(usize::try_from(self.target - self.len).unwrap_or(usize::MAX));
             let written = write_at(&self.file, &self.path, &block, self.len);
@@ -95,13 +103,17 @@ pub(crate) struct Space {
 
 impl Space {
     /// Returns `None` if the file system does not report its size.
-    fn of(folder: &Path) -> Option<Self> {
+    fn measure(folder: &Path) -> Option<Self> {
         #[cfg(test)]
         if let Some(space) = crate::tests::disk::space(folder) {
             return Some(space);
         }
+
         let stat = rustix::fs::statvfs(folder).ok()?;
-        (stat.f_blocks > 0).then(|| Self {
+        if stat.f_blocks == 0 {
+            return None;
+        }
+        Some(Self {
             total: stat.f_blocks.saturating_mul(stat.f_frsize),
             free: stat.f_bavail.saturating_mul(stat.f_frsize),
         })
@@ -111,7 +123,7 @@ impl Space {
 /// Returns `false` if a write of `len` bytes is bound to fail. Trying it would fill the disk for a
 /// moment, and so fail other writes too.
 pub(crate) fn has_room(folder: &Path, len: u64) -> bool {
-    Space::of(folder).is_none_or(|space| space.free >= len)
+    Space::measure(folder).is_none_or(|space| space.free >= len)
 }
 
 /// Writes to a file. `location` is its path or its directory, by which tests select a faulty disk.
@@ -133,7 +145,7 @@ pub(crate) fn sync(file: &File, location: &Path) -> io::Result<()> {
 /// Writes a file's bytes again after a failed flush. The kernel has marked them as written, so the
 /// next flush would otherwise succeed without them.
 pub(crate) fn rewrite(file: &File, location: &Path) -> io::Result<()> {
-    let mut block = vec![0; 64 << 10];
+    let mut block = vec![0; BLOCK_BYTES];
     let mut offset = 0;
     loop {
         let len = file.read_at(&mut block, offset)?;
@@ -141,8 +153,9 @@ pub(crate) fn rewrite(file: &File, location: &Path) -> io::Result<()> {
         if read.is_empty() {
             return Ok(());
         }
+
         write_at(file, location, read, offset)?;
-        offset += len_of(read);
+        offset += byte_count(read);
     }
 }
 

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use candor_ledger::time::Micros;
+use candor_runtime::now;
 use candor_storage::file::AtomicWrite;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
@@ -28,6 +28,8 @@ pub(crate) const FIRST_INGEST_NUMBER: u64 = 1 << 62;
 
 /// The length of the start of a line, up to the comma after the checksum.
 const PREFIX_LEN: usize = 12;
+
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// One event. The serialized names are part of the stored format.
 #[derive(Debug, Deserialize, Serialize)]
@@ -53,7 +55,7 @@ pub(crate) enum Event<Records = Vec<PendingRecord>, Spooled = SpoolRecord> {
 }
 
 /// An event without its records.
-pub(crate) type Outline = Event<IgnoredAny, IgnoredAny>;
+pub(crate) type EventOutline = Event<IgnoredAny, IgnoredAny>;
 
 impl Event {
     /// Appends the event to `out` as a line with the current time.
@@ -62,12 +64,15 @@ impl Event {
     }
 
     pub(crate) fn encode_at(&self, time: Micros, out: &mut Vec<u8>) {
+        // The prefix holds the checksum of the rest, so it is filled in last.
         let start = out.len();
         out.extend([0; PREFIX_LEN]);
         out.extend(format!("{},", time.0).as_bytes());
         serde_json::to_writer(&mut *out, self).expect("invariant: strings and numbers serialize");
         out.push(b']');
-        let (prefix, rest) = out.split_at_mut(start).1.split_at_mut(PREFIX_LEN);
+
+        let (_, line) = out.split_at_mut(start);
+        let (prefix, rest) = line.split_at_mut(PREFIX_LEN);
         prefix.copy_from_slice(prefix_for(rest).as_bytes());
         out.push(b'\n');
     }
@@ -77,29 +82,26 @@ fn prefix_for(rest: &[u8]) -> String {
     format!("[\"{:08x}\",", crc32c::crc32c(rest))
 }
 
-/// Returns the time of the local clock.
-pub(crate) fn now() -> Micros {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    Micros(u64::try_from(now.unwrap_or_default().as_micros()).unwrap_or(0))
-}
-
 /// Returns a line's time and event, or `None` if the line is damaged. The time of a line without
 /// a checksum is 0.
 pub(crate) fn decode<E: DeserializeOwned>(line: &[u8]) -> Option<(Micros, E)> {
     if line.starts_with(b"{") {
         return Some((Micros(0), serde_json::from_slice(line).ok()?));
     }
+
     let (prefix, rest) = line.split_at_checked(PREFIX_LEN)?;
     if prefix != prefix_for(rest).as_bytes() {
         return None;
     }
+
     let (IgnoredAny, time, event) = serde_json::from_slice(line).ok()?;
     Some((Micros(time), event))
 }
 
 /// Decodes a line and encodes it again, for the fuzz targets. Returns `None` if it is damaged.
 pub fn reencode_line(line: &[u8]) -> Option<Vec<u8>> {
-    let ((time, event), mut out) = (decode::<Event>(line)?, Vec::new());
+    let (time, event) = decode::<Event>(line)?;
+    let mut out = Vec::new();
     event.encode_at(time, &mut out);
     Some(out)
 }
@@ -113,7 +115,7 @@ pub(crate) struct Lines {
 impl Lines {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         Ok(Self {
-            reader: BufReader::with_capacity(1 << 16, File::open(path)?),
+            reader: BufReader::with_capacity(READ_BUFFER_BYTES, File::open(path)?),
             line: Vec::new(),
         })
     }
@@ -143,7 +145,7 @@ pub(crate) fn compact(path: &Path, recorded: &BTreeSet<u64>) -> io::Result<Size>
     let bytes = write.write_with(|out| {
         let mut lines = Lines::open(path)?;
         while let Some(line) = lines.read()? {
-            match decode::<Outline>(line).map(|(_, event)| event) {
+            match decode::<EventOutline>(line).map(|(_, event)| event) {
                 Some(Event::Header(..) | Event::Recorded(_)) => {}
                 Some(Event::Started(number, _)) if !recorded.contains(&number) => {}
                 Some(
@@ -182,9 +184,13 @@ pub(crate) fn preserve_damaged(path: &Path, folder: &Path, name: &str) -> io::Re
     };
 
     // Never overwrite another copy, and never fill the disk with those of repeated attempts.
-    let is_usable = |copy: &PathBuf| !copy.exists() || fs::read(copy).is_ok_and(|it| it == damaged);
-    let destination = (1..=u32::MAX).map(candidate).find(is_usable);
-    let destination = destination.expect("invariant: there are fewer than 2^32 copies");
+    let is_usable =
+        |copy: &PathBuf| !copy.exists() || fs::read(copy).is_ok_and(|bytes| bytes == damaged);
+    let destination = (1..=u32::MAX)
+        .map(candidate)
+        .find(is_usable)
+        .expect("invariant: there are fewer than 2^32 copies");
+
     let temporary = folder.join(format!("{name}.tmp"));
     let write = AtomicWrite::new(&destination).temporary(&temporary);
     write.private().write(damaged)?;
@@ -192,6 +198,6 @@ pub(crate) fn preserve_damaged(path: &Path, folder: &Path, name: &str) -> io::Re
 }
 
 /// Converts a length in memory to a length on disk.
-pub(crate) fn len_of(bytes: &[u8]) -> u64 {
+pub(crate) fn byte_count(bytes: &[u8]) -> u64 {
     u64::try_from(bytes.len()).unwrap_or(u64::MAX)
 }

@@ -10,7 +10,9 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::file::{Event, Lines, Outline, decode, len_of, now};
+use candor_runtime::now;
+
+use crate::file::{Event, EventOutline, Lines, byte_count, decode};
 
 const PREFIX: &str = "held-";
 
@@ -39,9 +41,10 @@ pub(crate) fn list(folder: &Path) -> io::Result<BTreeSet<PathBuf>> {
 pub(crate) fn blank_except(path: &Path, batches: &BTreeSet<u64>) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     let mut lines = Lines::open(path)?;
+
     let mut offset = 0;
     while let Some(line) = lines.read()? {
-        let is_needed = matches!(decode::<Outline>(line),
+        let is_needed = matches!(decode::<EventOutline>(line),
             Some((_, Event::Finished(number, _) | Event::Ingested(number, _)))
                 if batches.contains(&number));
         if !is_needed && line.len() >= BLANK.len() && !line.starts_with(BLANK) {
@@ -49,7 +52,7 @@ pub(crate) fn blank_except(path: &Path, batches: &BTreeSet<u64>) -> io::Result<(
             blank.resize(line.len(), b' ');
             file.write_all_at(&blank, offset)?;
         }
-        offset += len_of(line) + 1;
+        offset += byte_count(line) + 1;
     }
     file.sync_data()
 }

@@ -9,15 +9,13 @@
 //! Both use the format in `file`, and reach the ledger through `sender`.
 #![warn(missing_docs)]
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 mod dead_letter;
+mod dead_letter_manager;
 mod derived;
 mod disk;
 mod file;
 mod held;
 mod journal;
-mod keeper;
 mod record;
 mod recorder;
 mod segment;
@@ -33,7 +31,3 @@ pub use journal::{Backlog, Journal, JournalOptions};
 pub use record::{PendingRecord, SpoolRecord};
 pub use recorder::Recorder;
 pub use spool::{FlushTicket, Spool, SpoolBacklog, SpoolError, SpoolStatus, SpoolSurvey};
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

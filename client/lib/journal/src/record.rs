@@ -23,6 +23,9 @@ const KEY_ROLE: &str = "key";
 pub(crate) const DEAD_LETTER_KIND: &str = "unfit";
 const DEAD_LETTER_SCHEMA: &str = "candor.unfit/1";
 
+/// Integers from this one on are not exact in every JSON parser.
+const EXACT_INTEGER_LIMIT: u64 = 1 << 53;
+
 /// A record that is waiting to be added to the ledger. Its fields are the stored format.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub struct PendingRecord {
@@ -72,6 +75,36 @@ pub(crate) enum Origin {
     Retry,
 }
 
+/// The versions of the record that stands in the ledger for a rejected one. They are tried in order,
+/// because the contents, the size, the persons or the subject may be the reason for the rejection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StandIn {
+    /// Has the original's fields and contents, both as contents.
+    Complete,
+    /// Has the original's fields as a content.
+    WithoutContents,
+    /// Has no contents, and names only the first person.
+    IdentifiersOnly,
+    /// Also replaces the subject with the original's digest.
+    WithoutSubject,
+}
+
+impl StandIn {
+    /// Returns the version to try if the ledger rejects this one.
+    pub(crate) fn smaller(self) -> Option<Self> {
+        match self {
+            Self::Complete => Some(Self::WithoutContents),
+            Self::WithoutContents => Some(Self::IdentifiersOnly),
+            Self::IdentifiersOnly => Some(Self::WithoutSubject),
+            Self::WithoutSubject => None,
+        }
+    }
+
+    fn has_original(self) -> bool {
+        matches!(self, Self::Complete | Self::WithoutContents)
+    }
+}
+
 impl SpoolRecord {
     /// Creates a record from its fields as a JSON object.
     ///
@@ -100,24 +133,28 @@ impl SpoolRecord {
     }
 
     /// Gives the record its place in a spool's numbering.
-    pub(crate) fn number(&mut self, source: &str, number: u64) -> Result<(), FieldError> {
+    pub(crate) fn assign_number(&mut self, source: &str, number: u64) -> Result<(), FieldError> {
         let PendingRecord { kind, record, .. } = &mut self.record;
-        let fields = typed::parse(kind, &self.schema, record);
-        let mut fields = fields.map_err(|problem| invalid("record", problem))?;
+        let mut fields = typed::parse(kind, &self.schema, record)
+            .map_err(|problem| invalid("record", problem))?;
+
         for (name, value) in [
             ("capture", json!("sdk")),
             ("source", json!(source)),
             ("source_seq", json!(number)),
         ] {
+            // A field of the caller moves to `stated_<name>`, where it may displace another.
             let mut name = name.to_owned();
             let mut value = value;
-            while let Some(own) = fields.insert(name.clone(), value.clone()) {
-                if own.is_null() || (name == "capture" && own == value) {
+            while let Some(displaced) = fields.insert(name.clone(), value.clone()) {
+                if displaced.is_null() || (name == "capture" && displaced == value) {
                     break;
                 }
-                (name, value) = (format!("stated_{name}"), own);
+                name = format!("stated_{name}");
+                value = displaced;
             }
         }
+
         *record = serde_json::Value::Object(fields).to_string();
         Ok(())
     }
@@ -126,6 +163,7 @@ impl SpoolRecord {
     pub(crate) fn validate(&self, client: &Client) -> Result<(), FieldError> {
         let record = self.record.without_contents(&self.schema)?;
         if self.record.content_bytes() > MAX_CONTENT_BYTES {
+            // The caller knows the size before base64.
             let limit = MAX_CONTENT_BYTES / 4 * 3;
             return Err(invalid(
                 "contents",
@@ -172,6 +210,7 @@ impl PendingRecord {
         };
         let subject = take("decision", "unknown");
         let kind = take("kind", "inference");
+
         fields.entry("source").or_insert(source.into());
         if kind == "inference" {
             fields.entry("model").or_insert("unknown".into());
@@ -180,6 +219,7 @@ impl PendingRecord {
         fields.insert("source_seq".to_owned(), call.into());
         fields.insert("status".to_owned(), "incomplete".into());
         fields.insert("error_type".to_owned(), cause.into());
+
         Self {
             subject,
             kind,
@@ -199,9 +239,11 @@ impl PendingRecord {
         if self.contents.is_empty() {
             return None;
         }
+
         let mut fields: Map<_, _> = serde_json::from_str(&self.record).ok()?;
         fields.insert("contents".to_owned(), "partial".into());
         self.record = serde_json::Value::Object(fields).to_string();
+
         Some(Self {
             contents: std::mem::take(&mut self.contents),
             ..self.remainder(&[])
@@ -211,18 +253,16 @@ impl PendingRecord {
     pub(crate) fn to_new_record(&self, schema: &str) -> Result<NewRecord, FieldError> {
         let mut record = self.without_contents(schema)?;
         for (role, media_type, value) in &self.contents {
-            let value = STANDARD.decode(value);
-            let value = value.map_err(|error| invalid("contents", error.to_string()))?;
+            let value = STANDARD
+                .decode(value)
+                .map_err(|error| invalid("contents", error.to_string()))?;
             record = record.with(role, media_type, value);
         }
         Ok(record)
     }
 
     /// Returns the record that stands in the ledger for this one if the ledger rejects it.
-    ///
-    /// There are four versions, to be tried in order, because the contents, the size, the persons or the
-    /// subject may be the reason for the rejection. Each holds less than the one before.
-    pub(crate) fn stand_in(&self, version: usize) -> Option<NewRecord> {
+    pub(crate) fn stand_in(&self, version: StandIn) -> NewRecord {
         let original = self.original();
         let digest = self.digest().to_string();
         let fallback = Subject::Decision(digest.trim_start_matches("sha3-256:").to_owned());
@@ -230,7 +270,7 @@ impl PendingRecord {
 
         // Every record that has contents names all persons, so that each can erase them.
         if let Some(serde_json::Value::Array(persons)) = fields.get_mut(persons::FIELD)
-            && version >= 2
+            && !version.has_original()
         {
             persons.truncate(1);
         }
@@ -241,20 +281,20 @@ impl PendingRecord {
         let mut record = NewRecord::new(fallback, DEAD_LETTER_KIND, DEAD_LETTER_SCHEMA, &fields)
             .expect("invariant: a record with only names and digests is valid");
         record.contents.clear();
-        if version < 3
+        if version != StandIn::WithoutSubject
             && let Ok(subject) = candor_records::parse_subject(&self.subject)
         {
             record.subject = subject;
         }
 
-        if version < 2 {
+        if version.has_original() {
             record = record.with("original", "application/json", original);
         }
-        if version < 1 && !self.contents.is_empty() {
+        if version == StandIn::Complete && !self.contents.is_empty() {
             let contents = json!(self.contents).to_string();
             record = record.with("contents", "application/json", contents);
         }
-        (version < 4).then_some(record)
+        record
     }
 
     /// Returns the digest by which a stand-in refers to this record. The SDK keys it.
@@ -271,6 +311,7 @@ impl PendingRecord {
         let mut fields = self.identifying_fields();
         let digest = TaggedDigest::sha3(sha3_256(self.record.as_bytes()));
         fields.insert("source_id".to_owned(), digest.to_string().into());
+
         let stored = |content: &NewContent| {
             let role = content.role.clone();
             let media_type = content.media_type.clone();
@@ -288,27 +329,31 @@ impl PendingRecord {
     /// numbering of a gateway or a spool. Values that the ledger might reject are left out.
     fn identifying_fields(&self) -> Map<String, serde_json::Value> {
         let schema = candor_records::schema_of(&self.kind);
-        let mut all = typed::parse(&self.kind, &schema, &self.record)
+        let mut fields = typed::parse(&self.kind, &schema, &self.record)
             .or_else(|_| serde_json::from_str(&self.record))
             .unwrap_or_default();
-        candor_records::apply_aliases(&self.kind, &mut all);
-        typed::normalise(&self.kind, &schema, &mut all);
-        all.retain(|name, value| match (name.as_str(), &*value) {
+        candor_records::apply_aliases(&self.kind, &mut fields);
+        typed::normalise(&self.kind, &schema, &mut fields);
+
+        fields.retain(|name, value| match (name.as_str(), &*value) {
             ("person", value) => persons::of(value).is_some(),
             ("capture", value) => value == "sdk",
-            ("source_seq", value) => value.as_u64().is_some_and(|number| number < 1 << 53),
+            ("source_seq", value) => value
+                .as_u64()
+                .is_some_and(|number| number < EXACT_INTEGER_LIMIT),
             (name, serde_json::Value::String(text)) => {
                 (name == "source" || ID_FIELDS.contains(&name)) && name_problem(text).is_none()
             }
             _ => false,
         });
-        all
+        fields
     }
 
     fn without_contents(&self, schema: &str) -> Result<NewRecord, FieldError> {
         let subject = candor_records::parse_subject(&self.subject);
         let subject =
             subject.map_err(|error| invalid("subject", format!("is invalid: {error}")))?;
+
         // The search for duplicates would fail on an invalid kind, for the entire round.
         for (field, name) in [("kind", self.kind.as_str()), ("schema", schema)] {
             if let Some(problem) = name_problem(name) {

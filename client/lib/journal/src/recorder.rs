@@ -13,8 +13,8 @@ use candor_ledger::fingerprint::Fingerprint;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::dead_letter_manager::DeadLetterManager;
 use crate::journal::Journal;
-use crate::keeper::DeadLetterKeeper;
 use crate::segment;
 use crate::sender::Sender;
 
@@ -22,7 +22,7 @@ use crate::sender::Sender;
 const BATCH_DELAY: Duration = Duration::from_millis(500);
 
 /// The pause between two checks for erasures and for dead letters that the operator has changed.
-const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pause after a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -69,8 +69,8 @@ impl Recorder {
 
         let mut last_check = self.last_check.lock().await;
         match *last_check {
-            Some((at, true)) if at.elapsed() < AVAILABLE_TTL => return true,
-            Some((at, false)) if at.elapsed() < UNAVAILABLE_TTL => return false,
+            Some((checked_at, true)) if checked_at.elapsed() < AVAILABLE_TTL => return true,
+            Some((checked_at, false)) if checked_at.elapsed() < UNAVAILABLE_TTL => return false,
             _ => {}
         }
 
@@ -87,6 +87,7 @@ impl Recorder {
         if was_available && let Err(error) = probed {
             tracing::warn!(problem = %error, "the ledger accepts no records");
         }
+
         *last_check = Some((Instant::now(), is_available));
         is_available
     }
@@ -98,17 +99,22 @@ impl Recorder {
     /// Drains the journal forever.
     pub async fn run(&self) {
         let mut sender = self.sender.lock().await;
-        let mut letters = DeadLetterKeeper::new(Arc::clone(&self.journal));
+        let mut letters = DeadLetterManager::new(Arc::clone(&self.journal));
         // Records left by an earlier process may already be in the ledger.
         let mut is_in_sync = false;
-        let mut next_upkeep = Instant::now();
+        let mut next_maintenance = Instant::now();
+
         loop {
             let sent = self
                 .send_oldest(&mut sender, &mut letters, is_in_sync)
                 .await;
-            if Instant::now() >= next_upkeep {
-                letters.upkeep(sent.is_ok().then_some(&mut *sender)).await;
-                next_upkeep = Instant::now() + UPKEEP_INTERVAL;
+            if Instant::now() >= next_maintenance {
+                let working_sender = match sent {
+                    Ok(_) => Some(&mut *sender),
+                    Err(_) => None,
+                };
+                letters.maintain(working_sender).await;
+                next_maintenance = Instant::now() + MAINTENANCE_INTERVAL;
             }
 
             match sent {
@@ -126,7 +132,7 @@ impl Recorder {
                     is_in_sync = true;
                     sender.settle().await;
                     let changed = self.journal.changed.notified();
-                    let _ = tokio::time::timeout_at(next_upkeep, changed).await;
+                    let _ = tokio::time::timeout_at(next_maintenance, changed).await;
                 }
                 Err(error) => {
                     if !self.is_failing.swap(true, Ordering::Relaxed) {
@@ -144,7 +150,7 @@ impl Recorder {
     async fn send_oldest(
         &self,
         sender: &mut Sender,
-        letters: &mut DeadLetterKeeper,
+        letters: &mut DeadLetterManager,
         is_in_sync: bool,
     ) -> io::Result<bool> {
         let Some(path) = self.journal.oldest_segment().await? else {
@@ -164,6 +170,7 @@ impl Recorder {
             }
             attempt => attempt?,
         };
+
         if attempt.is_damaged {
             self.journal.repair(&path).await?;
         }
@@ -179,7 +186,8 @@ impl Recorder {
         // These lines have the only copy of a dead letter.
         attempt.recorded.retain(|number| !unstored.contains(number));
         let must_hold = !unstored.is_empty();
-        self.finish(path, attempt, must_hold).await.map(|()| true)
+        self.finish(path, attempt, must_hold).await?;
+        Ok(true)
     }
 
     /// Removes from the disk what the ledger now has, and returns the attempt's error.

@@ -30,13 +30,13 @@ impl Attempt {
     }
 }
 
-/// Sends a file's records in order, and passes each dead letter to `rejected` with the number of
+/// Sends a file's records in order, and passes each dead letter to `on_rejected` with the number of
 /// its batch. `is_in_sync` means that none of them was sent before.
 pub(crate) async fn send(
     path: &Path,
     sender: &mut Sender,
     is_in_sync: bool,
-    mut rejected: impl FnMut(u64, DeadLetter),
+    mut on_rejected: impl FnMut(u64, DeadLetter),
 ) -> io::Result<Attempt> {
     let mut lines = Lines::open(path)?;
     let mut attempt = Attempt::default();
@@ -48,9 +48,10 @@ pub(crate) async fn send(
 
         let round = sender.send(&batches, is_in_sync).await;
         for (number, letter) in round.dead_letters {
-            rejected(number, letter);
+            on_rejected(number, letter);
         }
         attempt.recorded.extend(round.recorded);
+
         if round.error.is_some() {
             attempt.error = round.error;
             if attempt.needs_compaction() {
@@ -71,6 +72,7 @@ fn has_damage(lines: &mut Lines) -> io::Result<bool> {
     Ok(false)
 }
 
+/// Reads the batches of the next round. Sets `is_damaged` if it skips a damaged line.
 pub(crate) fn read_round(
     lines: &mut Lines,
     is_damaged: &mut bool,
@@ -98,6 +100,7 @@ pub(crate) fn read_round(
             }
             Event::Header(..) | Event::Started(..) | Event::Recorded(_) => continue,
         };
+
         count += records.len();
         bytes += line.len();
         batches.push(PendingBatch {

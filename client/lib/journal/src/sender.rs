@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use candor_client::{
-    ChangeOptions, Client, Deduplicator, ErasureGuard, Error, Fault, KeyError, NewContent,
-    NewRecord, WaitFor, WaitingRecord,
+    ChangeOptions, Client, Deduplicator, ErasureGuard, Error, ErrorCode, Fault, KeyError,
+    NewContent, NewRecord, WaitFor, WaitingRecord,
 };
 use candor_ledger::canonical::Value;
 use candor_ledger::digest::TaggedDigest;
@@ -16,8 +16,8 @@ use candor_ledger::entry::{ENTRY_LEN_MAX, Subject};
 use candor_ledger::time::Micros;
 
 use crate::dead_letter::DeadLetter;
-use crate::derived::Derived;
-use crate::record::{DEAD_LETTER_KIND, Origin, PendingBatch, PendingRecord};
+use crate::derived::DerivedSubjects;
+use crate::record::{DEAD_LETTER_KIND, Origin, PendingBatch, PendingRecord, StandIn};
 
 /// A round ends once it has this many records.
 pub(crate) const ROUND_RECORDS: usize = 256;
@@ -26,13 +26,8 @@ pub(crate) const ROUND_RECORDS: usize = 256;
 /// its privacy policy moves into a content.
 const MAX_CONTENT_BYTES: usize = (8 << 20) - (128 << 10);
 
-/// Error codes that may concern a single record, and for which a retry would fail in the same way.
-const REJECTIONS: [&str; 4] = [
-    "INVALID_FIELD",
-    "OUT_OF_RANGE",
-    "PERMISSION_DENIED",
-    "TOO_LARGE",
-];
+/// The gRPC status for a message that is too large to decode. It comes without an [`ErrorCode`].
+const OUT_OF_RANGE: &str = "OUT_OF_RANGE";
 
 const OPTIONS: ChangeOptions = ChangeOptions {
     wait_for: Some(WaitFor::Committed),
@@ -58,7 +53,7 @@ pub(crate) struct Round {
 }
 
 /// A record on its way to the ledger.
-struct Item<'a> {
+struct OutgoingRecord<'a> {
     batch: &'a PendingBatch,
     pending: &'a PendingRecord,
     /// The time from which erasures cover the record.
@@ -66,9 +61,9 @@ struct Item<'a> {
     /// The number of its largest contents that the nodes have rejected.
     oversized: usize,
     /// The contents that the form being sent lacks.
-    left_out: Vec<NewContent>,
+    omitted_contents: Vec<NewContent>,
     /// The version of the stand-in to send in the record's place.
-    stand_in: Option<usize>,
+    stand_in: Option<StandIn>,
     /// Whether the stand-in goes without the person, whose pseudonym no search would try.
     omits_person: bool,
     /// The reason why the record is not sent as it is.
@@ -76,7 +71,7 @@ struct Item<'a> {
     /// The result of [`ErasureGuard::erased_roles`].
     erased: Option<Vec<String>>,
     /// The subjects of the form being sent, if its decision ID is derived.
-    derived: Option<Derived>,
+    derived: Option<DerivedSubjects>,
 }
 
 impl Sender {
@@ -97,7 +92,7 @@ impl Sender {
     /// Applies the erasures that were requested while records were being sent.
     pub(crate) async fn settle(&mut self) {
         match self.erasures.settle().await {
-            Err(error) if error.code() == "PERMISSION_DENIED" => {
+            Err(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => {
                 tracing::error!(problem = %error, "failed to complete an erasure for a record that arrived after it; run `candor erase` again");
             }
             // The next call repeats it.
@@ -105,7 +100,8 @@ impl Sender {
             Ok(()) => {}
         }
 
-        if self.erasures.is_denied() && !std::mem::replace(&mut self.has_warned, true) {
+        if self.erasures.is_denied() && !self.has_warned {
+            self.has_warned = true;
             tracing::warn!(
                 "the token lacks the right `read`, so erasures do not reach records that wait here"
             );
@@ -114,12 +110,18 @@ impl Sender {
 
     /// Sends the batches. `is_in_sync` means that none of them was sent before.
     pub(crate) async fn send(&mut self, batches: &[PendingBatch], is_in_sync: bool) -> Round {
-        let mut items: Vec<_> = batches.iter().flat_map(Item::all_of).collect();
+        let mut items: Vec<_> = batches
+            .iter()
+            .flat_map(OutgoingRecord::from_batch)
+            .collect();
         let mut round = Round::default();
         let mut failed = BTreeSet::new();
         while !items.is_empty() {
             let numbers: Vec<_> = items.iter().map(|item| item.batch.number).collect();
-            items = match self.pass(items, is_in_sync, &mut round, &mut failed).await {
+            items = match self
+                .send_once(items, is_in_sync, &mut round, &mut failed)
+                .await
+            {
                 Ok(rejected) => rejected,
                 Err(error) => {
                     failed.extend(numbers);
@@ -138,19 +140,23 @@ impl Sender {
     }
 
     /// Sends each item once. Returns those that must be sent again in a reduced form.
-    async fn pass<'a>(
+    async fn send_once<'a>(
         &mut self,
-        items: Vec<Item<'a>>,
+        items: Vec<OutgoingRecord<'a>>,
         is_in_sync: bool,
         round: &mut Round,
         failed: &mut BTreeSet<u64>,
-    ) -> Result<Vec<Item<'a>>, Error> {
+    ) -> Result<Vec<OutgoingRecord<'a>>, Error> {
         let outgoing = self.prepare(items, round).await?;
         let outgoing = self.without_duplicates(outgoing, is_in_sync, round).await?;
-        let watched = |(item, record): &(Item<'_>, _)| WaitingRecord::new(record, item.since);
-        let watched: Vec<_> = outgoing.iter().map(watched).collect();
+
+        let watched: Vec<_> = outgoing
+            .iter()
+            .map(|(item, record)| WaitingRecord::new(record, item.since))
+            .collect();
         let (items, records): (Vec<_>, Vec<_>) = outgoing.into_iter().unzip();
         let outcomes = self.client.add_records(records, OPTIONS).await;
+
         let mut rejected = Vec::new();
         for ((mut item, watched), outcome) in items.into_iter().zip(watched).zip(outcomes) {
             match outcome {
@@ -159,7 +165,9 @@ impl Sender {
                     round.dead_letters.extend(item.dead_letter());
                 }
                 Err(error) if is_rejection(&error) && item.batch.origin == Origin::Retry => {
-                    round.dead_letters.push(item.unchanged(error.to_string()));
+                    round
+                        .dead_letters
+                        .push(item.whole_letter(error.to_string()));
                 }
                 Err(error) if is_rejection(&error) && item.reduce(&error) => rejected.push(item),
                 Err(error) => {
@@ -174,15 +182,15 @@ impl Sender {
     /// Builds the form of each item that is to be sent, without the contents that were erased.
     async fn prepare<'a>(
         &mut self,
-        items: Vec<Item<'a>>,
+        items: Vec<OutgoingRecord<'a>>,
         round: &mut Round,
-    ) -> Result<Vec<(Item<'a>, NewRecord)>, Error> {
+    ) -> Result<Vec<(OutgoingRecord<'a>, NewRecord)>, Error> {
         let mut outgoing = Vec::with_capacity(items.len());
         for mut item in items {
             let record = item.build(&self.client);
             match item.reason.clone() {
                 Some(reason) if item.batch.origin == Origin::Retry => {
-                    round.dead_letters.push(item.unchanged(reason));
+                    round.dead_letters.push(item.whole_letter(reason));
                 }
                 _ => outgoing.push((item, record)),
             }
@@ -198,8 +206,9 @@ impl Sender {
 
         for (item, record) in &mut outgoing {
             let waiting = WaitingRecord::new(record, item.since);
-            let erased = self.erasures.erased_roles(&waiting).await?;
-            item.erased = erased.or(item.erased.take());
+            if let Some(roles) = self.erasures.erased_roles(&waiting).await? {
+                item.erased = Some(roles);
+            }
             match &item.erased {
                 // A stand-in has the original's contents under roles of its own.
                 Some(_) if item.stand_in.is_some() => self.erasures.redact(record, &[]),
@@ -212,29 +221,36 @@ impl Sender {
 
     async fn without_duplicates<'a>(
         &mut self,
-        mut outgoing: Vec<(Item<'a>, NewRecord)>,
+        mut outgoing: Vec<(OutgoingRecord<'a>, NewRecord)>,
         is_in_sync: bool,
         round: &mut Round,
-    ) -> Result<Vec<(Item<'a>, NewRecord)>, Error> {
-        let is_new = |item: &Item<'_>| {
+    ) -> Result<Vec<(OutgoingRecord<'a>, NewRecord)>, Error> {
+        let is_new = |item: &OutgoingRecord<'_>| {
             is_in_sync && matches!(item.batch.origin, Origin::Call | Origin::Program)
         };
-        let uncertain = outgoing.iter().filter(|(item, _)| !is_new(item));
-        let uncertain = uncertain.flat_map(|(item, record)| item.under_each_subject(record));
-        let uncertain: Vec<_> = uncertain.collect();
+        let uncertain: Vec<_> = outgoing
+            .iter()
+            .filter(|(item, _)| !is_new(item))
+            .flat_map(|(item, record)| item.under_each_subject(record))
+            .collect();
         if uncertain.is_empty() {
             return Ok(outgoing);
         }
 
-        let duplicates = self.duplicates.find_duplicates(&uncertain).await?;
-        let mut duplicates = duplicates.into_iter();
+        let mut duplicates = self
+            .duplicates
+            .find_duplicates(&uncertain)
+            .await?
+            .into_iter();
         outgoing.retain(|(item, _)| {
-            let forms = if is_new(item) {
-                0
-            } else {
-                1 + item.earlier().len()
-            };
-            let is_duplicate = duplicates.by_ref().take(forms).filter(|it| *it).count() > 0;
+            if is_new(item) {
+                return true;
+            }
+
+            // There is a result for each subject. Consume them all, to stay aligned with the items.
+            let subject_count = 1 + item.earlier_subjects().len();
+            let results: Vec<bool> = duplicates.by_ref().take(subject_count).collect();
+            let is_duplicate = results.contains(&true);
 
             // The process may have died between adding the stand-in and storing the dead letter.
             if is_duplicate && !is_in_sync {
@@ -246,14 +262,14 @@ impl Sender {
     }
 }
 
-impl<'a> Item<'a> {
-    fn all_of(batch: &'a PendingBatch) -> impl Iterator<Item = Self> {
+impl<'a> OutgoingRecord<'a> {
+    fn from_batch(batch: &'a PendingBatch) -> impl Iterator<Item = Self> {
         batch.records.iter().map(move |pending| Self {
             batch,
             pending,
             since: batch.since,
             oversized: 0,
-            left_out: Vec::new(),
+            omitted_contents: Vec::new(),
             stand_in: None,
             omits_person: false,
             reason: None,
@@ -265,15 +281,17 @@ impl<'a> Item<'a> {
     /// Returns the form of the record that is to be sent next.
     fn build(&mut self, client: &Client) -> NewRecord {
         let mut record = self.build_as_stored(client);
-        self.derived = Derived::of(&record.subject, self.pending, client);
+        self.derived = DerivedSubjects::detect(&record.subject, self.pending, client);
         if let Some(derived) = &self.derived {
             record.subject = derived.subject.clone();
         }
         record
     }
 
-    fn earlier(&self) -> &[Subject] {
-        self.derived.as_ref().map_or(&[], |it| &it.earlier)
+    fn earlier_subjects(&self) -> &[Subject] {
+        self.derived
+            .as_ref()
+            .map_or(&[], |derived| &derived.earlier)
     }
 
     /// Returns the forms of a record that the ledger may have already.
@@ -282,7 +300,7 @@ impl<'a> Item<'a> {
             subject: subject.clone(),
             ..record.clone()
         };
-        let subjects = std::iter::once(&record.subject).chain(self.earlier());
+        let subjects = std::iter::once(&record.subject).chain(self.earlier_subjects());
         subjects.map(under).collect()
     }
 
@@ -294,9 +312,8 @@ impl<'a> Item<'a> {
             }
         }
 
-        let version = *self.stand_in.get_or_insert(0);
-        let record = self.pending.stand_in(version);
-        let mut record = record.expect("invariant: `reduce` selects only versions that exist");
+        let version = *self.stand_in.get_or_insert(StandIn::Complete);
+        let mut record = self.pending.stand_in(version);
         if self.omits_person {
             // An erasure of the person could not find the contents either.
             record.record.remove("person");
@@ -307,16 +324,21 @@ impl<'a> Item<'a> {
 
     fn build_original(&mut self, client: &Client) -> Result<NewRecord, String> {
         let pending = self.pending;
-        let schema = self.batch.schema.clone();
-        let schema = schema.unwrap_or_else(|| candor_records::schema_of(&pending.kind));
-        let record = pending.to_new_record(&schema);
-        let mut record = record.map_err(|error| error.to_string())?;
+        let schema = self
+            .batch
+            .schema
+            .clone()
+            .unwrap_or_else(|| candor_records::schema_of(&pending.kind));
+        let mut record = pending
+            .to_new_record(&schema)
+            .map_err(|error| error.to_string())?;
 
         // An erasure also covers the calls that were in flight.
         if self.batch.origin == Origin::Call
             && let Some(occurred) = record.record.get("occurred").and_then(Value::as_str)
+            && let Ok(occurred) = Micros::parse(occurred)
         {
-            self.since = Micros::parse(occurred).map_or(self.since, |time| time.min(self.since));
+            self.since = self.since.min(occurred);
         }
 
         // A node would drop a message that is far too large, which looks like a network failure.
@@ -328,36 +350,43 @@ impl<'a> Item<'a> {
                 ));
             }
         }
+
         self.leave_out_largest(&mut record);
         Ok(record)
     }
 
+    /// Removes the largest contents until the record fits a message, and then one more for each time
+    /// that the nodes have rejected it as too large.
     fn leave_out_largest(&mut self, record: &mut NewRecord) {
-        self.left_out.clear();
+        self.omitted_contents.clear();
         let total = |record: &NewRecord| {
             let lengths = record.contents.iter().map(|content| content.value.len());
             lengths.sum::<usize>()
         };
-        let must_leave_out = self.oversized;
+
         let mut rejected = 0;
-        while total(record) > MAX_CONTENT_BYTES || rejected < must_leave_out {
-            rejected += usize::from(total(record) <= MAX_CONTENT_BYTES);
+        while total(record) > MAX_CONTENT_BYTES || rejected < self.oversized {
+            if total(record) <= MAX_CONTENT_BYTES {
+                rejected += 1;
+            }
+
             let contents = record.contents.iter().enumerate();
-            let Some((at, _)) = contents.max_by_key(|(_, content)| content.value.len()) else {
+            let Some((largest, _)) = contents.max_by_key(|(_, content)| content.value.len()) else {
                 break;
             };
-            self.left_out.push(record.contents.remove(at));
+            self.omitted_contents.push(record.contents.remove(largest));
         }
 
-        if self.left_out.is_empty() {
+        if self.omitted_contents.is_empty() {
             return;
         }
+
         record
             .record
             .insert("contents".to_owned(), "too-long".into());
         let describe =
             |content: &NewContent| format!("`{}` ({} bytes)", content.role, content.value.len());
-        let list: Vec<_> = self.left_out.iter().map(describe).collect();
+        let list: Vec<_> = self.omitted_contents.iter().map(describe).collect();
         self.reason = Some(format!(
             "too large for the ledger, which has the record without it: {}",
             list.join(", ")
@@ -366,19 +395,23 @@ impl<'a> Item<'a> {
 
     /// Selects a smaller form after a rejection. Returns `false` if there is none.
     fn reduce(&mut self, error: &Error) -> bool {
-        let is_content_too_large = matches!(error, Error::Rejected { code, field: Some(field), .. }
-            if code == "TOO_LARGE" && field.ends_with("contents"));
+        let is_content_too_large = error.error_code() == Some(ErrorCode::TooLarge)
+            && matches!(error, Error::Rejected { field: Some(field), .. } if field.ends_with("contents"));
         // One more than it has, because the privacy policy may add a content.
-        let has_contents = self.left_out.len() <= self.pending.contents.len()
-            && self.oversized <= self.left_out.len();
+        let has_contents = self.omitted_contents.len() <= self.pending.contents.len()
+            && self.oversized <= self.omitted_contents.len();
         self.omits_person |= is_under_unregistered_key(error);
+
         match self.stand_in {
             None if is_content_too_large && has_contents => self.oversized += 1,
-            None => (self.stand_in, self.reason) = (Some(0), Some(error.to_string())),
-            Some(version) if self.pending.stand_in(version + 1).is_some() => {
-                self.stand_in = Some(version + 1);
+            None => {
+                self.stand_in = Some(StandIn::Complete);
+                self.reason = Some(error.to_string());
             }
-            Some(_) => return false,
+            Some(version) => match version.smaller() {
+                Some(smaller) => self.stand_in = Some(smaller),
+                None => return false,
+            },
         }
         true
     }
@@ -386,9 +419,9 @@ impl<'a> Item<'a> {
     /// Returns what the ledger lacks once it has the form that was sent.
     fn dead_letter(&self) -> Option<(u64, DeadLetter)> {
         let (number, letter) = match (&self.reason, self.stand_in) {
-            (Some(reason), Some(_)) => self.unchanged(reason.clone()),
+            (Some(reason), Some(_)) => self.whole_letter(reason.clone()),
             (Some(reason), None) => {
-                let remainder = self.pending.remainder(&self.left_out);
+                let remainder = self.pending.remainder(&self.omitted_contents);
                 self.letter(&remainder, reason.clone())
             }
             // The gateway itself makes such a record of a line that it cannot convert.
@@ -397,24 +430,25 @@ impl<'a> Item<'a> {
                     && self.batch.origin == Origin::Redelivered =>
             {
                 let fields: serde_json::Value = serde_json::from_str(&self.pending.record).ok()?;
-                self.unchanged(fields.get("problem")?.as_str()?.to_owned())
+                self.whole_letter(fields.get("problem")?.as_str()?.to_owned())
             }
             (None, _) => return None,
         };
+
         match &self.erased {
             Some(roles) => Some((number, letter.without(roles)?)),
             None => Some((number, letter)),
         }
     }
 
-    fn unchanged(&self, reason: String) -> (u64, DeadLetter) {
+    fn whole_letter(&self, reason: String) -> (u64, DeadLetter) {
         self.letter(self.pending, reason)
     }
 
     fn letter(&self, record: &PendingRecord, reason: String) -> (u64, DeadLetter) {
         let mut letter = DeadLetter::new(record, reason, self.since);
         // The operator and erasures know a derived ID only as the ledger has it.
-        if let Some(Derived {
+        if let Some(DerivedSubjects {
             subject: Subject::Decision(id),
             ..
         }) = &self.derived
@@ -426,8 +460,13 @@ impl<'a> Item<'a> {
     }
 }
 
+/// Whether the error may concern a single record, for which a retry would fail in the same way.
 fn is_rejection(error: &Error) -> bool {
-    REJECTIONS.contains(&error.code()) || is_under_unregistered_key(error)
+    matches!(
+        error.error_code(),
+        Some(ErrorCode::InvalidField | ErrorCode::PermissionDenied | ErrorCode::TooLarge)
+    ) || error.code() == OUT_OF_RANGE
+        || is_under_unregistered_key(error)
 }
 
 /// Such a record was queued before the program got the right key, and must not hold up later ones.

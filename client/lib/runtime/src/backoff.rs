@@ -14,8 +14,11 @@ pub struct Backoff {
 impl Backoff {
     /// Starts at `first`, and never exceeds `max`.
     pub const fn new(first: Duration, max: Duration) -> Self {
-        let next = first;
-        Self { first, max, next }
+        Self {
+            first,
+            max,
+            next: first,
+        }
     }
 
     /// Returns the delay after a failure, and doubles the next one.
@@ -38,7 +41,7 @@ mod tests {
     #[test]
     fn delays_double_up_to_the_limit_until_a_reset() {
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
-        let delays = [(); 5].map(|()| backoff.next_delay().as_secs());
+        let delays: Vec<_> = (0..5).map(|_| backoff.next_delay().as_secs()).collect();
         assert_eq!(delays, [1, 2, 4, 5, 5]);
         backoff.reset();
         assert_eq!(backoff.next_delay().as_secs(), 1);

@@ -17,8 +17,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// carry a credential to another host, or aim a request at the operator's own network. The caller
 /// sets the timeout of a whole request, unless it relays streams.
 pub fn builder() -> ClientBuilder {
-    let builder = reqwest::Client::builder().redirect(Policy::none());
-    builder.connect_timeout(CONNECT_TIMEOUT)
+    reqwest::Client::builder()
+        .redirect(Policy::none())
+        .connect_timeout(CONNECT_TIMEOUT)
 }
 
 /// Like [`builder`], for requests to one server. It trusts only the certificates in the PEM file
@@ -28,6 +29,7 @@ pub fn builder_for(url: &Url, ca: Option<&Path>) -> io::Result<ClientBuilder> {
     if is_loopback(url) {
         builder = builder.no_proxy();
     }
+
     Ok(match ca {
         Some(ca) => builder.tls_certs_only(certificates(ca).map_err(io::Error::other)?),
         // A small container image may have no system certificates to load.
@@ -79,9 +81,10 @@ fn parse_retry_after(value: &str, now: SystemTime) -> Option<Duration> {
 }
 
 fn certificates(path: &Path) -> Result<Vec<Certificate>, String> {
-    let bundle = Certificate::from_pem_bundle(pem::read(path)?.as_bytes()).ok();
-    let bundle = bundle.filter(|bundle| !bundle.is_empty());
-    bundle.ok_or_else(|| pem::invalid(path, &"no PEM certificate found"))
+    match Certificate::from_pem_bundle(pem::read(path)?.as_bytes()) {
+        Ok(bundle) if !bundle.is_empty() => Ok(bundle),
+        _ => Err(pem::invalid(path, &"no PEM certificate found")),
+    }
 }
 
 #[cfg(test)]

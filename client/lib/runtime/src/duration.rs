@@ -13,8 +13,8 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     }
 
     while !remaining.is_empty() {
-        let (digits, rest) = split(remaining, |c| c.is_ascii_digit());
-        let (unit, rest) = split(rest, |c| c.is_ascii_alphabetic());
+        let (digits, rest) = split_while(remaining, |c| c.is_ascii_digit());
+        let (unit, rest) = split_while(rest, |c| c.is_ascii_alphabetic());
         let number: u64 = digits.parse().map_err(|_| {
             format!("`{remaining}` does not start with an integer; expected {EXPECTED}")
         })?;
@@ -27,6 +27,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
             "" => return Err(format!("`{digits}` has no unit; expected {EXPECTED}")),
             other => return Err(format!("unknown unit `{other}`; expected {EXPECTED}")),
         };
+
         total = Duration::from_millis(number)
             .checked_mul(unit_ms)
             .and_then(|part| total.checked_add(part))
@@ -59,7 +60,7 @@ pub fn positive(duration: Duration) -> Result<Duration, String> {
 
 const EXPECTED: &str = "a duration such as `1h`, `90s`, `1h30m`, `250ms` or `7d`";
 
-fn split(text: &str, matches: impl Fn(char) -> bool) -> (&str, &str) {
+fn split_while(text: &str, matches: impl Fn(char) -> bool) -> (&str, &str) {
     text.split_at(text.find(|c| !matches(c)).unwrap_or(text.len()))
 }
 

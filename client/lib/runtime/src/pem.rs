@@ -12,12 +12,15 @@ const LEN_MAX: u64 = 4 << 20;
 pub(crate) fn read(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let file = File::open(path).map_err(|error| invalid(path, &error))?;
+
+    // The extra byte reveals a file that is too long.
     let mut file = file.take(LEN_MAX + 1);
-    let read = file.read_to_end(&mut bytes);
-    read.map_err(|error| invalid(path, &error))?;
+    file.read_to_end(&mut bytes)
+        .map_err(|error| invalid(path, &error))?;
     if file.limit() == 0 {
         return Err(invalid(path, &format!("has more than {LEN_MAX} bytes")));
     }
+
     candor_ledger::text::read(&bytes).map_err(|error| invalid(path, &error))
 }
 

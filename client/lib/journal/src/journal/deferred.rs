@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use candor_ledger::time::Micros;
+use candor_runtime::now;
 
 use super::operation::Operation;
-use crate::file::{Event, decode, now};
+use crate::file::{Event, decode};
 use crate::record::PendingRecord;
 
 /// The time after which a call's record no longer waits for room for its contents. It is shorter
@@ -13,7 +13,7 @@ use crate::record::PendingRecord;
 pub(super) const SPLIT_AFTER: Duration = Duration::from_secs(3);
 
 /// A write that has failed so far.
-pub(super) struct Deferred {
+pub(super) struct DeferredWrite {
     /// An outcome, or the contents that were split off from one.
     pub(super) operation: Operation,
     pub(super) since: Instant,
@@ -31,18 +31,21 @@ pub(super) fn split(operation: &Operation) -> Option<(Operation, Operation)> {
 
     // An erasure covers a call from its start.
     let occurred = records.iter().filter_map(PendingRecord::occurred).min();
-    let since: Micros = occurred.unwrap_or_else(now);
-    let contents = records.iter_mut().filter_map(PendingRecord::take_contents);
-    let contents: Vec<_> = contents.collect();
+    let since = occurred.unwrap_or_else(now);
+
+    let contents: Vec<_> = records
+        .iter_mut()
+        .filter_map(PendingRecord::take_contents)
+        .collect();
     if contents.is_empty() {
         return None;
     }
 
     let mut outcome = Vec::new();
-    let mut rest = Vec::new();
     Event::Finished(call, records).encode(&mut outcome);
 
     // Ingested batches count up from the middle of the range, so this number is free.
+    let mut rest = Vec::new();
     Event::Ingested(u64::MAX - call, contents).encode_at(since, &mut rest);
     Some((Operation::End(call, outcome), Operation::Ingest(rest, 1)))
 }

@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 
+use candor_runtime::locked;
 use candor_storage::file::{self, create_private_directory, sync_parent};
 use tokio::sync::{Notify, oneshot};
 
@@ -34,9 +35,9 @@ use self::replay::{LEGACY_SEGMENT, Replay, segment_path};
 use self::writer::{Job, State, Writer};
 use crate::dead_letter::DeadLetters;
 use crate::file::{Event, FIRST_INGEST_NUMBER, compact, preserve_damaged};
+use crate::held;
 use crate::record::PendingRecord;
 use crate::sender::ROUND_RECORDS;
-use crate::{held, locked};
 
 /// The name under which damaged lines are preserved for inspection.
 const DAMAGED_FILE: &str = "calls.damaged";
@@ -113,10 +114,12 @@ impl Journal {
     /// Returns any I/O error, and `ResourceBusy` if another gateway holds the lock.
     pub fn open_with(folder: &Path, options: JournalOptions) -> io::Result<Self> {
         let lock = lock(folder)?;
-        let replay = Replay::of(folder)?;
-        let name = replay.name.clone();
-        let name = name.unwrap_or_else(|| format!("gw-{:08x}", rand::random::<u32>()));
-        let last = replay.segments.last().map_or(0, |segment| segment.number);
+        let replay = Replay::scan(folder)?;
+        let name = replay
+            .name
+            .clone()
+            .unwrap_or_else(|| format!("gw-{:08x}", rand::random::<u32>()));
+        let last_segment = replay.segments.last().map_or(0, |segment| segment.number);
         let state = Arc::new(Mutex::new(State {
             open: replay.open,
             ..State::default()
@@ -124,13 +127,19 @@ impl Journal {
         let changed = Arc::new(Notify::new());
 
         // The new segment comes first: it keeps what only the damaged lines reveal.
-        let shared = Arc::clone(&state);
-        let notify = Arc::clone(&changed);
-        let writer = Writer::create(folder, &name, (last + 1, replay.next), shared, notify)?;
+        let writer = Writer::create(
+            folder,
+            &name,
+            last_segment + 1,
+            replay.next,
+            Arc::clone(&state),
+            Arc::clone(&changed),
+        )?;
+
         for mut segment in replay.segments {
             let path = segment_path(folder, segment.number);
             if segment.is_damaged {
-                set_damage_aside(&path, folder)?;
+                preserve_damaged_lines(&path, folder)?;
             }
             // An earlier release kept recorded lines, in a file that others may be able to read.
             if segment.is_damaged || segment.number == LEGACY_SEGMENT {
@@ -144,6 +153,7 @@ impl Journal {
         let writer = std::thread::Builder::new()
             .name("journal".to_owned())
             .spawn(move || writer.run(&receiver))?;
+
         Ok(Self {
             name,
             folder: folder.to_owned(),
@@ -164,11 +174,14 @@ impl Journal {
     /// Returns any I/O error, and `NotFound` if the directory has no journal.
     pub fn read_backlog(folder: &Path) -> io::Result<Backlog> {
         for _ in 0..READ_ATTEMPTS {
-            match Replay::of(folder) {
+            match Replay::scan(folder) {
                 Ok(replay) if replay.name.is_some() => {
-                    let segments = replay.segments.iter();
                     return Ok(Backlog {
-                        waiting: segments.map(|segment| segment.size.batches).sum(),
+                        waiting: replay
+                            .segments
+                            .iter()
+                            .map(|segment| segment.size.batches)
+                            .sum(),
                         open: replay.open,
                     });
                 }
@@ -262,6 +275,7 @@ impl Journal {
         let Err(error) = self.write(Operation::End(call, line)).await else {
             return Ok(());
         };
+
         if let Event::Finished(_, records) = &mut event {
             amend(records);
         }
@@ -289,6 +303,7 @@ impl Journal {
     /// Returns any I/O error, and `StorageFull` if the journal [is full](Self::is_full).
     pub async fn ingest(&self, records: Vec<PendingRecord>) -> io::Result<()> {
         self.require_space()?;
+
         let mut lines = Vec::with_capacity(stored_len(&records));
         let mut count = 0;
 
@@ -320,7 +335,7 @@ impl Journal {
     /// Ends the calls that a damaged segment leaves without an outcome, and preserves the lines.
     pub(crate) async fn repair(&self, segment: &Path) -> io::Result<()> {
         self.write(Operation::Repair).await?;
-        set_damage_aside(segment, &self.folder)
+        preserve_damaged_lines(segment, &self.folder)
     }
 
     /// Drops the lines of these numbers from the oldest segment.
@@ -340,6 +355,7 @@ impl Journal {
                 _ => {}
             }
         }
+
         sync_parent(path)?;
         locked(&self.state).shrink_oldest(None);
         Ok(())
@@ -355,6 +371,7 @@ impl Journal {
         if !self.is_full() {
             return Ok(());
         }
+
         let error = format!(
             "the journal has reached its limit of {} bytes, because the ledger does not take \
              records fast enough",
@@ -376,9 +393,14 @@ impl Journal {
 impl Drop for Journal {
     /// Waits for the writer's last attempt at deferred outcomes, which needs the lock.
     fn drop(&mut self) {
-        self.jobs = mpsc::channel().0;
-        // A panic was already printed.
-        let _ = self.writer.take().map(JoinHandle::join);
+        // Dropping the only sender ends the writer's loop.
+        let (disconnected, _) = mpsc::channel();
+        self.jobs = disconnected;
+
+        if let Some(writer) = self.writer.take() {
+            // A panic was already printed.
+            let _ = writer.join();
+        }
     }
 }
 
@@ -391,7 +413,7 @@ fn lock(folder: &Path) -> io::Result<File> {
     })
 }
 
-pub(crate) fn set_damage_aside(segment: &Path, folder: &Path) -> io::Result<()> {
+pub(crate) fn preserve_damaged_lines(segment: &Path, folder: &Path) -> io::Result<()> {
     let copy = preserve_damaged(segment, folder, DAMAGED_FILE)?;
     tracing::warn!(file = %copy.display(), "the journal is damaged: some calls may have no outcome");
     Ok(())
@@ -399,12 +421,16 @@ pub(crate) fn set_damage_aside(segment: &Path, folder: &Path) -> io::Result<()> 
 
 /// Estimates the length of the line for these records, so that its buffer need not grow.
 fn stored_len(records: &[PendingRecord]) -> usize {
-    let len = |record: &PendingRecord| {
-        let contents = record
-            .contents
-            .iter()
-            .map(|(_, _, value)| value.len() + 128);
-        record.record.len() * 5 / 4 + contents.sum::<usize>() + 256
-    };
-    records.iter().map(len).sum()
+    const CONTENT_OVERHEAD_BYTES: usize = 128;
+    const RECORD_OVERHEAD_BYTES: usize = 256;
+
+    let mut len = 0;
+    for record in records {
+        // The fields are JSON within a JSON string: allow a quarter more for escapes.
+        len += record.record.len() * 5 / 4 + RECORD_OVERHEAD_BYTES;
+        for (_, _, value) in &record.contents {
+            len += value.len() + CONTENT_OVERHEAD_BYTES;
+        }
+    }
+    len
 }

@@ -1,6 +1,6 @@
 //! The writes that callers request of the writer thread.
 
-use crate::file::len_of;
+use crate::file::byte_count;
 
 /// A requested write. Callers encode their own lines if they can, because the writer is serial.
 pub(super) enum Operation {
@@ -25,7 +25,7 @@ impl Operation {
 
     pub(super) fn encoded_len(&self) -> u64 {
         match self {
-            Self::End(_, lines) | Self::Ingest(lines, _) => len_of(lines),
+            Self::End(_, lines) | Self::Ingest(lines, _) => byte_count(lines),
             _ => 0,
         }
     }

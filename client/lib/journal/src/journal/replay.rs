@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::file::{Event, FIRST_INGEST_NUMBER, Lines, Outline, Size, decode, len_of};
+use crate::file::{Event, EventOutline, FIRST_INGEST_NUMBER, Lines, Size, byte_count, decode};
 
 /// The number under which `calls.jsonl`, the only file of releases before 0.1.0, counts as a segment.
 pub(super) const LEGACY_SEGMENT: u64 = 0;
@@ -32,7 +32,7 @@ fn segment_number(name: &str) -> Option<u64> {
 
 /// The result of replaying one segment.
 #[derive(Default)]
-pub(super) struct Scanned {
+pub(super) struct SegmentSummary {
     pub(super) number: u64,
     pub(super) size: Size,
     pub(super) is_damaged: bool,
@@ -47,7 +47,7 @@ pub(super) struct Replay {
     pub(super) next: u64,
     pub(super) open: BTreeMap<u64, String>,
     /// Oldest first.
-    pub(super) segments: Vec<Scanned>,
+    pub(super) segments: Vec<SegmentSummary>,
     /// The damaged bytes that do not yet account for a missing number.
     damaged_bytes: u64,
     /// The number of damaged lines since the last one that shows a call number.
@@ -56,13 +56,15 @@ pub(super) struct Replay {
 
 impl Replay {
     /// Replays all segments in `folder`.
-    pub(super) fn of(folder: &Path) -> io::Result<Self> {
+    pub(super) fn scan(folder: &Path) -> io::Result<Self> {
         let mut numbers = Vec::new();
         for entry in fs::read_dir(folder)? {
-            numbers.extend(entry?.file_name().to_str().and_then(segment_number));
+            if let Some(number) = entry?.file_name().to_str().and_then(segment_number) {
+                numbers.push(number);
+            }
         }
-
         numbers.sort_unstable();
+
         let mut replay = Self {
             name: None,
             next: 1,
@@ -86,14 +88,21 @@ impl Replay {
     fn read(&mut self, folder: &Path, number: u64) -> io::Result<()> {
         let mut lines = Lines::open(&segment_path(folder, number))?;
         let mut pending = BTreeSet::new();
-        let mut segment = Scanned::default();
+        let mut segment = SegmentSummary::default();
+
         while let Some(line) = lines.read()? {
-            segment.size.bytes += len_of(line) + 1;
+            segment.size.bytes += byte_count(line) + 1;
+
             // Without a checksum, only decoding the records shows whether they are intact.
             let is_intact = !line.starts_with(b"{") || decode::<Event>(line).is_some();
-            let Some((_, event)) = decode::<Outline>(line).filter(|_| is_intact) else {
+            let decoded = if is_intact {
+                decode::<EventOutline>(line)
+            } else {
+                None
+            };
+            let Some((_, event)) = decoded else {
                 segment.is_damaged = true;
-                self.damaged_bytes += len_of(line) + 1;
+                self.damaged_bytes += byte_count(line) + 1;
                 self.trailing_damaged += 1;
                 continue;
             };
@@ -103,25 +112,30 @@ impl Replay {
                     pending.insert(*batch);
                 }
                 Event::Recorded(batches) => {
-                    let batches = batches.iter().filter(|batch| pending.remove(*batch));
-                    segment.recorded.extend(batches);
+                    for batch in batches {
+                        if pending.remove(batch) {
+                            segment.recorded.insert(*batch);
+                        }
+                    }
                 }
                 _ => {}
             }
             self.apply(event);
         }
 
-        (segment.number, segment.size.batches) = (number, pending.len());
+        segment.number = number;
+        segment.size.batches = pending.len();
         self.segments.push(segment);
         Ok(())
     }
 
-    fn apply(&mut self, event: Outline) {
+    fn apply(&mut self, event: EventOutline) {
         match event {
             Event::Header(name, next) => {
                 // An earlier release, run on this folder, has started a numbering of its own.
                 if self.name.as_ref().is_some_and(|known| *known != name) {
-                    (self.next, self.open) = (next, BTreeMap::new());
+                    self.next = next;
+                    self.open.clear();
                 }
                 self.advance(next, next);
                 self.name = Some(name);
@@ -147,12 +161,14 @@ impl Replay {
     /// Moves on to the number `next`, and opens a placeholder for each unseen number below `seen`.
     /// Numbers are assigned in order, so such a number was on a damaged line.
     fn advance(&mut self, seen: u64, next: u64) {
+        // Only as many numbers can be lost as fit into the damaged bytes.
         let gap = seen.saturating_sub(self.next);
         if gap <= self.damaged_bytes / MIN_LINE_LEN {
             self.damaged_bytes -= gap * MIN_LINE_LEN;
             let skipped = (self.next..seen).map(|call| (call, UNKNOWN.to_owned()));
             self.open.extend(skipped);
         }
+
         if seen >= self.next {
             self.trailing_damaged = 0;
         }

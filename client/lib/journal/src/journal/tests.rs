@@ -139,8 +139,8 @@ async fn a_changed_byte_is_detected_and_its_call_is_still_reported() {
 
     drop(Journal::open(folder).unwrap());
     let journal = Journal::open(folder).unwrap();
-    let expected = [(1, "first"), (2, UNKNOWN), (3, "third"), (4, UNKNOWN)];
-    let expected = expected.map(|(call, fields)| (call, fields.to_owned()));
+    let expected = [(1, "first"), (2, UNKNOWN), (3, "third"), (4, UNKNOWN)]
+        .map(|(call, fields)| (call, fields.to_owned()));
     assert_eq!(journal.backlog().open, expected.into());
 
     let preserved = fs::read_to_string(folder.join(DAMAGED_FILE)).unwrap();
@@ -210,7 +210,10 @@ async fn a_full_disk_refuses_new_work_and_the_reserve_ends_open_calls() {
     let journal = Journal::open(disk.path()).unwrap();
     journal.end_interrupted_calls().await;
     let records = drain(&journal).await;
-    let found: Vec<_> = records.iter().map(|it| [&it.subject, &it.kind]).collect();
+    let found: Vec<_> = records
+        .iter()
+        .map(|record| [&record.subject, &record.kind])
+        .collect();
     assert_eq!(found, [["ended", "inference"], ["d", "api_call"]]);
     assert!(records[1].record.contains("gateway-stopped"), "{records:?}");
     disk.repair();

@@ -9,15 +9,15 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
+use candor_runtime::locked;
 use candor_storage::file::sync_parent;
 use tokio::sync::{Notify, oneshot};
 
-use super::deferred::{Deferred, SPLIT_AFTER, split};
+use super::deferred::{DeferredWrite, SPLIT_AFTER, split};
 use super::operation::Operation;
 use super::replay::{Replay, segment_path};
 use crate::disk::{self, Reserve, has_room};
-use crate::file::{Event, FILE_MODE, Size, len_of};
-use crate::locked;
+use crate::file::{Event, FILE_MODE, Size, byte_count};
 use crate::record::PendingRecord;
 
 /// A segment is sealed once this much was appended to it, or it has this many batches. They bound
@@ -47,10 +47,10 @@ pub(super) struct State {
 impl State {
     pub(super) fn push_sealed(&mut self, number: u64, size: Size) {
         self.sealed.push_back((number, size));
-        self.count(size);
+        self.add_to_total(size);
     }
 
-    fn count(&mut self, size: Size) {
+    fn add_to_total(&mut self, size: Size) {
         self.total.bytes += size.bytes;
         self.total.batches += size.batches;
     }
@@ -60,11 +60,12 @@ impl State {
         let Some((number, size)) = self.sealed.pop_front() else {
             return;
         };
+
         self.total.bytes -= size.bytes;
         self.total.batches -= size.batches;
         if let Some(rest) = rest {
             self.sealed.push_front((number, rest));
-            self.count(rest);
+            self.add_to_total(rest);
         }
     }
 }
@@ -84,7 +85,7 @@ pub(super) struct Writer {
     segment: ActiveSegment,
     reserve: Reserve,
     /// Oldest first.
-    deferred: Vec<Deferred>,
+    deferred: Vec<DeferredWrite>,
 }
 
 struct ActiveSegment {
@@ -95,7 +96,7 @@ struct ActiveSegment {
     /// The length of the header and of the open calls that follow it.
     start: u64,
     /// True if a failed write may have left bytes after the end, or the start of the next segment.
-    has_debris: bool,
+    has_partial_write: bool,
 }
 
 impl ActiveSegment {
@@ -115,54 +116,66 @@ impl ActiveSegment {
         }
 
         let path = segment_path(folder, number);
-        let len = len_of(&bytes);
+        let len = byte_count(&bytes);
+
         // Records leave the journal only once their segment is sealed, which frees space.
         let created = reserve.spend_on(len, || {
-            let mut options = OpenOptions::new();
-            options.write(true).create(true).truncate(true);
-            let file = options.mode(FILE_MODE).open(&path)?;
+            let file = OpenOptions::new()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(FILE_MODE)
+                .open(&path)?;
             disk::write_at(&file, &path, &bytes, 0)?;
             disk::sync(&file, &path)?;
-            sync_parent(&path).map(|()| file)
+            sync_parent(&path)?;
+            Ok(file)
         });
-        let file = created.inspect_err(|_| drop(fs::remove_file(&path)))?;
+        let file = created.inspect_err(|_| {
+            let _ = fs::remove_file(&path);
+        })?;
+
         Ok(Self {
             number,
             path,
             file,
             len,
             start: len,
-            has_debris: false,
+            has_partial_write: false,
         })
     }
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.remove_debris()?;
+        self.remove_partial_write()?;
+
         let written = disk::write_at(&self.file, &self.path, bytes, self.len);
         if let Err(error) = written.and_then(|()| disk::sync(&self.file, &self.path)) {
             // The write is reported as failed, so a later start must not read these lines.
-            self.has_debris = true;
-            let _ = self.remove_debris();
+            self.has_partial_write = true;
+            let _ = self.remove_partial_write();
             return Err(error);
         }
-        self.len += len_of(bytes);
+
+        self.len += byte_count(bytes);
         Ok(())
     }
 
-    fn remove_debris(&mut self) -> io::Result<()> {
-        if !self.has_debris {
+    fn remove_partial_write(&mut self) -> io::Result<()> {
+        if !self.has_partial_write {
             return Ok(());
         }
 
         self.file.set_len(self.len)?;
         disk::sync(&self.file, &self.path)?;
+
         // In a replay, the next segment would reopen the calls that end in this one from now on.
         let next = segment_path(candor_storage::file::parent(&self.path), self.number + 1);
         match fs::remove_file(&next) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => sync_parent(&next)?,
         }
-        self.has_debris = false;
+
+        self.has_partial_write = false;
         Ok(())
     }
 }
@@ -172,7 +185,8 @@ impl Writer {
     pub(super) fn create(
         folder: &Path,
         name: &str,
-        (number, next): (u64, u64),
+        number: u64,
+        next: u64,
         state: Arc<Mutex<State>>,
         changed: Arc<Notify>,
     ) -> io::Result<Self> {
@@ -182,6 +196,7 @@ impl Writer {
 
         // On a full disk the journal still opens, so that it can be sent. New work gets the error.
         let _ = reserve.refill();
+
         let writer = Self {
             folder: folder.to_owned(),
             name: name.to_owned(),
@@ -192,12 +207,12 @@ impl Writer {
             reserve,
             deferred: Vec::new(),
         };
-        writer.count(&mut locked(&writer.state), writer.segment.len, 0);
+        writer.count_write(&mut locked(&writer.state), writer.segment.len, 0);
         Ok(writer)
     }
 
     pub(super) fn run(mut self, receiver: &mpsc::Receiver<Job>) {
-        let mut retried = Instant::now();
+        let mut last_retry = Instant::now();
         loop {
             match receiver.recv_timeout(RETRY_INTERVAL) {
                 Ok(first) => self.run_jobs(std::iter::once(first).chain(receiver.try_iter())),
@@ -206,10 +221,11 @@ impl Writer {
                 Err(RecvTimeoutError::Disconnected) => break,
             }
 
-            if !self.deferred.is_empty() && retried.elapsed() >= RETRY_INTERVAL {
+            if !self.deferred.is_empty() && last_retry.elapsed() >= RETRY_INTERVAL {
                 self.write_deferred(SPLIT_AFTER);
-                retried = Instant::now();
+                last_retry = Instant::now();
             }
+
             let is_long = self.segment.len - self.segment.start >= SEGMENT_BYTES
                 || locked(&self.state).active.batches >= SEGMENT_BATCHES;
             if is_long && let Err(error) = self.seal() {
@@ -228,16 +244,17 @@ impl Writer {
     }
 
     fn run_jobs(&mut self, jobs: impl Iterator<Item = Job>) {
-        let (writes, chores): (Vec<_>, Vec<_>) = jobs.partition(|job| {
+        let (writes, other_jobs): (Vec<_>, Vec<_>) = jobs.partition(|job| {
             job.operation.is_new_work() || matches!(job.operation, Operation::End(..))
         });
         self.write_group(writes);
-        for Job { operation, done } in chores {
+
+        for Job { operation, done } in other_jobs {
             let result = match operation {
                 Operation::Defer(call, line) => {
                     let operation = Operation::End(call, line);
                     let since = Instant::now();
-                    self.deferred.push(Deferred { operation, since });
+                    self.deferred.push(DeferredWrite { operation, since });
                     locked(&self.state).deferred = self.deferred.len();
                     Ok(())
                 }
@@ -252,10 +269,11 @@ impl Writer {
     /// first, so that a large write cannot fail the others.
     fn write_group(&mut self, mut jobs: Vec<Job>) {
         let operations: Vec<_> = jobs.iter().map(|job| &job.operation).collect();
-        let written = (jobs.len() > 1).then(|| self.write(&operations));
-        // The requesters may no longer be waiting.
-        if let Some(Ok(numbers)) = written {
+        if jobs.len() > 1
+            && let Ok(numbers) = self.write(&operations)
+        {
             for (job, number) in jobs.into_iter().zip(numbers) {
+                // The requester may no longer be waiting.
                 let _ = job.done.send(Ok(number));
             }
             return;
@@ -281,12 +299,13 @@ impl Writer {
         let mut started = Vec::new();
         let mut ended = Vec::new();
         for operation in operations {
-            numbers.push(match operation {
+            let number = match operation {
                 Operation::Begin(fields) => {
-                    Event::Started(next, fields.clone()).encode(&mut bytes);
-                    started.push((next, fields.clone()));
+                    let call = next;
                     next += 1;
-                    next - 1
+                    Event::Started(call, fields.clone()).encode(&mut bytes);
+                    started.push((call, fields.clone()));
+                    call
                 }
                 Operation::End(call, line) => {
                     bytes.extend_from_slice(line);
@@ -300,7 +319,8 @@ impl Writer {
                     0
                 }
                 Operation::Defer(..) | Operation::Seal | Operation::Repair => 0,
-            });
+            };
+            numbers.push(number);
         }
 
         if operations.iter().any(|operation| operation.is_new_work()) {
@@ -308,7 +328,7 @@ impl Writer {
             self.segment.append(&bytes)?;
         } else {
             let append = || self.segment.append(&bytes);
-            self.reserve.spend_on(len_of(&bytes), append)?;
+            self.reserve.spend_on(byte_count(&bytes), append)?;
         }
 
         self.next = next;
@@ -317,13 +337,16 @@ impl Writer {
         for call in ended {
             state.open.remove(&call);
         }
-        self.count(&mut state, len_of(&bytes), batches);
+        self.count_write(&mut state, byte_count(&bytes), batches);
         Ok(numbers)
     }
 
     /// Checks that there is room for the outcomes of further calls.
     fn admit(&mut self) -> io::Result<()> {
-        let sizes = self.deferred.iter().map(|it| it.operation.encoded_len());
+        let sizes = self
+            .deferred
+            .iter()
+            .map(|write| write.operation.encoded_len());
         if sizes.sum::<u64>() >= DEFERRED_BYTES_MAX {
             let error = "the outcomes of earlier calls are waiting for room on the disk";
             return Err(io::Error::new(io::ErrorKind::StorageFull, error));
@@ -336,7 +359,7 @@ impl Writer {
     fn write_deferred(&mut self, split_after: Duration) {
         let mut waiting = Vec::new();
         // Taken out, so that they do not count against their own admission.
-        for Deferred { operation, since } in std::mem::take(&mut self.deferred) {
+        for DeferredWrite { operation, since } in std::mem::take(&mut self.deferred) {
             let may_fit = match &operation {
                 // The caller has repeated `end` with success.
                 Operation::End(call, _) if !locked(&self.state).open.contains_key(call) => continue,
@@ -347,43 +370,55 @@ impl Writer {
                 continue;
             }
 
-            let parts = (since.elapsed() >= split_after).then(|| split(&operation));
-            let operation = match parts.flatten() {
-                Some((outcome, contents)) if self.write(&[&outcome]).is_ok() => contents,
-                _ => operation,
+            let operation = if since.elapsed() >= split_after
+                && let Some((outcome, contents)) = split(&operation)
+                && self.write(&[&outcome]).is_ok()
+            {
+                contents
+            } else {
+                operation
             };
-            waiting.push(Deferred { operation, since });
+            waiting.push(DeferredWrite { operation, since });
         }
+
         self.deferred = waiting;
         locked(&self.state).deferred = self.deferred.len();
     }
 
     /// Accounts for a write to the active segment.
-    fn count(&self, state: &mut State, bytes: u64, batches: usize) {
+    fn count_write(&self, state: &mut State, bytes: u64, batches: usize) {
         state.active.bytes = self.segment.len;
         state.active.batches += batches;
-        state.count(Size { bytes, batches });
+        state.add_to_total(Size { bytes, batches });
     }
 
     fn seal(&mut self) -> io::Result<()> {
-        self.segment.remove_debris()?;
+        self.segment.remove_partial_write()?;
+
         let sealed = self.segment.number;
-        let state = &self.state;
         let header = Event::Header(self.name.clone(), self.next);
-        let next =
-            ActiveSegment::create(&self.folder, sealed + 1, &header, state, &mut self.reserve);
-        self.segment = next.inspect_err(|_| self.segment.has_debris = true)?;
+        let next = ActiveSegment::create(
+            &self.folder,
+            sealed + 1,
+            &header,
+            &self.state,
+            &mut self.reserve,
+        );
+        self.segment = next.inspect_err(|_| self.segment.has_partial_write = true)?;
+
         let mut state = locked(&self.state);
         let size = std::mem::take(&mut state.active);
         state.sealed.push_back((sealed, size));
-        self.count(&mut state, self.segment.len, 0);
+        self.count_write(&mut state, self.segment.len, 0);
         Ok(())
     }
 
     fn repair(&mut self) -> io::Result<()> {
-        let mut lost = Replay::of(&self.folder)?.open;
+        // A call that is open on disk, but no longer in memory, has lost the line of its outcome.
+        let mut lost = Replay::scan(&self.folder)?.open;
         let in_flight = locked(&self.state).open.clone();
         lost.retain(|call, _| *call < self.next && !in_flight.contains_key(call));
+
         let end = |(call, fields): (u64, String)| {
             let record = PendingRecord::incomplete(&self.name, call, &fields, "journal-damaged");
             let mut line = Vec::new();

@@ -7,21 +7,22 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use candor_runtime::locked;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use super::directory::{Directory, mark_as_sending, remove_segment};
 use super::numbering::Source;
 use super::queue::{Queue, Segment};
+use crate::disk;
 use crate::file::{compact, preserve_damaged};
 use crate::sender::Sender;
-use crate::{disk, locked};
 
 /// The pause between flushes to the disk, between partly filled batches, and after a failure.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The state that callers and both threads share.
-pub(super) struct Shared {
+pub(super) struct SpoolState {
     pub(super) directory: Directory,
     /// Held for an entire append, and taken before `progress`.
     pub(super) source: Mutex<Source>,
@@ -50,7 +51,7 @@ pub(super) struct Progress {
     pub(super) warning: Option<String>,
 }
 
-impl Shared {
+impl SpoolState {
     /// Waits until `is_done` holds, the spool is closed, or the timeout passes.
     pub(super) fn wait(
         &self,
@@ -58,10 +59,16 @@ impl Shared {
         is_done: impl Fn(&Progress) -> bool,
     ) -> MutexGuard<'_, Progress> {
         let is_waiting = |progress: &mut Progress| !progress.is_closed && !is_done(progress);
-        let waited = self
+        let (progress, _) = self
             .changed
-            .wait_timeout_while(locked(&self.progress), timeout, is_waiting);
-        waited.unwrap_or_else(PoisonError::into_inner).0
+            .wait_timeout_while(locked(&self.progress), timeout, is_waiting)
+            .unwrap_or_else(PoisonError::into_inner);
+        progress
+    }
+
+    /// Waits for [`INTERVAL`], or until the spool is closed.
+    fn pause(&self) -> MutexGuard<'_, Progress> {
+        self.wait(INTERVAL, |_| false)
     }
 
     /// Takes over the segments that have no owner, and measures the other spools.
@@ -77,7 +84,7 @@ impl Shared {
             progress.queue.push(Segment {
                 path,
                 len,
-                has_debris: false,
+                has_partial_write: false,
             });
             self.changed.notify_all();
         })?;
@@ -89,30 +96,35 @@ impl Shared {
 
     /// Flushes all writes so far to the disk. After an error, the next call repeats them.
     pub(super) fn sync(&self) -> io::Result<()> {
-        let (root, mut progress) = (&self.directory.root, locked(&self.progress));
+        let root = &self.directory.root;
+        let mut progress = locked(&self.progress);
         let mut files = std::mem::take(&mut progress.queue.unsynced);
         let mut result = Ok(());
         if std::mem::take(&mut progress.has_failed_sync) {
             // A segment without a name was sent or compacted.
-            files.retain(|file| !file.metadata().is_ok_and(|it| it.nlink() == 0));
+            files.retain(|file| !file.metadata().is_ok_and(|metadata| metadata.nlink() == 0));
             // Under the lock, so that no append changes a file meanwhile.
-            let results = files.iter().map(|file| disk::rewrite(file, root));
-            result = results.fold(result, Result::and);
+            for file in &files {
+                result = result.and(disk::rewrite(file, root));
+            }
         }
-
         drop(progress);
+
         if files.is_empty() {
             return Ok(());
         }
 
         // Flush the others even if one fails.
-        let results = files.iter().map(|file| disk::sync(file, root));
-        result = results.fold(result.and(self.directory.sync()), Result::and);
+        result = result.and(self.directory.sync());
+        for file in &files {
+            result = result.and(disk::sync(file, root));
+        }
+
         if result.is_err() {
             let mut progress = locked(&self.progress);
             progress.has_failed_sync = true;
             files.append(&mut progress.queue.unsynced);
-            files.dedup_by(|one, other| Arc::ptr_eq(one, other));
+            files.dedup_by(|file, previous| Arc::ptr_eq(file, previous));
             progress.queue.unsynced = files;
         }
         result
@@ -145,7 +157,8 @@ impl Shared {
                     "failed to flush or scan the spool `{root}`: {error}"
                 ));
             }
-            if self.wait(INTERVAL, |_| false).is_closed {
+
+            if self.pause().is_closed {
                 return;
             }
         }
@@ -157,15 +170,17 @@ impl Shared {
             if progress.is_closed {
                 return;
             }
+
             if progress.queue.front().is_none() {
                 progress.queue.close_segment();
             }
-
             let front = progress.queue.front().cloned();
             drop(progress);
+
             if self.until_stopped(runtime, sender.settle()).is_none() {
                 return;
             }
+
             let Some(mut segment) = front else { continue };
             let sending = self.send_segment(&mut sender, &mut segment);
             let Some(result) = self.until_stopped(runtime, sending) else {
@@ -181,10 +196,11 @@ impl Shared {
                 }
                 Err(error) => Some(format!("`{}`: {error}", segment.path.display())),
             };
+
             let has_failed = error.is_some();
             self.finish_attempt(segment, error);
             if has_failed {
-                drop(self.wait(INTERVAL, |_| false));
+                drop(self.pause());
             }
         }
     }
@@ -207,16 +223,17 @@ impl Shared {
         sender: &mut Sender,
         segment: &mut Segment,
     ) -> io::Result<Option<String>> {
-        if segment.has_debris {
+        if segment.has_partial_write {
             let file = OpenOptions::new().write(true).open(&segment.path)?;
             file.set_len(segment.len)?;
-            segment.has_debris = false;
+            segment.has_partial_write = false;
         }
 
         // Otherwise a power failure could give the numbers of sent records to later ones.
         self.sync_source()?;
         let is_in_sync = mark_as_sending(&mut segment.path)?;
         sender.clear_cache();
+
         let attempt = crate::segment::send(&segment.path, sender, is_in_sync, |_, letter| {
             locked(&self.progress).dead_letters += 1;
             let reason = letter.reason;
@@ -225,6 +242,7 @@ impl Shared {
             ));
         });
         let attempt = attempt.await?;
+
         if attempt.is_damaged {
             let stem = segment.path.file_stem().unwrap_or_default();
             let name = format!("{}.damaged", stem.to_string_lossy());
@@ -245,10 +263,13 @@ impl Shared {
 
     fn finish_attempt(&self, segment: Segment, error: Option<String>) {
         let mut progress = locked(&self.progress);
-        progress
-            .queue
-            .update_front(error.is_some().then_some(segment));
-        if let (None, Some(error)) = (&progress.error, &error) {
+        let remainder = if error.is_some() { Some(segment) } else { None };
+        progress.queue.update_front(remainder);
+
+        // Warn only about the first failure of a series.
+        if progress.error.is_none()
+            && let Some(error) = &error
+        {
             progress.warning = Some(format!(
                 "failed to send records, which stay in the spool: {error}"
             ));

@@ -15,13 +15,12 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use candor_runtime::locked;
 use candor_storage::file::{self, create_private_directory, sync_directory, sync_parent};
 
 use super::numbering::{self, Source};
 use crate::file::FILE_MODE;
-use crate::locked;
 
 pub(super) const PREFIX: &str = "spool-";
 pub(super) const SOURCE_PREFIX: &str = "source-";
@@ -46,15 +45,12 @@ impl Directory {
         let root = std::path::absolute(root)?;
         create_private_directory(&root)?;
         let prefix = format!("{PREFIX}{destination}-");
-        loop {
-            let now = SystemTime::now()
-                .duration_since(UNIX_EPOCH)
-                .unwrap_or_default();
 
+        loop {
             // Forked processes draw the same random numbers, and containers share process IDs.
             let process = std::process::id();
             let random = rand::random::<u32>();
-            let id = format!("{:017}-{process}-{random:08x}", now.as_micros());
+            let id = format!("{:017}-{process}-{random:08x}", candor_runtime::now().0);
             let path = root.join(format!("{prefix}{id}"));
             create_private_directory(&path)?;
 
@@ -95,7 +91,7 @@ impl Directory {
     /// Takes a series of numbers that no running spool uses.
     pub(super) fn claim_source(&self) -> io::Result<Source> {
         let stem = self.root.join(self.source_prefix());
-        Source::claim(&self.sources()?, &stem, &name_of(&self.path))
+        Source::claim(&self.sources()?, &stem, &file_name(&self.path))
     }
 
     /// Takes over the segments that have no owner, and passes each path and size to `adopted`.
@@ -165,7 +161,7 @@ impl Directory {
 
     /// Must precede the takeover of a subdirectory, after which its segments are sent and gone.
     fn settle_source(&self, dead: &Path) -> io::Result<()> {
-        let name = name_of(dead);
+        let name = file_name(dead);
         let mut segments = list(dead)?;
         // The others were taken over, and belong to sources that were settled then.
         let id = name.trim_start_matches(&self.prefix);
@@ -188,10 +184,13 @@ impl Directory {
 
     fn move_segments(&self, from: &Path, adopted: &mut impl FnMut(PathBuf, u64)) -> io::Result<()> {
         for path in list(from)? {
-            if let (true, Some(name)) = (is_segment(&path), path.file_name()) {
+            if is_segment(&path)
+                && let Some(name) = path.file_name()
+            {
                 let file = File::open(&path)?;
                 // Its owner may have died before flushing it.
                 file.sync_data()?;
+
                 let destination = self.path.join(name);
                 let len = file.metadata()?.len();
                 fs::rename(&path, &destination)?;
@@ -201,6 +200,7 @@ impl Directory {
                 fs::remove_file(&path)?;
             }
         }
+
         self.sync()?;
         fs::remove_dir(from)
     }
@@ -229,6 +229,7 @@ pub(super) fn mark_as_sending(path: &mut PathBuf) -> io::Result<bool> {
         fs::rename(&*path, &marked)?;
         *path = marked;
     }
+
     sync_parent(path)?;
     Ok(was_unsent)
 }
@@ -250,20 +251,21 @@ fn try_lock(path: &Path) -> io::Result<Option<File>> {
 }
 
 pub(super) fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let paths = fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
-    let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
+    let mut paths = fs::read_dir(directory)?
+        .map(|entry| Ok(entry?.path()))
+        .collect::<io::Result<Vec<_>>>()?;
     paths.sort();
     Ok(paths)
 }
 
-fn name_of(path: &Path) -> String {
+fn file_name(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default();
     name.to_string_lossy().into_owned()
 }
 
 pub(super) fn is_segment(path: &Path) -> bool {
     path.extension()
-        .is_some_and(|end| end == UNSENT || end == SENDING)
+        .is_some_and(|extension| extension == UNSENT || extension == SENDING)
 }
 
 pub(super) fn has_prefix(path: &Path, prefix: &str) -> bool {

@@ -19,18 +19,21 @@ use std::time::Duration;
 use candor_client::Client;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::fingerprint::FieldError;
+use candor_runtime::locked;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
-use self::background::{Progress, Shared};
+use self::background::{Progress, SpoolState};
 use self::directory::Directory;
 use self::numbering::Source;
 use self::queue::{Queue, Segment};
 pub use self::survey::{SpoolBacklog, SpoolSurvey};
 use crate::file::{Event, FIRST_INGEST_NUMBER};
-use crate::locked;
 use crate::record::SpoolRecord;
 use crate::sender::Sender;
+
+/// The length of the digest prefixes that name a destination and a source.
+const NAME_DIGEST_BYTES: usize = 8;
 
 /// Accepts records at the speed of a `write` call, and adds them to the ledger in the background.
 ///
@@ -45,7 +48,7 @@ pub struct Spool {
     max_bytes: u64,
     /// Tells apart the lines of the records that get no number from the source.
     next_unnumbered: AtomicU64,
-    shared: Arc<Shared>,
+    shared: Arc<SpoolState>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -122,13 +125,15 @@ impl Spool {
     ) -> Result<Self, SpoolError> {
         // Compile the schemas now. If a background thread did, a fork could interrupt it.
         candor_records::compile_schemas();
+
         let destination = sha3_256(format!("{}\n{}", client.origin(), client.tenant()).as_bytes());
-        let directory = Directory::create(path, &hex::encode(destination.split_at(8).0));
+        let destination = hex::encode(&destination[..NAME_DIGEST_BYTES]);
         let io_error = |error| SpoolError::Io {
             path: path.to_owned(),
             error,
         };
-        let directory = directory.map_err(io_error)?;
+        let directory = Directory::create(path, &destination).map_err(io_error)?;
+
         let mut progress = Progress::default();
         let source = match directory.other_destination().map_err(io_error) {
             Ok(None) => take_over(&directory, &mut progress.queue).map_err(io_error),
@@ -136,11 +141,12 @@ impl Spool {
             Err(error) => Err(error),
         };
         let source = source.inspect_err(|_| directory.release())?;
+
         let spool = Self {
             client,
             max_bytes,
             next_unnumbered: AtomicU64::new(FIRST_INGEST_NUMBER),
-            shared: Arc::new(Shared {
+            shared: Arc::new(SpoolState {
                 directory,
                 source: Mutex::new(source),
                 progress: Mutex::new(progress),
@@ -165,22 +171,23 @@ impl Spool {
 
         let count = records.len();
         let mut lines = Vec::new();
-        let mut used = 0;
+        let mut numbers_used = 0;
         let mut source = locked(&self.shared.source);
         for mut record in records {
-            let mut number = source.next() + used;
-            if record.deduplicate {
-                number = self.next_unnumbered.fetch_add(1, Ordering::Relaxed);
+            let number = if record.deduplicate {
+                self.next_unnumbered.fetch_add(1, Ordering::Relaxed)
             } else {
-                record.number(&source.name, number)?;
-                used += 1;
-            }
+                let number = source.next() + numbers_used;
+                record.assign_number(&source.name, number)?;
+                numbers_used += 1;
+                number
+            };
             Event::Spooled(number, record).encode(&mut lines);
         }
 
         let written = self.write(&lines, count);
-        if used > 0 && !matches!(written, Err(SpoolError::Closed)) {
-            source.advance(used);
+        if numbers_used > 0 && !matches!(written, Err(SpoolError::Closed)) {
+            source.advance(numbers_used);
         }
         written
     }
@@ -194,11 +201,9 @@ impl Spool {
         if count == 0 {
             return Ok(());
         }
-        if needed
-            > self
-                .max_bytes
-                .saturating_sub(progress.queue.bytes + progress.bytes_of_others)
-        {
+
+        let used_bytes = progress.queue.bytes + progress.bytes_of_others;
+        if needed > self.max_bytes.saturating_sub(used_bytes) {
             return Err(SpoolError::Full {
                 path: self.shared.directory.root.clone(),
                 needed,
@@ -207,6 +212,7 @@ impl Spool {
             });
         }
 
+        // Wake the sending thread only if this write has closed a segment.
         let end = progress.queue.end();
         let written = progress.queue.append(&self.shared.directory, lines, count);
         if progress.queue.end() > end {
@@ -248,9 +254,11 @@ impl Spool {
     pub fn describe_backlog(&self) -> String {
         let status = self.status();
         let root = self.shared.directory.root.display();
-        let cause = status.error.map(|error| format!(": {error}"));
         let bytes = status.pending_bytes;
-        let cause = cause.unwrap_or_default();
+        let cause = match status.error {
+            Some(error) => format!(": {error}"),
+            None => String::new(),
+        };
         format!("{bytes} bytes in `{root}` are not yet in the ledger{cause}")
     }
 
@@ -292,10 +300,12 @@ impl Spool {
     fn start(&self, runtime: Handle) -> io::Result<()> {
         let bytes = self.shared.directory.bytes_of_others()?;
         locked(&self.shared.progress).bytes_of_others = bytes;
+
         let builder = |name: &str| thread::Builder::new().name(name.to_owned());
         let mut threads = locked(&self.threads);
         let shared = Arc::clone(&self.shared);
         threads.push(builder("spool-disk").spawn(move || shared.run_maintenance())?);
+
         let shared = Arc::clone(&self.shared);
         let sender = Sender::new(self.client.clone());
         threads.push(builder("spool-sender").spawn(move || shared.run_sender(sender, &runtime))?);
@@ -315,7 +325,7 @@ fn take_over(directory: &Directory, queue: &mut Queue) -> io::Result<Source> {
         queue.push(Segment {
             path,
             len,
-            has_debris: false,
+            has_partial_write: false,
         });
     });
     directory.claim_source()

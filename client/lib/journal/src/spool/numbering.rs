@@ -16,7 +16,8 @@ use std::sync::Arc;
 
 use candor_storage::file::try_lock;
 
-use crate::file::{Event, FILE_MODE, FIRST_INGEST_NUMBER, Lines, Outline, decode};
+use super::NAME_DIGEST_BYTES;
+use crate::file::{Event, EventOutline, FILE_MODE, FIRST_INGEST_NUMBER, Lines, decode};
 
 /// A file never changes its length, so that a full disk cannot refuse a write to it.
 const FILE_LEN: usize = 200;
@@ -28,7 +29,7 @@ const NOBODY: &str = "-";
 pub(super) struct Source {
     /// The value of the field `source`.
     pub(super) name: String,
-    state: State,
+    state: SourceState,
     /// `None` once the source is released.
     file: Option<Arc<File>>,
     /// The numbers below this one are counted on the disk.
@@ -36,7 +37,7 @@ pub(super) struct Source {
 }
 
 /// The contents of a source's file.
-struct State {
+struct SourceState {
     next: u64,
     /// The name of the subdirectory of the spool that uses it, or [`NOBODY`].
     owner: String,
@@ -51,26 +52,29 @@ impl Source {
             };
 
             // The segments of an owner that still has its subdirectory may hold further numbers.
-            let is_free = |state: &State| {
+            let is_free = |state: &SourceState| {
                 state.owner == NOBODY || !path.with_file_name(&state.owner).exists()
             };
-            match State::read(&file)?.filter(is_free) {
-                Some(state) => return Self::own(path, file, state.next, owner),
+            match SourceState::read(&file)?.filter(is_free) {
+                Some(state) => return Self::take_ownership(path, file, state.next, owner),
                 None => file.unlock()?,
             }
         }
 
         let mut path = stem.as_os_str().to_owned();
         // Forked processes draw the same random numbers, but their subdirectories differ.
-        let name = candor_ledger::digest::sha3_256(owner.as_bytes());
-        path.push(hex::encode(name.split_at(8).0));
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).mode(FILE_MODE);
-        let file = options.create_new(true).open(&path)?;
+        let digest = candor_ledger::digest::sha3_256(owner.as_bytes());
+        path.push(hex::encode(&digest[..NAME_DIGEST_BYTES]));
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .mode(FILE_MODE)
+            .create_new(true)
+            .open(&path)?;
 
         // Another spool holds the lock only to find that the file is empty.
         file.lock()?;
-        Self::own(Path::new(&path), file, 1, owner)
+        Self::take_ownership(Path::new(&path), file, 1, owner)
     }
 
     /// Returns the number of the next record.
@@ -81,16 +85,22 @@ impl Source {
     /// Uses up numbers, whether or not their records were stored.
     pub(super) fn advance(&mut self, count: u64) {
         self.state.next += count;
-        // The flush that precedes sending writes it again, and reports the error.
-        let _ = self.file.as_ref().map(|file| self.state.write(file));
+        if let Some(file) = &self.file {
+            // The flush that precedes sending writes it again, and reports the error.
+            let _ = self.state.write(file);
+        }
     }
 
     /// Returns the file and the next number, unless the count is on the disk. The caller flushes
     /// the file without keeping others from drawing numbers, and then calls [`Self::mark_flushed`].
     pub(super) fn start_flush(&self) -> io::Result<Option<(Arc<File>, u64)>> {
-        let Some(file) = self.file.as_ref().filter(|_| self.flushed < self.next()) else {
+        if self.flushed >= self.next() {
+            return Ok(None);
+        }
+        let Some(file) = &self.file else {
             return Ok(None);
         };
+
         self.state.write(file)?;
         Ok(Some((Arc::clone(file), self.next())))
     }
@@ -104,6 +114,7 @@ impl Source {
         let Some(file) = self.file.take() else {
             return Ok(());
         };
+
         NOBODY.clone_into(&mut self.state.owner);
         let written = self.state.write(&file).and_then(|()| file.sync_data());
         // Closing would not release a lock that a child has inherited.
@@ -115,13 +126,14 @@ impl Source {
         self.file = None;
     }
 
-    fn own(path: &Path, file: File, next: u64, owner: &str) -> io::Result<Self> {
+    fn take_ownership(path: &Path, file: File, next: u64, owner: &str) -> io::Result<Self> {
         let owner = owner.to_owned();
-        let state = State { next, owner };
+        let state = SourceState { next, owner };
         state.write(&file)?;
 
         // Segments may survive a power failure, and must then be known to have these numbers.
         file.sync_data()?;
+
         let name = path.to_string_lossy();
         Ok(Self {
             name: format!("sdk-{}", name.rsplit('-').next().unwrap_or_default()),
@@ -137,10 +149,10 @@ impl Source {
 pub(super) fn settle(files: &[PathBuf], owner: &str, segments: &[PathBuf]) -> io::Result<()> {
     for path in files {
         let file = open(path)?;
-        if let Some(state) = State::read(&file)?.filter(|state| state.owner == owner) {
+        if let Some(state) = SourceState::read(&file)?.filter(|state| state.owner == owner) {
             let next = state.next.max(last_number(segments)? + 1);
             let owner = NOBODY.to_owned();
-            State { next, owner }.write(&file)?;
+            SourceState { next, owner }.write(&file)?;
             file.sync_data()?;
         }
     }
@@ -152,8 +164,8 @@ fn last_number(segments: &[PathBuf]) -> io::Result<u64> {
         let mut lines = Lines::open(path)?;
         let mut last = 0;
         while let Some(line) = lines.read()? {
-            if let Some((_, Event::Spooled(number @ ..FIRST_INGEST_NUMBER, _))) =
-                decode::<Outline>(line)
+            if let Some((_, Event::Spooled(number, _))) = decode::<EventOutline>(line)
+                && number < FIRST_INGEST_NUMBER
             {
                 last = number.max(last);
             }
@@ -170,7 +182,7 @@ fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).open(path)
 }
 
-impl State {
+impl SourceState {
     /// Returns `None` for a file that is new, damaged or a copy. Its series is not continued.
     fn read(file: &File) -> io::Result<Option<Self>> {
         let mut bytes = [0; FILE_LEN];
@@ -180,14 +192,20 @@ impl State {
         }
 
         let text = String::from_utf8_lossy(&bytes);
-        let mut words = text.split_whitespace().skip(1);
-        let state = words.next().zip(words.next()).and_then(|(next, owner)| {
-            let next = next.parse().ok()?;
-            let owner = owner.to_owned();
-            Some(Self { next, owner })
-        });
         let inode = file.metadata()?.ino();
-        Ok(state.filter(|state| state.to_text(inode) == text))
+        Ok(Self::parse(&text, inode))
+    }
+
+    fn parse(text: &str, inode: u64) -> Option<Self> {
+        let mut words = text.split_whitespace();
+        let _checksum = words.next()?;
+        let state = Self {
+            next: words.next()?.parse().ok()?,
+            owner: words.next()?.to_owned(),
+        };
+
+        // Encoding it again verifies the checksum.
+        (state.to_text(inode) == text).then_some(state)
     }
 
     fn write(&self, file: &File) -> io::Result<()> {
@@ -198,6 +216,7 @@ impl State {
     fn to_text(&self, inode: u64) -> String {
         let text = format!("{} {}", self.next, self.owner);
         let checksum = crc32c::crc32c(format!("{inode} {text}").as_bytes());
-        format!("{:<1$}\n", format!("{checksum:08x} {text}"), FILE_LEN - 1)
+        let line = format!("{checksum:08x} {text}");
+        format!("{line:<width$}\n", width = FILE_LEN - 1)
     }
 }

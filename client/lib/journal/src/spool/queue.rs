@@ -19,7 +19,7 @@ pub(super) struct Segment {
     pub(super) path: PathBuf,
     pub(super) len: u64,
     /// True if a failed write has left lines after `len`, which were not accepted.
-    pub(super) has_debris: bool,
+    pub(super) has_partial_write: bool,
 }
 
 struct OpenSegment {
@@ -58,7 +58,7 @@ impl Queue {
             let segment = Segment {
                 path,
                 len: 0,
-                has_debris: false,
+                has_partial_write: false,
             };
             self.open.insert(OpenSegment {
                 segment,
@@ -66,10 +66,11 @@ impl Queue {
                 records: 0,
             })
         };
+
         if let Err(error) = disk::write_at(&open.file, &directory.root, lines, open.segment.len) {
             if open.file.set_len(open.segment.len).is_err() {
                 // Later lines must not follow a partial one.
-                open.segment.has_debris = true;
+                open.segment.has_partial_write = true;
                 self.close_segment();
             }
             return Err(error);
@@ -79,11 +80,12 @@ impl Queue {
         open.segment.len += len;
         open.records += records;
         self.bytes += len;
-        if !self
+
+        let is_listed = self
             .unsynced
             .last()
-            .is_some_and(|last| Arc::ptr_eq(last, &open.file))
-        {
+            .is_some_and(|last| Arc::ptr_eq(last, &open.file));
+        if !is_listed {
             self.unsynced.push(Arc::clone(&open.file));
         }
 
@@ -95,8 +97,9 @@ impl Queue {
 
     /// Makes the open segment available for sending.
     pub(super) fn close_segment(&mut self) {
-        self.closed
-            .extend(self.open.take().map(|open| open.segment));
+        if let Some(open) = self.open.take() {
+            self.closed.push_back(open.segment);
+        }
     }
 
     /// Adds a segment that was taken over.

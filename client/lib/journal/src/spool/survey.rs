@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use candor_ledger::time::Micros;
 
 use super::directory::{PREFIX, SOURCE_PREFIX, has_prefix, is_segment, list};
-use crate::file::{Event, Lines, Outline, decode};
+use crate::file::{Event, EventOutline, Lines, decode};
 
 /// The contents of a spool's directory at one moment.
 #[derive(Clone, Debug, Default)]
@@ -46,17 +46,18 @@ impl SpoolSurvey {
     pub fn of(root: &Path) -> io::Result<Self> {
         let paths = list(root)?;
         let mut survey = Self::default();
-        let is_of_spool = |it: &PathBuf| has_prefix(it, PREFIX) || has_prefix(it, SOURCE_PREFIX);
-        if !paths.is_empty() && !paths.iter().any(is_of_spool) {
+        let is_spool_file =
+            |path: &PathBuf| has_prefix(path, PREFIX) || has_prefix(path, SOURCE_PREFIX);
+        if !paths.is_empty() && !paths.iter().any(is_spool_file) {
             return Err(io::Error::other("no program has used it as a spool"));
         }
 
         for path in paths {
             if has_prefix(&path, PREFIX) {
-                unless_gone(survey.add_subdirectory(&path))?;
+                ignore_not_found(survey.add_subdirectory(&path))?;
             } else if path
                 .extension()
-                .is_some_and(|it| it.to_string_lossy().starts_with("damaged"))
+                .is_some_and(|extension| extension.to_string_lossy().starts_with("damaged"))
             {
                 survey.damaged_files.push(path);
             }
@@ -83,8 +84,9 @@ impl SpoolSurvey {
         } else {
             &mut self.running
         };
-        for segment in list(path)?.iter().filter(|it| is_segment(it)) {
-            unless_gone(backlog.add_segment(segment))?;
+
+        for segment in list(path)?.iter().filter(|file| is_segment(file)) {
+            ignore_not_found(backlog.add_segment(segment))?;
         }
         Ok(())
     }
@@ -95,8 +97,9 @@ impl SpoolBacklog {
         let len = path.metadata()?.len();
         let mut lines = Lines::open(path)?;
         self.bytes += len;
+
         while let Some(line) = lines.read()? {
-            match decode::<Outline>(line) {
+            match decode::<EventOutline>(line) {
                 Some((time, Event::Spooled(..))) => {
                     self.records += 1;
                     self.oldest = Some(self.oldest.map_or(time, |oldest| oldest.min(time)));
@@ -110,7 +113,7 @@ impl SpoolBacklog {
 }
 
 /// Running processes rename and remove files at any time.
-fn unless_gone(result: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,

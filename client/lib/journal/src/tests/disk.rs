@@ -7,11 +7,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use candor_runtime::locked;
 use tempfile::TempDir;
 
 use crate::disk::Space;
-use crate::file::len_of;
-use crate::locked;
+use crate::file::byte_count;
 
 const TOTAL_BYTES: u64 = 1 << 20;
 
@@ -83,7 +83,7 @@ pub(crate) fn check_write(file: &File, location: &Path, bytes: &[u8], at: u64) -
         return Ok(());
     };
     let room = free.saturating_add(file.metadata()?.len()) - at;
-    if len_of(bytes) <= room {
+    if byte_count(bytes) <= room {
         return Ok(());
     }
     file.write_all_at(&bytes[..usize::try_from(room).unwrap()], at)?;

@@ -34,15 +34,15 @@ pub(super) struct Ledger {
 
 impl Ledger {
     pub(super) async fn new() -> Self {
-        let keys = SigningKeys::generate("test.example/ledger", &mut |bytes| rand::fill(bytes));
-        let keys = keys.unwrap();
+        let keys =
+            SigningKeys::generate("test.example/ledger", &mut |bytes| rand::fill(bytes)).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let key_file = folder.path().join(LOG_KEY_PATH);
         create_private_directory(key_file.parent().unwrap()).unwrap();
         create_secret(&key_file, keys.to_secret_text().as_bytes()).unwrap();
         let mut ledger = Self {
             folder,
-            ports: [(); 3].map(|()| reserve_port()),
+            ports: std::array::from_fn(|_| reserve_port()),
             policy: String::new(),
             running: None,
         };

@@ -49,7 +49,10 @@ pub(crate) fn stored_text(folder: &Path) -> String {
     let read = |path: PathBuf| {
         let mode = path.metadata().ok()?.permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{}", path.display());
-        (!path.ends_with(RESERVE_FILE)).then(|| fs::read_to_string(path).ok())?
+        if path.ends_with(RESERVE_FILE) {
+            return None;
+        }
+        fs::read_to_string(path).ok()
     };
     files(folder).into_iter().filter_map(read).collect()
 }

@@ -83,7 +83,7 @@ fn has(disk: &Disk, text: &str) -> bool {
     stored.contains(text) || stored.contains(&content("", text).2)
 }
 
-fn id_of(letters: &DeadLetters, decision: &str) -> Option<String> {
+fn find_id(letters: &DeadLetters, decision: &str) -> Option<String> {
     let mut ids = letters.ids().unwrap().into_iter();
     ids.find(|id| {
         letters
@@ -156,7 +156,7 @@ async fn each_record_is_added_once_despite_a_crash_an_outage_and_a_second_delive
         ["unfit original texts"]
     );
     for decision in ["rejected", "unconverted"] {
-        assert!(id_of(&DeadLetters::of(disk.path()), decision).is_some());
+        assert!(find_id(&DeadLetters::of(disk.path()), decision).is_some());
     }
     ledger.stop().await;
 }
@@ -184,7 +184,8 @@ async fn dead_letters_are_retried_and_erasures_reach_them_and_waiting_records() 
     );
     assert_eq!(gateway.journal.dead_letter_count(), 4);
 
-    let [corrected, unchanged] = ["corrected", "unchanged"].map(|it| id_of(&letters, it).unwrap());
+    let corrected = find_id(&letters, "corrected").unwrap();
+    let unchanged = find_id(&letters, "unchanged").unwrap();
     let file = letters.file(&corrected).unwrap();
     fs::write(
         &file,
@@ -201,7 +202,7 @@ async fn dead_letters_are_retried_and_erasures_reach_them_and_waiting_records() 
     .await;
 
     let rest = letters
-        .read(&id_of(&letters, "redacted").unwrap())
+        .read(&find_id(&letters, "redacted").unwrap())
         .unwrap()
         .contents;
     assert_eq!((rest.len(), rest[0].role.as_str()), (1, "answer"));
@@ -217,7 +218,7 @@ async fn dead_letters_are_retried_and_erasures_reach_them_and_waiting_records() 
     })
     .await;
     gateway.until_dead_letters(2).await;
-    assert_eq!(id_of(&letters, "unchanged"), Some(unchanged));
+    assert_eq!(find_id(&letters, "unchanged"), Some(unchanged));
     assert_eq!(
         ledger.records("unchanged").await,
         ["unfit contents original"]
@@ -235,7 +236,8 @@ async fn a_dead_letter_that_the_disk_refuses_is_held_and_blocks_nothing() {
     let disk = Disk::new();
     let mut gateway = Gateway::open(&disk);
     let letters = DeadLetters::of(disk.path());
-    let [kept, erased] = ["only copy ", "forget me "].map(|text| text.repeat(RESERVE_BYTES / 10));
+    let kept = "only copy ".repeat(RESERVE_BYTES / 10);
+    let erased = "forget me ".repeat(RESERVE_BYTES / 10);
     gateway.call("kept", INVALID, &kept).await;
     gateway.call("recorded", "ok", "in the ledger").await;
     gateway.call("erased", INVALID, &erased).await;
@@ -263,7 +265,7 @@ async fn a_dead_letter_that_the_disk_refuses_is_held_and_blocks_nothing() {
         held::list(disk.path()).unwrap().is_empty()
     })
     .await;
-    let letter = letters.read(&id_of(&letters, "kept").unwrap()).unwrap();
+    let letter = letters.read(&find_id(&letters, "kept").unwrap()).unwrap();
     assert_eq!(letter.contents[0].text, Some(kept));
     assert_eq!(letters.ids().unwrap().len(), 1);
     for decision in ["kept", "recorded", "erased"] {
@@ -311,7 +313,8 @@ async fn calls_are_recorded_while_the_disk_is_full_and_large_contents_follow() {
 async fn a_derived_decision_id_is_keyed_and_a_line_from_before_the_key_is_still_a_duplicate() {
     let mut ledger = Ledger::new().await;
     let disk = Disk::new();
-    let [old, new] = ["old", "new"].map(|line| TaggedDigest::sha3(sha3_256(line.as_bytes())));
+    let old = TaggedDigest::sha3(sha3_256(b"old"));
+    let new = TaggedDigest::sha3(sha3_256(b"new"));
     let line = |digest: TaggedDigest| PendingRecord {
         subject: hex::encode(digest.bytes),
         kind: "log".to_owned(),
@@ -319,7 +322,8 @@ async fn a_derived_decision_id_is_keyed_and_a_line_from_before_the_key_is_still_
         contents: Vec::new(),
     };
     let key = TenantKey::generate("acme", &mut |bytes| bytes.fill(7)).unwrap();
-    let [old_keyed, new_keyed] = [old, new].map(|digest| key.pseudonym("person", digest));
+    let old_keyed = key.pseudonym("person", old);
+    let new_keyed = key.pseudonym("person", new);
     let keyed = ledger.builder().tenant_key(key).build().unwrap();
     for (client, lines) in [(ledger.client(), vec![old]), (keyed, vec![old, new, new])] {
         let mut gateway = Gateway::open(&disk);

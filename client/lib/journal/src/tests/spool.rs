@@ -55,7 +55,7 @@ async fn a_spool_hands_over_exactly_what_it_accepted_whatever_its_disk_does() {
     let is_reported = || {
         spool
             .take_warning()
-            .is_some_and(|it| it.contains("failed to flush"))
+            .is_some_and(|warning| warning.contains("failed to flush"))
     };
     until("the failed flush is reported", is_reported).await;
 
@@ -127,7 +127,10 @@ async fn a_lost_record_leaves_a_gap_and_a_restart_or_a_second_process_does_not()
     add(&spool, 1).unwrap();
     block_in_place(|| drop(spool));
     let sources = source_files(&disk);
-    for segment in files(disk.path()).iter().filter(|it| !sources.contains(it)) {
+    for segment in files(disk.path())
+        .iter()
+        .filter(|path| !sources.contains(path))
+    {
         fs::remove_file(segment).unwrap();
     }
 

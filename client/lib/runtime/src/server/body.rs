@@ -33,6 +33,7 @@ impl http_body::Body for TimedBody {
             self.timer = None;
             return Poll::Ready(frame);
         }
+
         let timer = self
             .timer
             .get_or_insert_with(|| Box::pin(sleep(IDLE_TIMEOUT)));

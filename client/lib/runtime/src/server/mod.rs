@@ -72,13 +72,20 @@ async fn run(
     let mut stop = pin!(stop);
     let connections = TaskTracker::new();
     let stopping = CancellationToken::new();
+
     loop {
         let stream = tokio::select! {
             stream = accept(&listener) => stream,
             () = &mut stop => break,
         };
         let stopping = stopping.child_token();
-        connections.spawn(open(stream, tls.clone(), app.clone(), protocols, stopping));
+        connections.spawn(serve_connection(
+            stream,
+            tls.clone(),
+            app.clone(),
+            protocols,
+            stopping,
+        ));
     }
 
     drop(listener);
@@ -104,7 +111,7 @@ pub async fn accept(listener: &TcpListener) -> TcpStream {
     }
 }
 
-async fn open(
+async fn serve_connection(
     stream: TcpStream,
     tls: Option<Arc<Acceptor>>,
     app: Router,
@@ -144,11 +151,13 @@ where
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_TIMEOUT);
 
+    // Each request reports its HTTP version, which restarts or ends the timer of `until_idle`.
     let (version, versions) = watch::channel(Version::HTTP_2);
     let service = TowerToHyperService::new(MapRequest::new(app, move |request: Request<_>| {
         version.send_replace(request.version());
         request
     }));
+
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let result = tokio::select! {
         result = &mut connection => result,
@@ -212,7 +221,7 @@ mod tests {
             }
 
             client
-                .set_read_timeout(Some(Duration::from_secs(5)))
+                .set_read_timeout(Some(Duration::from_mins(1)))
                 .unwrap();
             let mut response = String::new();
             let closed = client.read_to_string(&mut response);

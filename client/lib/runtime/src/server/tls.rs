@@ -1,7 +1,7 @@
 //! The server's TLS configuration, which follows changes of its files.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rustls::ServerConfig;
@@ -10,6 +10,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::TlsAcceptor;
 
+use crate::locked;
 use crate::pem::{self, invalid};
 
 /// The shortest time between two reads of the files.
@@ -54,7 +55,7 @@ impl Acceptor {
 
     /// Returns an acceptor with the newest usable certificate.
     pub(crate) fn current(&self) -> TlsAcceptor {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = locked(&self.state);
         if state.read_at.elapsed() >= RELOAD_INTERVAL {
             state.read_at = Instant::now();
             let pem = read(&self.files);
@@ -83,19 +84,22 @@ fn read(files: &Files) -> Result<[String; 2], String> {
 
 fn server_config(files: &Files, [chain, key]: &[String; 2]) -> Result<Arc<ServerConfig>, String> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
-    let chain = chain.ok().filter(|chain| !chain.is_empty());
-    let chain = chain.ok_or_else(|| invalid(&files.certificate, &"expected a PEM certificate"))?;
+    let chain = match chain {
+        Ok(chain) if !chain.is_empty() => chain,
+        _ => return Err(invalid(&files.certificate, &"expected a PEM certificate")),
+    };
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
     let key = key.map_err(|_| invalid(&files.key, &"expected an unencrypted PEM private key"))?;
-    let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+
+    let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])
-        .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key));
-    let mut config = config.map_err(|error| {
-        invalid(
-            &files.key,
-            &format!("cannot be used with the certificate: {error}"),
-        )
-    })?;
+        .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
+        .map_err(|error| {
+            invalid(
+                &files.key,
+                &format!("cannot be used with the certificate: {error}"),
+            )
+        })?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Arc::new(config))
 }

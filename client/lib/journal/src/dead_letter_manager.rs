@@ -15,9 +15,9 @@ use tokio::time::Instant;
 
 use crate::dead_letter::{DeadLetter, DeadLetters};
 use crate::disk::has_room;
-use crate::file::len_of;
-use crate::journal::{Journal, set_damage_aside};
-use crate::record::{Origin, PendingBatch};
+use crate::file::byte_count;
+use crate::journal::{Journal, preserve_damaged_lines};
+use crate::record::{Origin, PendingBatch, StandIn};
 use crate::sender::Sender;
 use crate::{held, segment};
 
@@ -33,10 +33,11 @@ const HELD_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::fro
 /// The pause while the disk has no room. Such an attempt only applies erasures.
 const HELD_ERASURE_INTERVAL: Duration = Duration::from_secs(30);
 
-pub(crate) struct DeadLetterKeeper {
+pub(crate) struct DeadLetterManager {
     journal: Arc<Journal>,
     files: DeadLetters,
-    known: BTreeMap<String, FileSummary>,
+    /// The stored dead letters, by ID.
+    summaries: BTreeMap<String, FileSummary>,
     held: BTreeMap<PathBuf, HeldSegment>,
 }
 
@@ -45,17 +46,19 @@ struct HeldSegment {
     /// The size of each one's file, as far as it is known.
     sizes: Vec<u64>,
     /// The time of the last attempt, and the pause after it.
-    attempted: Option<(Instant, Duration)>,
+    last_attempt: Option<(Instant, Duration)>,
     backoff: Backoff,
 }
 
 impl HeldSegment {
     fn is_due(&self, folder: &Path) -> bool {
-        self.attempted.is_none_or(|(time, pause)| {
-            let smallest = self.sizes.iter().copied().min().unwrap_or(0);
-            time.elapsed() >= HELD_ERASURE_INTERVAL
-                || time.elapsed() >= pause && has_room(folder, smallest)
-        })
+        let Some((time, pause)) = self.last_attempt else {
+            return true;
+        };
+
+        let smallest = self.sizes.iter().copied().min().unwrap_or(0);
+        time.elapsed() >= HELD_ERASURE_INTERVAL
+            || (time.elapsed() >= pause && has_room(folder, smallest))
     }
 }
 
@@ -70,13 +73,13 @@ struct FileSummary {
 
 impl FileSummary {
     fn new(letter: Option<&DeadLetter>, bytes: u64) -> Self {
-        let record = letter.and_then(|letter| {
+        let record = letter.map(|letter| {
             // This version has the subject and all persons, even if the record is invalid.
-            let stand_in = letter.to_record().stand_in(1)?;
-            Some((
+            let stand_in = letter.to_record().stand_in(StandIn::WithoutContents);
+            (
                 WaitingRecord::new(&stand_in, letter.since()),
                 letter.since(),
-            ))
+            )
         });
         Self {
             bytes,
@@ -98,7 +101,7 @@ impl FileSummary {
     }
 }
 
-impl DeadLetterKeeper {
+impl DeadLetterManager {
     pub(crate) fn new(journal: Arc<Journal>) -> Self {
         let files = DeadLetters::of(&journal.folder);
         // It exists only after a crash, and its record is still in the journal.
@@ -106,11 +109,11 @@ impl DeadLetterKeeper {
         let mut keeper = Self {
             journal,
             files,
-            known: BTreeMap::new(),
+            summaries: BTreeMap::new(),
             held: BTreeMap::new(),
         };
 
-        // The first upkeep reports an error.
+        // The first maintenance reports an error.
         let _ = keeper.scan();
         keeper
     }
@@ -137,13 +140,15 @@ impl DeadLetterKeeper {
     }
 
     /// Notices the operator's changes. With a sender, also applies erasures and sends retries.
-    pub(crate) async fn upkeep(&mut self, sender: Option<&mut Sender>) {
+    pub(crate) async fn maintain(&mut self, sender: Option<&mut Sender>) {
+        // Every step runs even if an earlier one failed. The first error is reported.
         let mut result = self.scan();
         if let Some(sender) = sender {
             result = result.and(self.erase(sender).await);
             result = result.and(self.retry(sender).await);
             result = result.and(self.store_held(sender).await);
         }
+
         if let Err(error) = result {
             tracing::warn!(problem = %error, "failed to check the dead letters");
         }
@@ -151,7 +156,7 @@ impl DeadLetterKeeper {
 
     fn write(&mut self, id: &str, letter: &DeadLetter) -> io::Result<()> {
         let bytes = self.files.write(id, letter)?;
-        self.known
+        self.summaries
             .insert(id.to_owned(), FileSummary::new(Some(letter), bytes));
         self.publish_count();
         Ok(())
@@ -160,7 +165,10 @@ impl DeadLetterKeeper {
     /// Returns the size of each dead letter, whether it is stored or held.
     fn sizes(&self) -> impl Iterator<Item = u64> + Clone {
         let held = self.held.values().flat_map(|held| &held.sizes).copied();
-        self.known.values().map(|known| known.bytes).chain(held)
+        self.summaries
+            .values()
+            .map(|summary| summary.bytes)
+            .chain(held)
     }
 
     fn publish_count(&self) {
@@ -173,57 +181,64 @@ impl DeadLetterKeeper {
         self.held.retain(|path, _| paths.contains(path));
         for path in paths {
             self.held.entry(path).or_insert_with(|| HeldSegment {
+                // It has at least one dead letter. The first attempt finds the sizes.
                 sizes: vec![0],
-                attempted: None,
+                last_attempt: None,
                 backoff: HELD_BACKOFF,
             });
         }
 
         let ids: BTreeSet<_> = self.files.ids()?.into_iter().collect();
-        self.known.retain(|id, _| ids.contains(id));
+        self.summaries.retain(|id, _| ids.contains(id));
         for id in ids {
-            if self
-                .known
+            let is_cached = self
+                .summaries
                 .get(&id)
-                .is_none_or(|known| known.record.is_none())
-            {
+                .is_some_and(|summary| summary.record.is_some());
+            if !is_cached {
                 let bytes = self
                     .files
                     .file(&id)?
                     .metadata()
                     .map_or(0, |file| file.len());
                 let letter = self.files.read(&id).ok();
-                self.known
+                self.summaries
                     .insert(id, FileSummary::new(letter.as_ref(), bytes));
             }
         }
+
         self.publish_count();
         Ok(())
     }
 
     async fn erase(&mut self, sender: &mut Sender) -> io::Result<()> {
         let records = self
-            .known
+            .summaries
             .values()
-            .filter_map(|known| known.record.as_ref());
+            .filter_map(|summary| summary.record.as_ref());
         let Some(oldest) = records.map(|(_, since)| *since).min() else {
             return Ok(());
         };
 
         let guard = &mut sender.erasures;
         guard.refresh(oldest).await.map_err(io::Error::other)?;
+
         let mut result = Ok(());
-        for (id, known) in &mut self.known {
-            let Some((record, _)) = &known.record else {
+        for (id, summary) in &mut self.summaries {
+            let Some((record, _)) = &summary.record else {
                 continue;
             };
             let roles = guard.erased_roles(record).await.map_err(io::Error::other)?;
-            let Some(roles) = roles.filter(|roles| roles.is_empty() || *roles != known.erased)
-            else {
+            let Some(roles) = roles else {
                 continue;
             };
+            // No roles means the whole record, which is never done while its file exists.
+            if !roles.is_empty() && roles == summary.erased {
+                continue;
+            }
+
             // A file that cannot be changed must not delay the erasure of the others.
-            result = result.and(known.erase(&self.files, id, roles));
+            result = result.and(summary.erase(&self.files, id, roles));
         }
         result.and(self.scan())
     }
@@ -231,21 +246,26 @@ impl DeadLetterKeeper {
     /// Sends held segments again to store their dead letters, until one fails.
     async fn store_held(&mut self, sender: &mut Sender) -> io::Result<()> {
         for _ in 0..RETRIES_AT_ONCE {
-            let due = self.held.iter_mut();
-            let due = due.filter(|(_, held)| held.is_due(&self.journal.folder));
-            let Some((path, held)) = due.min_by_key(|(_, held)| held.attempted) else {
+            let due = self
+                .held
+                .iter_mut()
+                .filter(|(_, held)| held.is_due(&self.journal.folder));
+            let Some((path, held)) = due.min_by_key(|(_, held)| held.last_attempt) else {
                 break;
             };
 
-            held.attempted = Some((Instant::now(), held.backoff.next_delay()));
+            held.last_attempt = Some((Instant::now(), held.backoff.next_delay()));
             let path = path.clone();
             let sizes = self.send_held(&path, sender).await?;
-            if let Some(held) = self.held.get_mut(&path).filter(|_| !sizes.is_empty()) {
+            if !sizes.is_empty()
+                && let Some(held) = self.held.get_mut(&path)
+            {
                 held.sizes = sizes;
                 break;
             }
             self.held.remove(&path);
         }
+
         self.publish_count();
         Ok(())
     }
@@ -258,7 +278,7 @@ impl DeadLetterKeeper {
         let sending = segment::send(path, sender, false, |number, letter| {
             if self.store_without_limit(&letter).is_err() {
                 batches.insert(number);
-                sizes.push(len_of(&letter.to_bytes()));
+                sizes.push(byte_count(&letter.to_bytes()));
             }
         });
         let attempt = sending.await?;
@@ -267,7 +287,7 @@ impl DeadLetterKeeper {
         }
 
         if attempt.is_damaged {
-            set_damage_aside(path, &self.journal.folder)?;
+            preserve_damaged_lines(path, &self.journal.folder)?;
         }
         if batches.is_empty() {
             std::fs::remove_file(path)?;
@@ -288,6 +308,7 @@ impl DeadLetterKeeper {
                     return Err(error);
                 }
             };
+
             let batch = PendingBatch {
                 number: 0,
                 origin: Origin::Retry,
@@ -300,10 +321,10 @@ impl DeadLetterKeeper {
                 return Err(io::Error::other(error));
             }
 
-            if let Some((_, again)) = round.dead_letters.first() {
+            if let Some((_, new_letter)) = round.dead_letters.first() {
                 sender.clear_cache();
                 tracing::warn!(%id, "the ledger rejected a dead letter again");
-                if let Err(error) = self.write(&id, again) {
+                if let Err(error) = self.write(&id, new_letter) {
                     // It keeps its old reason. In the queue, no erasure would reach it.
                     queued.move_to(&self.files, &id)?;
                     return Err(error);
@@ -311,6 +332,7 @@ impl DeadLetterKeeper {
             } else {
                 tracing::info!(%id, "a dead letter is now in the ledger");
             }
+
             queued.remove(&id)?;
         }
         Ok(())
