@@ -32,11 +32,13 @@ pub fn canonical_json(bytes: &[u8]) -> bool {
         assert!(canonical::parse_canonical(bytes).is_err());
         return false;
     };
+
     let written = value.to_bytes();
     assert_eq!(canonical::parse_canonical(&written), Ok(value));
     assert_eq!(canonical::parse_canonical(bytes).is_ok(), bytes == written);
-    let other = |bytes| serde_json::from_slice::<serde_json::Value>(bytes).unwrap();
-    assert_eq!(other(bytes), other(&written));
+
+    let parse_with_serde = |bytes| serde_json::from_slice::<serde_json::Value>(bytes).unwrap();
+    assert_eq!(parse_with_serde(bytes), parse_with_serde(&written));
     true
 }
 
@@ -45,9 +47,12 @@ pub fn entry(bytes: &[u8]) -> bool {
     let plain = Entry::parse(bytes).ok();
     let fast = ReadEntry::each(&[bytes]).pop().unwrap();
     assert_eq!(fast.entry().as_deref(), plain.as_ref());
-    plain
-        .inspect(|entry| assert_eq!(entry.encode(), bytes))
-        .is_some()
+
+    let Some(entry) = plain else {
+        return false;
+    };
+    assert_eq!(entry.encode(), bytes);
+    true
 }
 
 /// Checks that evidence round-trips, and never verifies with an entry that the log did not sign.
@@ -56,16 +61,16 @@ pub fn evidence(bytes: &[u8]) -> bool {
         return false;
     };
 
-    let again = EvidenceFile::parse(file.render().as_bytes());
-    assert_eq!(again.as_ref(), Ok(&file));
+    let reparsed = EvidenceFile::parse(file.render().as_bytes());
+    assert_eq!(reparsed.as_ref(), Ok(&file));
+
     let is_proved = |policy| {
         let expected = ExpectedEvidence::default();
         let options = AuditOptions::default();
-        verify_evidence_file(&file, policy, &expected, &options)
-            .0
-            .outcome
-            == Outcome::Proved
+        let (report, _) = verify_evidence_file(&file, policy, &expected, &options);
+        report.outcome == Outcome::Proved
     };
+
     if is_proved(&POLICY) {
         let is_genuine = |entry| GENUINE.entries.contains(entry);
         assert!(file.evidence.entries.iter().all(is_genuine));
@@ -81,6 +86,7 @@ pub fn note(bytes: &[u8]) -> bool {
         drop(receipt.verify(&POLICY));
         return true;
     }
+
     let Ok(note) = Note::parse(bytes) else {
         return false;
     };
@@ -92,6 +98,8 @@ pub fn note(bytes: &[u8]) -> bool {
     if let Ok(head) = Head::parse(&note.text) {
         assert_eq!(head.text(), note.text);
     }
+
+    // Any verdict is acceptable, but a panic is not.
     drop((POLICY.check(&note), WITNESSED.check_head(&note)));
     true
 }
@@ -104,6 +112,8 @@ pub fn policy(bytes: &[u8]) -> bool {
     };
 
     assert_eq!(Policy::parse(&policy.to_text()).as_ref(), Ok(&policy));
+
+    // Any result is acceptable, but a panic is not.
     drop((
         policy.export_c2sp(),
         policy.members(),

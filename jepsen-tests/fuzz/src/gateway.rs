@@ -30,6 +30,7 @@ pub fn json_array(bytes: &[u8]) -> bool {
             assert_eq!(framed, Value::Object(element));
         }
     }
+
     assert!(!stream.is_complete || bytes.trim_ascii_end().ends_with(b"]"));
     stream.is_complete
 }
@@ -40,14 +41,15 @@ pub fn ndjson(bytes: &[u8]) -> bool {
     let stream = check_stream("/api/chat", "application/x-ndjson", bytes);
     let lines: Vec<_> = bytes.split_inclusive(|byte| *byte == b'\n').collect();
     assert!(stream.frames.iter().map(|(frame, _)| frame).eq(&lines));
+
     let records = ingested_records(bytes);
     let is_object =
-        |line: &&[u8]| serde_json::from_slice(line).is_ok_and(|it: Value| it.is_object());
+        |line: &&[u8]| serde_json::from_slice(line).is_ok_and(|value: Value| value.is_object());
     if !lines.is_empty() && lines.iter().all(is_object) {
-        let single = lines
+        let single: Vec<_> = lines
             .iter()
-            .flat_map(|line| ingested_records(line).unwrap());
-        let single: Vec<_> = single.collect();
+            .flat_map(|line| ingested_records(line).unwrap())
+            .collect();
         assert_eq!(single.len(), lines.len());
         assert_eq!(records, Ok(single));
     }
@@ -66,6 +68,7 @@ fn check_stream(path: &str, media_type: &str, bytes: &[u8]) -> Relayed {
             .frames
             .is_sorted_by_key(|(_, is_held_back)| is_held_back)
     );
+
     for len in [1, 2, 3, 7] {
         assert_eq!(chunked(len), stream);
     }
@@ -109,12 +112,15 @@ pub fn journal_lines(bytes: &[u8]) -> bool {
         *changed.get_mut(at).unwrap() ^= 1;
         assert_eq!(reencode_line(&changed), None);
     }
+
     check_journal(&repaired.join(&b'\n'));
     check_journal(bytes)
 }
 
 fn with_checksum(line: &[u8]) -> Vec<u8> {
-    match line.split_at_checked(12) {
+    const PREFIX_LEN: usize = r#"["01234567","#.len();
+
+    match line.split_at_checked(PREFIX_LEN) {
         Some(([b'[', ..], rest)) => {
             let prefix = format!("[\"{:08x}\",", crc32c::crc32c(rest));
             [prefix.as_bytes(), rest].concat()
@@ -131,6 +137,7 @@ fn check_journal(bytes: &[u8]) -> bool {
         fs::write(folder.join("calls-000000000001.jsonl"), bytes).unwrap();
         Journal::read_backlog(folder).ok()
     };
+
     let torn = read(&[bytes, br#"{"began":[1,"{}"]}"#].concat());
     let stored = read(bytes);
     assert_eq!(torn, stored);

@@ -14,6 +14,7 @@ pub fn archive_index(bytes: &[u8]) -> bool {
         assert_eq!(reencode_archive_index(&written).as_ref(), Some(&written));
         assert!(written.len() <= framed.len(), "decoding invented data");
     }
+
     let is_accepted = reencode_archive_index(bytes).is_some();
     assert!(!is_accepted || bytes == framed);
     is_accepted
@@ -28,16 +29,18 @@ fn with_frame(bytes: &[u8]) -> Vec<u8> {
     let Some((start, len, body)) = parts else {
         return bytes.to_vec();
     };
+
     let file = [start.as_slice(), &len.to_le_bytes(), body].concat();
     [file.as_slice(), &sha3_256(&file)].concat()
 }
 
 /// Checks that a replicated command has one encoding.
 pub fn command(bytes: &[u8]) -> bool {
-    let decoded = Command::decode(&Bytes::copy_from_slice(bytes));
-    decoded
-        .inspect(|command| assert_eq!(command.encode(), bytes))
-        .is_ok()
+    let Ok(command) = Command::decode(&Bytes::copy_from_slice(bytes)) else {
+        return false;
+    };
+    assert_eq!(command.encode(), bytes);
+    true
 }
 
 /// Checks that the write-ahead log's headers and records round-trip.
@@ -73,22 +76,25 @@ fn check_group(bytes: &[u8]) -> bool {
 /// Rewrites the checksums of the header and of each record, as far as the lengths fit.
 fn with_checksums(bytes: &[u8]) -> Vec<u8> {
     const CRC_LEN: usize = 4;
+
     let mut group = Vec::new();
-    let mut seal = |head: &[u8], payload: &[u8]| {
+    let mut append_with_crc = |head: &[u8], payload: &[u8]| {
         let (fields, _) = head.split_at(head.len() - CRC_LEN);
         let crc = crc32c::crc32c_append(crc32c::crc32c(fields), payload);
         group.extend([fields, &crc.to_be_bytes(), payload].concat());
     };
+
     let Some((head, mut rest)) = bytes.split_at_checked(HEADER_LEN) else {
         return bytes.to_vec();
     };
 
-    seal(head, &[]);
+    append_with_crc(head, &[]);
     while let Some((head, after)) = rest.split_first_chunk::<RECORD_HEADER_LEN>() {
+        // A record's header ends with the payload's length and the checksum, four bytes each.
         let [.., a, b, c, d, _, _, _, _] = *head;
         let len = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap();
         let (payload, after) = after.split_at(len.min(after.len()));
-        seal(head, payload);
+        append_with_crc(head, payload);
         rest = after;
     }
     group

@@ -18,7 +18,7 @@ static CHECKED: LazyLock<Policy> =
 /// The only answer that the fuzzer has a genuine proof of.
 static ANSWER: LazyLock<IndexReport> = LazyLock::new(|| {
     let file = IndexEvidence::parse(include_bytes!("../seeds/index_evidence/decision"));
-    let answer = answer_of(&file.unwrap());
+    let answer = verify_index(&file.unwrap());
     assert_eq!(answer.report.outcome, Outcome::Proved);
     answer
 });
@@ -33,9 +33,12 @@ pub fn export(bytes: &[u8]) -> bool {
         assert_eq!(hidden_line(leaf).as_bytes(), bytes);
         return true;
     }
-    Export::parse(bytes)
-        .inspect(|export| assert_eq!(export.render().as_bytes(), bytes))
-        .is_ok()
+
+    let Ok(export) = Export::parse(bytes) else {
+        return false;
+    };
+    assert_eq!(export.render().as_bytes(), bytes);
+    true
 }
 
 /// Checks that a proof of completeness round-trips, and never proves another answer about its name.
@@ -44,9 +47,10 @@ pub fn index_evidence(bytes: &[u8]) -> bool {
         return false;
     };
 
-    let again = IndexEvidence::parse(file.render().as_bytes());
-    assert_eq!(again.as_ref(), Ok(&file));
-    let answer = answer_of(&file);
+    let reparsed = IndexEvidence::parse(file.render().as_bytes());
+    assert_eq!(reparsed.as_ref(), Ok(&file));
+
+    let answer = verify_index(&file);
     let genuine = &*ANSWER;
     if answer.report.outcome == Outcome::Proved {
         // The same leaves can truly show that a neighbouring name is absent, but nothing else.
@@ -62,7 +66,7 @@ pub fn index_evidence(bytes: &[u8]) -> bool {
     true
 }
 
-fn answer_of(file: &IndexEvidence) -> IndexReport {
+fn verify_index(file: &IndexEvidence) -> IndexReport {
     let expected = ExpectedIndex::default();
     let options = AuditOptions::default();
     verify_index_evidence(file, &CHECKED, &expected, &options)
@@ -78,6 +82,7 @@ pub fn tile(bytes: &[u8]) -> bool {
 
     assert_eq!(tile.to_string(), path);
     assert!(tile.first() <= tile.end() && (1..=256).contains(&tile.width));
+
     let bundle = parts.next().unwrap_or_default();
     if let Ok(entries) = bundle_entries(bundle, tile.width) {
         assert_eq!(entries.len(), usize::from(tile.width));
@@ -97,6 +102,7 @@ pub fn timestamp(bytes: &[u8]) -> bool {
     let pinned = [TimestampAuthority::new("notary", root)];
     let token = rfc_3161::token_of(bytes, NONCE).unwrap_or_else(|_| bytes.to_vec());
     assert!(!is_valid(bytes, NONCE + 1, &pinned));
+
     let Ok(stamp) = rfc_3161::verify(&token, STAMPED, &pinned) else {
         return false;
     };
@@ -119,6 +125,7 @@ pub fn witness_request(bytes: &[u8]) -> bool {
     let Some((old, path, note)) = candor_audit::parse_witness_request(bytes) else {
         return false;
     };
+
     let mut written = format!("old {old}\n");
     for hash in path {
         writeln!(written, "{hash}").unwrap();

@@ -13,6 +13,7 @@ pub fn import(bytes: &[u8]) -> bool {
     file.write_all(bytes)
         .expect("invariant: the temporary directory has room");
     let mapper = Mapper::new(&Mapping::default()).expect("invariant: the default mapping is valid");
+
     let mut records = 0;
     let read = RowReader::open(file).and_then(|reader| {
         reader.read(&mapper, &mut |row, _| {
