@@ -137,6 +137,27 @@ fn assert_tampered(report: &Value, code: &str, seq: u64) {
 #[test]
 fn evidence_is_verified_without_a_network() {
     let fixture = Fixture::new();
+    let subject = fingerprint("what?").to_string();
+    let args = [
+        "verify",
+        "evidence.json",
+        "--trust",
+        "policy",
+        "--subject",
+        &subject,
+    ];
+
+    let verified = if cfg!(all(target_os = "linux", feature = "network-namespaces")) {
+        run_in_empty_network_namespace(&fixture, &args)
+    } else {
+        fixture.run(&args)
+    };
+    assert_eq!(verified.status.code(), Some(0), "{}", text(&verified));
+    assert!(text(&verified).contains("PROVED"), "{}", text(&verified));
+}
+
+/// Runs the auditor in a new network namespace, after checking that such a namespace has no route.
+fn run_in_empty_network_namespace(fixture: &Fixture, args: &[&str]) -> Output {
     let isolated = |line: &str| {
         // Root can create a network namespace directly; other users also need a user namespace.
         let id = Command::new("id").arg("-u").output().unwrap();
@@ -170,12 +191,8 @@ fn evidence_is_verified_without_a_network() {
         "the namespace has a route:\n{namespace}"
     );
 
-    let subject = fingerprint("what?");
     let program = env!("CARGO_BIN_EXE_candor-audit");
-    let verify = format!("{program} verify evidence.json --trust policy --subject {subject}");
-    let verified = isolated(&verify);
-    assert_eq!(verified.status.code(), Some(0), "{}", text(&verified));
-    assert!(text(&verified).contains("PROVED"), "{}", text(&verified));
+    isolated(&format!("{program} {}", args.join(" ")))
 }
 
 #[test]
@@ -602,17 +619,18 @@ fn completions_list_the_commands_and_are_valid_bash() {
     let fixture = Fixture::new();
     let script = text(&fixture.run(&["completions", "bash"]));
     assert!(script.contains("verify") && script.contains("--trust"));
-    fs::write(fixture.path("completions"), script).unwrap();
-    let mut bash = Command::new("bash");
-    bash.args(["-n", "completions"])
-        .current_dir(fixture.folder.path());
 
-    // Not every machine has bash.
-    if let Ok(read) = bash.output() {
-        let output_text = String::from_utf8_lossy(&read.stderr).into_owned();
+    if cfg!(feature = "outside-programs") {
+        fs::write(fixture.path("completions"), script).unwrap();
+        let syntax_check = Command::new("bash")
+            .args(["-n", "completions"])
+            .current_dir(fixture.folder.path())
+            .output()
+            .expect("this test needs `bash`");
+        let errors = String::from_utf8_lossy(&syntax_check.stderr);
         assert!(
-            read.status.success() && output_text.is_empty(),
-            "{output_text}"
+            syntax_check.status.success() && errors.is_empty(),
+            "{errors}"
         );
     }
 }
@@ -651,6 +669,10 @@ fn records_are_validated_up_to_the_first_tampered_entry() {
 /// act as a running node before it goes on.
 #[cfg(unix)]
 #[test]
+#[cfg_attr(
+    not(feature = "outside-programs"),
+    ignore = "needs `mkfifo`: enable the feature outside-programs"
+)]
 fn files_that_a_node_extends_during_the_audit_are_not_tampering() {
     let audit = |growing: &[&str]| {
         let fixture = Fixture::new();
