@@ -76,6 +76,9 @@ class Gateway:
 
 def route(name: str, upstream: str, **settings: Any) -> str:
     """Returns the TOML table of a route."""
+    if "cache" in settings:
+        # With the default, a busy machine would turn an expected hit into a bypass.
+        settings.setdefault("cache_lookup_timeout_ms", TIMEOUT_S * 1000)
     lines = [f"{key} = {json.dumps(value)}" for key, value in settings.items()]
     return "\n".join(["[[routes]]", f'name = "{name}"', f'upstream = "{upstream}"', *lines, ""])
 

@@ -114,9 +114,8 @@ class Outages(unittest.TestCase):
 
     def test_during_a_cluster_outage_calls_are_journaled_or_rejected_quickly(self) -> None:
         routes = route("strict", self.upstream.url)
-        self.start(
-            routes + route("lenient", self.upstream.url, recording="best_effort", cache="all")
-        )
+        cache = {"cache": "all", "cache_lookup_timeout_ms": 100}
+        self.start(routes + route("lenient", self.upstream.url, recording="best_effort", **cache))
         messages: Any = [{"role": "user", "content": self.run_id}]
         strict, lenient = self.client(), self.client("/r/lenient/v1")
         request = {"model": "small", "messages": messages}

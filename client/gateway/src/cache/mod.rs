@@ -27,9 +27,6 @@ use crate::config::RouteSettings;
 /// The model version in a cache key until the provider has reported one.
 pub(crate) const UNPINNED: &str = "unpinned";
 
-/// The longest time that a cache lookup may delay a call.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// The timeout for storing a response. Identical calls wait for the store to finish.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -158,7 +155,7 @@ impl Cache {
                 key.model_version = version;
             }
 
-            match self.get(&slot.key).await? {
+            match self.get(route, &slot.key).await? {
                 Some(cached) if max_age.is_none_or(|limit| age(&cached.provenance) <= limit) => {
                     return Ok(CacheLookup::Hit(Box::new(cached)));
                 }
@@ -183,11 +180,12 @@ impl Cache {
 
     pub(crate) async fn get(
         &self,
+        route: &RouteSettings,
         fields: &(impl Fields + Sync),
     ) -> Result<Option<CachedResponse>, Error> {
         // The SDK batches only those lookups that have the default options.
         let lookup = Box::pin(self.client.get(fields, GetOptions::default()));
-        let lookup = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
+        let lookup = tokio::time::timeout(route.cache_lookup_timeout(), lookup).await;
         let timed_out = |_| Error::Unavailable {
             last: "the lookup timed out".to_owned(),
         };

@@ -315,6 +315,23 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn the_cache_lookup_timeout_is_two_seconds_unless_set_and_is_never_zero() {
+        let timeout_ms = |line: &str| -> Result<u128, String> {
+            let settings: Settings = toml::from_str(&format!("{MINIMAL}{line}")).unwrap();
+            settings.validate()?;
+            let route = settings.routes.first().unwrap();
+            Ok(route.cache_lookup_timeout().as_millis())
+        };
+
+        assert_eq!(timeout_ms(""), Ok(2_000));
+        assert_eq!(timeout_ms("cache_lookup_timeout_ms = 1"), Ok(1));
+        assert_eq!(
+            timeout_ms("cache_lookup_timeout_ms = 0").unwrap_err(),
+            "route `openai`: `cache_lookup_timeout_ms` `0` must be at least 1"
+        );
+    }
+
+    #[test]
     fn only_a_gateway_with_tls_and_authentication_listens_on_the_network() {
         let validate = |tables: &str| {
             let text = format!("listen = \"0.0.0.0:7480\"\n{MINIMAL}{tables}");

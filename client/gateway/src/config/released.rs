@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use super::route::{enabled, timeout_s, ttl_s};
+use super::route::{cache_lookup_timeout_ms, enabled, timeout_s, ttl_s};
 use super::{
     CacheMode, CacheScope, ConfigError, Recording, RouteSettings, Settings, folder, invalid_file,
     listen, max_body_bytes, max_buffered_bytes, max_header_bytes, max_in_flight, max_journal_bytes,
@@ -176,6 +176,7 @@ impl From<Route> for RouteSettings {
             cache: route.cache,
             cache_scope: CacheScope::default(),
             cache_ignore_headers: Vec::new(),
+            cache_lookup_timeout_ms: cache_lookup_timeout_ms(),
             ttl_s: route.ttl_s,
             model_version: route.model_version,
             model_checksum: None,

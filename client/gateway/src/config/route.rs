@@ -39,6 +39,9 @@ pub struct RouteSettings {
     /// More request headers that cannot change a response, and so stay out of the cache key.
     #[serde(default)]
     pub cache_ignore_headers: Vec<String>,
+    /// The milliseconds that a cache lookup may take. After them, the call bypasses the cache.
+    #[serde(default = "cache_lookup_timeout_ms")]
+    pub(crate) cache_lookup_timeout_ms: u32,
     /// The time to live of a cached response, in seconds.
     #[serde(default = "ttl_s")]
     pub ttl_s: u64,
@@ -124,6 +127,10 @@ impl RouteSettings {
         Duration::from_secs(self.ttl_s)
     }
 
+    pub(crate) fn cache_lookup_timeout(&self) -> Duration {
+        Duration::from_millis(self.cache_lookup_timeout_ms.into())
+    }
+
     /// Parses the upstream URL. The error does not repeat it, because it may contain a key.
     pub(crate) fn upstream_url(&self) -> Result<Url, String> {
         let url = Url::parse(&self.upstream).ok();
@@ -189,6 +196,10 @@ impl RouteSettings {
         if self.timeout_s == 0 {
             return invalid("timeout_s", "0", "must be at least 1");
         }
+        if self.cache_lookup_timeout_ms == 0 {
+            return invalid("cache_lookup_timeout_ms", "0", "must be at least 1");
+        }
+
         let Some(semantic) = &self.semantic else {
             return Ok(());
         };
@@ -208,6 +219,10 @@ impl RouteSettings {
 
 pub(super) fn enabled() -> bool {
     true
+}
+
+pub(super) fn cache_lookup_timeout_ms() -> u32 {
+    2_000
 }
 
 pub(super) fn ttl_s() -> u64 {

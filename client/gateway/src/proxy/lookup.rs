@@ -5,6 +5,7 @@ use std::sync::Arc;
 use candor_client::{Error, FieldsWithParameters, HARDWARE_UNDISCLOSED};
 
 use crate::cache::{CacheKey, CacheLookup, CachedResponse, UNPINNED, age, scope};
+use crate::config::RouteSettings;
 use crate::gateway::Gateway;
 use crate::proxy::call::{CacheStatus, Call};
 use crate::semantic::{Attempt, Matcher};
@@ -54,7 +55,7 @@ async fn try_look_up(
 
     let version = gateway.cache.version(settings, &fields.fields.model_name);
     let mut attempt = matcher.search(&gateway.http, prompt, version).await;
-    let similar = read_match(gateway, matcher, &mut attempt, max_age).await?;
+    let similar = read_match(gateway, settings, matcher, &mut attempt, max_age).await?;
     Ok((
         similar.map_or(exact, |cached| CacheLookup::Hit(Box::new(cached))),
         Some(attempt),
@@ -64,6 +65,7 @@ async fn try_look_up(
 /// Reads the response of the attempt's match, if the route serves matches.
 async fn read_match(
     gateway: &Gateway,
+    settings: &RouteSettings,
     matcher: &Arc<Matcher>,
     attempt: &mut Attempt,
     max_age: Option<u64>,
@@ -73,7 +75,7 @@ async fn read_match(
         return Ok(None);
     };
 
-    let cached = gateway.cache.get(&key).await?;
+    let cached = gateway.cache.get(settings, &key).await?;
     if cached.is_none() {
         matcher.discard(attempt);
     }
