@@ -53,12 +53,15 @@ impl Archive {
         #[cfg(feature = "s3")]
         if let Some((bucket, runtime)) = &self.bucket {
             // An entry file has at most 65,536 lines of 65,536 bytes.
-            let bytes = runtime.block_on(bucket.read(object, 0..1 << 32));
-            let bytes = bytes.map_err(|error| io::Error::other(error.to_string()))?;
-            let missing = || io::Error::new(io::ErrorKind::NotFound, "the object is missing");
-            let bytes = io::Cursor::new(bytes.ok_or_else(missing)?);
-            return Ok(Box::new(MultiGzDecoder::new(bytes)));
+            const FILE_LEN_MAX: u64 = 1 << 32;
+
+            let bytes = runtime
+                .block_on(bucket.read(object, 0..FILE_LEN_MAX))
+                .map_err(|error| io::Error::other(error.to_string()))?
+                .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the object is missing"))?;
+            return Ok(Box::new(MultiGzDecoder::new(io::Cursor::new(bytes))));
         }
+
         let file = File::open(self.location.join(object))?;
         Ok(Box::new(MultiGzDecoder::new(file)))
     }
@@ -66,7 +69,8 @@ impl Archive {
 
 #[cfg(feature = "s3")]
 fn connect(address: &str) -> anyhow::Result<(candor_storage::Archive, tokio::runtime::Runtime)> {
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    let runtime = runtime.enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     Ok((candor_storage::Archive::open(address)?, runtime))
 }

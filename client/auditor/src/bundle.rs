@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::args::{Output, Requirement, VerifyArgs};
 use crate::read::ReadError;
-use crate::records::{Checked, Records};
+use crate::records::{RecordCheck, Records};
 use crate::report::{self, TextReport};
 use crate::trust::TrustSummary;
 use crate::{CommandResult, complete, saved_heads};
@@ -18,21 +18,24 @@ use crate::{CommandResult, complete, saved_heads};
 pub(crate) fn run(
     args: &VerifyArgs,
     page: &str,
-    (policy, trust): (&Policy, &TrustSummary),
+    policy: &Policy,
+    trust: &TrustSummary,
     output: Output,
 ) -> CommandResult {
     let unreadable = |problem| ReadError::new(&args.evidence, problem);
     let bundle = Bundle::parse(page).map_err(unreadable)?;
+
     let mut expected = Expected::default();
     expected.index = args.index.expected(&bundle.tenant, None)?;
     expected.index.origin.clone_from(&args.origin);
     expected.index.tenant.clone_from(&args.tenant);
     expected.approvers.clone_from(&args.approvers);
     expected.require_complete = args.require == Some(Requirement::Complete);
-
-    let subject = expected.add_subject(args.subject.as_deref().unwrap_or_default());
-    subject.map_err(|problem| ReadError::new("--subject".as_ref(), problem))?;
+    expected
+        .add_subject(args.subject.as_deref().unwrap_or_default())
+        .map_err(|problem| ReadError::new("--subject".as_ref(), problem))?;
     complete::replay(args, &bundle.note, policy, &mut expected.index)?;
+
     let options = saved_heads::options(&args.since)?;
     let mut verified = verify(page, &bundle, policy, &expected, &options).map_err(unreadable)?;
     let report = &mut verified.report;
@@ -42,15 +45,15 @@ pub(crate) fn run(
 
     let mut records = Records::new(output);
     for entry in verified.cases.iter().flat_map(|case| &case.entries) {
-        if let Some(checked) = Checked::of(entry) {
+        if let Some(checked) = RecordCheck::from_entry(entry) {
             records.add(entry.seq, checked);
         }
     }
 
-    let asked = args
+    let query = args
         .index
-        .asked(args.subject.as_deref(), args.tenant.as_deref());
-    let mut summary = summary::of_report(&verified, &asked);
+        .query(args.subject.as_deref(), args.tenant.as_deref());
+    let mut summary = summary::of_report(&verified, &query);
     summary.warnings.extend(records.warnings());
     let details = || details(&verified, trust, &records);
     let json = || to_json(&verified, trust, &records);
@@ -66,12 +69,13 @@ fn details(verified: &Verification, trust: &TrustSummary, records: &Records) -> 
         page.judgement("claim", statement, judgement);
     }
 
-    for (at, item) in verified.not_proved.iter().enumerate() {
-        let label = if at == 0 { "limits" } else { "" };
+    for (index, item) in verified.not_proved.iter().enumerate() {
+        let label = if index == 0 { "limits" } else { "" };
         page.line(label, format_args!("- {item}"));
     }
     page.gap();
     page.outside(&verified.outside);
+
     page.line("log", escaped(&report.origin));
     page.trust(trust);
     for note in &report.notes {
@@ -103,6 +107,7 @@ fn to_json(verified: &Verification, trust: &TrustSummary, records: &Records) -> 
             "as_stated": case.rating.is_some_and(Rating::is_as_stated),
         })
     };
+
     json!({
         "report": "candor.audit.report.v1",
         "outcome": report.outcome.as_str(),

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use crate::args::{LedgerArgs, Output, VerifyArgs};
 use crate::read::ReadError;
 use crate::recompute::Recomputation;
-use crate::records::{Checked, Records};
+use crate::records::{RecordCheck, Records};
 use crate::report::{self, TextReport};
 use crate::trust::TrustSummary;
 use crate::{CommandResult, ledger, saved_heads};
@@ -29,7 +29,8 @@ const LISTED_MAX: usize = 50;
 pub(crate) fn run(
     args: &VerifyArgs,
     bytes: &[u8],
-    (policy, trust): (&Policy, &TrustSummary),
+    policy: &Policy,
+    trust: &TrustSummary,
     output: Output,
 ) -> CommandResult {
     let file =
@@ -38,6 +39,7 @@ pub(crate) fn run(
     expected.origin.clone_from(&args.origin);
     expected.tenant.clone_from(&args.tenant);
     replay(args, &file.note, policy, &mut expected)?;
+
     let mut report = verify_index_evidence(
         &file,
         policy,
@@ -51,23 +53,25 @@ pub(crate) fn run(
 
     let mut records = Records::new(output);
     let mut matches = Vec::new();
-    let listed = report.matches.as_deref().unwrap_or_default();
+    let matching_seqs = report.matches.as_deref().unwrap_or_default();
     for source in &file.entries {
-        let is_match = listed.binary_search(&source.index).is_ok();
+        let is_match = matching_seqs.binary_search(&source.index).is_ok();
         if (is_match || report.erasures.binary_search(&source.index).is_ok())
             && let Ok(entry) = Entry::parse(source.line.as_bytes())
         {
-            if let Some(checked) = Checked::of(&entry) {
+            if let Some(checked) = RecordCheck::from_entry(&entry) {
                 records.add(entry.seq, checked);
             }
-            matches.extend(is_match.then_some(entry));
+            if is_match {
+                matches.push(entry);
+            }
         }
     }
 
-    let asked = args
+    let query = args
         .index
-        .asked(args.subject.as_deref(), args.tenant.as_deref());
-    let mut summary = summary::of_index(&report, &matches, &asked);
+        .query(args.subject.as_deref(), args.tenant.as_deref());
+    let mut summary = summary::of_index(&report, &matches, &query);
     summary.warnings.extend(records.warnings());
     let details = || details(&report, &matches, trust, &records);
     let json = || to_json(&report, &matches, trust, &records);
@@ -76,12 +80,14 @@ pub(crate) fn run(
 
 /// Returns the arguments of `candor-audit ledger SOURCE`, with its defaults.
 pub(crate) fn ledger_args(args: &VerifyArgs, source: &Path) -> Result<LedgerArgs, ReadError> {
+    // Parsing a command line gives clap's defaults. `--trust` is required, and replaced below.
     let mut words: Vec<OsString> = vec!["ledger".into(), "--trust=-".into(), "--".into()];
     words.push(source.into());
-    let matches =
-        LedgerArgs::augment_args(clap::Command::new("ledger")).try_get_matches_from(words);
-    let ledger = matches.and_then(|matches| LedgerArgs::from_arg_matches(&matches));
-    let mut ledger = ledger.map_err(|error| ReadError::new(source, error))?;
+    let mut ledger = LedgerArgs::augment_args(clap::Command::new("ledger"))
+        .try_get_matches_from(words)
+        .and_then(|matches| LedgerArgs::from_arg_matches(&matches))
+        .map_err(|error| ReadError::new(source, error))?;
+
     ledger.trust.clone_from(&args.trust);
     #[cfg(feature = "online")]
     {
@@ -107,7 +113,7 @@ pub(crate) fn replay(
     let note = Note::parse(note.as_bytes()).ok();
     let Some(Checkpoint {
         origin, size, root, ..
-    }) = note.and_then(|it| Checkpoint::parse(&it.text).ok())
+    }) = note.and_then(|note| Checkpoint::parse(&note.text).ok())
     else {
         // The verdict on the file says why.
         return Ok(());
@@ -118,18 +124,20 @@ pub(crate) fn replay(
     let is_pinned = policy
         .pins()
         .iter()
-        .any(|pin| (&pin.origin, pin.size, pin.root) == (&origin, size, root));
+        .any(|pin| pin.origin == origin && pin.size == size && pin.root == root);
     let policy = if is_pinned {
         policy
     } else {
-        let pinned = policy.with_lines(&format!("pin {origin} {size} {root}"));
-        pinned.map_err(|error| ReadError::new(&source.trust.policy, error))?
+        policy
+            .with_lines(&format!("pin {origin} {size} {root}"))
+            .map_err(|error| ReadError::new(&source.trust.policy, error))?
     };
+
     let mut replay = Replay::new(&policy);
     replay.ignore_clock();
     Recomputation::attach(&mut replay, false);
 
-    let ((report, _), _) = ledger::audit_source(source, replay, &mut Records::new(Output::Text))?;
+    let report = ledger::audit_source(source, replay, &mut Records::new(Output::Text))?.report;
     if report.outcome == Outcome::Proved && report.origin == Some(origin) && report.size >= size {
         expected.replayed = Some((size, root));
     }
@@ -184,8 +192,10 @@ fn to_json(
     records: &Records,
 ) -> Value {
     let report = &index.report;
-    let names = index.names.iter();
-    let names = names.map(|name| json!({ "by": name.by().as_str(), "name": name.text() }));
+    let names = index
+        .names
+        .iter()
+        .map(|name| json!({ "by": name.by().as_str(), "name": name.text() }));
     let entry = |entry: &Entry| {
         json!({
             "seq": entry.seq.0,
@@ -194,6 +204,7 @@ fn to_json(
             "subject": entry.subject.to_string(),
         })
     };
+
     json!({
         "report": "candor.audit.index.v1",
         "outcome": report.outcome.as_str(),
@@ -208,7 +219,7 @@ fn to_json(
         "to": index.to.0,
         "until": index.until.map(|time| time.to_string()),
         "size": report.size.0,
-        "matches": index.matches.as_ref().map(|_| matches.iter().map(entry).collect::<Vec<_>>()),
+        "matches": index.matches.is_some().then(|| matches.iter().map(entry).collect::<Vec<_>>()),
         "trust": trust.to_json(),
         "outside": report::outside_json(&index.outside),
         "checkpoints": report.notes.iter().map(report::note_json).collect::<Vec<_>>(),

@@ -20,6 +20,14 @@ use candor_ledger::escape::escaped;
 
 use crate::read::ReadError;
 
+// The numbers in file names are padded to these widths.
+const INDEX_DIGITS: usize = 12;
+const LEVEL_DIGITS: usize = 2;
+const SIZE_DIGITS: usize = 16;
+
+const ENTRY_BUFFER_BYTES: usize = 64 << 10;
+const DERIVED_BUFFER_BYTES: usize = 32 << 10;
+
 /// A ledger directory and the files in it.
 pub(crate) struct LedgerDir {
     root: PathBuf,
@@ -34,7 +42,7 @@ pub(crate) struct LedgerDir {
     /// Files that are not part of a ledger. They are not read.
     pub(crate) unknown_files: Vec<String>,
     /// The total size of the entry files before anything else was listed.
-    first_bytes: u64,
+    entry_bytes_at_open: u64,
 }
 
 impl LedgerDir {
@@ -60,15 +68,15 @@ impl LedgerDir {
             tree_files: BTreeSet::new(),
             checkpoints: Vec::new(),
             unknown_files: Vec::new(),
-            first_bytes: 0,
+            entry_bytes_at_open: 0,
         };
-        folder.first_bytes = folder.entry_bytes();
+        folder.entry_bytes_at_open = folder.entry_bytes();
 
         // A running node stores a checkpoint after its entries, so checkpoints are listed first.
         folder.list_checkpoints()?;
         for name in folder.names("entries")? {
             let (stem, kind) = name.split_once('.').unwrap_or((&name, ""));
-            match (parse_padded(stem, 12), kind) {
+            match (parse_padded(stem, INDEX_DIGITS), kind) {
                 (Some(first), "jsonl") => folder.entry_files.push(first),
                 (Some(_), "offsets") => (),
                 _ => folder
@@ -79,18 +87,16 @@ impl LedgerDir {
 
         // If this directory is missing, each of its files is reported as missing later.
         for name in folder.names("tree").unwrap_or_default() {
-            let parts = name.split_once('-');
-            let parts = parts.map(|(level, first)| {
-                let level = parse_padded(level, 2).and_then(|level| u8::try_from(level).ok());
-                (level, parse_padded(first, 12))
-            });
-            match parts {
-                Some((Some(level), Some(first))) => {
-                    folder.tree_files.insert((level, first));
-                }
-                _ => folder
+            if let Some((level, first)) = name.split_once('-')
+                && let Some(level) = parse_padded(level, LEVEL_DIGITS)
+                && let Ok(level) = u8::try_from(level)
+                && let Some(first) = parse_padded(first, INDEX_DIGITS)
+            {
+                folder.tree_files.insert((level, first));
+            } else {
+                folder
                     .unknown_files
-                    .push(format!("tree/{}", escaped(&name))),
+                    .push(format!("tree/{}", escaped(&name)));
             }
         }
 
@@ -108,25 +114,22 @@ impl LedgerDir {
         }
 
         for name in self.names("archived")? {
-            let parsed = name.strip_suffix(".index").and_then(|stem| {
-                let (first, root) = stem.split_once('-')?;
-                let is_hex = root.bytes().all(|byte| byte.is_ascii_hexdigit());
-                Some((parse_padded(first, 12).filter(|_| is_hex)?, stem))
-            });
-            match parsed {
-                Some((first, stem)) => {
-                    self.archived.insert(first, format!("{stem}.jsonl.gz"));
-                }
-                None => self
-                    .unknown_files
-                    .push(format!("archived/{}", escaped(&name))),
+            if let Some(stem) = name.strip_suffix(".index")
+                && let Some((first, root)) = stem.split_once('-')
+                && root.bytes().all(|byte| byte.is_ascii_hexdigit())
+                && let Some(first) = parse_padded(first, INDEX_DIGITS)
+            {
+                self.archived.insert(first, format!("{stem}.jsonl.gz"));
+            } else {
+                self.unknown_files
+                    .push(format!("archived/{}", escaped(&name)));
             }
         }
         Ok(())
     }
 
     /// Returns the object that holds an entry, if that is archived.
-    pub(crate) fn object_of(&self, seq: u64) -> Option<&str> {
+    pub(crate) fn archive_object(&self, seq: u64) -> Option<&str> {
         let first = self.entry_files.iter().rfind(|first| **first <= seq)?;
         self.archived.get(first).map(String::as_str)
     }
@@ -137,7 +140,7 @@ impl LedgerDir {
         }
 
         for name in self.names("checkpoints")? {
-            match parse_padded(&name, 16) {
+            match parse_padded(&name, SIZE_DIGITS) {
                 Some(size) => self.checkpoints.push(size),
                 None => self
                     .unknown_files
@@ -150,15 +153,22 @@ impl LedgerDir {
 
     /// Returns the current total size of the entry files.
     pub(crate) fn entry_bytes(&self) -> u64 {
-        let names = self.names("entries").unwrap_or_default();
-        let paths = names.iter().map(|name| self.path("entries").join(name));
-        let files = paths.filter(|path| path.extension().is_some_and(|it| it == "jsonl"));
-        files.flat_map(fs::metadata).map(|file| file.len()).sum()
+        self.names("entries")
+            .unwrap_or_default()
+            .iter()
+            .map(|name| self.path("entries").join(name))
+            .filter(|path| {
+                path.extension()
+                    .is_some_and(|extension| extension == "jsonl")
+            })
+            .flat_map(fs::metadata)
+            .map(|metadata| metadata.len())
+            .sum()
     }
 
     /// Returns whether entries were appended since the directory was opened.
     pub(crate) fn has_grown(&self) -> bool {
-        self.entry_bytes() > self.first_bytes
+        self.entry_bytes() > self.entry_bytes_at_open
     }
 
     pub(crate) fn has_checkpoints(&self) -> bool {
@@ -172,37 +182,35 @@ impl LedgerDir {
     fn names(&self, folder: &str) -> Result<Vec<String>, ReadError> {
         let path = self.path(folder);
         let read_error = |error: io::Error| ReadError::new(&path, error);
-        let entries = fs::read_dir(&path).map_err(read_error)?;
-        let name = |entry: io::Result<fs::DirEntry>| {
-            Ok(entry
-                .map_err(read_error)?
-                .file_name()
-                .to_string_lossy()
-                .into_owned())
-        };
-        entries.map(name).collect()
+
+        let mut names = Vec::new();
+        for entry in fs::read_dir(&path).map_err(read_error)? {
+            let name = entry.map_err(read_error)?.file_name();
+            names.push(name.to_string_lossy().into_owned());
+        }
+        Ok(names)
     }
 }
 
 pub(crate) fn entry_file(first: u64) -> String {
-    format!("entries/{first:012}.jsonl")
+    format!("entries/{first:0INDEX_DIGITS$}.jsonl")
 }
 
 pub(crate) fn offsets_file(first: u64) -> String {
-    format!("entries/{first:012}.offsets")
+    format!("entries/{first:0INDEX_DIGITS$}.offsets")
 }
 
 pub(crate) fn checkpoint_file(size: u64) -> String {
-    format!("checkpoints/{size:016}")
+    format!("checkpoints/{size:0SIZE_DIGITS$}")
 }
 
 pub(crate) fn tree_file(level: u8, first: u64) -> String {
-    format!("tree/{level:02}-{first:012}")
+    format!("tree/{level:0LEVEL_DIGITS$}-{first:0INDEX_DIGITS$}")
 }
 
 fn parse_padded(name: &str, digits: usize) -> Option<u64> {
-    let parse_padded = name.parse().ok()?;
-    (format!("{parse_padded:0digits$}") == name).then_some(parse_padded)
+    let number = name.parse().ok()?;
+    (format!("{number:0digits$}") == name).then_some(number)
 }
 
 /// The result of reading one line of an entry file.
@@ -226,7 +234,7 @@ pub(crate) struct LineReader {
 
 impl LineReader {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
-        let file = BufReader::with_capacity(1 << 16, File::open(path)?);
+        let file = BufReader::with_capacity(ENTRY_BUFFER_BYTES, File::open(path)?);
         Ok(Self { file, end: 0 })
     }
 
@@ -236,6 +244,7 @@ impl LineReader {
         let limit = u64::try_from(ENTRY_LEN_MAX).expect("invariant: 65,535") + 1;
         let len = self.file.by_ref().take(limit).read_until(b'\n', line)?;
         self.end += u64::try_from(len).expect("invariant: a line is short");
+
         Ok(match line.pop() {
             None => LineStatus::End,
             Some(b'\n') => LineStatus::Entry,
@@ -283,9 +292,11 @@ pub(crate) enum Difference {
 
 impl DerivedFile {
     pub(crate) fn open(folder: &LedgerDir, name: String) -> (Self, Option<Difference>) {
-        let opened = File::open(folder.path(&name));
-        let (file, difference) = match opened {
-            Ok(file) => (Some(BufReader::with_capacity(1 << 15, file)), None),
+        let (file, difference) = match File::open(folder.path(&name)) {
+            Ok(file) => (
+                Some(BufReader::with_capacity(DERIVED_BUFFER_BYTES, file)),
+                None,
+            ),
             Err(error) => (None, Some(Difference::Unreadable(error))),
         };
         let derived = Self {
@@ -311,7 +322,12 @@ impl DerivedFile {
     pub(crate) fn expect<const LEN: usize>(&mut self, item: [u8; LEN]) -> Option<Difference> {
         let index = self.items;
         self.items += 1;
-        let file = self.file.as_mut().filter(|_| !self.differs)?;
+        if self.differs {
+            return None;
+        }
+
+        // Usually the item is in the buffer and matches, so it need not be copied.
+        let file = self.file.as_mut()?;
         if file.buffer().first_chunk() == Some(&item) {
             file.consume(LEN);
             return None;
@@ -332,7 +348,11 @@ impl DerivedFile {
 
     /// Checks that the file ends here.
     pub(crate) fn end(mut self) -> Option<(String, Difference)> {
-        let file = self.file.as_mut().filter(|_| !self.differs)?;
+        if self.differs {
+            return None;
+        }
+
+        let file = self.file.as_mut()?;
         let difference = match file.fill_buf() {
             Ok([]) => return None,
             Ok(_) => Difference::Long { items: self.items },

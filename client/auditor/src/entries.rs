@@ -8,7 +8,7 @@ use candor_ledger::replay::{Mode, ReadEntry};
 
 use crate::archive::Contents;
 use crate::parallel::ParallelMap;
-use crate::records::Checked;
+use crate::records::RecordCheck;
 
 /// Bytes that one core parses at a time. The chunk and its parsed entries fit in the core's cache.
 const CHUNK_LEN: usize = 1 << 17;
@@ -28,7 +28,7 @@ pub(crate) struct Chunk {
     /// The length of each entry's line, including the LF.
     lengths: Vec<u64>,
     /// The check results of the records and erasures, by index into `entries`.
-    pub(crate) checked: Vec<(u64, Checked)>,
+    pub(crate) checked: Vec<(u64, RecordCheck)>,
 }
 
 /// The reason why an entry file has no more entries.
@@ -44,7 +44,7 @@ pub(crate) enum End {
 
 /// A reader over a sequence of entry files. It buffers a few chunks per core.
 pub(crate) struct Entries {
-    chunks: ParallelMap<Files, Parsed>,
+    chunks: ParallelMap<LineChunks, ParsedLines>,
     /// The end to report after the chunk that was just returned, if any.
     pending_end: Option<End>,
 }
@@ -55,9 +55,11 @@ enum Lines {
     Last(io::Result<End>),
 }
 
-enum Parsed {
-    /// A chunk, and whether the line after it is too long.
-    More(Chunk, bool),
+enum ParsedLines {
+    More {
+        chunk: Chunk,
+        is_next_line_too_long: bool,
+    },
     Last(io::Result<End>),
 }
 
@@ -70,7 +72,7 @@ impl Chunk {
 
 impl Entries {
     pub(crate) fn open(files: impl IntoIterator<Item = Opener>, mode: Mode) -> Self {
-        let files = Files {
+        let files = LineChunks {
             openers: files.into_iter().collect(),
             open: None,
             mode,
@@ -88,21 +90,27 @@ impl Entries {
         }
 
         match self.chunks.next() {
-            Some(Parsed::More(chunk, too_long)) => {
-                self.pending_end = too_long.then_some(End::TooLong);
+            Some(ParsedLines::More {
+                chunk,
+                is_next_line_too_long,
+            }) => {
+                if is_next_line_too_long {
+                    self.pending_end = Some(End::TooLong);
+                }
                 Ok(Next::Entries(chunk))
             }
-            Some(Parsed::Last(last)) => last.map(Next::End),
+            Some(ParsedLines::Last(last)) => last.map(Next::End),
             None => Ok(Next::End(End::Complete)),
         }
     }
 }
 
-fn parse((lines, mode): (Lines, Mode)) -> Parsed {
+fn parse((lines, mode): (Lines, Mode)) -> ParsedLines {
     let bytes = match lines {
         Lines::More(bytes) => bytes,
-        Lines::Last(last) => return Parsed::Last(last),
+        Lines::Last(last) => return ParsedLines::Last(last),
     };
+
     let mut lines = Vec::new();
     let mut start = 0;
     for end in memchr::memchr_iter(b'\n', &bytes) {
@@ -110,24 +118,28 @@ fn parse((lines, mode): (Lines, Mode)) -> Parsed {
         start = end + 1;
     }
 
-    let valid = lines
+    let valid_count = lines
         .iter()
         .take_while(|line| line.len() <= ENTRY_LEN_MAX)
         .count();
-    let too_long = valid < lines.len();
-    lines.truncate(valid);
+    let is_next_line_too_long = valid_count < lines.len();
+    lines.truncate(valid_count);
+
     let length = |line: &&[u8]| u64::try_from(line.len() + 1).unwrap_or(u64::MAX);
     let entries = ReadEntry::each_in(mode, &lines);
     let chunk = Chunk {
-        checked: Checked::each(&entries),
+        checked: RecordCheck::from_entries(&entries),
         entries,
         lengths: lines.iter().map(length).collect(),
     };
-    Parsed::More(chunk, too_long)
+    ParsedLines::More {
+        chunk,
+        is_next_line_too_long,
+    }
 }
 
 /// An iterator that splits the files into chunks of complete lines.
-struct Files {
+struct LineChunks {
     openers: VecDeque<Opener>,
     /// The current file, and the bytes read after its last complete line.
     open: Option<(Contents, Vec<u8>)>,
@@ -135,13 +147,14 @@ struct Files {
     mode: Mode,
 }
 
-impl Iterator for Files {
+impl Iterator for LineChunks {
     type Item = (Lines, Mode);
 
     /// Returns the next lines, or the file's end after its last line.
     fn next(&mut self) -> Option<Self::Item> {
         if self.open.is_none() {
-            match self.openers.pop_front()?() {
+            let open_file = self.openers.pop_front()?;
+            match open_file() {
                 Ok(file) => self.open = Some((file, Vec::new())),
                 Err(error) => return Some((Lines::Last(Err(error)), self.mode)),
             }
@@ -159,8 +172,8 @@ impl Iterator for Files {
 /// Reads until at least one line is complete. `rest` holds the bytes after the last complete line.
 fn read_lines(file: &mut Contents, rest: &mut Vec<u8>) -> Lines {
     loop {
-        let read = match read_more(file, rest) {
-            Ok(read) => read,
+        let read_len = match read_more(file, rest) {
+            Ok(read_len) => read_len,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => return Lines::Last(Err(error)),
         };
@@ -169,11 +182,11 @@ fn read_lines(file: &mut Contents, rest: &mut Vec<u8>) -> Lines {
             return Lines::More(std::mem::replace(rest, after));
         }
 
-        let ended = read == 0;
+        let is_eof = read_len == 0;
         match rest.len() {
-            0 if ended => return Lines::Last(Ok(End::Complete)),
+            0 if is_eof => return Lines::Last(Ok(End::Complete)),
             len if len > ENTRY_LEN_MAX => return Lines::Last(Ok(End::TooLong)),
-            _ if ended => return Lines::Last(Ok(End::Torn)),
+            _ if is_eof => return Lines::Last(Ok(End::Torn)),
             _ => {}
         }
     }
@@ -183,7 +196,8 @@ fn read_lines(file: &mut Contents, rest: &mut Vec<u8>) -> Lines {
 fn read_more(file: &mut Contents, bytes: &mut Vec<u8>) -> io::Result<usize> {
     let len = bytes.len();
     bytes.resize(len + CHUNK_LEN, 0);
-    let read = file.read(bytes.split_at_mut(len).1);
-    bytes.truncate(len + read.as_ref().unwrap_or(&0));
-    read
+    let (_, spare) = bytes.split_at_mut(len);
+    let result = file.read(spare);
+    bytes.truncate(len + result.as_ref().unwrap_or(&0));
+    result
 }

@@ -43,7 +43,7 @@ pub(crate) struct CheckedExport {
 impl CheckedExport {
     /// Renders the verdict as text.
     pub(crate) fn to_text(&self, args: &ExportArgs) -> String {
-        let summary = summary::of_export(&self.report, &self.outside, args);
+        let summary = summary::for_export(&self.report, &self.outside, args);
         let details = || report::export_details(&self.report, &self.outside, &self.id, &self.trust);
         args.verdict.text(&summary, details)
     }
@@ -56,7 +56,7 @@ pub(crate) fn run(args: &ExportArgs, output: Output) -> CommandResult {
         id,
         trust,
     } = check(args, &mut |_| ())?;
-    let summary = summary::of_export(&report, &outside, args);
+    let summary = summary::for_export(&report, &outside, args);
     let details = || report::export_details(&report, &outside, &id, &trust);
     let json = || report::export_json(&report, &outside, &id, &trust);
     Ok(args.verdict.print(&summary, output, details, json))
@@ -72,13 +72,17 @@ pub(crate) fn check(
     let description = read_original(&path, EXPORT_LEN_MAX, |bytes| Export::parse(bytes).is_ok())?;
     let export = Export::parse(&description).map_err(|error| ReadError::new(&path, error))?;
     let digests = export.files.clone();
+
     let mut check = ExportCheck::new(export, &policy);
     if is_inside(&args.trust.policy, &args.dir) {
         let message = "the trust policy is inside the export, so the exporter chose the keys: use \
                  your own policy";
-        let code = "policy-of-the-export";
-        let place = "--trust";
-        check.report(Finding::new(Fault::PolicyNotMet, code, place, message));
+        check.report(Finding::new(
+            Fault::PolicyNotMet,
+            "policy-of-the-export",
+            "--trust",
+            message,
+        ));
     }
 
     check.follow(&membership_changes(&args.dir.join(MEMBERS_FILE))?);
@@ -92,14 +96,14 @@ pub(crate) fn check(
         );
     }
 
-    note_unknown_files(&args.dir, &mut check)?;
+    remark_on_unknown_files(&args.dir, &mut check)?;
     read_lines(&args.dir.join(ENTRIES_FILE), &mut check, on_line)?;
     let (mut report, outside) = check.finish_with_outside(&expectations(args));
     if args.require == Some(Requirement::Complete) {
         require_complete(&mut report);
     }
 
-    let age = summary::age_of_export(&report, &outside);
+    let age = summary::export_age(&report, &outside);
     args.verdict
         .require_age(&age, &mut report.findings, &mut report.outcome);
     Ok(CheckedExport {
@@ -115,6 +119,7 @@ pub(crate) fn outside_proofs(path: &Path) -> Result<OutsideProofs, ReadError> {
     if !path.exists() {
         return Ok(OutsideProofs::default());
     }
+
     let text = read::text(path, MEMBERS_LEN_MAX)?;
     OutsideProofs::parse(text.as_bytes()).map_err(|error| ReadError::new(path, error))
 }
@@ -124,11 +129,13 @@ fn membership_changes(path: &Path) -> Result<Vec<Receipt>, ReadError> {
     if !path.exists() {
         return Ok(Vec::new());
     }
+
     let texts: Vec<String> = serde_json::from_str(&read::text(path, MEMBERS_LEN_MAX)?)
         .map_err(|error| ReadError::new(path, error))?;
-    let parse = |text: &String| Receipt::parse(text.as_bytes());
-    let receipts: Result<_, _> = texts.iter().map(parse).collect();
-    receipts.map_err(|error| ReadError::new(path, error))
+    texts
+        .iter()
+        .map(|text| Receipt::parse(text.as_bytes()).map_err(|error| ReadError::new(path, error)))
+        .collect()
 }
 
 /// Reads a file as the exporter wrote it, undoing changes to the byte order mark and line endings
@@ -140,8 +147,11 @@ fn read_original(
     is_original: impl Fn(&[u8]) -> bool,
 ) -> Result<Vec<u8>, ReadError> {
     let bytes = read::file(path, len_max)?;
+    if is_original(&bytes) {
+        return Ok(bytes);
+    }
+
     match text::read(&bytes) {
-        _ if is_original(&bytes) => Ok(bytes),
         Ok(text) if is_original(text.as_bytes()) => Ok(text.into()),
         Err(error @ TextError::Utf16) => Err(ReadError::new(path, error)),
         _ => Ok(bytes),
@@ -155,11 +165,12 @@ fn read_lines(
 ) -> Result<(), ReadError> {
     let read_error = |error: io::Error| ReadError::new(path, error);
     let progress = Progress::new(fs::metadata(path).map_err(read_error)?.len());
+
     let mut lines = LineReader::open(path).map_err(read_error)?;
     let mut line = Vec::new();
     let mut is_first = true;
     loop {
-        let read = lines.read(&mut line).map_err(read_error)?;
+        let status = lines.read(&mut line).map_err(read_error)?;
         // A byte order mark or trailing whitespace is never part of an entry, so it is stripped.
         let text = text::read(&line);
         if is_first && text == Err(TextError::Utf16) {
@@ -167,14 +178,16 @@ fn read_lines(
         }
 
         is_first = false;
-        let entry = text
-            .as_ref()
-            .map_or(&*line, |text| text.trim_end().as_bytes());
+        let entry = match &text {
+            Ok(text) => text.trim_end().as_bytes(),
+            Err(_) => line.as_slice(),
+        };
+
         let mut push = || {
             on_line(entry);
             check.push_line(entry)
         };
-        let more = match read {
+        let should_continue = match status {
             LineStatus::Entry | LineStatus::Torn if entry.is_empty() => true,
             LineStatus::Entry => push(),
             LineStatus::Torn if entry.ends_with(b"}") => push(),
@@ -182,13 +195,16 @@ fn read_lines(
             LineStatus::Torn | LineStatus::TooLong => {
                 let message =
                     "the last line is truncated, or a line exceeds the maximum entry size";
-                let fault = Fault::Tampered;
-                let code = "entry-malformed";
-                check.report(Finding::new(fault, code, ENTRIES_FILE, message));
+                check.report(Finding::new(
+                    Fault::Tampered,
+                    "entry-malformed",
+                    ENTRIES_FILE,
+                    message,
+                ));
                 false
             }
         };
-        if !more {
+        if !should_continue {
             break;
         }
         progress.advance(u64::try_from(line.len()).unwrap_or(0) + 1);
@@ -213,10 +229,14 @@ fn require_complete(report: &mut ExportReport) {
     if complete == Verdict::Proved {
         return;
     }
+
     let message = format!("completeness was required but is {}", complete.in_words());
-    let fault = Fault::PolicyNotMet;
-    let code = "not-complete";
-    let finding = Finding::new(fault, code, "the three tests", message);
+    let finding = Finding::new(
+        Fault::PolicyNotMet,
+        "not-complete",
+        "the three tests",
+        message,
+    );
     report.findings.push(finding);
     report.outcome = Outcome::of(&report.findings);
 }
@@ -229,7 +249,7 @@ fn len_max(name: &str) -> usize {
     }
 }
 
-fn note_unknown_files(dir: &Path, check: &mut ExportCheck<'_>) -> Result<(), ReadError> {
+fn remark_on_unknown_files(dir: &Path, check: &mut ExportCheck<'_>) -> Result<(), ReadError> {
     let read_error = |error: io::Error| ReadError::new(dir, error);
     let mut unknown_files = Vec::new();
     for entry in fs::read_dir(dir).map_err(read_error)? {

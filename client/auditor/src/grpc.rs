@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 
 use crate::progress::Progress;
 use crate::read::ReadError;
-use crate::records::{Checked, Records};
+use crate::records::{RecordCheck, Records};
 use crate::tiles::stated_size;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,7 +44,8 @@ pub(crate) fn audit(
 ) -> Result<(LedgerReport, OutsideReport), ReadError> {
     let newest = node.call(node.source.newest_note())?;
     let size = stated_size(&newest).map_err(|error| node.read_error(error))?;
-    let progress = Progress::counting(size.0);
+
+    let progress = Progress::for_entries(size.0);
     replay.excuse_unkept();
     while replay.size() < size && replay.stopped().is_none() {
         let page = node.entries(replay.size())?;
@@ -66,7 +67,7 @@ pub(crate) fn audit(
                 verify_checkpoint(node, &mut replay)?;
             }
         }
-        records.add_each(start..replay.size(), Checked::each(&entries));
+        records.add_each(start..replay.size(), RecordCheck::from_entries(&entries));
     }
 
     progress.finish();
@@ -108,6 +109,7 @@ impl Node {
             .enable_all()
             .build()
             .map_err(|error| read_failed(&error))?;
+
         let uri = address.replacen("grpc", "http", 1);
         let environment = Environment::real();
         let environment = match tls {
@@ -121,6 +123,7 @@ impl Node {
             Source::with_environment(environment, &uri, token, TIMEOUT)
                 .map_err(|error| read_failed(&error))?
         };
+
         Ok(Self {
             uri: address.to_owned(),
             source,

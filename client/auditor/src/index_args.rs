@@ -91,29 +91,34 @@ impl IndexArgs {
     }
 
     /// Returns the auditor's question in the words that they typed.
-    pub(crate) fn asked(&self, subject: Option<&str>, tenant: Option<&str>) -> Asked {
-        let named = [
+    pub(crate) fn query(&self, subject: Option<&str>, tenant: Option<&str>) -> Asked {
+        let pseudonym = if self.person.is_none() {
+            self.pseudonym
+        } else {
+            None
+        };
+        let criteria = [
             ("person", self.person.clone()),
-            (
-                "pseudonym",
-                self.pseudonym
-                    .filter(|_| self.person.is_none())
-                    .map(|it| it.to_string()),
-            ),
+            ("pseudonym", pseudonym.map(|digest| digest.to_string())),
             ("decision", self.decision.clone()),
-            ("result", self.fingerprint.map(|it| it.to_string())),
+            ("result", self.fingerprint.map(|digest| digest.to_string())),
             ("model", self.model.clone()),
             ("version", self.model_version.clone()),
             ("trace", self.trace.clone()),
         ];
-        let named = named.into_iter();
-        let named = named.filter_map(|(kind, text)| Some(format!("{kind} {}", quoted(&text?))));
-        let mut asked = Asked::of_subject(subject, tenant);
-        let parts: Vec<_> = named.chain(asked.about.take()).collect();
-        asked.about = (!parts.is_empty()).then(|| parts.join(", "));
-        asked.until = self.until;
-        asked.flags = Some("--person, --decision or --subject");
-        asked
+        let mut parts: Vec<_> = criteria
+            .into_iter()
+            .filter_map(|(kind, text)| Some(format!("{kind} {}", quoted(&text?))))
+            .collect();
+
+        let mut query = Asked::of_subject(subject, tenant);
+        parts.extend(query.about.take());
+        if !parts.is_empty() {
+            query.about = Some(parts.join(", "));
+        }
+        query.until = self.until;
+        query.flags = Some("--person, --decision or --subject");
+        query
     }
 
     /// Returns the auditor's question, without origin and tenant. `subject` is that of --subject.
@@ -123,28 +128,33 @@ impl IndexArgs {
         subject: Option<&str>,
     ) -> Result<ExpectedIndex, ReadError> {
         let mut expected = ExpectedIndex::default();
-        (expected.until, expected.allow_partial) = (self.until, self.partial);
-        if let Some(typed) = &self.person {
-            self.add_keys(expected.person.insert(lookup::person(typed)), tenant)?;
+        expected.until = self.until;
+        expected.allow_partial = self.partial;
+        if let Some(person_id) = &self.person {
+            let person = expected.person.insert(lookup::person(person_id));
+            self.add_keys(person, tenant)?;
         }
 
         let version = self.model_version.as_deref();
-        let spelled = [
+        let spellings_by_flag = [
             self.decision.as_deref().map(lookup::decision),
             self.model
                 .as_deref()
                 .map(|name| lookup::model(name, version)),
             self.trace.as_deref().map(lookup::trace),
         ];
-        for mut spellings in spelled.into_iter().flatten() {
+        for mut spellings in spellings_by_flag.into_iter().flatten() {
             expected.names.extend(spellings.pop());
             expected.other_spellings.append(&mut spellings);
         }
 
         let names = &mut expected.names;
-        names.extend(self.pseudonym.map(|it| Name::person(&it.to_string())));
+        names.extend(
+            self.pseudonym
+                .map(|digest| Name::person(&digest.to_string())),
+        );
         names.extend(self.fingerprint.as_ref().map(Name::fingerprint));
-        names.extend(subject.map(name_of_subject).transpose()?);
+        names.extend(subject.map(subject_name).transpose()?);
         Ok(expected)
     }
 
@@ -153,8 +163,8 @@ impl IndexArgs {
         const RING_LEN_MAX: usize = 1 << 20;
         for path in &self.tenant_key {
             let text = crate::read::text(path, RING_LEN_MAX)?;
-            let keys = candor_client::KeyRing::parse_secret_text(&text);
-            let keys = keys.map_err(|error| ReadError::new(path, error))?;
+            let keys = candor_client::KeyRing::parse_secret_text(&text)
+                .map_err(|error| ReadError::new(path, error))?;
             if keys.tenant() != tenant {
                 let owner = keys.tenant();
                 let problem = format!("this is the key of tenant `{owner}`, not of `{tenant}`");
@@ -176,14 +186,14 @@ impl IndexArgs {
     }
 }
 
-fn name_of_subject(subject: &str) -> Result<Name, ReadError> {
-    match (
-        Subject::parse(&names::normalise(subject)),
-        Fingerprint::parse(&names::digest(subject)),
-    ) {
-        (_, Ok(fingerprint)) => Ok(Name::fingerprint(&fingerprint)),
-        (Ok(Subject::Decision(id)), _) => Ok(Name::decision(&id)),
-        (Ok(Subject::Model(model)), _) => Ok(Name::model(&model.name, Some(&model.version))),
+fn subject_name(subject: &str) -> Result<Name, ReadError> {
+    if let Ok(fingerprint) = Fingerprint::parse(&names::digest(subject)) {
+        return Ok(Name::fingerprint(&fingerprint));
+    }
+
+    match Subject::parse(&names::normalise(subject)) {
+        Ok(Subject::Decision(id)) => Ok(Name::decision(&id)),
+        Ok(Subject::Model(model)) => Ok(Name::model(&model.name, Some(&model.version))),
         _ => {
             let problem =
                 format!("`{subject}` is not a decision, a model version or a fingerprint");

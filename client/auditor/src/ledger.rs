@@ -16,6 +16,7 @@ use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
 use candor_ledger::verify::{Fault, Finding};
 use candor_report::summary::{Age, FUTURE_TOLERANCE_MS};
+use candor_runtime::now;
 
 use crate::CommandResult;
 use crate::archive::Archive;
@@ -30,7 +31,7 @@ use crate::recompute::Recomputation;
 use crate::records::Records;
 use crate::report;
 use crate::saved_heads;
-use crate::summary::{self, now};
+use crate::summary;
 use crate::trust::TrustSummary;
 #[cfg(feature = "online")]
 use crate::{grpc, tiles};
@@ -57,6 +58,7 @@ pub(crate) fn run_with(args: &LedgerArgs, verdict: VerdictArgs, output: Output) 
     } else {
         Mode::Fast
     };
+
     let mut replay = Replay::with_mode(&policy, mode);
     if let Some(since) = &args.since {
         let (place, note) = saved_heads::note(since)?;
@@ -75,17 +77,25 @@ pub(crate) fn run_with(args: &LedgerArgs, verdict: VerdictArgs, output: Output) 
     let index = Recomputation::attach(&mut replay, args.skip_index);
     let mut records = Records::new(output);
     let anchors = args.anchors.load(&mut replay, now())?;
-    let ((mut report, outside), compared) = audit_source(args, replay, &mut records)?;
+    let SourceAudit {
+        mut report,
+        outside,
+        compared,
+    } = audit_source(args, replay, &mut records)?;
     if let Some(anchors) = anchors {
         anchors.finish(&mut report, outside.founded);
     }
 
     // The `--max-age` of this command goes by the ledger's clock, so the age must too.
-    let nobody = OutsideReport::default();
-    let witnesses = args.max_age.map_or(&outside, |_| &nobody);
+    let witnesses = if args.max_age.is_some() {
+        &OutsideReport::default()
+    } else {
+        &outside
+    };
     let age = Age::of_checkpoint(report.newest.as_slice(), witnesses);
     verdict.require_age(&age, &mut report.findings, &mut report.outcome);
-    let mut summary = summary::of_ledger(&report, &outside, age);
+
+    let mut summary = summary::for_ledger(&report, &outside, age);
     summary.warnings.extend(records.warnings());
     let details = || {
         let compared = index.add_to_text(compared);
@@ -107,8 +117,15 @@ fn before_now(age: Duration) -> Micros {
 /// The reports on the ledger and on the outside evidence for it.
 pub(crate) type Reports = (LedgerReport, OutsideReport);
 
-/// The reports, and a description of what was verified.
-type AuditResult = Result<(Reports, &'static str), ReadError>;
+/// The result of auditing a directory or a node.
+pub(crate) struct SourceAudit {
+    pub(crate) report: LedgerReport,
+    outside: OutsideReport,
+    /// The parts of the ledger that were verified, in words.
+    compared: &'static str,
+}
+
+type AuditResult = Result<SourceAudit, ReadError>;
 
 /// The URL schemes of a node's HTTP port and client port.
 const URL_SCHEMES: [&str; 4] = ["http://", "https://", "grpc://", "grpcs://"];
@@ -152,32 +169,36 @@ pub(crate) fn audit_source(
         None => None,
         Some(path) => Some(read::text(path, TOKEN_LEN_MAX)?.trim().to_owned()),
     };
+
     if over_grpc && args.hashes_only {
         let message = "`--hashes-only` requires the node's HTTP port: http://host:port";
         return Err(ReadError::new(&args.dir, message));
     }
 
-    if over_grpc {
+    let compared;
+    let (report, outside) = if over_grpc {
         let node = grpc::Node::new(&source, token.as_deref(), tls)?;
-        let compared = "chain, tree, rules (stored tree and offsets are not available over gRPC)";
-        return Ok((grpc::audit(&node, replay, records)?, compared));
-    }
-
-    let remote = tiles::Remote::new(&source, token, tls.as_ref())?;
-    if args.hashes_only {
-        let report = tiles::rebuild(&remote, replay)?;
-        return Ok((report, "hash tiles only"));
-    }
-
-    Ok((
-        tiles::audit(&remote, replay, records)?,
-        "chain, tree, rules, hash tiles",
-    ))
+        compared = "chain, tree, rules (stored tree and offsets are not available over gRPC)";
+        grpc::audit(&node, replay, records)?
+    } else {
+        let remote = tiles::Remote::new(&source, token, tls.as_ref())?;
+        if args.hashes_only {
+            compared = "hash tiles only";
+            tiles::rebuild(&remote, replay)?
+        } else {
+            compared = "chain, tree, rules, hash tiles";
+            tiles::audit(&remote, replay, records)?
+        }
+    };
+    Ok(SourceAudit {
+        report,
+        outside,
+        compared,
+    })
 }
 
 fn audit_directory(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> AuditResult {
     let folder = LedgerDir::open(&args.dir)?;
-    let compared = "chain, tree, rules, stored tree and offsets";
     let archive = match (&args.archive, folder.archived.values().next()) {
         (Some(location), _) => Some(Arc::new(Archive::open(location)?)),
         (None, None) => None,
@@ -190,15 +211,23 @@ fn audit_directory(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records)
             return Err(ReadError::new(&args.dir, message));
         }
     };
+
     let (mut report, outside) = audit(&folder, archive.as_ref(), replay, records);
     for finding in &mut report.findings {
-        let object = finding.seq.and_then(|seq| folder.object_of(seq.0));
-        if let Some((object, archive)) = object.zip(archive.as_ref()) {
+        if let Some(archive) = &archive
+            && let Some(seq) = finding.seq
+            && let Some(object) = folder.archive_object(seq.0)
+        {
             let object = archive.describe(object);
             finding.problem = format!("{} (the entry is archived in {object})", finding.problem);
         }
     }
-    Ok(((report, outside), compared))
+
+    Ok(SourceAudit {
+        report,
+        outside,
+        compared: "chain, tree, rules, stored tree and offsets",
+    })
 }
 
 fn audit<'a>(
@@ -214,7 +243,7 @@ fn audit<'a>(
             None => Box::new(move || Ok(Box::new(File::open(path)?))),
         }
     });
-    let mut audit = Audit {
+    let mut audit = DirectoryAudit {
         folder,
         archive: archive.map(Arc::as_ref),
         entries: Entries::open(files, replay.mode()),
@@ -224,19 +253,20 @@ fn audit<'a>(
         checkpoints: folder.checkpoints.iter().copied().peekable(),
         progress: Progress::new(folder.entry_bytes()),
         entries_per_file: None,
-        unless_running: Vec::new(),
+        deferred_findings: Vec::new(),
     };
+
     audit.read_entries();
     audit.read_checkpoints_beyond();
     audit.compare_ends();
-    audit.judge_growth();
+    audit.resolve_deferred_findings();
     audit.progress.finish();
-    audit.note_unknown_files();
+    audit.remark_on_unknown_files();
     audit.replay.finish_with_outside()
 }
 
 /// The state of one pass over a ledger directory.
-struct Audit<'a, I: Iterator<Item = u64>> {
+struct DirectoryAudit<'a, I: Iterator<Item = u64>> {
     folder: &'a LedgerDir,
     archive: Option<&'a Archive>,
     replay: Replay<'a>,
@@ -247,10 +277,10 @@ struct Audit<'a, I: Iterator<Item = u64>> {
     progress: Progress,
     entries_per_file: Option<u64>,
     /// Findings that a node also causes by writing while the audit reads.
-    unless_running: Vec<Finding>,
+    deferred_findings: Vec<Finding>,
 }
 
-impl<I: Iterator<Item = u64>> Audit<'_, I> {
+impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
     fn read_entries(&mut self) {
         for first in &self.folder.entry_files {
             let size = self.replay.size();
@@ -371,15 +401,9 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
         let tree = &mut self.tree;
         let folder = self.folder;
         let mut compare = |level, index, hash| {
-            tree.expect(
-                folder,
-                per_file,
-                (level, index),
-                hash,
-                |name, difference| {
-                    differences.push((name, difference, last_covered(level, index)));
-                },
-            );
+            tree.expect(folder, per_file, level, index, hash, |name, difference| {
+                differences.push((name, difference, last_covered(level, index)));
+            });
         };
         if !self.replay.push_read(entry, &mut compare) {
             return;
@@ -396,12 +420,15 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
 
     fn read_checkpoints_here(&mut self) {
         let size = self.replay.size().0;
-        while let Some(size) = self.checkpoints.next_if(|at| *at <= size) {
+        while let Some(size) = self
+            .checkpoints
+            .next_if(|checkpoint_size| *checkpoint_size <= size)
+        {
             let name = checkpoint_file(size);
             match read::file(&self.folder.path(&name), NOTE_LEN_MAX) {
                 Ok(note) => self.replay.push_checkpoint(&name, &note),
                 Err(error) if !self.folder.path(&name).exists() => {
-                    self.unless_running.push(unreadable(&name, &error));
+                    self.deferred_findings.push(unreadable(&name, &error));
                 }
                 Err(error) => self.report_unreadable(&name, &error),
             }
@@ -453,24 +480,24 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
         &mut self,
         name: &str,
         difference: &Difference,
-        seq_of: impl Fn(u64) -> Seq,
+        item_seq: impl Fn(u64) -> Seq,
     ) {
         let (seq, detail) = match difference {
             // A running node creates a derived file after the first entry that needs it.
             Difference::Unreadable(error)
                 if error.kind() == io::ErrorKind::NotFound
                     && self.is_unsealed()
-                    && !self.replay.sealed().covers(seq_of(0)) =>
+                    && !self.replay.sealed().covers(item_seq(0)) =>
             {
-                return self.unless_running.push(unreadable(name, error));
+                return self.deferred_findings.push(unreadable(name, error));
             }
             Difference::Unreadable(error) => return self.report_unreadable(name, error),
             Difference::Other { index } => (
-                seq_of(*index),
+                item_seq(*index),
                 format!("{name} does not match the value computed from the entry"),
             ),
             Difference::Short { index } => {
-                let seq = seq_of(*index);
+                let seq = item_seq(*index);
                 if !self.replay.sealed().covers(seq) && self.is_unsealed() {
                     let remark =
                         format!("{name} ends before entry {seq}, as happens after a crash");
@@ -479,17 +506,18 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
                 (seq, format!("{name} ends before this entry"))
             }
             Difference::Long { items } => {
-                let seq = seq_of(*items);
+                let seq = item_seq(*items);
                 (
                     seq,
                     format!("{name} continues past the last entry, so entries were removed"),
                 )
             }
         };
+
         let problem = format!("a derived file is corrupt or the entry was modified: {detail}");
         let finding = Finding::at(Fault::Tampered, "derived-file-differs", seq, problem);
         if matches!(difference, Difference::Long { .. }) && self.is_unsealed() {
-            self.unless_running.push(finding);
+            self.deferred_findings.push(finding);
         } else {
             self.replay.report(finding);
         }
@@ -498,11 +526,14 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
     /// Reports the findings that were set aside, unless a node appended entries during the audit.
     /// Its derived files then run ahead of the entries that were read, and it has stored and pruned
     /// checkpoints since they were listed.
-    fn judge_growth(&mut self) {
+    fn resolve_deferred_findings(&mut self) {
         if !self.folder.has_grown() {
-            let findings = self.unless_running.drain(..);
-            return findings.for_each(|finding| self.replay.report(finding));
+            for finding in self.deferred_findings.drain(..) {
+                self.replay.report(finding);
+            }
+            return;
         }
+
         self.replay.excuse_unkept();
         let remark = "a node appended to the directory during the audit: the verdict is as of the \
                       newest checkpoint when it began";
@@ -547,7 +578,7 @@ impl<I: Iterator<Item = u64>> Audit<'_, I> {
         TreeSize(newest) <= self.replay.size()
     }
 
-    fn note_unknown_files(&mut self) {
+    fn remark_on_unknown_files(&mut self) {
         if !self.folder.unknown_files.is_empty() {
             let names = self.folder.unknown_files.join(", ");
             self.replay.remark(format!(
@@ -582,7 +613,8 @@ impl StoredTree {
         &mut self,
         folder: &LedgerDir,
         per_file: u64,
-        (level, index): (u8, u64),
+        level: u8,
+        index: u64,
         hash: NodeHash,
         mut report_difference: impl FnMut(String, Difference),
     ) {
@@ -593,8 +625,10 @@ impl StoredTree {
             }
         }
 
-        let derived = self.current.get_mut(usize::from(level));
-        let derived = derived.expect("invariant: a level begins after the one below it");
+        let derived = self
+            .current
+            .get_mut(usize::from(level))
+            .expect("invariant: a level begins after the one below it");
         if let Some(difference) = derived.expect(hash.0) {
             report_difference(derived.name.clone(), difference);
         }

@@ -53,7 +53,7 @@ pub const COULD_NOT_CHECK: u8 = 3;
 
 /// Runs a check, prints its report, and returns the exit status that the help text lists.
 pub fn run(command: &Command, output: Output) -> ExitCode {
-    let done = match command {
+    let result = match command {
         Command::Export(export) => export::run(export, output),
         Command::Ledger(ledger) => ledger::run(ledger, output),
         Command::Misbehaviour(args) => misbehaviour::run(args, output),
@@ -63,7 +63,7 @@ pub fn run(command: &Command, output: Output) -> ExitCode {
         #[cfg(feature = "watch")]
         Command::Watch(args) => Ok(watch::run(args, output)),
     };
-    ExitCode::from(done.unwrap_or_else(|error| {
+    ExitCode::from(result.unwrap_or_else(|error| {
         eprintln!("candor-audit: could not check: {error}");
         COULD_NOT_CHECK
     }))

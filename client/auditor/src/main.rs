@@ -72,9 +72,9 @@ fn print_completions(shell: Shell) -> ExitCode {
 }
 
 fn write_man_pages(ManPagesArgs { folder }: &ManPagesArgs) -> ExitCode {
-    let written = std::fs::create_dir_all(folder)
+    let result = std::fs::create_dir_all(folder)
         .and_then(|()| clap_mangen::generate_to(Args::command(), folder));
-    if let Err(error) = written {
+    if let Err(error) = result {
         eprintln!(
             "candor-audit: cannot write to `{}`: {error}",
             folder.display()

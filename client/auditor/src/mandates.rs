@@ -47,19 +47,23 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
     let mut tenants = BTreeMap::new();
     let checked = export::check(&args.export, &mut |line| add(&mut tenants, line))?;
     let verdict = checked.to_text(&args.export);
-    let export = checked.report;
-    let outside = checked.outside;
-    let id = checked.id;
-    let trust = checked.trust;
+    let export::CheckedExport {
+        report: export,
+        outside,
+        id,
+        trust,
+    } = checked;
     let is_proved = export.outcome.exit_code() == 0;
     if !is_proved {
         tenants.clear();
     }
 
     let Verdicts { cases, retracted } = judge_all(tenants, &export, &args.approvers);
-    let worst = cases.iter().map(|case| case.judgement.rating()).max();
+    let mut worst = cases.iter().map(|case| case.judgement.rating()).max();
     // A retraction is its writer's statement, so it cannot turn a violation into a yes.
-    let worst = worst.max((!retracted.is_empty()).then_some(Rating::AsStated));
+    if !retracted.is_empty() {
+        worst = worst.max(Some(Rating::AsStated));
+    }
 
     // Any entry that the export leaves out could be a withdrawal or a violation.
     let is_partial = export.from != Seq(0) || export.hidden > 0;
@@ -67,6 +71,7 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
         Some(worst) if worst == Rating::No || !is_partial => worst,
         _ => Rating::NotEvidenced,
     };
+
     read::print(&match output {
         Output::Json => {
             let report = json!({
@@ -74,7 +79,7 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
                 "export": report::export_json(&export, &outside, &id, &trust),
                 "governed": governed.answer().name(),
                 "as_stated": governed.is_as_stated(),
-                "cases_as_stated": count_of(&cases, Rating::AsStated),
+                "cases_as_stated": count_with_rating(&cases, Rating::AsStated),
                 "partial": is_partial,
                 "cases": cases.iter().map(Case::to_json).collect::<Vec<_>>(),
                 "retracted_violations": retracted.iter().map(Case::to_json).collect::<Vec<_>>(),
@@ -84,8 +89,11 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
         Output::Text if is_proved => verdict + &text(&cases, &retracted, governed, is_partial),
         Output::Text => verdict,
     });
+
+    if !is_proved {
+        return Ok(export.outcome.exit_code());
+    }
     Ok(match governed {
-        _ if !is_proved => export.outcome.exit_code(),
         Rating::Yes => 0,
         Rating::No => VIOLATED,
         _ => COULD_NOT_CHECK,
@@ -145,40 +153,46 @@ fn judge_all(
     verdicts
 }
 
-fn count_of(cases: &[Case], rating: Rating) -> usize {
-    let ratings = cases.iter().map(|case| case.judgement.rating());
-    ratings.filter(|one| *one == rating).count()
+fn count_with_rating(cases: &[Case], rating: Rating) -> usize {
+    cases
+        .iter()
+        .filter(|case| case.judgement.rating() == rating)
+        .count()
 }
 
 fn text(cases: &[Case], retracted: &[Case], governed: Rating, is_partial: bool) -> String {
     let mut page = TextReport::default();
     page.gap();
-    let mut open: Vec<(&Case, &Finding)> = Vec::new();
+
+    let mut unresolved: Vec<(&Case, &Finding)> = Vec::new();
     for case in cases {
-        let findings = case.judgement.findings.iter();
-        let findings = findings.filter(|finding| finding.answer != Answer::Yes);
-        open.extend(findings.map(|finding| (case, finding)));
+        for finding in &case.judgement.findings {
+            if finding.answer != Answer::Yes {
+                unresolved.push((case, finding));
+            }
+        }
     }
 
-    open.sort_by_key(|(_, finding)| (std::cmp::Reverse(finding.rating()), finding.entry));
-    for (case, finding) in open.iter().take(LISTED_MAX) {
+    unresolved.sort_by_key(|(_, finding)| (std::cmp::Reverse(finding.rating()), finding.entry));
+    for (case, finding) in unresolved.iter().take(LISTED_MAX) {
         let id = escaped(&case.id);
         let question = finding.question;
         let answer = finding.answer;
         page.line("case", format_args!("{id}: {question} {answer}, {finding}"));
     }
 
-    if let more @ 1.. = open.len().saturating_sub(LISTED_MAX) {
+    if unresolved.len() > LISTED_MAX {
+        let more = unresolved.len() - LISTED_MAX;
         page.line(
             "",
             format_args!("and {more} more (use --output json to list all)"),
         );
     }
     if let Some(first) = retracted.first() {
-        let all = count(retracted.len().try_into().unwrap_or(u64::MAX), "case");
+        let total = count(retracted.len().try_into().unwrap_or(u64::MAX), "case");
         let first = escaped(&first.id);
         let caveat = format_args!(
-            "the records of {all} with a violation were retracted, such as {first} (use --output json to list all)"
+            "the records of {total} with a violation were retracted, such as {first} (use --output json to list all)"
         );
         page.line("caveat", caveat);
     }
@@ -187,12 +201,16 @@ fn text(cases: &[Case], retracted: &[Case], governed: Rating, is_partial: bool) 
         let caveat = "the export leaves out entries, which could withdraw an approval";
         page.line("caveat", caveat);
     }
-    let [yes, stated, open, no] = Rating::ALL.map(|rating| count_of(cases, rating));
-    let all = count(cases.len().try_into().unwrap_or(u64::MAX), "case");
+
+    let yes = count_with_rating(cases, Rating::Yes);
+    let stated = count_with_rating(cases, Rating::AsStated);
+    let open = count_with_rating(cases, Rating::NotEvidenced);
+    let no = count_with_rating(cases, Rating::No);
+    let total = count(cases.len().try_into().unwrap_or(u64::MAX), "case");
     page.line(
         "governed",
         format_args!(
-            "{governed}. Of {all}: {yes} yes, {stated} as stated afterwards, {open} not \
+            "{governed}. Of {total}: {yes} yes, {stated} as stated afterwards, {open} not \
              evidenced, {no} no"
         ),
     );

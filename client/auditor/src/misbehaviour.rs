@@ -62,7 +62,7 @@ pub(crate) enum Proof {
 }
 
 /// The keys that the checker of a file trusts.
-enum Keys {
+enum TrustedKeys {
     Policy(Box<Policy>),
     Log(Box<VerifierKey>),
 }
@@ -74,17 +74,22 @@ pub(crate) fn run(args: &MisbehaviourArgs, output: Output) -> CommandResult {
     let text = read::text(&args.file, EVIDENCE_LEN_MAX)?;
     let file = parse(&text).map_err(|error| ReadError::new(&args.file, error))?;
     let keys = match (&args.trust, &args.log) {
-        (Some(path), _) => Keys::Policy(Box::new(followed(&trust::policy(path)?, &file.changes))),
-        (None, key) => Keys::Log(Box::new(
+        (Some(path), _) => TrustedKeys::Policy(Box::new(policy_after_changes(
+            &trust::policy(path)?,
+            &file.changes,
+        ))),
+        (None, key) => TrustedKeys::Log(Box::new(
             key.clone()
                 .expect("invariant: clap requires one of the two"),
         )),
     };
+
     let (outcome, reason) = judge(&file, &keys).unwrap_or_else(|judgement| judgement);
     if let Some(path) = &args.save_checkpoint {
         let (Proof::Entry { note, .. } | Proof::Fork { smaller: note, .. }) = &file.proof;
         std::fs::write(path, note).map_err(|error| ReadError::new(path, error))?;
     }
+
     read::print(&render(&file, outcome, &reason, output));
     Ok(outcome.exit_code())
 }
@@ -93,13 +98,14 @@ pub(crate) fn run(args: &MisbehaviourArgs, output: Output) -> CommandResult {
 #[cfg(feature = "online")]
 pub(crate) fn judge_text(text: &str, policy: &Policy) -> Result<Judgement, String> {
     let file = parse(text)?;
-    let keys = Keys::Policy(Box::new(followed(policy, &file.changes)));
+    let keys = TrustedKeys::Policy(Box::new(policy_after_changes(policy, &file.changes)));
     Ok(judge(&file, &keys).unwrap_or_else(|judgement| judgement))
 }
 
 fn parse(text: &str) -> Result<Misbehaviour, String> {
     let not_ours = |problem| format!("not a watcher's misbehaviour file ({FORMAT}): {problem}");
-    let file: Misbehaviour = serde_json::from_str(text).map_err(|e| not_ours(e.to_string()))?;
+    let file: Misbehaviour =
+        serde_json::from_str(text).map_err(|error| not_ours(error.to_string()))?;
     if file.format != FORMAT {
         return Err(not_ours(format!("its format is `{}`", file.format)));
     }
@@ -128,7 +134,7 @@ fn render(file: &Misbehaviour, outcome: Outcome, reason: &str, output: Output) -
 }
 
 /// Returns the policy after the changes in the file.
-fn followed(policy: &Policy, changes: &[String]) -> Policy {
+fn policy_after_changes(policy: &Policy, changes: &[String]) -> Policy {
     let policy = policy.without_witnessed();
     let mut follower = PolicyFollower::new(&policy);
     for change in changes {
@@ -140,7 +146,8 @@ fn followed(policy: &Policy, changes: &[String]) -> Policy {
     follower.policy_with_former()
 }
 
-fn judge(file: &Misbehaviour, keys: &Keys) -> Result<Judgement, Judgement> {
+/// The error is a judgement too: it lets `?` end the check early.
+fn judge(file: &Misbehaviour, keys: &TrustedKeys) -> Result<Judgement, Judgement> {
     match &file.proof {
         Proof::Fork {
             smaller,
@@ -159,8 +166,10 @@ fn judge(file: &Misbehaviour, keys: &Keys) -> Result<Judgement, Judgement> {
             path,
         } => {
             let (_, checkpoint) = keys.accept(note, &file.origin)?;
-            let checkpoint = checkpoint.ok_or_else(|| nothing("the note is not a checkpoint"))?;
-            let line = parse_base64(entry).ok_or_else(|| nothing("the entry is not base64"))?;
+            let checkpoint =
+                checkpoint.ok_or_else(|| proves_nothing("the note is not a checkpoint"))?;
+            let line =
+                parse_base64(entry).ok_or_else(|| proves_nothing("the entry is not base64"))?;
             judge_entry(&checkpoint, Seq(*index), &line, &hashes(path)?)
         }
     }
@@ -173,9 +182,9 @@ fn judge_fork(
     path: &[NodeHash],
 ) -> Result<Judgement, Judgement> {
     verify_consistency(smaller.size, &root, larger.size, &larger.root, path)
-        .map_err(|error| nothing(&format!("the consistency path is invalid: {error}")))?;
+        .map_err(|error| proves_nothing(&format!("the consistency path is invalid: {error}")))?;
     if root == smaller.root {
-        return Err(nothing("the two notes are consistent"));
+        return Err(proves_nothing("the two notes are consistent"));
     }
 
     let reason = format!(
@@ -199,7 +208,7 @@ fn judge_entry(
         path,
         &checkpoint.root,
     )
-    .map_err(|error| nothing(&format!("the inclusion path is invalid: {error}")))?;
+    .map_err(|error| proves_nothing(&format!("the inclusion path is invalid: {error}")))?;
 
     let fault = match Entry::parse(line) {
         Ok(entry) if entry.seq != seq => Some("it states another position"),
@@ -207,6 +216,7 @@ fn judge_entry(
         Err(error) if unreadable(seq, &error).fault == Fault::Tampered => Some("it is malformed"),
         Ok(_) | Err(_) => None,
     };
+
     let signed = format!("the log signed entry {seq}");
     Ok(match fault {
         Some(fault) => (Outcome::Tampered, format!("{signed}, and {fault}")),
@@ -229,18 +239,26 @@ pub(crate) fn seal_fault(
     let Body::Seal(seal) = &last.body else {
         return Some("a checkpoint ends with it although it is not a seal");
     };
-    let stated = (checkpoint.chain, checkpoint.keyset, checkpoint.sealed);
-    (stated != (ChainHash::of(line), seal.keyset, last.time))
-        .then_some("the checkpoint's `chain`, `keyset` or `sealed` line contradicts it")
+
+    let is_consistent = checkpoint.chain == ChainHash::of(line)
+        && checkpoint.keyset == seal.keyset
+        && checkpoint.sealed == last.time;
+    if is_consistent {
+        None
+    } else {
+        Some("the checkpoint's `chain`, `keyset` or `sealed` line contradicts it")
+    }
 }
 
-impl Keys {
+impl TrustedKeys {
     /// Returns the tree that a trusted note states, and its checkpoint unless it is only a head.
     fn accept(&self, note: &str, origin: &str) -> Result<(Head, Option<Checkpoint>), Judgement> {
-        let note = Note::parse(note.as_bytes()).map_err(|error| nothing(&error.to_string()))?;
-        let head = Head::parse_prefix(&note.text).map_err(|error| nothing(&error.to_string()))?;
+        let note =
+            Note::parse(note.as_bytes()).map_err(|error| proves_nothing(&error.to_string()))?;
+        let head =
+            Head::parse_prefix(&note.text).map_err(|error| proves_nothing(&error.to_string()))?;
         if head.origin != origin {
-            return Err(nothing("a note belongs to another log"));
+            return Err(proves_nothing("a note belongs to another log"));
         }
 
         let is_signed_by = |key: &VerifierKey| {
@@ -250,13 +268,15 @@ impl Keys {
         let (checkpoint, is_signed) = match self {
             Self::Log(key) => (None, is_signed_by(key)),
             Self::Policy(policy) => {
-                let head_keys = policy.head_keys().iter();
-                let is_head = head_keys
+                let is_head = policy
+                    .head_keys()
+                    .iter()
                     .filter(|key| key.name() == origin)
                     .any(is_signed_by);
                 (policy.check(&note).accepted().cloned(), is_head)
             }
         };
+
         if checkpoint.is_none() && !is_signed {
             let reason = format!("your keys do not accept the note of size {}", head.size);
             return Err((Outcome::PolicyNotMet, reason));
@@ -265,7 +285,7 @@ impl Keys {
     }
 }
 
-fn nothing(reason: &str) -> Judgement {
+fn proves_nothing(reason: &str) -> Judgement {
     let reason = format!("the file proves nothing: {reason}");
     (Outcome::CouldNotCheck, reason)
 }
@@ -276,7 +296,7 @@ pub(crate) fn parse_hash(text: &str) -> Option<NodeHash> {
 }
 
 fn hash(text: &str) -> Result<NodeHash, Judgement> {
-    parse_hash(text).ok_or_else(|| nothing("a hash is not 32 bytes in base64"))
+    parse_hash(text).ok_or_else(|| proves_nothing("a hash is not 32 bytes in base64"))
 }
 
 fn hashes(path: &[String]) -> Result<Vec<NodeHash>, Judgement> {

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::iter::Fuse;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// An iterator whose results are computed ahead of time on all cores. The caller's thread also
 /// works instead of waiting.
 ///
 /// Each thread pulls its own items from the source, so the data it reads stays in its core's cache.
 pub(crate) struct ParallelMap<S: Iterator, O> {
-    shared: Arc<Shared<S, O>>,
+    shared: Arc<SharedQueue<S, O>>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -18,15 +20,15 @@ pub(crate) struct ParallelMap<S: Iterator, O> {
 /// would not fit in the CPU cache.
 const IN_FLIGHT_PER_CORE: usize = 12;
 
-struct Shared<S: Iterator, O> {
+struct SharedQueue<S: Iterator, O> {
     /// The index of the next item, and the source.
     source: Mutex<(u64, Fuse<S>)>,
     work: fn(S::Item) -> O,
-    state: Mutex<State<O>>,
+    state: Mutex<QueueState<O>>,
     changed: Condvar,
 }
 
-struct State<O> {
+struct QueueState<O> {
     /// Finished results by item index; `None` at and after the end of the source.
     results: BTreeMap<u64, Option<O>>,
     /// The index of the next result to return.
@@ -41,23 +43,25 @@ impl<S: Iterator + Send + 'static, O: Send + 'static> ParallelMap<S, O> {
     /// Starts one thread per core, except for the caller's core.
     pub(crate) fn new(source: S, work: fn(S::Item) -> O) -> Self {
         let cores = thread::available_parallelism().map_or(1, usize::from);
-        let state = Mutex::new(State {
+        let state = Mutex::new(QueueState {
             results: BTreeMap::new(),
             next: 0,
             free_slots: IN_FLIGHT_PER_CORE * cores,
             stopped: false,
         });
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedQueue {
             source: Mutex::new((0, source.fuse())),
             work,
             state,
             changed: Condvar::new(),
         });
-        let threads = (1..cores).map(|_| {
-            let shared = Arc::clone(&shared);
-            thread::spawn(move || shared.run())
-        });
-        let threads = threads.collect();
+
+        let threads = (1..cores)
+            .map(|_| {
+                let shared = Arc::clone(&shared);
+                thread::spawn(move || shared.run())
+            })
+            .collect();
         Self { shared, threads }
     }
 }
@@ -66,7 +70,7 @@ impl<S: Iterator, O> Iterator for ParallelMap<S, O> {
     type Item = O;
 
     fn next(&mut self) -> Option<O> {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         loop {
             let next = state.next;
             if let Some(result) = state.results.remove(&next) {
@@ -91,27 +95,31 @@ impl<S: Iterator, O> Drop for ParallelMap<S, O> {
     }
 }
 
-impl<S: Iterator, O> Shared<S, O> {
+impl<S: Iterator, O> SharedQueue<S, O> {
     fn run(&self) {
         let _guard = StopGuard(self);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         while !state.stopped {
             state = self.work_or_wait(state);
         }
     }
 
     /// Processes the next item, or waits for a change if enough items are in flight.
-    fn work_or_wait<'s>(&'s self, mut state: MutexGuard<'s, State<O>>) -> MutexGuard<'s, State<O>> {
+    fn work_or_wait<'s>(
+        &'s self,
+        mut state: MutexGuard<'s, QueueState<O>>,
+    ) -> MutexGuard<'s, QueueState<O>> {
         if state.free_slots == 0 {
-            let woken = self.changed.wait(state);
-            return woken.unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut state);
+            return state;
         }
 
         state.free_slots -= 1;
         drop(state);
         let (index, item) = self.take();
         let result = item.map(self.work);
-        let mut state = self.state();
+
+        let mut state = self.state.lock();
         state.results.insert(index, result);
         self.changed.notify_all();
         state
@@ -120,25 +128,21 @@ impl<S: Iterator, O> Shared<S, O> {
     /// Returns the next item and its index. A source that panics still consumes an index, so the
     /// caller receives no later result.
     fn take(&self) -> (u64, Option<S::Item>) {
-        let mut source = self.source.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut source = self.source.lock();
         let (next, items) = &mut *source;
+        let index = *next;
         *next += 1;
-        (*next - 1, items.next())
+        (index, items.next())
     }
 
     fn stop(&self) {
-        self.state().stopped = true;
+        self.state.lock().stopped = true;
         self.changed.notify_all();
-    }
-
-    /// Locks the state. Poisoning is ignored because no thread panics while modifying it.
-    fn state(&self) -> MutexGuard<'_, State<O>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Stops all threads when one panics, so that the caller does not wait forever for its result.
-struct StopGuard<'s, S: Iterator, O>(&'s Shared<S, O>);
+struct StopGuard<'s, S: Iterator, O>(&'s SharedQueue<S, O>);
 
 impl<S: Iterator, O> Drop for StopGuard<'_, S, O> {
     fn drop(&mut self) {

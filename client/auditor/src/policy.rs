@@ -44,6 +44,7 @@ fn check_text(path: &Path, policy: &Policy) -> String {
         "policy",
         format_args!("{} is valid", escaped(&path.display().to_string())),
     );
+
     for keys in policy.keysets() {
         page.line("log", escaped(keys.origin()));
         page.line(
@@ -88,6 +89,7 @@ fn check_text(path: &Path, policy: &Policy) -> String {
             "warning: one compromised machine could make a checkpoint that this policy accepts",
         );
     }
+
     describe_outside(policy, &mut page);
     page.text
 }
@@ -136,14 +138,18 @@ fn check_json(policy: &Policy) -> String {
     let pins = policy.pins().iter().map(
         |pin| json!({ "origin": pin.origin, "size": pin.size.0, "root": pin.root.to_string() }),
     );
-    let witnesses = policy
-        .witnesses()
-        .into_iter()
-        .map(|it| json!({ "name": it.name, "vkey": it.key.to_string(), "checker": it.is_checker }));
-    let authorities = policy.timestamp_authorities().iter().map(|it| &it.name);
-    let retired = policy.retired_algorithms();
-    let retired =
-        retired.map(|(it, from)| json!({ "algorithm": it.name(), "from": from.to_string() }));
+    let witnesses = policy.witnesses().into_iter().map(|witness| {
+        let vkey = witness.key.to_string();
+        json!({ "name": witness.name, "vkey": vkey, "checker": witness.is_checker })
+    });
+    let authorities = policy
+        .timestamp_authorities()
+        .iter()
+        .map(|authority| &authority.name);
+    let retired = policy.retired_algorithms().map(
+        |(algorithm, from)| json!({ "algorithm": algorithm.name(), "from": from.to_string() }),
+    );
+
     let report = json!({
         "report": "candor.audit.policy.v1",
         "keysets": keysets.collect::<Vec<_>>(),

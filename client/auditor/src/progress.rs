@@ -5,21 +5,23 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+const TICK_INTERVAL: Duration = Duration::from_millis(200);
+
 pub(crate) struct Progress(ProgressBar);
 
 impl Progress {
     /// Creates a bar that counts bytes.
     pub(crate) fn new(bytes: u64) -> Self {
-        Self::with(bytes, "{bar:40} {bytes}/{total_bytes}, {eta} left")
+        Self::with_template(bytes, "{bar:40} {bytes}/{total_bytes}, {eta} left")
     }
 
     /// Creates a bar that counts entries.
     #[cfg(feature = "online")]
-    pub(crate) fn counting(entries: u64) -> Self {
-        Self::with(entries, "{bar:40} {pos}/{len} entries, {eta} left")
+    pub(crate) fn for_entries(entries: u64) -> Self {
+        Self::with_template(entries, "{bar:40} {pos}/{len} entries, {eta} left")
     }
 
-    fn with(total: u64, template: &str) -> Self {
+    fn with_template(total: u64, template: &str) -> Self {
         let target = if io::stderr().is_terminal() {
             ProgressDrawTarget::stderr()
         } else {
@@ -27,8 +29,9 @@ impl Progress {
         };
         let style =
             ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+
         let bar = ProgressBar::with_draw_target(Some(total), target).with_style(style);
-        bar.enable_steady_tick(Duration::from_millis(200));
+        bar.enable_steady_tick(TICK_INTERVAL);
         Self(bar)
     }
 

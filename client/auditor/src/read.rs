@@ -55,10 +55,12 @@ pub(crate) fn read_limited(
 ) -> Result<Vec<u8>, ReadError> {
     let mut bytes = Vec::new();
     let limit = u64::try_from(len_max).unwrap_or(u64::MAX);
+    // One byte more than the limit shows whether the input exceeds it.
     reader
         .take(limit.saturating_add(1))
         .read_to_end(&mut bytes)
         .map_err(|error| ReadError::new(path, error))?;
+
     if bytes.len() > len_max {
         return Err(ReadError::new(
             path,

@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 use crate::report::count;
 
 /// The index check of one replay.
-pub(crate) struct Recomputation(Rc<RefCell<State>>);
+pub(crate) struct Recomputation(Rc<RefCell<CheckerState>>);
 
-enum State {
+enum CheckerState {
     Checking(Box<Checker>),
     /// Temporary storage has failed. That matters only if the ledger has an index.
     Failed(String),
@@ -29,12 +29,12 @@ impl Recomputation {
     pub(crate) fn attach(replay: &mut Replay<'_>, skip: bool) -> Self {
         if skip {
             replay.remark("the index was not recomputed (--skip-index)".to_owned());
-            return Self(Rc::new(RefCell::new(State::Stopped)));
+            return Self(Rc::new(RefCell::new(CheckerState::Stopped)));
         }
 
         let state = Rc::new(RefCell::new(match Checker::open(Temporary::new()) {
-            Ok(checker) => State::Checking(Box::new(checker)),
-            Err(error) => State::Failed(error.to_string()),
+            Ok(checker) => CheckerState::Checking(Box::new(checker)),
+            Err(error) => CheckerState::Failed(error.to_string()),
         }));
         let shared = Rc::clone(&state);
         replay.check_each(move |read| shared.borrow_mut().push(read));
@@ -53,7 +53,7 @@ impl Recomputation {
     pub(crate) fn add_to_json(&self, mut report: Value) -> Value {
         let index = self
             .summary()
-            .map(|it| json!({ "runs": it.runs, "covered": it.covered.0 }));
+            .map(|summary| json!({ "runs": summary.runs, "covered": summary.covered.0 }));
         if let Some(report) = report.as_object_mut() {
             report.insert("index".to_owned(), index.into());
         }
@@ -62,30 +62,35 @@ impl Recomputation {
 
     fn summary(&self) -> Option<Summary> {
         match &*self.0.borrow() {
-            State::Checking(checker) => Some(checker.summary()),
+            CheckerState::Checking(checker) => Some(checker.summary()),
             _ => None,
         }
     }
 }
 
-impl State {
+impl CheckerState {
     fn push(&mut self, read: &ReadEntry) -> Option<Finding> {
         if let Self::Checking(checker) = self {
-            match checker.push_read(read).err()? {
-                IndexError::FalseRun(finding) => {
+            match checker.push_read(read) {
+                Ok(()) => return None,
+                Err(IndexError::FalseRun(finding)) => {
                     *self = Self::Stopped;
                     return Some(*finding);
                 }
-                error => *self = Self::Failed(error.to_string()),
+                Err(error) => *self = Self::Failed(error.to_string()),
             }
         }
 
         let Self::Failed(error) = self else {
             return None;
         };
-        read.record()
-            .filter(|record| record.kind == reserved::INDEX)?;
+
+        // Report the failure at the first index run, since a ledger without one needs no check.
+        if read.record()?.kind != reserved::INDEX {
+            return None;
+        }
         let entry = read.entry().filter(|entry| Run::of(entry).is_some())?;
+
         let problem = format!(
             "{}; set TMPDIR to a directory with free space, or pass --skip-index",
             escaped(error)

@@ -32,7 +32,7 @@ pub(crate) struct Records {
 type ModelKey = (String, Subject);
 
 /// The result of checking one record or erasure in isolation, which can be done on any thread.
-pub(crate) enum Checked {
+pub(crate) enum RecordCheck {
     Fits,
     UnknownSchema,
     Differs(String),
@@ -42,10 +42,12 @@ pub(crate) enum Checked {
     Erasure(String),
 }
 
-impl Checked {
-    pub(crate) fn of(entry: &Entry) -> Option<Self> {
+impl RecordCheck {
+    pub(crate) fn from_entry(entry: &Entry) -> Option<Self> {
         match &entry.body {
-            Body::RecordAdd(_) => Some(Self::of_record(&RecordText::of(entry)?, || step(entry))),
+            Body::RecordAdd(_) => Some(Self::from_record(&RecordText::of(entry)?, || {
+                model_event(entry)
+            })),
             Body::Erase(erase) => {
                 let digest = TaggedDigest::sha3(erase.digest);
                 let reason = escaped(&erase.reason);
@@ -58,23 +60,25 @@ impl Checked {
     }
 
     /// Checks the records and erasures among `entries`, and returns each result with its index.
-    pub(crate) fn each(entries: &[ReadEntry]) -> Vec<(u64, Self)> {
-        let checked = |(index, read)| Some((index, Self::of_read(read)?));
+    pub(crate) fn from_entries(entries: &[ReadEntry]) -> Vec<(u64, Self)> {
+        let checked = |(index, read)| Some((index, Self::from_read_entry(read)?));
         (0..).zip(entries).filter_map(checked).collect()
     }
 
-    /// Like [`Checked::of`], but usually avoids building the full entry.
-    fn of_read(read: &ReadEntry) -> Option<Self> {
+    /// Like [`RecordCheck::from_entry`], but usually avoids building the full entry.
+    fn from_read_entry(read: &ReadEntry) -> Option<Self> {
         match read.op()? {
-            Op::RecordAdd => Some(Self::of_record(&read.record()?, || step(&*read.entry()?))),
-            Op::ValueErase => Self::of(&*read.entry()?),
+            Op::RecordAdd => Some(Self::from_record(&read.record()?, || {
+                model_event(&*read.entry()?)
+            })),
+            Op::ValueErase => Self::from_entry(&*read.entry()?),
             _ => None,
         }
     }
 
-    fn of_record(record: &RecordText<'_>, step: impl FnOnce() -> Option<Self>) -> Self {
+    fn from_record(record: &RecordText<'_>, as_model_event: impl FnOnce() -> Option<Self>) -> Self {
         match check_text(record.kind, record.schema, &record.json) {
-            Verdict::Fits if record.kind == "model" => step().unwrap_or(Self::Fits),
+            Verdict::Fits if record.kind == "model" => as_model_event().unwrap_or(Self::Fits),
             Verdict::Fits => Self::Fits,
             Verdict::NotChecked => Self::UnknownSchema,
             Verdict::Differs(problems) => {
@@ -85,13 +89,13 @@ impl Checked {
     }
 }
 
-fn step(entry: &Entry) -> Option<Checked> {
+fn model_event(entry: &Entry) -> Option<RecordCheck> {
     let Body::RecordAdd(body) = &entry.body else {
         return None;
     };
     let event = body.record.get("event")?.as_str()?.to_owned();
     let model = (entry.tenant.clone(), entry.subject.clone());
-    Some(Checked::ModelEvent(Box::new((model, event))))
+    Some(RecordCheck::ModelEvent(Box::new((model, event))))
 }
 
 impl Records {
@@ -107,20 +111,23 @@ impl Records {
     }
 
     /// Adds the result for the next entry.
-    pub(crate) fn add(&mut self, seq: Seq, checked: Checked) {
+    pub(crate) fn add(&mut self, seq: Seq, checked: RecordCheck) {
         match checked {
-            Checked::Fits => self.valid += 1,
-            Checked::UnknownSchema => self.not_checked += 1,
-            Checked::Differs(problems) => self.invalid.push(seq, problems),
-            Checked::ModelEvent(step) => self.add_model_event(seq, *step),
-            Checked::Erasure(description) => self.erased.push(seq, description),
+            RecordCheck::Fits => self.valid += 1,
+            RecordCheck::UnknownSchema => self.not_checked += 1,
+            RecordCheck::Differs(problems) => self.invalid.push(seq, problems),
+            RecordCheck::ModelEvent(model_event) => {
+                let (model, event) = *model_event;
+                self.add_model_event(seq, model, event);
+            }
+            RecordCheck::Erasure(description) => self.erased.push(seq, description),
         }
     }
 
-    /// Adds the results of [`Checked::each`] for entries starting at `replayed.start`, ignoring
-    /// those that the replay did not reach.
-    pub(crate) fn add_each(&mut self, replayed: Range<TreeSize>, each: Vec<(u64, Checked)>) {
-        for (index, checked) in each {
+    /// Adds the results of [`RecordCheck::from_entries`] for entries starting at `replayed.start`,
+    /// ignoring those that the replay did not reach.
+    pub(crate) fn add_each(&mut self, replayed: Range<TreeSize>, results: Vec<(u64, RecordCheck)>) {
+        for (index, checked) in results {
             let seq = Seq(replayed.start.0 + index);
             if replayed.end.covers(seq) {
                 self.add(seq, checked);
@@ -134,8 +141,10 @@ impl Records {
             ("records that do not fit their schema", self.invalid.count),
             ("erasures of contents", self.erased.count),
         ];
-        let remarks = remarks.into_iter().filter(|(_, count)| *count > 0);
-        remarks.map(|(remark, count)| format!("{remark}: {count}"))
+        remarks
+            .into_iter()
+            .filter(|(_, count)| *count > 0)
+            .map(|(remark, count)| format!("{remark}: {count}"))
     }
 
     pub(crate) fn to_text(&self) -> String {
@@ -168,14 +177,15 @@ impl Records {
         })
     }
 
-    fn add_model_event(&mut self, seq: Seq, (events, step): (ModelKey, String)) {
-        let events = self.model_events.entry(events).or_default();
-        match check_model_event(events.iter().map(String::as_str), &step) {
+    fn add_model_event(&mut self, seq: Seq, model: ModelKey, event: String) {
+        let events = self.model_events.entry(model).or_default();
+        match check_model_event(events.iter().map(String::as_str), &event) {
             Ok(()) => self.valid += 1,
             Err(error) => self.invalid.push(seq, error),
         }
-        events.retain(|earlier| *earlier != step);
-        events.push(step);
+
+        events.retain(|earlier| *earlier != event);
+        events.push(event);
     }
 }
 
@@ -224,8 +234,8 @@ impl EntryList {
     }
 
     fn to_json(&self, name: &str) -> Value {
-        let items = self.items.iter();
-        items
+        self.items
+            .iter()
             .map(|(seq, text)| json!({ "seq": seq.0, name: text }))
             .collect()
     }

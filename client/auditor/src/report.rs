@@ -33,7 +33,7 @@ pub(crate) fn evidence_details(
     let mut page = TextReport::default();
     page.outside(outside);
     page.line("log", escaped(&report.origin));
-    page.line("subject", about(&report.tenant, &report.subject));
+    page.line("subject", describe_subject(&report.tenant, &report.subject));
     page.line("as of", format_args!("size {}", report.size));
     page.trust(trust);
     for note in &report.notes {
@@ -44,6 +44,7 @@ pub(crate) fn evidence_details(
     for claim in &report.claims {
         page.judgement("claim", &claim.statement, &claim.judgement);
     }
+
     page.tests(&report.tests, report.outcome);
     page.findings(&report.findings);
     page.text.push_str(records);
@@ -66,6 +67,7 @@ pub(crate) fn evidence_json(
             "reasons": claim.judgement.reasons,
         })
     });
+
     json!({
         "report": "candor.audit.evidence.v1",
         "outcome": report.outcome.as_str(),
@@ -189,6 +191,7 @@ pub(crate) fn export_details(
     let first = when(report.first);
     let last = when(report.last);
     page.line("", format_args!("first entry {first}, last entry {last}"));
+
     page.line(
         "disclosed",
         match report.hidden {
@@ -200,6 +203,7 @@ pub(crate) fn export_details(
             ),
         },
     );
+
     page.trust(trust);
     if let Some(checkpoint) = &report.checkpoint {
         page.note(checkpoint);
@@ -272,14 +276,17 @@ impl TextReport {
 
     /// Prints the first lines of a verdict: how far it holds against the operator.
     pub(crate) fn outside(&mut self, outside: &OutsideReport) {
-        let gap = outside.clock_gap.iter().map(|gap| {
-            let seq = gap.seq;
-            let dated = gap.dated;
-            let source = escaped(&gap.source);
-            let seen = gap.seen;
-            format!("entry {seq} is dated {dated}; its first outside time is {seen}, by {source}")
-        });
-        self.list("assurance", &[outside.summary(), gap.collect()].concat());
+        let mut lines = outside.summary();
+        if let Some(gap) = &outside.clock_gap {
+            lines.push(format!(
+                "entry {} is dated {}; its first outside time is {}, by {}",
+                gap.seq,
+                gap.dated,
+                gap.seen,
+                escaped(&gap.source)
+            ));
+        }
+        self.list("assurance", &lines);
     }
 
     pub(crate) fn trust(&mut self, trust: &TrustSummary) {
@@ -288,6 +295,7 @@ impl TextReport {
         }
     }
 
+    /// Prints the verdict on a checkpoint's signed note.
     pub(crate) fn note(&mut self, note: &NoteReport) {
         let size = note.size.map_or("?".to_owned(), |size| size.to_string());
         let sealed = note
@@ -298,7 +306,12 @@ impl TextReport {
             "checkpoint",
             format_args!("size {size}{sealed} ({}): {verdict}", escaped(&note.place)),
         );
-        for reason in note.judgement.reasons.iter().filter_map(|it| reworded(it)) {
+        for reason in note
+            .judgement
+            .reasons
+            .iter()
+            .filter_map(|text| reworded(text))
+        {
             self.line("", reason);
         }
 
@@ -322,7 +335,7 @@ impl TextReport {
     }
 
     fn reasons(&mut self, judgement: &Judgement) {
-        for reason in judgement.reasons.iter().filter_map(|it| reworded(it)) {
+        for reason in judgement.reasons.iter().filter_map(|text| reworded(text)) {
             self.line("", format_args!("- {reason}"));
         }
     }
@@ -332,7 +345,7 @@ impl TextReport {
         for (name, judgement) in named_tests(tests) {
             let label = if name == TAMPER_EVIDENT { "tests" } else { "" };
             // A file can prove all its claims without claiming this.
-            if (outcome, judgement.verdict) == (Outcome::Proved, Verdict::NotProved) {
+            if outcome == Outcome::Proved && judgement.verdict == Verdict::NotProved {
                 self.line(label, format_args!("not claimed: {name}"));
                 self.reasons(judgement);
             } else {
@@ -397,19 +410,24 @@ impl TextReport {
 }
 
 pub(crate) fn outside_json(outside: &OutsideReport) -> Value {
-    let attested = |it: &Attested| {
-        let time = it.time.map(|time| time.to_string());
-        json!({ "name": it.name, "size": it.size.0, "time": time })
+    let attested = |attestation: &Attested| {
+        let time = attestation.time.map(|time| time.to_string());
+        json!({ "name": attestation.name, "size": attestation.size.0, "time": time })
     };
     let list = |list: &[Attested]| list.iter().map(attested).collect::<Vec<_>>();
-    let silences = outside.silences.iter().map(
-        |it| json!({ "after": it.after.0, "from": it.from.to_string(), "to": it.to.to_string() }),
-    );
-    let gap = outside.clock_gap.as_ref().map(|it| {
-        let dated = it.dated.to_string();
-        let seen = it.seen.to_string();
-        json!({ "seq": it.seq.0, "dated": dated, "source": it.source, "seen": seen })
+    let silences = outside.silences.iter().map(|silence| {
+        json!({
+            "after": silence.after.0,
+            "from": silence.from.to_string(),
+            "to": silence.to.to_string(),
+        })
     });
+    let gap = outside.clock_gap.as_ref().map(|gap| {
+        let dated = gap.dated.to_string();
+        let seen = gap.seen.to_string();
+        json!({ "seq": gap.seq.0, "dated": dated, "source": gap.source, "seen": seen })
+    });
+
     json!({
         "summary": outside.summary(),
         "genesis_pinned": outside.genesis_pinned,
@@ -478,7 +496,7 @@ fn named_tests(tests: &Tests) -> [(&'static str, &Judgement); 3] {
     ]
 }
 
-fn about(tenant: &str, subject: &str) -> String {
+fn describe_subject(tenant: &str, subject: &str) -> String {
     if tenant.is_empty() {
         return format!("{} (the log itself)", escaped(subject));
     }

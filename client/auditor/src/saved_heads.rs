@@ -49,12 +49,17 @@ fn head_files(path: &Path) -> Result<Vec<PathBuf>, ReadError> {
         return Ok(vec![path.to_owned()]);
     }
 
-    let list = || -> io::Result<Vec<_>> { fs::read_dir(path)?.map(|it| Ok(it?.path())).collect() };
+    let list =
+        || -> io::Result<Vec<_>> { fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect() };
     let mut files = list().map_err(|error| ReadError::new(path, error))?;
-    files.retain(|file| file.extension().is_some_and(|it| it == "head"));
+    files.retain(|file| {
+        file.extension()
+            .is_some_and(|extension| extension == "head")
+    });
     if files.is_empty() {
         return Err(ReadError::new(path, "the directory has no `*.head` file"));
     }
+
     files.sort();
     Ok(files)
 }

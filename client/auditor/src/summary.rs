@@ -1,31 +1,25 @@
 //! Prints a verdict: its summary, or with `--verbose` all its details.
 
-use std::time::SystemTime;
-
 use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::export::check::{Bound, ExportReport};
 use candor_ledger::replay::LedgerReport;
-use candor_ledger::time::Micros;
 use candor_ledger::verify::{Finding, Outcome, quoted};
 use candor_records::timeline::seconds;
 use candor_report::summary::{Age, Asked, Basis, Summary};
+use candor_runtime::now;
 use serde_json::{Value, json};
 
 use crate::args::{ExportArgs, Output, VerdictArgs};
 use crate::read;
 use crate::report::TextReport;
 
-/// Returns the local time.
-pub(crate) fn now() -> Micros {
-    let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    Micros(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX))
-}
-
 impl VerdictArgs {
     /// Applies `--max-age`. It overrides success, but not a more severe outcome.
     pub(crate) fn require_age(self, age: &Age, findings: &mut Vec<Finding>, outcome: &mut Outcome) {
-        let unmet = self.max_age.and_then(|max| age.require(max, now()));
-        if let Some(finding) = unmet.filter(|_| *outcome != Outcome::Tampered) {
+        if *outcome != Outcome::Tampered
+            && let Some(max_age) = self.max_age
+            && let Some(finding) = age.require(max_age, now())
+        {
             findings.push(finding);
             if *outcome == Outcome::Proved {
                 *outcome = Outcome::PolicyNotMet;
@@ -69,6 +63,7 @@ impl VerdictArgs {
                 page.line(label, text);
             }
         }
+
         page.outcome_line(summary.outcome);
         page.text
     }
@@ -82,6 +77,7 @@ pub(crate) fn add_to_json(mut report: Value, summary: &Summary) -> Value {
     });
     let question =
         json!({ "text": summary.question, "chosen_by_file": summary.unstated.is_some() });
+
     if let Some(report) = report.as_object_mut() {
         report.insert("question".to_owned(), question);
         report.insert("age".to_owned(), age.into());
@@ -91,15 +87,17 @@ pub(crate) fn add_to_json(mut report: Value, summary: &Summary) -> Value {
 }
 
 /// Returns the age of an export: that of its last entry whose time is known.
-pub(crate) fn age_of_export(report: &ExportReport, outside: &OutsideReport) -> Age {
+pub(crate) fn export_age(report: &ExportReport, outside: &OutsideReport) -> Age {
     let notes = report.checkpoint.as_slice();
-    let is_to_the_end = report.size.last() == Some(report.to);
-    let sealed = notes.first().filter(|_| is_to_the_end);
-    let last = report.last.or(sealed.and_then(|note| note.sealed));
+    let mut last = report.last;
+    // If the hidden last entry is the checkpoint's seal, the checkpoint states its time.
+    if last.is_none() && report.size.last() == Some(report.to) {
+        last = notes.first().and_then(|note| note.sealed);
+    }
     Age::new(last.or(report.first), notes, outside)
 }
 
-pub(crate) fn of_export(
+pub(crate) fn for_export(
     report: &ExportReport,
     outside: &OutsideReport,
     args: &ExportArgs,
@@ -110,29 +108,31 @@ pub(crate) fn of_export(
         None => String::new(),
     };
     let range = bound("from", args.from) + &bound("to", args.to);
-    let mut asked = Asked::of_subject(None, args.tenant.as_deref());
-    asked.about = (!range.is_empty()).then(|| format!("the range{range}"));
-    asked.flags = Some("a range to `candor audit export`");
+    let mut query = Asked::of_subject(None, args.tenant.as_deref());
+    if !range.is_empty() {
+        query.about = Some(format!("the range{range}"));
+    }
+    query.flags = Some("a range to `candor audit export`");
 
-    let own = format!("entries {} to {}", report.from, report.to);
-    let about = asked.describe(&own, &report.tenant);
+    let exported = format!("entries {} to {}", report.from, report.to);
+    let about = query.describe(&exported, &report.tenant);
     let question = format!("Is this an export of {about}, unchanged and without gaps?");
-    let dates = report.first.zip(report.last);
-    let dates =
-        dates.map(|(first, last)| format!(", dated {} to {}", seconds(first), seconds(last)));
+
+    let dates = match (report.first, report.last) {
+        (Some(first), Some(last)) => format!(", dated {} to {}", seconds(first), seconds(last)),
+        _ => String::new(),
+    };
     let hashed = match report.hidden {
         0 => String::new(),
         hidden => format!(", {hidden} of them only as hashes"),
     };
-    let answer = format!(
-        "Yes: {own} are in place{hashed}{}",
-        dates.unwrap_or_default()
-    );
+    let answer = format!("Yes: {exported} are in place{hashed}{dates}");
+
     let remarks = (&*report.findings, &*report.caveats);
     let notes = report.checkpoint.as_slice();
     let basis = Basis::new(report.outcome, remarks, notes, outside);
-    let mut summary = Summary::new(question, answer, age_of_export(report, outside), basis);
-    summary.unstated = asked.warning(&report.tenant);
+    let mut summary = Summary::new(question, answer, export_age(report, outside), basis);
+    summary.unstated = query.warning(&report.tenant);
     if report.hidden > 0 {
         summary.limit("whether the hashes stand only for other tenants' entries");
     }
@@ -140,15 +140,16 @@ pub(crate) fn of_export(
     summary
 }
 
-pub(crate) fn of_ledger(report: &LedgerReport, outside: &OutsideReport, age: Age) -> Summary {
-    let origin = report
-        .origin
-        .as_deref()
-        .map(|it| format!(" {}", quoted(it)));
-    let origin = origin.unwrap_or_default();
+pub(crate) fn for_ledger(report: &LedgerReport, outside: &OutsideReport, age: Age) -> Summary {
+    let origin = match &report.origin {
+        Some(origin) => format!(" {}", quoted(origin)),
+        None => String::new(),
+    };
     let question = format!("Is the whole ledger{origin} unchanged, and does it follow the rules?");
+
     let last = report.size.0.saturating_sub(report.unsealed + 1);
     let answer = format!("Yes: entries 0 to {last} were all replayed, and none is missing");
+
     let remarks = (&*report.findings, &*report.caveats);
     let basis = Basis::new(report.outcome, remarks, report.newest.as_slice(), outside);
     let mut summary = Summary::new(question, answer, age, basis);

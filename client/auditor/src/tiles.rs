@@ -26,7 +26,7 @@ use tokio::runtime::Runtime;
 
 use crate::progress::Progress;
 use crate::read::ReadError;
-use crate::records::{Checked, Records};
+use crate::records::{RecordCheck, Records};
 
 /// Attempts per request. The delay between them doubles each time.
 const ATTEMPTS: u32 = 6;
@@ -53,8 +53,9 @@ pub(crate) fn audit(
     records: &mut Records,
 ) -> Result<(LedgerReport, OutsideReport), ReadError> {
     let (size, note) = remote.newest()?;
-    let mut audit = Audit::new(remote, replay, size);
+    let mut audit = TileAudit::new(remote, replay, size);
     audit.replay.excuse_unkept();
+
     for index in 0.. {
         let Some(tile) = TileId::at(TileKind::Entries, index, size) else {
             break;
@@ -86,7 +87,7 @@ pub(crate) fn rebuild(
         return Ok(replay.finish_hashes_with_outside());
     }
 
-    let mut audit = Audit::new(remote, replay, size);
+    let mut audit = TileAudit::new(remote, replay, size);
     for index in 0.. {
         let Some(tile) = TileId::at(TileKind::Hashes(0), index, size) else {
             break;
@@ -98,14 +99,16 @@ pub(crate) fn rebuild(
             audit
                 .replay
                 .push_hash(*leaf, &mut |level, _, hash| completed.push((level, hash)));
-            audit.rows.take(completed);
+            audit.pending_tiles.add_nodes(completed);
         }
 
         audit
             .progress
             .advance(u64::try_from(leaves.len()).unwrap_or(0));
+        // Level 0 was the input, so there is nothing to compare it with.
         audit.compare_tiles(1)?;
     }
+
     audit.progress.finish();
     Ok(audit.replay.finish_hashes_with_outside())
 }
@@ -132,22 +135,23 @@ impl Remote {
             return Err(ReadError::new(Path::new(prefix), message));
         }
 
-        let http = client::builder_for(&url, tls.map(|files| files.ca.as_path()));
         // Static mirrors redirect. The token is not sent on to another host or port.
-        let http = http
+        let http = client::builder_for(&url, tls.map(|files| files.ca.as_path()))
             .map_err(|error| failed(&error))?
-            .redirect(Policy::limited(REDIRECTS_MAX));
+            .redirect(Policy::limited(REDIRECTS_MAX))
+            .timeout(TIMEOUT)
+            .build()
+            .map_err(|error| failed(&error))?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
-            .build();
+            .build()
+            .map_err(|error| failed(&error))?;
+
         Ok(Self {
             prefix: prefix.trim_end_matches('/').to_owned(),
             token,
-            http: http
-                .timeout(TIMEOUT)
-                .build()
-                .map_err(|error| failed(&error))?,
-            runtime: runtime.map_err(|error| failed(&error))?,
+            http,
+            runtime,
         })
     }
 
@@ -184,10 +188,11 @@ impl Remote {
     /// Fetches a path with retries. Returns `None` for a 404 response.
     fn get(&self, path: &str, len_max: usize) -> Result<Option<Vec<u8>>, ReadError> {
         let mut backoff = Backoff::new(RETRY_DELAY, Duration::MAX);
-        let mut attempts = 1..ATTEMPTS;
+        let mut attempt = 1;
         loop {
             match self.runtime.block_on(self.try_get(path, len_max)) {
-                Err(FetchError::Transient(_)) if attempts.next().is_some() => {
+                Err(FetchError::Transient(_)) if attempt < ATTEMPTS => {
+                    attempt += 1;
                     thread::sleep(backoff.next_delay());
                 }
                 Err(FetchError::Transient(message) | FetchError::Permanent(message)) => {
@@ -224,11 +229,12 @@ impl Remote {
             )),
             status => {
                 // A node explains its errors, such as an archive that it cannot read.
-                let body = body.await.ok().flatten();
-                let json = body.and_then(|body| serde_json::from_slice(&body).ok());
-                let json: serde_json::Value = json.unwrap_or_default();
-                let message = json.get("message").and_then(serde_json::Value::as_str);
-                let detail = message.map_or(String::new(), |message| format!(": {message}"));
+                let body = body.await.ok().flatten().unwrap_or_default();
+                let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+                let detail = match json.get("message").and_then(serde_json::Value::as_str) {
+                    Some(message) => format!(": {message}"),
+                    None => String::new(),
+                };
                 Err(FetchError::Transient(format!(
                     "HTTP status {status}{detail}"
                 )))
@@ -255,23 +261,23 @@ enum FetchError {
 }
 
 /// The state of one pass over a log.
-struct Audit<'a> {
+struct TileAudit<'a> {
     remote: &'a Remote,
     replay: Replay<'a>,
     /// The size of the latest checkpoint.
     size: TreeSize,
-    rows: Rows,
+    pending_tiles: PendingTiles,
     progress: Progress,
 }
 
-impl<'a> Audit<'a> {
+impl<'a> TileAudit<'a> {
     fn new(remote: &'a Remote, replay: Replay<'a>, size: TreeSize) -> Self {
         Self {
             remote,
             replay,
             size,
-            rows: Rows::default(),
-            progress: Progress::counting(size.0),
+            pending_tiles: PendingTiles::default(),
+            progress: Progress::for_entries(size.0),
         }
     }
 
@@ -286,6 +292,7 @@ impl<'a> Audit<'a> {
             Ok(entries) => entries,
             Err(error) => return Err(self.remote.read_error(&tile.to_string(), &error)),
         };
+
         let start = self.replay.size();
         let entries = ReadEntry::each_in(self.replay.mode(), &entries);
         self.replay.prefetch(&entries);
@@ -295,14 +302,18 @@ impl<'a> Audit<'a> {
             if !self.replay.push_read(entry, &mut collect) {
                 break;
             }
-            self.rows.take(completed);
+            self.pending_tiles.add_nodes(completed);
             self.verify_checkpoint()?;
         }
 
-        records.add_each(start..self.replay.size(), Checked::each(&entries));
+        records.add_each(
+            start..self.replay.size(),
+            RecordCheck::from_entries(&entries),
+        );
         if self.replay.stopped().is_some() {
             return Ok(false);
         }
+
         self.progress.advance(u64::from(tile.width));
         self.compare_tiles(0)?;
         Ok(true)
@@ -322,36 +333,38 @@ impl<'a> Audit<'a> {
     }
 
     /// Compares each full or final tile with the computed hashes.
-    fn compare_tiles(&mut self, lowest: u8) -> Result<(), ReadError> {
-        let done = self.replay.size() == self.size;
-        for (level, row) in &mut self.rows.0 {
-            let full = row.hashes.len() == usize::from(TILE_WIDTH);
-            if row.hashes.is_empty() || !(full || done) {
+    fn compare_tiles(&mut self, lowest_level: u8) -> Result<(), ReadError> {
+        let is_finished = self.replay.size() == self.size;
+        for (level, pending) in &mut self.pending_tiles.0 {
+            let is_full = pending.hashes.len() == usize::from(TILE_WIDTH);
+            if pending.hashes.is_empty() || !(is_full || is_finished) {
                 continue;
             }
 
             let tile = TileId {
                 kind: TileKind::Hashes(*level),
-                index: row.index,
-                width: u16::try_from(row.hashes.len()).unwrap_or(TILE_WIDTH),
+                index: pending.index,
+                width: u16::try_from(pending.hashes.len()).unwrap_or(TILE_WIDTH),
             };
-            let computed = std::mem::take(&mut row.hashes);
-            row.index += 1;
-            if *level < lowest {
+            let computed = std::mem::take(&mut pending.hashes);
+            pending.index += 1;
+            if *level < lowest_level {
                 continue;
             }
 
             let served = self.remote.tile(tile)?;
-            let differs = computed
+            let first_difference = computed
                 .iter()
                 .zip(&served)
                 .position(|(computed_hash, served_hash)| computed_hash != served_hash);
-            let Some(at) = differs.and_then(|at| u64::try_from(at).ok()) else {
+            let Some(offset) = first_difference.and_then(|offset| u64::try_from(offset).ok())
+            else {
                 continue;
             };
 
+            // The finding names the last entry that the hash covers.
             let bits = u32::from(*level) * u32::from(TILE_LEVELS);
-            let seq = ((tile.first() + at + 1) << bits) - 1;
+            let seq = ((tile.first() + offset + 1) << bits) - 1;
             let message = format!("{tile} does not match the hash computed from the entry");
             let finding = Finding::at(Fault::Tampered, "derived-file-differs", Seq(seq), message);
             self.replay.report(finding);
@@ -362,16 +375,17 @@ impl<'a> Audit<'a> {
 
 /// The computed hashes of each tile level that have not been compared yet.
 #[derive(Default)]
-struct Rows(std::collections::BTreeMap<u8, Row>);
+struct PendingTiles(std::collections::BTreeMap<u8, PendingTile>);
 
 #[derive(Default)]
-struct Row {
+struct PendingTile {
     index: u64,
     hashes: Vec<NodeHash>,
 }
 
-impl Rows {
-    fn take(&mut self, completed: Vec<(u8, NodeHash)>) {
+impl PendingTiles {
+    /// Keeps the nodes at those tree levels that tiles store.
+    fn add_nodes(&mut self, completed: Vec<(u8, NodeHash)>) {
         for (level, hash) in completed {
             if level % TILE_LEVELS == 0 {
                 self.0

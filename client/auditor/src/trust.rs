@@ -47,7 +47,9 @@ impl TrustSummary {
     /// Loads the policy selected by the command-line options, and summarizes it.
     pub(crate) fn read(args: &Trust) -> Result<(Policy, Self), ReadError> {
         let mut policy = match &args.configured {
-            Some(text) => Policy::parse(text).map_err(|e| ReadError::new(&args.policy, e))?,
+            Some(text) => {
+                Policy::parse(text).map_err(|error| ReadError::new(&args.policy, error))?
+            }
             None => policy(&args.policy)?,
         };
         let distrusted = args.distrusted();
@@ -96,10 +98,12 @@ impl TrustSummary {
             ));
         }
 
+        let mut other_pins = self.pins;
         if self.pins_genesis {
+            other_pins -= 1;
             lines.push(("", "the policy pins the genesis entry".to_owned()));
         }
-        match self.pins - usize::from(self.pins_genesis) {
+        match other_pins {
             0 => (),
             1 => lines.push(("", "the policy pins 1 known root".to_owned())),
             pins => lines.push(("", format!("the policy pins {pins} known roots"))),
@@ -112,15 +116,17 @@ impl TrustSummary {
     }
 
     pub(crate) fn to_json(&self) -> Value {
-        let keysets = self.keysets.iter();
-        let keysets = keysets.map(|keys| json!({ "origin": keys.origin, "keyset": keys.id }));
+        let keysets = self
+            .keysets
+            .iter()
+            .map(|keys| json!({ "origin": keys.origin, "keyset": keys.id }));
         json!({
             "policy": self.source,
             "keysets": keysets.collect::<Vec<_>>(),
             "required_nodes": self.required_nodes,
             "pins": self.pins,
             "witnessed": self.witnessed,
-            "distrusted": self.distrusted.iter().map(|a| a.name()).collect::<Vec<_>>(),
+            "distrusted": self.distrusted.iter().map(|algorithm| algorithm.name()).collect::<Vec<_>>(),
         })
     }
 }

@@ -14,7 +14,7 @@ use crate::args::{Output, Requirement, VerifyArgs};
 use crate::bundle;
 use crate::complete;
 use crate::read::{self, ReadError};
-use crate::records::{Checked, Records};
+use crate::records::{RecordCheck, Records};
 use crate::report;
 use crate::saved_heads;
 use crate::trust::TrustSummary;
@@ -29,14 +29,15 @@ pub(crate) struct CheckedEvidence {
 pub(crate) fn run(args: &VerifyArgs, output: Output) -> CommandResult {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
     let text = read::text(&args.evidence, EVIDENCE_LEN_MAX)?;
-    run_on(&text, args, (&policy, &trust), output)
+    run_on(&text, args, &policy, &trust, output)
 }
 
 /// Verifies evidence, a complete answer or a report that was already read.
 pub(crate) fn run_on(
     text: &str,
     args: &VerifyArgs,
-    (policy, trust): (&Policy, &TrustSummary),
+    policy: &Policy,
+    trust: &TrustSummary,
     output: Output,
 ) -> CommandResult {
     if !args.approvers.is_empty() && !candor_report::is_html(text) {
@@ -44,17 +45,18 @@ pub(crate) fn run_on(
         return Err(ReadError::new(&args.evidence, problem));
     }
     if is_index_evidence(text.as_bytes()) {
-        return complete::run(args, text.as_bytes(), (policy, trust), output);
+        return complete::run(args, text.as_bytes(), policy, trust, output);
     }
     if candor_report::is_html(text) {
-        return bundle::run(args, text, (policy, trust), output);
+        return bundle::run(args, text, policy, trust, output);
     }
 
     args.index.require_unused(&args.evidence)?;
     let file = EvidenceFile::parse(text.as_bytes())
         .map_err(|error| ReadError::new(&args.evidence, error))?;
     let checked = CheckedEvidence::new(&file, args, policy, output)?;
-    let summary = checked.summary(("this evidence", &file.evidence), args);
+
+    let summary = checked.summary("this evidence", &file.evidence, args);
     let details = || checked.details(trust);
     let json = || checked.to_json(trust);
     Ok(args.verdict.print(&summary, output, details, json))
@@ -77,11 +79,12 @@ impl CheckedEvidence {
         let age = Age::of_checkpoint(&report.notes, &outside);
         args.verdict
             .require_age(&age, &mut report.findings, &mut report.outcome);
+
         let mut records = Records::new(output);
         for disclosed in &file.evidence.entries {
             // An entry that cannot be parsed is already reported as a finding.
             if let Ok(entry) = Entry::parse(disclosed.line.as_bytes())
-                && let Some(checked) = Checked::of(&entry)
+                && let Some(checked) = RecordCheck::from_entry(&entry)
             {
                 records.add(entry.seq, checked);
             }
@@ -94,11 +97,12 @@ impl CheckedEvidence {
         })
     }
 
-    /// Summarises the verdict on a file, which is given after its name in a question.
-    pub(crate) fn summary(&self, file: (&str, &Evidence), args: &VerifyArgs) -> Summary {
-        let mut asked = Asked::of_subject(args.subject.as_deref(), args.tenant.as_deref());
-        asked.flags = Some("--subject");
-        let mut summary = summary::of_evidence(file, &self.report, &self.outside, &asked);
+    /// Summarises the verdict. The summary's question refers to the file as `name`.
+    pub(crate) fn summary(&self, name: &str, evidence: &Evidence, args: &VerifyArgs) -> Summary {
+        let mut query = Asked::of_subject(args.subject.as_deref(), args.tenant.as_deref());
+        query.flags = Some("--subject");
+        let mut summary =
+            summary::of_evidence((name, evidence), &self.report, &self.outside, &query);
         summary.warnings.extend(self.records.warnings());
         summary
     }

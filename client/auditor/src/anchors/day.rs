@@ -22,8 +22,10 @@ impl Day {
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let day = Micros::parse_typed(text).ok().map(Self::of);
-        day.filter(|day| day.to_string() == text)
+        Micros::parse_typed(text)
+            .ok()
+            .map(Self::of)
+            .filter(|day| day.to_string() == text)
             .ok_or_else(|| "expected a date such as 2026-05-14".to_owned())
     }
 
@@ -38,6 +40,7 @@ impl Day {
 
 impl fmt::Display for Day {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The date is the first ten characters of an RFC 3339 time.
         write!(f, "{:.10}", self.start().to_string())
     }
 }

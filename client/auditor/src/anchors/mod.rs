@@ -88,20 +88,20 @@ impl AnchorArgs {
 
         let authorities = replay.policy().timestamp_authorities();
         let mut anchors = Anchors::read(location, authorities, self.from, self.to)?;
+
         for (place, checkpoint) in &anchors.checkpoints {
             replay.push_anchor(place, checkpoint);
         }
-
         for (place, note, stamp) in anchors.timestamps.drain(..) {
             replay.push_timestamp(&place, &note, stamp);
         }
         for finding in anchors.findings.drain(..) {
             replay.report(finding);
         }
-
         for remark in anchors.remarks.drain(..) {
             replay.remark(remark);
         }
+
         let to = self.to.unwrap_or(Day::of(now).previous());
         Ok(Some(Coverage { anchors, to }))
     }
@@ -109,10 +109,10 @@ impl AnchorArgs {
 
 impl Coverage {
     /// Adds a finding for each run of days without an anchor. `founded` is the time of the genesis.
-    pub(crate) fn finish(&self, report: &mut LedgerReport, founded: Option<Micros>) {
+    pub(crate) fn finish(&self, report: &mut LedgerReport, genesis_time: Option<Micros>) {
         report
             .findings
-            .extend(self.anchors.missing(founded, self.to));
+            .extend(self.anchors.missing(genesis_time, self.to));
         report.outcome = Outcome::of(&report.findings);
     }
 }
@@ -128,8 +128,8 @@ impl Anchors {
         authorities: &[TimestampAuthority],
         now: Micros,
     ) -> Result<Self, String> {
-        let anchors = Self::read(location, authorities, None, None);
-        let mut anchors = anchors.map_err(|error| error.to_string())?;
+        let mut anchors =
+            Self::read(location, authorities, None, None).map_err(|error| error.to_string())?;
         let missing = anchors.missing(None, Day::of(now).previous());
         anchors.findings.extend(missing);
 
@@ -137,7 +137,7 @@ impl Anchors {
         let postdated = anchors.timestamps.iter().find_map(|(place, note, stamp)| {
             let checkpoint = Checkpoint::parse(&Note::parse(note).ok()?.text).ok()?;
             let source = format!("time-stamp authority {}", stamp.authority);
-            seen_early(place, &checkpoint, &source, stamp.time)
+            postdated_finding(place, &checkpoint, &source, stamp.time)
         });
         anchors.findings.extend(postdated);
         Ok(anchors)
@@ -150,7 +150,7 @@ impl Anchors {
         to: Option<Day>,
     ) -> Result<Self, ReadError> {
         let listing = source::read(location, |day| to.is_none_or(|to| day <= to))?;
-        let mut check = Check {
+        let mut check = AnchorCheck {
             authorities,
             anchors: Self {
                 place: escaped(location.to_string_lossy().trim_end_matches('/')).to_string(),
@@ -159,12 +159,14 @@ impl Anchors {
             },
             ignored: BTreeSet::new(),
         };
-        for day in listing.files.chunk_by(|a, b| a.day == b.day) {
-            check.day(day);
+        for day in listing.files.chunk_by(|left, right| left.day == right.day) {
+            check.check_day(day);
         }
 
         let mut anchors = check.anchors;
-        if let (Some(first), Some(last)) = (anchors.days.first(), anchors.days.last()) {
+        if let Some(first) = anchors.days.first()
+            && let Some(last) = anchors.days.last()
+        {
             let place = &anchors.place;
             let count = anchors.days.len();
             anchors.remarks.push(format!(
@@ -175,16 +177,20 @@ impl Anchors {
         Ok(anchors)
     }
 
-    fn missing(&self, founded: Option<Micros>, to: Day) -> Vec<Finding> {
-        let founded = founded.map(|time| Day::of(time.plus_millis(GRACE_MS)));
+    fn missing(&self, genesis_time: Option<Micros>, to: Day) -> Vec<Finding> {
+        let genesis_day = genesis_time.map(|time| Day::of(time.plus_millis(GRACE_MS)));
         let problems = match self.days.first() {
             None => vec!["there is no anchor, so nothing was checked".to_owned()],
             Some(first) => {
-                let from = self.from.unwrap_or(founded.unwrap_or(*first).min(*first));
-                let gaps = gaps(&self.days, from, to).into_iter();
-                gaps.map(describe_gap).collect()
+                let earliest = genesis_day.unwrap_or(*first).min(*first);
+                let from = self.from.unwrap_or(earliest);
+                gaps(&self.days, from, to)
+                    .into_iter()
+                    .map(describe_gap)
+                    .collect()
             }
         };
+
         let finding =
             |problem| Finding::new(Fault::PolicyNotMet, "anchor-missing", &self.place, problem);
         problems.into_iter().map(finding).collect()
@@ -192,8 +198,13 @@ impl Anchors {
 }
 
 /// Returns a finding if an anchor is dated after the time at which `source` received it.
-fn seen_early(place: &str, anchor: &Checkpoint, source: &str, seen: Micros) -> Option<Finding> {
-    let mut finding = ahead((anchor.size.last()?, anchor.sealed), source, seen)?;
+fn postdated_finding(
+    place: &str,
+    anchor: &Checkpoint,
+    source: &str,
+    received: Micros,
+) -> Option<Finding> {
+    let mut finding = ahead((anchor.size.last()?, anchor.sealed), source, received)?;
     place.clone_into(&mut finding.place);
     Some(finding)
 }
@@ -206,6 +217,7 @@ fn gaps(anchored: &BTreeSet<Day>, from: Day, to: Day) -> Vec<(Day, Day)> {
         .iter()
         .copied()
         .filter(|day| (from..=to).contains(day));
+    // The day after the range closes a gap at its end.
     for day in within.chain([to.next()]) {
         if expected < day {
             gaps.push((expected, day.previous()));
@@ -224,30 +236,30 @@ fn describe_gap((first, last): (Day, Day)) -> String {
     format!("no anchor for {days}: until the next one, the operator could rewrite new entries")
 }
 
-struct Check<'a> {
+struct AnchorCheck<'a> {
     authorities: &'a [TimestampAuthority],
     anchors: Anchors,
     /// The reasons for which tokens were ignored; each is stated once.
     ignored: BTreeSet<String>,
 }
 
-impl Check<'_> {
+impl AnchorCheck<'_> {
     /// Checks all versions of one day's files.
-    fn day(&mut self, files: &[AnchorFile]) {
+    fn check_day(&mut self, files: &[AnchorFile]) {
         let mut notes = Vec::new();
         let mut tokens = Vec::new();
-        for versions in files.chunk_by(|a, b| a.name == b.name) {
+        for versions in files.chunk_by(|left, right| left.name == right.name) {
             for (file, bytes) in self.distinct(versions) {
                 if file.is_token {
                     tokens.push((file, bytes));
-                } else if self.checkpoint(file, bytes) {
+                } else if self.add_checkpoint(file, bytes) {
                     notes.push(bytes);
                 }
             }
         }
 
         for (file, token) in tokens {
-            self.token(file, token, notes.first().copied());
+            self.add_token(file, token, notes.first().copied());
         }
     }
 
@@ -255,11 +267,12 @@ impl Check<'_> {
     fn distinct<'f>(&mut self, versions: &'f [AnchorFile]) -> Vec<(&'f AnchorFile, &'f [u8])> {
         let mut distinct: Vec<(_, &[u8])> = Vec::new();
         for file in versions {
-            let at = file
-                .uploaded
-                .map_or_else(String::new, |time| format!(" at {time}"));
+            let at_time = match file.uploaded {
+                Some(time) => format!(" at {time}"),
+                None => String::new(),
+            };
             let Some(bytes) = &file.bytes else {
-                let problem = format!("the anchor was hidden by a delete marker{at}");
+                let problem = format!("the anchor was hidden by a delete marker{at_time}");
                 self.report(Fault::Tampered, "anchor-hidden", file, problem);
                 continue;
             };
@@ -269,7 +282,7 @@ impl Check<'_> {
                 continue;
             }
             if !distinct.is_empty() {
-                let problem = format!("the anchor was overwritten with other bytes{at}");
+                let problem = format!("the anchor was overwritten with other bytes{at_time}");
                 self.report(Fault::Tampered, "anchor-overwritten", file, problem);
             }
             distinct.push((file, bytes));
@@ -278,7 +291,7 @@ impl Check<'_> {
     }
 
     /// Adds a day's checkpoint. Returns `false` if the file is not one.
-    fn checkpoint(&mut self, file: &AnchorFile, bytes: &[u8]) -> bool {
+    fn add_checkpoint(&mut self, file: &AnchorFile, bytes: &[u8]) -> bool {
         let note = Note::parse(bytes).ok();
         let Some(checkpoint) = note.and_then(|note| Checkpoint::parse(&note.text).ok()) else {
             let problem = "the file is not a checkpoint".to_owned();
@@ -286,44 +299,48 @@ impl Check<'_> {
             return false;
         };
 
-        let place = self.place_of(file);
+        let place = self.file_location(file);
         self.anchors.checkpoints.push((place, checkpoint.clone()));
+
         // Without these checks, missing days could be filled in later, or with an old checkpoint.
         let is_on_time = |uploaded: Micros| {
             file.day.start() <= uploaded.plus_millis(GRACE_MS)
                 && uploaded < file.day.next().start().plus_millis(GRACE_MS)
         };
-        let problem = match file.uploaded {
-            _ if Day::of(checkpoint.sealed) != file.day => {
-                format!(
-                    "its checkpoint was sealed on another day, at {}",
-                    checkpoint.sealed
-                )
+        let problem = if Day::of(checkpoint.sealed) != file.day {
+            format!(
+                "its checkpoint was sealed on another day, at {}",
+                checkpoint.sealed
+            )
+        } else if let Some(uploaded) = file.uploaded
+            && !is_on_time(uploaded)
+        {
+            format!("the bucket received it on another day, at {uploaded}")
+        } else {
+            self.anchors.days.insert(file.day);
+            let place = self.file_location(file);
+            if let Some(uploaded) = file.uploaded
+                && let Some(finding) =
+                    postdated_finding(&place, &checkpoint, "the bucket", uploaded)
+            {
+                self.anchors.findings.push(finding);
             }
-            Some(uploaded) if !is_on_time(uploaded) => {
-                format!("the bucket received it on another day, at {uploaded}")
-            }
-            _ => {
-                self.anchors.days.insert(file.day);
-                let place = self.place_of(file);
-                let early = |time| seen_early(&place, &checkpoint, "the bucket", time);
-                self.anchors.findings.extend(file.uploaded.and_then(early));
-                return true;
-            }
+            return true;
         };
+
         if self.anchors.from.is_none_or(|from| from <= file.day) {
             self.report(Fault::PolicyNotMet, "anchor-misdated", file, problem);
         }
         true
     }
 
-    fn token(&mut self, file: &AnchorFile, token: &[u8], note: Option<&[u8]>) {
+    fn add_token(&mut self, file: &AnchorFile, token: &[u8], note: Option<&[u8]>) {
         let Some(note) = note else {
             let problem = "the checkpoint that this token stamps is missing".to_owned();
             return self.report(Fault::PolicyNotMet, "anchor-missing", file, problem);
         };
 
-        let place = self.place_of(file);
+        let place = self.file_location(file);
         let verdict = TIMESTAMP_VERIFIER.map(|verify| verify(token, note, self.authorities));
         let reason = match verdict {
             Some(Ok(stamp)) => return self.anchors.timestamps.push((place, note.to_vec(), stamp)),
@@ -333,6 +350,7 @@ impl Check<'_> {
             Some(Err(other)) => other.to_string(),
             None => "this program was built without the `timestamps` feature".to_owned(),
         };
+
         if self.ignored.insert(reason.clone()) {
             self.anchors
                 .remarks
@@ -341,11 +359,11 @@ impl Check<'_> {
     }
 
     fn report(&mut self, fault: Fault, code: &'static str, file: &AnchorFile, problem: String) {
-        let finding = Finding::new(fault, code, self.place_of(file), problem);
+        let finding = Finding::new(fault, code, self.file_location(file), problem);
         self.anchors.findings.push(finding);
     }
 
-    fn place_of(&self, file: &AnchorFile) -> String {
+    fn file_location(&self, file: &AnchorFile) -> String {
         format!("{}/{}", self.anchors.place, escaped(&file.name))
     }
 }

@@ -37,7 +37,11 @@ pub(super) fn read(location: &Path, wanted: impl Fn(Day) -> bool) -> Result<List
         let (day, extension) = name.split_once('.')?;
         let is_token = extension.rsplit('.').next() == Some(TOKEN_EXTENSION);
         let day = Day::parse(day).ok().filter(|day| wanted(*day))?;
-        (is_token || extension == CHECKPOINT_EXTENSION).then(|| AnchorFile {
+        if !is_token && extension != CHECKPOINT_EXTENSION {
+            return None;
+        }
+
+        Some(AnchorFile {
             name: name.to_owned(),
             day,
             is_token,
@@ -45,13 +49,16 @@ pub(super) fn read(location: &Path, wanted: impl Fn(Day) -> bool) -> Result<List
             uploaded: None,
         })
     };
+
     match location.to_str().filter(|text| text.contains("://")) {
-        Some(address) => bucket(address, classify).map_err(|error| ReadError::new(location, error)),
-        None => directory(location, classify),
+        Some(address) => {
+            read_bucket(address, classify).map_err(|error| ReadError::new(location, error))
+        }
+        None => read_directory(location, classify),
     }
 }
 
-fn directory(
+fn read_directory(
     path: &Path,
     classify: impl Fn(&str) -> Option<AnchorFile>,
 ) -> Result<Listing, ReadError> {
@@ -69,27 +76,34 @@ fn directory(
         }
     }
 
-    files.sort_by(|a, b| a.name.cmp(&b.name));
+    files.sort_by(|left, right| left.name.cmp(&right.name));
     let protection = "a directory does not show when a file was written or replaced: its anchors \
          count only if the operator could not change them";
     Ok(Listing { files, protection })
 }
 
 #[cfg(not(feature = "s3"))]
-fn bucket(_: &str, _: impl Fn(&str) -> Option<AnchorFile>) -> Result<Listing, String> {
+fn read_bucket(_: &str, _: impl Fn(&str) -> Option<AnchorFile>) -> Result<Listing, String> {
     Err("cannot read from a bucket: this program was built without the `s3` feature".to_owned())
 }
 
 #[cfg(feature = "s3")]
-fn bucket(address: &str, classify: impl Fn(&str) -> Option<AnchorFile>) -> Result<Listing, String> {
+fn read_bucket(
+    address: &str,
+    classify: impl Fn(&str) -> Option<AnchorFile>,
+) -> Result<Listing, String> {
     use anyhow::ensure;
     use futures::{StreamExt as _, TryStreamExt as _, stream};
 
     const CONCURRENT_READS: usize = 16;
+
     let list = async {
         let bucket = &candor_storage::Bucket::open(address, false)?;
-        let versions = bucket.versions().await?.into_iter();
-        let anchors = versions.filter_map(|version| Some((classify(&version.name)?, version)));
+        let anchors = bucket
+            .versions()
+            .await?
+            .into_iter()
+            .filter_map(|version| Some((classify(&version.name)?, version)));
         let reads = anchors.map(|(mut file, version)| async move {
             file.uploaded = Some(Micros::parse_typed(&version.uploaded)?);
             if let Some(len) = version.len {
@@ -103,8 +117,11 @@ fn bucket(address: &str, classify: impl Fn(&str) -> Option<AnchorFile>) -> Resul
             }
             Ok(file)
         });
-        let files = stream::iter(reads).buffered(CONCURRENT_READS);
-        let files = files.try_collect().await?;
+        let files = stream::iter(reads)
+            .buffered(CONCURRENT_READS)
+            .try_collect()
+            .await?;
+
         let protection = match bucket.is_locked().await {
             Ok(true) => {
                 "the bucket locks new objects in compliance mode, and all their versions were checked"
@@ -120,9 +137,10 @@ fn bucket(address: &str, classify: impl Fn(&str) -> Option<AnchorFile>) -> Resul
         };
         anyhow::Ok(Listing { files, protection })
     };
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
-        .build();
-    let listing = runtime.map_err(|error| error.to_string())?.block_on(list);
-    listing.map_err(|error| format!("{error:#}"))
+        .build()
+        .map_err(|error| error.to_string())?;
+    runtime.block_on(list).map_err(|error| format!("{error:#}"))
 }

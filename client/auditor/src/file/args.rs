@@ -75,6 +75,7 @@ impl FileArgs {
             Some(path) => (path, None),
             None => configured_policy().map(|(path, text)| (path, Some(text)))?,
         };
+
         let args = VerifyArgs {
             evidence: self.file,
             trust: Trust {
@@ -102,9 +103,10 @@ impl FileArgs {
 /// Returns the path of the client configuration, and the text of its policy.
 fn configured_policy() -> Result<(PathBuf, String), ReadError> {
     let missing = "pass your trust policy: there is no client configuration to take it from";
-    let path = candor_client::find_config(None);
-    let path = path.map_err(|_| ReadError::new("--trust".as_ref(), missing))?;
-    let config = candor_client::Config::read(&path).map_err(|e| ReadError::new(&path, e))?;
+    let path = candor_client::find_config(None)
+        .map_err(|_| ReadError::new("--trust".as_ref(), missing))?;
+    let config =
+        candor_client::Config::read(&path).map_err(|error| ReadError::new(&path, error))?;
 
     // The default is found in the working directory, which may be one that the sender packed.
     eprintln!(
@@ -136,6 +138,7 @@ impl Request {
             _ => 0,
         };
         let can_be_complete = is_about_tenant || kind == Kind::Feed;
+
         let flags = [
             ("--since", args.since.len() > since_max),
             ("--tenant", args.tenant.is_some() && !is_about_tenant),

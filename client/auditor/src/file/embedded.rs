@@ -23,14 +23,16 @@ const PAGE_NOT_VERIFIED: &str = "the evidence inside this page is proved, but th
      report, whose text is verified too";
 
 /// Restates a receipt as evidence with the one claim that its entry is in the ledger.
-pub(super) fn of_receipt(text: &str) -> Result<EvidenceFile, Box<dyn std::error::Error>> {
+pub(super) fn from_receipt(text: &str) -> Result<EvidenceFile, Box<dyn std::error::Error>> {
     let Receipt { entry, proof } = Receipt::parse(text.as_bytes())?;
     let head = Head::parse_prefix(&proof.note.text)?;
+
     // The verifier says whether an unreadable entry was altered, or is of a newer format.
     let (tenant, subject) = match Entry::parse(&entry) {
         Ok(entry) => (entry.tenant, entry.subject.to_string()),
         Err(_) => (String::new(), "ledger".to_owned()),
     };
+
     let line = String::from_utf8(entry)?;
     let note = proof.note.encode();
     let evidence = EvidenceBuilder::new(&head.origin, &tenant, &subject)
@@ -40,7 +42,7 @@ pub(super) fn of_receipt(text: &str) -> Result<EvidenceFile, Box<dyn std::error:
 }
 
 /// Extracts the evidence in a tlog-proof, and sets `mismatch` if the rest of the file contradicts it.
-pub(super) fn of_tlog_proof(
+pub(super) fn from_tlog_proof(
     text: &str,
     mismatch: &mut Option<Finding>,
 ) -> Result<EvidenceFile, Box<dyn std::error::Error>> {
@@ -50,45 +52,60 @@ pub(super) fn of_tlog_proof(
 }
 
 /// Extracts the evidence that a timeline page links to.
-pub(super) fn of_page(page: &str) -> Result<EvidenceFile, Box<dyn std::error::Error>> {
+pub(super) fn from_page(page: &str) -> Result<EvidenceFile, Box<dyn std::error::Error>> {
     let links: Vec<_> = page.split(EVIDENCE_LINK).skip(1).collect();
     let [link] = links.as_slice() else {
         let count = links.len();
         return Err(format!("the page has {count} links to evidence: expected one").into());
     };
-    let bytes = link.split_once('"').and_then(|(it, _)| parse_base64(it));
-    let bytes = bytes.ok_or("the evidence in the page is cut off or damaged")?;
+
+    let bytes = link
+        .split_once('"')
+        .and_then(|(encoded, _)| parse_base64(encoded))
+        .ok_or("the evidence in the page is cut off or damaged")?;
     Ok(EvidenceFile::parse(&bytes)?)
 }
 
 /// Prints the verdict, whose details start with the entries that it proves, and returns the exit status.
 pub(super) fn print(
-    (kind, evidence): (Kind, &Evidence),
+    kind: Kind,
+    evidence: &Evidence,
     mut checked: CheckedEvidence,
-    (args, trust): (&VerifyArgs, &TrustSummary),
+    args: &VerifyArgs,
+    trust: &TrustSummary,
     output: Output,
 ) -> u8 {
     let is_proved = checked.report.outcome == Outcome::Proved;
     if is_proved && kind == Kind::Timeline {
         // People read the text, so genuine evidence under an edited text must not pass.
-        let fault = Fault::NotUnderstood;
-        let code = "text-not-verified";
-        let finding = Finding::new(fault, code, "the page", PAGE_NOT_VERIFIED);
+        let finding = Finding::new(
+            Fault::NotUnderstood,
+            "text-not-verified",
+            "the page",
+            PAGE_NOT_VERIFIED,
+        );
         checked.report.findings.push(finding);
         checked.report.outcome = Outcome::CouldNotCheck;
     }
 
-    let entries = evidence.entries.iter();
-    let entries = entries.filter(|_| is_proved);
-    let entries = entries.filter_map(|it| Some((Entry::parse(it.line.as_bytes()).ok()?, &it.line)));
-    let entries = entries.filter(|(entry, _)| entry.subject.to_string() == evidence.subject);
-    let entries: Vec<_> = entries.collect();
+    let mut entries = Vec::new();
+    if is_proved {
+        for source in &evidence.entries {
+            if let Ok(entry) = Entry::parse(source.line.as_bytes())
+                && entry.subject.to_string() == evidence.subject
+            {
+                entries.push((entry, &source.line));
+            }
+        }
+    }
+
     let json = || {
-        let lines = entries.iter().map(|(_, line)| line);
-        let entries = lines.filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let entries = entries
+            .iter()
+            .filter_map(|(_, line)| serde_json::from_str::<Value>(line).ok());
         let mut report = checked.to_json(trust);
         if let Some(report) = report.as_object_mut() {
-            report.insert("kind".to_owned(), kind.names().0.into());
+            report.insert("kind".to_owned(), kind.name().into());
             report.insert("entries".to_owned(), entries.collect());
         }
         report
@@ -100,18 +117,22 @@ pub(super) fn print(
         }
         page.text + &checked.details(trust)
     };
-    let name = format!("this {}", kind.names().0);
-    let summary = checked.summary((&name, evidence), args);
+
+    let name = format!("this {}", kind.name());
+    let summary = checked.summary(&name, evidence, args);
     args.verdict.print(&summary, output, details, json)
 }
 
 fn describe(entry: &Entry, page: &mut TextReport) {
-    let time = entry.time;
-    let op = entry.op();
-    let subject = &entry.subject;
-    let actor = &entry.actor;
-    let line = format!("{time} {op} {subject} by {actor}");
+    let line = format!(
+        "{} {} {} by {}",
+        entry.time,
+        entry.op(),
+        entry.subject,
+        entry.actor
+    );
     page.line(&format!("entry {}", entry.seq), escaped(&line));
+
     match &entry.body {
         Body::RecordAdd(body) => {
             let fields = candor_ledger::canonical::Value::Object(body.record.clone());
@@ -119,8 +140,7 @@ fn describe(entry: &Entry, page: &mut TextReport) {
         }
         Body::Verify(attestation) => {
             let auditor = hex::encode(attestation.auditor);
-            let finding = attestation.result;
-            let finding = finding.in_words();
+            let finding = attestation.result.in_words();
             page.line("", format_args!("the auditor {auditor} attests: {finding}"));
         }
         _ => {}

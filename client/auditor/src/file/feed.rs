@@ -16,7 +16,7 @@ use candor_ledger::verify::{Fault, Finding};
 use serde::Deserialize;
 
 use super::kind::{CHECKPOINT, GAP, HIDDEN};
-use super::notes::{self, Unpinned};
+use super::notes::{self, UnpinnedPolicy};
 use super::verdict::Verdict;
 
 /// The longest line is a checkpoint, whose escapes at most double it.
@@ -56,10 +56,14 @@ struct GapLine {
     skipped_from: u64,
 }
 
-/// The reason that a line ends the check: the fault, its code and a description.
-type Stop = (Fault, &'static str, String);
+/// The reason that a line ends the check.
+struct LineError {
+    fault: Fault,
+    code: &'static str,
+    problem: String,
+}
 
-struct Check<'a> {
+struct FeedCheck<'a> {
     /// The auditor's policy, whose pins are compared as the tree passes them.
     original: &'a Policy,
     /// The policy for each checkpoint by itself.
@@ -72,7 +76,7 @@ struct Check<'a> {
     /// The roots at the pinned sizes, until a checkpoint says which log they belong to.
     pinned: Vec<(TreeSize, NodeHash)>,
     has_genesis: bool,
-    shown: u64,
+    disclosed: u64,
     hidden: u64,
     skipped: u64,
     /// The first line that no checkpoint has covered yet.
@@ -83,10 +87,11 @@ struct Check<'a> {
 /// Verifies a feed of any length in constant memory.
 pub(super) fn verify(
     mut input: impl BufRead,
-    (original, unpinned): (&Policy, Unpinned),
+    original: &Policy,
+    unpinned: UnpinnedPolicy,
     require_complete: bool,
 ) -> io::Result<Verdict> {
-    let mut check = Check {
+    let mut check = FeedCheck {
         original,
         policy: unpinned.policy.without_witnessed(),
         origin: None,
@@ -94,12 +99,13 @@ pub(super) fn verify(
         is_started: false,
         pinned: Vec::new(),
         has_genesis: false,
-        shown: 0,
+        disclosed: 0,
         hidden: 0,
         skipped: 0,
         unproved: None,
         verdict: Verdict::default(),
     };
+
     let mut line = Vec::new();
     let mut number = 0_u64;
     let limit = u64::try_from(LINE_LEN_MAX).unwrap_or(u64::MAX);
@@ -108,21 +114,28 @@ pub(super) fn verify(
     {
         number += 1;
         let place = format!("line {number}");
-        if let Err((fault, code, problem)) = check.push(&place, &line) {
+        if let Err(LineError {
+            fault,
+            code,
+            problem,
+        }) = check.push(&place, &line)
+        {
             let finding = Finding::new(fault, code, place, escaped(&problem).to_string());
             check.verdict.findings.push(finding);
         }
         line.clear();
     }
 
-    let caveat = unpinned.caveat.filter(|_| !check.has_genesis);
+    let has_genesis = check.has_genesis;
     let mut verdict = check.finish(require_complete);
-    verdict.caveats.extend(caveat);
+    if !has_genesis {
+        verdict.caveats.extend(unpinned.caveat);
+    }
     Ok(verdict)
 }
 
-impl Check<'_> {
-    fn push(&mut self, place: &str, line: &[u8]) -> Result<(), Stop> {
+impl FeedCheck<'_> {
+    fn push(&mut self, place: &str, line: &[u8]) -> Result<(), LineError> {
         let line = text::read(line).map_err(unreadable)?;
         match line.trim() {
             "" => Ok(()),
@@ -139,17 +152,18 @@ impl Check<'_> {
             }
             line => {
                 let EntryLine { seq } = parse(line)?;
-                self.shown += 1;
+                self.disclosed += 1;
                 self.leaf(place, seq, leaf_hash(line.as_bytes()))
             }
         }
     }
 
-    fn leaf(&mut self, place: &str, seq: u64, leaf: NodeHash) -> Result<(), Stop> {
+    fn leaf(&mut self, place: &str, seq: u64, leaf: NodeHash) -> Result<(), LineError> {
         self.continue_at(seq)?;
         if self.tree.size() == Frontier::SIZE_MAX {
             return Err(unreadable("no ledger is this long"));
         }
+
         self.has_genesis |= seq == 0;
         self.unproved.get_or_insert_with(|| place.to_owned());
         self.tree.push(leaf);
@@ -165,10 +179,11 @@ impl Check<'_> {
     }
 
     /// Requires that a line continues where the previous one ended.
-    fn continue_at(&mut self, seq: u64) -> Result<(), Stop> {
+    fn continue_at(&mut self, seq: u64) -> Result<(), LineError> {
         let next = self.tree.size().0;
         let was_started = self.is_started;
         self.is_started = true;
+
         if seq == next {
             Ok(())
         } else if !was_started {
@@ -179,18 +194,22 @@ impl Check<'_> {
             )))
         } else {
             let problem = format!("entries {next} to {} are missing", seq - 1);
-            Err((Fault::Tampered, "entries-missing", problem))
+            Err(LineError {
+                fault: Fault::Tampered,
+                code: "entries-missing",
+                problem,
+            })
         }
     }
 
-    fn require_one_log(&mut self, origin: &str) -> Result<(), Stop> {
+    fn require_one_log(&mut self, origin: &str) -> Result<(), LineError> {
         if self.origin.get_or_insert_with(|| origin.to_owned()) == origin {
             return Ok(());
         }
         Err(unreadable("the lines name different logs"))
     }
 
-    fn gap(&mut self, place: &str, gap: &GapLine) -> Result<(), Stop> {
+    fn gap(&mut self, place: &str, gap: &GapLine) -> Result<(), LineError> {
         self.require_one_log(&gap.origin)?;
         if self.is_started {
             self.continue_at(gap.skipped_from)?;
@@ -204,15 +223,20 @@ impl Check<'_> {
 
         let skipped = gap.size.checked_sub(self.tree.size().0);
         self.skipped += skipped.ok_or_else(|| unreadable("the gap ends before it starts"))?;
-        let nodes = gap.frontier.iter().map(|node| hash(node));
-        let nodes = nodes.collect::<Result<_, _>>()?;
+        let nodes = gap
+            .frontier
+            .iter()
+            .map(|node| hash(node))
+            .collect::<Result<_, _>>()?;
         self.tree = Frontier::from_nodes(TreeSize(gap.size), nodes).map_err(unreadable)?;
-        (self.is_started, self.unproved) = (true, Some(place.to_owned()));
+
+        self.is_started = true;
+        self.unproved = Some(place.to_owned());
         self.remember_pinned_root();
         Ok(())
     }
 
-    fn checkpoint(&mut self, place: &str, line: &CheckpointLine) -> Result<(), Stop> {
+    fn checkpoint(&mut self, place: &str, line: &CheckpointLine) -> Result<(), LineError> {
         notes::require_dash(&line.checkpoint).map_err(unreadable)?;
         let proofs = OutsideProofs::default();
         let options = AuditOptions::default();
@@ -223,9 +247,17 @@ impl Check<'_> {
             return Ok(());
         };
 
-        let tampered = |problem: String| Err((Fault::Tampered, "range-not-committed", problem));
-        let stated = (&line.origin, line.size, &line.time);
-        if stated != (&signed.origin, signed.size.0, &signed.sealed.to_string()) {
+        let tampered = |problem: String| {
+            Err(LineError {
+                fault: Fault::Tampered,
+                code: "range-not-committed",
+                problem,
+            })
+        };
+        if line.origin != signed.origin
+            || line.size != signed.size.0
+            || line.time != signed.sealed.to_string()
+        {
             return tampered("the line contradicts the checkpoint in it".to_owned());
         }
 
@@ -250,11 +282,11 @@ impl Check<'_> {
     fn finish(self, require_complete: bool) -> Verdict {
         let mut verdict = self.verdict;
         let size = self.tree.size();
-        let shown = self.shown;
+        let disclosed = self.disclosed;
         let hidden = self.hidden;
         let skipped = self.skipped;
         verdict.claim = format!(
-            "these {shown} entries are in the ledger, unchanged and in order; of the first {size}, \
+            "these {disclosed} entries are in the ledger, unchanged and in order; of the first {size}, \
              {hidden} others appear as hashes, and {skipped} are skipped"
         );
 
@@ -276,32 +308,37 @@ impl Check<'_> {
                  ledger, verify the directory; for a single entry, ask for its receipt"
             };
             report(Fault::NotUnderstood, "checkpoint-missing", first, problem);
-        } else if shown == 0 {
+        } else if disclosed == 0 {
             let problem = "there is no entry to verify";
             report(Fault::NotUnderstood, "entries-not-shown", "feed", problem);
         }
 
-        if require_complete && (hidden, skipped) != (0, 0) {
+        if require_complete && (hidden > 0 || skipped > 0) {
             let problem = "completeness was required, but entries are hidden or skipped";
             report(Fault::PolicyNotMet, "not-complete", "feed", problem);
         }
+
         let unwitnessed = not_witnessed(self.original, &Observations::default(), size);
         verdict.findings.extend(unwitnessed);
         verdict
     }
 }
 
-fn parse<'a, T: Deserialize<'a>>(line: &'a str) -> Result<T, Stop> {
+fn parse<'a, T: Deserialize<'a>>(line: &'a str) -> Result<T, LineError> {
     serde_json::from_str(line).map_err(|error| unreadable(format!("not a line of a feed: {error}")))
 }
 
-fn hash(text: &str) -> Result<NodeHash, Stop> {
-    let digest = TaggedDigest::parse_tagged(text);
-    let digest = digest.filter(|digest| digest.algorithm == DigestAlgorithm::Sha256);
-    let invalid = || unreadable("expected `sha-256:` and 64 hex digits");
-    digest.map(|it| NodeHash(it.bytes)).ok_or_else(invalid)
+fn hash(text: &str) -> Result<NodeHash, LineError> {
+    match TaggedDigest::parse_tagged(text) {
+        Some(digest) if digest.algorithm == DigestAlgorithm::Sha256 => Ok(NodeHash(digest.bytes)),
+        _ => Err(unreadable("expected `sha-256:` and 64 hex digits")),
+    }
 }
 
-fn unreadable(problem: impl std::fmt::Display) -> Stop {
-    (Fault::NotUnderstood, "not-readable", problem.to_string())
+fn unreadable(problem: impl std::fmt::Display) -> LineError {
+    LineError {
+        fault: Fault::NotUnderstood,
+        code: "not-readable",
+        problem: problem.to_string(),
+    }
 }

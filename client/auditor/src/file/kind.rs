@@ -19,6 +19,12 @@ pub(super) const HIDDEN: &str = "{\"leaf\":";
 /// The encoded object identifier of a `TSTInfo`, which every RFC 3161 token has near its start.
 const TST_INFO: &[u8] = b"\x06\x0b\x2a\x86\x48\x86\xf7\x0d\x01\x09\x10\x01\x04";
 
+/// The tag with which a token starts.
+pub(super) const DER_SEQUENCE: u8 = 0x30;
+
+/// The position of `ustar` in a tar archive.
+const TAR_MAGIC: std::ops::Range<usize> = 257..262;
+
 const UNKNOWN: &str = "this is no file that Candor can verify: `candor verify --help` lists them";
 const IN_EXPORT: &str = "this is one file of an export: verify the directory that it belongs to";
 const SECRET: &str = "this is a secret key or token, which proves nothing: do not pass it on";
@@ -78,7 +84,7 @@ pub(super) enum Kind {
 
 /// The members that tell JSON files apart.
 #[derive(Deserialize)]
-struct Members {
+struct JsonMembers {
     format: Option<String>,
     /// In the output of `candor receipt`.
     receipt: Option<String>,
@@ -90,8 +96,19 @@ struct Members {
 }
 
 impl Kind {
-    /// Returns the name in JSON output, and the description for people.
-    pub(super) fn names(self) -> (&'static str, &'static str) {
+    /// Returns the name in JSON output.
+    pub(super) fn name(self) -> &'static str {
+        let (name, _) = self.name_and_description();
+        name
+    }
+
+    /// Returns the description for people.
+    pub(super) fn description(self) -> &'static str {
+        let (_, description) = self.name_and_description();
+        description
+    }
+
+    fn name_and_description(self) -> (&'static str, &'static str) {
         match self {
             Self::Anchors => ("anchors", "a directory of daily anchors"),
             Self::Backup => ("backup", "a backup"),
@@ -127,7 +144,7 @@ impl Kind {
     }
 
     /// Recognises a directory by the files in it.
-    pub(super) fn of_directory(dir: &Path) -> Result<Self, &'static str> {
+    pub(super) fn detect_directory(dir: &Path) -> Result<Self, &'static str> {
         let has_any = |names: [&str; 2]| names.iter().any(|name| dir.join(name).exists());
         if has_any([EXPORT_FILE, ENTRIES_FILE]) {
             Ok(Self::Export)
@@ -146,16 +163,19 @@ impl Kind {
     }
 
     /// Recognises the kinds that are not read as one text, from the start of a file.
-    pub(super) fn of_start(start: &[u8]) -> Result<Option<Self>, &'static str> {
+    pub(super) fn detect_from_start(start: &[u8]) -> Result<Option<Self>, &'static str> {
         let start = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(start);
         let start = start.trim_ascii_start();
-        if let Some((_, problem)) = NOT_ALONE.iter().find(|it| start.starts_with(it.0)) {
+        if let Some((_, problem)) = NOT_ALONE
+            .iter()
+            .find(|(prefix, _)| start.starts_with(prefix))
+        {
             return Err(problem);
         }
-        if start.get(257..262) == Some(b"ustar") {
+        if start.get(TAR_MAGIC) == Some(b"ustar") {
             return Err(PACKED);
         }
-        if start.starts_with(&[0x30]) && memchr::memmem::find(start, TST_INFO).is_some() {
+        if start.starts_with(&[DER_SEQUENCE]) && memchr::memmem::find(start, TST_INFO).is_some() {
             return Ok(Some(Self::Timestamp));
         }
 
@@ -172,13 +192,13 @@ impl Kind {
     }
 
     /// Recognises a text. If it is a command's JSON output, also returns the member to verify.
-    pub(super) fn of_text(text: &str) -> Result<(Self, Option<String>), String> {
+    pub(super) fn detect_text(text: &str) -> Result<(Self, Option<String>), String> {
         let kind = if text.is_empty() {
             return Err("the file is empty".to_owned());
         } else if candor_report::is_html(text) {
             // Any other page must verify as a report, so that one cannot shed its data and pass.
             let titles = ["<title>Timeline of ", "<title>The story of "];
-            if titles.iter().any(|it| text.contains(it)) && !text.contains("<script") {
+            if titles.iter().any(|title| text.contains(title)) && !text.contains("<script") {
                 Self::Timeline
             } else {
                 Self::Report
@@ -188,12 +208,13 @@ impl Kind {
         } else if text.lines().nth(1).is_some_and(is_proof) || is_feed_line(text.as_bytes()) {
             Self::Receipt
         } else if text.starts_with('{') {
-            return Self::of_json(text);
+            return Self::detect_json(text);
         } else if text.starts_with("candor_") {
             return Err(SECRET.to_owned());
         } else if Head::parse_prefix(text).is_err() && !text.contains("\n\n— ") {
             return Err(UNKNOWN.to_owned());
         } else if text.lines().nth(3) == Some("") {
+            // A head has only origin, size and root before the blank line.
             Self::Head
         } else {
             Self::Checkpoint
@@ -201,8 +222,8 @@ impl Kind {
         Ok((kind, None))
     }
 
-    fn of_json(text: &str) -> Result<(Self, Option<String>), String> {
-        let file: Members = serde_json::from_str(text).map_err(|error| {
+    fn detect_json(text: &str) -> Result<(Self, Option<String>), String> {
+        let file: JsonMembers = serde_json::from_str(text).map_err(|error| {
             if text.contains("\"candor.") || text.contains('—') {
                 format!("the file is cut off, damaged, or rewritten by another program: {error}")
             } else {
@@ -211,7 +232,10 @@ impl Kind {
         })?;
 
         // The verifier of each format refuses the versions that it does not know.
-        let format = file.format.as_deref().and_then(|it| it.rsplit_once(".v"));
+        let format = file
+            .format
+            .as_deref()
+            .and_then(|format| format.rsplit_once(".v"));
         let is_output = file.schema_version.is_some() || file.report.is_some();
         let problem = match (format.map(|(name, _)| name), file.receipt, file.note) {
             (Some("candor.evidence"), ..) => return Ok((Self::Evidence, None)),
@@ -240,15 +264,19 @@ fn is_proof(text: &str) -> bool {
 
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.names().1)
+        f.write_str(self.description())
     }
 }
 
 /// Lists the checkpoints in a directory of daily anchors, oldest first.
 pub(super) fn daily_anchors(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let files = fs::read_dir(dir)?.map(|file| Ok(file?.path()));
-    let mut files: Vec<_> = files.collect::<io::Result<_>>()?;
-    files.retain(|it| it.extension().is_some_and(|it| it == CHECKPOINT_EXTENSION));
+    let mut files: Vec<_> = fs::read_dir(dir)?
+        .map(|file| Ok(file?.path()))
+        .collect::<io::Result<_>>()?;
+    files.retain(|path| {
+        path.extension()
+            .is_some_and(|extension| extension == CHECKPOINT_EXTENSION)
+    });
     files.sort();
     Ok(files)
 }
@@ -256,5 +284,7 @@ pub(super) fn daily_anchors(dir: &Path) -> io::Result<Vec<PathBuf>> {
 /// Returns whether the bytes start like a line of a feed.
 fn is_feed_line(bytes: &[u8]) -> bool {
     let starts = [ENTRY, CHECKPOINT, GAP, HIDDEN];
-    starts.iter().any(|it| bytes.starts_with(it.as_bytes()))
+    starts
+        .iter()
+        .any(|start| bytes.starts_with(start.as_bytes()))
 }

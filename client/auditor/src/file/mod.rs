@@ -20,7 +20,7 @@ use serde_json::json;
 
 use self::args::Request;
 use self::kind::Kind;
-use self::notes::Unpinned;
+use self::notes::UnpinnedPolicy;
 use self::verdict::Verdict;
 use crate::args::{ExportArgs, Output};
 use crate::read::{self, ReadError};
@@ -57,7 +57,7 @@ pub type BackupVerifier = fn(&Path, &Policy) -> Result<(String, Option<Micros>),
 pub fn run(args: FileArgs, backup: BackupVerifier, output: Output) -> ExitCode {
     let status = args.resolve().and_then(|request| {
         let (policy, trust) = TrustSummary::read(&request.args.trust)?;
-        let check = Check {
+        let check = FileCheck {
             request,
             policy,
             trust,
@@ -69,6 +69,7 @@ pub fn run(args: FileArgs, backup: BackupVerifier, output: Output) -> ExitCode {
             check.file()
         }
     });
+
     ExitCode::from(status.unwrap_or_else(|error| {
         eprintln!("candor: could not check: {error}");
         if output == Output::Json {
@@ -84,18 +85,18 @@ pub fn run(args: FileArgs, backup: BackupVerifier, output: Output) -> ExitCode {
     }))
 }
 
-struct Check {
+struct FileCheck {
     request: Request,
     policy: Policy,
     trust: TrustSummary,
     output: Output,
 }
 
-impl Check {
+impl FileCheck {
     fn directory(&self, backup: BackupVerifier) -> CommandResult {
         let dir = self.path();
         let args = &self.request.args;
-        let kind = Kind::of_directory(dir).map_err(|problem| self.error(problem))?;
+        let kind = Kind::detect_directory(dir).map_err(|problem| self.error(problem))?;
         if let Some(status) = self.begin(kind)? {
             return Ok(status);
         }
@@ -142,9 +143,14 @@ impl Check {
         let path = self.path();
         let mut input = self.open()?;
         let mut start = Vec::new();
-        let read = input.by_ref().take(START_LEN).read_to_end(&mut start);
-        read.map_err(|error| self.error(error))?;
-        let kind = Kind::of_start(&start).map_err(|problem| self.error(problem))?;
+        input
+            .by_ref()
+            .take(START_LEN)
+            .read_to_end(&mut start)
+            .map_err(|error| self.error(error))?;
+        let kind = Kind::detect_from_start(&start).map_err(|problem| self.error(problem))?;
+
+        // Standard input cannot be read twice, so put the start back in front of it.
         let input = start.as_slice().chain(input);
         let Some(kind) = kind else {
             let bytes = read::read_limited(input, path, EVIDENCE_LEN_MAX)?;
@@ -155,22 +161,27 @@ impl Check {
         if let Some(status) = self.begin(kind)? {
             return Ok(status);
         }
+
         let verdict = if kind == Kind::Feed {
-            let policies = (&self.policy, self.unpinned()?);
-            let complete = self.request.args.require;
-            feed::verify(BufReader::new(input), policies, complete.is_some())
-                .map_err(|error| self.error(error))?
+            let require_complete = self.request.args.require.is_some();
+            feed::verify(
+                BufReader::new(input),
+                &self.policy,
+                self.unpinned()?,
+                require_complete,
+            )
+            .map_err(|error| self.error(error))?
         } else {
             let token = read::read_limited(input, path, EVIDENCE_LEN_MAX)?;
-            let paths = (path, self.request.checkpoint.as_deref());
-            notes::timestamp(&token, paths, self.unpinned()?)?
+            let checkpoint = self.request.checkpoint.as_deref();
+            notes::timestamp(&token, path, checkpoint, self.unpinned()?)?
         };
         Ok(self.print(kind, verdict))
     }
 
     fn text(&self, text: &str) -> CommandResult {
         let args = &self.request.args;
-        let (kind, member) = Kind::of_text(text).map_err(|problem| self.error(problem))?;
+        let (kind, member) = Kind::detect_text(text).map_err(|problem| self.error(problem))?;
         let caveat = member.is_some().then(|| MEMBER_ONLY.to_owned());
         let text = member.as_deref().unwrap_or(text);
         if !candor_report::is_html(text) {
@@ -189,7 +200,7 @@ impl Check {
             }
             Kind::Head => notes::head(text, &self.policy),
             Kind::Misbehaviour => self.misbehaviour(text)?,
-            _ => return verify::run_on(text, args, (&self.policy, &self.trust), self.output),
+            _ => return verify::run_on(text, args, &self.policy, &self.trust, self.output),
         };
         verdict.caveats.extend(caveat);
         Ok(self.print(kind, verdict))
@@ -198,45 +209,67 @@ impl Check {
     fn embedded(&self, kind: Kind, text: &str, caveat: Option<String>) -> CommandResult {
         let mut mismatch = None;
         let file = match kind {
-            Kind::Receipt => embedded::of_receipt(text),
-            Kind::TlogProof => embedded::of_tlog_proof(text, &mut mismatch),
-            _ => embedded::of_page(text),
+            Kind::Receipt => embedded::from_receipt(text),
+            Kind::TlogProof => embedded::from_tlog_proof(text, &mut mismatch),
+            _ => embedded::from_page(text),
         };
         let file = file.map_err(|error| self.error(error))?;
+
         let lacks_genesis = kind == Kind::Receipt && file.evidence.entry(Seq(0)).is_none();
-        let unpinned = lacks_genesis.then(|| self.unpinned()).transpose()?;
-        let policy = unpinned.as_ref().map_or(&self.policy, |it| &it.policy);
+        let unpinned = if lacks_genesis {
+            Some(self.unpinned()?)
+        } else {
+            None
+        };
+        let policy = match &unpinned {
+            Some(unpinned) => &unpinned.policy,
+            None => &self.policy,
+        };
         let mut checked = CheckedEvidence::new(&file, &self.request.args, policy, self.output)?;
+
         let report = &mut checked.report;
-        report.caveats.extend(unpinned.and_then(|it| it.caveat));
+        if let Some(unpinned) = unpinned {
+            report.caveats.extend(unpinned.caveat);
+        }
         if let Some(finding) = mismatch {
             report.findings.push(finding);
             report.outcome = Outcome::Tampered;
         }
 
         // A tlog-proof has a head, so only the advice on keys and members applies to it.
-        let is_witnessed = report.findings.iter().all(|it| it.code != "not-witnessed");
+        let is_witnessed = report
+            .findings
+            .iter()
+            .all(|finding| finding.code != "not-witnessed");
         if kind == Kind::Receipt || (kind == Kind::TlogProof && is_witnessed) {
             report.caveats.extend(verdict::advice(&report.findings));
         }
 
         report.caveats.extend(caveat);
-        let file = (kind, &file.evidence);
-        let request = (&self.request.args, &self.trust);
-        Ok(embedded::print(file, checked, request, self.output))
+        Ok(embedded::print(
+            kind,
+            &file.evidence,
+            checked,
+            &self.request.args,
+            &self.trust,
+            self.output,
+        ))
     }
 
     /// Judges a watcher's or a client's proof. It never succeeds: a valid one shows tampering.
     fn misbehaviour(&self, text: &str) -> Result<Verdict, ReadError> {
         let (outcome, reason) = match serde_json::from_str::<candor_client::Misbehaviour>(text) {
             Ok(proof) => self.judge_proof_of_client(&proof),
-            Err(_) => misbehaviour::judge_text(text, &self.policy).map_err(|e| self.error(e))?,
+            Err(_) => {
+                misbehaviour::judge_text(text, &self.policy).map_err(|error| self.error(error))?
+            }
         };
         let (fault, code) = match outcome {
             Outcome::Tampered => (Fault::Tampered, "log-misbehaved"),
             Outcome::PolicyNotMet => (Fault::PolicyNotMet, "signature-missing"),
             Outcome::Proved | Outcome::CouldNotCheck => (Fault::NotUnderstood, "not-readable"),
         };
+
         let reason = reason.replace("pass --save", "run `candor audit misbehaviour` with --save");
         let mut verdict = Verdict::new("the statements that the log signed are consistent");
         let finding = Finding::new(fault, code, "the proof", escaped(&reason).to_string());
@@ -246,7 +279,8 @@ impl Check {
 
     fn judge_proof_of_client(&self, proof: &candor_client::Misbehaviour) -> (Outcome, String) {
         let is_accepted = |note: &String| {
-            Note::parse(note.as_bytes()).is_ok_and(|it| self.policy.check(&it).accepted().is_some())
+            Note::parse(note.as_bytes())
+                .is_ok_and(|note| self.policy.check(&note).accepted().is_some())
         };
         let (outcome, reason) = match proof.check(&self.policy) {
             Some(contradiction) => return (Outcome::Tampered, contradiction),
@@ -258,7 +292,8 @@ impl Check {
         (outcome, reason.to_owned())
     }
 
-    /// Says what was recognised, among the details. Returns an exit status if the policy came with the data.
+    /// Checks the flags and, with `--verbose`, prints the kind. Returns an exit status if the
+    /// policy came with the data.
     fn begin(&self, kind: Kind) -> Result<Option<u8>, ReadError> {
         self.request.require_applicable(kind)?;
         if self.output == Output::Text && self.request.args.verdict.verbose {
@@ -271,6 +306,7 @@ impl Check {
         if kind == Kind::Export || !self.is_policy_of_sender() {
             return Ok(None);
         }
+
         let problem = "the trust policy is inside the data to verify, so its sender chose the \
                        keys: use your own policy";
         let finding = Finding::new(
@@ -292,7 +328,7 @@ impl Check {
     }
 
     fn print(&self, kind: Kind, verdict: Verdict) -> u8 {
-        verdict.print(kind, (self.request.args.verdict, &self.trust), self.output)
+        verdict.print(kind, self.request.args.verdict, &self.trust, self.output)
     }
 
     fn open(&self) -> Result<Box<dyn Read>, ReadError> {
@@ -303,13 +339,13 @@ impl Check {
                  backup in a bucket `candor backup verify`",
             )),
             _ => Ok(Box::new(
-                File::open(self.path()).map_err(|e| self.error(e))?,
+                File::open(self.path()).map_err(|error| self.error(error))?,
             )),
         }
     }
 
-    fn unpinned(&self) -> Result<Unpinned, ReadError> {
-        Unpinned::new(&self.policy, &self.request.args.trust)
+    fn unpinned(&self) -> Result<UnpinnedPolicy, ReadError> {
+        UnpinnedPolicy::new(&self.policy, &self.request.args.trust)
     }
 
     fn path(&self) -> &Path {

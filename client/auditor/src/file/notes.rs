@@ -16,7 +16,7 @@ use candor_ledger::verify::known_trees::{read_head, rewritten};
 use candor_ledger::verify::{CheckpointVerdict, Fault, Finding, verify_checkpoint};
 use candor_report::summary::Age;
 
-use super::kind::daily_anchors;
+use super::kind::{DER_SEQUENCE, daily_anchors};
 use super::verdict::Verdict;
 use crate::anchors::{Anchors, CHECKPOINT_EXTENSION};
 use crate::args::Trust;
@@ -31,23 +31,28 @@ const NO_ENTRIES: &str = "a checkpoint shows no entry, and not that the ledger s
      pass it to `--since` when you verify a ledger, an export or evidence";
 
 /// A policy for files that cannot show the genesis entry, which a pin of it would demand.
-pub(super) struct Unpinned {
+pub(super) struct UnpinnedPolicy {
     pub(super) policy: Policy,
     /// States that a pin was left out, if there was one.
     pub(super) caveat: Option<String>,
 }
 
-impl Unpinned {
+impl UnpinnedPolicy {
     pub(super) fn new(original: &Policy, trust: &Trust) -> Result<Self, ReadError> {
         let mut text = original.to_text();
         let mut caveat = None;
-        for pin in original.pins().iter().filter(|it| it.size == GENESIS_SIZE) {
+        for pin in original
+            .pins()
+            .iter()
+            .filter(|pin| pin.size == GENESIS_SIZE)
+        {
             let line = format!("\npin {} {} {}\n", pin.origin, pin.size, pin.root);
             text = text.replace(&line, "\n");
             caveat = Some(NO_GENESIS.to_owned());
         }
 
-        let mut policy = Policy::parse(&text).map_err(|e| ReadError::new(&trust.policy, e))?;
+        let mut policy =
+            Policy::parse(&text).map_err(|error| ReadError::new(&trust.policy, error))?;
         for algorithm in trust.distrusted() {
             policy.distrust(algorithm);
         }
@@ -61,7 +66,7 @@ pub(super) fn require_dash(text: &str) -> Result<(), &'static str> {
     let problem = "no signature line starts with a dash (U+2014): the file is cut off, or was \
          converted to another encoding, as by `>` in Windows PowerShell; write it with `--out`";
     let has_dash = text.contains('—') || text.contains("\\u2014");
-    has_dash.then_some(()).ok_or(problem)
+    if has_dash { Ok(()) } else { Err(problem) }
 }
 
 /// Verifies a checkpoint for all the entries that it covers.
@@ -71,15 +76,16 @@ pub(super) fn check(
     policy: &Policy,
     options: &AuditOptions,
 ) -> CheckpointVerdict {
-    let size = Head::parse_prefix(note).map(|head| head.size);
-    let needed = size.unwrap_or_default();
+    let needed = Head::parse_prefix(note)
+        .map(|head| head.size)
+        .unwrap_or_default();
     let mut checked = verify_checkpoint(note.as_bytes(), &[], proofs, needed, policy, options);
     let outside = (&mut checked.outside, policy);
     check_dates(outside, &checked.note, [], &mut checked.findings);
     checked
 }
 
-pub(super) fn checkpoint(note: &str, unpinned: Unpinned, options: &AuditOptions) -> Verdict {
+pub(super) fn checkpoint(note: &str, unpinned: UnpinnedPolicy, options: &AuditOptions) -> Verdict {
     let mut verdict = Verdict::new(format!("the log signed {}", describe(note)));
     let checked = check(note, &OutsideProofs::default(), &unpinned.policy, options);
     verdict.add_checkpoint("checkpoint", checked);
@@ -97,11 +103,23 @@ pub(super) fn head(note: &str, policy: &Policy) -> Verdict {
             return verdict;
         }
     };
+
     let head = &verified.head;
-    let witnesses = verified.cosignatures.iter().map(|it| it.name.as_str());
-    let signers = verified.signed.then_some("the log's head key");
-    let signers: Vec<_> = signers.into_iter().chain(witnesses).collect();
-    let is_known = policy.keysets().iter().any(|it| it.origin() == head.origin);
+    let mut signers = Vec::new();
+    if verified.signed {
+        signers.push("the log's head key");
+    }
+    signers.extend(
+        verified
+            .cosignatures
+            .iter()
+            .map(|cosignature| cosignature.name.as_str()),
+    );
+
+    let is_known = policy
+        .keysets()
+        .iter()
+        .any(|keyset| keyset.origin() == head.origin);
     let unmet = |code, problem| Finding::new(Fault::PolicyNotMet, code, "head", problem);
     if signers.is_empty() || !is_known {
         let problem =
@@ -119,10 +137,13 @@ pub(super) fn head(note: &str, policy: &Policy) -> Verdict {
 
     verdict.findings.extend(head_retired(policy, &verified));
     verdict.findings.extend(contradicted_pin(head, policy));
-    let mut seen = Observations::default();
-    seen.add_head(head.size, &verified.cosignatures);
-    let outside = seen.report(policy, head.size);
-    (verdict.age, verdict.outside) = (Some(Age::of_head(&outside)), Some(outside));
+
+    let mut observations = Observations::default();
+    observations.add_head(head.size, &verified.cosignatures);
+    let outside = observations.report(policy, head.size);
+    verdict.age = Some(Age::of_head(&outside));
+    verdict.outside = Some(outside);
+
     let caveat = "a head shows no entry: pass it to `candor audit ledger --heads`";
     verdict.caveats.push(caveat.to_owned());
     verdict
@@ -130,8 +151,10 @@ pub(super) fn head(note: &str, policy: &Policy) -> Verdict {
 
 /// Returns a finding if the policy pins another root at this size.
 pub(super) fn contradicted_pin(head: &Head, policy: &Policy) -> Option<Finding> {
-    let mut pins = policy.pins().iter().filter(|pin| pin.size == head.size);
-    let pin = pins.find(|pin| pin.origin == head.origin && pin.root != head.root)?;
+    let pin = policy
+        .pins()
+        .iter()
+        .find(|pin| pin.size == head.size && pin.origin == head.origin && pin.root != head.root)?;
     Some(rewritten(
         "a pin in the policy",
         pin.size,
@@ -143,13 +166,18 @@ pub(super) fn contradicted_pin(head: &Head, policy: &Policy) -> Option<Finding> 
 /// Verifies a token together with the checkpoint that it stamps.
 pub(super) fn timestamp(
     token: &[u8],
-    (path, stamped): (&Path, Option<&Path>),
-    unpinned: Unpinned,
+    path: &Path,
+    checkpoint_path: Option<&Path>,
+    unpinned: UnpinnedPolicy,
 ) -> Result<Verdict, ReadError> {
     let missing = "this is a time-stamp token, which cannot be verified alone: pass the checkpoint \
                    that it stamps with --checkpoint";
-    let stamped = stamped.map(Path::to_owned).or_else(|| anchor_beside(path));
-    let (place, note) = text_of(&stamped.ok_or_else(|| ReadError::new(path, missing))?)?;
+    let checkpoint_path = checkpoint_path
+        .map(Path::to_owned)
+        .or_else(|| anchor_beside(path))
+        .ok_or_else(|| ReadError::new(path, missing))?;
+    let (place, note) = read_note(&checkpoint_path)?;
+
     let mut proofs = OutsideProofs::default();
     let token = without_line_ends(token).to_vec();
     let linked = LinkedTimestamp::new(note.clone(), token, Vec::new());
@@ -159,6 +187,7 @@ pub(super) fn timestamp(
     let policy = unpinned.policy.without_witnessed();
     let checked = check(&note, &proofs, &policy, &saved_heads::options(&[])?);
     let is_ignored = checked.findings.is_empty() && checked.outside.timestamps.is_empty();
+
     let mut verdict = Verdict::new(format!("an authority stamped {}", describe(&note)));
     verdict.add_checkpoint(&place, checked);
     if is_ignored {
@@ -172,10 +201,13 @@ pub(super) fn timestamp(
 
 /// Removes the line ends that a transfer added after a token, whose header states its length.
 fn without_line_ends(token: &[u8]) -> &[u8] {
-    let [0x30, 0x82, high, low, ..] = token else {
+    const TWO_LENGTH_BYTES: u8 = 0x82;
+    const HEADER_LEN: usize = 4;
+
+    let [DER_SEQUENCE, TWO_LENGTH_BYTES, high, low, ..] = token else {
         return token;
     };
-    match token.split_at_checked(4 + usize::from(u16::from_be_bytes([*high, *low]))) {
+    match token.split_at_checked(HEADER_LEN + usize::from(u16::from_be_bytes([*high, *low]))) {
         Some((token, rest)) if rest.trim_ascii().is_empty() => token,
         _ => token,
     }
@@ -184,11 +216,12 @@ fn without_line_ends(token: &[u8]) -> &[u8] {
 /// Returns `DAY.checkpoint` for `DAY.NAME.tst`, if that exists.
 fn anchor_beside(token: &Path) -> Option<PathBuf> {
     let (day, _) = token.file_name()?.to_str()?.split_once('.')?;
-    Some(token.with_file_name(format!("{day}.{CHECKPOINT_EXTENSION}"))).filter(|it| it.is_file())
+    let anchor = token.with_file_name(format!("{day}.{CHECKPOINT_EXTENSION}"));
+    anchor.is_file().then_some(anchor)
 }
 
 /// Verifies the signatures, dates and tokens of daily anchors, and that no day between is missing.
-pub(super) fn anchors(dir: &Path, unpinned: Unpinned) -> Result<Verdict, ReadError> {
+pub(super) fn anchors(dir: &Path, unpinned: UnpinnedPolicy) -> Result<Verdict, ReadError> {
     let files = daily_anchors(dir).map_err(|error| ReadError::new(dir, error))?;
     let anchors = count(u64::try_from(files.len()).unwrap_or(u64::MAX), "anchor");
     let mut verdict = Verdict::new(format!("the log signed {anchors}, one for each day"));
@@ -197,22 +230,25 @@ pub(super) fn anchors(dir: &Path, unpinned: Unpinned) -> Result<Verdict, ReadErr
     let policy = unpinned.policy.without_witnessed();
     let proofs = OutsideProofs::default();
     let options = AuditOptions::default();
+
     let mut newest = None;
     let mut seals = Vec::new();
     for file in files {
-        let (place, note) = text_of(&file)?;
+        let (place, note) = read_note(&file)?;
         let checked = check(&note, &proofs, &policy, &options);
-        newest = newest.max(checked.checkpoint.as_ref().map(|it| it.sealed));
-        seals.extend(checked.checkpoint.as_ref().map(|it| (it.size, it.sealed)));
+        if let Some(checkpoint) = &checked.checkpoint {
+            newest = newest.max(Some(checkpoint.sealed));
+            seals.push((checkpoint.size, checkpoint.sealed));
+        }
         verdict.add_checkpoint(&place, checked);
     }
 
     let authorities = policy.timestamp_authorities();
-    let anchors = Anchors::inspect(dir, authorities, newest.unwrap_or_default());
-    let anchors = anchors.map_err(|problem| ReadError::new(dir, problem))?;
+    let anchors = Anchors::inspect(dir, authorities, newest.unwrap_or_default())
+        .map_err(|problem| ReadError::new(dir, problem))?;
     let stamps = anchors.timestamps.len();
     verdict.claim = format!("{}; valid time stamps: {stamps}", verdict.claim);
-    verdict.outside = Some(stamped(&anchors, &seals, &policy));
+    verdict.outside = Some(timestamp_report(&anchors, &seals, &policy));
     verdict.findings.extend(anchors.findings);
     verdict.caveats.extend(anchors.remarks);
 
@@ -224,25 +260,32 @@ pub(super) fn anchors(dir: &Path, unpinned: Unpinned) -> Result<Verdict, ReadErr
 }
 
 /// Returns what the time stamps of daily anchors show about the seals of these sizes and times.
-fn stamped(anchors: &Anchors, seals: &[(TreeSize, Micros)], policy: &Policy) -> OutsideReport {
-    let mut seen = Observations::default();
+fn timestamp_report(
+    anchors: &Anchors,
+    seals: &[(TreeSize, Micros)],
+    policy: &Policy,
+) -> OutsideReport {
+    let mut observations = Observations::default();
     for (_, note, stamp) in &anchors.timestamps {
         if let Ok(head) = Head::parse_prefix(&String::from_utf8_lossy(note)) {
-            seen.add_timestamp(head.size, stamp);
+            observations.add_timestamp(head.size, stamp);
         }
     }
 
     let mut clock = ClockCheck::default();
-    for seal in seals.iter().filter_map(|it| Some((it.0.last()?, it.1))) {
-        clock.measure(policy, &seen, seal);
+    for (size, sealed) in seals {
+        if let Some(last_seq) = size.last() {
+            clock.measure(policy, &observations, (last_seq, *sealed));
+        }
     }
+
     let needed = seals.iter().map(|(size, _)| *size).max();
-    let mut outside = seen.report(policy, needed.unwrap_or_default());
+    let mut outside = observations.report(policy, needed.unwrap_or_default());
     clock.finish(&mut outside);
     outside
 }
 
-fn text_of(path: &Path) -> Result<(String, String), ReadError> {
+fn read_note(path: &Path) -> Result<(String, String), ReadError> {
     let (place, note) = saved_heads::note(path)?;
     Ok((place, String::from_utf8_lossy(&note).into_owned()))
 }

@@ -59,7 +59,7 @@ impl Renewable {
                 Some(worst) if worst.fault >= Fault::NotUnderstood => {
                     Err(format!("it fails verification: {worst}").into())
                 }
-                _ => Ok((file, kind.names().1, findings)),
+                _ => Ok((file, kind.description(), findings)),
             }
         };
         open().map_err(|error| error.to_string())
@@ -67,21 +67,21 @@ impl Renewable {
 
     fn read(path: &Path) -> Result<(Kind, Self), Error> {
         if path.is_dir() {
-            return match Kind::of_directory(path)? {
-                Kind::Export => Ok((Kind::Export, Self::of_export(path)?)),
-                kind => Err(alternative(kind)),
+            return match Kind::detect_directory(path)? {
+                Kind::Export => Ok((Kind::Export, Self::read_export(path)?)),
+                kind => Err(not_renewable(kind)),
             };
         }
 
         let mut input = File::open(path)?;
         let mut start = Vec::new();
         input.by_ref().take(START_LEN).read_to_end(&mut start)?;
-        if let Some(kind) = Kind::of_start(&start)? {
-            return Err(alternative(kind));
+        if let Some(kind) = Kind::detect_from_start(&start)? {
+            return Err(not_renewable(kind));
         }
 
         let text = read::text(path, EVIDENCE_LEN_MAX)?;
-        let (kind, member) = Kind::of_text(text.trim_start())?;
+        let (kind, member) = Kind::detect_text(text.trim_start())?;
         let text = member.as_deref().unwrap_or(text.trim_start());
         let file = match kind {
             Kind::CompleteAnswer => {
@@ -90,14 +90,14 @@ impl Renewable {
             Kind::Evidence => Self::Evidence(EvidenceFile::parse(text.as_bytes())?),
             Kind::Receipt => Self::Receipt(Receipt::parse(text.as_bytes())?),
             Kind::Report => Self::Report(text.to_owned()),
-            Kind::Timeline => Self::Evidence(embedded::of_page(text)?),
+            Kind::Timeline => Self::Evidence(embedded::from_page(text)?),
             Kind::TlogProof => Self::TlogProof(Box::new(WitnessedProof::parse(text)?)),
-            _ => return Err(alternative(kind)),
+            _ => return Err(not_renewable(kind)),
         };
         Ok((kind, file))
     }
 
-    fn of_export(dir: &Path) -> Result<Self, Error> {
+    fn read_export(dir: &Path) -> Result<Self, Error> {
         let description = read::text(&dir.join(EXPORT_FILE), EXPORT_LEN_MAX)?;
         let outside = export::outside_proofs(&dir.join(OUTSIDE_FILE))?;
         Ok(Self::Export(
@@ -119,15 +119,15 @@ impl Renewable {
                 expected.allow_partial = true;
                 findings(verify_index_evidence(file, policy, &expected, &options).report)?
             }
-            Self::Evidence(file) => evidence(file, policy, &options)?,
+            Self::Evidence(file) => evidence_findings(file, policy, &options)?,
             Self::Export(..) => {
                 export::check(&export_args(path, policy), on_line)?
                     .report
                     .findings
             }
             Self::Receipt(receipt) => {
-                let file = embedded::of_receipt(&String::from_utf8(receipt.encode())?)?;
-                let mut findings = evidence(&file, policy, &options)?;
+                let file = embedded::from_receipt(&String::from_utf8(receipt.encode())?)?;
+                let mut findings = evidence_findings(&file, policy, &options)?;
                 // No receipt shows the genesis entry, and `candor verify` asks none to.
                 findings.retain(|finding| finding.code != "genesis-not-shown");
                 findings
@@ -138,7 +138,7 @@ impl Renewable {
                 findings(candor_report::verify(page, &bundle, policy, &expected, &options)?.report)?
             }
             Self::TlogProof(proof) => {
-                let mut findings = evidence(&proof.evidence, policy, &options)?;
+                let mut findings = evidence_findings(&proof.evidence, policy, &options)?;
                 findings.extend(proof.mismatch());
                 findings
             }
@@ -146,12 +146,13 @@ impl Renewable {
     }
 }
 
-fn evidence(
+fn evidence_findings(
     file: &EvidenceFile,
     policy: &Policy,
     options: &AuditOptions,
 ) -> Result<Vec<Finding>, Error> {
-    findings(verify_evidence_file(file, policy, &ExpectedEvidence::default(), options).0)
+    let (report, _) = verify_evidence_file(file, policy, &ExpectedEvidence::default(), options);
+    findings(report)
 }
 
 fn findings(report: Report) -> Result<Vec<Finding>, Error> {
@@ -181,7 +182,7 @@ fn export_args(dir: &Path, policy: &Policy) -> ExportArgs {
 }
 
 /// Says why a kind has no renewal, and what to do instead.
-fn alternative(kind: Kind) -> Error {
+fn not_renewable(kind: Kind) -> Error {
     let advice = match kind {
         Kind::Anchors | Kind::Head | Kind::Timestamp => {
             "whose value is what others saw at the time: keep it, and let `candor audit ledger` \

@@ -46,6 +46,7 @@ impl Verdict {
             place.clone_into(&mut checked.note.place);
             self.note = Some(checked.note);
         }
+
         self.findings.extend(checked.findings);
         self.caveats.append(&mut checked.outside.caveats);
         self.outside = Some(checked.outside);
@@ -55,14 +56,17 @@ impl Verdict {
     pub(super) fn print(
         mut self,
         kind: Kind,
-        (args, trust): (VerdictArgs, &TrustSummary),
+        args: VerdictArgs,
+        trust: &TrustSummary,
         output: Output,
     ) -> u8 {
         self.caveats.extend(advice(&self.findings));
         let outside = self.outside.clone().unwrap_or_default();
         let notes = self.note.as_slice();
-        let age = self.age.take();
-        let age = age.unwrap_or_else(|| Age::of_checkpoint(notes, &outside));
+        let age = self
+            .age
+            .take()
+            .unwrap_or_else(|| Age::of_checkpoint(notes, &outside));
         let mut outcome = Outcome::of(&self.findings);
         if outcome == Outcome::Proved {
             args.require_age(&age, &mut self.findings, &mut outcome);
@@ -81,7 +85,8 @@ impl Verdict {
             (Kind::Timestamp, _) => summary.limit("any entry"),
             _ => (),
         }
-        let json = || self.to_json(kind.names().0, outcome, trust);
+
+        let json = || self.to_json(kind.name(), outcome, trust);
         args.print(&summary, output, || self.details(outcome, trust), json)
     }
 
@@ -93,12 +98,14 @@ impl Verdict {
             Outcome::CouldNotCheck | Outcome::PolicyNotMet => "not proved",
         };
         page.line("claim", format_args!("{word}: {}", self.claim));
-        if let Some(outside) = self.outside.as_ref().filter(|_| self.findings.is_empty()) {
+        if let Some(outside) = self.proved_outside() {
             page.outside(outside);
         }
 
         page.trust(trust);
-        self.note.iter().for_each(|note| page.note(note));
+        if let Some(note) = &self.note {
+            page.note(note);
+        }
         page.findings(&self.findings);
         if !self.caveats.is_empty() {
             page.caveats(&self.caveats);
@@ -106,8 +113,17 @@ impl Verdict {
         page.text
     }
 
+    /// Returns the report on outside evidence, which is shown only for a claim without findings.
+    fn proved_outside(&self) -> Option<&OutsideReport> {
+        if self.findings.is_empty() {
+            self.outside.as_ref()
+        } else {
+            None
+        }
+    }
+
     fn to_json(&self, kind: &str, outcome: Outcome, trust: &TrustSummary) -> Value {
-        let outside = self.outside.as_ref().filter(|_| self.findings.is_empty());
+        let outside = self.proved_outside();
         json!({
             "report": REPORT,
             "kind": kind,

@@ -17,7 +17,16 @@ const CONTENT_TYPE: &[u64] = &[1, 2, 840, 113_549, 1, 9, 3];
 const MESSAGE_DIGEST: &[u64] = &[1, 2, 840, 113_549, 1, 9, 4];
 const SIGNING_CERTIFICATE: &[u64] = &[1, 2, 840, 113_549, 1, 9, 16, 2, 12];
 const SIGNING_CERTIFICATE_V2: &[u64] = &[1, 2, 840, 113_549, 1, 9, 16, 2, 47];
+const SHA_1: &[u64] = &[1, 3, 14, 3, 2, 26];
 const SHA_256: &[u64] = &[2, 16, 840, 1, 101, 3, 4, 2, 1];
+const SHA_384: &[u64] = &[2, 16, 840, 1, 101, 3, 4, 2, 2];
+const SHA_512: &[u64] = &[2, 16, 840, 1, 101, 3, 4, 2, 3];
+
+/// The only version of `TimeStampReq` and `TSTInfo`.
+const VERSION: u8 = 1;
+
+/// The first byte of a constructed value with the tag `[0]`.
+const CONTEXT_TAG_0: u8 = 0xa0;
 
 /// The first byte of a DER `SET OF`.
 const SET_OF: u8 = 0x31;
@@ -79,7 +88,7 @@ struct TstInfo {
 
 impl Digest {
     /// Returns whether this is the digest of `bytes`.
-    pub(super) fn names(&self, bytes: &[u8]) -> bool {
+    pub(super) fn is_digest_of(&self, bytes: &[u8]) -> bool {
         let algorithm = match self.hash {
             Hash::Sha1 => &digest::SHA1_FOR_LEGACY_USE_ONLY,
             Hash::Sha256 => &digest::SHA256,
@@ -95,7 +104,7 @@ impl Digest {
 pub(super) fn request(sha256: &[u8], nonce: u64) -> Vec<u8> {
     yasna::construct_der(|writer| {
         writer.write_sequence(|request| {
-            request.next().write_u8(1);
+            request.next().write_u8(VERSION);
             request.next().write_sequence(|imprint| {
                 imprint.next().write_sequence(|algorithm| {
                     let oid = ObjectIdentifier::from_slice(SHA_256);
@@ -105,6 +114,7 @@ pub(super) fn request(sha256: &[u8], nonce: u64) -> Vec<u8> {
                 imprint.next().write_bytes(sha256);
             });
             request.next().write_u64(nonce);
+            // `certReq`: the token must include the signer's certificate.
             request.next().write_bool(true);
         });
     })
@@ -113,16 +123,16 @@ pub(super) fn request(sha256: &[u8], nonce: u64) -> Vec<u8> {
 pub(super) fn response(bytes: &[u8]) -> ASN1Result<Response> {
     yasna::parse_ber(bytes, |reader| {
         reader.read_sequence(|response| {
-            let (status, reasons) = leading(response.next(), |info| {
+            let (status, reasons) = read_sequence_prefix(response.next(), |info| {
                 let status = info.next().read_u32()?;
-                let text = |it: BERReader<'_, '_>| it.read_utf8string();
-                let reasons = info.read_optional(|it| it.collect_sequence_of(text))?;
+                let text = |reader: BERReader<'_, '_>| reader.read_utf8string();
+                let reasons = info.read_optional(|reader| reader.collect_sequence_of(text))?;
                 Ok((status, reasons.unwrap_or_default()))
             })?;
             Ok(Response {
                 status,
                 reasons,
-                token: response.read_optional(|it| it.read_der())?,
+                token: response.read_optional(|reader| reader.read_der())?,
             })
         })
     })
@@ -134,7 +144,7 @@ impl Token {
             reader.read_sequence(|info| {
                 expect_oid(info.next(), SIGNED_DATA)?;
                 info.next()
-                    .read_tagged(Tag::context(0), |it| it.read_sequence(signed_data))
+                    .read_tagged(Tag::context(0), |reader| reader.read_sequence(signed_data))
             })
         });
         token.map_err(|_| "the token is not a well-formed RFC 3161 time-stamp token".to_owned())
@@ -148,27 +158,34 @@ fn signed_data(data: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Token> {
         expect_oid(content.next(), TST_INFO)?;
         content
             .next()
-            .read_tagged(Tag::context(0), |it| it.read_bytes())
+            .read_tagged(Tag::context(0), |reader| reader.read_bytes())
     })?;
-    let certificates = data.read_optional(|it| tagged_set(it, 0))?;
-    let _revocation_lists = data.read_optional(|it| tagged_set(it, 1))?;
-    let signer = only(data.next().collect_set_of(signer_info)?)?;
+    let certificates = data.read_optional(|reader| tagged_set(reader, 0))?;
+    let _revocation_lists = data.read_optional(|reader| tagged_set(reader, 1))?;
+    let signer = exactly_one(data.next().collect_set_of(signer_info)?)?;
+
     let info = yasna::parse_ber(&content, tst_info)?;
     let attributes = attributes(&signer.attributes)?;
     let attribute = |oid: &[u64]| {
-        let named = attributes.iter().filter(|it| it.0.components() == oid);
-        only(named.map(|it| it.1.as_slice()).collect())
+        let values = attributes
+            .iter()
+            .filter(|(attribute_type, _)| attribute_type.components() == oid)
+            .map(|(_, value)| value.as_slice());
+        exactly_one(values.collect())
     };
-    yasna::parse_ber(attribute(CONTENT_TYPE)?, |it| expect_oid(it, TST_INFO))?;
+    yasna::parse_ber(attribute(CONTENT_TYPE)?, |reader| {
+        expect_oid(reader, TST_INFO)
+    })?;
 
     let digest = Digest {
         hash: signer.hash,
-        bytes: yasna::parse_ber(attribute(MESSAGE_DIGEST)?, |it| it.read_bytes())?,
+        bytes: yasna::parse_ber(attribute(MESSAGE_DIGEST)?, |reader| reader.read_bytes())?,
     };
     let certificate = match attribute(SIGNING_CERTIFICATE_V2) {
         Ok(value) => signing_certificate(value, Hash::Sha256)?,
         Err(_) => signing_certificate(attribute(SIGNING_CERTIFICATE)?, Hash::Sha1)?,
     };
+
     Ok(Token {
         content,
         imprint: info.imprint,
@@ -184,7 +201,7 @@ fn signed_data(data: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Token> {
 }
 
 fn signer_info(reader: BERReader<'_, '_>) -> ASN1Result<SignerInfo> {
-    leading(reader, |info| {
+    read_sequence_prefix(reader, |info| {
         // The signer is identified by a signed attribute instead, which cannot be swapped.
         let _version = info.next().read_u8()?;
         let _signer = info.next().read_der()?;
@@ -193,7 +210,7 @@ fn signer_info(reader: BERReader<'_, '_>) -> ASN1Result<SignerInfo> {
 
         // They are stored under the tag [0], but signed as a SET OF.
         match attributes.first_mut() {
-            Some(tag @ 0xa0) => *tag = SET_OF,
+            Some(tag @ &mut CONTEXT_TAG_0) => *tag = SET_OF,
             _ => return Err(malformed()),
         }
 
@@ -210,10 +227,12 @@ fn signer_info(reader: BERReader<'_, '_>) -> ASN1Result<SignerInfo> {
 fn attributes(bytes: &[u8]) -> ASN1Result<Vec<(ObjectIdentifier, Vec<u8>)>> {
     let mut attributes = Vec::new();
     yasna::parse_ber(bytes, |reader| {
-        reader.read_set_of(|it| {
-            it.read_sequence(|attribute| {
+        reader.read_set_of(|reader| {
+            reader.read_sequence(|attribute| {
                 let oid = attribute.next().read_oid()?;
-                let values = attribute.next().collect_set_of(|it| it.read_der())?;
+                let values = attribute
+                    .next()
+                    .collect_set_of(|reader| reader.read_der())?;
                 attributes.extend(values.into_iter().map(|value| (oid.clone(), value)));
                 Ok(())
             })
@@ -231,15 +250,15 @@ fn signing_certificate(bytes: &[u8], default: Hash) -> ASN1Result<Digest> {
         })
     };
     yasna::parse_ber(bytes, |reader| {
-        leading(reader, |it| {
-            leading(it.next(), |ids| leading(ids.next(), id))
+        read_sequence_prefix(reader, |attribute| {
+            read_sequence_prefix(attribute.next(), |ids| read_sequence_prefix(ids.next(), id))
         })
     })
 }
 
 fn tst_info(reader: BERReader<'_, '_>) -> ASN1Result<TstInfo> {
-    leading(reader, |info| {
-        if info.next().read_u8()? != 1 {
+    read_sequence_prefix(reader, |info| {
+        if info.next().read_u8()? != VERSION {
             return Err(malformed());
         }
 
@@ -250,21 +269,22 @@ fn tst_info(reader: BERReader<'_, '_>) -> ASN1Result<TstInfo> {
                 bytes: imprint.next().read_bytes()?,
             })
         })?;
+
         let _serial = info.next().read_der()?;
         let time = info
             .next()
-            .read_tagged_implicit(TAG_GENERALIZEDTIME, |it| it.read_bytes())?;
+            .read_tagged_implicit(TAG_GENERALIZEDTIME, |reader| reader.read_bytes())?;
         let (time, resolution_us) = generalized_time(&time).ok_or_else(malformed)?;
         let accuracy_us = info.read_optional(accuracy)?.unwrap_or(0);
-        let _ordering = info.read_optional(|it| it.read_bool())?;
+        let _ordering = info.read_optional(|reader| reader.read_bool())?;
 
         // Other programs choose nonces of any length.
-        let nonce = info.read_optional(|it| it.read_der())?;
+        let nonce = info.read_optional(|reader| reader.read_der())?;
         Ok(TstInfo {
             imprint,
             time,
             margin_us: accuracy_us.max(resolution_us),
-            nonce: nonce.and_then(|der| yasna::parse_ber(&der, |it| it.read_u64()).ok()),
+            nonce: nonce.and_then(|der| yasna::parse_ber(&der, |reader| reader.read_u64()).ok()),
         })
     })
 }
@@ -272,10 +292,12 @@ fn tst_info(reader: BERReader<'_, '_>) -> ASN1Result<TstInfo> {
 /// Reads an `Accuracy` as microseconds.
 fn accuracy(reader: BERReader<'_, '_>) -> ASN1Result<u64> {
     reader.read_sequence(|parts| {
-        let seconds = parts.read_default(0, |it| it.read_u32())?;
+        let seconds = parts.read_default(0, |reader| reader.read_u32())?;
         let mut part = |tag| {
             let tag = Tag::context(tag);
-            parts.read_default(0, |it| it.read_tagged_implicit(tag, |it| it.read_u16()))
+            parts.read_default(0, |reader| {
+                reader.read_tagged_implicit(tag, |reader| reader.read_u16())
+            })
         };
         let millis = part(0)?;
         let micros = part(1)?;
@@ -289,36 +311,41 @@ fn generalized_time(bytes: &[u8]) -> Option<(Micros, u64)> {
     let text = str::from_utf8(bytes).ok()?.strip_suffix('Z')?;
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-    if whole.len() != 14 || !is_digits(whole) || !is_digits(fraction) {
+    if whole.len() != "YYYYMMDDhhmmss".len() || !is_digits(whole) || !is_digits(fraction) {
         return None;
     }
 
-    let [century, year, month, day, hour, minute, second] =
-        [0, 2, 4, 6, 8, 10, 12].map(|at| &whole[at..at + 2]);
-    let text = format!("{century}{year}-{month}-{day}T{hour}:{minute}:{second}.{fraction:0<6.6}Z");
+    let (year, rest) = whole.split_at(4);
+    let (month, rest) = rest.split_at(2);
+    let (day, rest) = rest.split_at(2);
+    let (hour, rest) = rest.split_at(2);
+    let (minute, second) = rest.split_at(2);
+
+    // The fraction is padded or cut to microseconds.
+    let text = format!("{year}-{month}-{day}T{hour}:{minute}:{second}.{fraction:0<6.6}Z");
     let missing_digits = u32::try_from(6_usize.saturating_sub(fraction.len())).ok()?;
     Some((Micros::parse(&text).ok()?, 10_u64.pow(missing_digits)))
 }
 
 fn hash(reader: BERReader<'_, '_>) -> ASN1Result<Hash> {
-    let oid = leading(reader, |algorithm| algorithm.next().read_oid())?;
+    let oid = read_sequence_prefix(reader, |algorithm| algorithm.next().read_oid())?;
     Ok(match oid.components().as_slice() {
-        [1, 3, 14, 3, 2, 26] => Hash::Sha1,
+        SHA_1 => Hash::Sha1,
         SHA_256 => Hash::Sha256,
-        [2, 16, 840, 1, 101, 3, 4, 2, 2] => Hash::Sha384,
-        [2, 16, 840, 1, 101, 3, 4, 2, 3] => Hash::Sha512,
+        SHA_384 => Hash::Sha384,
+        SHA_512 => Hash::Sha512,
         _ => Hash::Unknown,
     })
 }
 
 /// Reads the first members of a sequence, and skips the others.
-fn leading<T>(
+fn read_sequence_prefix<T>(
     reader: BERReader<'_, '_>,
     read: impl FnOnce(&mut BERReaderSeq<'_, '_>) -> ASN1Result<T>,
 ) -> ASN1Result<T> {
     reader.read_sequence(|members| {
         let value = read(members)?;
-        while members.read_optional(|it| it.read_der())?.is_some() {}
+        while members.read_optional(|reader| reader.read_der())?.is_some() {}
         Ok(value)
     })
 }
@@ -326,16 +353,19 @@ fn leading<T>(
 /// Reads the encoded members of a `[tag] IMPLICIT SET OF`.
 fn tagged_set(reader: BERReader<'_, '_>, tag: u64) -> ASN1Result<Vec<Vec<u8>>> {
     reader.read_tagged_implicit(Tag::context(tag), |set| {
-        set.collect_set_of(|it| it.read_der())
+        set.collect_set_of(|reader| reader.read_der())
     })
 }
 
 fn expect_oid(reader: BERReader<'_, '_>, oid: &[u64]) -> ASN1Result<()> {
-    let is_expected = reader.read_oid()?.components() == oid;
-    is_expected.then_some(()).ok_or_else(malformed)
+    if reader.read_oid()?.components() == oid {
+        Ok(())
+    } else {
+        Err(malformed())
+    }
 }
 
-fn only<T>(items: Vec<T>) -> ASN1Result<T> {
+fn exactly_one<T>(items: Vec<T>) -> ASN1Result<T> {
     let [item] = items.try_into().map_err(|_| malformed())?;
     Ok(item)
 }

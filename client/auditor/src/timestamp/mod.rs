@@ -36,6 +36,7 @@ pub fn token_of(response: &[u8], nonce: u64) -> Result<Vec<u8>, String> {
             ));
         }
     };
+
     if Token::parse(&token)?.nonce != Some(nonce) {
         return Err("the token does not repeat the request's nonce".to_owned());
     }
@@ -82,6 +83,9 @@ fn weak_hash() -> TimestampError {
 impl asn1::Digest {
     /// Returns whether this is the digest of `bytes`, or `None` if its hash proves nothing.
     fn matches(&self, bytes: &[u8]) -> Option<bool> {
-        (!matches!(self.hash, Hash::Sha1 | Hash::Unknown)).then(|| self.names(bytes))
+        match self.hash {
+            Hash::Sha1 | Hash::Unknown => None,
+            Hash::Sha256 | Hash::Sha384 | Hash::Sha512 => Some(self.is_digest_of(bytes)),
+        }
     }
 }

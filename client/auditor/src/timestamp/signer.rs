@@ -23,9 +23,11 @@ pub(super) fn find<'a>(
     authorities: &'a [TimestampAuthority],
 ) -> Result<&'a [u8], TimestampError> {
     let pinned = authorities.iter().map(|authority| &authority.certificate);
-    let mut known = token.certificates.iter().chain(pinned);
-    let found = known.find(|certificate| token.signer.names(certificate));
-    found
+    token
+        .certificates
+        .iter()
+        .chain(pinned)
+        .find(|certificate| token.signer.is_digest_of(certificate))
         .map(Vec::as_slice)
         .ok_or_else(|| untrusted("neither the token nor the policy has the signer's certificate"))
 }
@@ -33,11 +35,14 @@ pub(super) fn find<'a>(
 pub(super) fn check_signature(token: &Token, certificate: &[u8]) -> Result<(), TimestampError> {
     let certificate = CertificateDer::from(certificate);
     let certificate = EndEntityCert::try_from(&certificate).map_err(unusable)?;
+
     let mut is_supported = false;
     for algorithm in algorithms_with(token.digest.hash) {
         match certificate.verify_signature(algorithm, &token.attributes, &token.signature) {
             Ok(()) => return Ok(()),
-            Err(error) => is_supported |= error == webpki::Error::InvalidSignatureForPublicKey,
+            // The algorithm fits the key, so the signature itself is at fault.
+            Err(webpki::Error::InvalidSignatureForPublicKey) => is_supported = true,
+            Err(_) => {}
         }
     }
 
@@ -82,17 +87,16 @@ pub(super) fn check_usage(certificate: &[u8]) -> Result<(), TimestampError> {
     let extended = certificate.extended_key_usage().map_err(unusable)?;
     let is_dedicated = extended.is_some_and(|extension| {
         let usage = extension.value;
-        let others = [
-            usage.any,
-            usage.server_auth,
-            usage.client_auth,
-            usage.code_signing,
-            usage.email_protection,
-            usage.ocsp_signing,
-            !usage.other.is_empty(),
-        ];
-        extension.critical && usage.time_stamping && !others.contains(&true)
+        let has_other_usage = usage.any
+            || usage.server_auth
+            || usage.client_auth
+            || usage.code_signing
+            || usage.email_protection
+            || usage.ocsp_signing
+            || !usage.other.is_empty();
+        extension.critical && usage.time_stamping && !has_other_usage
     });
+
     let usage = certificate.key_usage().map_err(unusable)?;
     let may_sign = usage.is_none_or(|usage| {
         let flags = usage.value.flags;
@@ -144,8 +148,12 @@ pub(super) fn authority<'a>(
 fn check_chain(token: &Token, signer: &[u8], root: &[u8]) -> Result<(), webpki::Error> {
     let signer = CertificateDer::from(signer);
     let root = CertificateDer::from(root);
-    let chain = token.certificates.iter().map(|der| der.as_slice().into());
-    let chain: Vec<CertificateDer<'_>> = chain.filter(|der| *der != signer).collect();
+    let chain: Vec<_> = token
+        .certificates
+        .iter()
+        .map(|der| CertificateDer::from(der.as_slice()))
+        .filter(|der| *der != signer)
+        .collect();
     let roots = [webpki::anchor_from_trusted_cert(&root)?];
     let time = UnixTime::since_unix_epoch(Duration::from_secs(token.time.as_seconds()));
 

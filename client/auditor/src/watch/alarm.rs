@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::text::base64;
 use candor_ledger::tree::{NodeHash, consistency_path, inclusion_path, root_at};
+use parking_lot::Mutex;
 
 use super::error::WatchError;
 use super::metrics::{Metrics, origin_label};
@@ -50,8 +51,10 @@ impl Alarms {
             let gauge = metrics.misbehaviour.get_or_create(&origin_label(origin));
             gauge.set(file.is_some().into());
             if let Some(text) = file {
-                let file = serde_json::from_str::<Misbehaviour>(&text);
-                let explanation = file.map_or("see the file".to_owned(), |file| file.explanation);
+                let explanation = match serde_json::from_str::<Misbehaviour>(&text) {
+                    Ok(file) => file.explanation,
+                    Err(_) => "see the file".to_owned(),
+                };
                 raised.insert(origin.to_owned(), explanation);
             }
         }
@@ -65,7 +68,7 @@ impl Alarms {
 
     /// Returns how a log misbehaved, if it did.
     pub(super) fn explanation(&self, origin: &str) -> Option<String> {
-        self.lock().get(origin).cloned()
+        self.raised.lock().get(origin).cloned()
     }
 
     pub(super) fn file(&self, origin: &str) -> PathBuf {
@@ -74,7 +77,7 @@ impl Alarms {
 
     /// Stops cosigning a log, and writes the proof. Only a log's first proof is kept.
     pub(super) fn raise(&self, origin: &str, accusation: Accusation, changes: Vec<String>) {
-        let mut raised = self.lock();
+        let mut raised = self.raised.lock();
         if raised.contains_key(origin) {
             return;
         }
@@ -83,6 +86,7 @@ impl Alarms {
         raised.insert(origin.to_owned(), explanation.clone());
         let label = origin_label(origin);
         self.metrics.misbehaviour.get_or_create(&label).set(1);
+
         let file = Misbehaviour {
             format: FORMAT.to_owned(),
             origin: origin.to_owned(),
@@ -90,8 +94,9 @@ impl Alarms {
             proof,
             changes,
         };
-        let text = serde_json::to_string_pretty(&file);
-        let text = text.expect("invariant: strings and numbers are valid JSON") + "\n";
+        let mut text = serde_json::to_string_pretty(&file)
+            .expect("invariant: strings and numbers are valid JSON");
+        text.push('\n');
         if let Err(error) = self.dir.write(&file_name(origin), &text) {
             // The proof may be impossible to obtain again.
             eprintln!("candor-audit: cannot save the proof, so it follows here: {error}\n{text}");
@@ -101,7 +106,7 @@ impl Alarms {
 
     /// Reports every misbehaviour that is on record.
     pub(super) fn log_all(&self) {
-        for (origin, explanation) in &*self.lock() {
+        for (origin, explanation) in &*self.raised.lock() {
             self.log(origin, explanation);
         }
     }
@@ -113,10 +118,6 @@ impl Alarms {
             escaped(explanation),
             self.file(origin).display()
         );
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
-        self.raised.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -141,7 +142,8 @@ impl Accusation {
     /// Proves that the log signed an entry.
     pub(super) fn entry(
         explanation: String,
-        (seq, line): (Seq, &[u8]),
+        seq: Seq,
+        line: &[u8],
         (note, size): SizedNote<'_>,
         tree: &TreeFile,
     ) -> io::Result<Self> {

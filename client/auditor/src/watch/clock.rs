@@ -11,13 +11,13 @@ use candor_ledger::entry::Entry;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::Finding;
 use candor_ledger::verify::clock::{ClockCheck, add_new, ahead, stored_head};
+use candor_runtime::now;
 
-use super::keys::Keys;
+use super::keys::WatcherKeys;
 use super::metrics::Metrics;
-use crate::summary::now;
 
 /// The contradictions of the ledger's clock that this process has seen.
-pub(super) struct Clock {
+pub(super) struct ClockMonitor {
     /// The trust policy, with the watcher among its witnesses.
     policy: Policy,
     stored: ClockCheck,
@@ -26,14 +26,22 @@ pub(super) struct Clock {
     metrics: Arc<Metrics>,
 }
 
-impl Clock {
-    pub(super) fn new(policy: &Policy, own: Option<&Keys>, metrics: Arc<Metrics>) -> Self {
+impl ClockMonitor {
+    pub(super) fn new(
+        policy: &Policy,
+        own_keys: Option<&WatcherKeys>,
+        metrics: Arc<Metrics>,
+    ) -> Self {
         let mut policy = policy.clone();
-        let keys = own.into_iter().flat_map(|it| [&it.witness, &it.checker]);
-        for (key, name) in keys.zip(["this-witness", "this-checker"]) {
-            let line = format!("witness {name} {}", key.verifier_key());
-            // This fails if the policy lists the key already.
-            policy = policy.with_lines(&line).unwrap_or(policy);
+        if let Some(keys) = own_keys {
+            for (name, key) in [
+                ("this-witness", &keys.witness),
+                ("this-checker", &keys.checker),
+            ] {
+                let line = format!("witness {name} {}", key.verifier_key());
+                // This fails if the policy lists the key already.
+                policy = policy.with_lines(&line).unwrap_or(policy);
+            }
         }
 
         Self {
@@ -56,14 +64,15 @@ impl Clock {
 
     /// Takes a checkpoint that the watcher has verified.
     pub(super) fn push_checkpoint(&mut self, checkpoint: &Checkpoint) {
-        let seal = checkpoint.size.last().map(|seq| (seq, checkpoint.sealed));
-        self.report(seal.and_then(|seal| ahead(seal, "this watcher", now())));
+        if let Some(seal_seq) = checkpoint.size.last() {
+            self.report(ahead((seal_seq, checkpoint.sealed), "this watcher", now()));
+        }
     }
 
     fn report(&mut self, findings: impl IntoIterator<Item = Finding>) {
-        let known = self.findings.len();
+        let already_reported = self.findings.len();
         add_new(&mut self.findings, findings);
-        for finding in self.findings.iter().skip(known) {
+        for finding in self.findings.iter().skip(already_reported) {
             eprintln!("candor-audit: WRONG CLOCK: {finding} [{}]", finding.code);
             self.metrics.clock_contradicted.set(1);
         }

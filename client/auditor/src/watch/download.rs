@@ -39,7 +39,8 @@ impl Download<'_> {
         let failed = |error| WatchError::file(spool, error);
         let mut tree = self.tree.append_at(start).map_err(WatchError::damaged)?;
         let mut entries = SpoolWriter::create(spool, Seq(start.0)).map_err(failed)?;
-        let about_the_log = Finder::new(br#""op":"ledger."#);
+
+        let ledger_op_finder = Finder::new(br#""op":"ledger."#);
         let mut has_change = false;
         let end = 'pages: loop {
             for line in self.source.entries(tree.size())? {
@@ -51,10 +52,11 @@ impl Download<'_> {
                     break 'pages newest.clone();
                 }
 
-                let entry = about_the_log
-                    .find(&line)
-                    .and_then(|_| Entry::parse(&line).ok());
-                match entry.map(|entry| entry.op()) {
+                // Only the ledger's own operations matter here, so the others are not parsed.
+                if ledger_op_finder.find(&line).is_none() {
+                    continue;
+                }
+                match Entry::parse(&line).ok().map(|entry| entry.op()) {
                     Some(Op::LedgerKeys | Op::LedgerMember) => has_change = true,
                     Some(Op::LedgerSeal) if has_change || size.0 - start.0 >= BATCH_ENTRIES => {
                         if let Some(signed) = self.accepted_at(size)? {
@@ -65,6 +67,7 @@ impl Download<'_> {
                 }
             }
         };
+
         let root = tree.root();
         tree.finish().and(entries.finish()).map_err(failed)?;
         Ok((end, root))
@@ -106,6 +109,7 @@ impl Download<'_> {
             return Ok(None);
         }
 
+        // Binary search for the largest size at which the two trees agree.
         let mut same = 0;
         let mut different = size.0;
         while different - same > 1 {
@@ -123,7 +127,8 @@ impl Download<'_> {
         );
         let ours = (&*ours.note, size);
         let theirs = (&*theirs.note, larger);
-        let accusation = Accusation::fork(explanation, ours, theirs, &tree);
-        accusation.map(Some).map_err(failed)
+        Accusation::fork(explanation, ours, theirs, &tree)
+            .map(Some)
+            .map_err(failed)
     }
 }

@@ -26,12 +26,12 @@ use candor_ledger::verify::entries::unreadable;
 use candor_storage::index::Directory;
 
 use super::alarm::{Accusation, Alarms};
-use super::clock::Clock;
+use super::clock::ClockMonitor;
 use super::download::Download;
 use super::error::WatchError;
 use super::metrics::Metrics;
 use super::policy::{FollowedPolicy, SignedCheckpoint};
-use super::replayed::{Obstacle, Position, Replayed};
+use super::replayed::{Position, ReplayedLedger, StallReason};
 use super::rules;
 use super::source::Source;
 use super::spool::SpoolReader;
@@ -53,26 +53,26 @@ pub(super) struct Follower {
     /// The checkpoint that covers the tree. The replay may be behind it.
     signed: Option<SignedCheckpoint>,
     /// The newest checkpoint that was ever replayed. It is ahead while the state is rebuilt.
-    remembered: Option<SignedCheckpoint>,
-    pub(super) ledger: Arc<Replayed>,
-    pub(super) clock: Clock,
+    newest_replayed: Option<SignedCheckpoint>,
+    pub(super) ledger: Arc<ReplayedLedger>,
+    pub(super) clock: ClockMonitor,
     dir: Arc<StateDir>,
     metrics: Arc<Metrics>,
 }
 
 /// The reason why the follower did not reach the newest checkpoint.
-enum Stop {
+enum StopReason {
     Error(WatchError),
     Misbehaviour(Box<Accusation>),
 }
 
-impl From<WatchError> for Stop {
+impl From<WatchError> for StopReason {
     fn from(error: WatchError) -> Self {
         Self::Error(error)
     }
 }
 
-impl From<Accusation> for Stop {
+impl From<Accusation> for StopReason {
     fn from(accusation: Accusation) -> Self {
         Self::Misbehaviour(Box::new(accusation))
     }
@@ -82,32 +82,42 @@ impl Follower {
     pub(super) fn open(
         source: Source,
         policy: &Policy,
-        (ledger, clock): (Arc<Replayed>, Clock),
+        ledger: Arc<ReplayedLedger>,
+        clock: ClockMonitor,
         dir: Arc<StateDir>,
         metrics: Arc<Metrics>,
     ) -> Result<Self, WatchError> {
         let store = Store::open(&dir.path("replay/state"))?;
         let index = Directory::open(&dir.path("replay/index")).map_err(WatchError::damaged)?;
-        let signed = store.get(SIGNED_KEY)?;
-        let signed = signed.map(|note| SignedCheckpoint::parse(&note));
-        let remembered = dir.read(CHECKPOINT_FILE)?;
-        let remembered = remembered.map(|note| SignedCheckpoint::parse(note.as_bytes()));
-        let remembered = remembered.transpose();
+        let signed = store
+            .get(SIGNED_KEY)?
+            .map(|note| SignedCheckpoint::parse(&note));
+        let newest_replayed = dir
+            .read(CHECKPOINT_FILE)?
+            .map(|note| SignedCheckpoint::parse(note.as_bytes()))
+            .transpose();
         let changes = store.get(CHANGES_KEY)?;
+
         let follower = Self {
             source,
             policy: FollowedPolicy::restore(&ledger.origin, policy, changes.as_deref())?,
             store,
             index: Checker::open(index).map_err(WatchError::damaged)?,
             signed: signed.transpose().map_err(WatchError::damaged)?,
-            remembered: remembered.map_err(|e| WatchError::file(&dir.path(CHECKPOINT_FILE), e))?,
+            newest_replayed: newest_replayed
+                .map_err(|error| WatchError::file(&dir.path(CHECKPOINT_FILE), error))?,
             ledger,
             clock,
             dir,
             metrics,
         };
-        let mut known = follower.signed.iter().chain(&follower.remembered);
-        if let Some(other) = known.find(|known| known.checkpoint.origin != follower.ledger.origin) {
+
+        let other_ledger = follower
+            .signed
+            .iter()
+            .chain(&follower.newest_replayed)
+            .find(|signed| signed.checkpoint.origin != follower.ledger.origin);
+        if let Some(other) = other_ledger {
             return Err(WatchError::Fatal(format!(
                 "the state directory belongs to the ledger {}: choose another --state",
                 escaped(&other.checkpoint.origin)
@@ -119,21 +129,22 @@ impl Follower {
     /// Replays the ledger up to the source's newest checkpoint, or raises the alarm.
     pub(super) fn catch_up(&mut self, alarms: &Alarms) -> Result<(), WatchError> {
         let outcome = self.advance();
-        let obstacle = match &outcome {
-            Err(Stop::Error(WatchError::Policy(_))) => Some(Obstacle::Policy),
-            Err(Stop::Error(_)) => Some(Obstacle::Source),
-            Ok(()) | Err(Stop::Misbehaviour(_)) => None,
+        let stall_reason = match &outcome {
+            Err(StopReason::Error(WatchError::Policy(_))) => Some(StallReason::Policy),
+            Err(StopReason::Error(_)) => Some(StallReason::Source),
+            Ok(()) | Err(StopReason::Misbehaviour(_)) => None,
         };
-        let is_refused = obstacle == Some(Obstacle::Policy);
+        let is_refused = stall_reason == Some(StallReason::Policy);
         self.metrics.policy_not_met.set(is_refused.into());
-        self.ledger.obstacle.send_replace(obstacle);
+        self.ledger.stall_reason.send_replace(stall_reason);
+
         match outcome {
             Ok(()) => Ok(()),
-            Err(Stop::Misbehaviour(accusation)) => {
+            Err(StopReason::Misbehaviour(accusation)) => {
                 alarms.raise(&self.ledger.origin, *accusation, self.policy.receipts());
                 Ok(())
             }
-            Err(Stop::Error(error)) => {
+            Err(StopReason::Error(error)) => {
                 self.source.switch_node();
                 self.metrics.errors.inc();
                 Err(error)
@@ -141,13 +152,13 @@ impl Follower {
         }
     }
 
-    fn advance(&mut self) -> Result<(), Stop> {
+    fn advance(&mut self) -> Result<(), StopReason> {
         if self.ledger.position().is_none() {
             self.resume()?;
         }
 
-        let newest = SignedCheckpoint::parse(&self.source.newest_note()?);
-        let newest = newest.map_err(|error| WatchError::Source(escaped(&error).to_string()))?;
+        let newest = SignedCheckpoint::parse(&self.source.newest_note()?)
+            .map_err(|error| WatchError::Source(escaped(&error).to_string()))?;
         let origin = &newest.checkpoint.origin;
         let size = newest.checkpoint.size;
         if *origin != self.ledger.origin {
@@ -168,6 +179,7 @@ impl Follower {
         }
 
         if let Some(accusation) = self.contradiction(&newest)? {
+            // A contradiction proves something only if the checkpoint is validly signed.
             self.policy.check(&newest)?;
             return Err(accusation.into());
         }
@@ -178,15 +190,17 @@ impl Follower {
     }
 
     /// Finishes the batch that an earlier process stored.
-    fn resume(&mut self) -> Result<(), Stop> {
+    fn resume(&mut self) -> Result<(), StopReason> {
         let Some(signed) = self.signed.clone() else {
             return Ok(());
         };
 
-        let root = root_at(&self.ledger.tree, signed.checkpoint.size);
-        if root.map_err(WatchError::damaged)? != signed.checkpoint.root {
+        let root =
+            root_at(&self.ledger.tree, signed.checkpoint.size).map_err(WatchError::damaged)?;
+        if root != signed.checkpoint.root {
             return Err(WatchError::damaged("the tree does not match its checkpoint").into());
         }
+
         self.check_pins(&signed)?;
         self.replay(&signed, true)?;
 
@@ -198,8 +212,9 @@ impl Follower {
     }
 
     fn signed_size(&self) -> TreeSize {
-        let signed = self.signed.as_ref();
-        signed.map_or(TreeSize(0), |signed| signed.checkpoint.size)
+        self.signed
+            .as_ref()
+            .map_or(TreeSize(0), |signed| signed.checkpoint.size)
     }
 
     fn spool(&self) -> PathBuf {
@@ -208,17 +223,18 @@ impl Follower {
 
     /// Compares a checkpoint with the tree, if the tree is large enough.
     fn contradiction(&self, other: &SignedCheckpoint) -> Result<Option<Accusation>, WatchError> {
-        let stated = (other.checkpoint.size, other.checkpoint.root);
+        let stated = &other.checkpoint;
         match &self.signed {
-            Some(ours) if stated.0 <= ours.checkpoint.size => {
-                self.ledger.contradiction(ours, &other.note, stated)
+            Some(ours) if stated.size <= ours.checkpoint.size => {
+                self.ledger
+                    .contradiction(ours, &other.note, stated.size, stated.root)
             }
             _ => Ok(None),
         }
     }
 
     /// Stores the next batch of entries, and returns the checkpoint that covers them.
-    fn download(&mut self, newest: &SignedCheckpoint) -> Result<SignedCheckpoint, Stop> {
+    fn download(&mut self, newest: &SignedCheckpoint) -> Result<SignedCheckpoint, StopReason> {
         let download = Download {
             source: &self.source,
             policy: &self.policy,
@@ -232,6 +248,7 @@ impl Follower {
             {
                 return Err(accusation.into());
             }
+
             let size = signed.checkpoint.size;
             let problem =
                 format!("the source's entries do not match its checkpoint of size {size}");
@@ -264,21 +281,21 @@ impl Follower {
     }
 
     /// Replays the spool up to its checkpoint.
-    fn replay(&mut self, signed: &SignedCheckpoint, is_resumed: bool) -> Result<(), Stop> {
-        if let Some(remembered) = &self.remembered
-            && let Some(accusation) = self.contradiction(remembered)?
+    fn replay(&mut self, signed: &SignedCheckpoint, is_resumed: bool) -> Result<(), StopReason> {
+        if let Some(newest_replayed) = &self.newest_replayed
+            && let Some(accusation) = self.contradiction(newest_replayed)?
         {
             return Err(accusation.into());
         }
 
         let log = rules::log(&self.store).map_err(WatchError::from)?;
-        let (applied, before) = log.map(|log| (log.size, log.members)).unwrap_or_default();
+        let (applied, old_members) = log.map(|log| (log.size, log.members)).unwrap_or_default();
         if applied < signed.checkpoint.size {
             let changes = self.replay_spool(signed, applied, is_resumed)?;
             if !changes.is_empty() {
                 let log = rules::log(&self.store).map_err(WatchError::from)?;
-                let members = log.map(|log| log.members).unwrap_or_default();
-                self.follow(signed, changes, [&before, &members]);
+                let new_members = log.map(|log| log.members).unwrap_or_default();
+                self.follow(signed, changes, &old_members, &new_members);
                 self.store.put(CHANGES_KEY, Some(self.policy.stored()));
             }
             self.commit()?;
@@ -289,16 +306,26 @@ impl Follower {
     }
 
     /// Carries the policy over the changes under a checkpoint that it accepted.
-    fn follow(&mut self, signed: &SignedCheckpoint, changes: Vec<String>, members: [&[Member]; 2]) {
-        let [before, after] = members;
-        let [by_before, by_after] = members.map(|it| self.policy.is_signed_by(signed, it));
+    fn follow(
+        &mut self,
+        signed: &SignedCheckpoint,
+        changes: Vec<String>,
+        old_members: &[Member],
+        new_members: &[Member],
+    ) {
+        let signed_by_old = self.policy.is_signed_by(signed, old_members);
+        let signed_by_new = self.policy.is_signed_by(signed, new_members);
+
         // A recovered node also signs a checkpoint from the middle of its changes. The policy that
         // accepts it is ahead of the replay, and must not go back to lost nodes.
-        if by_before != Some(true) && by_after == Some(false) {
+        if signed_by_old != Some(true) && signed_by_new == Some(false) {
             return self.policy.follow_keys(changes);
         }
-        if !before.is_empty() && by_before == Some(false) {
-            let ids: Vec<_> = after.iter().map(|it| it.node.to_string()).collect();
+        if !old_members.is_empty() && signed_by_old == Some(false) {
+            let ids: Vec<_> = new_members
+                .iter()
+                .map(|member| member.node.to_string())
+                .collect();
             eprintln!(
                 "candor-audit: RECOVERY: the members are now [{}], and the earlier ones did not sign \
                  the checkpoint of size {}; it is accepted because your trust policy names the new \
@@ -307,7 +334,7 @@ impl Follower {
                 signed.checkpoint.size
             );
         }
-        self.policy.follow(changes, after);
+        self.policy.follow(changes, new_members);
     }
 
     /// Checks the spooled entries, of which those below `applied` are already in the rules' state.
@@ -317,7 +344,7 @@ impl Follower {
         signed: &SignedCheckpoint,
         applied: TreeSize,
         is_resumed: bool,
-    ) -> Result<Vec<String>, Stop> {
+    ) -> Result<Vec<String>, StopReason> {
         let mut spool = SpoolReader::open(&self.spool()).map_err(WatchError::damaged)?;
         let mut line = Vec::new();
         let mut changes = Vec::new();
@@ -332,21 +359,31 @@ impl Follower {
             if self.store.is_full() {
                 self.commit()?;
             }
+
             let entry = match self.check_entry(signed, seq, &line, applied)? {
                 Ok(entry) => entry,
                 Err(fault) => {
                     let note = (&*signed.note, signed.checkpoint.size);
-                    let accusation =
-                        Accusation::entry(fault, (seq, &line), note, &self.ledger.tree);
+                    let accusation = Accusation::entry(fault, seq, &line, note, &self.ledger.tree);
                     return Err(accusation.map_err(WatchError::damaged)?.into());
                 }
             };
             self.clock.push(&entry);
 
             // A rotation takes effect with the next seal, whose receipt therefore belongs to it.
-            let ends_rotation = entry.op() == Op::LedgerSeal && std::mem::take(&mut is_rotating);
-            is_rotating |= entry.op() == Op::LedgerKeys;
-            if ends_rotation || matches!(entry.op(), Op::LedgerKeys | Op::LedgerMember) {
+            let is_change = match entry.op() {
+                Op::LedgerKeys => {
+                    is_rotating = true;
+                    true
+                }
+                Op::LedgerSeal if is_rotating => {
+                    is_rotating = false;
+                    true
+                }
+                Op::LedgerMember => true,
+                _ => false,
+            };
+            if is_change {
                 changes.push(self.receipt(signed, seq, &line)?);
             }
         }
@@ -373,6 +410,7 @@ impl Follower {
             }
             Err(finding) => return Err(too_new(&finding)),
         };
+
         if !applied.covers(seq) {
             match rules::apply(&mut self.store, &entry, line) {
                 Ok(()) => (),
@@ -425,10 +463,10 @@ impl Follower {
             return Err(WatchError::damaged("the index is behind the ledger"));
         }
 
-        let remembered = self.remembered.as_ref();
-        if remembered.is_none_or(|remembered| remembered.checkpoint.size < size) {
+        let newest_replayed = self.newest_replayed.as_ref();
+        if newest_replayed.is_none_or(|newest_replayed| newest_replayed.checkpoint.size < size) {
             self.dir.write(CHECKPOINT_FILE, &signed.note)?;
-            self.remembered = Some(signed.clone());
+            self.newest_replayed = Some(signed.clone());
         }
 
         self.clock.push_checkpoint(&signed.checkpoint);
@@ -437,6 +475,7 @@ impl Follower {
             .sealed
             .set(signed.checkpoint.sealed.as_seconds());
         self.metrics.index_size.set(self.index.summary().covered.0);
+
         let position = Position {
             signed: signed.clone(),
             changes: self.policy.receipts(),

@@ -14,8 +14,9 @@ const HEADER: &str = "logs/v0";
 
 /// Parses a list of logs into origins and keys.
 pub(super) fn parse_list(text: &str) -> Result<Vec<(String, VerifierKey)>, String> {
-    let lines = (1..).zip(text.lines().map(str::trim));
-    let mut lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    let mut lines = (1..)
+        .zip(text.lines().map(str::trim))
+        .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     if lines.next().map(|(_, line)| line) != Some(HEADER) {
         return Err(format!("expected `{HEADER}` as the first line"));
     }

@@ -1,7 +1,6 @@
 //! The watcher's Prometheus metrics. Label values come from the configuration, never from callers.
 
 use std::sync::atomic::AtomicU64;
-use std::time::SystemTime;
 
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -31,15 +30,10 @@ pub(super) fn origin_label(origin: &str) -> Label {
     [("origin", origin.replace('\\', r"\\").replace('"', "\\\""))]
 }
 
-/// Returns the local time in seconds since the Unix epoch.
-pub(super) fn now_s() -> u64 {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    now.unwrap_or_default().as_secs()
-}
-
 impl Metrics {
     pub(super) fn to_text(&self) -> String {
         let mut registry = Registry::with_prefix("candor_watch");
+
         let help = "Entries that were replayed and verified";
         registry.register("replayed_size", help, self.replayed_size.clone());
         let help = "Entries that the source claims to have sealed";
@@ -62,6 +56,7 @@ impl Metrics {
         registry.register("cosigned_size", help, self.cosigned_size.clone());
         let help = "Requests for a cosignature, by HTTP `status`";
         registry.register("requests", help, self.requests.clone());
+
         let mut text = String::new();
         encode(&mut text, &registry).expect("invariant: writing to a string cannot fail");
         text

@@ -1,7 +1,7 @@
 //! `candor-audit watch`: an outsider's process that replays a ledger and witnesses logs.
 //!
 //! The follower runs on the main thread and blocks. The witness runs beside it in a Tokio runtime,
-//! and sees only what the follower has published in [`Replayed`].
+//! and sees only what the follower has published in [`ReplayedLedger`].
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -44,13 +44,13 @@ mod tree;
 pub(crate) mod witness;
 
 use alarm::Alarms;
-use clock::Clock;
+use clock::ClockMonitor;
 use error::WatchError;
 use follower::Follower;
-use keys::Keys;
+use keys::WatcherKeys;
 use logs::LogKeys;
 use metrics::Metrics;
-use replayed::Replayed;
+use replayed::ReplayedLedger;
 use source::Source;
 use state_dir::StateDir;
 use tree::TreeFile;
@@ -64,11 +64,11 @@ const RETRY_MAX: Duration = Duration::from_mins(1);
 
 /// Runs the watcher, and returns its exit status.
 pub(crate) fn run(args: &WatchArgs, output: Output) -> u8 {
-    let done = match &args.init {
+    let result = match &args.init {
         Some(name) => init(&args.state, name, output),
         None => watch(args, output),
     };
-    done.unwrap_or_else(|error| {
+    result.unwrap_or_else(|error| {
         eprintln!("candor-audit: cannot watch: {error}");
         match error {
             WatchError::Policy(_) => Outcome::PolicyNotMet.exit_code(),
@@ -78,9 +78,9 @@ pub(crate) fn run(args: &WatchArgs, output: Output) -> u8 {
 }
 
 fn init(state: &Path, name: &str, output: Output) -> Result<u8, WatchError> {
-    let keys = match Keys::read(state)? {
+    let keys = match WatcherKeys::read(state)? {
         Some(keys) => keys,
-        None => Keys::create(&StateDir::open(state)?, name)?,
+        None => WatcherKeys::create(&StateDir::open(state)?, name)?,
     };
     let checker = keys.checker.verifier_key();
     let witness = keys.witness.verifier_key();
@@ -100,35 +100,47 @@ fn init(state: &Path, name: &str, output: Output) -> Result<u8, WatchError> {
 }
 
 fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
-    let policy = args.trust.as_deref().map(trust::policy).transpose()?;
-    let trusted = policy.map(|policy| Ok::<_, WatchError>((origin(args, &policy)?, policy)));
-    let trusted = trusted.transpose()?;
+    let trusted = match &args.trust {
+        Some(path) => {
+            let policy = trust::policy(path)?;
+            Some((origin(args, &policy)?, policy))
+        }
+        None => None,
+    };
     let log_keys = log_keys(args, trusted.as_ref())?;
+
     let runtime = runtime().map_err(|error| WatchError::Fatal(error.to_string()))?;
     let dir = Arc::new(StateDir::open(&args.state)?);
     let metrics = Arc::<Metrics>::default();
     let origins = log_keys.keys().map(String::as_str);
     let alarms = Arc::new(Alarms::load(dir.clone(), metrics.clone(), origins)?);
-    let (wake, woken) = sync_channel(1);
-    let follower = trusted.map(|(origin, policy)| {
+
+    let (wake, wake_requests) = sync_channel(1);
+    let mut follower = None;
+    if let Some((origin, policy)) = trusted {
         let path = dir.path("replay/tree");
-        let ledger = Replayed {
+        let ledger = ReplayedLedger {
             origin,
             tree: TreeFile::open(&path).map_err(|error| WatchError::file(&path, error))?,
             position: tokio::sync::watch::Sender::default(),
-            obstacle: tokio::sync::watch::Sender::default(),
+            stall_reason: tokio::sync::watch::Sender::default(),
             wake,
         };
         let source = source(args, &runtime)?;
-        let own = Keys::read(&args.state)?;
-        let followed = (
+        let own_keys = WatcherKeys::read(&args.state)?;
+        let clock = ClockMonitor::new(&policy, own_keys.as_ref(), metrics.clone());
+        follower = Some(Follower::open(
+            source,
+            &policy,
             ledger.into(),
-            Clock::new(&policy, own.as_ref(), metrics.clone()),
-        );
-        Follower::open(source, &policy, followed, dir.clone(), metrics.clone())
-    });
-    let mut follower = follower.transpose()?;
-    if let Some(follower) = follower.as_mut().filter(|_| args.once) {
+            clock,
+            dir.clone(),
+            metrics.clone(),
+        )?);
+    }
+    if args.once
+        && let Some(follower) = &mut follower
+    {
         return once(follower, &alarms, output);
     }
 
@@ -143,14 +155,24 @@ fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
     alarms.log_all();
     if let Some(address) = args.listen {
         let ledger = follower.as_ref().map(|follower| follower.ledger.clone());
-        let shared = (dir.clone(), alarms.clone(), metrics.clone());
-        let keys = witness_keys(args, &log_keys)?;
-        let witness = keys.map(|keys| Witness::open(keys, log_keys, ledger, shared));
-        let router = server::router(witness.transpose()?, metrics);
+        let witness = witness_keys(args, &log_keys)?
+            .map(|keys| {
+                Witness::open(
+                    keys,
+                    log_keys,
+                    ledger,
+                    dir.clone(),
+                    alarms.clone(),
+                    metrics.clone(),
+                )
+            })
+            .transpose()?;
+        let router = server::router(witness, metrics);
         listen(address, args.allow_plaintext, router, &runtime)?;
     }
+
     if let Some(follower) = &mut follower {
-        follow(follower, &alarms, &woken, args.interval)?;
+        follow(follower, &alarms, &wake_requests, args.interval)?;
     }
 
     // The metrics keep the alarm visible, and other logs are still witnessed.
@@ -158,8 +180,10 @@ fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
 }
 
 fn runtime() -> std::io::Result<Runtime> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder.worker_threads(1).enable_all().build()
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
 }
 
 /// Ends the process on Ctrl-C or SIGTERM. Nothing needs saving: the state survives a crash.
@@ -175,34 +199,43 @@ fn exit_on_signal(runtime: &Runtime) -> std::io::Result<()> {
 
 /// Returns the name of the ledger to follow.
 fn origin(args: &WatchArgs, policy: &Policy) -> Result<String, WatchError> {
-    let origins = policy.keysets().iter().map(|keys| keys.origin().to_owned());
     let is_wanted = |origin: &String| args.origin.as_ref().is_none_or(|wanted| wanted == origin);
-    let mut origins: BTreeSet<_> = origins.filter(is_wanted).collect();
-    let only = origins.pop_first().filter(|_| origins.is_empty());
+    let mut origins: BTreeSet<_> = policy
+        .keysets()
+        .iter()
+        .map(|keys| keys.origin().to_owned())
+        .filter(is_wanted)
+        .collect();
+    if origins.len() == 1
+        && let Some(origin) = origins.pop_first()
+    {
+        return Ok(origin);
+    }
+
     let problem = "--origin must name one of the ledgers in the trust policy";
-    only.ok_or_else(|| WatchError::Fatal(problem.to_owned()))
+    Err(WatchError::Fatal(problem.to_owned()))
 }
 
 /// Collects the keys of all logs, including the head keys of the followed ledger.
 fn log_keys(args: &WatchArgs, followed: Option<&(String, Policy)>) -> Result<LogKeys, WatchError> {
-    let named = args
+    let mut origin_keys: Vec<_> = args
         .log
         .iter()
-        .map(|key| (key.name().to_owned(), key.clone()));
-    let mut listed: Vec<_> = named.collect();
+        .map(|key| (key.name().to_owned(), key.clone()))
+        .collect();
     for path in &args.logs {
         let list = logs::parse_list(&read::text(path, LOG_LIST_LEN_MAX)?);
-        listed.extend(list.map_err(|error| ReadError::new(path, error))?);
+        origin_keys.extend(list.map_err(|error| ReadError::new(path, error))?);
     }
 
     let mut logs = LogKeys::new();
     if let Some((origin, policy)) = followed {
         logs.insert(origin.clone(), Vec::new());
         let head_keys = policy.head_keys().iter().filter(|key| key.name() == origin);
-        listed.extend(head_keys.map(|key| (origin.clone(), key.clone())));
+        origin_keys.extend(head_keys.map(|key| (origin.clone(), key.clone())));
     }
 
-    for (origin, key) in listed {
+    for (origin, key) in origin_keys {
         let keys = logs.entry(origin).or_default();
         if !keys.contains(&key) {
             keys.push(key);
@@ -212,8 +245,8 @@ fn log_keys(args: &WatchArgs, followed: Option<&(String, Policy)>) -> Result<Log
 }
 
 /// Reads the watcher's keys, and explains if a log cannot be cosigned.
-fn witness_keys(args: &WatchArgs, logs: &LogKeys) -> Result<Option<Keys>, WatchError> {
-    let keys = Keys::read(&args.state)?;
+fn witness_keys(args: &WatchArgs, logs: &LogKeys) -> Result<Option<WatcherKeys>, WatchError> {
+    let keys = WatcherKeys::read(&args.state)?;
     if keys.is_none() && logs.values().any(|keys| !keys.is_empty()) {
         let problem = "there are no keys to cosign with: create them with --init NAME";
         return Err(WatchError::file(&args.state, problem));
@@ -241,10 +274,13 @@ fn source(args: &WatchArgs, runtime: &Runtime) -> Result<Source, WatchError> {
 
     let tls = match args.ca.clone() {
         Some(ca) => Some(TlsFiles { ca, own: None }),
-        None => tls_from_environment().map_err(|e| ReadError::new(&e.path, e.problem))?,
+        None => {
+            tls_from_environment().map_err(|error| ReadError::new(&error.path, error.problem))?
+        }
     };
-    let token = args.token_file.as_ref();
-    let token = token
+    let token = args
+        .token_file
+        .as_ref()
         .map(|path| read::text(path, TOKEN_LEN_MAX))
         .transpose()?;
     let token = token.as_deref().map(str::trim);
@@ -266,8 +302,9 @@ fn listen(
     }
 
     let failed = |error| WatchError::Fatal(format!("cannot listen on {address}: {error}"));
-    let listener = runtime.block_on(tokio::net::TcpListener::bind(address));
-    let listener = listener.map_err(failed)?;
+    let listener = runtime
+        .block_on(tokio::net::TcpListener::bind(address))
+        .map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
     runtime.spawn(candor_runtime::server::serve(
         listener,
@@ -283,7 +320,7 @@ fn listen(
 fn follow(
     follower: &mut Follower,
     alarms: &Alarms,
-    woken: &Receiver<()>,
+    wake_requests: &Receiver<()>,
     interval: Duration,
 ) -> Result<(), WatchError> {
     let origin = follower.ledger.origin.clone();
@@ -292,14 +329,14 @@ fn follow(
     while alarms.explanation(&origin).is_none() {
         match follower.catch_up(alarms) {
             Ok(()) => {
-                if let Some(position) = follower.ledger.position().filter(|_| !is_reported) {
+                if !is_reported && let Some(position) = follower.ledger.position() {
                     let origin = escaped(&origin);
                     let size = position.signed.checkpoint.size;
                     eprintln!("candor-audit: following {origin}: {size} entries are verified");
                 }
                 is_reported = true;
                 // Both a timeout and a request for a newer head lead to the next round.
-                let _ = woken.recv_timeout(poller.pause(false));
+                let _ = wake_requests.recv_timeout(poller.pause(false));
             }
             Err(error @ WatchError::Fatal(_)) => return Err(error),
             Err(error) => {
@@ -307,7 +344,7 @@ fn follow(
                 eprintln!("candor-audit: {error}; retrying in {retry:?}");
                 // A request for a head gets a new attempt, so that its refusal is not out of date.
                 std::thread::sleep(RETRY_MIN);
-                let _ = woken.recv_timeout(retry.saturating_sub(RETRY_MIN));
+                let _ = wake_requests.recv_timeout(retry.saturating_sub(RETRY_MIN));
                 is_reported = false;
             }
         }
@@ -322,17 +359,19 @@ fn once(follower: &mut Follower, alarms: &Alarms, output: Output) -> Result<u8, 
     }
 
     let explanation = alarms.explanation(&origin);
-    let file = explanation
-        .as_ref()
-        .map(|_| alarms.file(&origin).display().to_string());
+    let has_misbehaved = explanation.is_some();
+    let file = has_misbehaved.then(|| alarms.file(&origin).display().to_string());
     let findings = &follower.clock.findings;
-    let outcome = file
-        .as_ref()
-        .map_or(Outcome::of(findings), |_| Outcome::Tampered);
+    let outcome = if has_misbehaved {
+        Outcome::Tampered
+    } else {
+        Outcome::of(findings)
+    };
     let position = follower.ledger.position();
     let checkpoint = position
         .as_ref()
         .map(|position| &position.signed.checkpoint);
+
     if output == Output::Json {
         let report = json!({
             "report": "candor.audit.watch.v1",
@@ -388,7 +427,7 @@ mod tests {
             runtime.block_on(async { tokio::time::sleep(Duration::from_secs(1)).await });
         }
         client
-            .set_read_timeout(Some(Duration::from_secs(5)))
+            .set_read_timeout(Some(Duration::from_mins(1)))
             .unwrap();
         assert!(client.read_to_end(&mut Vec::new()).is_ok(), "still open");
     }

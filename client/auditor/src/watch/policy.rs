@@ -17,6 +17,9 @@ use super::error::WatchError;
 const RECOVERY_ADVICE: &str = "; if the cluster was recovered, confirm that with its operator, and \
      restart with a policy that names the new members (docs/guides/watcher.md, After a recovery)";
 
+/// A member's node ID and cosigner key, as they are stored.
+type MemberKey = (u64, [u8; 32]);
+
 /// A checkpoint whose signatures may not have been verified.
 #[derive(Clone, Debug)]
 pub(super) struct SignedCheckpoint {
@@ -27,13 +30,13 @@ pub(super) struct SignedCheckpoint {
 /// The changes under one checkpoint. They are stored instead of the resulting policy, so that the
 /// auditor can edit their own.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-struct Step {
+struct PolicyStep {
     receipts: Vec<String>,
     /// The ids and keys of the members after the changes.
-    members: Vec<(u64, [u8; 32])>,
+    members: Vec<MemberKey>,
     /// The members in the auditor's own policy when the step was taken. Older versions stored none.
     #[serde(default)]
-    configured: Option<Vec<(u64, [u8; 32])>>,
+    configured: Option<Vec<MemberKey>>,
 }
 
 /// The policy as of the replayed entries.
@@ -41,10 +44,10 @@ pub(super) struct FollowedPolicy {
     origin: String,
     policy: Policy,
     /// The members in the auditor's own policy.
-    configured: Vec<(u64, [u8; 32])>,
+    configured: Vec<MemberKey>,
     /// The policy before the last step, under which that step's checkpoint was accepted.
     previous: Option<Policy>,
-    steps: Vec<Step>,
+    steps: Vec<PolicyStep>,
 }
 
 impl SignedCheckpoint {
@@ -57,17 +60,18 @@ impl SignedCheckpoint {
     }
 }
 
-impl Step {
+impl PolicyStep {
     /// Returns whether the step's changes turn a policy's members into the step's own.
     fn continues(&self, policy: &Policy) -> bool {
-        let mut members: BTreeSet<_> = members_of(policy).into_iter().collect();
-        let entry = |text: &String| Entry::parse(&Receipt::parse(text.as_bytes()).ok()?.entry).ok();
-        for entry in self.receipts.iter().filter_map(entry) {
+        let mut members: BTreeSet<_> = member_keys(policy).into_iter().collect();
+        let parse_entry =
+            |text: &String| Entry::parse(&Receipt::parse(text.as_bytes()).ok()?.entry).ok();
+        for entry in self.receipts.iter().filter_map(parse_entry) {
             match entry.body {
                 Body::Member(MemberChange::Join(new)) => {
                     members.insert((new.node.0, new.cosigner));
                 }
-                Body::Member(MemberChange::Leave(node)) => members.retain(|it| it.0 != node.0),
+                Body::Member(MemberChange::Leave(node)) => members.retain(|(id, _)| *id != node.0),
                 _ => (),
             }
         }
@@ -75,9 +79,12 @@ impl Step {
     }
 }
 
-fn members_of(policy: &Policy) -> Vec<(u64, [u8; 32])> {
+fn member_keys(policy: &Policy) -> Vec<MemberKey> {
     let members = policy.members().unwrap_or_default();
-    members.iter().map(|it| (it.node.0, it.key)).collect()
+    members
+        .iter()
+        .map(|member| (member.node.0, member.key))
+        .collect()
 }
 
 impl FollowedPolicy {
@@ -91,13 +98,17 @@ impl FollowedPolicy {
             origin: origin.to_owned(),
             // A witness cannot wait for witnesses.
             policy: policy.without_witnessed(),
-            configured: members_of(policy),
+            configured: member_keys(policy),
             previous: None,
             steps: Vec::new(),
         };
-        let steps = stored.map(serde_json::from_slice::<Vec<Step>>).transpose();
-        for step in steps.map_err(WatchError::damaged)?.unwrap_or_default() {
-            followed.apply(step);
+
+        if let Some(stored) = stored {
+            let steps: Vec<PolicyStep> =
+                serde_json::from_slice(stored).map_err(WatchError::damaged)?;
+            for step in steps {
+                followed.apply(step);
+            }
         }
         Ok(followed)
     }
@@ -112,23 +123,28 @@ impl FollowedPolicy {
 
     /// Returns the receipts of all changes.
     pub(super) fn receipts(&self) -> Vec<String> {
-        let steps = self.steps.iter();
-        steps.flat_map(|step| step.receipts.clone()).collect()
+        self.steps
+            .iter()
+            .flat_map(|step| step.receipts.clone())
+            .collect()
     }
 
     /// Follows the changes under a checkpoint that was accepted and replayed.
     pub(super) fn follow(&mut self, receipts: Vec<String>, members: &[Member]) {
-        let members = members.iter().map(|m| (m.node.0, m.cosigner)).collect();
+        let members = members
+            .iter()
+            .map(|member| (member.node.0, member.cosigner))
+            .collect();
         self.take_step(receipts, members);
     }
 
     /// Like [`FollowedPolicy::follow`], but keeps the policy's members.
     pub(super) fn follow_keys(&mut self, receipts: Vec<String>) {
-        self.take_step(receipts, members_of(&self.policy));
+        self.take_step(receipts, member_keys(&self.policy));
     }
 
-    fn take_step(&mut self, receipts: Vec<String>, members: Vec<(u64, [u8; 32])>) {
-        self.apply(Step {
+    fn take_step(&mut self, receipts: Vec<String>, members: Vec<MemberKey>) {
+        self.apply(PolicyStep {
             receipts,
             members,
             configured: Some(self.configured.clone()),
@@ -142,13 +158,15 @@ impl FollowedPolicy {
         signed: &SignedCheckpoint,
         members: &[Member],
     ) -> Option<bool> {
-        let member = |it: &Member| CosignerPublic::new(&self.origin, it.node, it.cosigner);
-        let members: Vec<_> = members.iter().map(member).collect();
+        let members: Vec<_> = members
+            .iter()
+            .map(|member| CosignerPublic::new(&self.origin, member.node, member.cosigner))
+            .collect();
         let policy = self.policy.with_members(&members)?;
         Some(self.check_under(&policy, signed).is_ok())
     }
 
-    fn apply(&mut self, step: Step) {
+    fn apply(&mut self, step: PolicyStep) {
         let mut follower = PolicyFollower::new(&self.policy);
         for receipt in &step.receipts {
             // A change that cannot be followed adds no trust; it may predate the policy.
@@ -158,20 +176,24 @@ impl FollowedPolicy {
         }
 
         // A replay misses no change, so unlike receipts it may lower the quorum.
-        let member =
-            |(node, key): &(u64, _)| CosignerPublic::new(&self.origin, NodeId(*node), *key);
-        let members: Vec<_> = step.members.iter().map(member).collect();
+        let members: Vec<_> = step
+            .members
+            .iter()
+            .map(|(node, key)| CosignerPublic::new(&self.origin, NodeId(*node), *key))
+            .collect();
         let policy = follower.policy();
 
         // An auditor who names other members, as after a recovery, overrules the earlier steps.
         let applies =
             step.configured.as_ref() == Some(&self.configured) || step.continues(&self.policy);
         let policy = if applies {
-            let with_members = policy.with_members(&members);
-            with_members.unwrap_or_else(|| policy.clone())
+            policy
+                .with_members(&members)
+                .unwrap_or_else(|| policy.clone())
         } else {
             self.policy.with_keys_of(policy)
         };
+
         self.previous = Some(std::mem::replace(&mut self.policy, policy));
         self.steps.push(step);
     }
@@ -197,16 +219,16 @@ impl FollowedPolicy {
             return Ok(());
         }
 
-        let reasons: Vec<_> = findings.iter().map(ToString::to_string).collect();
+        let reason = match findings.first() {
+            Some(finding) => finding.to_string(),
+            None => "another log's checkpoint".to_owned(),
+        };
         let advice = match findings.as_slice() {
-            [only] if only.code == "quorum-not-met" => RECOVERY_ADVICE,
+            [finding] if finding.code == "quorum-not-met" => RECOVERY_ADVICE,
             _ => "",
         };
         Err(WatchError::Policy(format!(
-            "your trust policy does not accept {}{advice}",
-            reasons
-                .first()
-                .map_or("another log's checkpoint", String::as_str)
+            "your trust policy does not accept {reason}{advice}"
         )))
     }
 }

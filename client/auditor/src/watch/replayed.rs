@@ -14,19 +14,19 @@ use super::policy::SignedCheckpoint;
 use super::tree::TreeFile;
 
 /// The followed ledger, as far as it was replayed.
-pub(super) struct Replayed {
+pub(super) struct ReplayedLedger {
     pub(super) origin: String,
     pub(super) tree: TreeFile,
     pub(super) position: watch::Sender<Option<Arc<Position>>>,
     /// The reason why the follower's last round failed, if it did.
-    pub(super) obstacle: watch::Sender<Option<Obstacle>>,
+    pub(super) stall_reason: watch::Sender<Option<StallReason>>,
     /// Ends the follower's pause.
     pub(super) wake: SyncSender<()>,
 }
 
 /// A reason why the replay does not advance, however long a caller waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Obstacle {
+pub(super) enum StallReason {
     /// The trust policy does not accept the ledger's checkpoints.
     Policy,
     /// The ledger cannot be read.
@@ -40,7 +40,7 @@ pub(super) struct Position {
     pub(super) changes: Vec<String>,
 }
 
-impl Replayed {
+impl ReplayedLedger {
     pub(super) fn position(&self) -> Option<Arc<Position>> {
         self.position.borrow().clone()
     }
@@ -48,16 +48,20 @@ impl Replayed {
     /// Returns a position that covers `size`, if the replay gets there in time.
     pub(super) async fn reach(&self, size: TreeSize, timeout: Duration) -> Option<Arc<Position>> {
         let covers = |position: &Option<Arc<Position>>| {
-            let position = position.as_ref();
-            position.is_some_and(|position| position.signed.checkpoint.size >= size)
+            position
+                .as_ref()
+                .is_some_and(|position| position.signed.checkpoint.size >= size)
         };
         let mut position = self.position.subscribe();
         if !covers(&position.borrow()) {
             // A full channel means that the follower is about to wake anyway.
             let _ = self.wake.try_send(());
         }
-        let reached = tokio::time::timeout(timeout, position.wait_for(covers)).await;
-        reached.ok()?.ok()?.clone()
+
+        match tokio::time::timeout(timeout, position.wait_for(covers)).await {
+            Ok(Ok(position)) => position.clone(),
+            _ => None,
+        }
     }
 
     /// Compares a note that is no larger than the checkpoint `ours` with the tree. Returns an
@@ -66,7 +70,8 @@ impl Replayed {
         &self,
         ours: &SignedCheckpoint,
         note: &str,
-        (size, root): (TreeSize, NodeHash),
+        size: TreeSize,
+        root: NodeHash,
     ) -> Result<Option<Accusation>, WatchError> {
         let actual = root_at(&self.tree, size).map_err(WatchError::damaged)?;
         if actual == root {
@@ -83,8 +88,9 @@ impl Replayed {
         let path = consistency_path(&self.tree, size, larger).map_err(WatchError::damaged)?;
         verify_consistency(size, &actual, larger, &ours.checkpoint.root, &path)
             .map_err(WatchError::damaged)?;
-        let accusation =
-            Accusation::fork(explanation, (note, size), (&ours.note, larger), &self.tree);
-        accusation.map(Some).map_err(WatchError::damaged)
+
+        Accusation::fork(explanation, (note, size), (&ours.note, larger), &self.tree)
+            .map(Some)
+            .map_err(WatchError::damaged)
     }
 }

@@ -69,9 +69,10 @@ fn holds_on(store: &Store, tenant: &str, digest: [u8; 32]) -> Result<Holds, View
     while let Some((key, _)) = store.next(&prefix, Some(&after))? {
         let subject = key.get(prefix.len()..).unwrap_or_default();
         if let Some(line) = store.get(&hold_key(tenant, subject))? {
-            let entry = Entry::parse(&line).ok();
-            let fact = entry.and_then(|entry| HoldFact::of(&entry, RULES_NEWEST));
-            let mut fact = fact.ok_or_else(|| ViewError("a stored hold is invalid".to_owned()))?;
+            let mut fact = Entry::parse(&line)
+                .ok()
+                .and_then(|entry| HoldFact::of(&entry, RULES_NEWEST))
+                .ok_or_else(|| ViewError("a stored hold is invalid".to_owned()))?;
             fact.digests = vec![digest];
             holds.add(&fact);
         }

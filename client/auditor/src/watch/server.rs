@@ -16,7 +16,7 @@ use candor_ledger::note::NOTE_LEN_MAX;
 
 use super::error::WatchError;
 use super::metrics::Metrics;
-use super::replayed::Obstacle;
+use super::replayed::StallReason;
 use super::witness::{Refusal, Witness};
 
 /// The time that a request waits for the replay to reach its head.
@@ -27,23 +27,24 @@ const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset
 
 /// Returns the routes. A watcher without keys has no witness, and serves only its metrics.
 pub(super) fn router(witness: Option<Witness>, metrics: Arc<Metrics>) -> Router {
-    let of_witness = witness.map(|witness| {
+    let witness_routes = witness.map(|witness| {
         Router::new()
             .route("/add-checkpoint", post(add_checkpoint))
             .route("/{origin_hash}/checkpoint", get(checkpoint))
             .layer(DefaultBodyLimit::max(BODY_LEN_MAX))
             .with_state((Arc::new(witness), Arc::clone(&metrics)))
     });
-    let text = async move || ([(CONTENT_TYPE, OPEN_METRICS)], metrics.to_text());
+
+    let serve_metrics = async move || ([(CONTENT_TYPE, OPEN_METRICS)], metrics.to_text());
     Router::new()
-        .route("/metrics", get(text))
+        .route("/metrics", get(serve_metrics))
         .route("/livez", get(async || "ok\n"))
-        .merge(of_witness.unwrap_or_default())
+        .merge(witness_routes.unwrap_or_default())
 }
 
-type Shared = State<(Arc<Witness>, Arc<Metrics>)>;
+type WitnessState = State<(Arc<Witness>, Arc<Metrics>)>;
 
-async fn add_checkpoint(State((witness, metrics)): Shared, body: Bytes) -> Response {
+async fn add_checkpoint(State((witness, metrics)): WitnessState, body: Bytes) -> Response {
     let response = match cosign(witness, &body).await {
         Ok(lines) => lines.into_response(),
         Err(refusal) => refuse(refusal),
@@ -55,20 +56,21 @@ async fn add_checkpoint(State((witness, metrics)): Shared, body: Bytes) -> Respo
 
 async fn cosign(witness: Arc<Witness>, body: &[u8]) -> Result<String, Refusal> {
     let request = witness.authenticate(body)?;
-    let position = match witness.replay_of(&request.head.origin) {
+    let position = match witness.replayed_ledger(&request.head.origin) {
         Some(ledger) => ledger.reach(request.head.size, REPLAY_TIMEOUT).await,
         None => None,
     };
 
     // The task also finishes if the caller disconnects.
-    let lines = tokio::task::spawn_blocking(move || witness.cosign(request, position.as_deref()));
-    let lines = lines
+    let lines = tokio::task::spawn_blocking(move || witness.cosign(request, position.as_deref()))
         .await
-        .map_err(|e| WatchError::Fatal(e.to_string()))??;
-    Ok(lines.iter().fold(String::new(), |mut text, line| {
+        .map_err(|error| WatchError::Fatal(error.to_string()))??;
+
+    let mut text = String::new();
+    for line in &lines {
         writeln!(text, "{line}").expect("invariant: writing to a string cannot fail");
-        text
-    }))
+    }
+    Ok(text)
 }
 
 fn refuse(refusal: Refusal) -> Response {
@@ -85,10 +87,10 @@ fn refuse(refusal: Refusal) -> Response {
         }
         Refusal::Inconsistent(reason) => (StatusCode::UNPROCESSABLE_ENTITY, reason),
         // The protocol has no status for these, so `candor anchor` goes by the first word.
-        Refusal::NotReplayed(Some(obstacle)) => {
-            let reason = match obstacle {
-                Obstacle::Policy => "refused: the trust policy does not accept the ledger",
-                Obstacle::Source => "stuck: the ledger cannot be read",
+        Refusal::NotReplayed(Some(stall_reason)) => {
+            let reason = match stall_reason {
+                StallReason::Policy => "refused: the trust policy does not accept the ledger",
+                StallReason::Source => "stuck: the ledger cannot be read",
             };
             (StatusCode::SERVICE_UNAVAILABLE, reason.to_owned())
         }
@@ -106,7 +108,10 @@ fn refuse(refusal: Refusal) -> Response {
     (status, format!("{}\n", escaped(&reason))).into_response()
 }
 
-async fn checkpoint(State((witness, _)): Shared, Path(origin_hash): Path<String>) -> Response {
+async fn checkpoint(
+    State((witness, _)): WitnessState,
+    Path(origin_hash): Path<String>,
+) -> Response {
     match witness.latest(&origin_hash) {
         Some(note) => note.into_response(),
         None => (StatusCode::NOT_FOUND, "no head of this log was cosigned\n").into_response(),

@@ -20,6 +20,8 @@ use crate::read::{self, ReadError};
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The size of a page of entries from a directory; a node's pages have the same.
 const PAGE_BYTES: usize = 2 << 20;
+/// The size of one line's end offset in an offsets file.
+const OFFSET_BYTES: u64 = 8;
 
 /// The nodes of a cluster, or a ledger directory.
 pub(super) enum Source {
@@ -39,14 +41,18 @@ impl Source {
         let invalid = |error: &dyn std::error::Error| WatchError::Fatal(error.to_string());
         let mut environment = Environment::real();
         if let Some(files) = tls {
-            environment = environment.with_tls(files).map_err(|e| invalid(&e))?;
+            environment = environment
+                .with_tls(files)
+                .map_err(|error| invalid(&error))?;
         }
 
-        let uris = addresses.iter().map(|url| url.replacen("grpc", "http", 1));
-        let uris: Vec<_> = uris.collect();
+        let uris: Vec<_> = addresses
+            .iter()
+            .map(|url| url.replacen("grpc", "http", 1))
+            .collect();
         let _guard = runtime.enter();
-        let nodes = candor_client::Source::with_endpoints(environment, &uris, token, TIMEOUT);
-        let nodes = nodes.map_err(|error| invalid(&error))?;
+        let nodes = candor_client::Source::with_endpoints(environment, &uris, token, TIMEOUT)
+            .map_err(|error| invalid(&error))?;
         Ok(Self::Nodes(Box::new(nodes), runtime.clone()))
     }
 
@@ -70,8 +76,8 @@ impl Source {
             Self::Directory(path, dir) => {
                 *dir = LedgerDir::open(path).map_err(|error| unreadable(&error))?;
                 let newest = dir.checkpoints.last().copied().unwrap_or(0);
-                let none = || unreadable(&ReadError::new(path, "there is no checkpoint"));
-                stored_note(dir, newest)?.ok_or_else(none)
+                let no_checkpoint = || unreadable(&ReadError::new(path, "there is no checkpoint"));
+                stored_note(dir, newest)?.ok_or_else(no_checkpoint)
             }
         }
     }
@@ -80,8 +86,9 @@ impl Source {
     pub(super) fn stored_note(&self, size: TreeSize) -> Result<Option<Vec<u8>>, WatchError> {
         match self {
             Self::Nodes(nodes, runtime) => {
-                let note = runtime.block_on(nodes.stored_note(size));
-                let note = note.map_err(|error| refused(&error))?;
+                let note = runtime
+                    .block_on(nodes.stored_note(size))
+                    .map_err(|error| refused(&error))?;
                 Ok(note.map(|note| note.to_vec()))
             }
             Self::Directory(_, dir) => stored_note(dir, size.0),
@@ -92,14 +99,16 @@ impl Source {
     pub(super) fn entries(&self, start: TreeSize) -> Result<Vec<Vec<u8>>, WatchError> {
         let page = match self {
             Self::Nodes(nodes, runtime) => {
-                let page = runtime.block_on(nodes.entries(Seq(start.0)));
-                let page = page.map_err(|error| refused(&error))?;
+                let page = runtime
+                    .block_on(nodes.entries(Seq(start.0)))
+                    .map_err(|error| refused(&error))?;
                 page.into_iter().map(Vec::from).collect()
             }
             Self::Directory(path, dir) => {
                 read_page(dir, start.0).map_err(|error| unreadable(&ReadError::new(path, error)))?
             }
         };
+
         if page.is_empty() {
             return Err(WatchError::Source(format!(
                 "the source lacks entry {start}, which its checkpoint covers"
@@ -110,13 +119,16 @@ impl Source {
 }
 
 fn stored_note(dir: &LedgerDir, size: u64) -> Result<Option<Vec<u8>>, WatchError> {
-    let is_stored = dir.checkpoints.binary_search(&size).is_ok();
-    let note = is_stored.then(|| read::file(&dir.path(&checkpoint_file(size)), NOTE_LEN_MAX));
-    note.transpose().map_err(|error| unreadable(&error))
+    if dir.checkpoints.binary_search(&size).is_err() {
+        return Ok(None);
+    }
+    read::file(&dir.path(&checkpoint_file(size)), NOTE_LEN_MAX)
+        .map(Some)
+        .map_err(|error| unreadable(&error))
 }
 
 fn read_page(dir: &LedgerDir, start: u64) -> io::Result<Vec<Vec<u8>>> {
-    if dir.object_of(start).is_some() {
+    if dir.archive_object(start).is_some() {
         let message = format!("entry {start} is archived: watch the nodes instead of a directory");
         return Err(io::Error::other(message));
     }
@@ -124,12 +136,15 @@ fn read_page(dir: &LedgerDir, start: u64) -> io::Result<Vec<Vec<u8>>> {
         return Ok(Vec::new());
     };
 
+    // An entry starts where the previous line of its file ends.
     let mut offset = [0; 8];
     if let Some(previous) = (start - first).checked_sub(1) {
-        File::open(dir.path(&offsets_file(*first)))?.read_exact_at(&mut offset, previous * 8)?;
+        File::open(dir.path(&offsets_file(*first)))?
+            .read_exact_at(&mut offset, previous * OFFSET_BYTES)?;
     }
     let mut file = BufReader::new(File::open(dir.path(&entry_file(*first)))?);
     file.seek(io::SeekFrom::Start(u64::from_le_bytes(offset)))?;
+
     let line_max = u64::try_from(ENTRY_LEN_MAX + 1).unwrap_or(u64::MAX);
     let mut page = Vec::new();
     let mut bytes = 0;

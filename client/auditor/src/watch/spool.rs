@@ -52,6 +52,7 @@ impl SpoolReader {
         line.clear();
         let len = u64::from(u32::from_be_bytes(len));
         (&mut self.file).take(len).read_to_end(line)?;
+
         let seq = self.next;
         self.next = Seq(seq.0 + 1);
         Ok(seq)

@@ -37,11 +37,13 @@ impl StateDir {
             file::create_private_directory(&root.join(name)).map_err(failed)?;
         }
 
-        let lock = file::lock(&root.join("lock")).map_err(failed)?;
-        let lock = lock.ok_or_else(|| WatchError::file(root, "another watcher is using it"))?;
+        let lock = file::lock(&root.join("lock"))
+            .map_err(failed)?
+            .ok_or_else(|| WatchError::file(root, "another watcher is using it"))?;
         for dir in [root.to_owned(), root.join("..")] {
             file::sync_directory(&dir).map_err(failed)?;
         }
+
         let root = root.to_owned();
         Ok(Self { root, _lock: lock })
     }
@@ -58,8 +60,10 @@ impl StateDir {
     /// Replaces a file durably. A crash leaves the old or the new contents.
     pub(super) fn write(&self, name: &str, text: &str) -> Result<(), WatchError> {
         let path = self.path(name);
-        let written = AtomicWrite::new(&path).private().write(text);
-        written.map_err(|error| WatchError::file(&path, error))
+        AtomicWrite::new(&path)
+            .private()
+            .write(text)
+            .map_err(|error| WatchError::file(&path, error))
     }
 }
 

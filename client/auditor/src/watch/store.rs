@@ -30,7 +30,7 @@ pub(super) struct Store {
     fronts: RefCell<BTreeMap<Vec<u8>, Option<Vec<u8>>>>,
 }
 
-fn failed(error: impl std::fmt::Display) -> ViewError {
+fn view_error(error: impl std::fmt::Display) -> ViewError {
     ViewError(error.to_string())
 }
 
@@ -41,10 +41,10 @@ impl Store {
             .max_journaling_size(JOURNAL_BYTES)
             .worker_threads(1)
             .open()
-            .map_err(failed)?;
+            .map_err(view_error)?;
         let options = || KeyspaceCreateOptions::default().max_memtable_size(MEMTABLE_BYTES);
         Ok(Self {
-            pairs: database.keyspace("state", options).map_err(failed)?,
+            pairs: database.keyspace("state", options).map_err(view_error)?,
             database,
             uncommitted: BTreeMap::new(),
             uncommitted_bytes: 0,
@@ -56,12 +56,13 @@ impl Store {
         if let Some(value) = self.uncommitted.get(key) {
             return Ok(value.clone());
         }
-        let value = self.pairs.get(key).map_err(failed)?;
+        let value = self.pairs.get(key).map_err(view_error)?;
         Ok(value.map(|value| value.to_vec()))
     }
 
     /// Sets a key's value, or deletes the key.
     pub(super) fn put(&mut self, key: &[u8], value: Option<Vec<u8>>) {
+        // A new key before the front of its prefix becomes that front.
         let not_greater = (Bound::Unbounded, Bound::Included(key));
         let mut fronts = self.fronts.get_mut().range_mut::<[u8], _>(not_greater);
         if let Some((prefix, front)) = fronts.next_back()
@@ -94,6 +95,7 @@ impl Store {
             Some(Some(front)) => self.first(prefix, Bound::Included(front))?,
             None => self.first(prefix, Bound::Included(prefix))?,
         };
+
         if fronts.len() >= FRONTS_MAX {
             fronts.clear();
         }
@@ -103,26 +105,29 @@ impl Store {
 
     fn first(&self, prefix: &[u8], start: Bound<&[u8]>) -> Result<Option<Pair>, ViewError> {
         let range = (start, Bound::Unbounded);
-        let changed = self.uncommitted.range::<[u8], _>(range);
-        let changed = changed
+        let first_uncommitted = self
+            .uncommitted
+            .range::<[u8], _>(range)
             .take_while(|(key, _)| key.starts_with(prefix))
             .find_map(|(key, value)| Some((key.clone(), value.clone()?)));
 
         // Without an upper bound, the scan would pass the deletions under the following prefixes.
-        let end = changed.as_ref().map(|(key, _)| key.clone());
-        let end = end.or_else(|| successor(prefix));
+        let end = match &first_uncommitted {
+            Some((key, _)) => Some(key.clone()),
+            None => successor(prefix),
+        };
         let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         if matches!((start, end), (Bound::Included(start), Bound::Excluded(end)) if start == end) {
-            return Ok(changed);
+            return Ok(first_uncommitted);
         }
 
         for guard in self.pairs.range::<&[u8], _>((start, end)) {
-            let (key, value) = guard.into_inner().map_err(failed)?;
+            let (key, value) = guard.into_inner().map_err(view_error)?;
             if !self.uncommitted.contains_key(&*key) {
                 return Ok(Some((key.to_vec(), value.to_vec())));
             }
         }
-        Ok(changed)
+        Ok(first_uncommitted)
     }
 
     /// Returns whether the uncommitted changes have reached their limit.
@@ -140,8 +145,11 @@ impl Store {
             }
         }
         self.uncommitted_bytes = 0;
-        batch.commit().map_err(failed)?;
-        self.database.persist(PersistMode::SyncData).map_err(failed)
+
+        batch.commit().map_err(view_error)?;
+        self.database
+            .persist(PersistMode::SyncData)
+            .map_err(view_error)
     }
 }
 

@@ -36,9 +36,11 @@ impl TreeFile {
 
     /// Discards everything after the first `size` leaves, and returns a writer that continues there.
     pub(super) fn append_at(&self, size: TreeSize) -> io::Result<TreeWriter<'_>> {
+        // The right edge has one complete subtree for each bit that is set in the size.
         let levels = (0..64).rev().filter(|level| size.0 >> level & 1 == 1);
         let edge = levels.map(|level| self.node(level, (size.0 >> level) - 1));
         let frontier = Frontier::from_nodes(size, edge.collect::<io::Result<_>>()?);
+
         let len = nodes_in(size.0) * HASH_LEN;
         self.0.set_len(len)?;
         (&self.0).seek(io::SeekFrom::Start(len))?;
@@ -53,6 +55,7 @@ impl Nodes for TreeFile {
     type Error = io::Error;
 
     fn node(&self, level: u8, index: u64) -> io::Result<NodeHash> {
+        // A node is stored `level` places after the leaf that completes it.
         let last_leaf = ((index + 1) << level) - 1;
         let position = nodes_in(last_leaf) + u64::from(level);
         let mut hash = [0; 32];
@@ -71,13 +74,13 @@ impl TreeWriter<'_> {
     }
 
     pub(super) fn push(&mut self, leaf: NodeHash) -> io::Result<()> {
-        let mut written = Ok(());
+        let mut result = Ok(());
         self.frontier.push_with(leaf, &mut |_, _, hash| {
-            if written.is_ok() {
-                written = self.file.write_all(&hash.0);
+            if result.is_ok() {
+                result = self.file.write_all(&hash.0);
             }
         });
-        written
+        result
     }
 
     /// Makes the appended nodes readable and durable.

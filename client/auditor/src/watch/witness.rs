@@ -2,19 +2,21 @@
 //! that it cosigned.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use candor_ledger::head::Head;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::note::{Note, NoteSignature, VerifierKey};
 use candor_ledger::tree::{NodeHash, empty_root, verify_consistency};
+use candor_runtime::now;
+use parking_lot::Mutex;
 
 use super::alarm::{Accusation, Alarms};
 use super::error::WatchError;
-use super::keys::Keys;
+use super::keys::WatcherKeys;
 use super::logs::LogKeys;
-use super::metrics::{Metrics, now_s, origin_label};
-use super::replayed::{Obstacle, Position, Replayed};
+use super::metrics::{Metrics, origin_label};
+use super::replayed::{Position, ReplayedLedger, StallReason};
 use super::state_dir::{StateDir, origin_hash};
 use crate::misbehaviour::{Proof, parse_hash};
 
@@ -23,10 +25,10 @@ const PATH_MAX: usize = 63;
 
 /// The keys and the state of every witnessed log.
 pub(super) struct Witness {
-    keys: Keys,
+    keys: WatcherKeys,
     /// By origin hash.
     logs: BTreeMap<String, Log>,
-    ledger: Option<Arc<Replayed>>,
+    ledger: Option<Arc<ReplayedLedger>>,
     dir: Arc<StateDir>,
     alarms: Arc<Alarms>,
     metrics: Arc<Metrics>,
@@ -39,7 +41,7 @@ struct Log {
 }
 
 /// A request whose note a known log has signed.
-pub(super) struct Request {
+pub(super) struct CosignRequest {
     old: TreeSize,
     path: Vec<NodeHash>,
     pub(super) head: Head,
@@ -56,7 +58,7 @@ pub(super) enum Refusal {
     /// The request does not start at this size, which the witness has.
     OtherSize(TreeSize),
     Inconsistent(String),
-    NotReplayed(Option<Obstacle>),
+    NotReplayed(Option<StallReason>),
     Failed(WatchError),
 }
 
@@ -81,28 +83,38 @@ pub fn parse_request(body: &[u8]) -> Option<(TreeSize, Vec<NodeHash>, &str)> {
     let (before, note) = str::from_utf8(body).ok()?.split_once("\n\n")?;
     let mut lines = before.split('\n');
     let size = lines.next()?.strip_prefix("old ")?;
+    // Only the canonical form counts: no sign, and no leading zero.
     let old = size
         .parse()
         .ok()
         .filter(|old: &u64| old.to_string() == size)?;
+
     let path: Vec<_> = lines.map(parse_hash).collect::<Option<_>>()?;
-    (path.len() <= PATH_MAX).then_some((TreeSize(old), path, note))
+    if path.len() > PATH_MAX {
+        return None;
+    }
+    Some((TreeSize(old), path, note))
 }
 
 impl Witness {
     /// Loads the last cosigned head of each log. An unreadable one is an error, because starting
     /// over would accept a fork.
     pub(super) fn open(
-        keys: Keys,
+        keys: WatcherKeys,
         log_keys: LogKeys,
-        ledger: Option<Arc<Replayed>>,
-        (dir, alarms, metrics): (Arc<StateDir>, Arc<Alarms>, Arc<Metrics>),
+        ledger: Option<Arc<ReplayedLedger>>,
+        dir: Arc<StateDir>,
+        alarms: Arc<Alarms>,
+        metrics: Arc<Metrics>,
     ) -> Result<Self, WatchError> {
         let mut logs = BTreeMap::new();
         for (origin, keys) in log_keys {
             let name = file_name(&origin);
-            let latest = dir.read(&name)?.map(|text| parse_note(&text)).transpose();
-            let latest = latest.map_err(|error| WatchError::file(&dir.path(&name), error))?;
+            let latest = dir
+                .read(&name)?
+                .map(|text| parse_note(&text))
+                .transpose()
+                .map_err(|error| WatchError::file(&dir.path(&name), error))?;
             let size = latest.as_ref().map_or(0, |(head, _)| head.size.0);
             metrics
                 .cosigned_size
@@ -125,12 +137,11 @@ impl Witness {
     /// Returns the newest cosigned note of the log with this origin hash.
     pub(super) fn latest(&self, hash: &str) -> Option<String> {
         let latest = self.logs.get(hash)?.latest.lock();
-        let latest = latest.unwrap_or_else(PoisonError::into_inner);
         latest.as_ref().map(|(_, note)| note.encode())
     }
 
     /// Returns the replay, if the log is the followed ledger.
-    pub(super) fn replay_of(&self, origin: &str) -> Option<&Replayed> {
+    pub(super) fn replayed_ledger(&self, origin: &str) -> Option<&ReplayedLedger> {
         self.ledger
             .as_deref()
             .filter(|ledger| ledger.origin == origin)
@@ -143,21 +154,28 @@ impl Witness {
     }
 
     /// Parses a request and verifies the log's signature.
-    pub(super) fn authenticate(&self, body: &[u8]) -> Result<Request, Refusal> {
+    pub(super) fn authenticate(&self, body: &[u8]) -> Result<CosignRequest, Refusal> {
         let expected = "expected `old SIZE`, up to 63 hashes, an empty line and a signed note";
-        let request = parse_request(body).ok_or_else(|| Refusal::Malformed(expected.to_owned()));
-        let (old, path, note) = request?;
+        let (old, path, note) =
+            parse_request(body).ok_or_else(|| Refusal::Malformed(expected.to_owned()))?;
         let (head, mut note) = parse_note(note).map_err(Refusal::Malformed)?;
+
         let mut verified = Vec::new();
         for key in &self.log(&head.origin)?.keys {
-            let lines: Vec<_> = note.signatures.iter().filter(|l| key.names(l)).collect();
+            let lines: Vec<_> = note
+                .signatures
+                .iter()
+                .filter(|line| key.names(line))
+                .collect();
             if lines
                 .iter()
                 .any(|line| key.verify(&note.text, &line.blob).is_err())
             {
                 return Err(Refusal::NotSigned);
             }
-            verified.extend(lines.first().copied().cloned());
+            if let Some(&line) = lines.first() {
+                verified.push(line.clone());
+            }
         }
 
         if verified.is_empty() {
@@ -170,13 +188,13 @@ impl Witness {
         }
 
         // A checker's cosignature would cover extension lines too, which nothing has checked.
-        if self.replay_of(&head.origin).is_some() && note.text != head.text() {
+        if self.replayed_ledger(&head.origin).is_some() && note.text != head.text() {
             let problem = "expected a head of three lines";
             return Err(Refusal::Malformed(problem.to_owned()));
         }
 
         self.check_no_alarm(&head.origin)?;
-        Ok(Request {
+        Ok(CosignRequest {
             old,
             path,
             head,
@@ -185,19 +203,20 @@ impl Witness {
     }
 
     fn check_no_alarm(&self, origin: &str) -> Result<(), Refusal> {
-        let explanation = self.alarms.explanation(origin);
-        explanation.map_or(Ok(()), |_| Err(misbehaved()))
+        if self.alarms.explanation(origin).is_some() {
+            return Err(misbehaved());
+        }
+        Ok(())
     }
 
     /// Cosigns a head and stores it. For the followed ledger, `position` must cover the head.
     pub(super) fn cosign(
         &self,
-        request: Request,
+        request: CosignRequest,
         position: Option<&Position>,
     ) -> Result<Vec<NoteSignature>, Refusal> {
         let origin = request.head.origin.clone();
-        let latest = self.log(&origin)?.latest.lock();
-        let mut latest = latest.unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.log(&origin)?.latest.lock();
         self.check_no_alarm(&origin)?;
         if request.head.size == TreeSize(0) && request.head.root != empty_root() {
             let problem = "a note of size 0 must have the root of the empty tree";
@@ -205,18 +224,20 @@ impl Witness {
         }
 
         let mut keys = vec![&self.keys.witness];
-        if let Some(ledger) = self.replay_of(&origin) {
+        if let Some(ledger) = self.replayed_ledger(&origin) {
             let position =
-                position.ok_or_else(|| Refusal::NotReplayed(*ledger.obstacle.borrow()))?;
+                position.ok_or_else(|| Refusal::NotReplayed(*ledger.stall_reason.borrow()))?;
             self.check_replayed(ledger, position, &request)?;
             keys.push(&self.keys.checker);
         }
-
         self.check_extends(latest.as_ref(), &request)?;
-        let Request { head, mut note, .. } = request;
-        let lines = keys.iter().map(|key| key.cosign(&note.text, now_s()));
-        let lines: Result<Vec<_>, _> = lines.collect();
-        let lines = lines.map_err(|error| WatchError::Fatal(error.to_string()))?;
+
+        let CosignRequest { head, mut note, .. } = request;
+        let lines = keys
+            .iter()
+            .map(|key| key.cosign(&note.text, now().as_seconds()))
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|error| WatchError::Fatal(error.to_string()))?;
         note.signatures.extend(lines.iter().cloned());
         let size = head.size;
         let text = note.encode();
@@ -238,12 +259,12 @@ impl Witness {
     /// Checks that the head is that of the replayed entries.
     fn check_replayed(
         &self,
-        ledger: &Replayed,
+        ledger: &ReplayedLedger,
         position: &Position,
-        Request { head, note, .. }: &Request,
+        CosignRequest { head, note, .. }: &CosignRequest,
     ) -> Result<(), Refusal> {
-        let stated = (head.size, head.root);
-        let Some(accusation) = ledger.contradiction(&position.signed, &note.encode(), stated)?
+        let Some(accusation) =
+            ledger.contradiction(&position.signed, &note.encode(), head.size, head.root)?
         else {
             return Ok(());
         };
@@ -256,7 +277,7 @@ impl Witness {
     fn check_extends(
         &self,
         latest: Option<&(Head, Note)>,
-        request: &Request,
+        request: &CosignRequest,
     ) -> Result<(), Refusal> {
         let head = &request.head;
         let path = &request.path;
@@ -264,10 +285,14 @@ impl Witness {
         if request.old != size {
             return Err(Refusal::OtherSize(size));
         }
-        let Some((latest, note)) = latest.filter(|_| size > TreeSize(0)) else {
-            let problem =
-                || Refusal::Inconsistent("the proof from size 0 must be empty".to_owned());
-            return path.is_empty().then_some(()).ok_or_else(problem);
+
+        let (latest, note) = match latest {
+            Some(latest) if size > TreeSize(0) => latest,
+            _ if path.is_empty() => return Ok(()),
+            _ => {
+                let problem = "the proof from size 0 must be empty";
+                return Err(Refusal::Inconsistent(problem.to_owned()));
+            }
         };
 
         // Any other failure proves nothing, because anyone can add a wrong path to a genuine note.
@@ -283,6 +308,7 @@ impl Witness {
                 .raise(&head.origin, Accusation { explanation, proof }, Vec::new());
             return Err(misbehaved());
         }
+
         verify_consistency(size, &latest.root, head.size, &head.root, path)
             .map_err(|error| Refusal::Inconsistent(format!("invalid consistency proof: {error}")))
     }

@@ -17,7 +17,7 @@ pub(crate) struct Fixture {
 }
 
 impl Fixture {
-    pub(crate) fn of(sample: &Sample) -> Self {
+    pub(crate) fn from_sample(sample: &Sample) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         fs::write(at("policy"), sample.policy().to_text()).unwrap();

@@ -129,7 +129,7 @@ const ANONYMOUS: &[&str] = &["--hashes-only"];
 
 #[test]
 fn the_audit_over_tiles_is_the_audit_of_the_folder() {
-    let fixture = Fixture::of(shared());
+    let fixture = Fixture::from_sample(shared());
     // Requests are retried while the node is starting.
     let (status, online, _) = fixture.audit(&serve(honest(shared()), 1), READER);
     assert_eq!(status, 0, "{online:#}");
@@ -152,7 +152,7 @@ fn the_audit_over_tiles_is_the_audit_of_the_folder() {
 
 #[test]
 fn hashes_only_rebuilds_the_root_but_does_not_prove_the_entries() {
-    let fixture = Fixture::of(shared());
+    let fixture = Fixture::from_sample(shared());
     let url = serve(honest(shared()), 0);
     let first = shared().notes.first_key_value().unwrap().0;
     let since = ["--hashes-only", "--since", &format!("note-{first}")];
@@ -179,7 +179,7 @@ fn hashes_only_rebuilds_the_root_but_does_not_prove_the_entries() {
 
 #[test]
 fn every_modification_by_the_server_is_detected() {
-    let fixture = Fixture::of(shared());
+    let fixture = Fixture::from_sample(shared());
     let bundle = "/tile/entries/001.p/43";
     let flip = |at: usize| move |page: &mut Vec<u8>| page[at] ^= 1;
 
@@ -276,7 +276,7 @@ fn every_modification_by_the_server_is_detected() {
 #[test]
 fn records_are_checked_over_tiles_as_in_the_folder() {
     let sample = Sample::of_records("online");
-    let fixture = Fixture::of(&sample);
+    let fixture = Fixture::from_sample(&sample);
     let (_, online, _) = fixture.audit(&serve(honest(&sample), 0), READER);
     fixture.assert_as_folder(&online);
     assert_eq!(online["records"]["fit"], 286);

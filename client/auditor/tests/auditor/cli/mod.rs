@@ -366,7 +366,7 @@ fn untrusted_text_cannot_imitate_a_verdict() {
     fs::write(&path, evidence.render()).unwrap();
     let verify = ["verify", "evidence.json", "--trust", "policy"];
     let outputs = [&[][..], &["--verbose"]].map(|more| fixture.run(&[&verify, more].concat()));
-    assert!(outputs.iter().all(|it| it.status.code() == Some(1)));
+    assert!(outputs.iter().all(|output| output.status.code() == Some(1)));
 
     let screen = outputs.map(|output| text(&output)).concat();
     assert!(
@@ -641,7 +641,7 @@ fn records_are_validated_up_to_the_first_tampered_entry() {
     let fixture = Fixture::with(SAMPLE.get_or_init(|| Sample::of_records("desk")));
     let seqs = |listed: &Value| -> Vec<u64> {
         let listed = listed.as_array().unwrap().iter();
-        listed.map(|it| it["seq"].as_u64().unwrap()).collect()
+        listed.map(|item| item["seq"].as_u64().unwrap()).collect()
     };
     let differ: Vec<_> = (20..300).step_by(20).chain([304]).collect();
     let report = fixture.ledger(&[]);

@@ -165,7 +165,9 @@ fn the_operator_alone_cannot_make_a_witnessed_file_younger() {
         decide(&mut sample, b"declined");
         sample
     };
-    let (fresh, mut old, too_old) = (decided(60), decided(DAY), (4, "too-old"));
+    let fresh = decided(60);
+    let mut old = decided(DAY);
+    let too_old = (4, "too-old");
     verdicts(&fresh, &[], PROVED);
     verdicts(&fresh, &[&head(&fresh, &[("a", 0), ("b", 0)])], PROVED);
     verdicts(&decided(-DAY), &[], (4, "time-ahead"));
@@ -190,7 +192,7 @@ fn a_clock_that_is_ahead_of_enough_witnesses_is_a_finding() {
     let heads = [(-DAY, -DAY), (-200, -200), (-DAY, 0)];
     let heads = heads.map(|(a, b)| head(&sample, &[("a", a), ("b", b)]));
     sample.seal();
-    let [ahead, tolerated, disputed] = heads.map(|it| Files::new(&sample, loan, &[], &[&it]));
+    let [ahead, tolerated, disputed] = heads.map(|head| Files::new(&sample, loan, &[], &[&head]));
     ahead.expect(&policy, &[], [(4, "clock-ahead"); 3]);
     tolerated.expect(&policy, &[], [PROVED; 3]);
     for input in INPUTS {
@@ -340,7 +342,10 @@ fn a_ledger_is_witnessed_by_the_heads_that_it_stores_except_for_its_newest_entri
     // The log was silent for two minutes, and must seal every minute.
     let silences = report["outside"]["silences"].as_array().unwrap();
     assert_eq!(
-        silences.iter().map(|it| &it["after"]).collect::<Vec<_>>(),
+        silences
+            .iter()
+            .map(|silence| &silence["after"])
+            .collect::<Vec<_>>(),
         [8]
     );
     assert!(report["caveats"].to_string().contains("once: for 120 s"));

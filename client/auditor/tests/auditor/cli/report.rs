@@ -70,52 +70,52 @@ fn reports_of_this_layout_still_verify() {
 fn a_forged_report_is_refused_although_its_text_fits_its_data() {
     type Forgery = (&'static str, i32, &'static str, fn(&mut Value));
     let forgeries: [Forgery; 14] = [
-        ("period", 1, "entry-hidden", |it| {
-            hide(it, "decision:loan-2");
+        ("period", 1, "entry-hidden", |data| {
+            hide(data, "decision:loan-2");
         }),
         // Without its date, nothing shows that this case is outside the period.
-        ("period", 1, "entry-hidden", |it| {
-            hide(it, "decision:loan-4");
+        ("period", 1, "entry-hidden", |data| {
+            hide(data, "decision:loan-4");
         }),
-        ("period", 1, "entry-hidden", |it| {
-            hide(it, "second-approval");
+        ("period", 1, "entry-hidden", |data| {
+            hide(data, "second-approval");
         }),
-        ("period", 1, "index-gap", |it| {
-            hide(it, "decision:loan-2");
-            it["completeness"]["index"]["before"] = it["last"].clone();
+        ("period", 1, "index-gap", |data| {
+            hide(data, "decision:loan-2");
+            data["completeness"]["index"]["before"] = data["last"].clone();
         }),
-        ("period", 1, "index-gap", |it| {
-            it["completeness"]["index"]["runs"] = json!([]);
+        ("period", 1, "index-gap", |data| {
+            data["completeness"]["index"]["runs"] = json!([]);
         }),
-        ("period", 4, "not-complete", |it| {
-            hide(it, "decision:loan-2");
-            it["completeness"] = json!({ "missing": "no_index" });
+        ("period", 4, "not-complete", |data| {
+            hide(data, "decision:loan-2");
+            data["completeness"] = json!({ "missing": "no_index" });
         }),
-        ("period", 1, "entry-hidden", |it| {
-            it["withheld"]["cases"] = json!(["loan-2"]);
+        ("period", 1, "entry-hidden", |data| {
+            data["withheld"]["cases"] = json!(["loan-2"]);
         }),
-        ("period", 1, "entry-unrelated", |it| {
-            it["scope"]["person"] = json!("ann");
+        ("period", 1, "entry-unrelated", |data| {
+            data["scope"]["person"] = json!("ann");
         }),
-        ("person", 1, "entry-hidden", |it| {
-            hide(it, "decision:loan-3");
+        ("person", 1, "entry-hidden", |data| {
+            hide(data, "decision:loan-3");
         }),
-        ("person", 4, "entries-missing", |it| {
-            hide(it, "first-approval");
+        ("person", 4, "entries-missing", |data| {
+            hide(data, "first-approval");
         }),
-        ("period", 1, "entry-unrelated", |it| {
-            it["scope"]["case"] = json!("loan-1");
-            it["completeness"] = json!({ "missing": "no_index" });
+        ("period", 1, "entry-unrelated", |data| {
+            data["scope"]["case"] = json!("loan-1");
+            data["completeness"] = json!({ "missing": "no_index" });
         }),
         // An earlier end would drop the newest cases.
-        ("period", 1, "index-gap", |it| {
-            it["last"] = it["spans"][0]["from"].clone();
+        ("period", 1, "index-gap", |data| {
+            data["last"] = data["spans"][0]["from"].clone();
         }),
-        ("person", 1, "index-not-enclosed", |it| {
-            it["scope"]["pseudonym"] = json!(format!("hmac-sha3-256:{}", "0".repeat(64)));
+        ("person", 1, "index-not-enclosed", |data| {
+            data["scope"]["pseudonym"] = json!(format!("hmac-sha3-256:{}", "0".repeat(64)));
         }),
-        ("person", 1, "index-not-enclosed", |it| {
-            it["scope"]["pseudonym"] = Value::Null;
+        ("person", 1, "index-not-enclosed", |data| {
+            data["scope"]["pseudonym"] = Value::Null;
         }),
     ];
     for (at, (name, status, code, change)) in forgeries.into_iter().enumerate() {
@@ -137,7 +137,9 @@ fn a_genuine_report_on_something_else_is_refused() {
     assert_eq!(audit(&period, &[year, "--approver=service-a"]).0, 0);
     for (page, option, code) in [
         (
-            &forge("period", |it| it["scope"]["since"] = json!("2001-02-01")),
+            &forge("period", |data| {
+                data["scope"]["since"] = json!("2001-02-01");
+            }),
             year,
             "other-scope",
         ),

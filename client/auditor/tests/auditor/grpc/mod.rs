@@ -43,10 +43,10 @@ struct NodeState {
 
 impl NodeState {
     fn honest() -> Self {
-        Self::of(shared())
+        Self::from_sample(shared())
     }
 
-    fn of(sample: &Sample) -> Self {
+    fn from_sample(sample: &Sample) -> Self {
         let notes = sample.notes.iter();
         Self {
             lines: sample.lines.clone(),
@@ -195,7 +195,7 @@ impl Fixture {
 
 #[test]
 fn the_audit_over_grpc_is_the_audit_of_the_folder() {
-    let fixture = Fixture::of(shared()).token("tenants", TENANTS_TOKEN);
+    let fixture = Fixture::from_sample(shared()).token("tenants", TENANTS_TOKEN);
     // Requests are retried while the node has no leader.
     let mut state = NodeState::honest();
     state.refusals = 2;
@@ -243,7 +243,7 @@ fn the_audit_over_grpc_is_the_audit_of_the_folder() {
 
 #[test]
 fn modified_omitted_truncated_and_stale_data_is_detected() {
-    let fixture = Fixture::of(shared());
+    let fixture = Fixture::from_sample(shared());
     let sealed = shared().sealed();
     let first = *shared().notes.keys().next().unwrap();
     let changed = |state: &mut NodeState| {
@@ -333,7 +333,7 @@ fn modified_omitted_truncated_and_stale_data_is_detected() {
 fn no_flipped_bit_of_a_response_is_accepted() {
     let seed = std::env::var("CANDOR_SEED").unwrap_or_else(|_| "grpc".to_owned());
     println!("CANDOR_SEED={seed}");
-    let fixture = Fixture::of(shared());
+    let fixture = Fixture::from_sample(shared());
     let (url, state) = serve(NodeState::honest());
     for round in 0..40_u32 {
         let random = sha3_256(format!("{seed} {round}").as_bytes());
@@ -367,7 +367,8 @@ fn no_flipped_bit_of_a_response_is_accepted() {
 #[test]
 fn records_are_checked_over_grpc_as_in_the_folder() {
     let sample = Sample::of_records("grpc");
-    let (fixture, (url, _)) = (Fixture::of(&sample), serve(NodeState::of(&sample)));
+    let fixture = Fixture::from_sample(&sample);
+    let (url, _) = serve(NodeState::from_sample(&sample));
     let (_, online, _) = fixture.audit(&url, &["--token-file", "token"]);
     fixture.assert_as_folder(&online);
     assert_eq!(online["records"]["fit"], 286);

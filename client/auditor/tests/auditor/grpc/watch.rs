@@ -53,7 +53,7 @@ fn head_key() -> HeadKey {
 }
 
 impl Outsider {
-    fn of(sample: &Sample) -> Self {
+    fn from_sample(sample: &Sample) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let keys = Value::Null;
         let head = format!("head {}\n", head_key().verifier_key());
@@ -91,7 +91,7 @@ impl Outsider {
 
     #[track_caller]
     fn assert_follows(&self, sample: &Sample) {
-        let (status, report) = self.once(NodeState::of(sample));
+        let (status, report) = self.once(NodeState::from_sample(sample));
         assert_eq!(
             (status, report["size"].as_u64()),
             (0, Some(sample.sealed().0)),
@@ -101,7 +101,7 @@ impl Outsider {
 
     #[track_caller]
     fn assert_accuses(&self, sample: &Sample, words: &str) {
-        let (status, report) = self.once(NodeState::of(sample));
+        let (status, report) = self.once(NodeState::from_sample(sample));
         let explanation = report["misbehaviour"].as_str().unwrap_or_default();
         assert!(status == 1 && explanation.contains(words), "{report}");
     }
@@ -222,7 +222,7 @@ fn a_wrong_ledger_clock_is_reported_but_is_no_misbehaviour() {
     let mut behind = Sample::new("clock");
     let rules = Body::Rules(RulesChange { rules: RULES_V3 });
     behind.push_by("operator", Subject::Ledger, rules);
-    let outsider = Outsider::of(&behind);
+    let outsider = Outsider::from_sample(&behind);
     let key = fs::read_to_string(outsider.dir.path().join("state/checker.key")).unwrap();
     let key = WitnessKey::parse_secret_text(&key).unwrap();
     let mut note = Note::parse(behind.head(behind.sealed(), &[]).as_bytes()).unwrap();
@@ -234,10 +234,10 @@ fn a_wrong_ledger_clock_is_reported_but_is_no_misbehaviour() {
     behind.record_of(reserved::TENANT, "decision:head", reserved::HEAD, record);
     behind.seal();
     for (outsider, sample, code) in [
-        (Outsider::of(&ahead), &ahead, "clock-ahead"),
+        (Outsider::from_sample(&ahead), &ahead, "clock-ahead"),
         (outsider, &behind, "clock-behind"),
     ] {
-        let (status, report) = outsider.once(NodeState::of(sample));
+        let (status, report) = outsider.once(NodeState::from_sample(sample));
         let found = (status, report["findings"][0]["code"].as_str());
         assert_eq!(found, (4, Some(code)), "{report}");
         assert!(report["misbehaviour"].is_null());
@@ -248,8 +248,8 @@ fn a_wrong_ledger_clock_is_reported_but_is_no_misbehaviour() {
 fn the_checker_cosigns_only_what_it_replayed_and_nothing_after_a_fork() {
     let first = history(&["a"]);
     let grown = history(&["a", "declined", "c"]);
-    let outsider = Outsider::of(&first);
-    let (url, node) = serve(NodeState::of(&first));
+    let outsider = Outsider::from_sample(&first);
+    let (url, node) = serve(NodeState::from_sample(&first));
     let arguments = [&FOLLOW[..], &[&url]].concat();
     let watcher = outsider.start(&arguments);
     let (status, lines) = watcher.post_until_replayed(&request(&first, 0, 4));
@@ -271,7 +271,7 @@ fn the_checker_cosigns_only_what_it_replayed_and_nothing_after_a_fork() {
 
     // After a kill it needs only the new entries, and knows what it has cosigned.
     drop(watcher);
-    let mut pruned = NodeState::of(&grown);
+    let mut pruned = NodeState::from_sample(&grown);
     pruned.lines[..4].fill(Vec::new());
     *node.lock().unwrap() = pruned;
     let watcher = outsider.start(&arguments);
@@ -287,11 +287,11 @@ fn the_checker_cosigns_only_what_it_replayed_and_nothing_after_a_fork() {
     );
 
     let forged = history(&["a", "approved", "c", "d"]);
-    *node.lock().unwrap() = NodeState::of(&forged);
+    *node.lock().unwrap() = NodeState::from_sample(&forged);
     drop(watcher);
     outsider.assert_accuses(&forged, "rewritten from entry 4 on");
     assert_eq!(outsider.check_proof().0, 1);
-    *node.lock().unwrap() = NodeState::of(&grown);
+    *node.lock().unwrap() = NodeState::from_sample(&grown);
     let watcher = outsider.start(&arguments);
     assert_eq!(watcher.post(&request(&grown, 8, 8)).0, 422);
 
@@ -312,9 +312,9 @@ fn the_checker_cosigns_only_what_it_replayed_and_nothing_after_a_fork() {
 fn a_head_or_an_older_checkpoint_of_another_history_is_a_fork() {
     let genuine = history(&["declined", "b"]);
     let forged = history(&["approved"]);
-    let outsider = Outsider::of(&genuine);
+    let outsider = Outsider::from_sample(&genuine);
     outsider.assert_follows(&genuine);
-    let (status, _) = outsider.once(NodeState::of(&history(&["declined"])));
+    let (status, _) = outsider.once(NodeState::from_sample(&history(&["declined"])));
     assert_eq!(status, 0, "a node that lags proves nothing");
     outsider.assert_accuses(&forged, "two histories");
     assert_eq!(outsider.check_proof().0, 1);
@@ -324,8 +324,9 @@ fn a_head_or_an_older_checkpoint_of_another_history_is_a_fork() {
     fs::remove_dir_all(outsider.dir.path().join("state/replay")).unwrap();
     outsider.assert_accuses(&history(&["approved", "b", "c"]), "two histories");
 
-    let outsider = Outsider::of(&genuine);
-    let watcher = outsider.start(&[&FOLLOW[..], &[&serve(NodeState::of(&genuine)).0]].concat());
+    let outsider = Outsider::from_sample(&genuine);
+    let watcher =
+        outsider.start(&[&FOLLOW[..], &[&serve(NodeState::from_sample(&genuine)).0]].concat());
     assert_eq!(watcher.post_until_replayed(&request(&forged, 0, 4)).0, 422);
     assert_eq!(outsider.check_proof().0, 1);
 }
@@ -334,22 +335,22 @@ fn a_head_or_an_older_checkpoint_of_another_history_is_a_fork() {
 fn entries_and_checkpoints_that_the_log_did_not_sign_change_nothing() {
     let genuine = history(&["a", "declined"]);
     let mut forged = history(&["a", "approved"]);
-    let outsider = Outsider::of(&genuine);
+    let outsider = Outsider::from_sample(&genuine);
     outsider.assert_follows(&history(&["a"]));
-    let mut wrong_entries = NodeState::of(&genuine);
+    let mut wrong_entries = NodeState::from_sample(&genuine);
     wrong_entries.lines.clone_from(&forged.lines);
     assert_eq!(outsider.once(wrong_entries).0, 3);
     forged.keep_checkpoint(TreeSize(6), &[1]);
-    assert_eq!(outsider.once(NodeState::of(&forged)).0, 4);
+    assert_eq!(outsider.once(NodeState::from_sample(&forged)).0, 4);
     outsider.assert_follows(&genuine);
-    assert_eq!(outsider.once(NodeState::of(&forged)).0, 4);
+    assert_eq!(outsider.once(NodeState::from_sample(&forged)).0, 4);
 
     // The stored state is worth nothing under a policy that does not accept it.
     let policy = outsider.dir.path().join("policy");
     let pinned = genuine.policy().with_genesis(ORIGIN, forged.nodes.root());
     for other in [Sample::empty("other keys").policy(), pinned] {
         fs::write(&policy, other.to_text()).unwrap();
-        assert_eq!(outsider.once(NodeState::of(&genuine)).0, 4);
+        assert_eq!(outsider.once(NodeState::from_sample(&genuine)).0, 4);
     }
 }
 
@@ -394,15 +395,15 @@ fn changed(output: &str, mut at_each_stage: impl FnMut(&Sample)) -> Sample {
 
 #[test]
 fn the_first_policy_follows_new_members_and_keys_and_still_checks_the_proof() {
-    let outsider = Outsider::of(&Sample::empty("watch"));
+    let outsider = Outsider::from_sample(&Sample::empty("watch"));
     let mut genuine = changed("declined", |sample| outsider.assert_follows(sample));
     outsider.assert_follows(&genuine);
-    Outsider::of(&Sample::empty("watch")).assert_follows(&genuine);
+    Outsider::from_sample(&Sample::empty("watch")).assert_follows(&genuine);
 
     genuine.keys = Sample::empty("watch").keys;
     genuine.seal_by(&[5, 6]);
     assert_eq!(
-        outsider.once(NodeState::of(&genuine)).0,
+        outsider.once(NodeState::from_sample(&genuine)).0,
         4,
         "the first keys are retired"
     );
@@ -413,7 +414,7 @@ fn the_first_policy_follows_new_members_and_keys_and_still_checks_the_proof() {
 #[test]
 fn a_recovery_is_followed_only_under_a_policy_that_names_the_new_members() {
     let mut sample = Sample::new("watch");
-    let outsider = Outsider::of(&sample);
+    let outsider = Outsider::from_sample(&sample);
     let change = |sample: &mut Sample, change| {
         sample.push_by("recovery", Subject::Ledger, Body::Member(change));
     };
@@ -442,10 +443,10 @@ fn a_recovery_is_followed_only_under_a_policy_that_names_the_new_members() {
     }
 
     sample.seal_by(&[5]);
-    assert_eq!(outsider.once(NodeState::of(&sample)).0, 4);
+    assert_eq!(outsider.once(NodeState::from_sample(&sample)).0, 4);
 
     let recovered = sample.policy().with_members(&sample.members()[4..]);
-    let newcomer = Outsider::of(&sample);
+    let newcomer = Outsider::from_sample(&sample);
     for outsider in [&outsider, &newcomer] {
         let text = recovered.as_ref().unwrap().to_text();
         fs::write(outsider.dir.path().join("policy"), text).unwrap();
@@ -454,7 +455,7 @@ fn a_recovery_is_followed_only_under_a_policy_that_names_the_new_members() {
 
     sample.write("forged", b"signed by the lost nodes");
     sample.seal_by(&[1, 2, 3, 4]);
-    assert_eq!(outsider.once(NodeState::of(&sample)).0, 4);
+    assert_eq!(outsider.once(NodeState::from_sample(&sample)).0, 4);
 }
 
 fn digest(operation: Operation) -> [u8; 32] {
@@ -556,7 +557,7 @@ fn the_saved_state_knows_which_of_a_tenants_keys_are_retired() {
     let key = id("key").with("check", Some(check.into()));
     add(&mut sample, register, register, key);
 
-    let outsider = Outsider::of(&sample);
+    let outsider = Outsider::from_sample(&sample);
     outsider.assert_follows(&sample);
     add(&mut sample, "1", "note", id("candor_key"));
     add(&mut sample, register, register, id("retire"));
@@ -581,7 +582,7 @@ fn a_broken_rule_is_named_with_its_entry_and_a_full_audit_confirms_it() {
         record(&mut sample, "hold", "set");
         record(&mut sample, "hold", last_action);
         sample.seal();
-        let outsider = Outsider::of(&sample);
+        let outsider = Outsider::from_sample(&sample);
         outsider.assert_follows(&sample);
         let seq = erase(&mut sample);
         sample.seal();
@@ -606,7 +607,7 @@ fn a_broken_rule_is_named_with_its_entry_and_a_full_audit_confirms_it() {
     ];
     outsider.run(&save);
 
-    let url = serve(NodeState::of(&broken)).0;
+    let url = serve(NodeState::from_sample(&broken)).0;
     let audit = [
         "ledger",
         &url,
@@ -630,7 +631,7 @@ fn an_index_that_omits_a_record_is_named() {
         let mut sample = indexed::ledger("watch");
         let records = [(); 3].map(|()| indexed::decide(&mut sample, "ann"));
         sample.seal();
-        let outsider = Outsider::of(&sample);
+        let outsider = Outsider::from_sample(&sample);
         outsider.assert_follows(&sample);
         let mut run = PlainRun::of(&sample, Seq(0));
         run.leaves
@@ -650,7 +651,7 @@ fn an_index_that_omits_a_record_is_named() {
 fn other_logs_are_witnessed_as_the_protocol_specifies() {
     let log = history(&["a", "b", "c"]);
     let fork = history(&["x", "b", "c"]);
-    let outsider = Outsider::of(&log);
+    let outsider = Outsider::from_sample(&log);
     let key = head_key().verifier_key().to_string();
     let list = format!("\u{feff}# A list\r\nlogs/v0\r\n\r\nvkey {key}\r\nqpd 24\r\ncontact me\r\n");
     fs::write(outsider.dir.path().join("logs"), list).unwrap();
