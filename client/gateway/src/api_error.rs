@@ -159,6 +159,7 @@ impl IntoResponse for ApiError {
                 .headers_mut()
                 .insert(name, HeaderValue::from_static(value));
         };
+
         set("content-type", "application/json");
         set("x-candor-error", self.code.as_str());
         set(
@@ -169,6 +170,7 @@ impl IntoResponse for ApiError {
                 "false"
             },
         );
+
         match status {
             StatusCode::SERVICE_UNAVAILABLE => {
                 set("retry-after", "1");

@@ -4,13 +4,14 @@
 //! nodes. The gateway asks a node with the token itself.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::request::Parts;
 use candor_client::{Caller, Client, ClientBuilder, Error, GetOptions, Lookup};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::fingerprint::Fingerprint;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -24,7 +25,7 @@ const VERDICT_TTL: Duration = Duration::from_secs(10);
 /// The pause after a check that the cluster did not answer.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// The timeout of one check, including its wait for a turn.
+/// The timeout of one check, including its wait for a permit.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The number of unknown tokens that are checked at once. It bounds the load that callers without
@@ -91,8 +92,10 @@ impl Authenticator {
         let (caller, _) = self.identify(api, request).await?;
         // The right `read` admitted callers before there was a right `gateway`, and still does.
         if !caller.may("gateway") && !caller.may("read") {
-            return Err(ApiError::new(api, NO_RIGHT.0, NO_RIGHT.1));
+            let (code, message) = NO_RIGHT;
+            return Err(ApiError::new(api, code, message));
         }
+
         require_listed(api, &caller.actor, allowed)?;
         Ok(caller.actor)
     }
@@ -104,20 +107,23 @@ impl Authenticator {
         request: &Parts,
     ) -> Result<(Caller, Client), ApiError> {
         let reject = |(code, message): Rejection| ApiError::new(api, code, message);
-        let token = token_of(request).map_err(reject)?;
-        self.holder_of(&token).await.map_err(reject)
+        let token = candor_token(request).map_err(reject)?;
+        self.verify_token(&token).await.map_err(reject)
     }
 
-    async fn holder_of(&self, token: &str) -> Result<(Caller, Client), Rejection> {
-        let state = self.state_of(token);
+    async fn verify_token(&self, token: &str) -> Result<(Caller, Client), Rejection> {
+        let state = self.token_state(token);
         let mut state = state.lock().await;
+
         if state.next_check.is_none_or(|time| time <= Instant::now()) {
-            let checked = tokio::time::timeout(CHECK_TIMEOUT, self.check(token, &mut state));
-            let verdict = checked.await.ok().flatten();
+            let check = tokio::time::timeout(CHECK_TIMEOUT, self.check(token, &mut state)).await;
             let now = Instant::now();
-            state.next_check = Some(now + verdict.as_ref().map_or(RETRY_DELAY, |_| VERDICT_TTL));
-            if let Some(verdict) = verdict {
+            if let Ok(Some(verdict)) = check {
                 state.verdict = Some((now, verdict));
+                state.next_check = Some(now + VERDICT_TTL);
+            } else {
+                // The previous verdict stays, so that a valid token outlasts a short outage.
+                state.next_check = Some(now + RETRY_DELAY);
             }
         }
 
@@ -132,11 +138,14 @@ impl Authenticator {
         }
     }
 
-    fn state_of(&self, token: &str) -> Arc<tokio::sync::Mutex<TokenState>> {
-        let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
+    fn token_state(&self, token: &str) -> Arc<tokio::sync::Mutex<TokenState>> {
+        let mut tokens = self.tokens.lock();
         if tokens.len() >= MAX_TOKENS {
-            let is_valid = |state: &TokenState| state.client.is_some();
-            tokens.retain(|_, state| state.try_lock().map_or(true, |state| is_valid(&state)));
+            // Keep the valid tokens, which have a client, and those that a call is using.
+            tokens.retain(|_, state| match state.try_lock() {
+                Ok(state) => state.client.is_some(),
+                Err(_) => true,
+            });
         }
         Arc::clone(tokens.entry(sha3_256(token.as_bytes())).or_default())
     }
@@ -147,18 +156,23 @@ impl Authenticator {
         token: &str,
         state: &mut TokenState,
     ) -> Option<Result<Caller, Rejection>> {
-        let (client, _turn) = if let Some(client) = &state.client {
+        let (client, _permit) = if let Some(client) = &state.client {
             (client.clone(), None)
         } else {
-            let turn = self.first_checks.acquire().await.ok()?;
-            (self.builder.clone().token(token).build().ok()?, Some(turn))
+            let permit = self.first_checks.acquire().await.ok()?;
+            (
+                self.builder.clone().token(token).build().ok()?,
+                Some(permit),
+            )
         };
+
         let verdict = match client.caller().await {
             Ok(Some(caller)) if caller.tenant == client.tenant() => Ok(caller),
             Ok(Some(_)) => Err(OTHER_TENANT),
             Ok(None) => caller_by_lookup(&client).await?,
             Err(error) => Err(rejection(&error)?),
         };
+
         state.client = verdict.is_ok().then_some(client);
         Some(verdict)
     }
@@ -173,6 +187,7 @@ pub(crate) fn require_listed(api: Api, actor: &str, allowed: &[String]) -> Resul
     if allowed.iter().any(matches) {
         return Ok(());
     }
+
     let message = format!("actor `{actor}` is not permitted to use this route or endpoint");
     Err(ApiError::new(api, ErrorCode::Forbidden, message))
 }
@@ -183,7 +198,8 @@ async fn caller_by_lookup(client: &Client) -> Option<Result<Caller, Rejection>> 
     match client.look_up(probe, None, GetOptions::default()).await {
         Ok(Lookup::Miss(miss)) => {
             let mut caller = Caller::default();
-            (caller.actor, caller.rights) = (miss.entry.actor, vec!["read".to_owned()]);
+            caller.actor = miss.entry.actor;
+            caller.rights = vec!["read".to_owned()];
             Some(Ok(caller))
         }
         Ok(Lookup::Hit(_)) => None,
@@ -193,9 +209,10 @@ async fn caller_by_lookup(client: &Client) -> Option<Result<Caller, Rejection>> 
 
 /// Returns the Candor token among the request's credentials. A provider's key is never sent to the
 /// cluster.
-fn token_of(request: &Parts) -> Result<String, Rejection> {
+fn candor_token(request: &Parts) -> Result<String, Rejection> {
     let mut tokens = credentials(&request.headers, &request.uri);
     tokens.retain(|token| is_candor_token(token) && token.iter().all(u8::is_ascii_graphic));
+
     let message = match tokens.as_slice() {
         [token] => return Ok(String::from_utf8_lossy(token).into_owned()),
         [] => "missing Candor token: pass it as the API key, or in the header `x-candor-token`",

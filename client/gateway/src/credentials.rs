@@ -14,11 +14,12 @@ pub(crate) fn credentials(headers: &HeaderMap, uri: &Uri) -> Vec<Vec<u8>> {
     let values = names.flat_map(|name| headers.get_all(*name));
     let in_headers = values.map(|value| without_scheme(value.as_bytes()).to_vec());
     let in_query = parameters(uri).filter_map(parameter_credential);
-    let mut all: Vec<_> = in_headers.chain(in_query).collect();
-    all.retain(|credential| !credential.is_empty());
-    all.sort();
-    all.dedup();
-    all
+
+    let mut credentials: Vec<_> = in_headers.chain(in_query).collect();
+    credentials.retain(|credential| !credential.is_empty());
+    credentials.sort();
+    credentials.dedup();
+    credentials
 }
 
 /// Returns the query's `name=value` pairs, still encoded.
@@ -31,8 +32,9 @@ pub(crate) fn parameters(uri: &Uri) -> impl Iterator<Item = &str> {
 pub(crate) fn parameter_credential(pair: &str) -> Option<Vec<u8>> {
     let (name, value) = pair.split_once('=')?;
     let name = percent_decode_str(name).decode_utf8_lossy();
-    let is_credential = |known: &&str| known.eq_ignore_ascii_case(&name);
-    let is_credential = CREDENTIAL_PARAMETERS.iter().any(is_credential);
+    let is_credential = CREDENTIAL_PARAMETERS
+        .iter()
+        .any(|parameter| parameter.eq_ignore_ascii_case(&name));
     is_credential.then(|| percent_decode_str(value).collect())
 }
 
@@ -46,6 +48,7 @@ fn without_scheme(value: &[u8]) -> &[u8] {
     if let Some(signed) = value.strip_prefix(b"AWS4-HMAC-SHA256 Credential=") {
         return signed.split(|byte| *byte == b'/').next().unwrap_or(signed);
     }
+
     match value.split_at_checked("bearer ".len()) {
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case(b"bearer ") => rest.trim_ascii(),
         _ => value.trim_ascii(),

@@ -7,6 +7,8 @@ use bytes::{Bytes, BytesMut};
 /// The size above which an unfinished event is emitted in parts.
 const MAX_EVENT_BYTES: usize = 16 << 20;
 
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
 /// The way in which a stream separates its events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Framing {
@@ -23,7 +25,7 @@ pub(crate) enum Framing {
 
 /// An incremental splitter for a stream of events.
 #[derive(Debug, Default)]
-pub(crate) struct Events {
+pub(crate) struct EventSplitter {
     framing: Framing,
     rest: BytesMut,
     /// The length of the prefix of `rest` that is known to contain no event boundary.
@@ -57,7 +59,7 @@ impl Nesting {
     }
 }
 
-impl Events {
+impl EventSplitter {
     pub(crate) fn new(framing: Framing) -> Self {
         Self {
             framing,
@@ -68,8 +70,9 @@ impl Events {
     /// Appends a chunk and returns the events that it completes, each with its separator.
     pub(crate) fn take(&mut self, chunk: &[u8]) -> Vec<Bytes> {
         self.rest.extend_from_slice(chunk);
+
         let mut complete = Vec::new();
-        while let Some(end) = self.end() {
+        while let Some(end) = self.find_event_end() {
             complete.push(self.rest.split_to(end).freeze());
             self.scanned = 0;
         }
@@ -87,7 +90,7 @@ impl Events {
     }
 
     /// Finds the end of the first buffered event.
-    fn end(&mut self) -> Option<usize> {
+    fn find_event_end(&mut self) -> Option<usize> {
         let mut unscanned = self.rest.get(self.scanned..)?.iter();
         let last = match self.framing {
             Framing::Sse => return self.end_of_blank_line(),
@@ -95,6 +98,7 @@ impl Events {
             Framing::Lines => unscanned.position(|byte| *byte == b'\n'),
             Framing::Array => unscanned.position(|byte| self.nesting.closes_object(*byte)),
         };
+
         let end = last.map(|last| self.scanned + last + 1);
         self.scanned = self.rest.len();
         end
@@ -102,6 +106,7 @@ impl Events {
 
     fn end_of_message(&self) -> Option<usize> {
         const EMPTY_MESSAGE_BYTES: usize = 16;
+
         let len = usize::try_from(u32::from_be_bytes(*self.rest.first_chunk()?)).ok()?;
         // What follows an impossible length cannot be split.
         let len = if len < EMPTY_MESSAGE_BYTES {
@@ -114,24 +119,25 @@ impl Events {
 
     fn end_of_blank_line(&mut self) -> Option<usize> {
         let mut from = self.scanned;
-        while let Some(at) = self
+        while let Some(offset) = self
             .rest
             .get(from..)?
             .iter()
             .position(|byte| *byte == b'\n')
         {
-            let next = from + at + 1;
-            match self.rest.get(next..).unwrap_or_default() {
-                [b'\n', ..] => return Some(next + 1),
-                [b'\r', b'\n', ..] => return Some(next + 2),
+            let next_line = from + offset + 1;
+            match self.rest.get(next_line..).unwrap_or_default() {
+                [b'\n', ..] => return Some(next_line + 1),
+                [b'\r', b'\n', ..] => return Some(next_line + 2),
                 // Only the next chunk can tell whether this is a boundary.
                 [] | [b'\r'] => {
-                    self.scanned = next - 1;
+                    self.scanned = next_line - 1;
                     return None;
                 }
-                _ => from = next,
+                _ => from = next_line,
             }
         }
+
         self.scanned = self.rest.len();
         None
     }
@@ -139,7 +145,7 @@ impl Events {
 
 /// Returns the non-empty values of the field `name` in a server-sent event.
 pub(crate) fn field<'e>(event: &'e [u8], name: &str) -> impl Iterator<Item = &'e [u8]> {
-    let event = event.strip_prefix(b"\xef\xbb\xbf").unwrap_or(event);
+    let event = event.strip_prefix(BYTE_ORDER_MARK).unwrap_or(event);
     event.split(|byte| *byte == b'\n').filter_map(move |line| {
         let value = line.strip_prefix(name.as_bytes())?.strip_prefix(b":")?;
         Some(value.trim_ascii()).filter(|value| !value.is_empty())
@@ -171,7 +177,7 @@ mod tests {
     #[test]
     fn events_are_split_the_same_way_for_any_chunk_size() {
         let stream = b"data: a\n\n:\n\nid: 1\r\ndata: b\r\n\r\ndata: [DONE]\n\ndata: cut";
-        let complete = Events::default().take(stream);
+        let complete = EventSplitter::default().take(stream);
         let expected: [&[u8]; 4] = [
             b"data: a\n\n",
             b":\n\n",
@@ -180,7 +186,7 @@ mod tests {
         ];
         assert_eq!(complete, expected);
         for len in 1..stream.len() {
-            let mut events = Events::default();
+            let mut events = EventSplitter::default();
             let split: Vec<Bytes> = stream
                 .chunks(len)
                 .flat_map(|chunk| events.take(chunk))
@@ -203,7 +209,7 @@ mod tests {
         for (framing, parts) in [(Framing::Lines, lines), (Framing::Array, array)] {
             let stream = parts.concat();
             for len in 1..=stream.len() {
-                let mut events = Events::new(framing);
+                let mut events = EventSplitter::new(framing);
                 let chunks = stream.as_bytes().chunks(len);
                 let mut split: Vec<Bytes> = chunks.flat_map(|chunk| events.take(chunk)).collect();
                 split.push(events.rest());

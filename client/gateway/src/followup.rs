@@ -6,18 +6,18 @@ use axum::http::request::Parts;
 use bytes::Bytes;
 use candor_client::Attested;
 
-use crate::route::Route;
-use crate::semantic::{Attempt, Origin};
+use crate::route::ActiveRoute;
+use crate::semantic::{CallOrigin, MatchAttempt};
 
 /// The most follow-ups that may wait. Further ones are dropped, which costs a row or a check.
 pub(crate) const QUEUE_LEN: usize = 1_024;
 
 /// The work that remains after a call with a semantic attempt.
 pub(crate) struct FollowUp {
-    pub(crate) route: Arc<Route>,
+    pub(crate) route: Arc<ActiveRoute>,
     pub(crate) actor: Option<String>,
-    pub(crate) origin: Origin,
-    pub(crate) attempt: Attempt,
+    pub(crate) origin: CallOrigin,
+    pub(crate) attempt: MatchAttempt,
     pub(crate) response: ModelResponse,
 }
 

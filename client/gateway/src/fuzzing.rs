@@ -28,9 +28,12 @@ pub fn relay<'a>(
     let mut parser = StreamParser::new(api, media_type, false)?;
     let frames: Vec<_> = chunks.flat_map(|chunk| parser.push(chunk)).collect();
     let (last, response) = parser.finish();
+
     let frames = frames.into_iter().chain(last);
     Some(Relayed {
-        frames: frames.map(|it| (it.bytes, it.is_terminal)).collect(),
+        frames: frames
+            .map(|frame| (frame.bytes, frame.is_terminal))
+            .collect(),
         parsed: format!("{response:?}"),
         is_complete: response.ending() == Ending::Complete,
     })

@@ -18,7 +18,7 @@ use crate::followup::FollowUp;
 use crate::journal::{Journal, PendingRecord, Recorder};
 use crate::metrics::Metrics;
 use crate::providers::Api;
-use crate::route::Route;
+use crate::route::ActiveRoute;
 use crate::tool_requests::ToolRequests;
 use crate::trace::TraceIndex;
 
@@ -58,7 +58,7 @@ impl GatewayError {
 
 pub(crate) struct Gateway {
     pub(crate) config: Settings,
-    pub(crate) routes: Vec<Arc<Route>>,
+    pub(crate) routes: Vec<Arc<ActiveRoute>>,
     authenticator: Authenticator,
     pub(crate) client: Client,
     pub(crate) http: reqwest::Client,
@@ -81,14 +81,17 @@ impl Gateway {
         follow_ups: mpsc::Sender<FollowUp>,
     ) -> Result<Self, GatewayError> {
         config.validate().map_err(GatewayError::Settings)?;
-        let routes = config.routes.iter().cloned();
-        let routes = routes.map(|route| Route::open(route).map(Arc::new));
-        let routes = routes
+        let routes = config
+            .routes
+            .iter()
+            .map(|route| ActiveRoute::open(route.clone()).map(Arc::new))
             .collect::<Result<_, _>>()
             .map_err(GatewayError::Settings)?;
+
         let client_file = find_config(config.client.as_deref())?;
         let client = Client::from_config(&client_file)?;
         let authenticator = authenticator(&client_file, &client, config.auth.as_ref())?;
+
         let folder = config.folder.display();
         let options = JournalOptions::default().max_bytes(config.max_journal_bytes);
         let journal =
@@ -97,6 +100,7 @@ impl Gateway {
 
         let journal = Arc::new(journal);
         let http = candor_runtime::client::builder().build();
+        // The buffer must have room for one body of the largest size.
         let buffer = config.max_buffered_bytes.max(config.max_body_bytes);
         Ok(Self {
             routes,
@@ -116,7 +120,7 @@ impl Gateway {
         })
     }
 
-    pub(crate) fn route_named(&self, name: &str) -> Option<&Arc<Route>> {
+    pub(crate) fn route_named(&self, name: &str) -> Option<&Arc<ActiveRoute>> {
         self.routes.iter().find(|route| route.settings.name == name)
     }
 
@@ -128,7 +132,7 @@ impl Gateway {
     }
 
     /// Returns the route that `path` selects, if any, and the rest of the path.
-    pub(crate) fn route<'p>(&self, path: &'p str) -> (Option<&Arc<Route>>, &'p str) {
+    pub(crate) fn route<'p>(&self, path: &'p str) -> (Option<&Arc<ActiveRoute>>, &'p str) {
         let (route, path) = match path.strip_prefix("/r/") {
             Some(rest) => {
                 let (name, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -139,11 +143,10 @@ impl Gateway {
 
         // Anthropic's client appends `/v1` to its base URL, while `OpenAI`'s expects the base URL
         // to include it. Accept a doubled `/v1` so that one URL suits both.
-        let rest = path.strip_prefix("/v1");
-        (
-            route,
-            rest.filter(|rest| rest.starts_with("/v1/")).unwrap_or(path),
-        )
+        match path.strip_prefix("/v1") {
+            Some(rest) if rest.starts_with("/v1/") => (route, rest),
+            _ => (route, path),
+        }
     }
 
     /// Returns the caller's actor if the list that `allowed` selects names it, or `None` if this
@@ -157,8 +160,10 @@ impl Gateway {
         let Some(auth) = &self.config.auth else {
             return Ok(None);
         };
-        let actor = self.authenticator.authorize(api, request, allowed(auth));
-        actor.await.map(Some)
+        self.authenticator
+            .authorize(api, request, allowed(auth))
+            .await
+            .map(Some)
     }
 
     /// Returns the caller of the JSON API, and a client with its token. It needs a token even without
@@ -211,16 +216,19 @@ impl Gateway {
 
 fn authenticator(
     client_file: &Path,
-    own: &Client,
+    gateway_client: &Client,
     auth: Option<&AuthSettings>,
 ) -> Result<Authenticator, GatewayError> {
     let mut config = candor_client::Config::read(client_file)?;
     // Only one client at a time can use this file, and that is the gateway's own.
     config.checkpoint_file = None;
-    let mut builder = ClientBuilder::from(config).privacy_policy(own.privacy_policy().clone());
+
+    let mut builder =
+        ClientBuilder::from(config).privacy_policy(gateway_client.privacy_policy().clone());
     if let Some(files) = Connection::read(client_file)?.tls {
         builder = builder.tls(files);
     }
+
     let grace = Duration::from_secs(auth.map_or_else(grace_s, |auth| auth.grace_s));
     Ok(Authenticator::new(builder, grace))
 }

@@ -11,20 +11,25 @@ const PERSON_HEADER: &str = "x-candor-person";
 const PERSONS_HEADER: &str = "x-candor-persons";
 
 /// Returns the persons whom a request's headers name, or else its end user.
-pub(crate) fn persons_of(headers: &HeaderMap, user: Option<&str>) -> Vec<String> {
+pub(crate) fn parse_persons(headers: &HeaderMap, user: Option<&str>) -> Vec<String> {
     let values = |name| headers.get_all(name).iter().map(HeaderValue::as_bytes);
-    let listed = values(PERSONS_HEADER).flat_map(|list| list.split(|byte| *byte == b','));
-    let named = values(PERSON_HEADER).chain(listed.map(<[u8]>::trim_ascii));
-    let mut persons: Vec<_> = named.filter_map(decode).collect();
+    let list_items = values(PERSONS_HEADER)
+        .flat_map(|list| list.split(|byte| *byte == b','))
+        .map(<[u8]>::trim_ascii);
+    let mut persons: Vec<_> = values(PERSON_HEADER)
+        .chain(list_items)
+        .filter_map(decode)
+        .collect();
     persons.retain(|person| !names::normalise(person).is_empty());
+
     if persons.is_empty() {
         persons.extend(user.map(str::to_owned));
     }
     persons
 }
 
-/// Returns the decision that a request names. An ID is ASCII, so it gets the spelling of an import.
-pub(crate) fn decision_of(headers: &HeaderMap) -> Option<String> {
+/// Returns the decision that a request names. An ID is ASCII, so it is encoded as in an import.
+pub(crate) fn parse_decision(headers: &HeaderMap) -> Option<String> {
     let value = headers.get("x-candor-decision")?;
     Some(names::name(&decode(value.as_bytes()).unwrap_or_default()))
 }
@@ -54,6 +59,7 @@ fn decode(bytes: &[u8]) -> Option<String> {
             }
             _ => text.to_owned(),
         },
+        // In Latin-1, each byte is the code point of its character.
         Err(_) => bytes.iter().copied().map(char::from).collect(),
     };
     Some(text).filter(|text| !text.is_empty())
@@ -66,7 +72,7 @@ mod tests {
     #[test]
     fn headers_name_several_persons_and_the_end_user_is_only_the_default() {
         let mut headers = HeaderMap::new();
-        assert_eq!(persons_of(&headers, Some("7")), ["7"]);
+        assert_eq!(parse_persons(&headers, Some("7")), ["7"]);
         for (name, value) in [
             (PERSON_HEADER, "Doe, Jo"),
             (PERSON_HEADER, "007"),
@@ -75,9 +81,9 @@ mod tests {
             headers.append(name, HeaderValue::from_static(value));
         }
 
-        let persons = persons_of(&headers, Some("7"));
+        let persons = parse_persons(&headers, Some("7"));
         assert_eq!(persons, ["Doe, Jo", "007", "Ann", "J\u{f6}rg"]);
         set_persons(&mut headers, &persons);
-        assert_eq!(persons_of(&headers, None), persons);
+        assert_eq!(parse_persons(&headers, None), persons);
     }
 }

@@ -28,8 +28,8 @@ impl Identity {
             Cloud::Aws => {
                 let region =
                     region.ok_or("set `region`, which the upstream's host does not name")?;
-                let store = AmazonS3Builder::from_env().with_region(region);
-                store
+                AmazonS3Builder::from_env()
+                    .with_region(region)
                     .with_bucket_name(NO_BUCKET)
                     .build()
                     .map(|store| Self::Aws {
@@ -37,12 +37,10 @@ impl Identity {
                         region: region.to_owned(),
                     })
             }
-            Cloud::Google => {
-                let store = GoogleCloudStorageBuilder::from_env().with_bucket_name(NO_BUCKET);
-                store
-                    .build()
-                    .map(|store| Self::Google(store.credentials().clone()))
-            }
+            Cloud::Google => GoogleCloudStorageBuilder::from_env()
+                .with_bucket_name(NO_BUCKET)
+                .build()
+                .map(|store| Self::Google(store.credentials().clone())),
         };
         identity.map_err(|error| error.to_string())
     }
@@ -50,7 +48,9 @@ impl Identity {
     /// Adds the headers that authenticate this request.
     pub(crate) async fn authorize(
         &self,
-        (method, url, body): (&Method, &Url, &Bytes),
+        method: &Method,
+        url: &Url,
+        body: &Bytes,
         headers: &mut HeaderMap,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         match self {
@@ -58,16 +58,21 @@ impl Identity {
                 credentials,
                 region,
             } => {
-                let request = Request::builder().method(method).uri(url.as_str());
-                let mut request = request.body(body.clone().into())?;
+                let mut request = Request::builder()
+                    .method(method)
+                    .uri(url.as_str())
+                    .body(body.clone().into())?;
+
                 // The signer takes every header that it is given, but only ASCII.
-                let own = headers.iter().filter(|(name, value)| {
-                    (*name == header::CONTENT_TYPE || name.as_str().starts_with("x-amz"))
-                        && *name != "x-amzn-trace-id"
-                        && value.to_str().is_ok()
-                });
-                let own = own.map(|(name, value)| (name.clone(), value.clone()));
-                request.headers_mut().extend(own);
+                let headers_to_sign = headers
+                    .iter()
+                    .filter(|(name, value)| {
+                        (*name == header::CONTENT_TYPE || name.as_str().starts_with("x-amz"))
+                            && *name != "x-amzn-trace-id"
+                            && value.to_str().is_ok()
+                    })
+                    .map(|(name, value)| (name.clone(), value.clone()));
+                request.headers_mut().extend(headers_to_sign);
 
                 let credential = credentials.get_credential().await?;
                 AwsAuthorizer::new(&credential, "bedrock", region)

@@ -22,7 +22,6 @@ mod aliases;
 mod api_error;
 mod auth;
 mod cache;
-mod clock;
 mod config;
 mod credentials;
 mod events;

@@ -42,46 +42,45 @@ pub(crate) struct Metrics {
 
 impl Default for Metrics {
     fn default() -> Self {
-        let calls: CounterBy<4> = Family::default();
-        let duration: HistogramBy<2> =
-            Family::new_with_constructor(|| Histogram::new(DURATION_BUCKETS));
-        let (tokens, ingested): (CounterBy<3>, CounterBy<1>) = Default::default();
-        let (in_flight, pending): (Gauge, Gauge) = Default::default();
         let mut registry = Registry::with_prefix("candor_gateway");
+
         let help = "Finished calls, by `route`, `operation` (such as chat, embeddings or \
                     other), `cache` (hit, miss, bypass, off) and `status` (ok, error, refused, incomplete, unknown)";
-        registry.register("calls", help, calls.clone());
+        let calls = register(&mut registry, "calls", help);
 
         let help = "Seconds from receiving a request to the end of its response, by `route` and \
                     `cache`";
+        let duration: HistogramBy<2> =
+            Family::new_with_constructor(|| Histogram::new(DURATION_BUCKETS));
         registry.register("call_seconds", help, duration.clone());
+
         let help = "Tokens as reported by providers, by `route`, `direction` (input, output) and \
                     `kind` (bought from the provider, or saved by the cache)";
-        registry.register("tokens", help, tokens.clone());
+        let tokens = register(&mut registry, "tokens", help);
+
         let help = "Ingested records, including duplicates, by endpoint in the label `door` \
                     (traces, logs, metrics, litellm, records, api)";
-        registry.register("told_records", help, ingested.clone());
-        registry.register("open_calls", "Calls in flight", in_flight.clone());
+        let ingested = register(&mut registry, "told_records", help);
+
+        let in_flight = register(&mut registry, "open_calls", "Calls in flight");
 
         let help = "Finished calls and ingested batches that are in the journal but not yet in \
                     the ledger";
-        registry.register("waiting_calls", help, pending.clone());
-        let (journal_bytes, journal_max_bytes, dead_letters): (Gauge, Gauge, Gauge) =
-            Default::default();
-        registry.register(
-            "journal_bytes",
-            "Size of the journal on disk",
-            journal_bytes.clone(),
-        );
+        let pending = register(&mut registry, "waiting_calls", help);
+
+        let help = "Size of the journal on disk";
+        let journal_bytes = register(&mut registry, "journal_bytes", help);
 
         let help = "Size at which the journal is full and calls are rejected";
-        registry.register("journal_max_bytes", help, journal_max_bytes.clone());
+        let journal_max_bytes = register(&mut registry, "journal_max_bytes", help);
+
         let help = "Records that the ledger rejected, and that wait in the dead-letter directory";
-        registry.register("dead_letters", help, dead_letters.clone());
-        let rejected: CounterBy<1> = Family::default();
+        let dead_letters = register(&mut registry, "dead_letters", help);
+
         let help = "Requests that were rejected before they were forwarded, and so have no record, \
                     by error `code`";
-        registry.register("rejected", help, rejected.clone());
+        let rejected = register(&mut registry, "rejected", help);
+
         Self {
             calls,
             duration,

@@ -25,6 +25,7 @@ fn the_configuration_reference_is_up_to_date() {
          prints a file to start from, and the [gateway guide](../guides/gateway.md) explains the \
          behavior.\n\n## Top level\n\n{COLUMNS}"
     )];
+
     let mut comment = Vec::new();
     for line in EXAMPLE.lines() {
         let text = line.trim_start_matches('#').trim_start();
@@ -64,6 +65,7 @@ fn the_metrics_reference_is_up_to_date() {
                  while the process is serving.\n\n| metric | type | description |\n\
                  | --- | --- | --- |";
     let mut lines = vec![intro.to_owned()];
+
     let text = Metrics::sample_text();
     let entries = |prefix: &'static str| {
         let lines = text.lines();
@@ -73,6 +75,7 @@ fn the_metrics_reference_is_up_to_date() {
         let suffix = if kind == "counter" { "_total" } else { "" };
         lines.push(format!("| `{name}{suffix}` | {kind} | {help} |"));
     }
+
     expect_file!["../../../docs/reference/gateway-metrics.md"]
         .assert_eq(&page("Gateway metrics", &lines));
 }
@@ -96,6 +99,7 @@ fn the_error_reference_is_up_to_date() {
             "| `{name}` | {status} | {retry} |{meaning} | {advice} |"
         ));
     }
+
     expect_file!["../../../docs/reference/gateway-errors.md"]
         .assert_eq(&page("Gateway errors", &lines));
 }

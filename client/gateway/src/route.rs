@@ -16,7 +16,7 @@ use crate::semantic::Matcher;
 /// Path segments with which both a base URL and a provider's client may name the API's root.
 const ROOT_SEGMENTS: [&str; 5] = ["api", "openai", "v1alpha", "v1beta", "v1beta1"];
 
-pub(crate) struct Route {
+pub(crate) struct ActiveRoute {
     pub(crate) settings: RouteSettings,
     base: Url,
     /// The upstream credential from `key_file`.
@@ -27,23 +27,25 @@ pub(crate) struct Route {
     pub(crate) matcher: Option<Arc<Matcher>>,
 }
 
-impl Route {
+impl ActiveRoute {
     pub(crate) fn open(settings: RouteSettings) -> Result<Self, String> {
-        let read = |path: Option<&Path>| {
-            let read = |path: &Path| {
-                read_key(path).map_err(|error| format!("`{}`: {error}", path.display()))
-            };
-            path.map(read).transpose()
+        let read = |path: Option<&Path>| match path {
+            Some(path) => read_key(path)
+                .map(Some)
+                .map_err(|error| format!("`{}`: {error}", path.display())),
+            None => Ok(None),
         };
+
         let matcher = settings.semantic.clone().map(|semantic| {
             let key = read(semantic.encoder_key_file.as_deref())?;
             Matcher::new(&settings.name, semantic, settings.ttl(), key).map(Arc::new)
         });
         let base = settings.upstream_url()?;
         let identity = settings.identity.map(|cloud| {
-            let identity = Identity::open(cloud, region(&settings, &base));
-            identity.map_err(|problem| format!("route `{}`: `identity`: {problem}", settings.name))
+            Identity::open(cloud, region(&settings, &base))
+                .map_err(|problem| format!("route `{}`: `identity`: {problem}", settings.name))
         });
+
         Ok(Self {
             identity: identity.transpose()?,
             base,
@@ -65,9 +67,9 @@ impl Route {
 
     /// Returns the region in which a request to `path` is served, if it is known.
     pub(crate) fn region<'a>(&'a self, path: &'a str) -> Option<&'a str> {
-        let location = path.split_once("/locations/");
-        let location = location.and_then(|(_, rest)| rest.split('/').next());
-        location.or_else(|| region(&self.settings, &self.base))
+        path.split_once("/locations/")
+            .and_then(|(_, rest)| rest.split('/').next())
+            .or_else(|| region(&self.settings, &self.base))
     }
 
     /// Builds the upstream URL of a request. Only the path and the query differ from the base URL,
@@ -75,27 +77,33 @@ impl Route {
     pub(crate) fn url(&self, path: &str, parameters: &[&str], headers: &HeaderMap) -> Url {
         let base = self.base.path().trim_end_matches('/');
         // `OpenAI`'s base URLs include the version. Those of Anthropic and Gemini do not.
-        let names_version = ["anthropic-version", "x-goog-api-key"];
+        let provider_headers = ["anthropic-version", "x-goog-api-key"];
         let keeps_version = base.is_empty()
-            && (path.contains(':') || names_version.iter().any(|name| headers.contains_key(*name)));
-        let path = without_segments(path, "/v1")
-            .filter(|_| !keeps_version)
-            .unwrap_or(path);
+            && (path.contains(':')
+                || provider_headers
+                    .iter()
+                    .any(|name| headers.contains_key(*name)));
+        let path = if keeps_version {
+            path
+        } else {
+            without_segments(path, "/v1").unwrap_or(path)
+        };
         let mut url = self.base.clone();
         url.set_path(&format!("{base}{}", without_overlap(base, path)));
 
-        let name_of = |pair: &str| pair.split('=').next().map(str::to_owned);
-        let own = self
+        // A request's parameter overrides the base URL's of the same name.
+        let parameter_name = |pair: &str| pair.split('=').next().map(str::to_owned);
+        let base_parameters = self
             .base
             .query()
             .into_iter()
-            .flat_map(|query| query.split('&'));
-        let own = own.filter(|pair| {
-            !parameters
-                .iter()
-                .any(|other| name_of(other) == name_of(pair))
-        });
-        let query = own
+            .flat_map(|query| query.split('&'))
+            .filter(|pair| {
+                !parameters
+                    .iter()
+                    .any(|other| parameter_name(other) == parameter_name(pair))
+            });
+        let query = base_parameters
             .chain(parameters.iter().copied())
             .collect::<Vec<_>>()
             .join("&");
@@ -106,10 +114,11 @@ impl Route {
     /// Compares the checksum that a response reports with the route's, and returns it if it differs.
     pub(crate) fn check_weights(&self, system_fingerprint: Option<&str>) -> Option<String> {
         let expected = self.settings.model_checksum.as_deref()?;
-        let reported = hex_of_checksum(system_fingerprint?)?;
-        let differs =
-            hex_of_checksum(expected).is_none_or(|hex| !hex.eq_ignore_ascii_case(reported));
-        if !self.has_other_weights.swap(differs, Ordering::Relaxed) && differs {
+        let reported = checksum_hex(system_fingerprint?)?;
+        let differs = checksum_hex(expected).is_none_or(|hex| !hex.eq_ignore_ascii_case(reported));
+
+        let differed_before = self.has_other_weights.swap(differs, Ordering::Relaxed);
+        if differs && !differed_before {
             let route = &self.settings.name;
             tracing::warn!(
                 route,
@@ -126,6 +135,7 @@ impl Route {
     }
 }
 
+/// Returns the configured region, or that of a host such as `bedrock-runtime.REGION.amazonaws.com`.
 fn region<'a>(settings: &'a RouteSettings, base: &'a Url) -> Option<&'a str> {
     let labels = base.host_str()?.split('.');
     let mut after_service = labels.skip_while(|label| !label.starts_with("bedrock-"));
@@ -136,12 +146,17 @@ fn region<'a>(settings: &'a RouteSettings, base: &'a Url) -> Option<&'a str> {
 /// joined it to a base URL. Such a request holds prompts that are not for the provider.
 pub(crate) fn is_own_path(path: &str) -> bool {
     let decoded = percent_decode_str(path).decode_utf8_lossy().to_lowercase();
-    let segments: Vec<_> = decoded.split('/').filter(|it| !it.is_empty()).collect();
+    let segments: Vec<_> = decoded
+        .split('/')
+        .filter(|segment| !segment.is_empty())
+        .collect();
     let is_signal = |name: &str| matches!(name, "logs" | "metrics" | "profiles" | "traces");
     match segments.as_slice() {
         [.., "v1" | "v1development", last] | [last] if is_signal(last) => true,
         [.., "ingest", "litellm" | "records"] | ["v1", "ingest", ..] | ["mcp", ..] => true,
-        segments => segments.iter().any(|it| it.starts_with("opentelemetry.")),
+        segments => segments
+            .iter()
+            .any(|segment| segment.starts_with("opentelemetry.")),
     }
 }
 
@@ -171,20 +186,24 @@ fn without_overlap<'p>(base: &str, path: &'p str) -> &'p str {
             .nth(1)
             .is_some_and(|first| ROOT_SEGMENTS.contains(&first))
     };
-    let rest = suffixes
+    suffixes
         .filter(is_root)
-        .find_map(|suffix| without_segments(path, suffix));
-    rest.unwrap_or(path)
+        .find_map(|suffix| without_segments(path, suffix))
+        .unwrap_or(path)
 }
 
-fn hex_of_checksum(text: &str) -> Option<&str> {
+fn checksum_hex(text: &str) -> Option<&str> {
+    const SHA256_HEX_LEN: usize = 64;
+
     let hex = text.strip_prefix("sha256:").unwrap_or(text);
-    (hex.len() == 64 && hex.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(hex)
+    let is_sha256 = hex.len() == SHA256_HEX_LEN && hex.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_sha256.then_some(hex)
 }
 
 pub(crate) fn read_key(path: &Path) -> io::Result<String> {
     let text = candor_ledger::text::read(&std::fs::read(path)?).map_err(io::Error::other)?;
     let key = text.trim();
+
     if key.is_empty()
         || !key
             .bytes()
@@ -258,7 +277,7 @@ mod tests {
             ),
         ] {
             let mut settings = Settings::for_upstream(upstream.to_owned(), CacheMode::Off);
-            let route = Route::open(settings.routes.remove(0)).unwrap();
+            let route = ActiveRoute::open(settings.routes.remove(0)).unwrap();
             let url = route.url(path, &["q=1"], &HeaderMap::new());
             assert_eq!(url.as_str(), format!("https://a.example{expected}"));
         }

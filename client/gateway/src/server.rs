@@ -30,6 +30,7 @@ use crate::{semantic, web_page};
 /// The time allowed at shutdown, after the calls have finished, for their records to reach the
 /// ledger.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs the gateway until `stop` resolves. Calls `ready` with the listening address.
 ///
@@ -42,14 +43,20 @@ pub async fn serve(
 ) -> Result<(), GatewayError> {
     let config = config.into();
     let address = config.listen;
-    let tls = config.tls.as_ref();
-    let tls = tls.map(|files| Acceptor::open(&files.certificate, &files.key));
-    let tls = tls.transpose().map_err(GatewayError::Settings)?;
+    let tls = config
+        .tls
+        .as_ref()
+        .map(|files| Acceptor::open(&files.certificate, &files.key))
+        .transpose()
+        .map_err(GatewayError::Settings)?;
+
     let (follow_ups, queue) = mpsc::channel(QUEUE_LEN);
     let gateway = Arc::new(Gateway::open(config, follow_ups).await?);
     let mcp = McpRoutes::open(&gateway).map_err(GatewayError::Settings)?;
-    let listener = TcpListener::bind(address).await;
-    let listener = listener.map_err(GatewayError::system(&address))?;
+
+    let listener = TcpListener::bind(address)
+        .await
+        .map_err(GatewayError::system(&address))?;
     let address = listener
         .local_addr()
         .map_err(GatewayError::system(&address))?;
@@ -77,10 +84,11 @@ pub async fn serve(
 
     // The next start records the calls that are still open after this.
     candor_runtime::server::serve_with_http2(listener, tls, app, stop).await;
+
     let drained = async {
         // A call can outlive its connection.
         while gateway.journal.pending_count() > 0 || calls_in_flight(&gateway) > 0 {
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
         }
     };
 
@@ -93,8 +101,8 @@ pub async fn serve(
 async fn warn_of_missing_right(gateway: Arc<Gateway>) {
     let mut modes = gateway.routes.iter().map(|route| route.settings.cache);
     if modes.any(|mode| mode != CacheMode::Off)
-        && let Ok(Some(own)) = gateway.client.caller().await
-        && !own.may("write")
+        && let Ok(Some(token_holder)) = gateway.client.caller().await
+        && !token_holder.may("write")
     {
         tracing::warn!(
             "a route caches, but the gateway's token lacks the right `write`: a response stays \
@@ -104,10 +112,12 @@ async fn warn_of_missing_right(gateway: Arc<Gateway>) {
 }
 
 /// Selects the actors that may use an endpoint.
-type Allowed = fn(&AuthSettings) -> &[String];
+type ActorListSelector = fn(&AuthSettings) -> &[String];
 
 fn app(gateway: &Arc<Gateway>) -> Router {
-    let only = |allowed: Allowed| from_fn_with_state((Arc::clone(gateway), allowed), authorize);
+    let restrict_to =
+        |allowed: ActorListSelector| from_fn_with_state((Arc::clone(gateway), allowed), authorize);
+
     let mut http = Router::new();
     let mut grpc = Router::new();
     for signal in Signal::ALL {
@@ -115,6 +125,7 @@ fn app(gateway: &Arc<Gateway>) -> Router {
             ingest::otlp_http(gateway, signal, request)
         };
         http = http.route(&format!("/v1/{}", signal.name()), post(export));
+
         let export = move |State(gateway): State<Arc<Gateway>>, request: Request| {
             ingest::otlp_grpc(gateway, signal, request)
         };
@@ -122,15 +133,15 @@ fn app(gateway: &Arc<Gateway>) -> Router {
     }
 
     let grpc = grpc
-        .route_layer(only(|auth| &auth.ingesters))
+        .route_layer(restrict_to(|auth| &auth.ingesters))
         .route_layer(map_response(ingest::error_as_status));
     http.route("/v1/ingest/litellm", post(ingest::litellm))
         .route("/v1/ingest/records", post(ingest::records))
-        .route_layer(only(|auth| &auth.ingesters))
+        .route_layer(restrict_to(|auth| &auth.ingesters))
         .merge(grpc)
         .route(
             "/metrics",
-            get(metrics).route_layer(only(|auth| &auth.monitors)),
+            get(metrics).route_layer(restrict_to(|auth| &auth.monitors)),
         )
         .route("/livez", get(async || "ok\n"))
         .fallback(forward)
@@ -140,7 +151,8 @@ fn app(gateway: &Arc<Gateway>) -> Router {
 
 /// Passes a request to the proxy, unless it is meant for the JSON API.
 async fn forward(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
-    if json_api::claims(gateway.route(request.uri().path()).1) {
+    let (_, path) = gateway.route(request.uri().path());
+    if json_api::claims(path) {
         return json_api::unknown_path(request).await;
     }
     handle(State(gateway), request).await
@@ -148,16 +160,20 @@ async fn forward(State(gateway): State<Arc<Gateway>>, request: Request) -> Respo
 
 /// Guards the gateway's own endpoints.
 async fn authorize(
-    State((gateway, allowed)): State<(Arc<Gateway>, Allowed)>,
+    State((gateway, allowed)): State<(Arc<Gateway>, ActorListSelector)>,
     request: Request,
     next: Next,
 ) -> Response {
     let (mut parts, body) = request.into_parts();
-    let actor = gateway.authorize(Api::Other, &parts, allowed).await;
-    let actor = actor.and_then(|actor| {
-        let action = "send records or read metrics";
-        web_page::refuse(Api::Other, actor.as_deref(), &parts.headers, action).map(|()| actor)
-    });
+    let actor = gateway
+        .authorize(Api::Other, &parts, allowed)
+        .await
+        .and_then(|actor| {
+            let action = "send records or read metrics";
+            web_page::refuse(Api::Other, actor.as_deref(), &parts.headers, action)?;
+            Ok(actor)
+        });
+
     match actor {
         Ok(actor) => {
             parts.extensions.insert(Sender(actor));
@@ -171,6 +187,7 @@ async fn metrics(State(gateway): State<Arc<Gateway>>) -> impl IntoResponse {
     let metrics = &gateway.metrics;
     let journal = &gateway.journal;
     let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+
     metrics.in_flight.set(count(calls_in_flight(&gateway)));
     metrics.pending.set(count(journal.pending_count()));
     metrics.journal_bytes.set(journal.size_bytes());
@@ -178,6 +195,7 @@ async fn metrics(State(gateway): State<Arc<Gateway>>) -> impl IntoResponse {
         .journal_max_bytes
         .set(gateway.config.max_journal_bytes);
     metrics.dead_letters.set(journal.dead_letter_count());
+
     for route in &gateway.routes {
         let Some(matcher) = &route.matcher else {
             continue;
@@ -192,6 +210,7 @@ async fn metrics(State(gateway): State<Arc<Gateway>>) -> impl IntoResponse {
             gauge.get_or_create(&labels).set(value);
         }
     }
+
     let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     ([(header::CONTENT_TYPE, content_type)], metrics.to_text())
 }

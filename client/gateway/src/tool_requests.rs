@@ -1,10 +1,10 @@
 //! The tools that models have requested, by which an MCP call finds its run.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::providers::ToolCall;
@@ -43,21 +43,24 @@ pub(crate) struct ToolRequest {
 impl ToolRequests {
     pub(crate) fn add(&self, requester: &Requester, tools: &[ToolCall]) {
         let time = Instant::now();
-        let new = tools.iter().map(|tool| {
-            let arguments: Value = serde_json::from_str(&tool.arguments).unwrap_or_default();
-            ToolRequest {
-                time,
-                requester: requester.clone(),
-                id: tool.id.clone(),
-                name: tool.name.clone(),
-                arguments: TaggedDigest::sha3(sha3_256(arguments.to_string().as_bytes())),
-            }
-        });
-        let new: Vec<_> = new.collect();
-        let mut requests = self.locked();
-        requests.extend(new);
+        let new_requests: Vec<_> = tools
+            .iter()
+            .map(|tool| {
+                let arguments: Value = serde_json::from_str(&tool.arguments).unwrap_or_default();
+                ToolRequest {
+                    time,
+                    requester: requester.clone(),
+                    id: tool.id.clone(),
+                    name: tool.name.clone(),
+                    arguments: TaggedDigest::sha3(sha3_256(arguments.to_string().as_bytes())),
+                }
+            })
+            .collect();
 
-        let expired = requests.partition_point(|one| one.time.elapsed() > REQUEST_TTL);
+        let mut requests = self.0.lock();
+        requests.extend(new_requests);
+
+        let expired = requests.partition_point(|request| request.time.elapsed() > REQUEST_TTL);
         let excess = requests.len().saturating_sub(CAPACITY);
         requests.drain(..expired.max(excess));
     }
@@ -69,21 +72,18 @@ impl ToolRequests {
         traces: &TraceIndex,
         accept: impl Fn(&ToolRequest) -> bool,
     ) -> Option<(TraceContext, ToolRequest)> {
-        let requests = self.locked();
-        let mut open = requests.iter().filter(|one| {
-            accept(one)
-                && one.time.elapsed() <= REQUEST_TTL
-                && traces.awaits_tool(&one.requester.caller, &one.id)
+        let requests = self.0.lock();
+        let mut open = requests.iter().filter(|request| {
+            accept(request)
+                && request.time.elapsed() <= REQUEST_TTL
+                && traces.awaits_tool(&request.requester.caller, &request.id)
         });
         let first = open.next()?;
         if open.any(|other| other.requester.decision != first.requester.decision) {
             return None;
         }
+
         let (trace, _) = traces.take_tool(&first.requester.caller, &first.id)?;
         Some((trace, first.clone()))
-    }
-
-    fn locked(&self) -> MutexGuard<'_, VecDeque<ToolRequest>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

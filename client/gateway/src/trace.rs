@@ -5,24 +5,29 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use axum::http::HeaderMap;
 use candor_ledger::digest::{TaggedDigest, sha3_256, sha3_256_parts};
+use parking_lot::Mutex;
 use serde_json::Value;
 
-use crate::headers::decision_of;
+use crate::headers::parse_decision;
 use crate::providers::{ParsedResponse, Reference, ToolCall};
 
 mod reports;
 
-pub(crate) use reports::Reports;
+pub(crate) use reports::ReportIndex;
 
 /// The number of tool call IDs and response IDs to remember.
 const CAPACITY: usize = 100_000;
 
 /// The start of the IDs that the parsers derive for tool calls that have none.
 const DERIVED_ID_PREFIX: &str = "candor-";
+
+/// The lengths of IDs as text.
+const TRACE_ID_LEN: usize = 32;
+const SPAN_ID_LEN: usize = 16;
+const UUID_LEN: usize = 36;
 
 /// The position of a call in an agent run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,24 +39,36 @@ pub(crate) struct TraceContext {
     pub(crate) parent_span_id: Option<String>,
 }
 
+/// The span that a new call continues.
+#[derive(Clone)]
+pub(crate) struct ParentSpan {
+    /// The decision of its run. A `traceparent` header has none.
+    decision: Option<String>,
+    pub(crate) trace_id: String,
+    pub(crate) span_id: String,
+}
+
 /// An index of recent responses, by caller and by response ID or tool call ID. One caller's ID never
 /// links to another caller's run.
 #[derive(Default)]
-pub(crate) struct TraceIndex(Mutex<Index>, Reports);
+pub(crate) struct TraceIndex {
+    responses: Mutex<ResponseIndex>,
+    reports: ReportIndex,
+}
 
 #[derive(Default)]
-struct Index {
+struct ResponseIndex {
     /// The value is `None` for an ID that occurs in several runs. Some models number their tool
     /// calls from 0 in every run.
-    origins: HashMap<Key, Option<Origin>>,
-    order: VecDeque<Key>,
+    origins: HashMap<ScopedId, Option<IssuingCall>>,
+    order: VecDeque<ScopedId>,
 }
 
 /// A digest, so that the size of an entry does not depend on the provider's IDs.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-struct Key([u8; 32]);
+struct ScopedId([u8; 32]);
 
-impl Key {
+impl ScopedId {
     fn new(caller: &CallerKey, id: &str) -> Self {
         Self(sha3_256_parts(&[caller, id.as_bytes()]))
     }
@@ -60,7 +77,8 @@ impl Key {
 /// The digest that tells callers apart.
 pub(crate) type CallerKey = [u8; 32];
 
-struct Origin {
+/// The call whose response had an ID.
+struct IssuingCall {
     trace: TraceContext,
     /// The requested tool, until its use is recorded.
     tool: Option<RequestedTool>,
@@ -75,8 +93,8 @@ pub(crate) struct RequestedTool {
 
 impl TraceIndex {
     /// Returns the index by which a call that telemetry reports too counts once.
-    pub(crate) fn reports(&self) -> &Reports {
-        &self.1
+    pub(crate) fn reports(&self) -> &ReportIndex {
+        &self.reports
     }
 
     /// Returns the context of a new call: from its `traceparent` header, else from the earlier
@@ -87,14 +105,17 @@ impl TraceIndex {
         headers: &HeaderMap,
         references: &[Reference],
     ) -> TraceContext {
-        let decision = decision_of(headers).or_else(|| codex_run(headers).map(str::to_owned));
+        let decision = parse_decision(headers).or_else(|| codex_run(headers).map(str::to_owned));
         let parent = traceparent(headers).or_else(|| self.find_parent(caller, references));
-        let (inherited, trace_id, parent_span_id) = match parent {
-            Some((decision, trace_id, parent)) => (decision, trace_id, Some(parent)),
-            None => (None, format!("{:032x}", rand::random::<u128>()), None),
+
+        let (inherited_decision, trace_id, parent_span_id) = match parent {
+            Some(parent) => (parent.decision, parent.trace_id, Some(parent.span_id)),
+            None => (None, new_trace_id(), None),
         };
         TraceContext {
-            decision: decision.or(inherited).unwrap_or_else(|| trace_id.clone()),
+            decision: decision
+                .or(inherited_decision)
+                .unwrap_or_else(|| trace_id.clone()),
             trace_id,
             span_id: new_span_id(),
             parent_span_id,
@@ -108,14 +129,15 @@ impl TraceIndex {
         response: &ParsedResponse,
         trace: &TraceContext,
     ) {
-        let mut index = self.index();
+        let mut index = self.responses.lock();
         for id in response.ids() {
             let tool = response.tool_calls.iter().find(|tool| tool.id == *id);
-            let origin = Origin {
+            let origin = IssuingCall {
                 trace: trace.clone(),
                 tool: tool.map(RequestedTool::new),
             };
-            let key = Key::new(caller, id);
+
+            let key = ScopedId::new(caller, id);
             match index.origins.entry(key) {
                 Entry::Vacant(vacant) => {
                     vacant.insert(Some(origin));
@@ -123,11 +145,16 @@ impl TraceIndex {
                 }
                 Entry::Occupied(mut occupied) => {
                     let earlier = occupied.get().as_ref();
-                    let is_same = earlier.is_some_and(|item| item.trace.decision == trace.decision);
+                    let is_same_run =
+                        earlier.is_some_and(|call| call.trace.decision == trace.decision);
                     // A conversation that is run again derives the same IDs.
                     let is_rerun = id.starts_with(DERIVED_ID_PREFIX)
-                        && earlier.is_some_and(|item| item.tool.is_none());
-                    occupied.insert((is_same || is_rerun).then_some(origin));
+                        && earlier.is_some_and(|call| call.tool.is_none());
+                    if is_same_run || is_rerun {
+                        occupied.insert(Some(origin));
+                    } else {
+                        occupied.insert(None);
+                    }
                 }
             }
         }
@@ -141,9 +168,15 @@ impl TraceIndex {
 
     /// Checks whether the tool that was requested under `id` has yet to be taken.
     pub(crate) fn awaits_tool(&self, caller: &CallerKey, id: &str) -> bool {
-        let index = self.index();
-        let origin = index.origins.get(&Key::new(caller, id));
-        origin.is_some_and(|origin| origin.as_ref().is_some_and(|it| it.tool.is_some()))
+        match self
+            .responses
+            .lock()
+            .origins
+            .get(&ScopedId::new(caller, id))
+        {
+            Some(Some(origin)) => origin.tool.is_some(),
+            _ => false,
+        }
     }
 
     /// Takes the tool that was requested under `id`. Returns it only once, because later requests
@@ -153,8 +186,11 @@ impl TraceIndex {
         caller: &CallerKey,
         id: &str,
     ) -> Option<(TraceContext, RequestedTool)> {
-        let mut index = self.index();
-        let origin = index.origins.get_mut(&Key::new(caller, id))?.as_mut()?;
+        let mut index = self.responses.lock();
+        let origin = index
+            .origins
+            .get_mut(&ScopedId::new(caller, id))?
+            .as_mut()?;
         let tool = origin.tool.take()?;
         let trace = TraceContext {
             span_id: new_span_id(),
@@ -166,40 +202,40 @@ impl TraceIndex {
 
     /// Returns the decision, trace ID and parent span of the newest known reference. The first call
     /// of a run is the parent of all later calls.
-    fn find_parent(
-        &self,
-        caller: &CallerKey,
-        references: &[Reference],
-    ) -> Option<(Option<String>, String, String)> {
-        let index = self.index();
-        let mut newest = references.iter().rev();
-        let earlier =
-            newest.find_map(|item| index.origins.get(&Key::new(caller, &item.id))?.as_ref())?;
-        let TraceContext {
-            decision,
-            trace_id,
-            span_id,
-            parent_span_id,
-        } = earlier.trace.clone();
-        Some((Some(decision), trace_id, parent_span_id.unwrap_or(span_id)))
-    }
+    fn find_parent(&self, caller: &CallerKey, references: &[Reference]) -> Option<ParentSpan> {
+        let index = self.responses.lock();
+        let earlier = references.iter().rev().find_map(|reference| {
+            index
+                .origins
+                .get(&ScopedId::new(caller, &reference.id))?
+                .as_ref()
+        })?;
 
-    fn index(&self) -> MutexGuard<'_, Index> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        let trace = earlier.trace.clone();
+        Some(ParentSpan {
+            decision: Some(trace.decision),
+            trace_id: trace.trace_id,
+            span_id: trace.parent_span_id.unwrap_or(trace.span_id),
+        })
     }
 }
 
 impl RequestedTool {
     fn new(call: &ToolCall) -> Self {
-        let arguments = serde_json::from_str::<Value>(&call.arguments);
         // Normalize the JSON so that whitespace does not change the hash.
-        let arguments =
-            arguments.map_or_else(|_| call.arguments.clone(), |value| value.to_string());
+        let arguments = match serde_json::from_str::<Value>(&call.arguments) {
+            Ok(value) => value.to_string(),
+            Err(_) => call.arguments.clone(),
+        };
         Self {
             name: call.name.clone(),
             arguments: TaggedDigest::sha3(sha3_256(arguments.as_bytes())),
         }
     }
+}
+
+pub(crate) fn new_trace_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
 }
 
 pub(crate) fn new_span_id() -> String {
@@ -210,25 +246,36 @@ pub(crate) fn new_span_id() -> String {
 fn codex_run(headers: &HeaderMap) -> Option<&str> {
     let header = |name: &str| headers.get(name)?.to_str().ok();
     let is_uuid = |id: &&str| {
-        id.len() == 36
+        id.len() == UUID_LEN
             && id
                 .bytes()
                 .all(|byte| byte == b'-' || byte.is_ascii_hexdigit())
     };
-    let is_codex = header("originator")?.starts_with("codex");
-    header("session-id").filter(|id| is_codex && is_uuid(id))
+
+    if !header("originator")?.starts_with("codex") {
+        return None;
+    }
+    header("session-id").filter(is_uuid)
 }
 
 /// Parses the trace ID and parent span of a W3C `traceparent` header, which has no decision.
-pub(crate) fn traceparent(headers: &HeaderMap) -> Option<(Option<String>, String, String)> {
+pub(crate) fn traceparent(headers: &HeaderMap) -> Option<ParentSpan> {
     let text = headers.get("traceparent")?.to_str().ok()?;
     let parts: Vec<&str> = text.trim().split('-').collect();
     let is_hex = |text: &str| text.bytes().all(|byte| byte.is_ascii_hexdigit());
+
     match parts.as_slice() {
-        [_, trace, span, _]
-            if trace.len() == 32 && span.len() == 16 && is_hex(trace) && is_hex(span) =>
+        [_version, trace, span, _flags]
+            if trace.len() == TRACE_ID_LEN
+                && span.len() == SPAN_ID_LEN
+                && is_hex(trace)
+                && is_hex(span) =>
         {
-            Some((None, trace.to_ascii_lowercase(), span.to_ascii_lowercase()))
+            Some(ParentSpan {
+                decision: None,
+                trace_id: trace.to_ascii_lowercase(),
+                span_id: span.to_ascii_lowercase(),
+            })
         }
         _ => None,
     }

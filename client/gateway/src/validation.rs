@@ -1,4 +1,4 @@
-//! Finds what the ledger would reject in a record, while its sender is still there to be told.
+//! Finds what the ledger would reject in a record, while its sender can still get the error.
 
 use candor_client::{Client, NewRecord};
 use candor_ledger::entry::record_problem;
@@ -15,17 +15,18 @@ const MAX_CONTENT_BYTES: usize = (8 << 20) - (128 << 10);
 /// A violation's field is `subject`, `kind`, `contents`, `fields`, or `fields.` and a path.
 pub(crate) fn validated(
     client: &Client,
-    (subject, kind): (&str, &str),
+    subject: &str,
+    kind: &str,
     fields: &str,
     content_bytes: usize,
 ) -> Result<NewRecord, Vec<Violation>> {
-    let subject = parse_subject(subject).map_err(|problem| one("subject", problem))?;
+    let subject = parse_subject(subject).map_err(|problem| single_violation("subject", problem))?;
     if let Some(problem) = name_problem(kind) {
-        return Err(one("kind", problem));
+        return Err(single_violation("kind", problem));
     }
 
-    let record = NewRecord::new(subject, kind, &schema_of(kind), fields);
-    let record = record.map_err(|error| in_fields(&error))?;
+    let record = NewRecord::new(subject, kind, &schema_of(kind), fields)
+        .map_err(|error| field_violation(&error))?;
     let stored = client.ledger_fields(&record);
     if let Verdict::Differs(mut violations) = check_text(kind, &record.schema, &stored.to_text()) {
         record.explain_missing(&mut violations);
@@ -39,35 +40,43 @@ pub(crate) fn validated(
     }
 
     if let Some(problem) = record_problem(&stored) {
-        return Err(one("fields", problem));
+        return Err(single_violation("fields", problem));
     }
 
     // The fields are valid, so only a model's event can still fail, by its subject.
     if kind == "model" {
-        let checked = record.validate(client.privacy_policy());
-        checked.map_err(|error| one("subject", format!("a record {}", error.problem)))?;
+        record
+            .validate(client.privacy_policy())
+            .map_err(|error| single_violation("subject", format!("a record {}", error.problem)))?;
     }
 
     let erasable = record.contents.iter().map(|content| content.value.len());
     let total = content_bytes + erasable.sum::<usize>();
     if total > MAX_CONTENT_BYTES {
         let problem = format!("have {total} bytes, more than the limit of {MAX_CONTENT_BYTES}");
-        return Err(one("contents", problem));
+        return Err(single_violation("contents", problem));
     }
     Ok(record)
 }
 
 /// Returns a list with one violation.
-pub(crate) fn one(field: impl Into<String>, problem: impl Into<String>) -> Vec<Violation> {
+pub(crate) fn single_violation(
+    field: impl Into<String>,
+    problem: impl Into<String>,
+) -> Vec<Violation> {
     let field = field.into();
     let problem = problem.into();
     vec![Violation { field, problem }]
 }
 
 /// The SDK names these fields only in its message.
-fn in_fields(error: &FieldError) -> Vec<Violation> {
-    let mut names = [KEY_FIELD, PERSONS_FIELD, persons::FIELD].into_iter();
-    let found = names.find(|name| error.problem.contains(&format!("`{name}`")));
-    let field = found.map_or_else(|| "fields".to_owned(), |name| format!("fields.{name}"));
-    one(field, format!("the record {}", error.problem))
+fn field_violation(error: &FieldError) -> Vec<Violation> {
+    let name = [KEY_FIELD, PERSONS_FIELD, persons::FIELD]
+        .into_iter()
+        .find(|name| error.problem.contains(&format!("`{name}`")));
+    let field = match name {
+        Some(name) => format!("fields.{name}"),
+        None => "fields".to_owned(),
+    };
+    single_violation(field, format!("the record {}", error.problem))
 }

@@ -18,10 +18,13 @@ pub(crate) fn refuse(
     headers: &HeaderMap,
     action: &str,
 ) -> Result<(), ApiError> {
-    let origin = headers.get(header::ORIGIN).filter(|_| actor.is_none());
-    if origin.is_none_or(|origin| origin.to_str().is_ok_and(is_local)) {
+    let Some(origin) = headers.get(header::ORIGIN) else {
+        return Ok(());
+    };
+    if actor.is_some() || origin.to_str().is_ok_and(is_local) {
         return Ok(());
     }
+
     let message = format!("a web page cannot {action} through a gateway without `[auth]`");
     Err(ApiError::new(api, ErrorCode::Forbidden, message))
 }

@@ -61,6 +61,7 @@ async fn models(State(responses): Responses) -> Response {
         .collect();
     names.sort_unstable();
     names.dedup();
+
     let models = names
         .iter()
         .map(|name| json!({ "id": name, "object": "model" }));
@@ -76,14 +77,15 @@ async fn chat_completions(State(responses): Responses, body: Bytes) -> Response 
         return (StatusCode::BAD_REQUEST, json_response(&error)).into_response();
     };
 
+    // The digest, read as one big-endian number, modulo the number of responses.
     let digest = Sha3_256::digest(prompt.as_bytes());
-    let chosen = digest.iter().fold(0, |sum, byte| {
+    let fallback_index = digest.iter().fold(0, |sum, byte| {
         (sum * 256 + usize::from(*byte)) % responses.len().max(1)
     });
     let exact = responses
         .iter()
         .find(|candidate| candidate.prompt == prompt);
-    let Some(response) = exact.or_else(|| responses.get(chosen)) else {
+    let Some(response) = exact.or_else(|| responses.get(fallback_index)) else {
         return StatusCode::NOT_FOUND.into_response();
     };
 
@@ -91,10 +93,12 @@ async fn chat_completions(State(responses): Responses, body: Bytes) -> Response 
     let usage = json!({ "prompt_tokens": input, "completion_tokens": output, "total_tokens": input + output });
     let id = format!("chatcmpl-{:016x}", rand::random::<u64>());
     let completion = |object: &str, choice: Value| json!({ "id": id, "object": object, "created": 0, "model": response.model, "choices": [choice] });
+
     if request.get("stream") != Some(&Value::Bool(true)) {
         if !response.latency.is_zero() {
             tokio::time::sleep(response.latency).await;
         }
+
         let message = json!({ "role": "assistant", "content": response.output });
         let choice = json!({ "index": 0, "message": message, "finish_reason": "stop" });
         return json_response(&with_field(
@@ -108,11 +112,13 @@ async fn chat_completions(State(responses): Responses, body: Bytes) -> Response 
         let choice = json!({ "index": 0, "delta": delta, "finish_reason": reason });
         format!("data: {}\n\n", completion("chat.completion.chunk", choice))
     };
+
     let words = response.output.split_inclusive(' ');
     let mut events: Vec<String> = words
         .map(|word| event(json!({ "content": word }), None))
         .collect();
     events.push(event(json!({}), Some("stop")));
+
     if request.pointer("/stream_options/include_usage") == Some(&Value::Bool(true)) {
         let usage_chunk = completion("chat.completion.chunk", Value::Null);
         let usage_chunk = with_field(

@@ -4,7 +4,7 @@ mod scope;
 mod single_flight;
 mod versions;
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use axum::http::HeaderValue;
 use bytes::Bytes;
@@ -70,27 +70,27 @@ impl Fields for CacheKey {
     fn to_fingerprint_fields(&self) -> Result<fingerprint::FingerprintFields, FieldError> {
         match self {
             Self::Exact(key) => key.to_fingerprint_fields(),
-            Self::Canonical(key) => identical(key).to_fingerprint_fields(),
+            Self::Canonical(key) => as_own_canonical(key).to_fingerprint_fields(),
         }
     }
 
     fn semantic_match(&self) -> Result<Option<SemanticMatch>, FieldError> {
         match self {
             Self::Exact(_) => Ok(None),
-            Self::Canonical(key) => identical(key).semantic_match(),
+            Self::Canonical(key) => as_own_canonical(key).semantic_match(),
         }
     }
 }
 
 /// Describes a prompt as its own canonical prompt.
-fn identical(key: &FieldsWithParameters) -> SemanticFields {
+fn as_own_canonical(key: &FieldsWithParameters) -> SemanticFields {
     key.clone().semantic(&key.fields.prompt_hash, "1")
 }
 
 /// The cache key of a call, with the state needed to store its response.
 pub(crate) struct CacheSlot {
     key: CacheKey,
-    /// What identical calls have in common.
+    /// The key by which identical calls are coalesced.
     flight: Fingerprint,
     /// Identical calls wait until this guard is dropped.
     leader: Option<Leader>,
@@ -223,10 +223,14 @@ impl Cache {
         if slot.is_refresh && slot.leader.is_none() {
             slot.leader = self.in_flight.lead(slot.flight);
         }
-        let observed = response
-            .observed
-            .as_deref()
-            .filter(|_| route.model_version.is_none());
+
+        let observed = if route.model_version.is_none() {
+            response.observed.as_deref()
+        } else {
+            None
+        };
+
+        // The ledger refuses a superseded version, so each refusal moves on to its next generation.
         let mut steps = 1;
         loop {
             let key = slot.key.fields_mut();
@@ -237,9 +241,9 @@ impl Cache {
             let model = key.model_name.clone();
             let version = key.model_version.clone();
             let result = self.write(route, &slot, &response).await;
-            let Some(observed) = observed.filter(|_| is_refused(&result, "model_superseded"))
-            else {
-                return Ok(result?.map(|written| (written, version)));
+            let observed = match observed {
+                Some(observed) if is_refused(&result, "model_superseded") => observed,
+                _ => return Ok(result?.map(|written| (written, version))),
             };
 
             self.versions.retire(&model, observed, &version);
@@ -267,6 +271,7 @@ impl Cache {
             self.client
                 .set(&slot.key, &response.value, route.ttl(), options.clone())
         };
+
         match set().await {
             Err(Error::Conflict { held, .. }) if slot.is_refresh => {
                 self.revoke(self.client.fingerprint(&slot.key)?, &held)
@@ -281,14 +286,17 @@ impl Cache {
     }
 
     /// Revokes the cached response so that a fresh one can be stored.
-    async fn revoke(&self, fingerprint: Fingerprint, held: &str) -> Result<(), Error> {
-        let Ok(held) = TaggedDigest::parse(held) else {
+    async fn revoke(&self, fingerprint: Fingerprint, value_digest: &str) -> Result<(), Error> {
+        let Ok(value_digest) = TaggedDigest::parse(value_digest) else {
             return Ok(());
         };
+
         let options = ChangeOptions::default();
         let reason = "a caller asked for a fresh answer";
-        let revoked = self.client.revoke(fingerprint, held.bytes, reason, options);
-        revoked.await.map(drop)
+        self.client
+            .revoke(fingerprint, value_digest.bytes, reason, options)
+            .await?;
+        Ok(())
     }
 
     /// Makes later lookups use the version that the provider reported for `model`. Returns the
@@ -318,11 +326,14 @@ impl Cache {
         };
         let from = model_at(previous);
         let to = model_at(&self.versions.name(model, observed));
+
         let reason = "the provider answers with another version";
-        let superseded = self
+        let result = self
             .client
-            .supersede_model(&from, &to, reason, ChangeOptions::default());
-        let result = superseded.await.map(drop);
+            .supersede_model(&from, &to, reason, ChangeOptions::default())
+            .await
+            .map(drop);
+
         if result.is_ok() || is_refused(&result, "superseded") {
             self.versions.retire(model, previous, previous);
             return Ok(());
@@ -337,7 +348,6 @@ fn is_refused<T>(result: &Result<T, Error>, code: &str) -> bool {
 
 /// Returns the age of a cached response in seconds.
 pub(crate) fn age(provenance: &Provenance) -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.map_or(0, |now| now.as_secs());
+    let now = candor_runtime::now().as_seconds();
     now.saturating_sub(provenance.written.as_seconds())
 }

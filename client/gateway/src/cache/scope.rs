@@ -6,7 +6,7 @@ use axum::http::request::Parts;
 use crate::config::CacheScope;
 use crate::credentials::{parameter_credential, parameters};
 use crate::providers::CREDENTIAL_HEADERS;
-use crate::route::Route;
+use crate::route::ActiveRoute;
 use crate::trace::CallerKey;
 
 /// Headers that concern transport, tracing or the client's software. Every other header is part of
@@ -72,9 +72,15 @@ const PROXY_HEADERS: [&str; 5] = [
 
 /// Encodes the route, the caller, the path, the query and the headers. Calls share a cached
 /// response only if these bytes are equal. They include secrets: use only their digest.
-pub(crate) fn scope(route: &Route, caller: &CallerKey, path: &str, request: &Parts) -> Vec<u8> {
+pub(crate) fn scope(
+    route: &ActiveRoute,
+    caller: &CallerKey,
+    path: &str,
+    request: &Parts,
+) -> Vec<u8> {
     let settings = &route.settings;
     let mut bytes = Vec::with_capacity(256);
+    // Length prefixes keep different sequences of parts from encoding to the same bytes.
     let mut add = |label: &str, value: &[u8]| {
         for part in [label.as_bytes(), value] {
             let len = u64::try_from(part.len()).unwrap_or(u64::MAX);
@@ -82,6 +88,7 @@ pub(crate) fn scope(route: &Route, caller: &CallerKey, path: &str, request: &Par
             bytes.extend_from_slice(part);
         }
     };
+
     add(":route", settings.name.as_bytes());
     add(":upstream", settings.upstream.as_bytes());
     add(":key", route.key.as_deref().unwrap_or_default().as_bytes());

@@ -3,9 +3,10 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use candor_ledger::fingerprint::Fingerprint;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// The calls in flight, by fingerprint.
@@ -22,7 +23,7 @@ pub(crate) struct Leader {
 impl SingleFlight {
     /// Makes this call the leader for `fingerprint`, unless there already is one.
     pub(crate) fn lead(&self, fingerprint: Fingerprint) -> Option<Leader> {
-        let mut flights = self.lock();
+        let mut flights = self.0.lock();
         let Entry::Vacant(vacant) = flights.entry(fingerprint) else {
             return None;
         };
@@ -39,22 +40,18 @@ impl SingleFlight {
     /// Waits until the leader for `fingerprint` finishes, successfully or not. Returns `false` if
     /// there was none.
     pub(crate) async fn wait(&self, fingerprint: Fingerprint) -> bool {
-        let Some(mut follower) = self.lock().get(&fingerprint).cloned() else {
+        let Some(mut follower) = self.0.lock().get(&fingerprint).cloned() else {
             return false;
         };
         // `changed` fails once the leader is dropped.
         while follower.changed().await.is_ok() {}
         true
     }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Fingerprint, watch::Receiver<()>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Leader {
     fn drop(&mut self) {
-        self.flights.lock().remove(&self.fingerprint);
+        self.flights.0.lock().remove(&self.fingerprint);
     }
 }
 

@@ -4,7 +4,8 @@
 //! to it, its responses are cached under a new *generation* of the version, such as `v1+2`.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 /// The number of models, and of generations, at which the tables start again. Forgetting costs one
 /// miss for each model.
@@ -14,10 +15,10 @@ const CAPACITY: usize = 10_000;
 const VERSION_LEN_MAX: usize = 190;
 
 #[derive(Default)]
-pub(super) struct Versions(Mutex<State>);
+pub(super) struct Versions(Mutex<VersionTables>);
 
 #[derive(Default)]
-struct State {
+struct VersionTables {
     /// The version that was last reported, by route and requested model.
     current: HashMap<(String, String), String>,
     /// The generations above the first, by requested model and version.
@@ -27,24 +28,25 @@ struct State {
 impl Versions {
     /// Returns the name under which the route's current version of `model` is cached.
     pub(super) fn current(&self, route: &str, model: &str) -> Option<String> {
-        let state = self.lock();
+        let state = self.0.lock();
         let version = state.current.get(&key(route, model))?;
         Some(state.name(model, version))
     }
 
     /// Returns the name under which `version` of `model` is cached.
     pub(super) fn name(&self, model: &str, version: &str) -> String {
-        self.lock().name(model, version)
+        self.0.lock().name(model, version)
     }
 
     /// Notes a reported version, and returns the version to supersede, if any. Only a first
     /// generation is superseded, so a provider that alternates during a rollout causes two
     /// supersessions and not one for each change.
     pub(super) fn observe(&self, route: &str, model: &str, version: &str) -> Option<String> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if state.current.len() >= CAPACITY || state.generations.len() >= CAPACITY {
-            *state = State::default();
+            *state = VersionTables::default();
         }
+
         let previous = state
             .current
             .insert(key(route, model), version.to_owned())?;
@@ -55,18 +57,14 @@ impl Versions {
     /// Moves on to the next generation of `version`, unless another call has done so since `name`
     /// was found superseded.
     pub(super) fn retire(&self, model: &str, version: &str, name: &str) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if state.name(model, version) == name {
             *state.generations.entry(key(model, version)).or_insert(1) += 1;
         }
     }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
-impl State {
+impl VersionTables {
     fn name(&self, model: &str, version: &str) -> String {
         match self.generations.get(&key(model, version)) {
             Some(generation) => format!("{version:.VERSION_LEN_MAX$}+{generation}"),

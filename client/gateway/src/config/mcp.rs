@@ -34,9 +34,7 @@ pub struct McpSettings {
 impl McpSettings {
     /// Parses the upstream URL. The error does not repeat it, because it may contain a key.
     pub(crate) fn upstream_url(&self) -> Result<Url, String> {
-        let url = Url::parse(&self.upstream).ok();
-        let url = url.filter(|url| ["http", "https"].contains(&url.scheme()));
-        url.ok_or_else(|| {
+        super::parse_http_url(&self.upstream).ok_or_else(|| {
             format!(
                 "MCP server `{}` has an invalid `upstream`: expected an HTTP or HTTPS URL, such as \
                  `http://127.0.0.1:3001/mcp`",
@@ -52,6 +50,7 @@ pub(super) fn validate(servers: &[McpSettings], has_auth: bool) -> Result<(), St
         let name = &server.name;
         check_server_name(name)?;
         server.upstream_url()?;
+
         if servers.iter().take(index).any(|other| other.name == *name) {
             return Err(format!("duplicate MCP server name `{name}`"));
         }

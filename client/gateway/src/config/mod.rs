@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use reqwest::Url;
 use serde::Deserialize;
 
 use crate::price::PriceRule;
@@ -116,27 +117,24 @@ impl Settings {
     /// Returns a [`ConfigError`] that names the invalid key.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let mut settings: Self = parse(path)?;
+
         let resolve = resolver(path);
         resolve(&mut settings.folder);
         settings.client.iter_mut().for_each(&resolve);
-        let keys = settings.routes.iter_mut();
-        keys.flat_map(|route| &mut route.key_file)
-            .for_each(&resolve);
-        let keys = settings.mcp.iter_mut();
-        keys.flat_map(|server| &mut server.key_file)
-            .for_each(&resolve);
-
-        let semantic = settings
-            .routes
-            .iter_mut()
-            .flat_map(|route| &mut route.semantic);
-        semantic
-            .flat_map(|semantic| &mut semantic.encoder_key_file)
-            .for_each(&resolve);
+        for route in &mut settings.routes {
+            route.key_file.iter_mut().for_each(&resolve);
+            if let Some(semantic) = &mut route.semantic {
+                semantic.encoder_key_file.iter_mut().for_each(&resolve);
+            }
+        }
+        for server in &mut settings.mcp {
+            server.key_file.iter_mut().for_each(&resolve);
+        }
         if let Some(tls) = &mut settings.tls {
             resolve(&mut tls.certificate);
             resolve(&mut tls.key);
         }
+
         settings.validate().map_err(invalid_file(path))?;
         Ok(settings)
     }
@@ -178,12 +176,9 @@ impl Settings {
                 return Err(format!("duplicate route name `{name}`"));
             }
 
-            let judge = route
-                .semantic
-                .as_ref()
-                .and_then(|semantic| semantic.judge_route.as_ref());
-            if let Some(judge) =
-                judge.filter(|judge| self.routes.iter().all(|other| other.name != **judge))
+            if let Some(semantic) = &route.semantic
+                && let Some(judge) = &semantic.judge_route
+                && self.routes.iter().all(|other| other.name != *judge)
             {
                 return Err(format!(
                     "route `{name}`: `judge_route` `{judge}` is not one of the `routes`"
@@ -210,6 +205,13 @@ fn parse<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, ConfigError> 
         Ok(toml::from_str(&text)?)
     };
     parse().map_err(|error| invalid_file(path)(error.to_string()))
+}
+
+/// Parses a URL whose scheme is `http` or `https`.
+fn parse_http_url(text: &str) -> Option<Url> {
+    Url::parse(text)
+        .ok()
+        .filter(|url| matches!(url.scheme(), "http" | "https"))
 }
 
 fn invalid_file(path: &Path) -> impl FnOnce(String) -> ConfigError {

@@ -98,12 +98,14 @@ impl Config {
     /// Returns a [`ConfigError`] that names the invalid key.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let mut config: Self = parse(path)?;
+
         let resolve = resolver(path);
         resolve(&mut config.folder);
         config.client.iter_mut().for_each(&resolve);
-        let keys = config.routes.iter_mut();
-        keys.flat_map(|route| &mut route.key_file)
-            .for_each(&resolve);
+        for route in &mut config.routes {
+            route.key_file.iter_mut().for_each(&resolve);
+        }
+
         config.validate().map_err(invalid_file(path))?;
         Ok(config)
     }

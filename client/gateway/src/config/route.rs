@@ -133,9 +133,7 @@ impl RouteSettings {
 
     /// Parses the upstream URL. The error does not repeat it, because it may contain a key.
     pub(crate) fn upstream_url(&self) -> Result<Url, String> {
-        let url = Url::parse(&self.upstream).ok();
-        let url = url.filter(|url| ["http", "https"].contains(&url.scheme()));
-        url.ok_or_else(|| {
+        super::parse_http_url(&self.upstream).ok_or_else(|| {
             format!(
                 "route `{}` has an invalid `upstream`: expected an HTTP or HTTPS URL, such as \
                  `https://api.openai.com/v1`",
@@ -154,6 +152,7 @@ impl RouteSettings {
         }
 
         self.upstream_url()?;
+
         let invalid = |key: &str, value: &str, problem: &str| {
             let value = value.escape_debug();
             Err(format!("route `{name}`: `{key}` `{value}` {problem}"))

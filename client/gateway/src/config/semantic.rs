@@ -78,8 +78,7 @@ impl SemanticSettings {
 
     /// Returns the URL of the embeddings endpoint.
     pub(crate) fn embeddings_url(&self) -> Result<Url, String> {
-        let url = Url::parse(&self.encoder_url).ok();
-        let mut url = url.filter(|url| ["http", "https"].contains(&url.scheme())).ok_or(
+        let mut url = super::parse_http_url(&self.encoder_url).ok_or(
             "invalid `encoder_url`: expected an HTTP or HTTPS URL, such as `https://api.openai.com/v1`",
         )?;
         url.set_path(&format!("{}/embeddings", url.path().trim_end_matches('/')));
@@ -108,6 +107,7 @@ impl SemanticSettings {
             }
         }
 
+        // A budget of 1 sets no limit, so it needs no checks.
         if self.false_hit_budget >= 1.0 {
             return Ok(());
         }

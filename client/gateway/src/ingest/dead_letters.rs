@@ -16,10 +16,13 @@ const MAX_CHARS: usize = 500;
 /// Describes each invalid record by its position from 1, its subject and its problems.
 pub(super) fn describe(client: &Client, records: &[PendingRecord]) -> Vec<String> {
     let describe = |(record, number): (&PendingRecord, usize)| {
-        let problem = problem_of(client, record)?;
-        let span = field(record, "span_id").map(|id| format!(", span {id}"));
+        let problem = find_problem(client, record)?;
         let subject = &record.subject;
-        let span = span.unwrap_or_default();
+        let span = match field(record, "span_id") {
+            Some(id) => format!(", span {id}"),
+            None => String::new(),
+        };
+
         let text = format!("record {number} ({subject}{span}) becomes a dead letter: {problem}");
         let text: String = text.chars().take(MAX_CHARS).collect();
         Some(escaped(&text).to_string())
@@ -27,20 +30,31 @@ pub(super) fn describe(client: &Client, records: &[PendingRecord]) -> Vec<String
     records.iter().zip(1..).filter_map(describe).collect()
 }
 
-fn problem_of(client: &Client, record: &PendingRecord) -> Option<String> {
+fn find_problem(client: &Client, record: &PendingRecord) -> Option<String> {
     if record.kind == KIND {
         return field(record, "problem");
     }
 
-    let sizes = record.contents.iter();
-    let content_bytes = sizes.map(|(_, _, base64)| base64.len() / 4 * 3).sum();
-    let names = (record.subject.as_str(), record.kind.as_str());
-    let violations = validated(client, names, &record.record, content_bytes).err()?;
-    let violations = violations.iter().map(|violation| {
+    // Four characters of base64 hold three bytes.
+    let content_bytes = record
+        .contents
+        .iter()
+        .map(|(_, _, base64)| base64.len() / 4 * 3)
+        .sum();
+    let violations = validated(
+        client,
+        &record.subject,
+        &record.kind,
+        &record.record,
+        content_bytes,
+    )
+    .err()?;
+
+    let descriptions = violations.iter().map(|violation| {
         let field = violation.field.trim_start_matches("fields.");
         format!("`{field}`: {}", violation.problem)
     });
-    Some(violations.collect::<Vec<_>>().join("; "))
+    Some(descriptions.collect::<Vec<_>>().join("; "))
 }
 
 fn field(record: &PendingRecord, name: &str) -> Option<String> {

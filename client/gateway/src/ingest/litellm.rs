@@ -4,7 +4,7 @@
 use candor_records::parse_time;
 use serde_json::{Map, Value, json};
 
-use super::{Ingested, content, digest, objects, subject_of, text_of};
+use super::{ParsedBatch, content, derived_subject, digest, non_empty_text, objects};
 use crate::journal::PendingRecord;
 use crate::json::non_null_fields;
 
@@ -25,87 +25,112 @@ const OPERATIONS: [(&str, &str); 10] = [
 /// The response headers in which providers state their ID of a request.
 const PROVIDER_ID_HEADERS: [&str; 3] = ["x-request-id", "request-id", "x-amzn-requestid"];
 
-pub(super) fn parse(body: &[u8], store_content: bool) -> Result<Ingested, String> {
+pub(super) fn parse(body: &[u8], store_content: bool) -> Result<ParsedBatch, String> {
     let calls = objects(body)?;
     let records = calls.iter().map(|call| record(call, store_content));
-    Ok(Ingested {
+    Ok(ParsedBatch {
         records: records.collect(),
         rejected: Vec::new(),
     })
 }
 
 fn record(call: &Map<String, Value>, store_content: bool) -> PendingRecord {
-    let text = |name: &str| text_of(call.get(name));
-    let count = |name: &str| call.get(name).and_then(Value::as_u64);
+    let text = |name: &str| non_empty_text(call.get(name));
     let seconds = |name: &str| call.get(name).and_then(Value::as_f64);
     let millis_between = |from: &str, to: &str| {
         let time = seconds(to)? - seconds(from)?;
         (time >= 0.0).then(|| (time * 1_000.0).round())
     };
-    let metadata = |name: &str| text_of(call.get("metadata").and_then(|object| object.get(name)));
-    let nested = |name: &str, path: &str| text_of(call.get(name)?.pointer(path));
+    let metadata =
+        |name: &str| non_empty_text(call.get("metadata").and_then(|object| object.get(name)));
+    let nested = |name: &str, path: &str| non_empty_text(call.get(name)?.pointer(path));
+
     let provider_request_id = PROVIDER_ID_HEADERS.iter().find_map(|header| {
         nested(
             "hidden_params",
             &format!("/additional_headers/llm_provider-{header}"),
         )
     });
-    let operation = text("call_type").unwrap_or_default();
-    let known = OPERATIONS.iter().find(|(theirs, _)| *theirs == operation);
-    let was_cached = call.get("cache_hit") == Some(&Value::Bool(true));
-    let tokens = json!({ "input": count("prompt_tokens"), "output": count("completion_tokens") });
-    let (tokens, saved) = if was_cached {
-        (None, Some(tokens))
+    let call_type = text("call_type").unwrap_or_default();
+    let operation = OPERATIONS
+        .iter()
+        .find(|(name, _)| *name == call_type)
+        .map_or(call_type.as_str(), |(_, operation)| *operation);
+    let first_chunk_ms = if call.get("stream") == Some(&Value::Bool(true)) {
+        millis_between("startTime", "completionStartTime")
     } else {
-        (Some(tokens), None)
+        None
     };
+
     let occurred = text("startTime").and_then(|time| parse_time(&time, None).ok());
     let failed = text("status").is_some_and(|status| status != "success");
     let request = text("messages");
     let response = text("response");
     let payload = Value::Object(call.clone()).to_string();
     let id = digest(&payload);
-    let error = call
-        .get("error_information")
-        .and_then(|error| error.get("error_class"));
-    let record = non_null_fields(json!({
+    let error_type = if failed {
+        nested("error_information", "/error_class")
+    } else {
+        None
+    };
+
+    let mut record = non_null_fields(json!({
         "api_key_id": metadata("user_api_key_hash"),
         "call_id": text("litellm_call_id"),
         "capture": "callback",
-        "cost": seconds("response_cost").filter(|_| !was_cached),
-        "cost_saved": seconds("saved_cache_cost").filter(|_| was_cached),
-        "error_type": text_of(error).filter(|_| failed),
-        "first_chunk_ms": millis_between("startTime", "completionStartTime").filter(|_| call.get("stream") == Some(&Value::Bool(true))),
+        "error_type": error_type,
+        "first_chunk_ms": first_chunk_ms,
         "input_hash": request.as_deref().map(digest),
         "latency_ms": millis_between("startTime", "endTime"),
         "model": text("model").unwrap_or_else(|| "none".to_owned()),
         "observed_model": nested("response", "/model"),
         "occurred": occurred.map(|time| time.to_string()),
-        "operation": known.map_or(operation.as_str(), |(_, ours)| *ours),
+        "operation": operation,
         "output_hash": response.as_deref().map(digest),
         "person": text("end_user"),
         "provider": text("custom_llm_provider"),
         "provider_request_id": provider_request_id,
         "request_id": nested("metadata", "/requester_custom_headers/x-request-id"),
         "response_id": text("id"),
-        "served_from": was_cached.then_some("exact"),
         "source": "litellm",
         "source_id": id,
         "status": if failed { "error" } else { "ok" },
-        "tokens": tokens.map(non_null_fields),
-        "tokens_saved": saved.map(non_null_fields),
         "trace_id": text("trace_id"),
         "workflow": text("model_group"),
     }));
-    let contents = [("request", request), ("answer", response)];
-    let contents = contents
-        .into_iter()
-        .filter_map(|(role, text)| Some(content(role, &text?)));
+    record.extend(usage_fields(call));
+
+    let mut contents = Vec::new();
+    for (role, text) in [("request", request), ("answer", response)] {
+        if store_content && let Some(text) = text {
+            contents.push(content(role, &text));
+        }
+    }
     PendingRecord {
-        subject: text("trace_id").unwrap_or_else(|| subject_of(&id)),
+        subject: text("trace_id").unwrap_or_else(|| derived_subject(&id)),
         kind: "inference".to_owned(),
         record: Value::Object(record).to_string(),
-        contents: contents.filter(|_| store_content).collect(),
+        contents,
+    }
+}
+
+/// Returns the tokens and the cost that a call used or, if it came from `LiteLLM`'s cache, saved.
+fn usage_fields(call: &Map<String, Value>) -> Map<String, Value> {
+    let count = |name: &str| call.get(name).and_then(Value::as_u64);
+    let amount = |name: &str| call.get(name).and_then(Value::as_f64);
+    let tokens = non_null_fields(json!({
+        "input": count("prompt_tokens"),
+        "output": count("completion_tokens"),
+    }));
+
+    if call.get("cache_hit") == Some(&Value::Bool(true)) {
+        non_null_fields(json!({
+            "cost_saved": amount("saved_cache_cost"),
+            "served_from": "exact",
+            "tokens_saved": tokens,
+        }))
+    } else {
+        non_null_fields(json!({ "cost": amount("response_cost"), "tokens": tokens }))
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) mod records;
 pub(crate) use otlp::Signal;
 use otlp::grpc;
 pub(crate) use otlp::grpc::error_as_status;
-use otlp::{Context, Encoding};
+use otlp::{ConversionContext, Encoding};
 
 /// The most rejected items that a response describes.
 const MAX_DESCRIBED: usize = 100;
@@ -40,7 +40,7 @@ const MAX_DESCRIBED: usize = 100;
 pub(crate) struct Sender(pub(crate) Option<String>);
 
 /// The result of parsing one ingestion request.
-pub(crate) struct Ingested {
+pub(crate) struct ParsedBatch {
     pub(crate) records: Vec<PendingRecord>,
     /// The reason for each item that is permanently rejected, or becomes a dead letter.
     rejected: Vec<String>,
@@ -48,7 +48,7 @@ pub(crate) struct Ingested {
 
 /// The way in which a request's body holds its payload.
 #[derive(Clone, Copy)]
-enum Framing {
+enum Transport {
     Grpc,
     Http,
 }
@@ -59,13 +59,20 @@ pub(crate) async fn otlp_http(gateway: Arc<Gateway>, signal: Signal, request: Re
         Some(value) if value.as_bytes().starts_with(b"application/json") => Encoding::Json,
         _ => Encoding::Protobuf,
     };
-    let reply = export(&gateway, signal, request, Framing::Http, encoding).await;
+    let reply = export(&gateway, signal, request, Transport::Http, encoding).await;
     reply.map(|body| encoding.response(body)).into_response()
 }
 
 /// Handles an OTLP export over gRPC. Its errors need [`error_as_status`].
 pub(crate) async fn otlp_grpc(gateway: Arc<Gateway>, signal: Signal, request: Request) -> Response {
-    let reply = export(&gateway, signal, request, Framing::Grpc, Encoding::Protobuf).await;
+    let reply = export(
+        &gateway,
+        signal,
+        request,
+        Transport::Grpc,
+        Encoding::Protobuf,
+    )
+    .await;
     reply.map(|body| grpc::response(&body)).into_response()
 }
 
@@ -73,28 +80,37 @@ async fn export(
     gateway: &Gateway,
     signal: Signal,
     request: Request,
-    framing: Framing,
+    transport: Transport,
     encoding: Encoding,
 ) -> Result<Vec<u8>, ApiError> {
-    let context = Context {
+    let context = ConversionContext {
         prices: &gateway.config.prices,
         reports: gateway.traces.reports(),
         store_content: gateway.config.store_ingested_content,
     };
     let parse = |body: &[u8]| signal.parse(body, encoding, &context);
-    let ingested = ingest(gateway, signal.name(), request, framing, parse).await?;
+    let ingested = ingest(gateway, signal.name(), request, transport, parse).await?;
     Ok(signal.reply(&ingested.rejected, encoding))
 }
 
 /// Handles `POST /v1/ingest/litellm`.
 pub(crate) async fn litellm(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
     let parse = |body: &[u8]| litellm::parse(body, gateway.config.store_ingested_content);
-    reply(ingest(&gateway, "litellm", request, Framing::Http, parse).await)
+    reply(ingest(&gateway, "litellm", request, Transport::Http, parse).await)
 }
 
 /// Handles `POST /v1/ingest/records`.
 pub(crate) async fn records(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
-    reply(ingest(&gateway, "records", request, Framing::Http, records::parse).await)
+    reply(
+        ingest(
+            &gateway,
+            "records",
+            request,
+            Transport::Http,
+            records::parse,
+        )
+        .await,
+    )
 }
 
 /// Parses a request and writes its records to the journal.
@@ -102,11 +118,11 @@ async fn ingest(
     gateway: &Gateway,
     source: &'static str,
     request: Request,
-    framing: Framing,
-    parse: impl FnOnce(&[u8]) -> Result<Ingested, String>,
-) -> Result<Ingested, ApiError> {
+    transport: Transport,
+    parse: impl FnOnce(&[u8]) -> Result<ParsedBatch, String>,
+) -> Result<ParsedBatch, ApiError> {
     let (parts, body) = request.into_parts();
-    let body = read_decompressed(gateway, &parts.headers, body, framing).await?;
+    let body = read_decompressed(gateway, &parts.headers, body, transport).await?;
     let invalid = |message| ApiError::new(Api::Other, ErrorCode::InvalidBody, message);
     let mut ingested = parse(&body).map_err(invalid)?;
     let mut records = std::mem::take(&mut ingested.records);
@@ -131,7 +147,9 @@ fn name_sender(record: &mut PendingRecord, sender: Option<&str>) {
         && let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(&record.record)
     {
         fields.remove(FIELD);
-        fields.extend(sender.map(|actor| (FIELD.to_owned(), actor.into())));
+        if let Some(actor) = sender {
+            fields.insert(FIELD.to_owned(), actor.into());
+        }
         record.record = Value::Object(fields).to_string();
     }
 }
@@ -140,20 +158,22 @@ async fn read_decompressed(
     gateway: &Gateway,
     headers: &HeaderMap,
     body: Body,
-    framing: Framing,
+    transport: Transport,
 ) -> Result<Bytes, ApiError> {
     let body = read_body(gateway, Api::Other, headers, body).await?;
-    let (body, encoding) = match framing {
-        Framing::Http => (body, headers.get(header::CONTENT_ENCODING)),
-        Framing::Grpc => {
+    let (body, encoding) = match transport {
+        Transport::Http => (body, headers.get(header::CONTENT_ENCODING)),
+        Transport::Grpc => {
             let invalid = |message| ApiError::new(Api::Other, ErrorCode::InvalidBody, message);
             let (message, is_compressed) = grpc::message(&body).map_err(invalid)?;
-            (
-                message,
-                headers.get("grpc-encoding").filter(|_| is_compressed),
-            )
+            if is_compressed {
+                (message, headers.get("grpc-encoding"))
+            } else {
+                (message, None)
+            }
         }
     };
+
     match encoding.map(HeaderValue::as_bytes) {
         None | Some(b"identity" | b"") => return Ok(body),
         Some(b"gzip") => {}
@@ -166,8 +186,8 @@ async fn read_decompressed(
 
     let limit = gateway.config.max_body_bytes;
     let mut decompressed = Vec::new();
-    let decoder = flate2::read::MultiGzDecoder::new(&*body);
-    let result = decoder
+    // One byte more than the limit shows whether the body exceeds it.
+    let result = flate2::read::MultiGzDecoder::new(&*body)
         .take(u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1))
         .read_to_end(&mut decompressed);
     let (code, message) = match result {
@@ -186,7 +206,7 @@ async fn read_decompressed(
     Err(ApiError::new(Api::Other, code, message))
 }
 
-fn reply(result: Result<Ingested, ApiError>) -> Response {
+fn reply(result: Result<ParsedBatch, ApiError>) -> Response {
     match result {
         Ok(ingested) => {
             let body = json!({ "refused": shortened(&ingested.rejected) }).to_string();
@@ -198,19 +218,20 @@ fn reply(result: Result<Ingested, ApiError>) -> Response {
 
 /// Returns the first reasons, and the number of the others.
 fn shortened(reasons: &[String]) -> Vec<String> {
-    let others = reasons.len().saturating_sub(MAX_DESCRIBED);
-    let others = (others > 0).then(|| format!("and {others} more"));
-    let first = reasons.iter().take(MAX_DESCRIBED).cloned();
-    first.chain(others).collect()
+    let mut lines: Vec<_> = reasons.iter().take(MAX_DESCRIBED).cloned().collect();
+    if reasons.len() > MAX_DESCRIBED {
+        lines.push(format!("and {} more", reasons.len() - MAX_DESCRIBED));
+    }
+    lines
 }
 
 /// Parses JSON objects given as a single object, an array or JSON Lines.
 fn objects(body: &[u8]) -> Result<Vec<Map<String, Value>>, String> {
     let text = candor_ledger::text::read(body).map_err(|error| error.to_string())?;
-    objects_in(&text)
+    parse_objects(&text)
 }
 
-fn objects_in(text: &str) -> Result<Vec<Map<String, Value>>, String> {
+fn parse_objects(text: &str) -> Result<Vec<Map<String, Value>>, String> {
     let mut objects = Vec::new();
     // A float would round long ids.
     let text = candor_records::json::quote_long_numbers(text);
@@ -241,12 +262,12 @@ fn digest(text: &str) -> String {
 
 /// Derives a decision ID from a record's `source_id`, for a record that has no ID of its own. The
 /// journal recognises such an ID, and keys it on the way to the ledger.
-fn subject_of(digest: &str) -> String {
+fn derived_subject(digest: &str) -> String {
     digest.trim_start_matches("sha3-256:").to_owned()
 }
 
 /// Converts a value to text. Returns `None` for null and for the empty string.
-fn text_of(value: Option<&Value>) -> Option<String> {
+fn non_empty_text(value: Option<&Value>) -> Option<String> {
     match value? {
         Value::Null => None,
         Value::String(text) if text.is_empty() => None,
@@ -255,6 +276,7 @@ fn text_of(value: Option<&Value>) -> Option<String> {
     }
 }
 
+/// Returns the role, media type and base64 value of a content, as the journal takes them.
 fn content(role: &str, text: &str) -> (String, String, String) {
     let media_type = match text.trim_start().as_bytes().first() {
         Some(b'{' | b'[') => "application/json",

@@ -11,7 +11,7 @@ use candor_records::{
 };
 use serde_json::{Map, Value, json};
 
-use super::{Ingested, content, dead_letters, digest, objects_in, subject_of};
+use super::{ParsedBatch, content, dead_letters, derived_subject, digest, parse_objects};
 use crate::journal::PendingRecord;
 
 /// The field in which Fluent Bit puts the time at which it read a line.
@@ -20,20 +20,22 @@ const READ_TIME_FIELD: &str = "date";
 /// The field in which Fluent Bit puts a line that it did not parse.
 const RAW_LINE_FIELD: &str = "log";
 
-pub(crate) fn parse(body: &[u8]) -> Result<Ingested, String> {
+pub(crate) fn parse(body: &[u8]) -> Result<ParsedBatch, String> {
     let text = candor_ledger::text::read(body).map_err(|error| error.to_string())?;
-    let lines = objects_in(&text)?.into_iter();
+    let lines = parse_objects(&text)?.into_iter();
     // A float would turn the version `3.10` into `3.1`.
     let mut as_typed = match quote_respelled_numbers(&text) {
         Cow::Borrowed(_) => Vec::new().into_iter(),
-        Cow::Owned(quoted) => objects_in(&quoted)?.into_iter(),
+        Cow::Owned(quoted) => parse_objects(&quoted)?.into_iter(),
     };
-    Ok(Ingested {
+    Ok(ParsedBatch {
         records: lines.map(|line| record(line, as_typed.next())).collect(),
         rejected: Vec::new(),
     })
 }
 
+/// Converts a line. `as_typed` is the same line, with quotes around the numbers that a float
+/// would change.
 fn record(line: Map<String, Value>, as_typed: Option<Map<String, Value>>) -> PendingRecord {
     let mut as_typed = as_typed.unwrap_or_default();
     if let Some(raw) = line.get(RAW_LINE_FIELD).and_then(Value::as_str) {
@@ -45,13 +47,13 @@ fn record(line: Map<String, Value>, as_typed: Option<Map<String, Value>>) -> Pen
 
     let as_typed: Columns = unwrap_raw_line(as_typed).into_iter().collect();
     let mut line = unwrap_raw_line(line);
+
     // Drop the read time if the line has its own, so that a line that is read twice is still a
     // duplicate.
-    let has_time = |line: &Map<String, Value>| {
-        let mut names = line.keys();
-        names.any(|name| name != READ_TIME_FIELD && is_time_column(name))
-    };
-    if line.contains_key(READ_TIME_FIELD) && has_time(&line) {
+    let has_own_time = line
+        .keys()
+        .any(|name| name != READ_TIME_FIELD && is_time_column(name));
+    if has_own_time {
         line.remove(READ_TIME_FIELD);
     }
 
@@ -59,12 +61,16 @@ fn record(line: Map<String, Value>, as_typed: Option<Map<String, Value>>) -> Pen
     let id = digest(&text);
     let is_record = line.keys().any(|name| is_subject_column(name));
     if !is_record {
-        let trace = line.get("trace_id").and_then(Value::as_str);
-        let subject = trace.map_or_else(|| subject_of(&id), str::to_owned);
+        let subject = match line.get("trace_id").and_then(Value::as_str) {
+            Some(trace_id) => trace_id.to_owned(),
+            None => derived_subject(&id),
+        };
         line.insert("decision".to_owned(), subject.into());
     }
+
     let kind = if is_record { "decision" } else { "log" };
-    map(line, Some(&as_typed), kind, &id).unwrap_or_else(|error| dead_letter(&text, &id, &error))
+    map_line(line, Some(&as_typed), kind, &id)
+        .unwrap_or_else(|error| dead_letter(&text, &id, &error))
 }
 
 /// Stores a line unchanged, because its sender cannot correct it. The record has the line's
@@ -75,25 +81,29 @@ fn dead_letter(text: &str, id: &str, error: &str) -> PendingRecord {
     let mut aliased = typed::parse("decision", &schema, text).unwrap_or_default();
     apply_aliases("decision", &mut aliased);
     typed::normalise("decision", &schema, &mut aliased);
-    let person = aliased.remove(persons::FIELD);
-    let person = person.filter(|person| persons::of(person).is_some());
+    let person = aliased
+        .remove(persons::FIELD)
+        .filter(|person| persons::of(person).is_some());
+
     let mut fields = json!({ "capture": "shipped", "problem": error, "source_id": id });
-    if let (Some(fields), Some(person)) = (fields.as_object_mut(), person) {
+    if let Some(person) = person
+        && let Some(fields) = fields.as_object_mut()
+    {
         fields.insert("person".to_owned(), person);
     }
 
     let ids = line.into_iter().filter(|(name, _)| is_subject_column(name));
-    let subject = map(ids.collect(), None, "log", id).map(|record| record.subject);
+    let subject = map_line(ids.collect(), None, "log", id).map(|record| record.subject);
     PendingRecord {
         record: fields.to_string(),
-        subject: subject.unwrap_or_else(|_| subject_of(id)),
+        subject: subject.unwrap_or_else(|_| derived_subject(id)),
         kind: dead_letters::KIND.to_owned(),
         contents: vec![content("original", text)],
     }
 }
 
 /// Maps a line as an import would, so that fields outside the schema are erasable.
-fn map(
+fn map_line(
     line: Map<String, Value>,
     as_typed: Option<&Columns>,
     kind: &str,
@@ -101,6 +111,7 @@ fn map(
 ) -> Result<PendingRecord, String> {
     let mut mapping = Mapping::default();
     mapping.kind = Some(kind.to_owned());
+
     // The mapper expects numbers in the form that the ledger stores.
     let Value::Object(line) = candor_records::json::parse(&Value::Object(line).to_string())? else {
         return Err("not a JSON object".to_owned());
@@ -128,21 +139,27 @@ fn map(
     let erasable = record.fields.erasable;
     fields.insert("capture".to_owned(), "shipped".into());
     fields.insert("source_id".to_owned(), id.into());
-    let erasable = (!erasable.is_empty())
-        .then(|| content(ERASABLE_FIELDS_ROLE, &Value::Object(erasable).to_string()));
+    let mut contents = Vec::new();
+    if !erasable.is_empty() {
+        contents.push(content(
+            ERASABLE_FIELDS_ROLE,
+            &Value::Object(erasable).to_string(),
+        ));
+    }
+
     Ok(PendingRecord {
         subject: record.subject.to_string(),
         kind: record.kind,
         record: Value::Object(fields).to_string(),
-        contents: erasable.into_iter().collect(),
+        contents,
     })
 }
 
 /// Parses the JSON in the `log` field, where Fluent Bit leaves it if no parser is configured.
 fn unwrap_raw_line(mut line: Map<String, Value>) -> Map<String, Value> {
-    let inner = line.get(RAW_LINE_FIELD).and_then(Value::as_str);
-    let inner = inner.and_then(|text| serde_json::from_str::<Map<String, Value>>(text).ok());
-    if let Some(inner) = inner {
+    if let Some(Value::String(raw)) = line.get(RAW_LINE_FIELD)
+        && let Ok(inner) = serde_json::from_str::<Map<String, Value>>(raw)
+    {
         line.remove(RAW_LINE_FIELD);
         line.extend(inner);
     }

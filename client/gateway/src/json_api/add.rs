@@ -15,14 +15,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
-use super::call::Call;
+use super::call::ApiCall;
 use super::evidence;
-use super::operation::{Declaration, Operation, Output};
+use super::operation::{ApiOperation, Declaration, ResponseBody};
 use super::problem::{Code, Problem};
 use super::record::{KEY_ROLE, Record};
 use super::text::{Base64, MediaType, NAME_PATTERN, Name, schema};
 use super::write::{self, CONCURRENCY, RESERVED_FIELDS};
-use crate::validation::{one, validated};
+use crate::validation::{single_violation, validated};
 
 /// With evidence of about 35 KB for each record, the response stays below 4 MB.
 const MAX_RECORDS: u32 = 100;
@@ -33,7 +33,7 @@ const RESERVED_ROLES: [&str; 2] = [KEY_ROLE, ERASABLE_FIELDS_ROLE];
 
 const MAX_WARNINGS: usize = 100;
 
-pub(super) fn operation() -> Operation {
+pub(super) fn operation() -> ApiOperation {
     let declaration = Declaration {
         id: "addRecords",
         method: Method::POST,
@@ -128,6 +128,7 @@ impl JsonSchema for Contents {
         };
         let text = form("text", String::json_schema(generator));
         let bytes = form("base64", Base64::json_schema(generator));
+
         schema(json!({
             "type": "object", "maxProperties": MAX_CONTENTS,
             "propertyNames": { "pattern": NAME_PATTERN, "not": { "enum": RESERVED_ROLES } },
@@ -167,7 +168,7 @@ struct Added {
     evidence: Option<String>,
 }
 
-impl Output for AddResponse {
+impl ResponseBody for AddResponse {
     fn status(&self) -> StatusCode {
         match self.status {
             AddStatus::Journaled => StatusCode::ACCEPTED,
@@ -176,7 +177,7 @@ impl Output for AddResponse {
     }
 }
 
-async fn add(call: Call, request: AddRequest) -> Result<AddResponse, Problem> {
+async fn add(call: ApiCall, request: AddRequest) -> Result<AddResponse, Problem> {
     let count = u32::try_from(request.records.len()).unwrap_or(u32::MAX);
     if !(1..=MAX_RECORDS).contains(&count) {
         let problem = format!("has {count} records: expected 1 to {MAX_RECORDS}");
@@ -186,19 +187,20 @@ async fn add(call: Call, request: AddRequest) -> Result<AddResponse, Problem> {
     let (records, warnings) = build_all(&call.client, request.records)?;
     let (status, records) =
         if request.wait || request.evidence || !write::may_journal(&call, &records) {
-            let recorded = all_recorded(write::directly(&call, records).await?)?;
+            let recorded = all_recorded(write::to_ledger(&call, records).await?)?;
             let added = describe(&call, &recorded, request.evidence).await?;
             (AddStatus::Recorded, added)
         } else {
-            let waiting = |record: &NewRecord| Added {
+            let journaled = |record: &NewRecord| Added {
                 subject: record.subject.to_string(),
                 record: None,
                 evidence: None,
             };
-            let added = records.iter().map(waiting).collect();
-            write::journal(&call, records).await?;
+            let added = records.iter().map(journaled).collect();
+            write::to_journal(&call, records).await?;
             (AddStatus::Journaled, added)
         };
+
     Ok(AddResponse {
         status,
         records,
@@ -218,16 +220,23 @@ fn build_all(
         let names: BTreeMap<String, &RawValue> =
             serde_json::from_str(input.fields.get()).unwrap_or_default();
         let names: Vec<_> = names.into_keys().collect();
+
         match build(client, input) {
             Ok(record) => {
-                let at = |warning| format!("records[{position}]: {warning}");
-                all_warnings.extend(warnings_about(&record, &names).into_iter().map(at));
+                let with_position = |warning| format!("records[{position}]: {warning}");
+                all_warnings.extend(
+                    warnings_about(&record, &names)
+                        .into_iter()
+                        .map(with_position),
+                );
                 records.push(record);
             }
-            Err(own) => violations.extend(own.into_iter().map(|it| Violation {
-                field: format!("records[{position}].{}", it.field),
-                problem: it.problem,
-            })),
+            Err(record_violations) => {
+                violations.extend(record_violations.into_iter().map(|violation| Violation {
+                    field: format!("records[{position}].{}", violation.field),
+                    problem: violation.problem,
+                }));
+            }
         }
     }
 
@@ -240,99 +249,144 @@ fn build_all(
 
 fn build(client: &Client, input: RecordInput) -> Result<NewRecord, Vec<Violation>> {
     if input.contents.0.len() > MAX_CONTENTS {
-        return Err(one("contents", format!("expected at most {MAX_CONTENTS}")));
+        return Err(single_violation(
+            "contents",
+            format!("expected at most {MAX_CONTENTS}"),
+        ));
     }
 
-    let contents = input.contents.0.into_iter().map(decode);
-    let contents: Vec<_> = contents.collect::<Result<_, _>>()?;
-    let content_bytes = contents.iter().map(|(_, _, value)| value.len()).sum();
-    let names = (input.subject.0.as_str(), input.kind.0.as_str());
-    let record = validated(client, names, input.fields.get(), content_bytes)?;
-    let mut reserved = RESERVED_FIELDS.into_iter();
-    if let Some(name) = reserved.find(|name| record.record.get(name).is_some()) {
-        let problem = "only the gateway sets this field: remove it";
-        return Err(one(format!("fields.{name}"), problem));
+    let contents: Vec<_> = input
+        .contents
+        .0
+        .into_iter()
+        .map(|(Name(role), content)| decode(role, content))
+        .collect::<Result<_, _>>()?;
+    let content_bytes = contents.iter().map(|content| content.value.len()).sum();
+
+    let mut record = validated(
+        client,
+        &input.subject.0,
+        &input.kind.0,
+        input.fields.get(),
+        content_bytes,
+    )?;
+    for name in RESERVED_FIELDS {
+        if record.record.get(name).is_some() {
+            let problem = "only the gateway sets this field: remove it";
+            return Err(single_violation(format!("fields.{name}"), problem));
+        }
     }
 
-    let contents = contents.into_iter();
-    Ok(contents.fold(record, |record, (role, media_type, value)| {
-        record.with(&role, &media_type, value)
-    }))
+    for content in contents {
+        record = record.with(&content.role, &content.media_type, content.value);
+    }
+    Ok(record)
 }
 
-/// Returns a content's role, media type and bytes.
-fn decode(
-    (Name(role), content): (Name, ContentInput),
-) -> Result<(String, String, Vec<u8>), Vec<Violation>> {
-    let invalid = |problem| Err(one(format!("contents.{role}"), problem));
+struct DecodedContent {
+    role: String,
+    media_type: String,
+    value: Vec<u8>,
+}
+
+fn decode(role: String, content: ContentInput) -> Result<DecodedContent, Vec<Violation>> {
+    let invalid = |problem| Err(single_violation(format!("contents.{role}"), problem));
+    if RESERVED_ROLES.contains(&role.as_str()) {
+        return invalid("this role is reserved");
+    }
+
     let (default_type, value) = match (content.text, content.base64) {
-        _ if RESERVED_ROLES.contains(&role.as_str()) => return invalid("this role is reserved"),
         (Some(text), None) => ("text/plain; charset=utf-8", text.into_bytes()),
         (None, Some(Base64(bytes))) => ("application/octet-stream", bytes),
         _ => return invalid("expected either `text` or `base64`"),
     };
-    let media_type = content.media_type.map(|MediaType(text)| text);
-    let media_type = media_type.unwrap_or_else(|| default_type.to_owned());
-    Ok((role, media_type, value))
+
+    let media_type = match content.media_type {
+        Some(MediaType(media_type)) => media_type,
+        None => default_type.to_owned(),
+    };
+    Ok(DecodedContent {
+        role,
+        media_type,
+        value,
+    })
 }
 
 fn warnings_about(record: &NewRecord, names: &[String]) -> Vec<String> {
     let names: Vec<_> = names.iter().map(String::as_str).collect();
-    let mut all = warnings::about_fields(&record.kind, &record.schema, &names);
-    all.extend(warnings::about_subject(&record.subject));
+    let mut messages = warnings::about_fields(&record.kind, &record.schema, &names);
+    messages.extend(warnings::about_subject(&record.subject));
     if !candor_records::is_known_kind(&record.kind) {
-        all.push(candor_records::unknown_kind_warning(&record.kind));
+        messages.push(candor_records::unknown_kind_warning(&record.kind));
     }
-    all
+    messages
 }
 
 /// Fails with the first error, and says which records were added in spite of it.
 fn all_recorded(outcomes: Vec<Result<Recorded, Error>>) -> Result<Vec<Recorded>, Problem> {
-    let positions = outcomes.iter().enumerate();
-    let added: Vec<_> = positions
-        .filter_map(|(at, it)| it.is_ok().then_some(at))
+    let added: Vec<_> = outcomes
+        .iter()
+        .enumerate()
+        .filter(|(_, outcome)| outcome.is_ok())
+        .map(|(position, _)| position)
         .collect();
-    let outcomes = outcomes.into_iter().enumerate();
-    let outcomes = outcomes.map(|(position, outcome)| {
-        outcome.map_err(|error| {
-            let mut problem = Problem::from(error);
-            for violation in &mut problem.violations {
-                violation.field = format!("records[{position}].{}", own_name(&violation.field));
-            }
-            problem.detail = match problem.violations.first() {
-                Some(violation) => violation.to_string(),
-                None => format!("`records[{position}]`: {}", problem.detail),
-            };
-            problem.added.clone_from(&added);
-            problem
+
+    outcomes
+        .into_iter()
+        .enumerate()
+        .map(|(position, outcome)| {
+            outcome.map_err(|error| {
+                let mut problem = Problem::from(error);
+                for violation in &mut problem.violations {
+                    violation.field =
+                        format!("records[{position}].{}", api_field_path(&violation.field));
+                }
+                problem.detail = match problem.violations.first() {
+                    Some(violation) => violation.to_string(),
+                    None => format!("`records[{position}]`: {}", problem.detail),
+                };
+                problem.added.clone_from(&added);
+                problem
+            })
         })
-    });
-    outcomes.collect()
+        .collect()
 }
 
 /// Translates a field of the nodes' API, such as `items[3].record.person`.
-fn own_name(field: &str) -> String {
+fn api_field_path(field: &str) -> String {
     let field = field.split_once("].").map_or(field, |(_, rest)| rest);
-    let path = field.strip_prefix("record");
-    path.map_or_else(|| field.to_owned(), |path| format!("fields{path}"))
+    match field.strip_prefix("record") {
+        Some(path) => format!("fields{path}"),
+        None => field.to_owned(),
+    }
 }
 
 async fn describe(
-    call: &Call,
-    all: &[Recorded],
+    call: &ApiCall,
+    records: &[Recorded],
     with_evidence: bool,
 ) -> Result<Vec<Added>, Problem> {
-    let wanted = all.iter().filter(|_| with_evidence);
-    let files = wanted.map(|recorded| evidence::of_record(call.reader(), recorded));
-    let files = stream::iter(files.collect::<Vec<_>>()).buffered(CONCURRENCY);
-    let files: Vec<_> = files.try_collect().await.map_err(|mut problem: Problem| {
-        problem.added = (0..all.len()).collect();
-        problem
-    })?;
+    let mut files = Vec::new();
+    if with_evidence {
+        let requests: Vec<_> = records
+            .iter()
+            .map(|recorded| evidence::prove_record(call.reader(), recorded))
+            .collect();
+        files = stream::iter(requests)
+            .buffered(CONCURRENCY)
+            .try_collect()
+            .await
+            .map_err(|mut problem: Problem| {
+                // Only the evidence is missing: every record is in the ledger.
+                problem.added = (0..records.len()).collect();
+                problem
+            })?;
+    }
+
     let mut files = files.into_iter();
-    let added = all.iter().map(|recorded| Added {
+    let added = records.iter().map(|recorded| Added {
         subject: recorded.entry.subject.to_string(),
-        record: Record::of(recorded),
+        record: Record::from_recorded(recorded),
         evidence: files.next(),
     });
     Ok(added.collect())

@@ -9,7 +9,7 @@ use candor_client::{Caller, Client};
 use candor_ledger::entry::Subject;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::idempotency::Keys;
+use super::idempotency::IdempotencyKeys;
 use super::problem::{Code, Problem};
 use crate::gateway::Gateway;
 use crate::providers::Api;
@@ -19,9 +19,9 @@ use crate::proxy::body::{discard, read_body};
 pub(super) const MAX_BODY_BYTES: usize = 8 << 20;
 
 /// An authenticated request.
-pub(super) struct Call {
+pub(super) struct ApiCall {
     pub(super) gateway: Arc<Gateway>,
-    pub(super) keys: Arc<Keys>,
+    pub(super) keys: Arc<IdempotencyKeys>,
     pub(super) caller: Caller,
     /// A client with the caller's token, and the gateway's tenant keys and privacy policy.
     pub(super) client: Client,
@@ -31,10 +31,10 @@ pub(super) struct Call {
     _permit: OwnedSemaphorePermit,
 }
 
-impl Call {
+impl ApiCall {
     pub(super) async fn admit(
         gateway: Arc<Gateway>,
-        keys: Arc<Keys>,
+        keys: Arc<IdempotencyKeys>,
         request: Request,
     ) -> Result<Self, Problem> {
         let (mut parts, body) = request.into_parts();
@@ -53,8 +53,10 @@ impl Call {
                 return Err(error.into());
             }
         };
-        let body = read_body(&gateway, Api::Other, &parts.headers, body).await;
-        let body = body.inspect_err(|error| gateway.count_rejection(error.code))?;
+
+        let body = read_body(&gateway, Api::Other, &parts.headers, body)
+            .await
+            .inspect_err(|error| gateway.count_rejection(error.code))?;
         if body.len() > MAX_BODY_BYTES {
             let detail = format!("the request body exceeds the limit of {MAX_BODY_BYTES} bytes");
             return Err(Problem::new(Code::TooLarge, detail));
@@ -75,14 +77,17 @@ impl Call {
 
     /// Returns a parameter of the path, decoded. It is empty if the path is not UTF-8.
     pub(super) fn path(&self, name: &str) -> &str {
-        let mut all = self.path.iter().flat_map(RawPathParams::iter);
-        all.find(|(key, _)| *key == name).map_or("", |(_, it)| it)
+        self.path
+            .iter()
+            .flat_map(RawPathParams::iter)
+            .find(|(key, _)| *key == name)
+            .map_or("", |(_, value)| value)
     }
 
     /// Returns the case that the path names.
     pub(super) fn subject(&self) -> Result<Subject, Problem> {
-        let subject = candor_records::parse_subject(self.path("subject"));
-        subject.map_err(|error| Problem::new(Code::NotFound, error))
+        candor_records::parse_subject(self.path("subject"))
+            .map_err(|error| Problem::new(Code::NotFound, error))
     }
 
     /// Returns a client for the reads that are part of a write. A caller that may only append learns

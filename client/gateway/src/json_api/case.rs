@@ -14,9 +14,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::call::Call;
+use super::call::ApiCall;
 use super::evidence;
-use super::operation::{Declaration, NoParameters, Operation, Output};
+use super::operation::{ApiOperation, Declaration, NoParameters, ResponseBody};
 use super::problem::{Code, Problem};
 use super::record::{KEY_ROLE, Record};
 use super::write::search_for;
@@ -24,10 +24,13 @@ use super::write::search_for;
 /// The most entries of a case that the gateway holds in memory for one request.
 const MAX_ENTRIES: u64 = 10_000;
 
+/// The number of newest search results among which a case's own newest record is looked for.
+const SIZE_CHECK_RECORDS: u32 = 16;
+
 /// Load balancers commonly give up after a minute.
 const MAX_WAIT_S: u32 = 50;
 
-pub(super) fn show_operation() -> Operation {
+pub(super) fn show_operation() -> ApiOperation {
     let declaration = Declaration {
         id: "showCase",
         method: Method::GET,
@@ -44,7 +47,7 @@ pub(super) fn show_operation() -> Operation {
     declaration.handled_by(show)
 }
 
-pub(super) fn evidence_operation() -> Operation {
+pub(super) fn evidence_operation() -> ApiOperation {
     let declaration = Declaration {
         id: "getEvidence",
         method: Method::GET,
@@ -60,7 +63,7 @@ pub(super) fn evidence_operation() -> Operation {
     declaration.handled_by(get_evidence)
 }
 
-pub(super) fn read_content_operation() -> Operation {
+pub(super) fn read_content_operation() -> ApiOperation {
     let declaration = Declaration {
         id: "readContent",
         method: Method::GET,
@@ -119,34 +122,49 @@ struct Step {
     headline: String,
 }
 
-impl Output for Case {}
+impl ResponseBody for Case {}
 
-async fn show(call: Call, _: NoParameters) -> Result<Case, Problem> {
+async fn show(call: ApiCall, _: NoParameters) -> Result<Case, Problem> {
     let subject = call.subject()?;
     check_size(&call.client, &subject).await?;
-    let story = call.client.story(&subject, false).await;
-    let story = story.map_err(|error| unknown_case(&subject, error))?;
-    let timeline = story.chapters().into_iter().flat_map(|chapter| {
-        let heading = chapter.heading;
-        chapter.steps.into_iter().map(move |step| Step {
-            chapter: heading,
-            entry: step.seq.0,
-            time: step.time,
-            depth: step.depth,
-            headline: step.headline,
+    let story = call
+        .client
+        .story(&subject, false)
+        .await
+        .map_err(|error| unknown_case(&subject, error))?;
+
+    let timeline = story
+        .chapters()
+        .into_iter()
+        .flat_map(|chapter| {
+            let heading = chapter.heading;
+            chapter.steps.into_iter().map(move |step| Step {
+                chapter: heading,
+                entry: step.seq.0,
+                time: step.time,
+                depth: step.depth,
+                headline: step.headline,
+            })
         })
-    });
-    let timeline = timeline.collect();
-    let entries = story.trail.entries.iter();
-    let entries: Vec<_> = entries.map(|it| (&it.entry, it.path.is_some())).collect();
-    let models = story.models.iter();
-    let models: Vec<_> = models.map(|it| (&it.entry, it.sealed.is_some())).collect();
+        .collect();
+    let entries: Vec<_> = story
+        .trail
+        .entries
+        .iter()
+        .map(|event| (&event.entry, event.path.is_some()))
+        .collect();
+    let models: Vec<_> = story
+        .models
+        .iter()
+        .map(|event| (&event.entry, event.sealed.is_some()))
+        .collect();
+
     Ok(Case {
         subject: subject.to_string(),
         on_hold: story.trail.hold().is_some(),
-        records: Record::all(&call.client, &entries).await?,
+        records: Record::from_entries(&call.client, &entries).await?,
         erased: erased_contents(&story.trail),
-        models: Record::all(&call.client, &models).await?,
+        models: Record::from_entries(&call.client, &models).await?,
         timeline,
         verification: story.verdict().trim().to_owned(),
     })
@@ -154,12 +172,16 @@ async fn show(call: Call, _: NoParameters) -> Result<Case, Problem> {
 
 /// A content also counts as erased once its record's key is.
 fn erased_contents(trail: &AuditTrail) -> Vec<ContentName> {
-    let bodies = trail.entries.iter().map(|it| &it.entry.body);
-    let digests = bodies.filter_map(|body| match body {
-        Body::Erase(erase) => Some(erase.digest),
-        _ => None,
-    });
-    let (digests, mut erased): (BTreeSet<_>, _) = (digests.collect(), Vec::new());
+    let digests: BTreeSet<_> = trail
+        .entries
+        .iter()
+        .filter_map(|event| match &event.entry.body {
+            Body::Erase(erase) => Some(erase.digest),
+            _ => None,
+        })
+        .collect();
+
+    let mut erased = Vec::new();
     for event in &trail.entries {
         let Body::RecordAdd(record) = &event.entry.body else {
             continue;
@@ -169,8 +191,11 @@ fn erased_contents(trail: &AuditTrail) -> Vec<ContentName> {
             let content = record.content.get(role);
             content.is_some_and(|content| digests.contains(&content.digest))
         };
-        let roles = record.content.keys().filter(|role| *role != KEY_ROLE);
-        let roles = roles.filter(|role| is_erased(role) || is_erased(KEY_ROLE));
+        let roles = record
+            .content
+            .keys()
+            .filter(|role| *role != KEY_ROLE)
+            .filter(|role| is_erased(role) || is_erased(KEY_ROLE));
         erased.extend(roles.map(|role| ContentName {
             entry: event.entry.seq.0,
             role: role.clone(),
@@ -192,13 +217,13 @@ struct EvidenceQuery {
 #[derive(JsonSchema, Serialize)]
 struct Evidence(#[schemars(with = "Map<String, Value>")] String);
 
-impl Output for Evidence {
+impl ResponseBody for Evidence {
     fn into_json(self) -> String {
         self.0
     }
 }
 
-async fn get_evidence(call: Call, query: EvidenceQuery) -> Result<Evidence, Problem> {
+async fn get_evidence(call: ApiCall, query: EvidenceQuery) -> Result<Evidence, Problem> {
     let mut options = AnchorOptions::default();
     if let Some(seconds) = query.wait_for_witness {
         if !(1..=MAX_WAIT_S).contains(&seconds) {
@@ -211,17 +236,22 @@ async fn get_evidence(call: Call, query: EvidenceQuery) -> Result<Evidence, Prob
     let client = &call.client;
     let subject = call.subject()?;
     check_size(client, &subject).await?;
+
     let name = subject.to_string();
-    let trail = client.auditlog(&name).await;
-    let mut trail = trail.map_err(|error| unknown_case(&subject, error))?;
+    let mut trail = client
+        .auditlog(&name)
+        .await
+        .map_err(|error| unknown_case(&subject, error))?;
 
     // The caller has probably just seen the newest entry, and expects it in the file.
-    if let Some(newest) = trail.entries.last().filter(|it| it.path.is_none()) {
+    if let Some(newest) = trail.entries.last()
+        && newest.path.is_none()
+    {
         client.receipt(newest.entry.seq).await?;
         trail = client.auditlog(&name).await?;
     }
 
-    evidence::of_case(client, &trail, &options)
+    evidence::prove_case(client, &trail, &options)
         .await
         .map(Evidence)
 }
@@ -229,10 +259,18 @@ async fn get_evidence(call: Call, query: EvidenceQuery) -> Result<Evidence, Prob
 /// Refuses a large case before it is fetched, by the ordinal of its newest record.
 async fn check_size(client: &Client, subject: &Subject) -> Result<(), Problem> {
     let mut search = search_for(subject);
-    search.kind = matches!(subject, Subject::Model(_)).then(|| "model".to_owned());
-    let newest = client.find_before(&search, None, 16).await?.entries;
-    let mut own = newest.iter().filter(|it| it.entry.subject == *subject);
-    if own.any(|it| it.entry.n > MAX_ENTRIES) {
+    if matches!(subject, Subject::Model(_)) {
+        search.kind = Some("model".to_owned());
+    }
+
+    let newest = client
+        .find_before(&search, None, SIZE_CHECK_RECORDS)
+        .await?;
+    let is_too_large = newest
+        .entries
+        .iter()
+        .any(|record| record.entry.subject == *subject && record.entry.n > MAX_ENTRIES);
+    if is_too_large {
         let detail = format!(
             "`{subject}` has more than {MAX_ENTRIES} entries: list its records in pages, or use \
              `candor record show`"
@@ -266,14 +304,17 @@ struct Content {
     base64: Option<String>,
 }
 
-impl Output for Content {}
+impl ResponseBody for Content {}
 
-async fn read_content(call: Call, _: NoParameters) -> Result<Content, Problem> {
+async fn read_content(call: ApiCall, _: NoParameters) -> Result<Content, Problem> {
     let role = call.path("role");
     let is_role = role != KEY_ROLE && name_problem(role).is_none();
-    let Some(entry) = call.path("entry").parse().ok().filter(|_| is_role) else {
-        let detail = "expected a record's `entry`, and one of the roles in its `contents`";
-        return Err(Problem::new(Code::NotFound, detail));
+    let entry = match call.path("entry").parse() {
+        Ok(entry) if is_role => entry,
+        _ => {
+            let detail = "expected a record's `entry`, and one of the roles in its `contents`";
+            return Err(Problem::new(Code::NotFound, detail));
+        }
     };
 
     let content = match call.client.read_content(Seq(entry), role).await {
@@ -290,6 +331,7 @@ async fn read_content(call: Call, _: NoParameters) -> Result<Content, Problem> {
         }
         read => read?,
     };
+
     let text = str::from_utf8(&content.value).ok().map(str::to_owned);
     Ok(Content {
         base64: text.is_none().then(|| STANDARD.encode(&content.value)),

@@ -8,20 +8,20 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::call::Call;
-use super::operation::{Declaration, Operation, Output};
+use super::call::ApiCall;
+use super::operation::{ApiOperation, Declaration, ResponseBody};
 use super::problem::{Code, Problem};
 use super::record::Record;
-use super::text::{Name, Typed};
+use super::text::{Name, RawName};
 use super::write;
-use crate::validation::{one, validated};
+use crate::validation::{single_violation, validated};
 
 /// The most items in each list of a response.
 const MAX_ITEMS: usize = 1_000;
 
 const ERASURE_STATUSES: &[(u16, &str)] = &[(200, "Everything that can be erased is erased.")];
 
-pub(super) fn hold_operation() -> Operation {
+pub(super) fn hold_operation() -> ApiOperation {
     let declaration = Declaration {
         id: "changeHold",
         method: Method::POST,
@@ -41,7 +41,7 @@ pub(super) fn hold_operation() -> Operation {
     declaration.handled_by(change_hold)
 }
 
-pub(super) fn case_operation() -> Operation {
+pub(super) fn case_operation() -> ApiOperation {
     let declaration = Declaration {
         id: "eraseCase",
         method: Method::POST,
@@ -57,7 +57,7 @@ pub(super) fn case_operation() -> Operation {
     declaration.handled_by(erase_case)
 }
 
-pub(super) fn person_operation() -> Operation {
+pub(super) fn person_operation() -> ApiOperation {
     let declaration = Declaration {
         id: "erasePerson",
         method: Method::POST,
@@ -103,24 +103,25 @@ struct HoldResponse {
     waiting_erasures: Vec<String>,
 }
 
-impl Output for HoldResponse {}
+impl ResponseBody for HoldResponse {}
 
-async fn change_hold(call: Call, request: HoldRequest) -> Result<HoldResponse, Problem> {
-    let (action, Name(approver)) = (request.action, request.approver);
+async fn change_hold(call: ApiCall, request: HoldRequest) -> Result<HoldResponse, Problem> {
+    let Name(approver) = request.approver;
     let reason_code = request.reason_code.map(|Name(code)| code);
-    let fields = json!({ "action": action, "approver": approver, "reason_code": reason_code });
+    let fields =
+        json!({ "action": request.action, "approver": approver, "reason_code": reason_code });
     let subject = call.subject()?.to_string();
-    let fields = fields.to_string();
-    let record = validated(&call.client, (&subject, "hold"), &fields, 0);
-    let record = record.map_err(Problem::invalid)?;
-    let outcome = write::directly(&call, vec![record]).await?.pop();
+    let record = validated(&call.client, &subject, "hold", &fields.to_string(), 0)
+        .map_err(Problem::invalid)?;
+
+    let outcome = write::to_ledger(&call, vec![record]).await?.pop();
     let recorded = outcome.ok_or_else(Problem::internal)??;
 
-    // The caller's own client, because the description tells of other records.
+    // Use the caller's own client, because the description discloses other records.
     let change = call.client.describe_hold(recorded).await;
     let waiting = change.waiting.iter().take(MAX_ITEMS);
     Ok(HoldResponse {
-        record: Record::of(&change.recorded).ok_or_else(Problem::internal)?,
+        record: Record::from_recorded(&change.recorded).ok_or_else(Problem::internal)?,
         waiting_erasures: waiting.map(ToString::to_string).collect(),
         warnings: change.warnings,
     })
@@ -144,7 +145,7 @@ struct CaseErasureRequest {
 #[serde(deny_unknown_fields)]
 struct PersonErasureRequest {
     /// The identifier that was recorded.
-    person: Typed,
+    person: RawName,
     /// The reason as one word. This is permanent, so it must not contain the identifier.
     reason: Name,
     /// The person who approved it. The same applies.
@@ -186,9 +187,9 @@ struct Remaining {
     description: String,
 }
 
-impl Output for Erasure {}
+impl ResponseBody for Erasure {}
 
-async fn erase_case(call: Call, request: CaseErasureRequest) -> Result<Erasure, Problem> {
+async fn erase_case(call: ApiCall, request: CaseErasureRequest) -> Result<Erasure, Problem> {
     // To the SDK an empty list means everything, which a caller's empty selection must not erase.
     if let Some(roles) = &request.roles
         && !(1..=CONTENTS_MAX).contains(&roles.len())
@@ -197,18 +198,24 @@ async fn erase_case(call: Call, request: CaseErasureRequest) -> Result<Erasure, 
         return Err(Problem::field("roles", problem));
     }
 
-    let roles = request.roles.into_iter().flatten();
-    let roles: Vec<_> = roles.map(|Name(role)| role).collect();
+    let roles: Vec<_> = request
+        .roles
+        .into_iter()
+        .flatten()
+        .map(|Name(role)| role)
+        .collect();
     let subject = call.subject()?;
     let reason = &request.reason.0;
     let approver = &request.approver.0;
+
     let erasure = call
         .client
-        .erase_subject(&subject, &roles, reason, approver);
-    judge(&erasure.await?)
+        .erase_subject(&subject, &roles, reason, approver)
+        .await?;
+    erasure_response(&erasure)
 }
 
-async fn erase_person(call: Call, request: PersonErasureRequest) -> Result<Erasure, Problem> {
+async fn erase_person(call: ApiCall, request: PersonErasureRequest) -> Result<Erasure, Problem> {
     let person = &request.person.0;
     let reason = &request.reason.0;
     let approver = &request.approver.0;
@@ -222,29 +229,37 @@ async fn erase_person(call: Call, request: PersonErasureRequest) -> Result<Erasu
     for (field, text) in [("reason", reason), ("approver", approver)] {
         if privacy::mentions(text, person) {
             let detail = "contains the person's identifier, and would stay in the ledger";
-            let mut problem = Problem::invalid(one(field, detail));
+            let mut problem = Problem::invalid(single_violation(field, detail));
             problem.code = Code::PersonalData;
             return Err(problem);
         }
     }
-    let erasure = call.client.erase_person_partly(person, reason, approver);
-    judge(&erasure.await?)
+
+    let erasure = call
+        .client
+        .erase_person_partly(person, reason, approver)
+        .await?;
+    erasure_response(&erasure)
 }
 
 /// Only an erasure that found its target, and left nothing erasable, is a success.
-fn judge(erasure: &candor_client::Erasure) -> Result<Erasure, Problem> {
+fn erasure_response(erasure: &candor_client::Erasure) -> Result<Erasure, Problem> {
     let erased_count = erasure.erased.len();
     let partial = |code, cause: String| {
         let detail = format!("{erased_count} values were erased, but not all: {cause}");
         Err(Problem::new(code, detail))
     };
+
     if let Err(error) = Gap::ensure_no_missing_key(&erasure.not_covered) {
         return partial(Code::TenantKey, error.to_string());
     }
     if erasure.is_blocked() {
-        let held = erasure.remaining.iter();
-        let held = held.filter(|item| item.reason == RemainingReason::LegalHold);
-        let held: Vec<_> = held.map(ToString::to_string).collect();
+        let held: Vec<_> = erasure
+            .remaining
+            .iter()
+            .filter(|item| item.reason == RemainingReason::LegalHold)
+            .map(ToString::to_string)
+            .collect();
         return partial(Code::LegalHold, held.join("; "));
     }
 

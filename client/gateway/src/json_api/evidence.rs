@@ -6,8 +6,9 @@ use candor_ledger::evidence::{Claim, Evidence, EvidenceBuilder, EvidenceError};
 use super::problem::{Code, Problem};
 
 /// Proves one record, and discloses no other record of its case.
-pub(super) async fn of_record(client: &Client, recorded: &Recorded) -> Result<String, Problem> {
-    let (entry, Some(sealed)) = (&recorded.entry, &recorded.sealed) else {
+pub(super) async fn prove_record(client: &Client, recorded: &Recorded) -> Result<String, Problem> {
+    let entry = &recorded.entry;
+    let Some(sealed) = &recorded.sealed else {
         let detail = format!("entry {} is committed, but not sealed yet", recorded.seq());
         return Err(Problem::new(Code::Unavailable, detail));
     };
@@ -15,12 +16,13 @@ pub(super) async fn of_record(client: &Client, recorded: &Recorded) -> Result<St
     let note = sealed.checkpoint.note().encode();
     let size = sealed.checkpoint.size();
     let line = String::from_utf8_lossy(&recorded.line);
-    let from_n = entry.n;
-    let to_n = entry.n;
     let mut builder =
         EvidenceBuilder::new(client.origin(), &entry.tenant, &entry.subject.to_string())
             .entry(&line, entry.seq, &sealed.path, (&note, size))
-            .claim(Claim::SubjectLifecycle { from_n, to_n });
+            .claim(Claim::SubjectLifecycle {
+                from_n: entry.n,
+                to_n: entry.n,
+            });
 
     // With these, a policy from before a change of members or keys verifies the file too.
     for change in client.membership_changes(&sealed.checkpoint).await? {
@@ -33,11 +35,12 @@ pub(super) async fn of_record(client: &Client, recorded: &Recorded) -> Result<St
             (&proof.note.encode(), size),
         );
     }
+
     render(client, builder.finish(), &AnchorOptions::default()).await
 }
 
 /// Proves the sealed entries of a case.
-pub(super) async fn of_case(
+pub(super) async fn prove_case(
     client: &Client,
     trail: &AuditTrail,
     options: &AnchorOptions,
@@ -50,7 +53,7 @@ async fn render(
     evidence: Result<Evidence, EvidenceError>,
     options: &AnchorOptions,
 ) -> Result<String, Problem> {
-    let unbuilt = |error| Problem::new(Code::Unavailable, format!("no evidence yet: {error}"));
-    let file = client.anchor_evidence(evidence.map_err(unbuilt)?, options);
-    Ok(file.await?.render())
+    let evidence = evidence
+        .map_err(|error| Problem::new(Code::Unavailable, format!("no evidence yet: {error}")))?;
+    Ok(client.anchor_evidence(evidence, options).await?.render())
 }

@@ -10,11 +10,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::call::Call;
-use super::operation::{Declaration, Operation, Output};
+use super::call::ApiCall;
+use super::operation::{ApiOperation, Declaration, ResponseBody};
 use super::problem::Problem;
 use super::record::{Record, field};
-use super::text::{Cursor, Name, Time, Typed};
+use super::text::{Cursor, Name, RawName, Time};
 
 /// A page of the largest records has 4 MB.
 const MAX_LIMIT: u32 = 500;
@@ -26,7 +26,7 @@ const SEARCH_TIME: Duration = Duration::from_secs(2);
 /// search by time, so that its cost does not depend on the history before the period.
 const MAX_LEAD_US: u64 = 24 * 60 * 60 * 1_000_000;
 
-pub(super) fn operation() -> Operation {
+pub(super) fn operation() -> ApiOperation {
     let declaration = Declaration {
         id: "findRecords",
         method: Method::GET,
@@ -47,15 +47,15 @@ pub(super) fn operation() -> Operation {
 #[serde(deny_unknown_fields)]
 struct Query {
     /// The decision's ID.
-    decision: Option<Typed>,
+    decision: Option<RawName>,
     /// The trace ID.
-    trace: Option<Typed>,
+    trace: Option<RawName>,
     /// The person concerned, by the identifier that was recorded or by a pseudonym.
-    person: Option<Typed>,
+    person: Option<RawName>,
     /// The model's name.
-    model: Option<Typed>,
+    model: Option<RawName>,
     /// The model's version.
-    model_version: Option<Typed>,
+    model_version: Option<RawName>,
     /// The actor whose token wrote the record.
     actor: Option<Name>,
     /// The record's kind.
@@ -86,9 +86,9 @@ struct RecordPage {
     next_cursor: Option<String>,
 }
 
-impl Output for RecordPage {}
+impl ResponseBody for RecordPage {}
 
-async fn find(call: Call, query: Query) -> Result<RecordPage, Problem> {
+async fn find(call: ApiCall, query: Query) -> Result<RecordPage, Problem> {
     let limit = query.limit;
     if !(1..=MAX_LIMIT).contains(&limit) {
         return Err(Problem::field(
@@ -97,11 +97,13 @@ async fn find(call: Call, query: Query) -> Result<RecordPage, Problem> {
         ));
     }
 
-    let (found, next) = search(&call.client, &query).await?;
-    let found = found.iter().map(|it| (&it.entry, it.sealed.is_some()));
-    let found: Vec<_> = found.collect();
+    let (matches, next) = search(&call.client, &query).await?;
+    let entries: Vec<_> = matches
+        .iter()
+        .map(|record| (&record.entry, record.sealed.is_some()))
+        .collect();
     Ok(RecordPage {
-        records: Record::all(&call.client, &found).await?,
+        records: Record::from_entries(&call.client, &entries).await?,
         next_cursor: next.map(|position| position.to_string()),
     })
 }
@@ -109,36 +111,38 @@ async fn find(call: Call, query: Query) -> Result<RecordPage, Problem> {
 /// Returns the matches of one page, and the position before which the next one begins.
 async fn search(client: &Client, query: &Query) -> Result<(Vec<Recorded>, Option<Seq>), Error> {
     let search = query.search();
-    let mut found = Vec::new();
+    let mut matches = Vec::new();
     let is_blank = |person: &String| candor_records::names::normalise(person).is_empty();
     if search.person.as_ref().is_some_and(is_blank) {
-        return Ok((found, None));
+        return Ok((matches, None));
     }
 
     let start = query.cursor.as_ref().map(|Cursor(seq)| *seq);
-    let is_ahead = |seq: &Seq| start.is_none_or(|start| *seq < start);
+    let is_before_cursor = |seq: &Seq| start.is_none_or(|start| *seq < start);
     let deadline = Instant::now() + SEARCH_TIME;
+
+    // One more than the limit shows whether another page follows.
     let mut page = client.find_before(&search, start, query.limit + 1).await?;
     loop {
         for item in page.entries {
-            if query.is_past(&item) {
-                return Ok((found, None));
+            if query.predates_period(&item) {
+                return Ok((matches, None));
             }
-            if !is_ahead(&item.seq()) || !query.admits(&item) {
+            if !is_before_cursor(&item.seq()) || !query.admits(&item) {
                 continue;
             }
-            if u32::try_from(found.len()) == Ok(query.limit) {
-                return Ok((found, Some(Seq(item.seq().0 + 1))));
+            if u32::try_from(matches.len()) == Ok(query.limit) {
+                return Ok((matches, Some(Seq(item.seq().0 + 1))));
             }
-            found.push(item);
+            matches.push(item);
         }
 
         let Some(next) = page.next else {
-            return Ok((found, None));
+            return Ok((matches, None));
         };
-        let position = next.position().filter(is_ahead);
+        let position = next.position().filter(is_before_cursor);
         if position.is_some() && Instant::now() >= deadline {
-            return Ok((found, position));
+            return Ok((matches, position));
         }
         page = client.find_more(&next).await?;
     }
@@ -147,21 +151,25 @@ async fn search(client: &Client, query: &Query) -> Result<(Vec<Recorded>, Option
 impl Query {
     /// Returns the criteria that the nodes apply.
     fn search(&self) -> Search {
-        let typed = |name: &Option<Typed>| name.as_ref().map(|Typed(text)| text.clone());
+        let raw_name = |name: &Option<RawName>| name.as_ref().map(|RawName(text)| text.clone());
         let name = |name: &Option<Name>| name.as_ref().map(|Name(text)| text.clone());
-        let bare = |id: String| match candor_records::parse_subject(&id) {
+        let strip_decision_prefix = |id: String| match candor_records::parse_subject(&id) {
             Ok(Subject::Decision(id)) => id,
             _ => id,
         };
+
         let mut search = Search {
-            decision: typed(&self.decision).map(bare),
-            trace_id: typed(&self.trace),
-            person: typed(&self.person),
-            model: typed(&self.model),
-            model_version: typed(&self.model_version).filter(|_| self.model.is_some()),
+            decision: raw_name(&self.decision).map(strip_decision_prefix),
+            trace_id: raw_name(&self.trace),
+            person: raw_name(&self.person),
+            model: raw_name(&self.model),
+            model_version: None,
             actor: name(&self.actor),
             kind: name(&self.kind),
         };
+        if self.model.is_some() {
+            search.model_version = raw_name(&self.model_version);
+        }
         if search == Search::default() {
             search.kind = Some("decision".to_owned());
         }
@@ -171,7 +179,8 @@ impl Query {
     /// Applies the criteria that the nodes have no index for.
     fn admits(&self, item: &Recorded) -> bool {
         let time = item.occurred();
-        let has_version = |Typed(version): &Typed| {
+        // Together with a model, the version was already part of the search.
+        let has_version = |RawName(version): &RawName| {
             let version = candor_records::names::name(version);
             self.model.is_some() || field(&item.entry, "model_version") == Some(&*version)
         };
@@ -181,7 +190,7 @@ impl Query {
             && self.model_version.as_ref().is_none_or(has_version)
     }
 
-    fn is_past(&self, item: &Recorded) -> bool {
+    fn predates_period(&self, item: &Recorded) -> bool {
         let latest = item.entry.time.0.saturating_add(MAX_LEAD_US);
         self.from.as_ref().is_some_and(|Time(from)| latest < from.0)
     }

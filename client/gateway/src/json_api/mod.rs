@@ -13,9 +13,9 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodFilter, get, on};
 use percent_encoding::percent_decode_str;
 
-use self::call::Call;
-use self::idempotency::Keys;
-use self::operation::Operation;
+use self::call::ApiCall;
+use self::idempotency::IdempotencyKeys;
+use self::operation::ApiOperation;
 use self::problem::{Code, Problem};
 use crate::gateway::Gateway;
 use crate::proxy::body::discard;
@@ -37,7 +37,7 @@ mod write;
 /// No provider's API has this prefix.
 const PREFIX: &str = "/candor/v1";
 
-fn operations() -> [Operation; 8] {
+fn operations() -> [ApiOperation; 8] {
     [
         add::operation(),
         find::operation(),
@@ -53,15 +53,17 @@ fn operations() -> [Operation; 8] {
 /// Returns the routes of all operations and of their description.
 pub(crate) fn router(gateway: &Arc<Gateway>) -> Router {
     let operations = operations();
-    let keys = Arc::new(Keys::default());
+    let keys = Arc::new(IdempotencyKeys::default());
+
     let description = openapi::describe(PREFIX, &operations);
-    let description = ([(header::CONTENT_TYPE, "application/json")], description);
-    let description = get(move || std::future::ready(description.clone()));
-    let mut router = Router::new().route(&format!("{PREFIX}/openapi.json"), description);
+    let response = ([(header::CONTENT_TYPE, "application/json")], description);
+    let serve_description = get(move || std::future::ready(response.clone()));
+    let mut router = Router::new().route(&format!("{PREFIX}/openapi.json"), serve_description);
+
     for operation in operations {
         let path = format!("{PREFIX}{}", operation.declaration.path);
-        let method = MethodFilter::try_from(operation.declaration.method.clone());
-        let method = method.expect("invariant: the operations use GET and POST");
+        let method = MethodFilter::try_from(operation.declaration.method.clone())
+            .expect("invariant: the operations use GET and POST");
         let state = (Arc::clone(gateway), Arc::clone(&keys), Arc::new(operation));
         let handler = move |request: Request| {
             let (gateway, keys, operation) = state.clone();
@@ -81,7 +83,10 @@ pub(crate) fn router(gateway: &Arc<Gateway>) -> Router {
 /// URL. Such a request holds records and names that are not for a provider.
 pub(crate) fn claims(path: &str) -> bool {
     let decoded = percent_decode_str(path).decode_utf8_lossy().to_lowercase();
-    let segments: Vec<_> = decoded.split('/').filter(|it| !it.is_empty()).collect();
+    let segments: Vec<_> = decoded
+        .split('/')
+        .filter(|segment| !segment.is_empty())
+        .collect();
     matches!(segments.as_slice(), ["candor", ..] | ["v1", "candor", ..])
         || segments.windows(2).any(|pair| pair == ["candor", "v1"])
 }
@@ -99,14 +104,15 @@ pub(crate) async fn unknown_path(request: Request) -> Response {
 
 async fn serve(
     gateway: Arc<Gateway>,
-    keys: Arc<Keys>,
-    operation: Arc<Operation>,
+    keys: Arc<IdempotencyKeys>,
+    operation: Arc<ApiOperation>,
     request: Request,
 ) -> Response {
-    let call = match Call::admit(gateway, keys, request).await {
+    let call = match ApiCall::admit(gateway, keys, request).await {
         Ok(call) => call,
         Err(problem) => return problem.into_response(),
     };
+
     // A caller that disconnects must not interrupt an erasure, or release a key during its write.
     match tokio::spawn((operation.handle)(call)).await {
         Ok(result) => result.into_response(),

@@ -7,7 +7,7 @@ use schemars::r#gen::{SchemaGenerator, SchemaSettings};
 use serde_json::{Map, Value, json};
 
 use super::call::MAX_BODY_BYTES;
-use super::operation::Operation;
+use super::operation::ApiOperation;
 use super::problem::{self, Code, Details};
 use super::text::NAME_PATTERN;
 use super::write::KEY_HEADER;
@@ -29,7 +29,7 @@ const COMMON_PROBLEMS: [Code; 10] = [
 const BODY_PROBLEMS: [Code; 2] = [Code::InvalidJson, Code::OutcomeUnknown];
 
 /// Returns the description as JSON.
-pub(super) fn describe(prefix: &str, operations: &[Operation]) -> String {
+pub(super) fn describe(prefix: &str, operations: &[ApiOperation]) -> String {
     let mut generator = generator(true);
     let mut paths: BTreeMap<String, Map<String, Value>> = BTreeMap::new();
     for operation in operations {
@@ -67,13 +67,14 @@ fn generator(allows_null: bool) -> SchemaGenerator {
     settings.into_generator()
 }
 
-fn describe_operation(operation: &Operation, generator: &mut SchemaGenerator) -> Value {
+fn describe_operation(operation: &ApiOperation, generator: &mut SchemaGenerator) -> Value {
     let declaration = &operation.declaration;
     let mut parameters: Vec<_> = declaration
         .path
         .split('/')
         .filter_map(path_parameter)
         .collect();
+
     let mut body = None;
     if declaration.method == Method::GET {
         parameters.extend(query_parameters(operation));
@@ -97,7 +98,9 @@ fn describe_operation(operation: &Operation, generator: &mut SchemaGenerator) ->
         "description": declaration.description,
         "parameters": parameters, "responses": responses(operation, generator),
     });
-    if let (Some(members), Some(body)) = (description.as_object_mut(), body) {
+    if let Some(body) = body
+        && let Some(members) = description.as_object_mut()
+    {
         members.insert("requestBody".to_owned(), body);
     }
     description
@@ -119,29 +122,36 @@ fn path_parameter(segment: &str) -> Option<Value> {
             json!("loan-17"),
         ),
     };
+
     Some(json!({
         "name": name, "in": "path", "required": true,
         "description": description, "schema": schema, "example": example,
     }))
 }
 
-fn query_parameters(operation: &Operation) -> Vec<Value> {
+fn query_parameters(operation: &ApiOperation) -> Vec<Value> {
     let query = (operation.input)(&mut generator(false)).into_object();
-    let members = query.object.into_iter().flat_map(|it| it.properties);
-    let parameters = members.map(|(name, schema)| {
-        let mut schema = schema.into_object();
-        let description = schema.metadata().description.take();
-        json!({ "name": name, "in": "query", "description": description, "schema": schema })
-    });
-    parameters.collect()
+    query
+        .object
+        .into_iter()
+        .flat_map(|object| object.properties)
+        .map(|(name, schema)| {
+            let mut schema = schema.into_object();
+            let description = schema.metadata().description.take();
+            json!({ "name": name, "in": "query", "description": description, "schema": schema })
+        })
+        .collect()
 }
 
-fn responses(operation: &Operation, generator: &mut SchemaGenerator) -> Map<String, Value> {
+fn responses(operation: &ApiOperation, generator: &mut SchemaGenerator) -> Map<String, Value> {
     let declaration = &operation.declaration;
-    let has_body = declaration.method != Method::GET;
-    let codes = COMMON_PROBLEMS.iter().chain(declaration.problems);
+    let mut codes = [&COMMON_PROBLEMS, declaration.problems].concat();
+    if declaration.method != Method::GET {
+        codes.extend(BODY_PROBLEMS);
+    }
+
     let mut problems: BTreeMap<u16, Vec<String>> = BTreeMap::new();
-    for code in codes.chain(BODY_PROBLEMS.iter().filter(|_| has_body)) {
+    for code in codes {
         let (status, title) = code.describe();
         let line = format!("`{}`: {title}.", code.name());
         problems.entry(status).or_default().push(line);
@@ -154,9 +164,13 @@ fn responses(operation: &Operation, generator: &mut SchemaGenerator) -> Map<Stri
         let response = json!({ "description": description, "content": content });
         (status.to_string(), response)
     };
-    let successes = declaration.statuses.iter();
-    let successes = successes.map(|(status, description)| response(*status, description, &output));
-    let problems = problems.iter();
-    let problems = problems.map(|(status, lines)| response(*status, &lines.join(" "), &details));
+
+    let successes = declaration
+        .statuses
+        .iter()
+        .map(|(status, description)| response(*status, description, &output));
+    let problems = problems
+        .iter()
+        .map(|(status, lines)| response(*status, &lines.join(" "), &details));
     successes.chain(problems).collect()
 }

@@ -10,18 +10,18 @@ use schemars::schema::Schema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::call::Call;
+use super::call::ApiCall;
 use super::problem::{Code, Problem};
 
-type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
-type Handle = dyn Fn(Call) -> BoxFuture<'static, Result<Response, Problem>> + Send + Sync;
+type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
+type Handle = dyn Fn(ApiCall) -> BoxFuture<'static, Result<Response, Problem>> + Send + Sync;
 
 /// One method on one path.
-pub(super) struct Operation {
+pub(super) struct ApiOperation {
     pub(super) declaration: Declaration,
     /// The schema of the query of a `GET`, or else of the body.
-    pub(super) input: SchemaOf,
-    pub(super) output: SchemaOf,
+    pub(super) input: SchemaFn,
+    pub(super) output: SchemaFn,
     pub(super) handle: Box<Handle>,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Declaration {
 }
 
 /// The body of a successful response.
-pub(super) trait Output: JsonSchema + Serialize + Sized {
+pub(super) trait ResponseBody: JsonSchema + Serialize + Sized {
     fn status(&self) -> StatusCode {
         StatusCode::OK
     }
@@ -58,14 +58,14 @@ pub(super) trait Output: JsonSchema + Serialize + Sized {
 pub(super) struct NoParameters {}
 
 impl Declaration {
-    pub(super) fn handled_by<I, O, F>(self, handler: fn(Call, I) -> F) -> Operation
+    pub(super) fn handled_by<I, O, F>(self, handler: fn(ApiCall, I) -> F) -> ApiOperation
     where
         I: DeserializeOwned + JsonSchema + Send + 'static,
-        O: Output + 'static,
+        O: ResponseBody + 'static,
         F: Future<Output = Result<O, Problem>> + Send + 'static,
     {
         let has_body = self.method != Method::GET;
-        let handle = move |call: Call| {
+        let handle = move |call: ApiCall| {
             let response = async move {
                 let input = if has_body {
                     parse_query::<NoParameters>(&call)?;
@@ -73,6 +73,7 @@ impl Declaration {
                 } else {
                     parse_query(&call)?
                 };
+
                 let output = handler(call, input).await?;
                 let headers = [
                     (header::CONTENT_TYPE, "application/json"),
@@ -82,7 +83,8 @@ impl Declaration {
             };
             response.boxed()
         };
-        Operation {
+
+        ApiOperation {
             declaration: self,
             input: if has_body {
                 SchemaGenerator::subschema_for::<I>
@@ -95,7 +97,7 @@ impl Declaration {
     }
 }
 
-fn parse_query<T: DeserializeOwned>(call: &Call) -> Result<T, Problem> {
+fn parse_query<T: DeserializeOwned>(call: &ApiCall) -> Result<T, Problem> {
     let pairs = form_urlencoded::parse(call.parts.uri.query().unwrap_or_default().as_bytes());
     deserialize(serde_urlencoded::Deserializer::new(pairs))
 }
@@ -121,11 +123,13 @@ fn deserialize<'de, T: Deserialize<'de>>(source: impl Deserializer<'de>) -> Resu
         let message = error.inner().to_string();
         let message = message
             .rsplit_once(" at line ")
-            .map_or(&*message, |it| it.0);
+            .map_or(&*message, |(message, _position)| message);
 
         // The path of these errors ends at the object.
         let prefixes = ["missing field `", "duplicate field `"];
-        let member = prefixes.iter().find_map(|it| message.strip_prefix(it));
+        let member = prefixes
+            .iter()
+            .find_map(|prefix| message.strip_prefix(prefix));
         match member.map(|rest| rest.trim_end_matches('`')) {
             Some(member) if path == "." => Problem::field(member, message),
             Some(member) => Problem::field(format!("{path}.{member}"), message),

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::api_error::{ApiError, ErrorCode};
-use crate::validation::one;
+use crate::validation::single_violation;
 
 pub(super) const MEDIA_TYPE: &str = "application/problem+json";
 
@@ -138,7 +138,7 @@ impl Problem {
     }
 
     pub(super) fn field(field: impl Into<String>, problem: impl Into<String>) -> Self {
-        Self::invalid(one(field, problem))
+        Self::invalid(single_violation(field, problem))
     }
 
     pub(super) fn internal() -> Self {
@@ -216,11 +216,14 @@ impl From<ApiError> for Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let shorten = |text: &str| text.chars().take(MAX_CHARS).collect();
-        let errors = self.violations.iter().take(MAX_ERRORS);
-        let errors = errors.map(|violation| FieldProblem {
-            field: shorten(&violation.field),
-            detail: shorten(&violation.problem),
-        });
+        let errors = self
+            .violations
+            .iter()
+            .take(MAX_ERRORS)
+            .map(|violation| FieldProblem {
+                field: shorten(&violation.field),
+                detail: shorten(&violation.problem),
+            });
         let (status, title) = self.code.describe();
         let details = Details {
             type_uri: format!("urn:candor:problem:{}", self.code.name()),
@@ -231,6 +234,7 @@ impl IntoResponse for Problem {
             errors: errors.collect(),
             added: Some(self.added).filter(|added| !added.is_empty()),
         };
+
         let body = serde_json::to_string(&details).unwrap_or_default();
         let mut response = ([(header::CONTENT_TYPE, MEDIA_TYPE)], body).into_response();
         *response.status_mut() = StatusCode::from_u16(status).unwrap_or_default();

@@ -56,10 +56,14 @@ impl Record {
     }
 
     /// Returns the records among entries, each of which comes with whether it is sealed.
-    pub(super) async fn all(client: &Client, all: &[(&Entry, bool)]) -> Result<Vec<Self>, Error> {
-        let entries: Vec<_> = all.iter().map(|(entry, _)| *entry).collect();
-        let retracted = client.retracted_among(&entries).await?;
-        let records = all.iter().filter_map(|(entry, sealed)| {
+    pub(super) async fn from_entries(
+        client: &Client,
+        entries: &[(&Entry, bool)],
+    ) -> Result<Vec<Self>, Error> {
+        let candidates: Vec<_> = entries.iter().map(|(entry, _)| *entry).collect();
+        let retracted = client.retracted_among(&candidates).await?;
+
+        let records = entries.iter().filter_map(|(entry, sealed)| {
             Some(Self {
                 retracted: retracted.contains(&entry.seq),
                 ..Self::new(entry, *sealed)?
@@ -69,7 +73,7 @@ impl Record {
     }
 
     /// Describes a record that the caller has just added.
-    pub(super) fn of(recorded: &Recorded) -> Option<Self> {
+    pub(super) fn from_recorded(recorded: &Recorded) -> Option<Self> {
         Self::new(&recorded.entry, recorded.sealed.is_some())
     }
 }

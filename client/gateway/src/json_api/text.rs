@@ -51,13 +51,16 @@ macro_rules! text {
 text! {
     /// A name as the ledger stores it.
     Name(String),
-    |text| name_problem(&text).map_or(Ok(text), Err),
+    |text| match name_problem(&text) {
+        Some(problem) => Err(problem),
+        None => Ok(text),
+    },
     { "type": "string", "pattern": NAME_PATTERN }
 }
 
 text! {
-    /// A name as a person types it, which the SDK spells.
-    Typed(String),
+    /// A name as a person types it, before the SDK encodes it for the ledger.
+    RawName(String),
     |text| match text.chars().count() {
         1..=NAME_LEN_MAX => Ok(text),
         _ => Err(format!("expected 1 to {NAME_LEN_MAX} characters")),
@@ -68,7 +71,10 @@ text! {
 text! {
     /// The media type of a content.
     MediaType(String),
-    |text| media_type_problem(&text).map_or(Ok(text), Err),
+    |text| match media_type_problem(&text) {
+        Some(problem) => Err(problem),
+        None => Ok(text),
+    },
     { "type": "string", "pattern": "^[ -~]{1,200}$" }
 }
 

@@ -13,8 +13,8 @@ use candor_records::retraction;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::json;
 
-use super::call::Call;
-use super::idempotency::Turn;
+use super::call::ApiCall;
+use super::idempotency::KeyGuard;
 use super::problem::{Code, Problem};
 use super::record::field;
 use super::text::Name;
@@ -50,12 +50,14 @@ const JOURNALED_KINDS: [&str; 12] = [
 ];
 
 /// Checks whether the nodes would take these records from the caller as they do from the gateway.
-pub(super) fn may_journal(call: &Call, records: &[NewRecord]) -> bool {
+pub(super) fn may_journal(call: &ApiCall, records: &[NewRecord]) -> bool {
     let is_plain = |record: &NewRecord| {
         let reserved = [tenant::DECISION, erasure_request::DECISION];
         JOURNALED_KINDS.contains(&record.kind.as_str())
             && matches!(&record.subject, Subject::Decision(id) if !reserved.contains(&id.as_str()))
     };
+
+    // The nodes cannot apply the caller's rate limit or quota to a write with the gateway's token.
     let caller = &call.caller;
     (caller.may("append") || caller.may("write"))
         && (caller.rate, caller.max_bytes) == (None, None)
@@ -63,20 +65,26 @@ pub(super) fn may_journal(call: &Call, records: &[NewRecord]) -> bool {
 }
 
 /// Flushes records to the journal, whose recorder skips those that the ledger has.
-pub(super) async fn journal(call: &Call, mut records: Vec<NewRecord>) -> Result<(), Problem> {
+pub(super) async fn to_journal(call: &ApiCall, mut records: Vec<NewRecord>) -> Result<(), Problem> {
     // Without a key of their own, two equal requests would count as one.
-    let key = key_of(call)?;
+    let key = idempotency_key(call)?;
     let random = hex::encode(rand::random::<[u8; 16]>());
-    let sources = mark(call, key.as_ref().unwrap_or(&random), &mut records);
-    let _turn = match &key {
-        Some(key) => Some(take_turn(call, key, &sources, "journal").await?),
+    let sources = assign_source_ids(call, key.as_ref().unwrap_or(&random), &mut records);
+    let _key_guard = match &key {
+        Some(key) => Some(lock_key(call, key, &sources, "journal").await?),
         None => None,
     };
+
     let pending = records.into_iter().map(|mut record| {
         let actor = call.caller.actor.as_str();
         record.record.insert(CALLER.to_owned(), actor.into());
-        let contents = record.contents.into_iter();
-        let contents = contents.map(|it| (it.role, it.media_type, STANDARD.encode(it.value)));
+        let contents = record.contents.into_iter().map(|content| {
+            (
+                content.role,
+                content.media_type,
+                STANDARD.encode(content.value),
+            )
+        });
         PendingRecord {
             subject: record.subject.to_string(),
             kind: record.kind,
@@ -87,37 +95,52 @@ pub(super) async fn journal(call: &Call, mut records: Vec<NewRecord>) -> Result<
     Ok(call.gateway.ingest("api", pending.collect()).await?)
 }
 
-/// Adds records with the caller's token, and waits until they are sealed. Each outcome is its own.
-pub(super) async fn directly(
-    call: &Call,
+/// Adds records with the caller's token, and waits until they are sealed. Each can fail separately.
+pub(super) async fn to_ledger(
+    call: &ApiCall,
     mut records: Vec<NewRecord>,
 ) -> Result<Vec<Result<Recorded, Error>>, Problem> {
     let options = ChangeOptions::default();
-    let Some(key) = key_of(call)? else {
+    let Some(key) = idempotency_key(call)? else {
         return Ok(call.client.add_records(records, options).await);
     };
 
-    let sources = mark(call, &key, &mut records);
-    let turn = take_turn(call, &key, &sources, "directly").await?;
-    if turn.is_repeat {
+    let sources = assign_source_ids(call, &key, &mut records);
+    let key_guard = lock_key(call, &key, &sources, "directly").await?;
+    if key_guard.is_repeat {
         catch_up(call.reader()).await?;
     }
 
-    let searches = records.iter().zip(sources);
-    let searches = searches.map(|(record, source)| find_earlier(call, record, source));
-    let searches = stream::iter(searches.collect::<Vec<_>>()).buffered(CONCURRENCY);
-    let earlier: Vec<_> = searches.try_collect().await?;
-    let new = records.into_iter().zip(&earlier);
-    let new = new.filter_map(|(record, earlier)| earlier.is_none().then_some(record));
-    let new: Vec<_> = new.collect();
-    let mut added = call.client.add_records(new, options).await.into_iter();
-    let outcomes = earlier.into_iter();
-    Ok(outcomes
+    let searches: Vec<_> = records
+        .iter()
+        .zip(sources)
+        .map(|(record, source)| find_earlier(call, record, source))
+        .collect();
+    let earlier: Vec<_> = stream::iter(searches)
+        .buffered(CONCURRENCY)
+        .try_collect()
+        .await?;
+
+    let new_records: Vec<_> = records
+        .into_iter()
+        .zip(&earlier)
+        .filter(|(_, earlier)| earlier.is_none())
+        .map(|(record, _)| record)
+        .collect();
+    let mut added = call
+        .client
+        .add_records(new_records, options)
+        .await
+        .into_iter();
+
+    // Merge the earlier and the new outcomes back into the order of the request.
+    Ok(earlier
+        .into_iter()
         .filter_map(|earlier| earlier.map(Ok).or_else(|| added.next()))
         .collect())
 }
 
-fn key_of(call: &Call) -> Result<Option<String>, Problem> {
+fn idempotency_key(call: &ApiCall) -> Result<Option<String>, Problem> {
     let Some(value) = call.parts.headers.get(KEY_HEADER) else {
         return Ok(None);
     };
@@ -128,10 +151,12 @@ fn key_of(call: &Call) -> Result<Option<String>, Problem> {
 
 /// Gives each record the `source_id` by which a repeat is recognised. It covers the whole record, so
 /// a key that is reused after the gateway has forgotten it cannot suppress another record.
-fn mark(call: &Call, key: &str, records: &mut [NewRecord]) -> Vec<TaggedDigest> {
-    let mark = |(position, record): (usize, &mut NewRecord)| {
-        let contents = record.contents.iter();
-        let contents = contents.map(|it| (&it.role, &it.media_type, sha3_256(&it.value)));
+fn assign_source_ids(call: &ApiCall, key: &str, records: &mut [NewRecord]) -> Vec<TaggedDigest> {
+    let assign = |(position, record): (usize, &mut NewRecord)| {
+        let contents = record
+            .contents
+            .iter()
+            .map(|content| (&content.role, &content.media_type, sha3_256(&content.value)));
         let identity = json!([
             ["candor.api.v1", &call.caller.actor, key],
             position,
@@ -142,6 +167,7 @@ fn mark(call: &Call, key: &str, records: &mut [NewRecord]) -> Vec<TaggedDigest> 
             ],
             contents.collect::<Vec<_>>(),
         ]);
+
         let digest = TaggedDigest::sha3(sha3_256(identity.to_string().as_bytes()));
         let source_id = digest.to_string().into();
         record.record.insert(SOURCE_ID.to_owned(), source_id);
@@ -153,25 +179,29 @@ fn mark(call: &Call, key: &str, records: &mut [NewRecord]) -> Vec<TaggedDigest> 
         }
         digest
     };
-    records.iter_mut().enumerate().map(mark).collect()
+    records.iter_mut().enumerate().map(assign).collect()
 }
 
-/// The way of writing is part of a request, because a direct write cannot see into the journal.
-async fn take_turn(
-    call: &Call,
+/// Locks an idempotency key for this request. The write mode is part of the request's identity,
+/// because a direct write cannot see into the journal.
+async fn lock_key(
+    call: &ApiCall,
     key: &str,
     sources: &[TaggedDigest],
-    way: &str,
-) -> Result<Turn, Problem> {
+    write_mode: &str,
+) -> Result<KeyGuard, Problem> {
     let digest = |value: serde_json::Value| sha3_256(value.to_string().as_bytes());
     let sources: Vec<_> = sources.iter().map(ToString::to_string).collect();
     let key = json!([call.caller.actor, key]);
-    let request = json!([way, sources]);
-    let turn = call.keys.turn(digest(key), digest(request)).await;
-    turn.ok_or_else(|| {
-        let detail = format!("this `{KEY_HEADER}` was used for another request: use a new one");
-        Problem::new(Code::IdempotencyKeyReused, detail)
-    })
+    let request = json!([write_mode, sources]);
+
+    call.keys
+        .lock(digest(key), digest(request))
+        .await
+        .ok_or_else(|| {
+            let detail = format!("this `{KEY_HEADER}` was used for another request: use a new one");
+            Problem::new(Code::IdempotencyKeyReused, detail)
+        })
 }
 
 /// Makes the client's searches see everything that is committed, on whichever node they run.
@@ -186,7 +216,7 @@ async fn catch_up(client: &Client) -> Result<(), Error> {
 
 /// Looks for an earlier attempt in one page of the subject's newest records of the same kind.
 async fn find_earlier(
-    call: &Call,
+    call: &ApiCall,
     record: &NewRecord,
     source: TaggedDigest,
 ) -> Result<Option<Recorded>, Error> {
@@ -194,14 +224,23 @@ async fn find_earlier(
         kind: Some(record.kind.clone()),
         ..search_for(&record.subject)
     };
-    let ids = call.client.under_each_key(source);
-    let ids: Vec<_> = ids.iter().map(ToString::to_string).collect();
+    let source_ids: Vec<_> = call
+        .client
+        .under_each_key(source)
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+
     let page = call.reader().find_records(&search).await?;
     let earlier = page.entries.into_iter().find(|item| {
         let id = field(&item.entry, SOURCE_ID);
         let writers = [Some(&*item.entry.actor), field(&item.entry, CALLER)];
-        ids.iter().any(|own| Some(&**own) == id) && writers.contains(&Some(&*call.caller.actor))
+        source_ids
+            .iter()
+            .any(|source_id| id == Some(source_id.as_str()))
+            && writers.contains(&Some(&*call.caller.actor))
     });
+
     match earlier {
         Some(item) if item.sealed.is_none() => call.reader().receipt(item.seq()).await.map(Some),
         earlier => Ok(earlier),

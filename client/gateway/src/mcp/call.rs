@@ -6,22 +6,23 @@ use std::time::{Duration, Instant};
 use candor_client::Client;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_records::persons;
+use candor_runtime::now;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use serde_json::{Map, Value, json};
 
-use super::catalog::Offered;
-use super::context::{Context, Share};
-use super::link::Link;
+use super::catalog::CatalogDigests;
+use super::context::{Context, RequestPermits};
+use super::link::RunLink;
 use super::message::{Message, Messages, Refusal, at, digest};
 use crate::api_error::ErrorCode;
-use crate::clock::now;
 use crate::config::Recording;
 use crate::journal::{Journal, PendingRecord, Recorder};
 use crate::json::non_null_fields;
 use crate::providers::record_name;
-use crate::proxy::contents::{Content, fit};
+use crate::proxy::contents::{RawContent, fit};
 use crate::proxy::handler::describe_journal_error;
+use crate::trace::new_trace_id;
 
 /// MCP clients do not retry, so a call waits out an election of the cluster's leader.
 const READY_RETRIES: usize = 4;
@@ -29,7 +30,7 @@ const READY_RETRIES: usize = 4;
 /// Longer than the recorder remembers a failed probe.
 const READY_RETRY_DELAY: Duration = Duration::from_millis(600);
 
-/// The way from a call to the ledger.
+/// The handles through which a call is recorded.
 #[derive(Clone)]
 pub(crate) struct Sink {
     pub(crate) client: Client,
@@ -54,11 +55,11 @@ pub(super) struct Server {
 pub(super) struct SessionFacts {
     pub(super) id: Option<String>,
     pub(super) client: Option<String>,
-    pub(super) offered: Offered,
+    pub(super) digests: CatalogDigests,
 }
 
 /// A call that is in the journal, and has no outcome yet.
-pub(super) struct Call {
+pub(super) struct JournaledCall {
     number: u64,
     decision: String,
     fields: Map<String, Value>,
@@ -68,12 +69,12 @@ pub(super) struct Call {
     /// Identifies the tool and the arguments, which every round of the call repeats.
     pub(super) identity: TaggedDigest,
     pub(super) round: u32,
-    _share: Option<Share>,
+    _permits: Option<Arc<RequestPermits>>,
 }
 
 /// The way in which a call ended.
 #[derive(Clone)]
-pub(super) struct Outcome<'a> {
+pub(super) struct ToolOutcome<'a> {
     status: &'static str,
     error_type: Option<String>,
     http_status: Option<u16>,
@@ -105,7 +106,7 @@ impl Server {
         request: Message<'_>,
         context: &Context<'_>,
         session: SessionFacts,
-    ) -> Result<Call, Refusal> {
+    ) -> Result<JournaledCall, Refusal> {
         let unavailable = |message| Refusal::new(ErrorCode::AuditUnavailable, message);
         if self.recording == Recording::Required && !self.is_ready().await {
             let message = "the ledger is unavailable, so the call was not forwarded: retry later";
@@ -116,9 +117,13 @@ impl Server {
         let mut start = call.fields.clone();
         start.insert("decision".to_owned(), call.decision.as_str().into());
         start.insert("kind".to_owned(), "tool".into());
-        let number = self.sink.journal.begin(Value::Object(start).to_string());
-        let number = number.await;
-        call.number = number.map_err(|error| unavailable(describe_journal_error(&error)))?;
+        call.number = self
+            .sink
+            .journal
+            .begin(Value::Object(start).to_string())
+            .await
+            .map_err(|error| unavailable(describe_journal_error(&error)))?;
+
         if let Some(gateway) = context.gateway {
             // A span of the same call then does not count again.
             gateway.traces.reports().observe(&[PendingRecord {
@@ -146,17 +151,21 @@ impl Server {
         request: Message<'_>,
         context: &Context<'_>,
         session: &SessionFacts,
-    ) -> Call {
+    ) -> JournaledCall {
         let tool = request.at("/params/name").as_str().unwrap_or_default();
         let arguments = match request.at("/params/arguments") {
             Value::Null => "{}".to_owned(),
             arguments => arguments.to_string(),
         };
         let args_hash = TaggedDigest::sha3(sha3_256(arguments.as_bytes()));
+
         let default_trace = session.id.clone().unwrap_or_else(new_trace_id);
-        let link = Link::of(request, (tool, args_hash), context, default_trace);
-        let client = request.at("/params/_meta/io.modelcontextprotocol~1clientInfo/name");
-        let client = client.as_str().and_then(record_name);
+        let link = RunLink::new(request, tool, args_hash, context, default_trace);
+        let client = request
+            .at("/params/_meta/io.modelcontextprotocol~1clientInfo/name")
+            .as_str()
+            .and_then(record_name);
+
         let fields = non_null_fields(json!({
             "args_hash": args_hash.to_string(),
             "call_id": link.call_id,
@@ -173,11 +182,13 @@ impl Server {
             "source": self.sink.journal.name(),
             "span_id": link.trace.span_id,
             "tool": record_name(tool).unwrap_or_else(|| "unnamed".to_owned()),
-            "tool_hash": session.offered.tool.map(|digest| digest.to_string()),
-            "tools_hash": session.offered.tools.map(|digest| digest.to_string()),
+            "tool_hash": session.digests.tool.map(|digest| digest.to_string()),
+            "tools_hash": session.digests.tools.map(|digest| digest.to_string()),
             "trace_id": link.trace.trace_id,
         }));
-        Call {
+
+        JournaledCall {
+            // `begin` sets the number, once the journal has assigned it.
             number: 0,
             decision: link.trace.decision,
             fields,
@@ -189,13 +200,13 @@ impl Server {
             started: Instant::now(),
             identity: identity(request),
             round: 1,
-            _share: context.share.clone(),
+            _permits: context.permits.clone(),
         }
     }
 
     /// Journals a call's record. The result is passed on even if that fails: the tool has run, and
     /// a client that got an error would run it again.
-    pub(super) async fn end(&self, call: Call, outcome: &Outcome<'_>) {
+    pub(super) async fn end(&self, call: JournaledCall, outcome: &ToolOutcome<'_>) {
         let labels = [
             ("route", self.name.clone()),
             ("operation", "mcp".to_owned()),
@@ -203,6 +214,7 @@ impl Server {
             ("status", outcome.status.to_owned()),
         ];
         self.sink.calls.get_or_create(&labels).inc();
+
         let number = call.number;
         let record = self.record(call, outcome);
         if let Err(error) = self.sink.journal.end(number, vec![record]).await {
@@ -210,17 +222,22 @@ impl Server {
         }
     }
 
-    fn record(&self, call: Call, outcome: &Outcome<'_>) -> PendingRecord {
+    fn record(&self, call: JournaledCall, outcome: &ToolOutcome<'_>) -> PendingRecord {
         let result = outcome.result.map(Value::to_string);
         let result_hash = result.as_ref().map(|text| sha3_256(text.as_bytes()));
-        let result = result.filter(|_| self.store_content).unwrap_or_default();
+        let result = match result {
+            Some(result) if self.store_content => result,
+            _ => String::new(),
+        };
+
         let texts = [("arguments", &call.arguments), ("result", &result)];
-        let contents = texts.map(|(role, text)| Content {
+        let contents = texts.map(|(role, text)| RawContent {
             role,
             media_type: "application/json",
             bytes: text.as_bytes(),
         });
         let (contents, is_complete) = fit(contents.into());
+
         let mut fields = call.fields;
         fields.extend(non_null_fields(json!({
             "contents": (!is_complete).then_some("partial"),
@@ -232,6 +249,7 @@ impl Server {
             "source_seq": call.number,
             "status": outcome.status,
         })));
+
         PendingRecord {
             subject: call.decision,
             kind: "tool".to_owned(),
@@ -241,14 +259,15 @@ impl Server {
     }
 }
 
-impl<'a> Outcome<'a> {
-    /// Judges a response. Only a result in the form that the protocol defines is `ok`.
-    pub(super) fn of(response: Message<'a>) -> Self {
+impl<'a> ToolOutcome<'a> {
+    /// Classifies a response. Only a result in the form that the protocol defines is `ok`.
+    pub(super) fn from_response(response: Message<'a>) -> Self {
         let result = response.at("/result");
         let error = response.at("/error");
         let kind = at(result, "/resultType");
         let is_complete = (kind.is_null() || kind == "complete")
             && (at(result, "/content").is_array() || !at(result, "/structuredContent").is_null());
+
         let mut outcome = match (at(error, "/code").as_i64(), at(result, "/isError")) {
             (Some(code), _) => Self::failed(&format!("rpc_error:{code}")),
             _ if !error.is_null() => Self::failed("rpc_error"),
@@ -288,8 +307,4 @@ impl<'a> Outcome<'a> {
 pub(super) fn identity(request: Message<'_>) -> TaggedDigest {
     let arguments = digest(request.at("/params/arguments")).to_string();
     digest(&json!([request.at("/params/name"), arguments]))
-}
-
-pub(super) fn new_trace_id() -> String {
-    format!("{:032x}", rand::random::<u128>())
 }

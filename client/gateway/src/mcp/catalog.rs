@@ -25,7 +25,7 @@ pub(super) struct Catalog {
 
 /// The digests that a call's record states.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Offered {
+pub(super) struct CatalogDigests {
     pub(super) tools: Option<TaggedDigest>,
     pub(super) tool: Option<TaggedDigest>,
 }
@@ -40,8 +40,8 @@ impl Catalog {
             self.tools.clear();
         }
 
-        let follows = cursor.is_none() || cursor == self.next;
-        if !follows || self.tools.len() + page.len() > TOOLS_MAX {
+        let is_next_page = cursor.is_none() || cursor == self.next;
+        if !is_next_page || self.tools.len() + page.len() > TOOLS_MAX {
             *self = Self::default();
             return;
         }
@@ -50,17 +50,18 @@ impl Catalog {
             .iter()
             .map(|tool| (hash(at(tool, "/name")), hash(tool)));
         self.tools.extend(digests);
-        self.next = cursor_of(at(result, "/nextCursor"));
+
+        self.next = cursor_digest(at(result, "/nextCursor"));
         self.digest = self.next.is_none().then(|| {
-            let all: Vec<u8> = self.tools.iter().flat_map(|(_, tool)| *tool).collect();
-            TaggedDigest::sha3(sha3_256(&all))
+            let definitions: Vec<u8> = self.tools.iter().flat_map(|(_, tool)| *tool).collect();
+            TaggedDigest::sha3(sha3_256(&definitions))
         });
     }
 
-    pub(super) fn offered(&self, name: &Value) -> Offered {
+    pub(super) fn digests(&self, name: &Value) -> CatalogDigests {
         let name = hash(name);
         let mut definitions = self.tools.range((name, [0; 32])..=(name, [u8::MAX; 32]));
-        Offered {
+        CatalogDigests {
             tools: self.digest,
             tool: definitions
                 .next()
@@ -69,8 +70,11 @@ impl Catalog {
     }
 }
 
-pub(super) fn cursor_of(cursor: &Value) -> Option<[u8; 32]> {
-    (!cursor.is_null() && cursor != "").then(|| hash(cursor))
+pub(super) fn cursor_digest(cursor: &Value) -> Option<[u8; 32]> {
+    if cursor.is_null() || cursor == "" {
+        return None;
+    }
+    Some(hash(cursor))
 }
 
 fn hash(value: &Value) -> [u8; 32] {
@@ -90,22 +94,22 @@ mod tests {
         let mut catalog = Catalog::default();
         let name = json!("a");
         catalog.add_page(None, &json!({"tools": [a, b]}));
-        let first = catalog.offered(&name);
+        let first = catalog.digests(&name);
         assert!(first.tools.is_some() && first.tool.is_some());
-        assert_eq!(catalog.offered(&json!("c")).tool, None);
+        assert_eq!(catalog.digests(&json!("c")).tool, None);
 
         catalog.add_page(None, &json!({"tools": [b], "nextCursor": "2"}));
-        assert_eq!(catalog.offered(&name), Offered::default());
-        catalog.add_page(cursor_of(&json!("2")), &json!({"tools": [a]}));
-        assert_eq!(catalog.offered(&name), first);
+        assert_eq!(catalog.digests(&name), CatalogDigests::default());
+        catalog.add_page(cursor_digest(&json!("2")), &json!({"tools": [a]}));
+        assert_eq!(catalog.digests(&name), first);
 
         let changed = json!({"name": "b", "description": "new"});
         catalog.add_page(None, &json!({"tools": [a, changed]}));
-        let second = catalog.offered(&name);
+        let second = catalog.digests(&name);
         assert!(second.tool == first.tool && second.tools != first.tools);
 
         // The earlier pages of this list went through another gateway.
-        catalog.add_page(cursor_of(&json!("7")), &json!({"tools": [a]}));
-        assert_eq!(catalog.offered(&name), Offered::default());
+        catalog.add_page(cursor_digest(&json!("7")), &json!({"tools": [a]}));
+        assert_eq!(catalog.digests(&name), CatalogDigests::default());
     }
 }

@@ -1,4 +1,4 @@
-//! What a transport knows about the messages that it passes on.
+//! The context that a transport provides for the messages that it passes on.
 
 use std::sync::Arc;
 
@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::gateway::Gateway;
+use crate::trace::ParentSpan;
 
 /// The facts that a transport has about the messages of one request or line.
 #[derive(Default)]
@@ -14,15 +15,18 @@ pub(super) struct Context<'a> {
     pub(super) exchange: u64,
     pub(super) actor: Option<String>,
     pub(super) decision: Option<String>,
-    /// The trace ID and the parent span.
-    pub(super) parent: Option<(String, String)>,
+    pub(super) parent: Option<ParentSpan>,
     /// The deferred pseudonyms of the persons concerned.
     pub(super) persons: Vec<String>,
     pub(super) purpose: Option<String>,
     /// The gateway whose model calls may have requested the tool.
     pub(super) gateway: Option<&'a Gateway>,
-    pub(super) share: Option<Share>,
+    pub(super) permits: Option<Arc<RequestPermits>>,
 }
 
 /// Counts a request against `max_in_flight` and `max_buffered_bytes` until its last call ends.
-pub(super) type Share = Arc<(OwnedSemaphorePermit, Bytes)>;
+pub(super) struct RequestPermits {
+    pub(super) _in_flight: OwnedSemaphorePermit,
+    /// The request body, which owns its permits for `max_buffered_bytes`.
+    pub(super) body: Bytes,
+}

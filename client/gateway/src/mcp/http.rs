@@ -1,7 +1,7 @@
 //! The gateway's MCP routes: admits a request, finds its session and forwards it.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -12,15 +12,14 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::any;
 use candor_ledger::digest::sha3_256;
 use candor_runtime::client::builder_for;
+use parking_lot::Mutex;
 use reqwest::Url;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::call::{Server, Sink};
-use super::context::{Context, Share};
-use super::link::parent_in;
-use super::locked;
+use super::context::{Context, RequestPermits};
 use super::message::{Messages, Refusal};
 use super::relay::{Exchange, error_response};
 use super::session::Session;
@@ -28,12 +27,13 @@ use crate::api_error::{ApiError, ErrorCode};
 use crate::config::McpSettings;
 use crate::credentials::{credentials, is_candor_token};
 use crate::gateway::Gateway;
-use crate::headers::{decision_of, header_text, persons_of};
+use crate::headers::{header_text, parse_decision, parse_persons};
 use crate::providers::{Api, CREDENTIAL_HEADERS};
 use crate::proxy::body::{read_body, reject};
 use crate::proxy::handler::check_headers;
 use crate::proxy::upstream::end_to_end_headers;
 use crate::route::read_key;
+use crate::trace::traceparent;
 use crate::web_page;
 
 const SESSION_HEADER: &str = "mcp-session-id";
@@ -45,29 +45,32 @@ const SESSIONS_MAX: usize = 4_096;
 /// The MCP servers behind a gateway.
 pub(crate) struct McpRoutes {
     gateway: Arc<Gateway>,
-    routes: Vec<Arc<Route>>,
+    routes: Vec<Arc<McpRoute>>,
     stopping: CancellationToken,
 }
 
-struct Route {
+struct McpRoute {
     server: Arc<Server>,
     callers: Option<Vec<String>>,
     url: Url,
     /// The `Authorization` header from `key_file`.
     key: Option<HeaderValue>,
     http: reqwest::Client,
-    sessions: Mutex<Sessions>,
+    /// The sessions by their keys. Only an idle one may be evicted, because it has no open call.
+    sessions: Mutex<HashMap<[u8; 32], SessionEntry>>,
 }
 
-/// The sessions with the time of their last use, by their keys.
-type Sessions = HashMap<[u8; 32], (Instant, Arc<Session>)>;
+struct SessionEntry {
+    last_used: Instant,
+    session: Arc<Session>,
+}
 
 /// A request that was admitted and read.
-struct Admitted {
-    route: Arc<Route>,
+struct AdmittedRequest {
+    route: Arc<McpRoute>,
     parts: Parts,
     actor: Option<String>,
-    share: Share,
+    permits: Arc<RequestPermits>,
 }
 
 impl McpRoutes {
@@ -78,24 +81,30 @@ impl McpRoutes {
             recorder: Arc::clone(&gateway.recorder),
             calls: gateway.metrics.calls.clone(),
         };
-        let routes = gateway.config.mcp.iter();
-        let routes = routes.map(|one| Route::open(one, &sink).map(Arc::new));
+        let routes = gateway
+            .config
+            .mcp
+            .iter()
+            .map(|settings| McpRoute::open(settings, &sink).map(Arc::new))
+            .collect::<Result<_, _>>()?;
+
         Ok(Arc::new(Self {
             gateway: Arc::clone(gateway),
-            routes: routes.collect::<Result<_, _>>()?,
+            routes,
             stopping: CancellationToken::new(),
         }))
     }
 
     /// Adds the routes to a gateway's. Without any, their paths are left to its first upstream.
-    pub(crate) fn add_to(self: &Arc<Self>, app: Router) -> Router {
+    pub(crate) fn add_to(self: &Arc<Self>, mut app: Router) -> Router {
         if self.routes.is_empty() {
             return app;
         }
-        let route = |app: Router, path| app.route(path, any(handle).with_state(Arc::clone(self)));
-        ["/mcp", "/mcp/", "/mcp/{*name}"]
-            .into_iter()
-            .fold(app, route)
+
+        for path in ["/mcp", "/mcp/", "/mcp/{*name}"] {
+            app = app.route(path, any(handle).with_state(Arc::clone(self)));
+        }
+        app
     }
 
     /// Waits for `stop`, and then ends the streams on which clients only listen. They never end by
@@ -121,12 +130,17 @@ async fn handle(State(mcp): State<Arc<McpRoutes>>, request: Request) -> Response
             return api_error.into_response();
         }
     };
-    let admitted = Admitted {
+
+    let admitted = AdmittedRequest {
         route,
         parts,
         actor,
-        share: Arc::new((permit, body)),
+        permits: Arc::new(RequestPermits {
+            _in_flight: permit,
+            body,
+        }),
     };
+
     let (reply, response) = oneshot::channel();
     tokio::spawn(async move { admitted.serve(&mcp, reply).await });
     response.await.unwrap_or_else(|_| {
@@ -137,18 +151,24 @@ async fn handle(State(mcp): State<Arc<McpRoutes>>, request: Request) -> Response
 
 /// Runs the checks that need no body, and takes a concurrency permit.
 async fn admit(
-    McpRoutes {
-        gateway, routes, ..
-    }: &McpRoutes,
+    mcp: &McpRoutes,
     parts: &Parts,
-) -> Result<(Arc<Route>, Option<String>, OwnedSemaphorePermit), ApiError> {
+) -> Result<(Arc<McpRoute>, Option<String>, OwnedSemaphorePermit), ApiError> {
+    let gateway = &mcp.gateway;
     let error = |code, message: &str| ApiError::new(Api::Other, code, message);
     let name = parts.uri.path().trim_end_matches('/').strip_prefix("/mcp/");
-    let mut routes = routes.iter();
-    let route = routes.find(|route| Some(route.server.name.as_str()) == name);
-    let own_callers = route.and_then(|route| route.callers.as_deref());
-    let actor = gateway.authorize(Api::Other, parts, |it| own_callers.unwrap_or(&it.callers));
-    let actor = actor.await?;
+    let route = mcp
+        .routes
+        .iter()
+        .find(|route| Some(route.server.name.as_str()) == name);
+
+    // Authorization comes first, so that a stranger cannot learn which servers exist.
+    let route_callers = route.and_then(|route| route.callers.as_deref());
+    let actor = gateway
+        .authorize(Api::Other, parts, |auth| {
+            route_callers.unwrap_or(&auth.callers)
+        })
+        .await?;
     let route = route.ok_or_else(|| {
         let message = "unknown MCP server: the name after `/mcp/` must match one of the `mcp` \
                        tables in the gateway's configuration";
@@ -161,15 +181,17 @@ async fn admit(
 
     web_page::refuse(Api::Other, actor.as_deref(), &parts.headers, "call tools")?;
     check_headers(Api::Other, &parts.headers)?;
-    let permit = Arc::clone(&gateway.permits).try_acquire_owned();
-    let permit = permit.map_err(|_| {
-        let message = "the limit of concurrent calls (`max_in_flight`) is reached: retry later";
-        error(ErrorCode::TooManyCalls, message)
-    })?;
+
+    let permit = Arc::clone(&gateway.permits)
+        .try_acquire_owned()
+        .map_err(|_| {
+            let message = "the limit of concurrent calls (`max_in_flight`) is reached: retry later";
+            error(ErrorCode::TooManyCalls, message)
+        })?;
     Ok((Arc::clone(route), actor, permit))
 }
 
-impl Admitted {
+impl AdmittedRequest {
     async fn serve(self, mcp: &McpRoutes, reply: oneshot::Sender<Response>) {
         let gateway = &*mcp.gateway;
         let Self { route, parts, .. } = &self;
@@ -177,10 +199,15 @@ impl Admitted {
             gateway.count_rejection(refusal.code);
             error_response(messages, refusal)
         };
-        let messages = match route.server.read(&self.share.1) {
+
+        let messages = match route.server.read(&self.permits.body) {
             Ok(messages) => messages,
-            Err(refusal) => return drop(reply.send(refuse(&Messages::default(), &refusal))),
+            Err(refusal) => {
+                let _ = reply.send(refuse(&Messages::default(), &refusal));
+                return;
+            }
         };
+
         let id = parts.headers.get(SESSION_HEADER);
         let is_opening = id.is_none() && messages.has_method("initialize");
         let session = if is_opening {
@@ -188,9 +215,11 @@ impl Admitted {
         } else {
             route.session(self.session_key(id), id.is_some())
         };
+
         let context = self.context(gateway);
         if let Err(refusal) = session.on_client(&messages, &context).await {
-            return drop(reply.send(refuse(&messages, &refusal)));
+            let _ = reply.send(refuse(&messages, &refusal));
+            return;
         }
 
         let is_listening =
@@ -200,8 +229,10 @@ impl Admitted {
             number: context.exchange,
             stopping: is_listening.then_some(&mcp.stopping),
         };
-        let sent = exchange.send(self.upstream_request(), messages, reply);
-        let Some((response, reply)) = sent.await else {
+        let Some((response, reply)) = exchange
+            .send(self.upstream_request(), messages, reply)
+            .await
+        else {
             return;
         };
 
@@ -209,12 +240,13 @@ impl Admitted {
         if let Some(id) = response.headers().get(SESSION_HEADER)
             && is_opening
         {
-            route.keep(self.session_key(Some(id)), Arc::clone(&session));
+            route.get_or_insert_session(self.session_key(Some(id)), Arc::clone(&session));
         }
         if id.is_some() && parts.method == Method::DELETE && status.is_success() {
-            locked(&route.sessions).remove(&self.session_key(id));
+            route.sessions.lock().remove(&self.session_key(id));
             session.close().await;
         }
+
         exchange.relay(response, reply).await;
     }
 
@@ -231,18 +263,18 @@ impl Admitted {
 
     fn context<'a>(&self, gateway: &'a Gateway) -> Context<'a> {
         let headers = &self.parts.headers;
-        let persons = persons_of(headers, None).into_iter();
         Context {
             exchange: rand::random(),
             actor: self.actor.clone(),
-            decision: decision_of(headers),
-            parent: parent_in(headers),
-            persons: persons
+            decision: parse_decision(headers),
+            parent: traceparent(headers),
+            persons: parse_persons(headers, None)
+                .into_iter()
                 .map(|name| gateway.client.deferred_pseudonym(&name))
                 .collect(),
             purpose: header_text(headers, "x-candor-purpose"),
             gateway: Some(gateway),
-            share: Some(Arc::clone(&self.share)),
+            permits: Some(Arc::clone(&self.permits)),
         }
     }
 
@@ -260,22 +292,27 @@ impl Admitted {
         if let Some(key) = &route.key {
             headers.insert(header::AUTHORIZATION, key.clone());
         }
-        let request = route.http.request(parts.method.clone(), route.url.clone());
-        request.headers(headers).body(self.share.1.clone())
+
+        route
+            .http
+            .request(parts.method.clone(), route.url.clone())
+            .headers(headers)
+            .body(self.permits.body.clone())
     }
 }
 
-impl Route {
+impl McpRoute {
     fn open(settings: &McpSettings, sink: &Sink) -> Result<Self, String> {
         let url = settings.upstream_url()?;
         let key = settings.key_file.as_deref().map(|path| {
             let key = read_key(path).map_err(|error| format!("`{}`: {error}", path.display()))?;
-            let value = HeaderValue::try_from(format!("Bearer {key}"));
-            let mut value = value.expect("invariant: the key is printable ASCII");
+            let mut value = HeaderValue::try_from(format!("Bearer {key}"))
+                .expect("invariant: the key is printable ASCII");
             value.set_sensitive(true);
             Ok::<_, String>(value)
         });
         let http = builder_for(&url, None).map_err(|error| error.to_string())?;
+
         Ok(Self {
             server: Arc::new(Server {
                 name: settings.name.clone(),
@@ -295,23 +332,29 @@ impl Route {
 
     /// Returns a session, which is new if it began before this gateway started.
     fn session(&self, key: [u8; 32], is_stateful: bool) -> Arc<Session> {
-        self.keep(key, Session::new(&self.server, is_stateful))
+        self.get_or_insert_session(key, Session::new(&self.server, is_stateful))
     }
 
     /// Stores a session unless its key has one, and returns the stored one.
-    fn keep(&self, key: [u8; 32], session: Arc<Session>) -> Arc<Session> {
-        let mut sessions = locked(&self.sessions);
+    fn get_or_insert_session(&self, key: [u8; 32], session: Arc<Session>) -> Arc<Session> {
+        let mut sessions = self.sessions.lock();
         if sessions.len() >= SESSIONS_MAX && !sessions.contains_key(&key) {
-            let all = sessions.iter();
-            let idle = all.filter(|(_, (_, other))| Arc::strong_count(other) == 1);
-            let oldest = idle.min_by_key(|(_, (used, _))| *used).map(|(key, _)| *key);
+            // A session is idle if only this table refers to it.
+            let oldest = sessions
+                .iter()
+                .filter(|(_, entry)| Arc::strong_count(&entry.session) == 1)
+                .min_by_key(|(_, entry)| entry.last_used)
+                .map(|(key, _)| *key);
             if let Some(oldest) = oldest {
                 sessions.remove(&oldest);
             }
         }
 
-        let (used, session) = sessions.entry(key).or_insert((Instant::now(), session));
-        *used = Instant::now();
-        Arc::clone(session)
+        let last_used = Instant::now();
+        let entry = sessions
+            .entry(key)
+            .or_insert(SessionEntry { last_used, session });
+        entry.last_used = last_used;
+        Arc::clone(&entry.session)
     }
 }

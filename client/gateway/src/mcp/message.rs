@@ -9,12 +9,12 @@ const PARSE_ERROR: i32 = -32_700;
 const INTERNAL_ERROR: i32 = -32_603;
 
 /// The members that decide whether a message is a tool call, and of what.
-const DECISIVE: [&str; 5] = ["arguments", "id", "method", "name", "params"];
+const SIGNIFICANT_MEMBERS: [&str; 5] = ["arguments", "id", "method", "name", "params"];
 
 /// The messages of one HTTP body, event or line.
 #[derive(Default)]
 pub(super) struct Messages {
-    all: Vec<Value>,
+    values: Vec<Value>,
     is_batch: bool,
 }
 
@@ -34,16 +34,17 @@ impl Messages {
         if bytes.trim_ascii().is_empty() {
             return Some(Self::default());
         }
+
         let lenient = || serde_json::from_str(&without_lone_surrogates(bytes)).ok();
-        let (all, is_batch) = match serde_json::from_slice(bytes).ok().or_else(lenient)? {
-            Value::Array(all) => (all, true),
-            one => (vec![one], false),
+        let (values, is_batch) = match serde_json::from_slice(bytes).ok().or_else(lenient)? {
+            Value::Array(values) => (values, true),
+            single => (vec![single], false),
         };
-        Some(Self { all, is_batch })
+        Some(Self { values, is_batch })
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Message<'_>> {
-        self.all.iter().map(Message)
+        self.values.iter().map(Message)
     }
 
     pub(super) fn has_method(&self, method: &str) -> bool {
@@ -53,13 +54,17 @@ impl Messages {
     /// Checks for members such as `Method`. Servers that ignore case, as Go's decoder does, would
     /// read another call than the one that is recorded.
     pub(super) fn is_ambiguous(&self) -> bool {
-        let is_variant = |key: &String| {
-            let mut names = DECISIVE.iter();
-            names.any(|name| key != name && key.to_uppercase().eq_ignore_ascii_case(name))
+        // `to_uppercase` also folds letters outside ASCII, such as the long s, as those servers do.
+        let is_case_variant = |key: &String| {
+            SIGNIFICANT_MEMBERS
+                .iter()
+                .any(|name| key != name && key.to_uppercase().eq_ignore_ascii_case(name))
         };
-        let objects = self.iter().flat_map(|one| [one.0, one.at("/params")]);
-        let mut objects = objects.filter_map(Value::as_object);
-        objects.any(|object| object.keys().any(is_variant))
+
+        self.iter()
+            .flat_map(|message| [message.0, message.at("/params")])
+            .filter_map(Value::as_object)
+            .any(|object| object.keys().any(is_case_variant))
     }
 
     /// Returns the error response to each request, or `None` if there is no request.
@@ -69,8 +74,13 @@ impl Messages {
         if !self.is_batch {
             return errors.next();
         }
+
         let errors: Vec<_> = errors.collect();
-        (!errors.is_empty()).then(|| errors.into())
+        if errors.is_empty() {
+            None
+        } else {
+            Some(errors.into())
+        }
     }
 }
 
@@ -119,20 +129,29 @@ pub(super) fn digest(value: &Value) -> TaggedDigest {
 /// Replaces what JavaScript accepts in a string but Rust does not. A program that cuts a text in the
 /// middle of an emoji sends half a surrogate pair.
 fn without_lone_surrogates(bytes: &[u8]) -> String {
+    const ESCAPE_LEN: usize = r"\uXXXX".len();
+
     let text = String::from_utf8_lossy(bytes);
-    let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
+    let code_unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
+
     let mut repaired = String::with_capacity(text.len());
     let mut rest = &*text;
     while let Some(start) = rest.find('\\') {
         let (before, escape) = rest.split_at(start);
-        let (len, replacement) = match (unit(escape), escape.get(6..).and_then(unit)) {
-            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => (12, None),
-            (Some(0xd800..=0xdfff), _) => (6, Some("\u{fffd}")),
+        let (len, replacement) = match (
+            code_unit(escape),
+            escape.get(ESCAPE_LEN..).and_then(code_unit),
+        ) {
+            // A high and a low surrogate form a valid pair.
+            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => (2 * ESCAPE_LEN, None),
+            (Some(0xd800..=0xdfff), _) => (ESCAPE_LEN, Some("\u{fffd}")),
+            // Skip the escaped character too, because it may be a backslash.
             _ => (2, None),
         };
-        let (own, after) = escape.split_at_checked(len).unwrap_or((escape, ""));
+
+        let (original, after) = escape.split_at_checked(len).unwrap_or((escape, ""));
         repaired.push_str(before);
-        repaired.push_str(replacement.unwrap_or(own));
+        repaired.push_str(replacement.unwrap_or(original));
         rest = after;
     }
     repaired + rest

@@ -22,11 +22,5 @@ mod relay;
 mod session;
 mod stdio;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub(crate) use http::McpRoutes;
 pub use stdio::{StdioSettings, serve_stdio};
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

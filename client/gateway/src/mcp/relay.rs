@@ -14,11 +14,11 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-use super::call::Outcome;
+use super::call::ToolOutcome;
 use super::message::{Messages, Refusal};
 use super::session::Session;
 use crate::api_error::{ApiError, ErrorCode};
-use crate::events::{self, Events};
+use crate::events::{self, EventSplitter};
 use crate::headers::header_text;
 use crate::providers::Api;
 use crate::proxy::upstream::{describe, end_to_end_headers};
@@ -50,7 +50,7 @@ pub(super) struct Exchange<'a> {
 }
 
 /// A response that is being relayed.
-struct Relay<'a> {
+struct HttpRelay<'a> {
     exchange: Exchange<'a>,
     response: reqwest::Response,
     caller: mpsc::Sender<io::Result<Bytes>>,
@@ -59,7 +59,7 @@ struct Relay<'a> {
 }
 
 /// The `error_type` of a response that was not relayed to its end.
-type Interruption = &'static str;
+type InterruptionCode = &'static str;
 
 impl Exchange<'_> {
     /// Waits for the response's headers. Without them, it ends the calls and answers the caller.
@@ -69,16 +69,17 @@ impl Exchange<'_> {
         messages: Messages,
         mut reply: Reply,
     ) -> Option<(reqwest::Response, Reply)> {
-        let sent = tokio::select! {
-            sent = timeout(IDLE_TIMEOUT, request.send()) => sent,
+        let result = tokio::select! {
+            result = timeout(IDLE_TIMEOUT, request.send()) => result,
             () = reply.closed() => {
-                let outcome = Outcome::unknown(CALLER_DISCONNECTED);
+                let outcome = ToolOutcome::unknown(CALLER_DISCONNECTED);
                 self.session.end_exchange(self.number, &outcome).await;
                 return None;
             }
         };
+
         let unreachable = ErrorCode::UpstreamUnreachable;
-        let (code, may_have_run, problem) = match sent {
+        let (code, may_have_run, problem) = match result {
             Ok(Ok(response)) if !response.status().is_redirection() => {
                 return Some((response, reply));
             }
@@ -97,10 +98,11 @@ impl Exchange<'_> {
                 (ErrorCode::UpstreamTimeout, true, problem.to_owned())
             }
         };
+
         let outcome = if may_have_run {
-            Outcome::unknown(code.as_str())
+            ToolOutcome::unknown(code.as_str())
         } else {
-            Outcome::failed(code.as_str())
+            ToolOutcome::failed(code.as_str())
         };
         self.session.end_exchange(self.number, &outcome).await;
 
@@ -116,8 +118,9 @@ impl Exchange<'_> {
         *head.status_mut() = response.status();
         *head.headers_mut() = end_to_end_headers(response.headers(), |_, _| true);
         drop(reply.send(head));
+
         let status = response.status();
-        let mut relay = Relay {
+        let mut relay = HttpRelay {
             exchange: self,
             response,
             caller,
@@ -128,7 +131,9 @@ impl Exchange<'_> {
         // To a server of protocol 2026-07-28, the closed connection is the cancellation.
         drop(relay.response);
         let outcome = outcome_without_result(status, result.err());
-        if !(relay.is_resumable && self.session.is_stateful()) {
+        // If the client can resume the stream, its calls may still get their results.
+        let can_resume = relay.is_resumable && self.session.is_stateful();
+        if !can_resume {
             self.session.end_exchange(self.number, &outcome).await;
         } else if self.session.has_open(self.number) {
             self.session.end_exchange_later(self.number, outcome);
@@ -142,10 +147,11 @@ impl Exchange<'_> {
     }
 }
 
-impl Relay<'_> {
-    async fn copy(&mut self) -> Result<(), Interruption> {
-        let media_type = header_text(self.response.headers(), "content-type");
-        let media_type = media_type.unwrap_or_default().to_ascii_lowercase();
+impl HttpRelay<'_> {
+    async fn copy(&mut self) -> Result<(), InterruptionCode> {
+        let media_type = header_text(self.response.headers(), "content-type")
+            .unwrap_or_default()
+            .to_ascii_lowercase();
         if media_type.starts_with("text/event-stream") {
             return self.copy_events().await;
         }
@@ -153,6 +159,7 @@ impl Relay<'_> {
         let Exchange {
             session, number, ..
         } = self.exchange;
+        // The session must see a result before the client does, so buffer the body.
         if session.has_open(number) {
             let mut body = Vec::new();
             while body.len() <= JSON_BYTES_MAX {
@@ -171,8 +178,8 @@ impl Relay<'_> {
         Ok(())
     }
 
-    async fn copy_events(&mut self) -> Result<(), Interruption> {
-        let mut stream = Events::default();
+    async fn copy_events(&mut self) -> Result<(), InterruptionCode> {
+        let mut stream = EventSplitter::default();
         while let Some(chunk) = self.read().await? {
             for event in stream.take(&chunk) {
                 self.forward(event).await?;
@@ -181,7 +188,7 @@ impl Relay<'_> {
         self.forward(stream.rest()).await
     }
 
-    async fn forward(&mut self, event: Bytes) -> Result<(), Interruption> {
+    async fn forward(&mut self, event: Bytes) -> Result<(), InterruptionCode> {
         self.is_resumable = self.is_resumable || events::has_id(&event);
         if let Some(data) = events::data(&event) {
             let exchange = self.exchange;
@@ -191,45 +198,53 @@ impl Relay<'_> {
     }
 
     /// Returns the next chunk, or `None` at the end.
-    async fn read(&mut self) -> Result<Option<Bytes>, Interruption> {
-        let never = CancellationToken::new();
-        let stopping = self.exchange.stopping.unwrap_or(&never);
+    async fn read(&mut self) -> Result<Option<Bytes>, InterruptionCode> {
+        let never_cancelled = CancellationToken::new();
+        let stopping = self.exchange.stopping.unwrap_or(&never_cancelled);
         tokio::select! {
             () = self.caller.closed() => Err(CALLER_DISCONNECTED),
             () = stopping.cancelled() => Ok(None),
-            chunk = timeout(IDLE_TIMEOUT, self.response.chunk()) => {
-                let chunk = chunk.ok().and_then(Result::ok);
-                chunk.ok_or(ErrorCode::UpstreamInterrupted.as_str())
+            result = timeout(IDLE_TIMEOUT, self.response.chunk()) => match result {
+                Ok(Ok(chunk)) => Ok(chunk),
+                _ => Err(ErrorCode::UpstreamInterrupted.as_str()),
             }
         }
     }
 
-    async fn send(&mut self, bytes: Bytes) -> Result<(), Interruption> {
+    async fn send(&mut self, bytes: Bytes) -> Result<(), InterruptionCode> {
         if bytes.is_empty() {
             return Ok(());
         }
-        let sent = self.caller.send_timeout(Ok(bytes), IDLE_TIMEOUT).await;
-        sent.map_err(|_| CALLER_DISCONNECTED)
+
+        self.caller
+            .send_timeout(Ok(bytes), IDLE_TIMEOUT)
+            .await
+            .map_err(|_| CALLER_DISCONNECTED)
     }
 }
 
-fn outcome_without_result(status: StatusCode, cause: Option<Interruption>) -> Outcome<'static> {
+fn outcome_without_result(
+    status: StatusCode,
+    cause: Option<InterruptionCode>,
+) -> ToolOutcome<'static> {
     if status.is_success() {
-        return Outcome::unknown(cause.unwrap_or("no_result"));
+        return ToolOutcome::unknown(cause.unwrap_or("no_result"));
     }
+
     // Status 5xx can come from a load balancer while the tool runs.
     let outcome = if status.is_client_error() {
-        Outcome::failed("http_error")
+        ToolOutcome::failed("http_error")
     } else {
-        Outcome::unknown("http_error")
+        ToolOutcome::unknown("http_error")
     };
     outcome.with_http_status(status.as_u16())
 }
 
 /// Returns one of the gateway's own errors, with a JSON-RPC error for each request as its body.
 pub(super) fn error_response(messages: &Messages, refusal: &Refusal) -> Response {
-    let body = messages.errors(refusal);
-    let body = body.unwrap_or_else(|| refusal.to_json(&Value::Null));
+    let body = messages
+        .errors(refusal)
+        .unwrap_or_else(|| refusal.to_json(&Value::Null));
     let api_error = ApiError::new(Api::Other, refusal.code, refusal.message.as_str());
     api_error.into_response().map(|_| body.to_string().into())
 }

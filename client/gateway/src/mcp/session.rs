@@ -3,18 +3,19 @@
 //! A transport shows the session each message before it forwards it. So a call is in the journal
 //! before the server gets it, and its outcome before the client does.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use candor_ledger::digest::TaggedDigest;
+use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::call::{Call, Outcome, Server, SessionFacts, identity, new_trace_id};
-use super::catalog::{Catalog, cursor_of};
+use super::call::{JournaledCall, Server, SessionFacts, ToolOutcome, identity};
+use super::catalog::{Catalog, cursor_digest};
 use super::context::Context;
-use super::locked;
 use super::message::{Message, Messages, Refusal, at, digest};
 use crate::api_error::ErrorCode;
 use crate::providers::record_name;
+use crate::trace::new_trace_id;
 
 /// The most tool calls and lists that a session has open.
 const OPEN_MAX: usize = 1_024;
@@ -24,33 +25,33 @@ pub(super) struct Session {
     /// A random ID, because the protocol's own is a credential. It is `None` for HTTP without
     /// sessions, where clients share this state and a request ID is unique only in its exchange.
     id: Option<String>,
-    state: Mutex<State>,
+    state: Mutex<SessionState>,
 }
 
 #[derive(Default)]
-struct State {
+struct SessionState {
     /// The name in the client's `initialize`.
     client: Option<String>,
     catalog: Catalog,
-    open: Vec<Open>,
+    open: Vec<PendingRequest>,
 }
 
 /// A request that has no final response yet.
-struct Open {
+struct PendingRequest {
     exchange: u64,
-    awaits: Awaits,
+    awaits: AwaitedMessage,
     request: Request,
 }
 
 enum Request {
-    Call(Box<Call>),
+    Call(Box<JournaledCall>),
     /// `tools/list`, with its cursor.
     List(Option<[u8; 32]>),
 }
 
 /// The message that continues a request. It holds digests, because IDs can have any size.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Awaits {
+enum AwaitedMessage {
     /// The server's response with this ID.
     Response(TaggedDigest),
     /// The same call again, with the input that the server asked for and this `requestState`.
@@ -74,11 +75,11 @@ impl Session {
 
     /// Checks whether any of an exchange's requests still needs its response to be read.
     pub(super) fn has_open(&self, exchange: u64) -> bool {
-        let state = locked(&self.state);
+        let state = self.state.lock();
         state.open.iter().any(|open| open.exchange == exchange)
     }
 
-    /// Notes what the client sends. After an error, none of it may be forwarded.
+    /// Tracks the client's messages. After an error, none of them may be forwarded.
     pub(super) async fn on_client(
         &self,
         messages: &Messages,
@@ -86,7 +87,7 @@ impl Session {
     ) -> Result<(), Refusal> {
         for message in messages.iter() {
             if let Err(refusal) = self.on_request(message, context).await {
-                let outcome = Outcome::failed(refusal.code.as_str());
+                let outcome = ToolOutcome::failed(refusal.code.as_str());
                 self.end_exchange(context.exchange, &outcome).await;
                 return Err(refusal);
             }
@@ -99,22 +100,26 @@ impl Session {
             Some("tools/call") => Some(self.call(message, context).await?),
             Some("tools/list") => {
                 self.require_room()?;
-                Some(Request::List(cursor_of(message.at("/params/cursor"))))
+                Some(Request::List(cursor_digest(message.at("/params/cursor"))))
             }
-            Some("tasks/result") => self.take(Awaits::Task(digest(message.at("/params/taskId")))),
+            Some("tasks/result") => {
+                self.take(AwaitedMessage::Task(digest(message.at("/params/taskId"))))
+            }
             Some("notifications/cancelled") => {
                 let id = message.at("/params/requestId");
                 let cancelled = self.take_request(context.exchange, id);
-                self.end(cancelled, &Outcome::unknown("cancelled")).await;
+                self.end(cancelled, &ToolOutcome::unknown("cancelled"))
+                    .await;
                 None
             }
             Some("initialize") => {
                 let name = message.at("/params/clientInfo/name").as_str();
-                locked(&self.state).client = name.and_then(record_name);
+                self.state.lock().client = name.and_then(record_name);
                 None
             }
             _ => None,
         };
+
         if let Some(request) = request {
             self.await_response(request, message.id(), context.exchange)
                 .await;
@@ -125,9 +130,10 @@ impl Session {
     /// Continues the call that waits for this input, or begins a new one.
     async fn call(&self, message: Message<'_>, context: &Context<'_>) -> Result<Request, Refusal> {
         let state = message.at("/params/requestState");
-        if !(state.is_null() && message.at("/params/inputResponses").is_null())
+        let is_continuation = !state.is_null() || !message.at("/params/inputResponses").is_null();
+        if is_continuation
             && let Some(Request::Call(mut call)) =
-                self.take(Awaits::Input(identity(message), digest(state)))
+                self.take(AwaitedMessage::Input(identity(message), digest(state)))
         {
             call.round = call.round.saturating_add(1);
             return Ok(Request::Call(call));
@@ -135,11 +141,11 @@ impl Session {
 
         self.require_room()?;
         let facts = {
-            let state = locked(&self.state);
+            let state = self.state.lock();
             SessionFacts {
                 id: self.id.clone(),
                 client: state.client.clone(),
-                offered: state.catalog.offered(message.at("/params/name")),
+                digests: state.catalog.digests(message.at("/params/name")),
             }
         };
         let call = self.server.begin(message, context, facts).await?;
@@ -147,7 +153,7 @@ impl Session {
     }
 
     fn require_room(&self) -> Result<(), Refusal> {
-        if locked(&self.state).open.len() < OPEN_MAX {
+        if self.state.lock().open.len() < OPEN_MAX {
             return Ok(());
         }
         let message = format!("the session has {OPEN_MAX} calls without a result: retry later");
@@ -156,78 +162,94 @@ impl Session {
 
     async fn await_response(&self, request: Request, id: Option<&Value>, exchange: u64) {
         let Some(id) = id else {
-            return self.end([request], &Outcome::unknown("no_result")).await;
+            return self
+                .end([request], &ToolOutcome::unknown("no_result"))
+                .await;
         };
 
-        // Nobody can tell which of the two a response would belong to.
+        // With a duplicate ID, a response could belong to either request.
         if let Some(earlier) = self.take_request(exchange, id) {
-            let outcome = Outcome::unknown("duplicate_id");
+            let outcome = ToolOutcome::unknown("duplicate_id");
             return self.end([earlier, request], &outcome).await;
         }
 
-        locked(&self.state).open.push(Open {
+        self.state.lock().open.push(PendingRequest {
             exchange,
-            awaits: Awaits::Response(digest(id)),
+            awaits: AwaitedMessage::Response(digest(id)),
             request,
         });
     }
 
-    /// Notes what the server sends.
+    /// Matches the server's responses with the open requests.
     pub(super) async fn on_server(self: &Arc<Self>, bytes: &[u8], exchange: u64) {
-        if locked(&self.state).open.is_empty() {
+        if self.state.lock().open.is_empty() {
             return;
         }
 
         let messages = Messages::parse(bytes).unwrap_or_default();
         for message in messages.iter() {
             // The server numbers its own requests, so their IDs collide with the client's.
-            let id = message.id().filter(|_| message.method().is_none());
-            match id.and_then(|id| self.take_request(exchange, id)) {
+            if message.method().is_some() {
+                continue;
+            }
+
+            match message.id().and_then(|id| self.take_request(exchange, id)) {
                 Some(Request::Call(call)) => self.on_result(call, message).await,
                 Some(Request::List(cursor)) => {
                     let page = message.at("/result");
-                    locked(&self.state).catalog.add_page(cursor, page);
+                    self.state.lock().catalog.add_page(cursor, page);
                 }
                 None => {}
             }
         }
     }
 
-    async fn on_result(self: &Arc<Self>, call: Box<Call>, response: Message<'_>) {
+    async fn on_result(self: &Arc<Self>, call: Box<JournaledCall>, response: Message<'_>) {
         let result = response.at("/result");
         let state = at(result, "/requestState");
         let task = at(result, "/task/taskId");
+
         let (awaits, cause) = if at(result, "/resultType") == "input_required" {
-            let awaits = Awaits::Input(call.identity, digest(state));
+            let awaits = AwaitedMessage::Input(call.identity, digest(state));
             (awaits, "input_required")
         } else if task.is_string() {
-            (Awaits::Task(digest(task)), "task_pending")
+            (AwaitedMessage::Task(digest(task)), "task_pending")
         } else {
-            return self.server.end(*call, &Outcome::of(response)).await;
+            return self
+                .server
+                .end(*call, &ToolOutcome::from_response(response))
+                .await;
         };
 
         // The call outlives the exchange that brought it.
         let exchange = rand::random();
-        locked(&self.state).open.push(Open {
+        self.state.lock().open.push(PendingRequest {
             exchange,
             awaits,
             request: Request::Call(call),
         });
-        self.end_exchange_later(exchange, Outcome::unknown(cause));
+        self.end_exchange_later(exchange, ToolOutcome::unknown(cause));
     }
 
     /// Ends the calls of an exchange that still have no result.
-    pub(super) async fn end_exchange(&self, exchange: u64, outcome: &Outcome<'_>) {
+    pub(super) async fn end_exchange(&self, exchange: u64, outcome: &ToolOutcome<'_>) {
         let ended: Vec<_> = {
-            let mut state = locked(&self.state);
-            let own = state.open.extract_if(.., |open| open.exchange == exchange);
-            own.map(|open| open.request).collect()
+            let mut state = self.state.lock();
+            state
+                .open
+                .extract_if(.., |open| open.exchange == exchange)
+                .map(|open| open.request)
+                .collect()
         };
         self.end(ended, outcome).await;
     }
 
     /// Like [`Self::end_exchange`], after the client has had time to continue the calls.
-    pub(super) fn end_exchange_later(self: &Arc<Self>, exchange: u64, outcome: Outcome<'static>) {
+    pub(super) fn end_exchange_later(
+        self: &Arc<Self>,
+        exchange: u64,
+        outcome: ToolOutcome<'static>,
+    ) {
         let session = Arc::clone(self);
         tokio::spawn(async move {
             tokio::time::sleep(session.server.wait).await;
@@ -237,12 +259,13 @@ impl Session {
 
     /// Ends all calls that still have no result.
     pub(super) async fn close(&self) {
-        let open = std::mem::take(&mut locked(&self.state).open);
+        let open = std::mem::take(&mut self.state.lock().open);
         let requests: Vec<_> = open.into_iter().map(|open| open.request).collect();
-        self.end(requests, &Outcome::unknown("session_ended")).await;
+        self.end(requests, &ToolOutcome::unknown("session_ended"))
+            .await;
     }
 
-    async fn end(&self, requests: impl IntoIterator<Item = Request>, outcome: &Outcome<'_>) {
+    async fn end(&self, requests: impl IntoIterator<Item = Request>, outcome: &ToolOutcome<'_>) {
         for request in requests {
             if let Request::Call(call) = request {
                 self.server.end(*call, outcome).await;
@@ -251,17 +274,17 @@ impl Session {
     }
 
     fn take_request(&self, exchange: u64, id: &Value) -> Option<Request> {
-        let awaits = Awaits::Response(digest(id));
-        let is_in_scope = |open: &Open| self.is_stateful() || open.exchange == exchange;
+        let awaits = AwaitedMessage::Response(digest(id));
+        let is_in_scope = |open: &PendingRequest| self.is_stateful() || open.exchange == exchange;
         self.take_first(|open| open.awaits == awaits && is_in_scope(open))
     }
 
-    fn take(&self, awaits: Awaits) -> Option<Request> {
+    fn take(&self, awaits: AwaitedMessage) -> Option<Request> {
         self.take_first(|open| open.awaits == awaits)
     }
 
-    fn take_first(&self, accept: impl Fn(&Open) -> bool) -> Option<Request> {
-        let mut state = locked(&self.state);
+    fn take_first(&self, accept: impl Fn(&PendingRequest) -> bool) -> Option<Request> {
+        let mut state = self.state.lock();
         let index = state.open.iter().position(accept)?;
         Some(state.open.remove(index).request)
     }

@@ -60,9 +60,12 @@ pub struct StdioSettings {
 impl StdioSettings {
     /// Creates the default settings, which name the server after its program.
     pub fn new(program: OsString, arguments: Vec<OsString>, folder: PathBuf) -> Self {
-        let name = Path::new(&program).file_name().unwrap_or_default();
-        let name = name.to_string_lossy();
-        let name = name.replace(|char| !is_name_char(char), "-");
+        let name = Path::new(&program)
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .replace(|char| !is_name_char(char), "-");
+
         Self {
             name: format!("{name:.64}"),
             program,
@@ -108,9 +111,10 @@ pub async fn serve_stdio(
     let mut background = JoinSet::new();
     let mut abandoned = JoinSet::new();
     let sender = Arc::clone(&recorder);
-    let stopping = CancellationToken::new();
     background.spawn(async move { sender.run().await });
     abandoned.spawn(journals.send_abandoned(client.clone()));
+
+    let stopping = CancellationToken::new();
     let signalled = stopping.clone();
     background.spawn(async move {
         stop.await;
@@ -123,13 +127,15 @@ pub async fn serve_stdio(
         recorder,
         calls: Family::default(),
     };
-    let status = run_server(&settings, sink, &stopping).await;
-    let status = status.map_err(GatewayError::system(&settings.program.display()))?;
-    let sent = async {
+    let status = run_server(&settings, sink, &stopping)
+        .await
+        .map_err(GatewayError::system(&settings.program.display()))?;
+
+    let drain_all = async {
         drained(&journal).await;
         abandoned.join_next().await;
     };
-    if timeout(DRAIN_TIMEOUT, sent).await.is_err() {
+    if timeout(DRAIN_TIMEOUT, drain_all).await.is_err() {
         tracing::warn!(folder = %settings.folder.display(), "some records are not in the ledger yet; the next start of this server sends them");
     }
     Ok(status)
@@ -141,19 +147,21 @@ async fn run_server(
     sink: Sink,
     stopping: &CancellationToken,
 ) -> io::Result<ExitStatus> {
-    let mut command = Command::new(&settings.program);
-    command.args(&settings.arguments).kill_on_drop(true);
-    let mut child = command
+    let mut child = Command::new(&settings.program)
+        .args(&settings.arguments)
+        .kill_on_drop(true)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()?;
-    let pipes = child.stdin.take().zip(child.stdout.take());
-    let (input, output) = pipes.expect("invariant: both are piped");
-    let persons = settings.persons.iter();
+    let input = child.stdin.take().expect("invariant: it is piped");
+    let output = child.stdout.take().expect("invariant: it is piped");
+
     let context = Context {
         decision: settings.decision.clone(),
-        persons: persons
-            .map(|it| sink.client.deferred_pseudonym(it))
+        persons: settings
+            .persons
+            .iter()
+            .map(|person| sink.client.deferred_pseudonym(person))
             .collect(),
         ..Context::default()
     };
@@ -166,14 +174,16 @@ async fn run_server(
         sink,
     });
     let session = Session::new(&server, true);
-    let (client, written) = write_standard_output();
-    let relay = Relay {
+
+    let (client, output_flushed) = write_standard_output();
+    let relay = StdioRelay {
         server,
         session: Arc::clone(&session),
         client,
     };
-    let requests = tokio::spawn(relay.clone().requests(input, context));
-    let mut responses = tokio::spawn(relay.responses(output));
+    let requests = tokio::spawn(relay.clone().forward_requests(input, context));
+    let mut responses = tokio::spawn(relay.forward_responses(output));
+
     let status = if let Some(status) = stopping.run_until_cancelled(child.wait()).await {
         status
     } else {
@@ -185,7 +195,7 @@ async fn run_server(
     requests.abort();
     responses.abort();
     session.close().await;
-    stopping.run_until_cancelled(written).await;
+    stopping.run_until_cancelled(output_flushed).await;
     status
 }
 
@@ -195,6 +205,7 @@ async fn terminate(child: &mut Child) -> io::Result<ExitStatus> {
         // It may have exited in the meantime.
         let _ = kill_process(pid, Signal::TERM);
     }
+
     if timeout(EXIT_TIMEOUT, child.wait()).await.is_err() {
         child.start_kill()?;
     }
@@ -202,16 +213,16 @@ async fn terminate(child: &mut Child) -> io::Result<ExitStatus> {
 }
 
 #[derive(Clone)]
-struct Relay {
+struct StdioRelay {
     server: Arc<Server>,
     session: Arc<Session>,
     /// Takes complete lines for the client.
     client: mpsc::Sender<Vec<u8>>,
 }
 
-impl Relay {
+impl StdioRelay {
     /// Forwards the client's lines in order. Returning closes the server's input.
-    async fn requests(self, mut server: ChildStdin, mut context: Context<'static>) {
+    async fn forward_requests(self, mut server: ChildStdin, mut context: Context<'static>) {
         let mut lines = read_standard_input();
         while let Some(line) = lines.recv().await {
             context.exchange = rand::random();
@@ -229,20 +240,26 @@ impl Relay {
 
     /// Returns the response, if any, to a line that must not be forwarded.
     async fn admit(&self, line: &[u8], context: &Context<'_>) -> Result<(), Option<Value>> {
-        let messages = self.server.read(line);
-        let messages = messages.map_err(|refusal| Some(refusal.to_json(&Value::Null)))?;
-        let noted = self.session.on_client(&messages, context).await;
-        noted.map_err(|refusal| messages.errors(&refusal))
+        let messages = self
+            .server
+            .read(line)
+            .map_err(|refusal| Some(refusal.to_json(&Value::Null)))?;
+        self.session
+            .on_client(&messages, context)
+            .await
+            .map_err(|refusal| messages.errors(&refusal))
     }
 
     /// Forwards the server's lines, whether or not they are messages.
-    async fn responses(self, server: ChildStdout) {
+    async fn forward_responses(self, server: ChildStdout) {
         let mut server = BufReader::new(server);
         loop {
             let mut line = Vec::new();
             if !matches!(server.read_until(b'\n', &mut line).await, Ok(1..)) {
                 return;
             }
+
+            // In a stateful session a request ID is unique, so the exchange does not matter.
             self.session.on_server(&line, 0).await;
             if self.client.send(line).await.is_err() {
                 return;
@@ -273,12 +290,11 @@ fn write_standard_output() -> (mpsc::Sender<Vec<u8>>, oneshot::Receiver<()>) {
     let (done, written) = oneshot::channel();
     std::thread::spawn(move || {
         let mut output = io::stdout();
-        while let Some(line) = lines.blocking_recv()
-            && output
-                .write_all(&line)
-                .and_then(|()| output.flush())
-                .is_ok()
-        {}
+        while let Some(line) = lines.blocking_recv() {
+            if output.write_all(&line).is_err() || output.flush().is_err() {
+                break;
+            }
+        }
         let _ = done.send(());
     });
     (sender, written)

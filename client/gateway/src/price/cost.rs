@@ -15,23 +15,34 @@ impl Usage<'_> {
     /// Prices the model that answered. The list is in US dollars, so it adds to configured prices,
     /// which may be in any currency, only if the operator says so.
     pub(crate) fn cost(&self, configured: &[PriceRule]) -> Cost {
+        let unknown = || Cost {
+            amount: None,
+            source: "unknown".to_owned(),
+        };
+        if self.tokens.input.is_none() && self.tokens.output.is_none() {
+            return unknown();
+        }
+
         let applies = |rule: &&PriceRule| {
             let tier = rule.service_tier.as_deref();
             tier.is_none_or(|tier| Some(tier) == self.service_tier)
                 && self.names().any(|name| rule.matches(name))
         };
-        let own = configured.iter().find(applies);
-        let own = own.map(|rule| (rule.cost(&self.tokens), "configured"));
-        let listed = || {
-            let is_allowed = configured.is_empty() || self.is_list_chosen;
-            Some((is_allowed.then(|| list::cost(self))??, list::name()))
-        };
-        let has_tokens = self.tokens.input.or(self.tokens.output).is_some();
-        let found = own.or_else(listed).filter(|_| has_tokens);
-        Cost {
-            amount: found.map(|(amount, _)| amount),
-            source: found.map_or("unknown", |(_, source)| source).to_owned(),
+        if let Some(rule) = configured.iter().find(applies) {
+            return Cost {
+                amount: Some(rule.cost(&self.tokens)),
+                source: "configured".to_owned(),
+            };
         }
+
+        let may_use_list = configured.is_empty() || self.is_list_chosen;
+        if may_use_list && let Some(amount) = list::cost(self) {
+            return Cost {
+                amount: Some(amount),
+                source: list::name().to_owned(),
+            };
+        }
+        unknown()
     }
 }
 
@@ -98,8 +109,10 @@ mod tests {
         }
 
         let mut deployed = MILLION_IN;
-        (deployed.requested, deployed.observed) = (Some("big"), Some("gpt"));
-        (deployed.is_deployment, deployed.service_tier) = (true, Some("flex"));
+        deployed.requested = Some("big");
+        deployed.observed = Some("gpt");
+        deployed.is_deployment = true;
+        deployed.service_tier = Some("flex");
         assert_eq!(cost(deployed, &rules), "5.00");
     }
 
@@ -116,16 +129,23 @@ mod tests {
             cost(usage, &[])
         };
         assert_eq!(changed(|_| ()), "0.15");
-        assert_eq!(changed(|it| it.provider = Some("openai")), "0.15");
-        assert_eq!(changed(|it| it.service_tier = Some("batch")), "0.075");
-        assert_eq!(changed(|it| it.service_tier = Some("priority")), "unknown");
-        assert_eq!(changed(|it| it.provider = Some("10.0.0.7")), "unknown");
-        assert_eq!(changed(|it| it.observed = Some("mine")), "unknown");
+        assert_eq!(changed(|usage| usage.provider = Some("openai")), "0.15");
+        assert_eq!(changed(|usage| usage.service_tier = Some("batch")), "0.075");
+        assert_eq!(
+            changed(|usage| usage.service_tier = Some("priority")),
+            "unknown"
+        );
+        assert_eq!(
+            changed(|usage| usage.provider = Some("10.0.0.7")),
+            "unknown"
+        );
+        assert_eq!(changed(|usage| usage.observed = Some("mine")), "unknown");
 
         let in_euros = [toml::from_str("model = 'x'\ninput = 1\noutput = 1").unwrap()];
         assert_eq!(cost(mini, &in_euros), "unknown");
         let mut long = MILLION_IN;
-        (long.provider, long.observed) = (Some("gcp.gemini"), Some("gemini-2.5-pro"));
+        long.provider = Some("gcp.gemini");
+        long.observed = Some("gemini-2.5-pro");
         assert_eq!(cost(long, &[]), "2.50");
         long.tokens.input = Some(100_000);
         assert_eq!(cost(long, &[]), "0.125");

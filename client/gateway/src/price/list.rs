@@ -23,10 +23,10 @@ const PROVIDERS: [(&[&str], &str); 8] = [
 /// The names under which providers report their usual service.
 const STANDARD_TIERS: [&str; 4] = ["auto", "default", "on_demand", "standard"];
 
-static ROWS: LazyLock<Vec<Row>> = LazyLock::new(|| rows().flatten().collect());
+static ROWS: LazyLock<Vec<PriceRow>> = LazyLock::new(|| rows().flatten().collect());
 
 /// The prices of a model from one day on, for calls above one size.
-struct Row {
+struct PriceRow {
     section: &'static str,
     /// Alternatives, separated by spaces. Each is patterns joined by `&`, of which `!` negates one.
     names: &'static str,
@@ -37,17 +37,21 @@ struct Row {
     rule: PriceRule,
 }
 
-fn rows() -> impl Iterator<Item = Option<Row>> {
-    let lines = TEXT.lines().filter(|line| !line.starts_with("# "));
-    lines.skip(1).map(Row::parse)
+fn rows() -> impl Iterator<Item = Option<PriceRow>> {
+    // The first line after the comments names the columns.
+    TEXT.lines()
+        .filter(|line| !line.starts_with("# "))
+        .skip(1)
+        .map(PriceRow::parse)
 }
 
-impl Row {
+impl PriceRow {
     fn parse(line: &'static str) -> Option<Self> {
         let mut columns = line.split('\t');
         let section = columns.next()?;
         let since = columns.next()?;
         let above = columns.next()?;
+
         let mut price = || columns.next()?.parse::<Price>().ok();
         let rule = PriceRule {
             model: String::new(),
@@ -58,6 +62,7 @@ impl Row {
             cache_write_1h: price(),
             output: price()?,
         };
+
         Some(Self {
             prices_media: columns.next()? == "yes",
             names: columns.next()?,
@@ -73,7 +78,9 @@ impl Row {
             Some(pattern) => !matches(pattern.as_bytes(), name.as_bytes()),
             None => matches(pattern.as_bytes(), name.as_bytes()),
         };
-        self.names.split(' ').any(|all| all.split('&').all(holds))
+        self.names
+            .split(' ')
+            .any(|alternative| alternative.split('&').all(holds))
     }
 }
 
@@ -99,20 +106,28 @@ pub(super) fn cost(usage: &Usage<'_>) -> Option<Money> {
 
     let model = names.into_iter().find_map(|name| {
         let name = name.to_ascii_lowercase();
-        let find = |section| (ROWS.iter()).find(|it| it.section == section && it.has_name(&name));
-        sections.iter().copied().find_map(find)
+        sections.iter().find_map(|section| {
+            ROWS.iter()
+                .find(|row| row.section == *section && row.has_name(&name))
+        })
     })?;
+
+    // Dates in RFC 3339 sort as text. The last row that applies wins.
     let time = usage.occurred.to_string();
     let input = usage.tokens.input.unwrap_or(0);
     let row = ROWS.iter().rfind(|row| {
-        (row.section, row.names) == (model.section, model.names)
+        row.section == model.section
+            && row.names == model.names
             && row.since <= time.as_str()
             && (row.input_above == 0 || input > row.input_above)
     })?;
+    if usage.has_media && row.prices_media {
+        return None;
+    }
+
     let Money { picos } = row.rule.cost(&usage.tokens);
     let tier = usage.service_tier.map(str::to_ascii_lowercase);
     let picos = match tier.as_deref() {
-        _ if usage.has_media && row.prices_media => return None,
         None => picos,
         Some(tier) if STANDARD_TIERS.contains(&tier) => picos,
         Some("batch") if matches!(row.section, "anthropic" | "openai") => picos / 2,
@@ -124,9 +139,10 @@ pub(super) fn cost(usage: &Usage<'_>) -> Option<Money> {
 fn sections(provider: &str) -> Option<&'static [&'static str]> {
     let provider = provider.to_ascii_lowercase();
     let is_named = |pattern: &str| matches(pattern.as_bytes(), provider.as_bytes());
-    let mut providers = PROVIDERS.into_iter();
-    let found = providers.find(|(_, patterns)| patterns.split(' ').any(is_named));
-    found.map(|(sections, _)| sections)
+    PROVIDERS
+        .into_iter()
+        .find(|(_, patterns)| patterns.split(' ').any(is_named))
+        .map(|(sections, _)| sections)
 }
 
 /// Matches a pattern in which `*` stands for any text, and `#` for a digit.
@@ -134,7 +150,9 @@ fn matches(pattern: &[u8], text: &[u8]) -> bool {
     match (pattern, text) {
         ([], _) => text.is_empty(),
         ([b'*'], _) => true,
-        ([b'*', rest @ ..], _) => (0..=text.len()).any(|at| matches(rest, text.split_at(at).1)),
+        ([b'*', rest @ ..], _) => {
+            (0..=text.len()).any(|skipped| matches(rest, text.split_at(skipped).1))
+        }
         ([b'#', rest @ ..], [digit, text @ ..]) => digit.is_ascii_digit() && matches(rest, text),
         ([wanted, rest @ ..], [byte, text @ ..]) => wanted == byte && matches(rest, text),
         (_, []) => false,
@@ -147,7 +165,11 @@ mod tests {
 
     #[test]
     fn every_row_parses_and_belongs_to_a_provider() {
-        let is_used = |row: Row| PROVIDERS.iter().any(|it| it.0.contains(&row.section));
+        let is_used = |row: PriceRow| {
+            PROVIDERS
+                .iter()
+                .any(|(sections, _)| sections.contains(&row.section))
+        };
         assert!(rows().all(|row| row.is_some_and(is_used)));
         assert!(ROWS.len() > 400 && name().starts_with("list-20"));
     }

@@ -105,6 +105,7 @@ impl PriceRule {
         let read = tokens.provider_cached.unwrap_or(0).min(input);
         let written = tokens.cache_written.unwrap_or(0).min(input - read);
         let written_1h = tokens.cache_written_1h.unwrap_or(0).min(written);
+
         let write_price = self.cache_write.unwrap_or(self.input);
         let items = [
             (self.input, input - read - written),
@@ -138,8 +139,10 @@ impl FromStr for Price {
              `0.15`"
             )
         };
+
         let (integer, fraction) = text.split_once('.').unwrap_or((text, "0"));
-        let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
+        let is_digits =
+            |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         if !is_digits(integer) || !is_digits(fraction) || fraction.len() > PLACES {
             return Err(invalid());
         }
@@ -160,6 +163,7 @@ impl<'de> Deserialize<'de> for Price {
             Integer(u64),
             Fraction(f64),
         }
+
         let text = match RawPrice::deserialize(deserializer)? {
             RawPrice::Text(text) => text,
             RawPrice::Integer(number) => number.to_string(),
@@ -179,6 +183,8 @@ impl fmt::Display for Money {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const UNIT: u128 = MILLION * MILLION;
         let text = format!("{}.{:012}", self.picos / UNIT, self.picos % UNIT);
+
+        // Trailing zeros go, but two decimal places always stay.
         let min_len = text.find('.').map_or(text.len(), |point| point + 3);
         let len = text.trim_end_matches('0').len().max(min_len);
         f.write_str(text.get(..len).unwrap_or(&text))

@@ -1,4 +1,4 @@
-//! What a call used.
+//! The token usage of a call.
 
 use candor_ledger::time::Micros;
 use serde_json::{Map, Value, json};
@@ -29,17 +29,24 @@ impl TokenUsage {
         let input = self.input.unwrap_or(0);
         let output = self.output.unwrap_or(0);
         let reasoning = self.reasoning.unwrap_or(0);
-        let cached = [self.provider_cached, self.cache_written].into_iter();
-        let cached = cached.flatten().fold(0, u64::saturating_add);
+        let cached = self
+            .provider_cached
+            .unwrap_or(0)
+            .saturating_add(self.cache_written.unwrap_or(0));
+
         let surplus = match total {
             Some(total) => total.saturating_sub(input).saturating_sub(output),
             None if reasoning > output => reasoning,
             None => 0,
         };
+        if surplus == 0 {
+            return self;
+        }
+
         match (self.input, self.output) {
-            _ if surplus == 0 => (),
             // An embedding may have nothing but the total.
             (None, None) if total.is_some() => self.input = total,
+            // The provider left the cached tokens out of its input.
             (Some(_), _) if surplus == cached && surplus != reasoning => {
                 self.input = Some(input + surplus);
             }
@@ -88,7 +95,10 @@ impl Usage<'_> {
     /// the requested one, whose price then says nothing.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         let is_same = |requested: &&str| {
-            self.is_deployment || self.observed.is_none_or(|it| is_same_model(requested, it))
+            self.is_deployment
+                || self
+                    .observed
+                    .is_none_or(|observed| is_same_model(requested, observed))
         };
         let names = [self.observed, self.requested.filter(is_same)];
         names.into_iter().flatten()
@@ -97,7 +107,9 @@ impl Usage<'_> {
 
 /// Checks whether two names differ only in a vendor's prefix or a version.
 fn is_same_model(requested: &str, observed: &str) -> bool {
-    let [requested, observed] = [requested, observed].map(without_version);
+    let requested = without_version(requested);
+    let observed = without_version(observed);
+
     let has_prefix = |long: &str, short| {
         let prefix = long.strip_suffix(short);
         prefix.is_some_and(|prefix| prefix.is_empty() || prefix.ends_with(['/', '.']))
@@ -108,7 +120,8 @@ fn is_same_model(requested: &str, observed: &str) -> bool {
 /// Removes endings such as `-latest`, `@20250514`, `-2024-08-06`, `-001` and `-v1:0`.
 fn without_version(mut name: &str) -> &str {
     while let Some((rest, last)) = name.rsplit_once(['-', '@', ':']) {
-        let is_number = |text: &str| !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit());
+        let is_number =
+            |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         // A single digit after a dash is part of the model's name, as in `claude-opus-4-5`.
         let is_date = is_number(last) && (last.len() > 1 || name.ends_with(&format!(":{last}")));
         if !(is_date || last == "latest" || last.strip_prefix('v').is_some_and(is_number)) {

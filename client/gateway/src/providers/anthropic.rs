@@ -76,13 +76,13 @@ impl Provider for Anthropic {
         let mut conversation = Conversation::default();
         conversation.continues(body.at("thread").text("previous_message_id"));
         for block in messages.iter().flat_map(|message| message.list("content")) {
-            conversation.note_arguments(block.text("id"), block.get("input"));
+            conversation.remember_arguments(block.text("id"), block.get("input"));
             if let Some(id) = block.text("tool_use_id") {
-                conversation.add_result(Some(id), None, result(block));
+                conversation.add_result(Some(id), None, tool_result(block));
             }
         }
 
-        let checked = check_settings(body).and_then(|()| check_parts(messages, &INPUT_BLOCKS));
+        let cacheable = check_settings(body).and_then(|()| check_parts(messages, &INPUT_BLOCKS));
         RequestFacts {
             format: if body.enables("stream") {
                 ResponseFormat::Sse
@@ -91,7 +91,7 @@ impl Provider for Anthropic {
             },
             // This API has no seed.
             is_deterministic: is_greedy(body),
-            bypass_reason: checked.err(),
+            bypass_reason: cacheable.err(),
             conversation,
             ..RequestFacts::default()
         }
@@ -146,19 +146,14 @@ fn read_block(index: u64, block: &Value, response: &mut ParsedResponse) {
         "text" => response.add_text(0, block.text("text")),
         "thinking" | "redacted_thinking" => {}
         _ if block.has("tool_use_id") => {
-            response.add_tool_result(block.text("tool_use_id"), result(block));
+            response.add_tool_result(block.text("tool_use_id"), tool_result(block));
         }
         // Also `server_tool_use`, `mcp_tool_use`, and new types of the same shape.
         kind if kind.ends_with("tool_use") || block.enables("input") => {
             // A stream starts with an empty object and sends the arguments later, as text.
-            let is_empty = block
-                .at("input")
-                .as_object()
-                .is_some_and(serde_json::Map::is_empty);
-            let input = if is_empty {
-                &Value::Null
-            } else {
-                block.at("input")
+            let input = match block.at("input") {
+                Value::Object(members) if members.is_empty() => &Value::Null,
+                input => input,
             };
             let call = ToolCall::new(block.text("id"), block.text("name").or(Some(kind)), input);
             response.add_tool_call(call.at_position((0, index)));
@@ -167,7 +162,7 @@ fn read_block(index: u64, block: &Value, response: &mut ParsedResponse) {
     }
 }
 
-fn result(block: &Value) -> ToolResult {
+fn tool_result(block: &Value) -> ToolResult {
     let content = block.at("content");
     ToolResult::new(
         content,
@@ -195,7 +190,7 @@ fn read_usage(usage: &Value, response: &mut ParsedResponse) {
     let region = usage.text("inference_geo");
     response
         .billing
-        .set_region(region.filter(|it| *it != "not_available"));
+        .set_region(region.filter(|region| *region != "not_available"));
 
     let old = response.tokens;
     let old_cached = sum([old.provider_cached, old.cache_written]).unwrap_or(0);

@@ -77,15 +77,17 @@ impl Api {
     /// Identifies the API. `path` follows the route's prefix and has no query.
     pub(crate) fn detect(method: &Method, path: &str, headers: &HeaderMap) -> Self {
         let endpoint = Endpoint::new(path, None);
-        let mut providers = ProviderId::ALL.into_iter();
-        let found = providers.find_map(|id| Some((id, id.provider().detect(&endpoint, headers)?)));
-        let (id, operation) =
-            found.unwrap_or_else(|| (ProviderId::OpenAi, endpoint.unparsed_operation()));
-        let operation = match operation {
-            _ if method == Method::POST => operation,
-            Operation::Unknown if !endpoint.is_stored_resource() => Operation::Unknown,
-            _ => Operation::Auxiliary,
-        };
+        let (id, mut operation) = ProviderId::ALL
+            .into_iter()
+            .find_map(|id| Some((id, id.provider().detect(&endpoint, headers)?)))
+            .unwrap_or_else(|| (ProviderId::OpenAi, endpoint.unparsed_operation()));
+
+        // Detection assumes a `POST`. Other methods on a known resource run no model.
+        let is_known_resource = operation != Operation::Unknown || endpoint.is_stored_resource();
+        if method != Method::POST && is_known_resource {
+            operation = Operation::Auxiliary;
+        }
+
         match (id, operation) {
             (ProviderId::OpenAi, Operation::Unknown) => Self::Other,
             _ => Self::Known(id, operation),

@@ -23,8 +23,11 @@ impl Provider for Azure {
         let is_azure = is_unversioned
             || self.model_in_path(endpoint).is_some()
             || headers.contains_key("api-key");
-        is_azure
-            .then(|| openai::operation(endpoint).unwrap_or_else(|| endpoint.unparsed_operation()))
+        if !is_azure {
+            return None;
+        }
+
+        Some(openai::operation(endpoint).unwrap_or_else(|| endpoint.unparsed_operation()))
     }
 
     fn key_header(&self, key: &str) -> (HeaderName, String) {
@@ -60,7 +63,9 @@ impl Provider for Azure {
         let version = endpoint.parameter("api-version");
         let is_old = version.is_some_and(|version| version < STREAM_OPTIONS_SINCE);
         // Requests with data sources are validated separately, and reject the option too.
-        facts.accepts_usage_option &= !is_old && !body.has("data_sources");
+        if is_old || body.has("data_sources") {
+            facts.accepts_usage_option = false;
+        }
         facts
     }
 
@@ -69,8 +74,10 @@ impl Provider for Azure {
     }
 
     fn read_headers(&self, headers: &HeaderMap, response: &mut ParsedResponse) {
-        let region = headers.get("x-ms-region").and_then(|it| it.to_str().ok());
-        let region = region.map(|name| name.replace(' ', "").to_ascii_lowercase());
+        let region = headers
+            .get("x-ms-region")
+            .and_then(|value| value.to_str().ok())
+            .map(|name| name.replace(' ', "").to_ascii_lowercase());
         response.billing.set_region(region.as_deref());
     }
 

@@ -1,4 +1,4 @@
-//! What a response says about its price, beyond the token counts that all providers share.
+//! The billing details of a response, beyond the token counts that all providers share.
 
 use std::collections::BTreeMap;
 
@@ -30,19 +30,23 @@ pub(crate) struct Billing {
 impl Billing {
     /// Checks whether some tokens are of audio, images or video.
     pub(crate) fn has_media(&self) -> bool {
-        let names = self.figures.keys().map(|name| name.to_ascii_lowercase());
         let kinds = ["audio", "image", "video"];
-        names
-            .into_iter()
+        self.figures
+            .keys()
+            .map(|name| name.to_ascii_lowercase())
             .any(|name| kinds.iter().any(|kind| name.contains(kind)))
     }
 
     pub(super) fn set_tier(&mut self, tier: Option<&str>) {
-        self.service_tier = tier.and_then(identifier).or(self.service_tier.take());
+        if let Some(tier) = tier.and_then(identifier) {
+            self.service_tier = Some(tier);
+        }
     }
 
     pub(super) fn set_region(&mut self, region: Option<&str>) {
-        self.region = region.and_then(identifier).or(self.region.take());
+        if let Some(region) = region.and_then(identifier) {
+            self.region = Some(region);
+        }
     }
 
     /// Reads a usage object. Streams report running totals, so a later figure replaces an earlier.
@@ -52,11 +56,13 @@ impl Billing {
 
     fn read_below(&mut self, prefix: &str, object: &Value) {
         for (name, value) in object.as_object().into_iter().flatten() {
-            let path = || identifier(&format!("{prefix}{name}"));
             if let Some(count) = object.count(name) {
                 let is_new = count > 0 && !COUNTED.split(' ').any(|counted| counted == name);
-                if is_new && self.figures.len() < FIGURES_MAX {
-                    self.figures.extend(path().map(|path| (path, count)));
+                if is_new
+                    && self.figures.len() < FIGURES_MAX
+                    && let Some(path) = identifier(&format!("{prefix}{name}"))
+                {
+                    self.figures.insert(path, count);
                 }
             } else if value.is_object() {
                 self.read_below(&format!("{prefix}{name}."), value);
@@ -64,7 +70,9 @@ impl Billing {
 
             // Gemini lists the tokens of each modality.
             for item in object.list(name) {
-                if let Some(modality) = item.text("modality").filter(|it| *it != "TEXT") {
+                if let Some(modality) = item.text("modality")
+                    && modality != "TEXT"
+                {
                     self.read_below(&format!("{prefix}{name}.{modality}."), item);
                 }
             }
@@ -75,5 +83,8 @@ impl Billing {
 /// Accepts only what looks like a provider's own word, because these fields are permanent.
 fn identifier(text: &str) -> Option<String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
-    record_name(text).filter(|_| text.len() <= NAME_LEN_MAX && text.bytes().all(is_allowed))
+    if text.len() > NAME_LEN_MAX || !text.bytes().all(is_allowed) {
+        return None;
+    }
+    record_name(text)
 }

@@ -100,16 +100,16 @@ impl<'a> Endpoint<'a> {
     /// Returns the segments after the base path, which differs between servers: `/v1`, `/api/v1`,
     /// `/v1beta/openai`, `/openai/deployments/NAME` and so on.
     pub(super) fn resource(&self) -> &[&'a str] {
-        let all = self.segments.as_slice();
-        if let ["openai", "deployments", _, rest @ ..] | ["deployments", _, rest @ ..] = all {
+        let segments = self.segments.as_slice();
+        if let ["openai", "deployments", _, rest @ ..] | ["deployments", _, rest @ ..] = segments {
             return rest;
         }
 
-        let version = all.iter().position(|segment| is_version(segment));
-        match all
-            .get(version.map_or(0, |at| at + 1)..)
-            .unwrap_or_default()
-        {
+        let after_version = segments
+            .iter()
+            .position(|segment| is_version(segment))
+            .map_or(0, |index| index + 1);
+        match segments.get(after_version..).unwrap_or_default() {
             ["openai" | "api", rest @ ..] | rest => rest,
         }
     }
@@ -120,14 +120,16 @@ impl<'a> Endpoint<'a> {
 
     /// Returns the value of a query parameter, as it was sent.
     pub(super) fn parameter(&self, name: &str) -> Option<&'a str> {
-        let mut pairs = self.query.split('&');
-        pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+        self.query
+            .split('&')
+            .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
     }
 
     /// Checks whether a request other than a `POST` addresses something that providers store.
     pub(super) fn is_stored_resource(&self) -> bool {
-        let first = self.resource().first();
-        first.is_some_and(|first| STORED_RESOURCES.contains(first))
+        self.resource()
+            .first()
+            .is_some_and(|first| STORED_RESOURCES.contains(first))
     }
 
     /// Classifies a `POST` to an endpoint that no provider parses.

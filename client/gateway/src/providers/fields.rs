@@ -48,9 +48,11 @@ pub(super) trait Fields {
     }
 
     /// Returns the first of these members that is not null.
-    fn first_of(&self, names: &[&str]) -> Option<&Value> {
-        let mut members = names.iter().map(|name| self.at(name));
-        members.find(|member| !member.is_null())
+    fn first_non_null(&self, names: &[&str]) -> Option<&Value> {
+        names
+            .iter()
+            .map(|name| self.at(name))
+            .find(|member| !member.is_null())
     }
 }
 
@@ -94,7 +96,7 @@ pub(super) fn to_text(value: &Value) -> String {
 
 /// Fits `text` to a `name` of the record schemas, or returns `None` if it is empty.
 ///
-/// It is spelled as [`names::name`] does. A name that is too long is cut and ends in a digest,
+/// It is encoded as [`names::name`] does. A name that is too long is cut and ends in a digest,
 /// so that different names stay different.
 pub(crate) fn record_name(text: &str) -> Option<String> {
     let head = text.get(..text.floor_char_boundary(2 * MAX_NAME_LEN))?;
@@ -105,5 +107,6 @@ pub(crate) fn record_name(text: &str) -> Option<String> {
         name.truncate(MAX_NAME_LEN - suffix.len());
         name.push_str(&suffix);
     }
+
     (!name.is_empty()).then_some(name)
 }

@@ -113,8 +113,10 @@ impl Provider for Gemini {
             Operation::Embeddings if body.has("predictions") => read_predictions(body, response),
             Operation::Embeddings => {
                 read_common(body, response);
-                let vectors = [repeated(body, "embedding"), repeated(body, "embeddings")];
-                let mut vectors = vectors.into_iter().flatten().peekable();
+                let mut vectors = repeated(body, "embedding")
+                    .iter()
+                    .chain(repeated(body, "embeddings"))
+                    .peekable();
                 response.is_complete =
                     vectors.peek().is_some() && vectors.all(|vector| vector.has("values"));
                 response.add_output(Output::Harmless);
@@ -152,17 +154,20 @@ fn model_and_operation<'a>(endpoint: &Endpoint<'a>) -> Option<(&'a str, Operatio
 
 /// Checks whether `key` is the camel-case `name`, or its snake-case form, which the API also takes.
 fn is_named(key: &str, name: &str) -> bool {
-    let letters = key.bytes().filter(|byte| *byte != b'_');
-    letters
+    key.bytes()
+        .filter(|byte| *byte != b'_')
         .map(|byte| byte.to_ascii_lowercase())
         .eq(name.bytes().map(|byte| byte.to_ascii_lowercase()))
 }
 
 /// Returns a member under either form of its name, or null.
 fn member<'v>(object: &'v Value, name: &str) -> &'v Value {
-    let mut members = object.as_object().into_iter().flatten();
-    let found = members.find(|(key, value)| is_named(key, name) && !value.is_null());
-    found.map_or(&Value::Null, |(_, value)| value)
+    object
+        .as_object()
+        .into_iter()
+        .flatten()
+        .find(|(key, value)| is_named(key, name) && !value.is_null())
+        .map_or(&Value::Null, |(_, value)| value)
 }
 
 /// Returns the items of a repeated member. The API takes a single item without the array too.
@@ -182,10 +187,16 @@ fn sets_only(object: &Value, known: &[&str]) -> bool {
 
 fn check_request(body: &Value) -> Result<(), &'static str> {
     require(is_blank(member(body, "cachedContent")), STORED_STATE)?;
-    let is_callers = |tool: &Value| sets_only(tool, &["functionDeclarations"]);
-    require(repeated(body, "tools").iter().all(is_callers), HOSTED_TOOLS)?;
+
+    let is_run_by_caller = |tool: &Value| sets_only(tool, &["functionDeclarations"]);
+    require(
+        repeated(body, "tools").iter().all(is_run_by_caller),
+        HOSTED_TOOLS,
+    )?;
+
     let is_text = |instance: &Value| sets_only(instance, &["content", "taskType", "title"]);
     require(body.list("instances").iter().all(is_text), UNKNOWN_CONTENT)?;
+
     let batch = repeated(body, "requests")
         .iter()
         .map(|request| request.at("content"));
@@ -213,7 +224,7 @@ fn conversation(contents: &[Value]) -> Conversation {
                 conversation.add_call(call.text("id"), function_call(call));
             }
             if reply.is_object() {
-                conversation.add_result(reply.text("id"), reply.text("name"), result(reply));
+                conversation.add_result(reply.text("id"), reply.text("name"), tool_result(reply));
             }
         }
 
@@ -228,7 +239,7 @@ fn function_call(call: &Value) -> ToolCall {
     ToolCall::new(call.text("id"), call.text("name"), call.at("args"))
 }
 
-fn result(reply: &Value) -> ToolResult {
+fn tool_result(reply: &Value) -> ToolResult {
     let content = reply.at("response");
     ToolResult::new(content, content.has("error"))
 }
@@ -248,6 +259,7 @@ fn read_content(body: &Value, response: &mut ParsedResponse) {
             read_part(index, part, response);
         }
         read_grounding(index, candidate, response);
+
         let reason = candidate.text("finishReason");
         response.update_choice(
             index,
@@ -267,12 +279,11 @@ fn read_part(index: u64, part: &Value, response: &mut ParsedResponse) {
         response.add_text(index, part.text("text"));
     }
 
-    for (key, value) in part
-        .as_object()
-        .into_iter()
-        .flatten()
-        .filter(|(_, value)| value.is_object())
-    {
+    for (key, value) in part.as_object().into_iter().flatten() {
+        if !value.is_object() {
+            continue;
+        }
+
         let id = value.text("id");
         match key.as_str() {
             "functionCall" if value.has("name") => {
@@ -287,11 +298,11 @@ fn read_part(index: u64, part: &Value, response: &mut ParsedResponse) {
                 let is_error = value.text("outcome") != Some("OUTCOME_OK");
                 response.add_tool_result(id, ToolResult::new(value.at("output"), is_error));
             }
-            "toolResponse" => response.add_tool_result(id, result(value)),
+            "toolResponse" => response.add_tool_result(id, tool_result(value)),
             // `toolCall`, and new types that are named like it.
             _ if key.ends_with("Call") => {
                 let name = value
-                    .first_of(&["name", "toolName", "toolType"])
+                    .first_non_null(&["name", "toolName", "toolType"])
                     .and_then(Value::as_str);
                 response.add_tool_call(ToolCall::new(id, name.or(Some(key)), value.at("args")));
             }
@@ -310,6 +321,7 @@ fn add_partial_arguments(index: u64, call: &Value, response: &mut ParsedResponse
 /// Reads the searches and page fetches that Gemini reports as metadata instead of as parts.
 fn read_grounding(index: u64, candidate: &Value, response: &mut ParsedResponse) {
     response.expect_known(!candidate.has("groundingMetadata"));
+
     let uses = [
         (
             "google_search",
@@ -320,6 +332,7 @@ fn read_grounding(index: u64, candidate: &Value, response: &mut ParsedResponse) 
             candidate.at("urlContextMetadata").at("urlMetadata"),
         ),
     ];
+    // Slot 0 is that of function calls. With a fixed slot, a later chunk replaces the same call.
     for (slot, (name, arguments)) in (1..).zip(uses) {
         if !is_blank(arguments) {
             response.put_tool_call(
@@ -338,9 +351,10 @@ fn read_predictions(body: &Value, response: &mut ParsedResponse) {
         ..TokenUsage::default()
     });
     response.billing.read_figures(body.at("metadata"));
+
     let has_vector = |item: &Value| {
         let others = ["imageEmbedding", "textEmbedding", "videoEmbeddings"];
-        item.at("embeddings").has("values") || item.first_of(&others).is_some()
+        item.at("embeddings").has("values") || item.first_non_null(&others).is_some()
     };
     response.is_complete = !predictions.is_empty() && predictions.iter().all(has_vector);
     response.add_output(Output::Harmless);
@@ -350,10 +364,12 @@ fn read_predictions(body: &Value, response: &mut ParsedResponse) {
 /// results apart from the input, but bills them as such.
 fn read_common(body: &Value, response: &mut ParsedResponse) {
     response.identify(body.text("responseId"), body.text("modelVersion"));
+
     let usage = body.at("usageMetadata");
     response.billing.read_figures(usage);
     let tier = usage.text("trafficType").or(usage.text("serviceTier"));
     response.billing.set_tier(tier);
+
     let count = |name: &str| usage.count(name);
     response.count_tokens(TokenUsage {
         input: sum([count("promptTokenCount"), count("toolUsePromptTokenCount")]),

@@ -11,11 +11,14 @@ use super::fields::Fields as _;
 use super::openai::OpenAi;
 use super::provider::Provider;
 use super::response::{Ending, ParsedResponse};
-use crate::events::{Events, Framing};
+use crate::events::{EventSplitter, Framing};
 use crate::price::TokenUsage;
 
 /// The most requests that a provider takes in one batch.
 const RESULTS_MAX: usize = 100_000;
+
+/// The bound on a plausible Unix time in seconds. It is in the year 2514.
+const UNIX_SECONDS_LIMIT: u64 = 1 << 34;
 
 /// A model call that ended while nobody waited for it.
 pub(crate) struct JobResult {
@@ -34,18 +37,21 @@ pub(crate) struct JobResult {
 /// Collects the results in a response body as it passes.
 pub(crate) struct JobResults {
     /// The splitter for a batch's lines, or `None` for one response.
-    lines: Option<Events>,
+    lines: Option<EventSplitter>,
     body: Vec<u8>,
-    found: Vec<JobResult>,
+    results: Vec<JobResult>,
 }
 
 impl JobResults {
     /// Returns a collector if this request can get results.
-    pub(crate) fn of(method: &Method, path: &str, status: StatusCode) -> Option<Self> {
+    pub(crate) fn for_request(method: &Method, path: &str, status: StatusCode) -> Option<Self> {
+        if status != StatusCode::OK {
+            return None;
+        }
+
         let lines = match (method.as_str(), Endpoint::new(path, None).resource()) {
-            _ if status != StatusCode::OK => return None,
             ("GET", ["files", _, "content"] | ["messages", "batches", _, "results"]) => {
-                Some(Events::new(Framing::Lines))
+                Some(EventSplitter::new(Framing::Lines))
             }
             ("GET", ["responses", _]) | ("POST", ["responses", _, "cancel"]) => None,
             _ => return None,
@@ -53,72 +59,78 @@ impl JobResults {
         Some(Self {
             lines,
             body: Vec::new(),
-            found: Vec::new(),
+            results: Vec::new(),
         })
     }
 
     pub(crate) fn push(&mut self, chunk: &[u8]) {
         let Some(lines) = &mut self.lines else {
-            return self.keep(chunk);
+            return self.buffer_tail(chunk);
         };
         for line in lines.take(chunk) {
-            if self.found.len() < RESULTS_MAX {
-                self.found.extend(of_batch(&line));
+            if self.results.len() < RESULTS_MAX {
+                self.results.extend(parse_batch_line(&line));
             }
         }
     }
 
     /// Keeps the end of the body: all of one response, or the last event of a resumed stream.
-    fn keep(&mut self, chunk: &[u8]) {
-        const KEPT_MAX: usize = 32 << 20;
-        if self.body.len() > KEPT_MAX {
-            self.body.drain(..KEPT_MAX / 2);
+    fn buffer_tail(&mut self, chunk: &[u8]) {
+        const TAIL_BYTES_MAX: usize = 32 << 20;
+        if self.body.len() > TAIL_BYTES_MAX {
+            self.body.drain(..TAIL_BYTES_MAX / 2);
         }
         self.body.extend_from_slice(chunk);
     }
 
     pub(crate) fn finish(mut self) -> Vec<JobResult> {
         match self.lines {
-            Some(lines) => self.found.extend(of_batch(&lines.rest())),
-            None => self.found.extend(of_background(&self.body)),
+            Some(lines) => self.results.extend(parse_batch_line(&lines.rest())),
+            None => self.results.extend(parse_background_response(&self.body)),
         }
-        self.found
+        self.results
     }
 }
 
 /// Reads a line of a batch's results. A request that failed before a model ran has no model.
-fn of_batch(line: &[u8]) -> Option<JobResult> {
+fn parse_batch_line(line: &[u8]) -> Option<JobResult> {
+    // Any downloaded file passes here, so skip the lines of other files without parsing them.
     memchr::memmem::find(line, b"\"custom_id\"")?;
+
     let line: Value = serde_json::from_slice(line).ok()?;
     let message = line.at("result").at("message");
     let body = line.at("response").at("body");
     let mut result = match body.text("object") {
-        _ if message.is_object() => read(&Anthropic, Operation::Messages, message, None),
-        Some("chat.completion") => read(&OpenAi, Operation::Chat, body, None),
-        Some("text_completion") => read(&OpenAi, Operation::Completions, body, None),
-        Some("response") => read(&OpenAi, Operation::Responses, body, None),
-        Some("list") => read(&OpenAi, Operation::Embeddings, body, line.text("id")),
+        _ if message.is_object() => parse_result(&Anthropic, Operation::Messages, message, None),
+        Some("chat.completion") => parse_result(&OpenAi, Operation::Chat, body, None),
+        Some("text_completion") => parse_result(&OpenAi, Operation::Completions, body, None),
+        Some("response") => parse_result(&OpenAi, Operation::Responses, body, None),
+        Some("list") => parse_result(&OpenAi, Operation::Embeddings, body, line.text("id")),
         _ => None,
     }?;
+
     result.billing.set_tier(Some("batch"));
     result.is_batch = true;
     Some(result)
 }
 
-fn of_background(body: &[u8]) -> Option<JobResult> {
-    let event = || {
+fn parse_background_response(body: &[u8]) -> Option<JobResult> {
+    let from_last_event = || {
         let data = crate::events::field(body, "data");
         let last = data.filter(|data| data.starts_with(b"{")).last()?;
         let mut event: Value = serde_json::from_slice(last).ok()?;
         Some(event.get_mut("response")?.take())
     };
-    let body = serde_json::from_slice(body).ok().or_else(event)?;
+    let body = serde_json::from_slice(body).ok().or_else(from_last_event)?;
+
     let is_running = matches!(body.text("status"), None | Some("queued" | "in_progress"));
-    let is_result = body.enables("background") && !is_running;
-    is_result.then(|| read(&OpenAi, Operation::Responses, &body, None))?
+    if !body.enables("background") || is_running {
+        return None;
+    }
+    parse_result(&OpenAi, Operation::Responses, &body, None)
 }
 
-fn read(
+fn parse_result(
     provider: &dyn Provider,
     operation: Operation,
     body: &Value,
@@ -128,12 +140,11 @@ fn read(
     provider.read_body(operation, body, &mut response);
     response.identify(request_id, None);
     let response = response.finalize();
-    let times = ["completed_at", "created_at", "created"].into_iter();
 
-    // Seconds, before the year 2500.
-    let seconds = times
+    let seconds = ["completed_at", "created_at", "created"]
+        .into_iter()
         .filter_map(|name| body.count(name))
-        .find(|it| *it < 1 << 34);
+        .find(|seconds| *seconds < UNIX_SECONDS_LIMIT);
     Some(JobResult {
         ending: response.ending(),
         id: response.id?,

@@ -9,6 +9,9 @@ const FIELDS: [&str; 3] = ["model", "safety_identifier", "user"];
 /// The maximum size of a field's value.
 const MAX_VALUE_BYTES: usize = 4096;
 
+/// The blank line between a part's headers and its value.
+const HEADERS_END: &[u8] = b"\r\n\r\n";
+
 /// Returns the form's fields as a JSON object, or `None` if `content_type` is not that of a form.
 pub fn text_fields(content_type: &str, body: &[u8]) -> Option<Value> {
     let (media_type, _) = content_type.split_once(';')?;
@@ -21,38 +24,45 @@ pub fn text_fields(content_type: &str, body: &[u8]) -> Option<Value> {
 
     let delimiter = format!("\r\n--{}", parameter(content_type, "boundary")?);
     let mut fields = Map::new();
-    let mut start = None;
+    let mut part_start = None;
 
     // A delimiter at the start of the body has no line break before it.
     let opening = delimiter.trim_ascii_start();
     let first = body
         .starts_with(opening.as_bytes())
-        .then_some((0, opening.len()));
-    let others = memmem::find_iter(body, delimiter.as_bytes()).map(|at| (at, at + delimiter.len()));
+        .then_some(0..opening.len());
+    let others =
+        memmem::find_iter(body, delimiter.as_bytes()).map(|start| start..start + delimiter.len());
 
     // Text in a file, or before or after the form, is no field to the provider either.
-    for (end, after) in first.into_iter().chain(others) {
-        let rest = body.get(after..)?;
+    for boundary in first.into_iter().chain(others) {
+        let rest = body.get(boundary.end..)?;
         let is_last = rest.starts_with(b"--");
         let mut unpadded = rest.iter().skip_while(|byte| matches!(byte, b' ' | b'\t'));
         if !is_last && unpadded.next().is_some_and(|byte| *byte != b'\r') {
             continue;
         }
 
-        fields.extend(start.and_then(|start| text_field(body.get(start..end)?)));
+        if let Some(start) = part_start
+            && let Some(part) = body.get(start..boundary.start)
+            && let Some((name, value)) = text_field(part)
+        {
+            fields.insert(name, value);
+        }
         if is_last {
             break;
         }
-        start = Some(after);
+        part_start = Some(boundary.end);
     }
     Some(Value::Object(fields))
 }
 
 fn text_field(part: &[u8]) -> Option<(String, Value)> {
-    let (headers, rest) = part.split_at_checked(memmem::find(part, b"\r\n\r\n")?)?;
+    let (headers, rest) = part.split_at_checked(memmem::find(part, HEADERS_END)?)?;
     let value = rest
-        .get(4..)
+        .get(HEADERS_END.len()..)
         .filter(|value| value.len() <= MAX_VALUE_BYTES)?;
+
     let disposition = std::str::from_utf8(headers)
         .ok()?
         .lines()
@@ -62,7 +72,11 @@ fn text_field(part: &[u8]) -> Option<(String, Value)> {
                 .then_some(value)
         })?;
     let is_file = parameter(disposition, "filename").is_some();
-    let name = parameter(disposition, "name").filter(|name| FIELDS.contains(name) && !is_file)?;
+    let name = parameter(disposition, "name")?;
+    if is_file || !FIELDS.contains(&name) {
+        return None;
+    }
+
     Some((name.to_owned(), std::str::from_utf8(value).ok()?.into()))
 }
 

@@ -49,9 +49,10 @@ impl Provider for Ollama {
         let has_prompt = ["messages", "prompt", "input"]
             .iter()
             .any(|name| body.has(name));
-        let checked = require(has_prompt, NOT_UNDERSTOOD)
+        let cacheable = require(has_prompt, NOT_UNDERSTOOD)
             .and_then(|()| check_settings(body))
             .and_then(|()| check_parts(body.list("messages"), &[]));
+
         RequestFacts {
             format: if is_stream {
                 ResponseFormat::JsonLines
@@ -60,7 +61,7 @@ impl Provider for Ollama {
             },
             // Ollama ignores sampling settings outside `options`.
             is_deterministic: is_greedy(body.at("options")) || is_seeded(body.at("options")),
-            bypass_reason: checked.err(),
+            bypass_reason: cacheable.err(),
             conversation: conversation(body.list("messages")),
             ..RequestFacts::default()
         }
@@ -116,6 +117,7 @@ fn tool_call(tool: &Value) -> ToolCall {
 /// Reads the response of `/api/chat` or `/api/generate`, or one line of it.
 fn read_generation(body: &Value, response: &mut ParsedResponse) {
     read_common(body, response);
+
     let message = body.at("message");
     response.expect_known(has_only(message, &HARMLESS_MEMBERS) && !body.has("image"));
     response.add_text(0, message.text("content").or_else(|| body.text("response")));

@@ -59,11 +59,12 @@ pub(super) fn check_settings(body: &Value) -> Result<(), &'static str> {
         .text("model")
         .is_some_and(|model| model.contains(":online"));
     let searches = is_online || SEARCH_FIELDS.iter().any(|name| body.enables(name));
-    let is_callers = |tool: &Value| matches!(tool.kind(), "" | "custom" | "function");
+    let is_run_by_caller = |tool: &Value| matches!(tool.kind(), "" | "custom" | "function");
     require(
-        !searches && body.list("tools").iter().all(is_callers),
+        !searches && body.list("tools").iter().all(is_run_by_caller),
         HOSTED_TOOLS,
     )?;
+
     require(!body.enables("audio"), EXTERNAL_CONTENT)
 }
 
@@ -121,5 +122,5 @@ pub(super) fn is_seeded(settings: &Value) -> bool {
 }
 
 pub(super) fn require(condition: bool, reason: &'static str) -> Result<(), &'static str> {
-    condition.then_some(()).ok_or(reason)
+    if condition { Ok(()) } else { Err(reason) }
 }

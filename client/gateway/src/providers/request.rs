@@ -79,23 +79,15 @@ impl ParsedRequest {
                 ..RequestFacts::default()
             }
         };
-        let in_path = provider.model_in_path(&endpoint);
-        let in_path = in_path.map(|model| percent_decode_str(model).decode_utf8_lossy());
-        let model = in_path.as_deref().or_else(|| body.text("model"));
-        let metadata = body.at("metadata");
-        let users = [
-            body.at("user"),
-            body.at("safety_identifier"),
-            metadata.at("user_id"),
-        ];
-        let users = users
-            .into_iter()
-            .filter(|it| it.is_string() || it.is_number());
-        let user = users
-            .map(to_text)
-            .find(|it| !names::normalise(it).is_empty());
+
+        let model_in_path = provider
+            .model_in_path(&endpoint)
+            .map(|model| percent_decode_str(model).decode_utf8_lossy());
+        let model = model_in_path.as_deref().or_else(|| body.text("model"));
+
         let control = CacheControl::parse(headers);
         let is_repeatable = operation == Operation::Embeddings || facts.is_deterministic;
+        // The first reason that applies is the one that the caller sees.
         let bypass_reason = match facts.bypass_reason {
             _ if mode == CacheMode::Off => Some("off"),
             Some(NOT_UNDERSTOOD) => Some(NOT_UNDERSTOOD),
@@ -107,10 +99,11 @@ impl ParsedRequest {
             }
             None => None,
         };
+
         Self {
             api,
             model: model.and_then(record_name),
-            user,
+            user: end_user(&body),
             references: facts.conversation.references,
             tool_arguments: facts.conversation.arguments,
             verbatim: match bypass_reason {
@@ -122,7 +115,7 @@ impl ParsedRequest {
             path: path.to_owned(),
             format: facts.format,
             accepts_usage_option: facts.accepts_usage_option,
-            layout: Layout::of(&body),
+            layout: Layout::detect(&body),
             context: facts.conversation.context,
         }
     }
@@ -130,8 +123,11 @@ impl ParsedRequest {
     /// Returns `body` with `stream_options.include_usage` added, if it requests a chat or text
     /// completion stream without `stream_options`.
     pub(crate) fn with_usage_option(&self, body: &[u8]) -> Option<Bytes> {
-        let prefix = body.trim_ascii_end().strip_suffix(b"}");
-        let prefix = prefix.filter(|_| self.accepts_usage_option)?;
+        if !self.accepts_usage_option {
+            return None;
+        }
+
+        let prefix = body.trim_ascii_end().strip_suffix(b"}")?;
         let suffix: &[u8] = br#","stream_options":{"include_usage":true}}"#;
         Some([prefix, suffix].concat().into())
     }
@@ -144,14 +140,17 @@ impl ParsedRequest {
         version: &str,
         hardware: &str,
     ) -> Result<FieldsWithParameters, FieldError> {
-        let of_request = |body: &[u8]| FieldsWithParameters::of_request(body, version, hardware);
+        let parse = |body: &[u8]| FieldsWithParameters::of_request(body, version, hardware);
+
+        // The SDK reads only the standard layout, so the others are wrapped to look like it.
         let mut fields = match (self.layout, body.trim_ascii_start()) {
-            (Layout::Standard, _) => of_request(body),
+            (Layout::Standard, _) => parse(body),
             (Layout::WithoutModel, [b'{', members @ ..]) => {
-                of_request(&[br#"{"model":"","#, members].concat())
+                parse(&[br#"{"model":"","#, members].concat())
             }
-            _ => of_request(&[br#"{"model":"","input":"#, body, b"}"].concat()),
+            _ => parse(&[br#"{"model":"","input":"#, body, b"}"].concat()),
         }?;
+
         let model = self.model.clone().unwrap_or_default();
         let model_in_body = std::mem::replace(&mut fields.fields.model_name, model);
         fields.parameters = fields
@@ -163,8 +162,9 @@ impl ParsedRequest {
                 format!("{} {model_in_body}", self.path).as_bytes(),
             );
         if !self.verbatim.is_empty() {
-            fields.parameters =
-                (fields.parameters).with_digest_of("candor_verbatim", &self.verbatim);
+            fields.parameters = fields
+                .parameters
+                .with_digest_of("candor_verbatim", &self.verbatim);
         }
         Ok(fields)
     }
@@ -179,8 +179,8 @@ impl ParsedResponse {
 }
 
 impl Layout {
-    fn of(body: &Value) -> Self {
-        match body.first_of(&["messages", "input", "prompt"]) {
+    fn detect(body: &Value) -> Self {
+        match body.first_non_null(&["messages", "input", "prompt"]) {
             Some(_) if body.at("model").is_string() => Self::Standard,
             Some(_) if body.get("model").is_none() => Self::WithoutModel,
             _ => Self::Foreign,
@@ -188,16 +188,34 @@ impl Layout {
     }
 }
 
+/// Returns the end user whom a request body names, in the field of any provider.
+fn end_user(body: &Value) -> Option<String> {
+    let candidates = [
+        body.at("user"),
+        body.at("safety_identifier"),
+        body.at("metadata").at("user_id"),
+    ];
+    candidates
+        .into_iter()
+        .filter(|value| value.is_string() || value.is_number())
+        .map(to_text)
+        .find(|user| !names::normalise(user).is_empty())
+}
+
 /// Reads the body of an inference or an unknown request as a JSON object, or the text fields of a form.
 fn read_object(api: Api, headers: &HeaderMap, body: &[u8]) -> Option<Value> {
     if api.operation() == Operation::Auxiliary {
         return None;
     }
-    let content_type = headers.get(header::CONTENT_TYPE);
-    let form = content_type
-        .filter(|_| !api.operation().is_cacheable())
-        .and_then(|value| multipart::text_fields(value.to_str().ok()?, body));
-    form.or_else(|| serde_json::from_slice(body).ok().filter(Value::is_object))
+
+    if !api.operation().is_cacheable()
+        && let Some(content_type) = headers.get(header::CONTENT_TYPE)
+        && let Ok(content_type) = content_type.to_str()
+        && let Some(form) = multipart::text_fields(content_type, body)
+    {
+        return Some(form);
+    }
+    serde_json::from_slice(body).ok().filter(Value::is_object)
 }
 
 /// The directives of a request's `Cache-Control` headers.
@@ -209,10 +227,14 @@ struct CacheControl {
 
 impl CacheControl {
     fn parse(headers: &HeaderMap) -> Self {
-        let values = headers.get_all(header::CACHE_CONTROL).iter();
-        let values = values.filter_map(|value| value.to_str().ok());
+        let directives = headers
+            .get_all(header::CACHE_CONTROL)
+            .iter()
+            .filter_map(|value| value.to_str().ok())
+            .flat_map(|value| value.split([',', ';']));
+
         let mut control = Self::default();
-        for directive in values.flat_map(|value| value.split([',', ';'])) {
+        for directive in directives {
             let (name, value) = directive.split_once('=').unwrap_or((directive, ""));
             let max_age = match name.trim().to_ascii_lowercase().as_str() {
                 "no-store" => {
@@ -223,7 +245,13 @@ impl CacheControl {
                 "max-age" => value.trim().trim_matches('"').parse().ok(),
                 _ => None,
             };
-            control.max_age = control.max_age.into_iter().chain(max_age).min();
+
+            // The strictest limit applies.
+            if let Some(limit) = max_age
+                && control.max_age.is_none_or(|earlier| limit < earlier)
+            {
+                control.max_age = Some(limit);
+            }
         }
         control
     }

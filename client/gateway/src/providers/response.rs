@@ -22,6 +22,9 @@ const BLOCKED_CODES: [&str; 6] = [
     "moderation_blocked",
 ];
 
+/// The length of the longest error code that is recorded.
+const MAX_ERROR_CODE_LEN: usize = 64;
+
 /// The maximum number of choices in a response, which is also `OpenAI`'s limit for `n`.
 const MAX_CHOICES: usize = 128;
 
@@ -91,7 +94,7 @@ struct Choice {
 
 /// The meaning of a finish reason.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Finish {
+enum FinishKind {
     Natural,
     /// The response is valid, but not the model's whole output.
     Limit,
@@ -102,12 +105,12 @@ enum Finish {
 
 /// Whether a finish reason means that the provider blocked the response, or the model refused.
 pub(crate) fn is_refusal(finish_reason: &str) -> bool {
-    Finish::of(finish_reason) == Finish::Refusal
+    FinishKind::from_reason(finish_reason) == FinishKind::Refusal
 }
 
-impl Finish {
+impl FinishKind {
     /// Classifies the reasons of all providers together, because proxies pass them on untranslated.
-    fn of(reason: &str) -> Self {
+    fn from_reason(reason: &str) -> Self {
         match reason.to_ascii_lowercase().as_str() {
             "complete" | "completed" | "end_turn" | "finish" | "eos" | "eos_token"
             | "function_call" | "stop" | "stop_sequence" | "tool_calls" | "tool_use" => {
@@ -161,22 +164,23 @@ impl ParsedResponse {
     /// Returns the output text of a stream, unless it is empty or over the limit. Blank lines
     /// separate several choices.
     pub(crate) fn text(&self) -> Option<&str> {
-        let is_stream = self.progress != Progress::NotStreamed;
-        Some(self.text.as_str()).filter(|text| is_stream && !text.is_empty())
+        if self.progress == Progress::NotStreamed || self.text.is_empty() {
+            return None;
+        }
+        Some(&self.text)
     }
 
     /// Returns the output in the form in which two responses are compared, if there is any.
     pub(crate) fn comparable_text(&self) -> Option<String> {
-        let tools = self
-            .tool_calls
-            .iter()
-            .map(|tool| ["\n[calls the tool ", &tool.name, "]"].concat());
-        let text: String = [self.text.clone()].into_iter().chain(tools).collect();
+        let mut text = self.text.clone();
+        for tool in &self.tool_calls {
+            text.extend(["\n[calls the tool ", &tool.name, "]"]);
+        }
         Some(text).filter(|text| !text.is_empty())
     }
 
     pub(crate) fn ending(&self) -> Ending {
-        let is_known = |reason: &String| Finish::of(reason) != Finish::Unknown;
+        let is_known = |reason: &String| FinishKind::from_reason(reason) != FinishKind::Unknown;
         match &self.error {
             Some(error) => Ending::Failed(error.clone()),
             None if self.is_complete
@@ -191,13 +195,18 @@ impl ParsedResponse {
 
     /// Checks that the response may be cached, or returns the reason why not.
     pub(crate) fn check_cacheable(&self) -> Result<(), &'static str> {
-        let is_natural = |reason: &String| Finish::of(reason) == Finish::Natural;
+        let is_natural = |reason: &String| FinishKind::from_reason(reason) == FinishKind::Natural;
         let is_finished = self.ending() == Ending::Complete
             && self.progress != Progress::Streaming
             && self.finish_reasons.iter().all(is_natural);
+        if !is_finished {
+            return Err("incomplete");
+        }
+        if !self.tool_calls.is_empty() {
+            return Err("has tool calls");
+        }
+
         match self.output {
-            _ if !is_finished => Err("incomplete"),
-            _ if !self.tool_calls.is_empty() => Err("has tool calls"),
             Output::Empty => Err("empty"),
             Output::Harmless => Ok(()),
             Output::Unknown => Err("has unknown output"),
@@ -243,6 +252,7 @@ impl ParsedResponse {
     pub(super) fn add_text(&mut self, choice: u64, text: Option<&str>) {
         let Some(text) = text else { return };
         self.add_output(Output::Harmless);
+
         self.text_bytes = self.text_bytes.saturating_add(text.len());
         if self.text_bytes <= MAX_TEXT_BYTES
             && let Some(choice) = self.choice(choice)
@@ -253,9 +263,9 @@ impl ParsedResponse {
 
     /// Notes that a choice exists, with its finish reason if it has one yet.
     pub(super) fn update_choice(&mut self, index: u64, finish_reason: Option<&str>) {
-        match finish_reason.map(|reason| (Finish::of(reason), reason)) {
-            Some((Finish::Refusal, _)) => self.fail(CONTENT_FILTER),
-            Some((Finish::Error, reason)) => self.fail(reason),
+        match finish_reason.map(|reason| (FinishKind::from_reason(reason), reason)) {
+            Some((FinishKind::Refusal, _)) => self.fail(CONTENT_FILTER),
+            Some((FinishKind::Error, reason)) => self.fail(reason),
             _ => {}
         }
 
@@ -278,9 +288,11 @@ impl ParsedResponse {
     }
 
     fn choice(&mut self, index: u64) -> Option<&mut Choice> {
-        let fits = self.choices.len() < MAX_CHOICES || self.choices.contains_key(&index);
-        self.has_gap |= !fits;
-        fits.then(|| self.choices.entry(index).or_default())
+        if self.choices.len() >= MAX_CHOICES && !self.choices.contains_key(&index) {
+            self.add_gap();
+            return None;
+        }
+        Some(self.choices.entry(index).or_default())
     }
 
     pub(super) fn add_tool_call(&mut self, mut call: ToolCall) {
@@ -322,12 +334,14 @@ impl ParsedResponse {
         }
     }
 
+    /// Counts `len` bytes of arguments against the limit. Returns `false` if they do not fit.
     fn reserve_arguments(&mut self, len: usize) -> bool {
         let fits = self.argument_bytes + len <= MAX_TEXT_BYTES;
         if fits {
             self.argument_bytes += len;
+        } else {
+            self.add_gap();
         }
-        self.has_gap |= !fits;
         fits
     }
 
@@ -369,16 +383,17 @@ impl ParsedResponse {
     pub(super) fn fail_with(&mut self, error: &Value) {
         let is_identifier = |text: &&str| {
             let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
-            text.len() <= 64 && text.bytes().all(is_allowed) && *text != "error"
+            text.len() <= MAX_ERROR_CODE_LEN && text.bytes().all(is_allowed) && *text != "error"
         };
-        let names = ["code", "type", "status"].into_iter();
-        let name = names
+        let name = ["code", "type", "status"]
+            .into_iter()
             .filter_map(|name| error.text(name))
             .find(is_identifier);
         let name = match name {
             Some(code) if BLOCKED_CODES.contains(&code) => Some(CONTENT_FILTER),
             name => name,
         };
+
         let number = error.count("code").map(|code| code.to_string());
         self.fail(name.or(number.as_deref()).unwrap_or("provider_error"));
     }
@@ -395,19 +410,20 @@ impl ParsedResponse {
         let mut texts = Vec::new();
         for choice in std::mem::take(&mut self.choices).into_values() {
             self.finish_reasons.extend(choice.finish_reason);
-            texts.extend(Some(choice.text).filter(|text| !text.is_empty()));
+            if !choice.text.is_empty() {
+                texts.push(choice.text);
+            }
         }
-
         if self.text_bytes <= MAX_TEXT_BYTES {
             self.text = texts.join("\n\n");
         }
-        for call in self
-            .tool_calls
-            .iter_mut()
-            .filter(|call| call.name.is_empty())
-        {
-            "unknown".clone_into(&mut call.name);
+
+        for call in &mut self.tool_calls {
+            if call.name.is_empty() {
+                "unknown".clone_into(&mut call.name);
+            }
         }
+        // `link_to` derives them again, with the request's context.
         self.derive_ids(0);
         self
     }

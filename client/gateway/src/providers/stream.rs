@@ -9,7 +9,7 @@ use super::bedrock::open_message;
 use super::endpoint::Operation;
 use super::fields::Fields as _;
 use super::response::{ParsedResponse, Progress};
-use crate::events::{self, Events, Framing};
+use crate::events::{self, EventSplitter, Framing};
 
 /// One event of a stream, exactly as the provider sent it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(crate) struct Frame {
 pub(crate) struct StreamParser {
     api: Api,
     framing: Framing,
-    events: Events,
+    events: EventSplitter,
     response: ParsedResponse,
     /// True if the gateway, not the caller, asked for the usage event.
     hides_usage: bool,
@@ -35,12 +35,13 @@ impl ParsedResponse {
     pub(crate) fn parse(api: Api, media_type: &str, body: &[u8]) -> Self {
         if let Some(mut parser) = StreamParser::new(api, media_type, false) {
             parser.push(body);
-            return parser.finish().1;
+            let (_, response) = parser.finish();
+            return response;
         }
 
         let mut response = Self::default();
         let operation = api.operation();
-        let is_json = essence(media_type).ends_with("json");
+        let is_json = base_media_type(media_type).ends_with("json");
         let may_be_opaque = match operation {
             Operation::Auxiliary => true,
             Operation::Unknown => !is_json || body.is_empty(),
@@ -73,12 +74,17 @@ impl ParsedResponse {
         // A stored job or response has the error that it once ended with, but reading it succeeded.
         let is_stored = operation == Operation::Auxiliary
             && (value.has("id") || value.has("name") || value.has("custom_id"));
-        let error = match value {
-            _ if is_stored => return,
-            _ if value.has("error") => value.at("error"),
+        if is_stored {
+            return;
+        }
+
+        let error = if value.has("error") {
+            value.at("error")
+        } else if value.kind() == "error" || value.text("object") == Some("error") {
             // The Responses API and vLLM put the error's members at the top.
-            _ if value.kind() == "error" || value.text("object") == Some("error") => value,
-            _ => return,
+            value
+        } else {
+            return;
         };
         self.fail_with(error);
         self.end();
@@ -97,13 +103,14 @@ impl StreamParser {
     /// Returns `None` if the response is not a stream that can be split into frames.
     pub(crate) fn new(api: Api, media_type: &str, added_usage_option: bool) -> Option<Self> {
         let operation = api.operation();
-        let framing = match essence(media_type).as_str() {
+        let framing = match base_media_type(media_type).as_str() {
             "text/event-stream" => Framing::Sse,
             "application/x-ndjson" | "application/ndjson" => Framing::Lines,
             "application/vnd.amazon.eventstream" => Framing::Messages,
             "application/json" if operation == Operation::StreamGenerateContent => Framing::Array,
             _ => return None,
         };
+
         let mut response = ParsedResponse::default();
         response.progress = Progress::Streaming;
 
@@ -112,7 +119,7 @@ impl StreamParser {
         Some(Self {
             api,
             framing,
-            events: Events::new(framing),
+            events: EventSplitter::new(framing),
             response,
             hides_usage: added_usage_option,
             has_event_id: false,
@@ -121,8 +128,11 @@ impl StreamParser {
 
     /// Returns the frames that `chunk` completes, without the usage event that the gateway added.
     pub(crate) fn push(&mut self, chunk: &[u8]) -> Vec<Frame> {
-        let events = self.events.take(chunk).into_iter();
-        events.filter_map(|event| self.read_frame(event)).collect()
+        self.events
+            .take(chunk)
+            .into_iter()
+            .filter_map(|event| self.read_frame(event))
+            .collect()
     }
 
     /// Ends the stream, and returns any bytes after its last separator as a frame. Some servers
@@ -132,6 +142,7 @@ impl StreamParser {
         if self.framing == Framing::Array && rest.trim_ascii() != b"]" {
             self.response.add_gap();
         }
+
         let frame = if rest.is_empty() {
             None
         } else {
@@ -163,20 +174,26 @@ impl StreamParser {
                 start.and_then(|start| self.read_json(bytes.get(start..)?))
             }
         };
+
         let is_terminal = self.response.progress == Progress::Ended;
         let is_hidden =
             self.hides_usage && !is_terminal && event.as_ref().is_some_and(is_usage_only);
-        (!is_hidden).then_some(Frame { bytes, is_terminal })
+        if is_hidden {
+            return None;
+        }
+        Some(Frame { bytes, is_terminal })
     }
 
     fn read_sse(&mut self, bytes: &[u8]) -> Option<Value> {
         self.has_event_id |= events::has_id(bytes);
         let data = events::data(bytes);
-        // Older versions of llama.cpp put an error into a field of its own.
         let error = match data.as_deref() {
+            Some(data) if events::field(bytes, "event").any(|name| name == b"error") => Some(data),
+            Some(_) => None,
+            // Older versions of llama.cpp put an error into a field of its own.
             None => events::field(bytes, "error").next(),
-            data => data.filter(|_| events::field(bytes, "event").any(|name| name == b"error")),
         };
+
         match (error, data.as_deref()) {
             (Some(error), _) => {
                 let error: Value = serde_json::from_slice(error).unwrap_or_default();
@@ -220,7 +237,7 @@ fn is_usage_only(event: &Value) -> bool {
 }
 
 /// Returns a media type in lower case and without parameters.
-fn essence(media_type: &str) -> String {
+fn base_media_type(media_type: &str) -> String {
     let name = media_type.split(';').next().unwrap_or_default();
     name.trim().to_ascii_lowercase()
 }

@@ -100,9 +100,10 @@ impl ToolCall {
 
 impl ToolResult {
     pub(super) fn new(content: &Value, is_error: bool) -> Self {
-        let content = content
-            .as_str()
-            .map_or_else(|| content.to_string(), str::to_owned);
+        let content = match content {
+            Value::String(text) => text.clone(),
+            other => other.to_string(),
+        };
         Self {
             digest: TaggedDigest::sha3(sha3_256(content.as_bytes())),
             content,
@@ -123,9 +124,13 @@ impl DerivedIds {
         // Clients serialize the arguments again, so only their value counts.
         let arguments = match call.arguments.as_str() {
             "" => "{}".to_owned(),
-            text => serde_json::from_str::<Value>(text)
-                .map_or_else(|_| text.to_owned(), |value| value.to_string()),
+            text => match serde_json::from_str::<Value>(text) {
+                Ok(value) => value.to_string(),
+                Err(_) => text.to_owned(),
+            },
         };
+
+        // Equal calls in one turn are told apart by their order.
         let hash = KEY.hash_one((self.context, &call.name, arguments));
         let repeats = self.earlier.iter().filter(|other| **other == hash).count();
         self.earlier.push(hash);
@@ -142,6 +147,7 @@ impl Conversation {
 
     /// Adds a call from one of the model's turns. Its result may refer to it as `stated_id`.
     pub(super) fn add_call(&mut self, stated_id: Option<&str>, call: ToolCall) {
+        // The context has moved on, so this call begins a new turn of the model.
         if self.ids.context != self.context {
             self.ids = DerivedIds::new(self.context);
             self.pending.clear();
@@ -150,8 +156,11 @@ impl Conversation {
             return;
         }
 
-        let derived = (!call.has_own_id).then(|| self.ids.next(&call));
-        let id = derived.unwrap_or(call.id);
+        let id = if call.has_own_id {
+            call.id
+        } else {
+            self.ids.next(&call)
+        };
         self.arguments.insert(id.clone(), call.arguments);
         self.pending.push(PendingCall {
             stated_id: stated_id.map(str::to_owned),
@@ -161,9 +170,12 @@ impl Conversation {
     }
 
     /// Notes the arguments of a call whose result will have the same ID.
-    pub(super) fn note_arguments(&mut self, id: Option<&str>, arguments: Option<&Value>) {
-        let id = id.and_then(record_name);
-        self.arguments.extend(id.zip(arguments.map(to_text)));
+    pub(super) fn remember_arguments(&mut self, id: Option<&str>, arguments: Option<&Value>) {
+        if let Some(id) = id.and_then(record_name)
+            && let Some(arguments) = arguments
+        {
+            self.arguments.insert(id, to_text(arguments));
+        }
     }
 
     /// Adds a result. Without an ID on both sides, it belongs to the first open call of that name.
@@ -174,20 +186,28 @@ impl Conversation {
             (id.is_none() || call.stated_id.is_none())
                 && name.as_ref().is_none_or(|name| *name == call.name)
         };
-        let found = self.pending.iter().position(by_id);
-        let id = match found.or_else(|| self.pending.iter().position(by_name)) {
+
+        let index = self
+            .pending
+            .iter()
+            .position(by_id)
+            .or_else(|| self.pending.iter().position(by_name));
+        let id = match index {
             Some(index) => Some(self.pending.remove(index).id),
             None => id.and_then(record_name),
         };
-        let result = Some(result);
-        self.references
-            .extend(id.map(|id| Reference { id, result }));
+        if let Some(id) = id {
+            self.references.push(Reference {
+                id,
+                result: Some(result),
+            });
+        }
     }
 
     /// Adds a reference to the response that the request continues.
     pub(super) fn continues(&mut self, response_id: Option<&str>) {
-        let id = response_id.and_then(record_name);
-        self.references
-            .extend(id.map(|id| Reference { id, result: None }));
+        if let Some(id) = response_id.and_then(record_name) {
+            self.references.push(Reference { id, result: None });
+        }
     }
 }

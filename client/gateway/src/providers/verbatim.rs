@@ -42,8 +42,12 @@ type Members<'a> = BTreeMap<String, &'a RawValue>;
 /// Returns those parts of a JSON object, without the white space between their tokens.
 pub(super) fn parts(operation: Operation, body: &[u8]) -> Vec<u8> {
     let echoes = operation == Operation::Responses;
-    // Never empty for this API, so that no response matches that an older release stored.
-    let mut parts = Vec::from_iter(echoes.then_some(b'\n'));
+    let mut parts = Vec::new();
+    if echoes {
+        // Never empty for this API, so that no response matches that an older release stored.
+        parts.push(b'\n');
+    }
+
     for (name, value) in serde_json::from_slice::<Members<'_>>(body).unwrap_or_default() {
         match name.as_str() {
             name if STRUCTURED.contains(&name) => add_free_form(value, &mut parts),
@@ -89,15 +93,19 @@ fn add_free_form(value: &RawValue, parts: &mut Vec<u8>) {
     }
 }
 
+/// Appends a member as one line, without the white space outside its strings.
 fn add(name: &str, value: &RawValue, parts: &mut Vec<u8>) {
     parts.extend_from_slice(serde_json::Value::from(name).to_string().as_bytes());
+
     let mut is_in_string = false;
     let mut is_escaped = false;
     for byte in value.get().bytes() {
         if is_in_string || !byte.is_ascii_whitespace() {
             parts.push(byte);
         }
-        is_in_string ^= byte == b'"' && !is_escaped;
+        if byte == b'"' && !is_escaped {
+            is_in_string = !is_in_string;
+        }
         is_escaped = byte == b'\\' && !is_escaped;
     }
     parts.push(b'\n');

@@ -40,9 +40,10 @@ pub(crate) async fn read_body(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Bytes, ApiError> {
-    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-    let checked = check_headers(gateway, api, headers).and(check_size(gateway, api, announced));
-    if let Err(api_error) = checked {
+    let announced_len = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    let within_limits =
+        check_headers(gateway, api, headers).and(check_size(gateway, api, announced_len));
+    if let Err(api_error) = within_limits {
         discard(headers, body).await;
         return Err(api_error);
     }
@@ -59,8 +60,10 @@ pub(crate) async fn read_body(
             let message = format!("failed to read the request body: {error}");
             ApiError::new(api, ErrorCode::RequestInterrupted, message)
         })?;
+
         if let Err(api_error) = buffered.push(gateway, api, &chunk) {
             drop(buffered);
+            // Without headers, because a client that sent `Expect` is already sending its body.
             discard(&HeaderMap::new(), Body::from_stream(chunks)).await;
             return Err(api_error);
         }
@@ -86,6 +89,7 @@ pub(crate) async fn discard(headers: &HeaderMap, body: Body) {
     if headers.contains_key(header::EXPECT) {
         return;
     }
+
     let mut chunks = body.into_data_stream();
     let read_all = async { while let Some(Ok(_)) = chunks.next().await {} };
     let _ = tokio::time::timeout(DISCARD_TIMEOUT, read_all).await;
@@ -94,6 +98,7 @@ pub(crate) async fn discard(headers: &HeaderMap, body: Body) {
 impl Buffered {
     fn push(&mut self, gateway: &Gateway, api: Api, chunk: &[u8]) -> Result<(), ApiError> {
         check_size(gateway, api, self.bytes.len().saturating_add(chunk.len()))?;
+
         let len = u32::try_from(chunk.len()).unwrap_or(u32::MAX);
         let permit = Arc::clone(&gateway.buffer)
             .try_acquire_many_owned(len)
@@ -102,6 +107,7 @@ impl Buffered {
                     "the gateway's memory for requests (`max_buffered_bytes`) is full: retry later";
                 ApiError::new(api, ErrorCode::TooManyCalls, message)
             })?;
+
         match &mut self.permit {
             Some(earlier) => earlier.merge(permit),
             None => self.permit = Some(permit),
@@ -112,10 +118,11 @@ impl Buffered {
 }
 
 fn check_headers(gateway: &Gateway, api: Api, headers: &HeaderMap) -> Result<(), ApiError> {
-    let sizes = headers
+    let limit = gateway.config.max_header_bytes;
+    let size: usize = headers
         .iter()
-        .map(|(name, value)| name.as_str().len() + value.len());
-    let (size, limit): (usize, _) = (sizes.sum(), gateway.config.max_header_bytes);
+        .map(|(name, value)| name.as_str().len() + value.len())
+        .sum();
     if size <= limit {
         return Ok(());
     }

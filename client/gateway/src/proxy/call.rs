@@ -9,21 +9,21 @@ use bytes::Bytes;
 use candor_client::Provenance;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::time::Micros;
+use candor_runtime::now;
 use serde_json::{Map, Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use crate::api_error::ApiError;
 use crate::cache::{CacheSlot, age};
-use crate::clock::now;
 use crate::credentials::{credentials, is_candor_token};
 use crate::gateway::Gateway;
-use crate::headers::persons_of;
+use crate::headers::parse_persons;
 use crate::price::TokenUsage;
 use crate::providers::{Api, CONTENT_FILTER, Ending, JobResults, ParsedRequest, ParsedResponse};
 use crate::proxy::capture::CapturedBody;
-use crate::route::Route;
-use crate::semantic::Attempt;
+use crate::route::ActiveRoute;
+use crate::semantic::MatchAttempt;
 use crate::trace::{CallerKey, TraceContext};
 
 /// The `error_type` of a call whose caller left before the response was complete.
@@ -31,7 +31,7 @@ pub(super) const CALLER_DISCONNECTED: &str = "caller_disconnected";
 
 /// The results of the checks that precede reading the body.
 pub(super) struct Admission {
-    pub(super) route: Arc<Route>,
+    pub(super) route: Arc<ActiveRoute>,
     /// The path after the route's prefix.
     pub(super) path: String,
     pub(super) api: Api,
@@ -52,7 +52,7 @@ pub(super) enum SemanticRole {
 /// A call in flight.
 pub(super) struct Call {
     pub(super) number: u64,
-    pub(super) route: Arc<Route>,
+    pub(super) route: Arc<ActiveRoute>,
     /// The path after the route's prefix.
     pub(super) path: String,
     pub(super) request: Parts,
@@ -70,7 +70,7 @@ pub(super) struct Call {
     pub(super) cache_slot: Option<Box<CacheSlot>>,
     pub(super) cache: CacheStatus,
     /// The search for a similar prompt, if there was one.
-    pub(super) attempt: Option<Attempt>,
+    pub(super) attempt: Option<MatchAttempt>,
     pub(super) semantic_role: Option<SemanticRole>,
     pub(super) occurred: Micros,
     /// True if the gateway added `include_usage` to the request.
@@ -150,8 +150,8 @@ impl Status {
         }
     }
 
-    /// Judges a response by its ending, and returns the error's type too.
-    pub(super) fn of(ending: Ending, is_success: bool) -> (Self, Option<String>) {
+    /// Classifies a response by its ending, and returns the error's type too.
+    pub(super) fn from_ending(ending: Ending, is_success: bool) -> (Self, Option<String>) {
         match ending {
             Ending::Failed(error_type) if error_type == CONTENT_FILTER => {
                 (Self::Refused, Some(error_type))
@@ -183,6 +183,7 @@ impl Call {
             semantic_role,
             permit,
         } = admission;
+
         let query = request.uri.query();
         let headers = &request.headers;
         let mut parsed =
@@ -193,8 +194,13 @@ impl Call {
 
         let credentials = credentials(headers, &request.uri);
         let caller = caller_key(actor.as_deref(), &credentials);
-        let persons = persons_of(headers, parsed.user.as_deref()).into_iter();
+        let persons = parse_persons(headers, parsed.user.as_deref())
+            .iter()
+            .map(|person| gateway.client.deferred_pseudonym(person))
+            .collect();
+
         let mut call = Self {
+            // The journal assigns the number when the call begins.
             number: 0,
             trace: gateway
                 .traces
@@ -207,9 +213,7 @@ impl Call {
             initial_fields: Map::new(),
             cache_slot: None,
             attempt: None,
-            persons: persons
-                .map(|it| gateway.client.deferred_pseudonym(&it))
-                .collect(),
+            persons,
             occurred: now(),
             semantic_role,
             added_usage_option: false,
@@ -246,6 +250,7 @@ impl Call {
             #[serde(flatten)]
             fields: &'a Map<String, Value>,
         }
+
         let start = Start {
             decision: &self.trace.decision,
             kind: self.kind(),
@@ -269,9 +274,12 @@ impl Call {
                 headers.insert(name, value);
             }
         };
+
         set("x-candor-call", &self.number.to_string());
         set("x-candor-cache", self.cache.as_str());
-        if let Some(reason) = self.parsed.bypass_reason.filter(|reason| *reason != "off") {
+        if let Some(reason) = self.parsed.bypass_reason
+            && reason != "off"
+        {
             set("x-candor-cache-reason", reason);
         }
 
@@ -283,7 +291,9 @@ impl Call {
         }
         if let Some(attempt) = &self.attempt {
             set("x-candor-semantic", attempt.outcome());
-            if let Some(similarity) = attempt.similarity().filter(|_| attempt.is_served) {
+            if attempt.is_served
+                && let Some(similarity) = attempt.similarity()
+            {
                 set("x-candor-similarity", &similarity);
             }
         }
@@ -298,10 +308,11 @@ impl Call {
 
 /// An authenticated caller stays the same when its token is replaced.
 fn caller_key(actor: Option<&str>, credentials: &[Vec<u8>]) -> CallerKey {
-    let keys = credentials
+    let keys: Vec<_> = credentials
         .iter()
-        .filter(|key| actor.is_none() || !is_candor_token(key));
-    let keys: Vec<_> = keys.map(hex::encode).collect();
+        .filter(|key| actor.is_none() || !is_candor_token(key))
+        .map(hex::encode)
+        .collect();
     sha3_256(json!([actor, keys]).to_string().as_bytes())
 }
 
@@ -324,11 +335,12 @@ impl Outcome {
 
     /// Sets the status of a response that was read to its end. A provider can fail after it has sent
     /// status 200, so the body decides.
-    pub(super) fn judge(&mut self, api: Api, parsed: ParsedResponse) {
+    pub(super) fn classify(&mut self, api: Api, parsed: ParsedResponse) {
         self.parsed = parsed;
         self.parsed.read_headers(api, &self.headers);
+
         let is_success = self.http_status.is_some_and(|status| status.is_success());
-        (self.status, self.error_type) = Status::of(self.parsed.ending(), is_success);
+        (self.status, self.error_type) = Status::from_ending(self.parsed.ending(), is_success);
         if self.status == Status::Ok && !api.is_known() {
             self.status = Status::Unknown;
         }
@@ -340,6 +352,7 @@ impl Outcome {
         let Some(provenance) = &self.cached else {
             return reported;
         };
+
         // A cached stream may have no usage event, so fall back on the stored metadata.
         TokenUsage {
             input: reported.input.or(provenance.input_tokens),

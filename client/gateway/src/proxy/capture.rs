@@ -45,7 +45,9 @@ impl CapturedBody {
 
     /// Returns the digest of the complete body, or `None` if it was empty.
     pub(crate) fn digest(&self) -> Option<TaggedDigest> {
-        let digest = self.digest.clone().finalize();
-        (!self.bytes.is_empty()).then(|| TaggedDigest::sha3(digest.into()))
+        if self.bytes.is_empty() {
+            return None;
+        }
+        Some(TaggedDigest::sha3(self.digest.clone().finalize().into()))
     }
 }

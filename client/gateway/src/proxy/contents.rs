@@ -14,7 +14,7 @@ const CONTENTS_BYTES_MAX: usize = 5 << 20;
 const FILE_LEN_MIN: usize = 16 << 10;
 
 /// One content, before it is fitted into the record.
-pub(crate) struct Content<'a> {
+pub(crate) struct RawContent<'a> {
     pub(crate) role: &'static str,
     pub(crate) media_type: &'a str,
     pub(crate) bytes: &'a [u8],
@@ -24,9 +24,10 @@ pub(crate) struct Content<'a> {
 ///
 /// Small contents are stored unchanged, and larger ones share the remaining space. A content that
 /// exceeds its share loses its embedded files first, and then its end.
-pub(crate) fn fit(mut contents: Vec<Content<'_>>) -> (Vec<(String, String, String)>, bool) {
+pub(crate) fn fit(mut contents: Vec<RawContent<'_>>) -> (Vec<(String, String, String)>, bool) {
     contents.retain(|content| !content.bytes.is_empty());
     contents.sort_by_key(|content| content.bytes.len());
+
     let mut space = CONTENTS_BYTES_MAX;
     let mut is_complete = true;
     let mut fitted = Vec::new();
@@ -54,7 +55,7 @@ pub(crate) fn fit(mut contents: Vec<Content<'_>>) -> (Vec<(String, String, Strin
 fn without_files(bytes: &[u8], limit: usize) -> Vec<u8> {
     // Some JSON encoders write `/` as `\/`.
     let is_base64 = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=-_\\".contains(byte);
-    let mut kept = Vec::new();
+    let mut output = Vec::new();
     for run in bytes.chunk_by(|left, right| is_base64(left) == is_base64(right)) {
         // A backslash at the end escapes the next character, and has to stay with it.
         let backslashes = run.iter().rev().take_while(|byte| **byte == b'\\').count();
@@ -62,18 +63,19 @@ fn without_files(bytes: &[u8], limit: usize) -> Vec<u8> {
         if file.len() >= FILE_LEN_MIN && file.first().is_some_and(is_base64) {
             let len = file.len();
             let digest = TaggedDigest::sha3(sha3_256(file));
-            kept.extend_from_slice(format!("[omitted: {len} characters, {digest}]").as_bytes());
-            kept.extend_from_slice(rest);
+            output.extend_from_slice(format!("[omitted: {len} characters, {digest}]").as_bytes());
+            output.extend_from_slice(rest);
         } else {
-            kept.extend_from_slice(run);
+            output.extend_from_slice(run);
         }
 
-        if kept.len() > limit {
+        if output.len() > limit {
             break;
         }
     }
-    kept.truncate(limit);
-    kept
+
+    output.truncate(limit);
+    output
 }
 
 fn media_type(text: &str) -> String {
@@ -83,9 +85,8 @@ fn media_type(text: &str) -> String {
             .bytes()
             .all(|byte| byte == b' ' || byte.is_ascii_graphic());
     if is_valid {
-        text
+        text.to_owned()
     } else {
-        "application/octet-stream"
+        "application/octet-stream".to_owned()
     }
-    .to_owned()
 }

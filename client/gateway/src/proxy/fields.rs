@@ -34,12 +34,16 @@ impl Call {
         let api = self.parsed.api;
 
         // Computed here, so that the journal holds neither names nor keys.
-        let user = self.parsed.user.as_deref();
-        let user = user.map(|name| gateway.client.deferred_pseudonym(name));
+        let user = self
+            .parsed
+            .user
+            .as_deref()
+            .map(|name| gateway.client.deferred_pseudonym(name));
         let credential = (!credentials.is_empty()).then(|| {
             let digest = TaggedDigest::sha3(sha3_256(&credentials.join(&b'\n')));
             gateway.client.pseudonym(&digest.to_string())
         });
+
         let mut fields = non_null_fields(json!({
             "capture": "gateway",
             "class": header("x-candor-class"),
@@ -60,7 +64,8 @@ impl Call {
             "trace_id": self.trace.trace_id,
             "workflow": route.name,
         }));
-        fields.extend(non_null_fields(if api.is_inference() {
+
+        let kind_fields = if api.is_inference() {
             json!({
                 "category": route.category,
                 "hardware_class": route.hardware_class,
@@ -72,7 +77,8 @@ impl Call {
             })
         } else {
             json!({ "method": record_name(self.request.method.as_str()) })
-        }));
+        };
+        fields.extend(non_null_fields(kind_fields));
         fields
     }
 
@@ -93,15 +99,18 @@ impl Call {
             "source_seq": self.number,
             "status": outcome.status.as_str(),
         }));
+
         if self.parsed.api.is_inference() {
             fields.extend(self.inference_fields(outcome));
             let parsed = &outcome.parsed;
-            let is_saved = outcome.cached.is_some();
+            let is_cache_hit = outcome.cached.is_some();
             let usage = self.usage(parsed.model.as_deref(), outcome.tokens(), &parsed.billing);
-            fields.extend(self.usage_fields(&usage, &parsed.billing, prices, is_saved));
+            fields.extend(self.usage_fields(&usage, &parsed.billing, prices, is_cache_hit));
         }
 
-        if let Some((matcher, attempt)) = self.route.matcher.as_ref().zip(self.attempt.as_ref()) {
+        if let Some(matcher) = &self.route.matcher
+            && let Some(attempt) = &self.attempt
+        {
             fields.extend(non_null_fields(matcher.describe(attempt)));
         }
         fields
@@ -114,14 +123,26 @@ impl Call {
             let text = provenance.fingerprint.to_string();
             text.trim_start_matches("fingerprint:").to_owned()
         });
-        let tools = parsed.tool_calls.iter().take(TOOLS_MAX);
-        let tools: Vec<_> = tools
+        let tools: Vec<_> = parsed
+            .tool_calls
+            .iter()
+            .take(TOOLS_MAX)
             .map(|tool| format!("{:.TOOL_NAME_LEN_MAX$}", tool.name))
             .collect();
-        let expected = self.route.settings.model_checksum.as_ref();
+        let expected_checksum = if outcome.other_weights.is_some() {
+            self.route.settings.model_checksum.as_ref()
+        } else {
+            None
+        };
+        let served_from = match cached {
+            Some(_) if self.attempt.is_some() => Some("semantic"),
+            Some(_) => Some("exact"),
+            None => None,
+        };
+
         non_null_fields(json!({
             "amended": self.added_usage_option.then_some(true),
-            "expected_checksum": expected.filter(|_| outcome.other_weights.is_some()),
+            "expected_checksum": expected_checksum,
             "fingerprint": fingerprint,
             "finish_reasons": (!parsed.finish_reasons.is_empty()).then_some(&parsed.finish_reasons),
             "first_chunk_ms": outcome.first_byte.map(millis),
@@ -131,7 +152,7 @@ impl Call {
             "requested_tool_count": (parsed.tool_calls.len() > TOOLS_MAX).then_some(parsed.tool_calls.len()),
             "requested_tools": (!tools.is_empty()).then_some(tools),
             "response_id": parsed.id,
-            "served_from": cached.map(|_| if self.attempt.is_some() { "semantic" } else { "exact" }),
+            "served_from": served_from,
             "system_fingerprint": parsed.system_fingerprint,
         }))
     }
@@ -163,20 +184,21 @@ impl Call {
         usage: &Usage<'_>,
         billing: &Billing,
         prices: &[PriceRule],
-        is_saved: bool,
+        is_cache_hit: bool,
     ) -> Map<String, Value> {
         let region = || self.route.region(&self.path).and_then(record_name);
         let mut fields = non_null_fields(json!({
             "provider_region": billing.region.clone().or_else(region),
             "service_tier": billing.service_tier,
-            "provider_usage": (!billing.figures.is_empty() && !is_saved).then_some(&billing.figures),
+            "provider_usage": (!billing.figures.is_empty() && !is_cache_hit).then_some(&billing.figures),
         }));
-        if usage.tokens.input.or(usage.tokens.output).is_some() {
+
+        if usage.tokens.input.is_some() || usage.tokens.output.is_some() {
             let cost = usage.cost(prices);
             let tokens = usage.tokens.to_json();
             let amount = cost.amount.map(|amount| amount.to_string());
             fields.insert("price_source".to_owned(), cost.source.into());
-            fields.extend(non_null_fields(if is_saved {
+            fields.extend(non_null_fields(if is_cache_hit {
                 json!({ "cost_saved": amount, "tokens_saved": tokens })
             } else {
                 json!({ "cost": amount, "tokens": tokens })

@@ -12,8 +12,15 @@ use crate::followup::{FollowUp, ModelResponse};
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
 use crate::proxy::call::{Call, Outcome, SemanticRole, Status};
-use crate::proxy::contents::{Content, fit};
-use crate::semantic::Origin;
+use crate::proxy::contents::{RawContent, fit};
+use crate::semantic::CallOrigin;
+
+/// A provider's switch to another version of a model.
+struct VersionChange {
+    model: String,
+    previous: String,
+    observed: String,
+}
 
 impl Call {
     /// Writes the outcome of the call to the journal.
@@ -28,6 +35,7 @@ impl Call {
         }
 
         self.update_metrics(gateway, outcome);
+
         // Before `remember`, because some models reuse a tool call's ID in the next step.
         let mut records = self.returned_tools(gateway);
         outcome.parsed.link_to(&self.parsed);
@@ -37,21 +45,30 @@ impl Call {
         self.expect_tool_calls(gateway, &outcome.parsed);
 
         let hosted = self.hosted_tools(gateway, &outcome.parsed);
-        let results = self.record_job_results(gateway, outcome).await;
-        let own = records.len();
+        let job_results = self.record_job_results(gateway, outcome).await;
+        let call_record_index = records.len();
         records.push(self.record(gateway, outcome));
         records.extend(hosted);
+
+        // If the journal fails, a route that requires recording withholds the response. The record
+        // is written later, and must then say so.
         let is_required = self.route.settings.recording == Recording::Required;
         let is_ok = outcome.status == Status::Ok;
         let amend = |records: &mut [PendingRecord]| {
-            if let Some(record) = records.get_mut(own).filter(|_| is_required && is_ok) {
+            if is_required
+                && is_ok
+                && let Some(record) = records.get_mut(call_record_index)
+            {
                 mark_as_withheld(record);
             }
         };
         gateway.traces.reports().observe(&records);
 
-        let ended = gateway.journal.end_or_amend(self.number, records, amend);
-        let Err(error) = ended.await.and(results) else {
+        let journaled = gateway
+            .journal
+            .end_or_amend(self.number, records, amend)
+            .await;
+        let Err(error) = journaled.and(job_results) else {
             return Ok(());
         };
         tracing::error!(call = self.number, problem = %error, withheld = is_required, "failed to journal the outcome of a call; it waits in memory until the disk takes it");
@@ -77,15 +94,24 @@ impl Call {
             return;
         }
 
-        let names = self.parsed.model.take().zip(outcome.parsed.model.clone());
-        let change = names.and_then(|(model, observed)| {
-            let previous = gateway.cache.observe(&route.settings, &model, &observed)?;
-            Some((model, previous, observed))
-        });
-        let text = self
-            .attempt
-            .as_ref()
-            .and_then(|_| outcome.parsed.comparable_text());
+        let mut version_change = None;
+        if let Some(model) = self.parsed.model.take()
+            && let Some(observed) = outcome.parsed.model.clone()
+            && let Some(previous) = gateway.cache.observe(&route.settings, &model, &observed)
+        {
+            version_change = Some(VersionChange {
+                model,
+                previous,
+                observed,
+            });
+        }
+
+        let text = if self.attempt.is_some() {
+            outcome.parsed.comparable_text()
+        } else {
+            None
+        };
+
         let write = self
             .cache_slot
             .take()
@@ -99,17 +125,20 @@ impl Call {
                 },
             )
         });
-        if change.is_none() && write.is_none() && follow_up.is_none() {
+        if version_change.is_none() && write.is_none() && follow_up.is_none() {
             return;
         }
 
         tokio::spawn(async move {
             // First, because a refused write shows that the version needs a new generation.
             if let Some((slot, response)) = write {
-                let result = gateway.cache.set(&route.settings, *slot, response).await;
-                let result = result.inspect_err(
-                    |error| tracing::warn!(problem = %error, "failed to cache a response"),
-                );
+                let result = gateway
+                    .cache
+                    .set(&route.settings, *slot, response)
+                    .await
+                    .inspect_err(
+                        |error| tracing::warn!(problem = %error, "failed to cache a response"),
+                    );
                 if let Some(FollowUp {
                     response: ModelResponse::Known { written, .. },
                     ..
@@ -122,8 +151,11 @@ impl Call {
             if let Some(follow_up) = follow_up {
                 gateway.queue(follow_up);
             }
-            if let Some((model, previous, observed)) = change
-                && let Err(error) = gateway.cache.supersede(&model, &previous, &observed).await
+            if let Some(change) = version_change
+                && let Err(error) = gateway
+                    .cache
+                    .supersede(&change.model, &change.previous, &change.observed)
+                    .await
             {
                 tracing::warn!(problem = %error, "failed to supersede a model version");
             }
@@ -132,12 +164,10 @@ impl Call {
 
     /// Queues a check for a sample of the semantic hits.
     pub(super) fn sample(mut self, gateway: &Gateway) {
-        let rate = self
-            .route
-            .matcher
-            .as_ref()
-            .map(|matcher| matcher.settings.check_rate);
-        if self.attempt.is_none() || !rate.is_some_and(rand::random_bool) {
+        let Some(matcher) = &self.route.matcher else {
+            return;
+        };
+        if self.attempt.is_none() || !rand::random_bool(matcher.settings.check_rate) {
             return;
         }
 
@@ -155,7 +185,8 @@ impl Call {
     fn follow_up(&mut self, gateway: &Gateway, response: ModelResponse) -> Option<FollowUp> {
         let attempt = self.attempt.take()?;
         gateway.metrics.semantic_pending.inc();
-        let origin = Origin {
+
+        let origin = CallOrigin {
             decision: self.trace.decision.clone(),
             persons: self.persons.clone(),
             trace_id: self.trace.trace_id.clone(),
@@ -177,6 +208,7 @@ impl Call {
         {
             return None;
         }
+
         Some(NewResponse {
             metadata: self.cache_metadata(&outcome),
             media_type: outcome.media_type.split(';').next()?.to_owned(),
@@ -194,8 +226,8 @@ impl Call {
         if self.route.settings.store_content
             && !matches!(self.semantic_role, Some(SemanticRole::Judge))
         {
-            let is_complete;
-            (contents, is_complete) = fit(self.contents(outcome));
+            let (fitted, is_complete) = fit(self.contents(outcome));
+            contents = fitted;
             if !is_complete || outcome.body.is_truncated() {
                 fields.insert("contents".to_owned(), "partial".into());
             }
@@ -209,20 +241,27 @@ impl Call {
         }
     }
 
-    fn contents<'a>(&'a self, outcome: &'a Outcome) -> Vec<Content<'a>> {
-        let sent_as = self.request.headers.get(header::CONTENT_TYPE);
-        let sent_as = sent_as.and_then(|value| value.to_str().ok());
+    fn contents<'a>(&'a self, outcome: &'a Outcome) -> Vec<RawContent<'a>> {
+        let declared_type = self
+            .request
+            .headers
+            .get(header::CONTENT_TYPE)
+            .and_then(|value| value.to_str().ok());
         // `curl -d` labels JSON as a form.
         let is_json = self.body.trim_ascii_start().starts_with(b"{");
-        let sent_as = sent_as.filter(|_| !is_json).unwrap_or("application/json");
+        let request_type = match declared_type {
+            Some(declared_type) if !is_json => declared_type,
+            _ => "application/json",
+        };
         let text = outcome.parsed.text().unwrap_or_default();
-        let content = |role, media_type, bytes| Content {
+
+        let content = |role, media_type, bytes| RawContent {
             role,
             media_type,
             bytes,
         };
         vec![
-            content("request", sent_as, &self.body),
+            content("request", request_type, &self.body),
             content("answer", &outcome.media_type, outcome.body.bytes()),
             content("answer_text", "text/plain; charset=utf-8", text.as_bytes()),
         ]
@@ -232,6 +271,7 @@ impl Call {
         let route = &self.route.settings.name;
         let cache = self.cache.as_str();
         let metrics = &gateway.metrics;
+
         let labels = [
             ("route", route.clone()),
             ("operation", self.parsed.api.name().to_owned()),

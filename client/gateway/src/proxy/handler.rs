@@ -13,13 +13,13 @@ use tokio_util::sync::CancellationToken;
 use crate::api_error::{ApiError, ErrorCode};
 use crate::config::Recording;
 use crate::gateway::Gateway;
-use crate::headers::decision_of;
+use crate::headers::parse_decision;
 use crate::providers::Api;
 use crate::proxy::body::{read_body, reject};
 use crate::proxy::call::{Admission, Call};
 use crate::proxy::lookup::look_up;
 use crate::proxy::respond::{forward, serve_cached};
-use crate::route::{Route, is_own_path, stays_below_base};
+use crate::route::{ActiveRoute, is_own_path, stays_below_base};
 use crate::web_page;
 
 /// Handles one call. The work runs in its own task, so that the outcome is recorded even if the
@@ -38,6 +38,8 @@ pub(crate) async fn handle(State(gateway): State<Arc<Gateway>>, request: Request
             return api_error.into_response();
         }
     };
+
+    // If the caller disconnects, dropping the guard tells the task.
     let disconnected = CancellationToken::new();
     let guard = disconnected.clone().drop_guard();
     let task = tokio::spawn(async move {
@@ -46,6 +48,7 @@ pub(crate) async fn handle(State(gateway): State<Arc<Gateway>>, request: Request
     });
     let result = task.await;
     guard.disarm();
+
     match result {
         Ok(Ok(response)) => response,
         Ok(Err(api_error)) => api_error.into_response(),
@@ -60,15 +63,18 @@ pub(crate) async fn handle(State(gateway): State<Arc<Gateway>>, request: Request
 async fn admit(gateway: &Gateway, parts: &Parts) -> Result<Admission, ApiError> {
     let (route, path) = gateway.route(parts.uri.path());
     let api = Api::detect(&parts.method, path, &parts.headers);
-    let own_callers = route.and_then(|route| route.settings.callers.as_deref());
-    let actor = gateway.authorize(api, parts, |auth| own_callers.unwrap_or(&auth.callers));
-    let actor = actor.await?;
+
+    // Authorization comes first, so that a stranger cannot learn which routes exist.
+    let route_callers = route.and_then(|route| route.settings.callers.as_deref());
+    let actor = gateway
+        .authorize(api, parts, |auth| route_callers.unwrap_or(&auth.callers))
+        .await?;
     let route = route.ok_or_else(|| {
         let message = "unknown route: the name after `/r/` must match one of the `routes` in the \
                        gateway's configuration";
         ApiError::new(api, ErrorCode::UnknownRoute, message)
     })?;
-    if route.key.is_some() || route.identity.is_some() {
+    if route.has_credential() {
         web_page::refuse(api, actor.as_deref(), &parts.headers, "use a route's key")?;
     }
 
@@ -85,9 +91,13 @@ async fn admit(gateway: &Gateway, parts: &Parts) -> Result<Admission, ApiError> 
     })
 }
 
-fn check_path(api: Api, route: &Route, method: &Method, path: &str) -> Result<(), ApiError> {
-    let counts_tokens = ["/count-tokens", "/count-tokens:rawPredict", ":countTokens"];
-    let is_model_call = api.is_inference() || counts_tokens.iter().any(|it| path.ends_with(it));
+fn check_path(api: Api, route: &ActiveRoute, method: &Method, path: &str) -> Result<(), ApiError> {
+    let token_count_suffixes = ["/count-tokens", "/count-tokens:rawPredict", ":countTokens"];
+    let is_model_call = api.is_inference()
+        || token_count_suffixes
+            .iter()
+            .any(|suffix| path.ends_with(suffix));
+
     let (code, message) = if !stays_below_base(path) {
         let message = "invalid path: it must not contain `.` or `..` segments, or backslashes";
         (ErrorCode::InvalidPath, message)
@@ -116,7 +126,7 @@ pub(crate) fn check_headers(api: Api, headers: &HeaderMap) -> Result<(), ApiErro
         return Err(ApiError::new(api, ErrorCode::WebSocket, message));
     }
 
-    let Some(decision) = decision_of(headers) else {
+    let Some(decision) = parse_decision(headers) else {
         return Ok(());
     };
     let error = match candor_records::parse_subject(&decision) {
@@ -138,9 +148,11 @@ pub(super) async fn serve(
         gateway.count_rejection(ErrorCode::AuditUnavailable);
         ApiError::new(api, ErrorCode::AuditUnavailable, message)
     };
+
     let is_cacheable = call.parsed.bypass_reason.is_none();
     let is_required = call.route.settings.recording == Recording::Required;
-    let is_ready = !(is_cacheable || is_required) || gateway.recorder.is_ready().await;
+    let needs_ledger = is_cacheable || is_required;
+    let is_ready = !needs_ledger || gateway.recorder.is_ready().await;
     if is_required && !is_ready {
         let message = "the ledger is unavailable, so the call was not forwarded: retry later";
         return Err(unavailable(message));
@@ -156,6 +168,7 @@ pub(super) async fn serve(
     };
     let (number, cached) = tokio::join!(journaled, lookup);
     call.number = number.map_err(|error| unavailable(describe_journal_error(&error)))?;
+
     match cached {
         Some(cached) => serve_cached(&gateway, call, *cached).await,
         None => forward(gateway, call).await,

@@ -14,15 +14,15 @@ use serde_json::{Value, json};
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
 use crate::json::non_null_fields;
-use crate::providers::{JobResult, JobResults, Reference, record_name};
+use crate::providers::{JobResult, Reference, record_name};
 use crate::proxy::call::{Call, Outcome, Status};
 
 /// The number of records in one batch of the journal.
 const BATCH_LEN: usize = 1_000;
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What is known of the call that started a background response.
-enum Start {
+/// The state of the call that started a background response.
+enum JobStart {
     Unknown,
     Waiting {
         decision: String,
@@ -37,14 +37,17 @@ impl Call {
         gateway: &Gateway,
         outcome: &mut Outcome,
     ) -> io::Result<()> {
-        let results = outcome.job_results.take().map(JobResults::finish);
-        for results in results.unwrap_or_default().chunks(BATCH_LEN) {
+        let Some(job_results) = outcome.job_results.take() else {
+            return Ok(());
+        };
+
+        for results in job_results.finish().chunks(BATCH_LEN) {
             let mut records = Vec::new();
             for result in results {
-                let decision = match self.start_of(gateway, result).await {
-                    Start::Unknown => None,
-                    Start::Waiting { decision } => Some(decision),
-                    Start::Ended => continue,
+                let decision = match self.find_job_start(gateway, result).await {
+                    JobStart::Unknown => None,
+                    JobStart::Waiting { decision } => Some(decision),
+                    JobStart::Ended => continue,
                 };
                 records.push(self.job_record(gateway, result, decision));
             }
@@ -56,22 +59,25 @@ impl Call {
         Ok(())
     }
 
-    async fn start_of(&self, gateway: &Gateway, result: &JobResult) -> Start {
+    async fn find_job_start(&self, gateway: &Gateway, result: &JobResult) -> JobStart {
         if result.is_batch {
-            return Start::Unknown;
+            return JobStart::Unknown;
         }
 
         let search = Box::pin(gateway.client.find_by_id(&result.id));
-        let page = tokio::time::timeout(SEARCH_TIMEOUT, search).await;
-        let found = page.ok().and_then(Result::ok).map(|page| page.entries);
-        let mut start = Start::Unknown;
-        for found in found.unwrap_or_default() {
-            match (&found.entry.body, &found.entry.subject) {
+        let records = match tokio::time::timeout(SEARCH_TIMEOUT, search).await {
+            Ok(Ok(page)) => page.entries,
+            _ => Vec::new(),
+        };
+
+        let mut start = JobStart::Unknown;
+        for record in records {
+            match (&record.entry.body, &record.entry.subject) {
                 (Body::RecordAdd(add), _) if add.record.get("tokens").is_some() => {
-                    return Start::Ended;
+                    return JobStart::Ended;
                 }
                 (_, Subject::Decision(id)) => {
-                    start = Start::Waiting {
+                    start = JobStart::Waiting {
                         decision: id.clone(),
                     };
                 }
@@ -79,7 +85,7 @@ impl Call {
             }
         }
 
-        if !matches!(start, Start::Unknown) {
+        if !matches!(start, JobStart::Unknown) {
             return start;
         }
 
@@ -88,9 +94,17 @@ impl Call {
             id: result.id.clone(),
             result: None,
         };
-        let trace = (gateway.traces).context_for(&self.caller, &HeaderMap::new(), &[reference]);
-        let decision = trace.parent_span_id.map(|_| trace.decision);
-        decision.map_or(Start::Unknown, |decision| Start::Waiting { decision })
+        let trace = gateway
+            .traces
+            .context_for(&self.caller, &HeaderMap::new(), &[reference]);
+        // The context has a parent only if the reference is known.
+        if trace.parent_span_id.is_some() {
+            JobStart::Waiting {
+                decision: trace.decision,
+            }
+        } else {
+            JobStart::Unknown
+        }
     }
 
     fn job_record(
@@ -100,7 +114,7 @@ impl Call {
         decision: Option<String>,
     ) -> PendingRecord {
         let digest = sha3_256(result.id.as_bytes());
-        let (status, error_type) = Status::of(result.ending.clone(), true);
+        let (status, error_type) = Status::from_ending(result.ending.clone(), true);
         let reasons = &result.finish_reasons;
         let mut fields = non_null_fields(json!({
             // The gateway saw the provider's stored account of the call, and not the call.
@@ -118,9 +132,11 @@ impl Call {
             "status": status.as_str(),
             "workflow": self.route.settings.name,
         }));
+
         let mut usage = self.usage(Some(&result.model), result.tokens, &result.billing);
         usage.occurred = result.occurred.unwrap_or(self.occurred);
         fields.extend(self.usage_fields(&usage, &result.billing, &gateway.config.prices, false));
+
         PendingRecord {
             subject: decision.unwrap_or_else(|| hex::encode(digest)),
             kind: "inference".to_owned(),

@@ -8,18 +8,20 @@ use crate::cache::{CacheKey, CacheLookup, CachedResponse, UNPINNED, age, scope};
 use crate::config::RouteSettings;
 use crate::gateway::Gateway;
 use crate::proxy::call::{CacheStatus, Call};
-use crate::semantic::{Attempt, Matcher};
+use crate::semantic::{MatchAttempt, Matcher};
 
 /// Returns the cached response, or notes in `call` how to store a new one. A failed lookup only
 /// bypasses the cache.
 pub(super) async fn look_up(gateway: &Gateway, call: &mut Call) -> Option<Box<CachedResponse>> {
     match call.unless_disconnected(try_look_up(gateway, call)).await? {
         Ok((CacheLookup::Hit(cached), attempt)) => {
-            (call.cache, call.attempt) = (CacheStatus::Hit, attempt);
+            call.cache = CacheStatus::Hit;
+            call.attempt = attempt;
             return Some(cached);
         }
         Ok((CacheLookup::Miss(slot), attempt)) => {
-            (call.cache, call.attempt) = (CacheStatus::Miss, attempt);
+            call.cache = CacheStatus::Miss;
+            call.attempt = attempt;
             call.cache_slot = Some(slot);
         }
         Err(error) => tracing::warn!(problem = %error, "cache lookup failed; bypassing the cache"),
@@ -30,15 +32,19 @@ pub(super) async fn look_up(gateway: &Gateway, call: &mut Call) -> Option<Box<Ca
 async fn try_look_up(
     gateway: &Gateway,
     call: &Call,
-) -> Result<(CacheLookup, Option<Attempt>), Error> {
+) -> Result<(CacheLookup, Option<MatchAttempt>), Error> {
     let settings = &call.route.settings;
     let max_age = call.parsed.max_age;
-    let fields = fields(call)?;
+    let fields = exact_key(call)?;
+
     let prompt = match &call.route.matcher {
-        Some(matcher) => {
-            let request = (&call.parsed, &*call.body);
-            matcher.prompt(&gateway.client, request, &fields, &call.persons)?
-        }
+        Some(matcher) => matcher.prompt(
+            &gateway.client,
+            &call.parsed,
+            &call.body,
+            &fields,
+            &call.persons,
+        )?,
         None => None,
     };
     let Some((matcher, prompt)) = call.route.matcher.as_ref().zip(prompt) else {
@@ -56,10 +62,11 @@ async fn try_look_up(
     let version = gateway.cache.version(settings, &fields.fields.model_name);
     let mut attempt = matcher.search(&gateway.http, prompt, version).await;
     let similar = read_match(gateway, settings, matcher, &mut attempt, max_age).await?;
-    Ok((
-        similar.map_or(exact, |cached| CacheLookup::Hit(Box::new(cached))),
-        Some(attempt),
-    ))
+    let lookup = match similar {
+        Some(cached) => CacheLookup::Hit(Box::new(cached)),
+        None => exact,
+    };
+    Ok((lookup, Some(attempt)))
 }
 
 /// Reads the response of the attempt's match, if the route serves matches.
@@ -67,11 +74,13 @@ async fn read_match(
     gateway: &Gateway,
     settings: &RouteSettings,
     matcher: &Arc<Matcher>,
-    attempt: &mut Attempt,
+    attempt: &mut MatchAttempt,
     max_age: Option<u64>,
 ) -> Result<Option<CachedResponse>, Error> {
-    let may_serve = matcher.is_serving() && max_age != Some(0);
-    let Some(key) = attempt.canonical_key().filter(|_| may_serve) else {
+    if !matcher.is_serving() || max_age == Some(0) {
+        return Ok(None);
+    }
+    let Some(key) = attempt.canonical_key() else {
         return Ok(None);
     };
 
@@ -79,6 +88,7 @@ async fn read_match(
     if cached.is_none() {
         matcher.discard(attempt);
     }
+
     let cached =
         cached.filter(|cached| max_age.is_none_or(|limit| age(&cached.provenance) <= limit));
     attempt.is_served = cached.is_some();
@@ -86,7 +96,7 @@ async fn read_match(
 }
 
 /// Builds the call's exact cache key.
-fn fields(call: &Call) -> Result<FieldsWithParameters, Error> {
+fn exact_key(call: &Call) -> Result<FieldsWithParameters, Error> {
     let settings = &call.route.settings;
     let version = settings.model_version.as_deref().unwrap_or(UNPINNED);
     let hardware = settings
@@ -94,6 +104,7 @@ fn fields(call: &Call) -> Result<FieldsWithParameters, Error> {
         .as_deref()
         .unwrap_or(HARDWARE_UNDISCLOSED);
     let mut fields = call.parsed.cache_fields(&call.body, version, hardware)?;
+
     let scope = scope(&call.route, &call.caller, &call.path, &call.request);
     fields.parameters = fields.parameters.with_digest_of("candor_scope", &scope);
     if let Some(checksum) = &settings.model_checksum {

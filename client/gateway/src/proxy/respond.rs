@@ -48,12 +48,14 @@ pub(super) async fn forward(
     gateway: Arc<Gateway>,
     mut call: Box<Call>,
 ) -> Result<Response, ApiError> {
-    let wants_usage = call.route.settings.request_stream_usage;
-    let amended = wants_usage
-        .then(|| call.parsed.with_usage_option(&call.body))
-        .flatten();
+    let amended = if call.route.settings.request_stream_usage {
+        call.parsed.with_usage_option(&call.body)
+    } else {
+        None
+    };
     call.added_usage_option = amended.is_some();
     let body = amended.unwrap_or_else(|| call.body.clone());
+
     match call
         .unless_disconnected(send(&gateway.http, &call, body))
         .await
@@ -72,15 +74,18 @@ async fn return_response(
     mut response: reqwest::Response,
 ) -> Result<Response, ApiError> {
     call.provider_request_id = provider_request_id(response.headers());
-    let media_type = response.headers().get(header::CONTENT_TYPE);
-    let media_type = media_type.and_then(|value| value.to_str().ok());
+    let media_type = response
+        .headers()
+        .get(header::CONTENT_TYPE)
+        .and_then(|value| value.to_str().ok());
     let mut outcome = Outcome {
         http_status: Some(response.status()),
         headers: response.headers().clone(),
-        job_results: JobResults::of(&call.request.method, &call.path, response.status()),
+        job_results: JobResults::for_request(&call.request.method, &call.path, response.status()),
         media_type: media_type.unwrap_or_default().to_owned(),
         ..Outcome::default()
     };
+
     let api = call.parsed.api;
     let parser = StreamParser::new(api, &outcome.media_type, call.added_usage_option);
     if parser.is_some() || !should_buffer(&response, &outcome.media_type) {
@@ -102,6 +107,7 @@ async fn return_response(
                 return fail(&gateway, call, outcome, api_error).await;
             }
             None => {
+                // Dropping the response cancels the upstream request.
                 drop(response);
                 return abandon(&gateway, call, outcome).await;
             }
@@ -113,12 +119,13 @@ async fn return_response(
     }
 
     outcome.body = CapturedBody::new(&body);
-    outcome.judge(api, ParsedResponse::parse(api, &outcome.media_type, &body));
+    outcome.classify(api, ParsedResponse::parse(api, &outcome.media_type, &body));
     if let Some(results) = &mut outcome.job_results {
         results.push(&body);
     }
 
     call.end(&gateway, &mut outcome).await?;
+
     let mut reply = Response::new(body.into());
     *reply.status_mut() = response.status();
     *reply.headers_mut() = response_headers(response.headers());

@@ -26,6 +26,9 @@ const BUFFERED_CHUNKS: usize = 64;
 /// The most bytes that are held back after a terminal event. A stream that goes on has not ended.
 const WITHHELD_BYTES_MAX: usize = 16 << 20;
 
+/// An empty comment of server-sent events.
+const KEEP_ALIVE_COMMENT: &[u8] = b":\n\n";
+
 /// The state of a response that is being relayed.
 struct Relay {
     call: Box<Call>,
@@ -57,6 +60,7 @@ pub(super) fn relay(
     *reply.status_mut() = response.status();
     *reply.headers_mut() = response_headers(response.headers());
     call.add_headers(reply.headers_mut(), None);
+
     let mut relay = Relay {
         call,
         outcome,
@@ -100,6 +104,7 @@ impl Relay {
                 .parser
                 .as_ref()
                 .is_some_and(StreamParser::may_keep_alive);
+
         let mut chunk = pin!(next_chunk(&self.call, response));
         loop {
             tokio::select! {
@@ -109,7 +114,7 @@ impl Relay {
                 }
                 chunk = &mut chunk => return chunk.map_err(Interruption::Upstream),
                 () = tokio::time::sleep(interval), if keeps_alive => {
-                    self.send(Bytes::from_static(b":\n\n")).await?;
+                    self.send(Bytes::from_static(KEEP_ALIVE_COMMENT)).await?;
                 }
             }
         }
@@ -137,6 +142,7 @@ impl Relay {
             let withheld = std::mem::take(&mut self.withheld);
             self.send(withheld.into()).await?;
         }
+
         if frame.is_terminal || !self.withheld.is_empty() {
             self.withheld.extend_from_slice(&frame.bytes);
             return Ok(());
@@ -146,24 +152,24 @@ impl Relay {
 
     /// Sends bytes to the caller. One that stops reading counts as disconnected.
     async fn send(&self, bytes: Bytes) -> Result<(), Interruption> {
-        let sent = self
+        let result = self
             .caller
             .send_timeout(Ok(bytes), read_timeout(&self.call))
             .await;
-        match sent {
+        match result {
             Err(mpsc::error::SendTimeoutError::Closed(_))
                 if !self.call.route.settings.cancel_on_disconnect =>
             {
                 Ok(())
             }
-            sent => sent.map_err(|_| Interruption::Caller),
+            result => result.map_err(|_| Interruption::Caller),
         }
     }
 
     /// Records the outcome, and then releases the terminal event. An interrupted response ends with
     /// an error instead, so that the caller cannot mistake it for a complete one.
     async fn finish(mut self, gateway: Arc<Gateway>, result: Result<(), Interruption>) {
-        let is_events = self.parser.is_some();
+        let is_event_stream = self.parser.is_some();
         let failure = match self.conclude(result).await {
             Ok(()) => None,
             Err(Interruption::Caller) => {
@@ -184,10 +190,11 @@ impl Relay {
                 Some(api_error)
             }
         };
+
         let recorded = self.call.end(&gateway, &mut self.outcome).await;
-        let has_own_error = recorded.is_ok() && self.outcome.status.is_failure();
+        let has_provider_error = recorded.is_ok() && self.outcome.status.is_failure();
         let failure = recorded.err().or(failure);
-        if (failure.is_none() || has_own_error) && !self.withheld.is_empty() {
+        if (failure.is_none() || has_provider_error) && !self.withheld.is_empty() {
             let withheld = std::mem::take(&mut self.withheld);
             let _ = self.send(withheld.into()).await;
         }
@@ -195,7 +202,7 @@ impl Relay {
         let Some(api_error) = failure else {
             return self.call.store(gateway, self.outcome);
         };
-        if is_events && !has_own_error {
+        if is_event_stream && !has_provider_error {
             let _ = self.send(api_error.to_event().into()).await;
         }
 
@@ -208,25 +215,30 @@ impl Relay {
             .await;
     }
 
-    /// Parses what remains of the response, and judges it.
+    /// Parses what remains of the response, and classifies it.
     async fn conclude(&mut self, result: Result<(), Interruption>) -> Result<(), Interruption> {
         let api = self.call.parsed.api;
         let Some(parser) = self.parser.take() else {
             let media_type = &self.outcome.media_type;
             let body = self.outcome.body.bytes();
             let parsed = ParsedResponse::parse(api, media_type, body);
-            self.outcome.judge(api, parsed);
+            self.outcome.classify(api, parsed);
             return result;
         };
 
         let (rest, parsed) = parser.finish();
-        self.outcome.judge(api, parsed);
+        self.outcome.classify(api, parsed);
+
         // Some servers close the connection without a blank line after the last event or an error.
         let rest = match rest {
-            Some(last) if last.is_terminal => self.forward(last).await.map(|()| None)?,
+            Some(last) if last.is_terminal => {
+                self.forward(last).await?;
+                None
+            }
             rest => rest,
         };
         result?;
+
         if self.outcome.status == Status::Incomplete && self.withheld.is_empty() {
             let message =
                 "the upstream response was interrupted: the stream ended without a terminal event";

@@ -7,11 +7,11 @@ use crate::journal::PendingRecord;
 use crate::json::non_null_fields;
 use crate::providers::{ParsedResponse, ToolResult};
 use crate::proxy::call::Call;
-use crate::proxy::contents::{Content, fit};
+use crate::proxy::contents::{RawContent, fit};
 use crate::tool_requests::Requester;
 
 /// A tool call with its result.
-struct Use<'a> {
+struct ToolUse<'a> {
     id: &'a str,
     arguments: &'a str,
     result: &'a ToolResult,
@@ -25,6 +25,7 @@ impl Call {
         if gateway.config.mcp.is_empty() || response.tool_calls.is_empty() {
             return;
         }
+
         let requester = Requester {
             actor: self.actor.clone(),
             caller: self.caller,
@@ -38,14 +39,14 @@ impl Call {
     pub(super) fn returned_tools(&self, gateway: &Gateway) -> Vec<PendingRecord> {
         let uses = self.parsed.references.iter().filter_map(|reference| {
             let arguments = self.parsed.tool_arguments.get(&reference.id);
-            Some(Use {
+            Some(ToolUse {
                 id: &reference.id,
                 arguments: arguments.map_or("", String::as_str),
                 result: reference.result.as_ref()?,
                 marks_errors: self.parsed.api.marks_tool_errors(),
             })
         });
-        uses.filter_map(|it| self.tool_record(gateway, &it))
+        uses.filter_map(|tool_use| self.tool_record(gateway, &tool_use))
             .collect()
     }
 
@@ -56,39 +57,45 @@ impl Call {
         response: &ParsedResponse,
     ) -> Vec<PendingRecord> {
         let uses = response.tool_calls.iter().filter_map(|call| {
-            Some(Use {
+            Some(ToolUse {
                 id: &call.id,
                 arguments: &call.arguments,
                 result: call.result.as_ref()?,
                 marks_errors: true,
             })
         });
-        uses.filter_map(|it| self.tool_record(gateway, &it))
+        uses.filter_map(|tool_use| self.tool_record(gateway, &tool_use))
             .collect()
     }
 
     /// Builds the record of a result, unless it has appeared before.
-    fn tool_record(&self, gateway: &Gateway, used: &Use<'_>) -> Option<PendingRecord> {
-        let (trace, tool) = gateway.traces.take_tool(&self.caller, used.id)?;
-        let status = match (used.result.is_error, used.marks_errors) {
+    fn tool_record(&self, gateway: &Gateway, tool_use: &ToolUse<'_>) -> Option<PendingRecord> {
+        let (trace, tool) = gateway.traces.take_tool(&self.caller, tool_use.id)?;
+        let status = match (tool_use.result.is_error, tool_use.marks_errors) {
             (true, _) => "error",
             (false, true) => "ok",
             (false, false) => "unknown",
         };
+
         let texts = [
-            ("arguments", used.arguments),
-            ("result", &used.result.content),
+            ("arguments", tool_use.arguments),
+            ("result", &tool_use.result.content),
         ];
-        let stored = texts.iter().filter(|_| self.route.settings.store_content);
-        let stored = stored.map(|&(role, text)| Content {
-            role,
-            media_type: "text/plain; charset=utf-8",
-            bytes: text.as_bytes(),
-        });
-        let (contents, is_complete) = fit(stored.collect());
+        let mut contents = Vec::new();
+        if self.route.settings.store_content {
+            for (role, text) in texts {
+                contents.push(RawContent {
+                    role,
+                    media_type: "text/plain; charset=utf-8",
+                    bytes: text.as_bytes(),
+                });
+            }
+        }
+        let (contents, is_complete) = fit(contents);
+
         let record = non_null_fields(json!({
             "args_hash": tool.arguments.to_string(),
-            "call_id": used.id,
+            "call_id": tool_use.id,
             "capture": "gateway",
             "contents": (!is_complete).then_some("partial"),
             "gateway_caller": self.actor,
@@ -96,7 +103,7 @@ impl Call {
             "occurred": self.initial_fields.get("occurred"),
             "parent_span_id": trace.parent_span_id,
             "person": self.initial_fields.get("person"),
-            "result_hash": used.result.digest.to_string(),
+            "result_hash": tool_use.result.digest.to_string(),
             "source": gateway.journal.name(),
             "source_seq": self.number,
             "span_id": trace.span_id,

@@ -40,6 +40,13 @@ const REQUEST_ID_HEADERS: [&str; 6] = [
     "x-litellm-call-id",
 ];
 
+/// The request headers in which SDKs announce their own timeout in seconds, by preference.
+const TIMEOUT_HEADERS: [&str; 3] = [
+    "x-stainless-read-timeout",
+    "x-stainless-timeout",
+    "x-server-timeout",
+];
+
 /// The time by which the gateway outwaits the caller, so that the caller's own timeout fires.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 
@@ -57,19 +64,22 @@ pub(super) async fn send(
         parameter_credential(pair).is_none_or(|key| forwards_credential(call, &key))
     });
     let url = call.route.url(&call.path, &query, &call.request.headers);
+
     let method = &call.request.method;
     let mut headers = request_headers(call);
     if let Some(identity) = &call.route.identity {
-        let authorized = identity.authorize((method, &url, &body), &mut headers);
-        authorized.await.map_err(|error| {
+        identity.authorize(method, &url, &body, &mut headers).await.map_err(|error| {
             tracing::error!(route = call.route.settings.name, problem = %error, "cannot get the route's cloud credentials");
             let message = "the gateway cannot get the credentials of its cloud identity";
             ApiError::new(call.parsed.api, ErrorCode::NoIdentity, message)
         })?;
     }
 
-    let request = http.request(method.clone(), url);
-    let response = request.headers(headers).body(body).send();
+    let response = http
+        .request(method.clone(), url)
+        .headers(headers)
+        .body(body)
+        .send();
     let (code, problem) = match tokio::time::timeout(read_timeout(call), response).await {
         Ok(Ok(response)) => return Ok(response),
         Ok(Err(error)) => (
@@ -81,6 +91,7 @@ pub(super) async fn send(
             "did not respond in time".to_owned(),
         ),
     };
+
     let message = format!(
         "the upstream of route `{}` {problem}",
         call.route.settings.name
@@ -110,8 +121,7 @@ pub(super) async fn next_chunk(
 pub(crate) fn describe(error: reqwest::Error) -> String {
     let error = error.without_url();
     let first: &dyn std::error::Error = &error;
-    let causes = std::iter::successors(Some(first), |error| (*error).source());
-    causes
+    std::iter::successors(Some(first), |error| (*error).source())
         .map(ToString::to_string)
         .collect::<Vec<_>>()
         .join(": ")
@@ -120,25 +130,15 @@ pub(crate) fn describe(error: reqwest::Error) -> String {
 /// Returns the longest time that the provider may send nothing.
 pub(super) fn read_timeout(call: &Call) -> Duration {
     let configured = Duration::from_secs(call.route.settings.timeout_s.into());
-    let announced = [
-        "x-stainless-read-timeout",
-        "x-stainless-timeout",
-        "x-server-timeout",
-    ];
-    let announced = announced.iter().find_map(|name| {
-        let seconds = call
-            .request
-            .headers
-            .get(*name)?
-            .to_str()
-            .ok()?
-            .parse()
-            .ok()?;
-        Duration::try_from_secs_f64(seconds).ok()
+    let announced = TIMEOUT_HEADERS.iter().find_map(|name| {
+        let seconds = call.request.headers.get(*name)?.to_str().ok()?;
+        Duration::try_from_secs_f64(seconds.parse().ok()?).ok()
     });
-    announced.map_or(configured, |announced| {
-        configured.max(announced.min(ANNOUNCED_TIMEOUT_MAX) + TIMEOUT_MARGIN)
-    })
+
+    match announced {
+        Some(announced) => configured.max(announced.min(ANNOUNCED_TIMEOUT_MAX) + TIMEOUT_MARGIN),
+        None => configured,
+    }
 }
 
 /// A route's key replaces the caller's, and the token that authenticated a caller goes no further.
@@ -191,9 +191,12 @@ pub(crate) fn end_to_end_headers(
     headers: &HeaderMap,
     accept: impl Fn(&HeaderName, &HeaderValue) -> bool,
 ) -> HeaderMap {
-    let connection = headers.get_all(header::CONNECTION).iter();
-    let connection = connection.filter_map(|value| value.to_str().ok());
-    let hop_by_hop: Vec<_> = connection.flat_map(|names| names.split(',')).collect();
+    let hop_by_hop: Vec<_> = headers
+        .get_all(header::CONNECTION)
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|names| names.split(','))
+        .collect();
     let is_forwarded = |name: &str| {
         !UNFORWARDED_HEADERS.contains(&name)
             && !name.starts_with("x-candor-")
@@ -201,10 +204,10 @@ pub(crate) fn end_to_end_headers(
                 .iter()
                 .any(|other| other.trim().eq_ignore_ascii_case(name))
     };
-    let headers = headers.iter();
-    let headers =
-        headers.filter(|(name, value)| is_forwarded(name.as_str()) && accept(name, value));
+
     headers
+        .iter()
+        .filter(|(name, value)| is_forwarded(name.as_str()) && accept(name, value))
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect()
 }

@@ -17,8 +17,8 @@ use crate::providers::{Api, Ending, ParsedResponse};
 use crate::proxy::call::{Admission, Call, SemanticRole};
 use crate::proxy::capture::MAX_CAPTURE_BYTES;
 use crate::proxy::handler::serve;
-use crate::route::Route;
-use crate::semantic::{Chat, Lesson, Origin};
+use crate::route::ActiveRoute;
+use crate::semantic::{CallOrigin, Chat, Learner};
 
 /// The number of follow-ups that run at once.
 const CONCURRENCY: usize = 16;
@@ -27,11 +27,11 @@ const JUDGE_PATH: &str = "/v1/chat/completions";
 
 /// Makes calls on behalf of the call that a follow-up belongs to. They are recorded and priced like
 /// any other.
-struct Caller<'a> {
+struct InternalCaller<'a> {
     gateway: &'a Arc<Gateway>,
     actor: Option<String>,
-    origin: &'a Origin,
-    judge_route: Option<Arc<Route>>,
+    origin: &'a CallOrigin,
+    judge_route: Option<Arc<ActiveRoute>>,
 }
 
 /// Works through the queue for ever.
@@ -41,6 +41,7 @@ pub(crate) async fn work(gateway: Arc<Gateway>, mut queue: mpsc::Receiver<Follow
         if running.len() >= CONCURRENCY {
             running.join_next().await;
         }
+
         let gateway = Arc::clone(&gateway);
         running.spawn(async move {
             run(&gateway, follow_up).await;
@@ -49,7 +50,7 @@ pub(crate) async fn work(gateway: Arc<Gateway>, mut queue: mpsc::Receiver<Follow
     }
 }
 
-async fn run(gateway: &Arc<Gateway>, follow_up: FollowUp) -> Option<()> {
+async fn run(gateway: &Arc<Gateway>, follow_up: FollowUp) {
     let FollowUp {
         route,
         actor,
@@ -57,9 +58,12 @@ async fn run(gateway: &Arc<Gateway>, follow_up: FollowUp) -> Option<()> {
         attempt,
         response,
     } = follow_up;
-    let matcher = route.matcher.as_ref()?;
+    let Some(matcher) = &route.matcher else {
+        return;
+    };
+
     let judge_route = matcher.settings.judge_route.as_deref();
-    let caller = Caller {
+    let caller = InternalCaller {
         judge_route: judge_route
             .and_then(|name| gateway.route_named(name))
             .cloned(),
@@ -67,6 +71,7 @@ async fn run(gateway: &Arc<Gateway>, follow_up: FollowUp) -> Option<()> {
         gateway,
         actor,
     };
+
     let (text, written) = match response {
         ModelResponse::Known { text, written } => (text, written.map(|written| *written)),
         ModelResponse::Missing {
@@ -74,16 +79,21 @@ async fn run(gateway: &Arc<Gateway>, follow_up: FollowUp) -> Option<()> {
             request,
             body,
         } => {
-            let role = SemanticRole::Check;
-            (
-                caller
-                    .call(Arc::clone(&route), role, path, *request, body)
-                    .await?,
-                None,
-            )
+            let check = caller.call(
+                Arc::clone(&route),
+                SemanticRole::Check,
+                path,
+                *request,
+                body,
+            );
+            let Some(text) = check.await else {
+                return;
+            };
+            (text, None)
         }
     };
-    let lesson = Lesson {
+
+    let learner = Learner {
         matcher,
         client: &gateway.client,
         journal: &gateway.journal,
@@ -91,21 +101,20 @@ async fn run(gateway: &Arc<Gateway>, follow_up: FollowUp) -> Option<()> {
         origin: &origin,
         attempt: &attempt,
     };
-    lesson.learn(&text, written).await;
-    Some(())
+    learner.learn(&text, written).await;
 }
 
-impl Caller<'_> {
+impl InternalCaller<'_> {
     /// Returns the text of the response, or `None` unless it is complete.
     async fn call(
         &self,
-        route: Arc<Route>,
+        route: Arc<ActiveRoute>,
         role: SemanticRole,
         path: String,
         mut request: Parts,
         body: Bytes,
     ) -> Option<String> {
-        let Origin {
+        let CallOrigin {
             decision,
             trace_id,
             span_id,
@@ -126,8 +135,8 @@ impl Caller<'_> {
         ] {
             headers.insert(name, HeaderValue::try_from(value).ok()?);
         }
-
         set_persons(headers, persons);
+
         let api = Api::detect(&request.method, &path, &request.headers);
         let admission = Admission {
             route,
@@ -147,20 +156,26 @@ impl Caller<'_> {
             body,
             CancellationToken::new(),
         );
+
         let response = serve(Arc::clone(self.gateway), Box::new(call)).await.ok()?;
         let (parts, body) = response.into_parts();
         let body = axum::body::to_bytes(body, MAX_CAPTURE_BYTES).await.ok()?;
         let media_type = parts.headers.get(header::CONTENT_TYPE)?.to_str().ok()?;
         let parsed = ParsedResponse::parse(api, media_type, &body);
-        let is_complete = parts.status.is_success() && parsed.ending() == Ending::Complete;
-        parsed.comparable_text().filter(|_| is_complete)
+        if !parts.status.is_success() || parsed.ending() != Ending::Complete {
+            return None;
+        }
+        parsed.comparable_text()
     }
 }
 
-impl Chat for Caller<'_> {
+impl Chat for InternalCaller<'_> {
     async fn complete(&self, request: Value) -> Option<String> {
-        let head = Request::post(JUDGE_PATH).header(header::CONTENT_TYPE, "application/json");
-        let (head, ()) = head.body(()).ok()?.into_parts();
+        let (head, ()) = Request::post(JUDGE_PATH)
+            .header(header::CONTENT_TYPE, "application/json")
+            .body(())
+            .ok()?
+            .into_parts();
         let route = self.judge_route.clone()?;
         let body = request.to_string().into();
         self.call(

@@ -1,9 +1,9 @@
 //! Gets a prompt's embedding from an `OpenAI`-compatible endpoint.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::http::header;
+use parking_lot::Mutex;
 use reqwest::Url;
 use serde::Deserialize;
 use serde_json::json;
@@ -47,24 +47,22 @@ impl Encoder {
 
     /// Returns the embedding of `text`, or `None` if the encoder is unavailable.
     pub(super) async fn encode(&self, http: &reqwest::Client, text: &str) -> Option<Vector> {
-        let failed_at = || {
-            self.failed_at
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
-        if failed_at().is_some_and(|time| time.elapsed() < PAUSE) {
+        let failed_at = *self.failed_at.lock();
+        if failed_at.is_some_and(|time| time.elapsed() < PAUSE) {
             return None;
         }
 
-        let result = self.request(http, text).await;
-        let result = result.inspect_err(|problem| {
-            tracing::warn!(
-                problem,
-                "the encoder failed; calls are not matched semantically"
-            );
-            *failed_at() = Some(Instant::now());
-        });
-        result.ok()
+        match self.request(http, text).await {
+            Ok(vector) => Some(vector),
+            Err(problem) => {
+                tracing::warn!(
+                    problem,
+                    "the encoder failed; calls are not matched semantically"
+                );
+                *self.failed_at.lock() = Some(Instant::now());
+                None
+            }
+        }
     }
 
     async fn request(&self, http: &reqwest::Client, text: &str) -> Result<Vector, String> {
@@ -75,14 +73,14 @@ impl Encoder {
             request = request.bearer_auth(key);
         }
 
-        let request = request
+        let mut response = request
             .header(header::CONTENT_TYPE, "application/json")
-            .body(body.to_string());
-        let response = request
+            .body(body.to_string())
             .send()
             .await
-            .and_then(reqwest::Response::error_for_status);
-        let mut response = response.map_err(describe)?;
+            .and_then(reqwest::Response::error_for_status)
+            .map_err(describe)?;
+
         let mut bytes = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(describe)? {
             bytes.extend_from_slice(&chunk);
@@ -91,9 +89,10 @@ impl Encoder {
             }
         }
 
-        let parsed = serde_json::from_slice(&bytes);
-        let Embeddings { data: [only] } =
-            parsed.map_err(|_| "expected one embedding, as a list of numbers")?;
-        Vector::new(only.embedding).ok_or_else(|| "the embedding is zero or not finite".to_owned())
+        let Embeddings {
+            data: [Embedding { embedding }],
+        } = serde_json::from_slice(&bytes)
+            .map_err(|_| "expected one embedding, as a list of numbers")?;
+        Vector::new(embedding).ok_or_else(|| "the embedding is zero or not finite".to_owned())
     }
 }

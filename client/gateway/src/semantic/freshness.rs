@@ -1,8 +1,8 @@
 //! Tracks whether a gateway would learn of an erasure, a block over budget or a wrong hit.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The time without a finished round after which a feed counts as failed: two client timeouts.
@@ -22,17 +22,18 @@ pub(super) struct Heartbeat(Mutex<Option<Instant>>);
 
 impl Freshness {
     pub(super) fn is_current(&self) -> bool {
-        [&self.erasures, &self.blocks, &self.checks]
-            .iter()
-            .all(|feed| {
-                let succeeded = feed.0.lock().unwrap_or_else(PoisonError::into_inner);
-                succeeded.is_some_and(|at| at.elapsed() <= SILENCE_MAX)
-            })
+        self.erasures.is_recent() && self.blocks.is_recent() && self.checks.is_recent()
     }
 }
 
 impl Heartbeat {
-    pub(super) fn note(&self, has_succeeded: bool) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = has_succeeded.then(Instant::now);
+    pub(super) fn record_round(&self, has_succeeded: bool) {
+        *self.0.lock() = has_succeeded.then(Instant::now);
+    }
+
+    fn is_recent(&self) -> bool {
+        self.0
+            .lock()
+            .is_some_and(|succeeded_at| succeeded_at.elapsed() <= SILENCE_MAX)
     }
 }

@@ -15,13 +15,19 @@ use super::judge::JudgedResponse;
 /// The number of nearest groups that a new prompt is compared with.
 const GROUPS_MAX: usize = 3;
 
+/// The number of nearest prompts whose responses must agree.
+const PROMPTS_MAX: usize = 2;
+
+/// The number of independent sums in a dot product, which let the compiler use SIMD.
+const LANES: usize = 16;
+
 /// An embedding of length 1.
 #[derive(Clone, Debug)]
 pub(super) struct Vector(Box<[f32]>);
 
 /// A prompt whose response is in the cache.
 #[derive(Debug)]
-pub(super) struct Row {
+pub(super) struct IndexRow {
     /// The fingerprint of everything in the request but the prompt.
     pub(super) scope: Fingerprint,
     /// The fingerprint of the cached response.
@@ -44,7 +50,7 @@ pub(super) struct Row {
 /// A stored prompt with its similarity to a new one.
 #[derive(Clone, Debug)]
 pub(super) struct Neighbour {
-    pub(super) row: Arc<Row>,
+    pub(super) row: Arc<IndexRow>,
     pub(super) similarity: f32,
 }
 
@@ -59,7 +65,7 @@ pub(super) struct Neighbours {
 
 #[derive(Default)]
 pub(super) struct Index {
-    scopes: HashMap<Fingerprint, HashMap<Fingerprint, Arc<Row>>>,
+    scopes: HashMap<Fingerprint, HashMap<Fingerprint, Arc<IndexRow>>>,
     len: usize,
     /// For each removed response, the time up to which its rows stay out. A prompt can be loaded
     /// after the check that found it wrong.
@@ -70,10 +76,14 @@ impl Vector {
     /// Normalizes an embedding. Returns `None` if it has no direction.
     pub(super) fn new(mut values: Vec<f32>) -> Option<Self> {
         let length = values.iter().map(|value| value * value).sum::<f32>().sqrt();
+        if !length.is_normal() {
+            return None;
+        }
+
         for value in &mut values {
             *value /= length;
         }
-        length.is_normal().then(|| Self(values.into()))
+        Some(Self(values.into()))
     }
 
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
@@ -94,10 +104,9 @@ impl Vector {
             return None;
         }
 
-        // Independent sums let the compiler use SIMD.
-        let ((left, left_rest), (right, right_rest)) =
-            (self.0.as_chunks::<16>(), other.0.as_chunks::<16>());
-        let mut sums = [0.0_f32; 16];
+        let (left, left_rest) = self.0.as_chunks::<LANES>();
+        let (right, right_rest) = other.0.as_chunks::<LANES>();
+        let mut sums = [0.0_f32; LANES];
         for (left, right) in left.iter().zip(right) {
             for ((sum, left), right) in sums.iter_mut().zip(left).zip(right) {
                 *sum += left * right;
@@ -118,14 +127,21 @@ impl Index {
     }
 
     /// Adds a row, or replaces an older one for the same response.
-    pub(super) fn insert(&mut self, row: Arc<Row>) {
-        if self.removed.get(&row.fingerprint) >= Some(&row.occurred) {
+    pub(super) fn insert(&mut self, row: Arc<IndexRow>) {
+        if let Some(until) = self.removed.get(&row.fingerprint)
+            && row.occurred <= *until
+        {
             return;
         }
+
         let rows = self.scopes.entry(row.scope).or_default();
-        match rows.get(&row.fingerprint) {
-            Some(known) if known.occurred > row.occurred => {}
-            _ => self.len += usize::from(rows.insert(row.fingerprint, row).is_none()),
+        if let Some(existing) = rows.get(&row.fingerprint)
+            && existing.occurred > row.occurred
+        {
+            return;
+        }
+        if rows.insert(row.fingerprint, row).is_none() {
+            self.len += 1;
         }
     }
 
@@ -133,6 +149,7 @@ impl Index {
     pub(super) fn remove(&mut self, scope: Fingerprint, fingerprint: Fingerprint, until: Micros) {
         let removed = self.removed.entry(fingerprint).or_insert(until);
         *removed = until.max(*removed);
+
         if let Some(rows) = self.scopes.get_mut(&scope)
             && rows
                 .get(&fingerprint)
@@ -153,7 +170,7 @@ impl Index {
         self.len = self.scopes.values().map(HashMap::len).sum();
     }
 
-    pub(super) fn rows(&self) -> Vec<Arc<Row>> {
+    pub(super) fn rows(&self) -> Vec<Arc<IndexRow>> {
         self.scopes
             .values()
             .flat_map(HashMap::values)
@@ -168,13 +185,12 @@ impl Index {
         version: Option<&str>,
         vector: &Vector,
     ) -> Neighbours {
-        let mut found = Neighbours::default();
-        for row in self
-            .scopes
-            .get(&scope)
-            .into_iter()
-            .flat_map(HashMap::values)
-        {
+        let mut nearest = Neighbours::default();
+        let Some(rows) = self.scopes.get(&scope) else {
+            return nearest;
+        };
+
+        for row in rows.values() {
             let Some(similarity) = vector.similarity(&row.vector) else {
                 continue;
             };
@@ -183,15 +199,16 @@ impl Index {
                 list.get(len - 1)
                     .is_none_or(|last| similarity > last.similarity)
             };
-            let is_relevant = is_nearer(&found.prompts, 2) || is_nearer(&found.groups, GROUPS_MAX);
+            let is_relevant =
+                is_nearer(&nearest.prompts, PROMPTS_MAX) || is_nearer(&nearest.groups, GROUPS_MAX);
             if is_relevant && version.is_none_or(|version| version == row.model_version) {
-                found.add(Neighbour {
+                nearest.add(Neighbour {
                     row: Arc::clone(row),
                     similarity,
                 });
             }
         }
-        found
+        nearest
     }
 }
 
@@ -200,15 +217,18 @@ impl Neighbours {
         match self
             .groups
             .iter_mut()
-            .find(|known| known.row.group == new.row.group)
+            .find(|existing| existing.row.group == new.row.group)
         {
-            Some(known) if known.similarity >= new.similarity => {}
-            Some(known) => *known = new.clone(),
+            Some(existing) if existing.similarity >= new.similarity => {}
+            Some(existing) => *existing = new.clone(),
             None => self.groups.push(new.clone()),
         }
 
         self.prompts.push(new);
-        for (list, len) in [(&mut self.prompts, 2), (&mut self.groups, GROUPS_MAX)] {
+        for (list, len) in [
+            (&mut self.prompts, PROMPTS_MAX),
+            (&mut self.groups, GROUPS_MAX),
+        ] {
             list.sort_by(|left, right| right.similarity.total_cmp(&left.similarity));
             list.truncate(len);
         }

@@ -44,6 +44,7 @@ impl JudgedResponse {
         let exact = candor_records::json::quote_long_numbers(text);
         let json = serde_json::from_str::<Value>(&exact).map(|value| value.to_string());
         let is_judged = has_chat_judge && text.chars().count() <= JUDGED_CHARS_MAX;
+
         Self {
             digest: hex::encode(sha3_256(json.as_deref().unwrap_or(text).as_bytes())),
             text: is_judged.then(|| text.to_owned()),
@@ -77,11 +78,13 @@ pub(super) async fn compare(
     };
 
     let data = json!({ "question": question, "fresh_answer": fresh, "stored_answer": stored });
-    // No temperature and no token limit: some reasoning models reject the first and starve on the second.
+    // No temperature, which some reasoning models reject, and no token limit, which their reasoning
+    // could use up.
     let request = json!({ "model": model, "messages": [
         { "role": "system", "content": INSTRUCTIONS },
         { "role": "user", "content": data.to_string() },
     ] });
+
     let reply = chat
         .complete(request)
         .await

@@ -4,64 +4,49 @@ use std::sync::Arc;
 
 use candor_client::{Attested, ChangeOptions, Client};
 use candor_ledger::entry::Body;
+use candor_ledger::fingerprint::Fingerprint;
 use serde_json::json;
 
 use super::gate::Block;
-use super::index::{Neighbour, Row};
+use super::index::{IndexRow, Neighbour};
 use super::judge::{Chat, JudgedResponse, Verdict, compare};
-use super::matcher::{Attempt, Matcher, decimal};
-use super::records::{BLOCK, CHECK, Origin, digest};
+use super::matcher::{MatchAttempt, Matcher, decimal};
+use super::records::{BLOCK, CHECK, CallOrigin, digest};
 use crate::journal::{Journal, PendingRecord};
 
 /// The lowest similarity at which a group's response is compared with a new one.
 const GROUP_SIMILARITY_MIN: f32 = 0.6;
 
 /// One call's attempt, with the model's own response to its prompt.
-pub(crate) struct Lesson<'a, C> {
+pub(crate) struct Learner<'a, C> {
     pub(crate) matcher: &'a Arc<Matcher>,
     pub(crate) client: &'a Client,
     pub(crate) journal: &'a Journal,
     pub(crate) judge: &'a C,
-    pub(crate) origin: &'a Origin,
-    pub(crate) attempt: &'a Attempt,
+    pub(crate) origin: &'a CallOrigin,
+    pub(crate) attempt: &'a MatchAttempt,
 }
 
-impl<C: Chat> Lesson<'_, C> {
+impl<C: Chat> Learner<'_, C> {
     /// Judges the attempt's match by the model's response. If that was cached as `written`, under
     /// the given model version, also indexes the prompt.
     pub(crate) async fn learn(&self, response: &str, written: Option<(Attested, String)>) {
         let answer = JudgedResponse::new(response, self.matcher.settings.judge_model.is_some());
         let mut records = Vec::new();
-        let mut judged = None;
-        if let Ok(found) = &self.attempt.result {
-            let verdict = self.compare(&answer, &found.row).await;
-            records.extend(self.check(found, verdict).await);
-            judged = Some((found.row.group, verdict));
-        }
-        if let Some(mut row) = written.and_then(|written| self.row(written, answer)) {
-            let found = self
-                .matcher
-                .neighbours(
-                    row.scope,
-                    Some(row.model_version.clone()),
-                    row.vector.clone(),
-                )
-                .await;
-            for near in found
-                .groups
-                .iter()
-                .filter(|near| near.similarity >= GROUP_SIMILARITY_MIN)
-            {
-                let verdict = match judged {
-                    Some((group, verdict)) if group == near.row.group => verdict,
-                    _ => self.compare(&row.answer, &near.row).await,
-                };
-                if verdict == Verdict::Agrees {
-                    row.group = near.row.group;
-                    break;
-                }
-            }
 
+        let mut known_verdict = None;
+        if let Ok(neighbour) = &self.attempt.result {
+            let verdict = self.compare(&answer, &neighbour.row).await;
+            records.extend(self.check(neighbour, verdict).await);
+            known_verdict = Some((neighbour.row.group, verdict));
+        }
+
+        if let Some((written, model_version)) = written
+            && let Some(mut row) = self.row(&written, model_version, answer)
+        {
+            if let Some(group) = self.find_group(&row, known_verdict).await {
+                row.group = group;
+            }
             records.push(row.to_record(
                 self.origin,
                 &self.matcher.route,
@@ -77,7 +62,36 @@ impl<C: Chat> Lesson<'_, C> {
         }
     }
 
-    async fn compare(&self, fresh: &JudgedResponse, stored: &Row) -> Verdict {
+    /// Returns the nearest group whose response agrees with the row's. `known_verdict` saves asking
+    /// the judge twice about the group of the attempt's match.
+    async fn find_group(
+        &self,
+        row: &IndexRow,
+        known_verdict: Option<(Fingerprint, Verdict)>,
+    ) -> Option<Fingerprint> {
+        let version = Some(row.model_version.clone());
+        let nearest = self
+            .matcher
+            .neighbours(row.scope, version, row.vector.clone())
+            .await;
+        let candidates = nearest
+            .groups
+            .iter()
+            .filter(|neighbour| neighbour.similarity >= GROUP_SIMILARITY_MIN);
+
+        for candidate in candidates {
+            let verdict = match known_verdict {
+                Some((group, verdict)) if group == candidate.row.group => verdict,
+                _ => self.compare(&row.answer, &candidate.row).await,
+            };
+            if verdict == Verdict::Agrees {
+                return Some(candidate.row.group);
+            }
+        }
+        None
+    }
+
+    async fn compare(&self, fresh: &JudgedResponse, stored: &IndexRow) -> Verdict {
         let model = self.matcher.settings.judge_model.as_deref();
         compare(
             self.judge,
@@ -92,17 +106,21 @@ impl<C: Chat> Lesson<'_, C> {
     /// Builds the prompt's row, as the first of a new group.
     fn row(
         &self,
-        (written, model_version): (Attested, String),
+        written: &Attested,
+        model_version: String,
         answer: JudgedResponse,
-    ) -> Option<Row> {
+    ) -> Option<IndexRow> {
         let Body::Write(write) = &written.recorded.entry.body else {
             return None;
         };
 
+        // With a stale index, finding the group could show the judge a response that was erased.
+        if !self.matcher.has_room() || !self.matcher.freshness.is_current() {
+            return None;
+        }
+
         let prompt = &self.attempt.prompt;
-        // Finding its group could show the judge a response that was erased in the meantime.
-        let may_add = self.matcher.has_room() && self.matcher.freshness.is_current();
-        Some(Row {
+        Some(IndexRow {
             scope: prompt.scope,
             fingerprint: written.fingerprint,
             group: written.fingerprint,
@@ -110,7 +128,7 @@ impl<C: Chat> Lesson<'_, C> {
             prompt_hash: prompt.fields.fields.prompt_hash.clone(),
             model_version,
             text: prompt.text.clone(),
-            vector: self.attempt.vector.clone().filter(|_| may_add)?,
+            vector: self.attempt.vector.clone()?,
             answer,
             occurred: self.origin.occurred,
             expires: written.expires,
@@ -119,23 +137,24 @@ impl<C: Chat> Lesson<'_, C> {
     }
 
     /// Acts on the verdict about a match, and returns the records of it.
-    async fn check(&self, found: &Neighbour, verdict: Verdict) -> Vec<PendingRecord> {
+    async fn check(&self, neighbour: &Neighbour, verdict: Verdict) -> Vec<PendingRecord> {
         let matcher = self.matcher;
-        let row = &found.row;
+        let row = &neighbour.row;
         // A match that nobody could judge is no evidence for the cache.
         let block = matcher.gate().count(verdict != Verdict::Agrees);
+
         if self.attempt.is_served && verdict == Verdict::Differs {
             matcher
                 .index_mut()
                 .remove(row.scope, row.fingerprint, row.occurred);
             let reason = "a check found that it was a wrong semantic hit";
-            let revoked = self.client.revoke(
+            let revocation = self.client.revoke(
                 row.fingerprint,
                 row.output,
                 reason,
                 ChangeOptions::default(),
             );
-            if let Err(error) = revoked.await {
+            if let Err(error) = revocation.await {
                 tracing::warn!(problem = %error, "failed to revoke a wrong semantic hit");
             }
         }
@@ -146,14 +165,14 @@ impl<C: Chat> Lesson<'_, C> {
             "semantic_result": self.attempt.outcome(),
             "semantic_rule": matcher.rule(),
             "semantic_scope": digest(row.scope),
-            "similarity": decimal(found.similarity),
+            "similarity": decimal(neighbour.similarity),
             "verdict": verdict.as_str(),
         });
-        let check = self.origin.record(CHECK, &matcher.route, check);
-        [check]
-            .into_iter()
-            .chain(block.map(|block| self.block_record(block)))
-            .collect()
+        let mut records = vec![self.origin.record(CHECK, &matcher.route, check)];
+        if let Some(block) = block {
+            records.push(self.block_record(block));
+        }
+        records
     }
 
     fn block_record(&self, block: Block) -> PendingRecord {
@@ -163,12 +182,10 @@ impl<C: Chat> Lesson<'_, C> {
         } else {
             "shadow"
         };
-        let (
-            route,
-            Block {
-                checks, failures, ..
-            },
-        ) = (&matcher.route, block);
+        let route = &matcher.route;
+        let Block {
+            checks, failures, ..
+        } = block;
         tracing::info!(
             route,
             checks,
@@ -177,7 +194,7 @@ impl<C: Chat> Lesson<'_, C> {
             "a block of semantic checks has ended"
         );
 
-        let origin = Origin {
+        let origin = CallOrigin {
             decision: matcher.decision(),
             persons: Vec::new(),
             ..self.origin.clone()

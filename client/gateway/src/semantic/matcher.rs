@@ -1,17 +1,18 @@
 //! Matches a route's prompts with stored ones.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use candor_client::{Client, Error, FieldsWithParameters, SemanticFields};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::fingerprint::Fingerprint;
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use serde_json::{Value, json};
 
 use super::encoder::Encoder;
 use super::freshness::Freshness;
-use super::gate::Gate;
+use super::gate::QualityGate;
 use super::index::{Index, Neighbour, Neighbours, Vector};
 use super::records::digest;
 use super::{guards, prompt};
@@ -25,7 +26,7 @@ pub(crate) struct Matcher {
     pub(super) ttl: Duration,
     encoder: Encoder,
     index: RwLock<Index>,
-    gate: Mutex<Gate>,
+    gate: Mutex<QualityGate>,
     /// False until the index has caught up with the ledger. A partial index could lack the very
     /// neighbour that disagrees.
     pub(super) is_loaded: AtomicBool,
@@ -43,7 +44,7 @@ pub(crate) struct Prompt {
 
 /// The search for one prompt's match.
 #[derive(Debug)]
-pub(crate) struct Attempt {
+pub(crate) struct MatchAttempt {
     pub(super) prompt: Prompt,
     pub(super) vector: Option<Vector>,
     /// The match, or the reason why there is none.
@@ -66,7 +67,10 @@ impl Matcher {
             ttl,
             encoder: Encoder::new(&settings, encoder_key)?,
             index: RwLock::default(),
-            gate: Mutex::new(Gate::new(settings.false_hit_budget, settings.block_checks)),
+            gate: Mutex::new(QualityGate::new(
+                settings.false_hit_budget,
+                settings.block_checks,
+            )),
             is_loaded: AtomicBool::new(false),
             freshness: Freshness::default(),
             settings,
@@ -77,30 +81,38 @@ impl Matcher {
     pub(crate) fn prompt(
         &self,
         client: &Client,
-        (request, body): (&ParsedRequest, &[u8]),
+        request: &ParsedRequest,
+        body: &[u8],
         fields: &FieldsWithParameters,
         persons: &[String],
     ) -> Result<Option<Prompt>, Error> {
         let settings = &self.settings;
-        let is_conversation = !["embeddings", "completions"].contains(&request.api.name());
-        let split = is_conversation.then(|| prompt::split(body)).flatten();
-        let Some((text, rest)) = split.filter(|(text, _)| {
-            text.chars().count() <= settings.max_prompt_chars && guards::is_readable(text)
-        }) else {
+        if matches!(request.api.name(), "embeddings" | "completions") {
+            return Ok(None);
+        }
+        let Some((text, rest)) = prompt::split(body) else {
             return Ok(None);
         };
+        if text.chars().count() > settings.max_prompt_chars || !guards::is_readable(&text) {
+            return Ok(None);
+        }
 
         let mut fields = fields.clone();
         fields.parameters = fields
             .parameters
             .with("candor_encoder", settings.encoder())
             .with("candor_threshold", settings.threshold.to_string());
+
+        // The scope is the key of the request without its prompt.
         let mut scope = fields.clone();
         let key = &fields.fields;
         let rest = request.cache_fields(&rest, &key.model_version, &key.hardware_class)?;
         scope.fields.prompt_hash = rest.fields.prompt_hash;
         if !settings.across_persons {
-            let mut persons: Vec<_> = persons.iter().map(|it| client.pseudonym(it)).collect();
+            let mut persons: Vec<_> = persons
+                .iter()
+                .map(|person| client.pseudonym(person))
+                .collect();
             persons.sort();
             scope.parameters = scope
                 .parameters
@@ -121,23 +133,25 @@ impl Matcher {
         http: &reqwest::Client,
         prompt: Prompt,
         version: Option<String>,
-    ) -> Attempt {
+    ) -> MatchAttempt {
         let vector = self.encoder.encode(http, &prompt.text).await;
-        let found = match &vector {
+        let nearest = match &vector {
             Some(vector) => self.neighbours(prompt.scope, version, vector.clone()).await,
             None => Neighbours::default(),
         };
-        let similarity = |index: usize| found.groups.get(index).map(|group| group.similarity);
+
+        let similarity = |index: usize| nearest.groups.get(index).map(|group| group.similarity);
         let margin = similarity(0)
             .zip(similarity(1))
             .map(|(first, second)| first - second);
+
         let result = match vector {
             None => Err("encoder_unavailable"),
             Some(_) if !self.is_loaded() => Err("index_loading"),
             Some(_) if !self.freshness.is_current() => Err("index_stale"),
-            Some(_) => self.select(&prompt.text, &found.prompts, margin),
+            Some(_) => self.select(&prompt.text, &nearest.prompts, margin),
         };
-        Attempt {
+        MatchAttempt {
             nearest: similarity(0),
             prompt,
             vector,
@@ -169,11 +183,13 @@ impl Matcher {
         margin: Option<f32>,
     ) -> Result<Neighbour, &'static str> {
         let settings = &self.settings;
-        let near = nearest
+        let candidates = nearest
             .iter()
-            .filter(|item| f64::from(item.similarity) >= settings.threshold);
+            .filter(|neighbour| f64::from(neighbour.similarity) >= settings.threshold);
+
+        // In reverse, so that the nearest candidate that passes wins, or else the nearest refusal.
         let mut selected = Err("below_threshold");
-        for candidate in near.rev() {
+        for candidate in candidates.rev() {
             match guards::refusal(text, &candidate.row.text) {
                 None => selected = Ok(candidate),
                 Some(refusal) if selected.is_err() => selected = Err(refusal),
@@ -214,7 +230,7 @@ impl Matcher {
     }
 
     /// Drops a match whose response turned out to be revoked, erased or superseded.
-    pub(crate) fn discard(&self, attempt: &mut Attempt) {
+    pub(crate) fn discard(&self, attempt: &mut MatchAttempt) {
         if let Ok(Neighbour { row, .. }) = &attempt.result {
             self.index_mut()
                 .remove(row.scope, row.fingerprint, row.occurred);
@@ -223,14 +239,16 @@ impl Matcher {
     }
 
     /// Returns the fields that describe an attempt in its call's record.
-    pub(crate) fn describe(&self, attempt: &Attempt) -> Value {
+    pub(crate) fn describe(&self, attempt: &MatchAttempt) -> Value {
         let canonical = attempt.result.as_ref().ok();
-        let similarity = canonical.map(|found| found.similarity).or(attempt.nearest);
+        let similarity = canonical
+            .map(|neighbour| neighbour.similarity)
+            .or(attempt.nearest);
         json!({
             "semantic_encoder": self.settings.encoder(),
             "semantic_guards": guards::VERSION,
             "semantic_margin": attempt.margin.map(decimal),
-            "semantic_match": canonical.map(|found| digest(found.row.fingerprint)),
+            "semantic_match": canonical.map(|neighbour| digest(neighbour.row.fingerprint)),
             "semantic_result": attempt.outcome(),
             "semantic_threshold": self.settings.threshold.to_string(),
             "similarity": similarity.map(decimal),
@@ -259,20 +277,20 @@ impl Matcher {
         format!("semantic-cache-{}", self.route)
     }
 
-    pub(super) fn gate(&self) -> MutexGuard<'_, Gate> {
-        self.gate.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn gate(&self) -> MutexGuard<'_, QualityGate> {
+        self.gate.lock()
     }
 
     pub(super) fn index(&self) -> RwLockReadGuard<'_, Index> {
-        self.index.read().unwrap_or_else(PoisonError::into_inner)
+        self.index.read()
     }
 
     pub(super) fn index_mut(&self) -> RwLockWriteGuard<'_, Index> {
-        self.index.write().unwrap_or_else(PoisonError::into_inner)
+        self.index.write()
     }
 }
 
-impl Attempt {
+impl MatchAttempt {
     /// Returns `served`, `shadow` for a match that was not served, or the reason for no match.
     pub(crate) fn outcome(&self) -> &'static str {
         match self.result {
@@ -287,7 +305,7 @@ impl Attempt {
         self.result
             .as_ref()
             .ok()
-            .map(|found| decimal(found.similarity))
+            .map(|neighbour| decimal(neighbour.similarity))
     }
 
     /// Returns the cache key of the match's response.

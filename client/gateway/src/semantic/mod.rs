@@ -18,7 +18,7 @@ mod records;
 mod sync;
 
 pub(crate) use judge::Chat;
-pub(crate) use learn::Lesson;
-pub(crate) use matcher::{Attempt, Matcher};
-pub(crate) use records::Origin;
+pub(crate) use learn::Learner;
+pub(crate) use matcher::{MatchAttempt, Matcher};
+pub(crate) use records::CallOrigin;
 pub(crate) use sync::follow;

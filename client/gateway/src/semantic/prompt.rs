@@ -10,15 +10,16 @@ pub(super) fn split(body: &[u8]) -> Option<(String, Vec<u8>)> {
     let names = ["messages", "contents", "input", "prompt"];
     let name = names.into_iter().find(|name| members.contains_key(*name))?;
     let text = match members.get_mut(name)? {
-        Value::Array(turns) => text_of_turn(turns.last_mut()?)?,
+        Value::Array(turns) => turn_text(turns.last_mut()?)?,
         Value::String(text) => text,
         _ => return None,
     };
+
     let text = std::mem::take(text);
     Some((text, body.to_string().into_bytes()))
 }
 
-fn text_of_turn(turn: &mut Value) -> Option<&mut String> {
+fn turn_text(turn: &mut Value) -> Option<&mut String> {
     // Gemini calls the content `parts`, and its role is optional.
     let name = if turn.get("parts").is_some() {
         "parts"

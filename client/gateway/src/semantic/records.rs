@@ -12,7 +12,7 @@ use candor_records::persons;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::index::{Row, Vector};
+use super::index::{IndexRow, Vector};
 use super::judge::JudgedResponse;
 use crate::journal::PendingRecord;
 use crate::json::non_null_fields;
@@ -28,7 +28,7 @@ pub(super) const BLOCK: &str = "semantic_block";
 
 /// The call that a record belongs to.
 #[derive(Clone, Debug)]
-pub(crate) struct Origin {
+pub(crate) struct CallOrigin {
     pub(crate) decision: String,
     /// The deferred pseudonyms of the persons concerned.
     pub(crate) persons: Vec<String>,
@@ -41,7 +41,7 @@ pub(crate) struct Origin {
 
 /// The erasable part of a row. The vector is in it because text can be recovered from embeddings.
 #[derive(Deserialize, Serialize)]
-struct Stored {
+struct StoredPrompt {
     text: String,
     /// Little-endian 32-bit floats, in base64.
     vector: String,
@@ -51,7 +51,7 @@ struct Stored {
     answer: JudgedResponse,
 }
 
-impl Origin {
+impl CallOrigin {
     /// Builds a record under this call's decision.
     pub(super) fn record(&self, kind: &str, route: &str, fields: Value) -> PendingRecord {
         let mut fields = non_null_fields(fields);
@@ -64,6 +64,7 @@ impl Origin {
             "trace_id": self.trace_id,
             "workflow": route,
         })));
+
         PendingRecord {
             subject: self.decision.clone(),
             kind: kind.to_owned(),
@@ -90,9 +91,14 @@ fn owner(subject: Subject, persons: Vec<String>, occurred: Micros) -> WaitingRec
     WaitingRecord::new(&record, occurred)
 }
 
-impl Row {
-    pub(super) fn to_record(&self, origin: &Origin, route: &str, encoder: &str) -> PendingRecord {
-        let stored = Stored {
+impl IndexRow {
+    pub(super) fn to_record(
+        &self,
+        origin: &CallOrigin,
+        route: &str,
+        encoder: &str,
+    ) -> PendingRecord {
+        let stored = StoredPrompt {
             text: self.text.clone(),
             vector: STANDARD.encode(self.vector.to_bytes()),
             prompt_hash: self.prompt_hash.clone(),
@@ -107,6 +113,7 @@ impl Row {
             "semantic_group": digest(self.group),
             "semantic_scope": digest(self.scope),
         });
+
         let content = STANDARD.encode(json!(stored).to_string());
         PendingRecord {
             contents: vec![(PROMPT.to_owned(), "application/json".to_owned(), content)],
@@ -116,7 +123,7 @@ impl Row {
 
     /// Rebuilds a row from its record's entry, fields and content.
     pub(super) fn from_record(entry: &Entry, fields: &Object, content: &[u8]) -> Option<Self> {
-        let stored: Stored = serde_json::from_slice(content).ok()?;
+        let stored: StoredPrompt = serde_json::from_slice(content).ok()?;
         let occurred = time(fields, "occurred")?;
         Some(Self {
             scope: fingerprint(fields, "semantic_scope")?,

@@ -14,16 +14,15 @@ use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::erasure_request;
 use candor_ledger::time::Micros;
-use candor_runtime::Backoff;
+use candor_runtime::{Backoff, now};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::freshness::Heartbeat;
-use super::index::Row;
+use super::index::IndexRow;
 use super::matcher::Matcher;
 use super::records::{BLOCK, CHECK, PROMPT, fingerprint, text, time};
-use crate::clock::now;
 
 /// The longest time between two comparisons of all rows with the erasures. A new erasure causes one
 /// at once, but a call that was in flight then can add its row afterwards.
@@ -47,7 +46,7 @@ struct Feed {
     search: Search,
     age_max: Duration,
     /// The newest entry that was processed.
-    seen: Option<Seq>,
+    last_processed: Option<Seq>,
     poller: Poller,
 }
 
@@ -62,7 +61,7 @@ struct Synchronizer {
     erasures: Mutex<ErasureGuard>,
     reads: Semaphore,
     /// The number of prompts that the index waits for before it counts as loaded.
-    awaited: AtomicUsize,
+    initial_loads_pending: AtomicUsize,
 }
 
 /// Follows the ledger for ever.
@@ -70,13 +69,14 @@ pub(crate) async fn follow(matcher: Arc<Matcher>, client: Client, source: String
     let sync = Arc::new(Synchronizer {
         erasures: Mutex::new(ErasureGuard::new(client.clone())),
         reads: Semaphore::new(CONCURRENT_READS),
-        // This one stands for the first search.
-        awaited: AtomicUsize::new(1),
+        // The initial count stands for the first search.
+        initial_loads_pending: AtomicUsize::new(1),
         started: now(),
         matcher,
         client,
         source,
     });
+
     tokio::join!(
         sync.follow_erasures(),
         sync.follow_blocks(),
@@ -91,10 +91,11 @@ impl Synchronizer {
         let decision = erasure_request::DECISION.to_owned();
         let mut feed = Feed::new(erasure_request::KIND, Some(decision), ttl);
         let mut swept_at = Instant::now();
+
         loop {
             self.matcher.index_mut().remove_expired(now(), ago(ttl));
             let mut round = feed.read(&self.client).await;
-            let is_due = feed.seen.is_some() && swept_at.elapsed() >= SWEEP_INTERVAL;
+            let is_due = feed.last_processed.is_some() && swept_at.elapsed() >= SWEEP_INTERVAL;
             if round.as_ref().is_ok_and(|new| is_due || !new.is_empty()) {
                 round = self.sweep().await.and(round);
                 swept_at = Instant::now();
@@ -116,7 +117,7 @@ impl Synchronizer {
         let mut feed = Feed::new(CHECK, None, self.matcher.ttl);
         loop {
             let round = feed.read(&self.client).await;
-            for (_, fields) in self.foreign(round.as_deref().unwrap_or_default()) {
+            for (_, fields) in self.foreign_records(round.as_deref().unwrap_or_default()) {
                 self.apply_check(fields);
             }
             feed.finish(round, &self.matcher.freshness.checks).await;
@@ -128,15 +129,18 @@ impl Synchronizer {
         let mut loads = JoinSet::new();
         let mut is_first = true;
         let encoder = self.matcher.settings.encoder();
+
         loop {
             while !self.matcher.freshness.is_current() {
                 sleep(RESUME_INTERVAL).await;
             }
 
             let round = feed.read(&self.client).await;
-            for (entry, fields) in self.foreign(round.as_deref().unwrap_or_default()) {
+            for (entry, fields) in self.foreign_records(round.as_deref().unwrap_or_default()) {
                 if text(fields, "semantic_encoder") == Some(&encoder) {
-                    self.awaited.fetch_add(is_first.into(), Ordering::Relaxed);
+                    if is_first {
+                        self.initial_loads_pending.fetch_add(1, Ordering::Relaxed);
+                    }
                     loads.spawn(Arc::clone(self).load(entry.clone(), fields.clone(), is_first));
                 }
             }
@@ -152,14 +156,17 @@ impl Synchronizer {
     }
 
     /// Returns this route's records, except those that this process wrote.
-    fn foreign<'e>(&self, entries: &'e [Entry]) -> impl Iterator<Item = (&'e Entry, &'e Object)> {
+    fn foreign_records<'e>(
+        &self,
+        entries: &'e [Entry],
+    ) -> impl Iterator<Item = (&'e Entry, &'e Object)> {
         let records = entries.iter().filter_map(|entry| match &entry.body {
             Body::RecordAdd(add) => Some((entry, &add.record)),
             _ => None,
         });
         records.filter(|(_, fields)| {
             let is_own = text(fields, "source") == Some(&self.source)
-                && time(fields, "occurred") >= Some(self.started);
+                && time(fields, "occurred").is_some_and(|occurred| occurred >= self.started);
             text(fields, "workflow") == Some(&self.matcher.route) && !is_own
         })
     }
@@ -167,9 +174,9 @@ impl Synchronizer {
     /// Adds a prompt to the index. It retries until the prompt has expired.
     async fn load(self: Arc<Self>, entry: Entry, fields: Object, mut is_awaited: bool) {
         let mut backoff = READ_BACKOFF;
-        // The box keeps the tasks small that wait for their turn.
+        // Boxing the read keeps a task small while it waits for a permit.
         while let Err(error) = self
-            .in_turn(|| Box::pin(self.try_load(&entry, &fields)))
+            .with_read_permit(|| Box::pin(self.try_load(&entry, &fields)))
             .await
         {
             let seq = entry.seq.0;
@@ -182,22 +189,24 @@ impl Synchronizer {
         self.stop_awaiting(&mut is_awaited);
     }
 
-    async fn in_turn<F: Future>(&self, read: impl FnOnce() -> F) -> F::Output {
+    async fn with_read_permit<F: Future>(&self, read: impl FnOnce() -> F) -> F::Output {
         let _permit = self.reads.acquire().await;
         read().await
     }
 
     /// Succeeds also if the prompt is not needed, was erased, or is refused to this gateway.
     async fn try_load(&self, entry: &Entry, fields: &Object) -> Result<(), Error> {
-        if !self.matcher.has_room() || time(fields, "expires") <= Some(now()) {
+        let is_expired = time(fields, "expires").is_none_or(|expires| expires <= now());
+        if !self.matcher.has_room() || is_expired {
             return Ok(());
         }
 
         let row = match self.client.read_content(entry.seq, PROMPT).await {
-            Ok(content) => Row::from_record(entry, fields, &content.value),
+            Ok(content) => IndexRow::from_record(entry, fields, &content.value),
             Err(error) if error.fault() == Fault::Caller && error.code() != "RATE_LIMIT" => None,
             Err(error) => return Err(error),
         };
+
         let mut erasures = self.erasures.lock().await;
         if let Some(row) = row
             && erasures.erased_roles(&row.owner).await?.is_none()
@@ -208,28 +217,43 @@ impl Synchronizer {
         Ok(())
     }
 
+    /// Counts an initial load as finished, at most once. The last one marks the index as loaded.
     fn stop_awaiting(&self, is_awaited: &mut bool) {
-        if std::mem::take(is_awaited) && self.awaited.fetch_sub(1, Ordering::AcqRel) == 1 {
+        if !*is_awaited {
+            return;
+        }
+
+        *is_awaited = false;
+        if self.initial_loads_pending.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.matcher.is_loaded.store(true, Ordering::Relaxed);
         }
     }
 
     /// Drops the row of a wrong hit. The gateway that found it may lack the right to revoke.
-    fn apply_check(&self, fields: &Object) -> Option<()> {
-        let is_wrong_hit =
-            text(fields, "verdict")? == "differs" && text(fields, "semantic_result")? == "served";
-        let scope = fingerprint(fields, "semantic_scope")?;
-        let response = fingerprint(fields, "fingerprint")?;
-        let until = time(fields, "occurred")?;
-        is_wrong_hit.then(|| self.matcher.index_mut().remove(scope, response, until))
+    fn apply_check(&self, fields: &Object) {
+        let is_wrong_hit = text(fields, "verdict") == Some("differs")
+            && text(fields, "semantic_result") == Some("served");
+        if is_wrong_hit
+            && let Some(scope) = fingerprint(fields, "semantic_scope")
+            && let Some(response) = fingerprint(fields, "fingerprint")
+            && let Some(until) = time(fields, "occurred")
+        {
+            self.matcher.index_mut().remove(scope, response, until);
+        }
     }
 
     /// Takes over the result of the newest block, so that all gateways of a route agree.
     fn adopt_mode(&self, entries: &[Entry]) {
         let rule = self.matcher.rule();
-        let is_same_rule = |entry: &&Entry| matches!(&entry.body, Body::RecordAdd(add) if text(&add.record, "semantic_rule") == Some(&rule));
-        let newest = entries.iter().find(is_same_rule).map(std::slice::from_ref);
-        if let Some((_, fields)) = self.foreign(newest.unwrap_or_default()).next() {
+        let newest = entries.iter().find(|entry| match &entry.body {
+            Body::RecordAdd(add) => text(&add.record, "semantic_rule") == Some(&rule),
+            _ => false,
+        });
+
+        // If this process wrote the newest block, its gate already has the result.
+        if let Some(newest) = newest
+            && let Some((_, fields)) = self.foreign_records(std::slice::from_ref(newest)).next()
+        {
             self.matcher.gate().is_open = text(fields, "verdict") == Some("within_budget");
         }
     }
@@ -238,8 +262,10 @@ impl Synchronizer {
     async fn sweep(&self) -> Result<(), Error> {
         let mut refreshed = ErasureGuard::new(self.client.clone());
         refreshed.refresh(ago(self.matcher.ttl)).await?;
+
         let mut erasures = self.erasures.lock().await;
         *erasures = refreshed;
+
         let rows = self.matcher.index().rows();
         for row in rows {
             // Only the search for a legal hold can fail, and the ledger keeps what one protects.
@@ -272,7 +298,7 @@ impl Feed {
         Self {
             search,
             age_max,
-            seen: None,
+            last_processed: None,
             poller: Poller::default(),
         }
     }
@@ -280,25 +306,29 @@ impl Feed {
     /// Returns the unseen entries, newest first.
     async fn read(&self, client: &Client) -> Result<Vec<Entry>, Error> {
         let since = ago(self.age_max);
-        client.find_newer(&self.search, self.seen, since).await
+        client
+            .find_newer(&self.search, self.last_processed, since)
+            .await
     }
 
     /// Notes the entries that a round has processed, or its failure, and waits for the next.
     async fn finish(&mut self, round: Result<Vec<Entry>, Error>, heartbeat: &Heartbeat) {
-        heartbeat.note(round.is_ok());
-        let round = round.map(|new| self.seen = new.first().map(|it| it.seq).or(self.seen));
+        heartbeat.record_round(round.is_ok());
+        if let Ok(entries) = &round
+            && let Some(newest) = entries.first()
+        {
+            self.last_processed = Some(newest.seq);
+        }
+
         let kind = self.search.kind.as_deref();
         let report = |error: Error| {
             tracing::warn!(problem = %error, kind, "failed to update the semantic index");
         };
-        self.poller.wait(round, report).await;
+        self.poller.wait(round.map(drop), report).await;
     }
 }
 
 fn ago(time: Duration) -> Micros {
-    Micros(
-        now()
-            .0
-            .saturating_sub(u64::try_from(time.as_micros()).unwrap_or(u64::MAX)),
-    )
+    let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+    Micros(now().0.saturating_sub(micros))
 }

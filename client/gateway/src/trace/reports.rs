@@ -3,10 +3,10 @@
 //! The proxy's record always stands, because it is an observation and telemetry is a statement.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use candor_ledger::digest::sha3_256;
 use candor_ledger::time::Micros;
+use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
 use crate::journal::PendingRecord;
@@ -18,25 +18,28 @@ const CAPACITY: usize = 100_000;
 const UNIQUE_ID_LEN_MIN: usize = 16;
 
 /// The most by which the ends of two reports may differ if no ID links them, in microseconds.
-const TOLERANCE: u64 = 1_000_000;
+const TOLERANCE_US: u64 = 1_000_000;
 
 /// The same for two reports that name the same decision.
-const TOLERANCE_IN_A_CASE: u64 = 5_000_000;
+const SAME_DECISION_TOLERANCE_US: u64 = 5_000_000;
+
+/// The end time under which a key is stored that identifies a call by itself.
+const ANY_TIME: u64 = 0;
 
 /// The recent reports of calls.
 #[derive(Default)]
-pub(crate) struct Reports(Mutex<Index>);
+pub(crate) struct ReportIndex(Mutex<FirstReports>);
 
 #[derive(Default)]
-struct Index {
+struct FirstReports {
     /// By key, and by the end of the call for a key that is not unique.
-    firsts: BTreeMap<(Key, u64), First>,
+    firsts: BTreeMap<(Key, u64), FirstReport>,
     order: VecDeque<(Key, u64)>,
 }
 
 type Key = [u8; 32];
 
-struct First {
+struct FirstReport {
     /// The span ID of the record that counts.
     span_id: String,
     /// The report that was matched by usage. Each proxied call explains only one.
@@ -46,14 +49,20 @@ struct First {
 }
 
 /// The kind and fields of a record.
-struct Report<'r>(&'r str, &'r Map<String, Value>);
+struct Report<'r> {
+    kind: &'r str,
+    fields: &'r Map<String, Value>,
+}
 
-impl Reports {
+impl ReportIndex {
     /// Notes the records of a call that the gateway has observed.
     pub(crate) fn observe(&self, records: &[PendingRecord]) {
         for record in records {
             let fields = serde_json::from_str(&record.record).unwrap_or_default();
-            let report = Report(&record.kind, &fields);
+            let report = Report {
+                kind: &record.kind,
+                fields: &fields,
+            };
             let Some(span_id) = report.text("span_id") else {
                 continue;
             };
@@ -62,9 +71,14 @@ impl Reports {
                 report.id_key(None),
                 report.span_key("under", "parent_span_id"),
             ];
-            let exact = exact.into_iter().flatten().map(|key| (key, 0));
-            let keys: Vec<_> = exact.chain(report.usage_key()).collect();
-            let mut index = self.index();
+            let keys: Vec<_> = exact
+                .into_iter()
+                .flatten()
+                .map(|key| (key, ANY_TIME))
+                .chain(report.usage_key())
+                .collect();
+
+            let mut index = self.0.lock();
             for key in keys {
                 index.insert(key, span_id, report.decision(&record.subject));
             }
@@ -79,58 +93,68 @@ impl Reports {
         kind: &str,
         fields: &Map<String, Value>,
     ) -> Option<String> {
-        let report = Report(kind, fields);
-        let own = report.text("span_id").or(report.text("source_id"))?;
+        let report = Report { kind, fields };
+        let report_id = report.text("span_id").or(report.text("source_id"))?;
+
         // The spans of an MCP client and its server are nested, as are those of a framework and a
         // client. A parent counts only for MCP: any other tool may well call itself.
         let is_mcp = report.text("operation") == Some("tools/call");
-        let of_parent = |relation| {
-            report
-                .span_key(relation, "parent_span_id")
-                .filter(|_| is_mcp)
+        let parent_key = |relation| {
+            if is_mcp {
+                report.span_key(relation, "parent_span_id")
+            } else {
+                None
+            }
         };
         let in_trace = report
             .text("trace_id")
             .and_then(|id| report.id_key(Some(id)));
-        let sought = [
+
+        let lookup_keys = [
             report.id_key(None),
             in_trace,
             report.span_key("under", "span_id"),
-            of_parent("is"),
+            parent_key("is"),
         ];
-        let offered = [
+        let keys_to_store = [
             in_trace,
             report.span_key("is", "span_id"),
-            of_parent("under"),
+            parent_key("under"),
         ];
 
         // A response with an ID of its own that the proxy has not seen is another call.
-        let usage = report.usage_key().filter(|_| report.id_key(None).is_none());
-        let mut index = self.index();
-        let mut sought = sought.into_iter().flatten();
-        let first = sought.find_map(|key| Some(index.firsts.get(&(key, 0))?.span_id.clone()));
-        let first = first.or_else(|| index.match_usage(usage?, own, report.decision(subject)));
-        for key in offered.into_iter().flatten() {
-            index.insert((key, 0), first.as_deref().unwrap_or(own), None);
-        }
-        first.filter(|first| first != own)
-    }
+        let usage = if report.id_key(None).is_none() {
+            report.usage_key()
+        } else {
+            None
+        };
 
-    fn index(&self) -> MutexGuard<'_, Index> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        let mut index = self.0.lock();
+        let first = lookup_keys
+            .into_iter()
+            .flatten()
+            .find_map(|key| index.firsts.get(&(key, ANY_TIME)))
+            .map(|first| first.span_id.clone())
+            .or_else(|| index.match_usage(usage?, report_id, report.decision(subject)));
+
+        for key in keys_to_store.into_iter().flatten() {
+            index.insert((key, ANY_TIME), first.as_deref().unwrap_or(report_id), None);
+        }
+        first.filter(|first| first != report_id)
     }
 }
 
-impl Index {
+impl FirstReports {
     fn insert(&mut self, key: (Key, u64), span_id: &str, decision: Option<&str>) {
         self.firsts.entry(key).or_insert_with(|| {
             self.order.push_back(key);
-            First {
+            FirstReport {
                 span_id: span_id.to_owned(),
                 matched: None,
                 decision: decision.map(str::to_owned),
             }
         });
+
         if self.order.len() > CAPACITY
             && let Some(oldest) = self.order.pop_front()
         {
@@ -142,47 +166,53 @@ impl Index {
     fn match_usage(
         &mut self,
         (key, end): (Key, u64),
-        own: &str,
+        report_id: &str,
         decision: Option<&str>,
     ) -> Option<String> {
-        let from = (key, end.saturating_sub(TOLERANCE_IN_A_CASE));
-        let to = (key, end.saturating_add(TOLERANCE_IN_A_CASE));
-        let free = self
+        let from = (key, end.saturating_sub(SAME_DECISION_TOLERANCE_US));
+        let to = (key, end.saturating_add(SAME_DECISION_TOLERANCE_US));
+        let candidates = self
             .firsts
             .range_mut(from..=to)
             .filter(|((_, time), first)| {
                 let is_near = match first.decision.as_deref().zip(decision) {
-                    Some((one, other)) => one == other,
-                    None => time.abs_diff(end) <= TOLERANCE,
+                    Some((proxied, reported)) => proxied == reported,
+                    None => time.abs_diff(end) <= TOLERANCE_US,
                 };
-                is_near && first.matched.as_deref().is_none_or(|id| id == own)
+                is_near && first.matched.as_deref().is_none_or(|id| id == report_id)
             });
-        let (_, first) =
-            free.min_by_key(|((_, time), first)| (first.matched.is_none(), time.abs_diff(end)))?;
-        first.matched = Some(own.to_owned());
+
+        // A retry finds the call that it matched before.
+        let (_, first) = candidates
+            .min_by_key(|((_, time), first)| (first.matched.is_none(), time.abs_diff(end)))?;
+        first.matched = Some(report_id.to_owned());
         Some(first.span_id.clone())
     }
 }
 
 impl Report<'_> {
     fn text(&self, name: &str) -> Option<&str> {
-        self.1.get(name)?.as_str()
+        self.fields.get(name)?.as_str()
     }
 
     /// Returns the subject, unless it is only the default for want of a decision ID.
     fn decision<'s>(&self, subject: &'s str) -> Option<&'s str> {
-        Some(subject).filter(|subject| Some(*subject) != self.text("trace_id"))
+        if self.text("trace_id") == Some(subject) {
+            None
+        } else {
+            Some(subject)
+        }
     }
 
     /// Returns a key that only calls of the same model or tool can share.
     fn key(&self, parts: &Value) -> Option<Key> {
-        let name = match self.0 {
+        let name = match self.kind {
             "inference" => self.text("model")?,
             "tool" => self.text("tool")?,
             _ => return None,
         };
         Some(sha3_256(
-            json!([self.0, name, parts]).to_string().as_bytes(),
+            json!([self.kind, name, parts]).to_string().as_bytes(),
         ))
     }
 
@@ -190,16 +220,15 @@ impl Report<'_> {
     /// cache elsewhere may repeat it.
     fn id_key(&self, trace_id: Option<&str>) -> Option<Key> {
         let id = self.text("response_id").or(self.text("call_id"))?;
-        let key = || {
-            sha3_256(
-                json!([self.0, self.text("tool"), id, trace_id])
-                    .to_string()
-                    .as_bytes(),
-            )
-        };
-        (id.len() >= UNIQUE_ID_LEN_MIN).then(key)
+        if id.len() < UNIQUE_ID_LEN_MIN {
+            return None;
+        }
+
+        let parts = json!([self.kind, self.text("tool"), id, trace_id]);
+        Some(sha3_256(parts.to_string().as_bytes()))
     }
 
+    /// The key of a call that `is`, or is nested `under`, the span that `field` names.
     fn span_key(&self, relation: &str, field: &str) -> Option<Key> {
         self.key(&json!([
             relation,
@@ -210,10 +239,13 @@ impl Report<'_> {
 
     /// The token counts and the end of a call, for embeddings and other reports without an ID.
     fn usage_key(&self) -> Option<(Key, u64)> {
-        let tokens = self.1.get("tokens").or(self.1.get("tokens_saved"))?;
+        let tokens = self
+            .fields
+            .get("tokens")
+            .or(self.fields.get("tokens_saved"))?;
         let output = tokens.get("output").and_then(Value::as_u64).unwrap_or(0);
         let start = Micros::parse(self.text("occurred")?).ok()?;
-        let latency_ms = self.1.get("latency_ms").and_then(Value::as_u64);
+        let latency_ms = self.fields.get("latency_ms").and_then(Value::as_u64);
         let end = start
             .0
             .saturating_add(latency_ms.unwrap_or(0).saturating_mul(1_000));

@@ -21,9 +21,10 @@ pub(super) struct Event<'a> {
 }
 
 impl Event<'_> {
-    pub(super) fn name_in(&self, attribute: &str) -> String {
-        let name = self.attributes.word(&[attribute]);
-        name.unwrap_or_else(|| UNKNOWN.to_owned())
+    pub(super) fn name_or_unknown(&self, attribute: &str) -> String {
+        self.attributes
+            .word(&[attribute])
+            .unwrap_or_else(|| UNKNOWN.to_owned())
     }
 
     /// Returns the model, whose name may have an organisation before it and a version after it.
@@ -54,7 +55,8 @@ impl Event<'_> {
     pub(super) fn prompt(&self) -> Draft {
         let prompt = self.attributes.text(&["prompt"]);
         let fields = json!({ "prompt_length": self.attributes.count(&["prompt_length"]) });
-        Draft::new("user_prompt", fields).with(PROMPT, prompt.filter(|it| it != "[REDACTED]"))
+        Draft::new("user_prompt", fields)
+            .with_content(PROMPT, prompt.filter(|text| text != "[REDACTED]"))
     }
 
     /// Builds the record of a permission decision. It is never a `review`, and names no approver:
@@ -66,6 +68,7 @@ impl Event<'_> {
             Some(word) if denied.contains(&word) => "denied",
             _ => UNKNOWN,
         };
+
         let fields = json!({
             "stated_decider": self.attributes.word(&["source"]),
             "stated_permission": stated,

@@ -8,7 +8,7 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use serde_json::{Map, Value};
 
-use crate::ingest::text_of;
+use crate::ingest::non_empty_text;
 
 /// The attributes that identify a person. Each becomes a pseudonym, so that any of them erases.
 const PERSONS: [&str; 6] = [
@@ -31,7 +31,7 @@ impl Attributes {
         Self(attributes.into_iter().map(member).collect())
     }
 
-    pub(super) fn of_resource(resource: Option<Resource>) -> Self {
+    pub(super) fn from_resource(resource: Option<Resource>) -> Self {
         resource.map_or_else(Self::default, |resource| Self::new(resource.attributes))
     }
 
@@ -40,7 +40,9 @@ impl Attributes {
     }
 
     pub(super) fn text(&self, names: &[&str]) -> Option<String> {
-        names.iter().find_map(|name| text_of(self.0.get(*name)))
+        names
+            .iter()
+            .find_map(|name| non_empty_text(self.0.get(*name)))
     }
 
     /// Like [`Attributes::text`], but only for a value that [`is_word`].
@@ -60,31 +62,39 @@ impl Attributes {
     }
 
     /// Returns the attributes whose names start with `prefix`, under the rest of their names.
-    pub(super) fn under<'a>(
+    pub(super) fn with_prefix<'a>(
         &'a self,
         prefix: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a Value)> {
-        let from = self.0.range(prefix.to_owned()..);
-        from.map_while(move |(name, value)| Some((name.strip_prefix(prefix)?, value)))
+        self.0
+            .range(prefix.to_owned()..)
+            .map_while(move |(name, value)| Some((name.strip_prefix(prefix)?, value)))
     }
 
-    pub(super) fn has_any_under(&self, prefixes: &[&str]) -> bool {
-        let has_any = |prefix: &&str| self.under(prefix).next().is_some();
+    pub(super) fn has_any_prefix(&self, prefixes: &[&str]) -> bool {
+        let has_any = |prefix: &&str| self.with_prefix(prefix).next().is_some();
         prefixes.iter().any(has_any)
     }
 
     /// Gathers a list that a convention spreads over attributes, as in `PREFIX0.content`.
-    pub(super) fn gathered(&self, prefix: &str) -> Option<String> {
-        let members = self.under(prefix);
-        let members = members.map(|(name, value)| (name.to_owned(), value.clone()));
-        let members: Map<_, _> = members.collect();
-        (!members.is_empty()).then(|| Value::Object(members).to_string())
+    pub(super) fn gather_as_json(&self, prefix: &str) -> Option<String> {
+        let members: Map<_, _> = self
+            .with_prefix(prefix)
+            .map(|(name, value)| (name.to_owned(), value.clone()))
+            .collect();
+        if members.is_empty() {
+            return None;
+        }
+        Some(Value::Object(members).to_string())
     }
 
     pub(super) fn persons(&self) -> Vec<String> {
-        let texts = PERSONS.iter().filter_map(|name| self.text(&[*name]));
-        let listed = texts.filter_map(|text| persons::of(&text.into()));
-        listed.flatten().collect()
+        PERSONS
+            .iter()
+            .filter_map(|name| self.text(&[*name]))
+            .filter_map(|text| persons::of(&text.into()))
+            .flatten()
+            .collect()
     }
 }
 
@@ -95,17 +105,17 @@ pub(super) fn is_word(text: &str) -> bool {
 }
 
 fn member(attribute: KeyValue) -> (String, Value) {
-    (attribute.key, value(attribute.value))
+    (attribute.key, to_json(attribute.value))
 }
 
-fn value(any: Option<AnyValue>) -> Value {
+fn to_json(any: Option<AnyValue>) -> Value {
     match any.and_then(|any| any.value) {
         Some(any_value::Value::StringValue(text)) => text.into(),
         Some(any_value::Value::BoolValue(flag)) => flag.into(),
         Some(any_value::Value::IntValue(number)) => number.into(),
         Some(any_value::Value::DoubleValue(number)) => number.into(),
         Some(any_value::Value::ArrayValue(list)) => {
-            list.values.into_iter().map(Some).map(value).collect()
+            list.values.into_iter().map(Some).map(to_json).collect()
         }
         Some(any_value::Value::KvlistValue(list)) => {
             Value::Object(list.values.into_iter().map(member).collect())

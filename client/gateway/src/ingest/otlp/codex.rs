@@ -16,6 +16,9 @@ const ALLOWED: [&str; 4] = [
 ];
 const DENIED: [&str; 3] = ["abort", "denied", "timed_out"];
 
+/// The most lines before a command's output in which its exit code is looked for.
+const HEADER_LINES_MAX: usize = 8;
+
 pub(super) fn convert(event: &Event<'_>) -> Option<Draft> {
     let attributes = event.attributes;
     match event.name {
@@ -24,20 +27,27 @@ pub(super) fn convert(event: &Event<'_>) -> Option<Draft> {
         "api_request" => failed_request(event),
         // It arrives twice for each call, and only once with the outcome.
         "sse_event" if attributes.text(&["event.kind"])? == "response.completed" => response(event),
-        "tool_decision" => Some(event.permission(&ALLOWED, &DENIED).or(tool_names(event))),
-        "tool_result" => Some(tool(event).or(tool_names(event))),
+        "tool_decision" => Some(
+            event
+                .permission(&ALLOWED, &DENIED)
+                .with_defaults(tool_names(event)),
+        ),
+        "tool_result" => Some(tool(event).with_defaults(tool_names(event))),
         _ => None,
     }
 }
 
 /// Marks the tool calls that a permission has denied. Their own events show only a failure.
 pub(super) fn mark_refused(drafts: &mut [Draft]) {
-    let call = |draft: &Draft| Some((draft.subject.clone(), draft.text("call_id")?.to_owned()));
     let mut denied = HashSet::new();
     for draft in drafts {
+        let Some(call_id) = draft.text("call_id") else {
+            continue;
+        };
+        let call = (draft.subject.clone(), call_id.to_owned());
         if draft.text("tool_permission") == Some("denied") {
-            denied.extend(call(draft));
-        } else if draft.kind == "tool" && call(draft).is_some_and(|call| denied.contains(&call)) {
+            denied.insert(call);
+        } else if draft.kind == "tool" && denied.contains(&call) {
             draft.fields.insert("status".to_owned(), "refused".into());
         }
     }
@@ -61,13 +71,20 @@ fn failed_request(event: &Event<'_>) -> Option<Draft> {
     let is_failed = error.is_some() || status.is_some_and(|status| status >= 400);
     let endpoint = attributes.text(&["endpoint"]);
     let runs_a_model = endpoint.is_none_or(|path| path.starts_with("/responses"));
-    (is_failed && runs_a_model).then(|| {
-        model_call(event, "error").with_error(error).or(json!({
-            "http_status": status,
-            "latency_ms": event.duration_ms(),
-            "occurred": event.start(),
-        }))
-    })
+    if !is_failed || !runs_a_model {
+        return None;
+    }
+
+    let fields = json!({
+        "http_status": status,
+        "latency_ms": event.duration_ms(),
+        "occurred": event.start(),
+    });
+    Some(
+        model_call(event, "error")
+            .with_error(error)
+            .with_defaults(fields),
+    )
 }
 
 fn response(event: &Event<'_>) -> Option<Draft> {
@@ -104,28 +121,34 @@ fn tool_names(event: &Event<'_>) -> Value {
     json!({
         "call_id": event.attributes.word(&["call_id"]),
         "mcp_server": event.attributes.word(&["mcp_server"]),
-        "tool": event.name_in("tool_name"),
+        "tool": event.name_or_unknown("tool_name"),
     })
 }
 
 fn tool(event: &Event<'_>) -> Draft {
     let output = event.attributes.text(&["output"]);
+
     // `success` only means that a command was started. Its end is in the lines before its output.
-    let lines = output.as_deref().unwrap_or_default().lines();
-    let mut header = lines.take_while(|line| *line != "Output:").take(8);
-    let process = header.find_map(|line| line.strip_prefix("Process "));
+    let process = output
+        .as_deref()
+        .unwrap_or_default()
+        .lines()
+        .take_while(|line| *line != "Output:")
+        .take(HEADER_LINES_MAX)
+        .find_map(|line| line.strip_prefix("Process "));
     let code = process.and_then(|text| text.strip_prefix("exited with code ")?.parse::<i32>().ok());
     let status = match event.is_success() {
         Some(true) if process.is_none() || code == Some(0) => "ok",
         Some(true) | None if code.is_none() => "unknown",
         _ => "error",
     };
+
     let fields = json!({
         "error_type": code.filter(|code| *code != 0).map(|code| format!("exit_code_{code}")),
         "latency_ms": event.duration_ms(),
         "status": status,
     });
     Draft::new("tool", fields)
-        .with(ARGUMENTS, event.attributes.text(&["arguments"]))
-        .with(RESULT, output)
+        .with_content(ARGUMENTS, event.attributes.text(&["arguments"]))
+        .with_content(RESULT, output)
 }

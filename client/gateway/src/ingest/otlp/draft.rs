@@ -10,7 +10,7 @@ use crate::json::non_null_fields;
 use crate::price::{PriceRule, TokenUsage, Usage};
 
 /// The fields that a second report of a call keeps. None of them counts in a total or a verdict.
-const FIELDS_OF_A_STEP: [&str; 18] = [
+const STEP_FIELDS: [&str; 18] = [
     "agent",
     "call_id",
     "capture",
@@ -65,7 +65,7 @@ impl Draft {
     }
 
     /// Adds the fields that are not null, and that the record does not have yet.
-    pub(super) fn or(mut self, fields: Value) -> Self {
+    pub(super) fn with_defaults(mut self, fields: Value) -> Self {
         for (name, value) in non_null_fields(fields) {
             self.fields.entry(name).or_insert(value);
         }
@@ -73,7 +73,7 @@ impl Draft {
     }
 
     /// Adds a content and its digest.
-    pub(super) fn with(mut self, (role, field): Role, text: Option<String>) -> Self {
+    pub(super) fn with_content(mut self, (role, field): Role, text: Option<String>) -> Self {
         if let Some(text) = text {
             self.fields.insert(field.to_owned(), digest(&text).into());
             self.contents.push((role, text));
@@ -83,22 +83,25 @@ impl Draft {
 
     /// Adds an error's message. It may quote anything, so it is a content.
     pub(super) fn with_error(mut self, message: Option<String>) -> Self {
-        self.contents.extend(message.map(|text| ("error", text)));
+        if let Some(message) = message {
+            self.contents.push(("error", message));
+        }
         self
     }
 
     pub(super) fn with_tokens(mut self, tokens: TokenUsage) -> Self {
         self.tokens = tokens;
         let tokens = Some(tokens.to_json()).filter(|tokens| !tokens.is_empty());
-        self.or(json!({ "tokens": tokens }))
+        self.with_defaults(json!({ "tokens": tokens }))
     }
 
-    pub(super) fn add_persons(&mut self, mut more: Vec<String>) {
-        let own = self.fields.get(persons::FIELD).and_then(persons::of);
-        more.extend(own.into_iter().flatten());
-        let all = persons::to_value(more);
-        self.fields
-            .extend(all.map(|all| (persons::FIELD.to_owned(), all)));
+    pub(super) fn add_persons(&mut self, mut names: Vec<String>) {
+        if let Some(existing) = self.fields.get(persons::FIELD).and_then(persons::of) {
+            names.extend(existing);
+        }
+        if let Some(value) = persons::to_value(names) {
+            self.fields.insert(persons::FIELD.to_owned(), value);
+        }
     }
 
     pub(super) fn text(&self, name: &str) -> Option<&str> {
@@ -107,7 +110,7 @@ impl Draft {
 
     /// Adds the cost of a model call, as the proxy computes it.
     pub(super) fn price(&mut self, prices: &[PriceRule]) {
-        if self.tokens.input.or(self.tokens.output).is_none() {
+        if self.tokens.input.is_none() && self.tokens.output.is_none() {
             return;
         }
 
@@ -121,6 +124,7 @@ impl Draft {
             occurred: occurred.and_then(Result::ok).unwrap_or(Micros(0)),
             ..Usage::default()
         };
+
         let cost = usage.cost(prices);
         let amount = cost.amount.map(|amount| amount.to_string());
         let fields = json!({ "cost": amount, "price_source": cost.source });
@@ -133,15 +137,23 @@ impl Draft {
         let name = self.fields.get("tool").or(self.fields.get("model"));
         let added = non_null_fields(json!({ "same_call_as": span_id, "step_name": name }));
         self.fields
-            .retain(|name, _| FIELDS_OF_A_STEP.contains(&name.as_str()));
+            .retain(|name, _| STEP_FIELDS.contains(&name.as_str()));
         self.fields.extend(added);
         self.kind = "agent_step";
     }
 
     pub(super) fn into_record(self, store_content: bool) -> PendingRecord {
-        let contents = self.contents.iter().filter(|_| store_content);
+        let contents = if store_content {
+            self.contents
+                .iter()
+                .map(|(role, text)| content(role, text))
+                .collect()
+        } else {
+            Vec::new()
+        };
+
         PendingRecord {
-            contents: contents.map(|(role, text)| content(role, text)).collect(),
+            contents,
             subject: self.subject,
             kind: self.kind.to_owned(),
             record: Value::Object(self.fields).to_string(),

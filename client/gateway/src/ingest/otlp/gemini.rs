@@ -44,7 +44,12 @@ fn model_call(event: &Event<'_>) -> Draft {
 fn response(event: &Event<'_>) -> Draft {
     let attributes = event.attributes;
     let count = |name: &str| attributes.count(&[name]);
-    let sum = |names: [&str; 2]| names.into_iter().filter_map(count).reduce(|a, b| a + b);
+    let sum = |names: [&str; 2]| {
+        names
+            .into_iter()
+            .filter_map(count)
+            .reduce(|total, addend| total + addend)
+    };
     let tokens = TokenUsage {
         input: sum(["input_token_count", "tool_token_count"]),
         output: sum(["output_token_count", "thoughts_token_count"]),
@@ -52,34 +57,41 @@ fn response(event: &Event<'_>) -> Draft {
         reasoning: count("thoughts_token_count"),
         ..TokenUsage::default()
     };
+
     let chunks = match attributes.json(&["response_text"]) {
         Value::Array(chunks) => chunks,
-        whole => vec![whole],
+        response => vec![response],
     };
-    let word = |value: &Value| value.as_str().filter(|it| is_word(it)).map(str::to_owned);
+    let word = |value: &Value| {
+        value
+            .as_str()
+            .filter(|text| is_word(text))
+            .map(str::to_owned)
+    };
     let first = |name: &str| chunks.iter().find_map(|chunk| word(chunk.get(name)?));
-    let parts = chunks.iter();
-    let parts = parts.filter_map(|it| it.pointer("/candidates/0/content/parts")?.as_array());
-    let tools = parts.flatten();
-    let tools: Vec<_> = tools
+    let tools: Vec<_> = chunks
+        .iter()
+        .filter_map(|chunk| chunk.pointer("/candidates/0/content/parts")?.as_array())
+        .flatten()
         .filter_map(|part| word(part.pointer("/functionCall/name")?))
         .collect();
+
     model_call(event)
-        .or(ending(attributes, &["finish_reasons"]))
-        .or(requested_tools(&tools))
-        .or(json!({
+        .with_defaults(ending(attributes, &["finish_reasons"]))
+        .with_defaults(requested_tools(&tools))
+        .with_defaults(json!({
             "observed_model": first("modelVersion"),
             "response_id": first("responseId"),
             "status": "ok",
         }))
         .with_tokens(tokens)
-        .with(ANSWER, attributes.text(&["response_text"]))
+        .with_content(ANSWER, attributes.text(&["response_text"]))
 }
 
 fn failure(event: &Event<'_>) -> Draft {
     let error_type = event.attributes.word(&["error.type", "error_type"]);
     model_call(event)
-        .or(json!({ "error_type": error_type, "status": "error" }))
+        .with_defaults(json!({ "error_type": error_type, "status": "error" }))
         .with_error(event.attributes.text(&["error.message", "error"]))
 }
 
@@ -88,31 +100,38 @@ fn tool(event: &Event<'_>) -> Vec<Draft> {
     let attributes = event.attributes;
     let names = json!({
         "mcp_server": attributes.word(&["mcp_server_name"]),
-        "tool": event.name_in("function_name"),
+        "tool": event.name_or_unknown("function_name"),
     });
-    let permission = attributes.get("decision").map(|_| {
-        let permission = event.permission(&ALLOWED, &DENIED).or(names.clone());
-        permission.or(json!({ "occurred": event.start() }))
-    });
-    let decided = permission
-        .as_ref()
-        .and_then(|it| it.text("tool_permission"));
+
+    let mut drafts = Vec::new();
+    let mut is_denied = false;
+    if attributes.get("decision").is_some() {
+        let permission = event
+            .permission(&ALLOWED, &DENIED)
+            .with_defaults(names.clone())
+            .with_defaults(json!({ "occurred": event.start() }));
+        is_denied = permission.text("tool_permission") == Some("denied");
+        drafts.push(permission);
+    }
+
     let error_type = attributes.word(&["error_type"]);
-    let is_refused = decided == Some("denied") || error_type.as_deref() == Some("policy_violation");
+    let is_refused = is_denied || error_type.as_deref() == Some("policy_violation");
     let status = match event.is_success() {
         Some(true) => "ok",
         _ if is_refused => "refused",
         Some(false) => "error",
         None => "unknown",
     };
+
     let fields = json!({
         "error_type": error_type,
         "latency_ms": event.duration_ms(),
         "status": status,
     });
     let tool = Draft::new("tool", fields)
-        .or(names)
-        .with(ARGUMENTS, attributes.text(&["function_args"]))
+        .with_defaults(names)
+        .with_content(ARGUMENTS, attributes.text(&["function_args"]))
         .with_error(attributes.text(&["error.message"]));
-    permission.into_iter().chain([tool]).collect()
+    drafts.push(tool);
+    drafts
 }

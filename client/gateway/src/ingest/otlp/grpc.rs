@@ -14,6 +14,8 @@ use tonic::{Code, Status};
 
 /// A message starts with a flag for compression, and its length in four bytes.
 const PREFIX_LEN: usize = 5;
+const UNCOMPRESSED: u8 = 0;
+const COMPRESSED: u8 = 1;
 
 /// The gateway's own errors are much shorter.
 const ERROR_LEN_MAX: usize = 64 << 10;
@@ -21,10 +23,10 @@ const ERROR_LEN_MAX: usize = 64 << 10;
 /// Returns the one message of a request, and whether it is compressed.
 pub(in crate::ingest) fn message(body: &Bytes) -> Result<(Bytes, bool), String> {
     match body.split_first_chunk::<PREFIX_LEN>() {
-        Some(([flag @ (0 | 1), len @ ..], rest))
+        Some((&[flag @ (UNCOMPRESSED | COMPRESSED), ref len @ ..], rest))
             if u32::try_from(rest.len()) == Ok(u32::from_be_bytes(*len)) =>
         {
-            Ok((body.slice(PREFIX_LEN..), *flag == 1))
+            Ok((body.slice(PREFIX_LEN..), flag == COMPRESSED))
         }
         _ => Err("invalid gRPC request: expected exactly one message".to_owned()),
     }
@@ -32,9 +34,10 @@ pub(in crate::ingest) fn message(body: &Bytes) -> Result<(Bytes, bool), String> 
 
 pub(in crate::ingest) fn response(message: &[u8]) -> Response {
     let len = u32::try_from(message.len()).unwrap_or(u32::MAX);
-    let frame = [&[0][..], &len.to_be_bytes(), message].concat();
+    let frame = [&[UNCOMPRESSED][..], &len.to_be_bytes(), message].concat();
     let mut trailers = HeaderMap::new();
     trailers.insert("grpc-status", HeaderValue::from_static("0"));
+
     // As a stream, because some clients stop reading at a `content-length`, before the trailers.
     let body = Body::from_stream(tokio_stream::once(Ok::<_, Infallible>(frame)));
     let body = Body::new(body.with_trailers(ready(Some(Ok(trailers)))));
@@ -52,6 +55,7 @@ pub(crate) async fn error_as_status(response: Response) -> Response {
         status if status.is_server_error() => Code::Unavailable,
         _ => Code::InvalidArgument,
     };
+
     let body = to_bytes(response.into_body(), ERROR_LEN_MAX).await;
     let error: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
     let message = error.pointer("/error/message").and_then(Value::as_str);

@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 
 use super::attributes::{Attributes, is_word};
 use super::draft::{ANSWER, Draft, REQUEST, SYSTEM_PROMPT};
-use crate::ingest::text_of;
+use crate::ingest::non_empty_text;
 use crate::price::TokenUsage;
 use crate::providers::{CONTENT_FILTER, is_refusal, record_name};
 
@@ -27,10 +27,11 @@ const PARAMETERS: [&str; 6] = [
 
 /// The most tool names in one record, so that it stays within the ledger's limit.
 const TOOLS_MAX: usize = 32;
+const TOOL_NAME_LEN_MAX: usize = 80;
 
 pub(super) fn is_model_call(attributes: &Attributes) -> bool {
     attributes.text(&MODELS).is_some()
-        || attributes.has_any_under(&["gen_ai.usage.", "llm.token_count."])
+        || attributes.has_any_prefix(&["gen_ai.usage.", "llm.token_count."])
 }
 
 pub(super) fn draft(attributes: &Attributes) -> Draft {
@@ -42,12 +43,15 @@ pub(super) fn draft(attributes: &Attributes) -> Draft {
         "embedding.invocation_parameters",
     ]);
     let output = attributes.json(&["output.value"]);
-    let invoked = text_of(invocation.get("model"));
-    let observed = text(&["gen_ai.response.model"]);
-    let observed = observed.or_else(|| invoked.as_ref().and(text(&MODELS)));
+
+    let invoked = non_empty_text(invocation.get("model"));
+    let mut observed = text(&["gen_ai.response.model"]);
+    if observed.is_none() && invoked.is_some() {
+        observed = text(&MODELS);
+    }
     let requested = text(&["gen_ai.request.model"]).or(invoked);
-    let seconds = text(&["gen_ai.response.time_to_first_chunk"]);
-    let seconds = seconds.and_then(|text| text.parse::<f64>().ok());
+    let seconds =
+        text(&["gen_ai.response.time_to_first_chunk"]).and_then(|text| text.parse::<f64>().ok());
     let tier = text(&[
         "openai.response.service_tier",
         "gen_ai.openai.response.service_tier",
@@ -57,13 +61,18 @@ pub(super) fn draft(attributes: &Attributes) -> Draft {
         "model": requested.or_else(|| text(&MODELS)).unwrap_or_else(|| "none".to_owned()),
         "observed_model": observed,
         "params": parameters(attributes, &invocation),
-        "person": text_of(invocation.get("user")),
+        "person": non_empty_text(invocation.get("user")),
         "provider": text(&["gen_ai.provider.name", "gen_ai.system", "llm.provider", "llm.system"]),
         "response_id": text(&["gen_ai.response.id"]).or_else(|| record_name(output.get("id")?.as_str()?)),
         "service_tier": tier.or_else(|| record_name(output.get("service_tier")?.as_str()?)),
     });
+
     let content = |names: &[&str], prefixes: [&str; 2]| {
-        text(names).or_else(|| prefixes.iter().find_map(|it| attributes.gathered(it)))
+        text(names).or_else(|| {
+            prefixes
+                .iter()
+                .find_map(|prefix| attributes.gather_as_json(prefix))
+        })
     };
     let request = content(
         &["gen_ai.input.messages", "gen_ai.prompt", "input.value"],
@@ -77,26 +86,34 @@ pub(super) fn draft(attributes: &Attributes) -> Draft {
         ],
         ["gen_ai.completion.", "llm.output_messages."],
     );
+
     Draft::new("inference", fields)
-        .or(ending(
+        .with_defaults(ending(
             attributes,
             &["gen_ai.response.finish_reasons", "llm.finish_reason"],
         ))
-        .or(requested_tools(&tool_names(attributes)))
+        .with_defaults(requested_tools(&tool_names(attributes)))
         .with_tokens(tokens(attributes))
-        .with(REQUEST, request)
-        .with(ANSWER, answer)
-        .with(SYSTEM_PROMPT, text(&["gen_ai.system_instructions"]))
+        .with_content(REQUEST, request)
+        .with_content(ANSWER, answer)
+        .with_content(SYSTEM_PROMPT, text(&["gen_ai.system_instructions"]))
 }
 
 /// Returns the finish reasons in one of these attributes, and the status if they are a refusal.
 pub(super) fn ending(attributes: &Attributes, names: &[&str]) -> Value {
     let reasons = match attributes.json(names) {
-        Value::Array(items) => items.iter().map(|it| text_of(Some(it))).collect(),
+        Value::Array(items) => items
+            .iter()
+            .map(|item| non_empty_text(Some(item)))
+            .collect(),
         _ => vec![attributes.text(names)],
     };
-    let reasons = reasons.into_iter().flatten();
-    let reasons: Vec<_> = reasons.filter(|it| is_word(it)).collect();
+    let reasons: Vec<_> = reasons
+        .into_iter()
+        .flatten()
+        .filter(|reason| is_word(reason))
+        .collect();
+
     let is_refused = reasons.iter().any(|reason| is_refusal(reason));
     json!({
         "error_type": is_refused.then_some(CONTENT_FILTER),
@@ -106,50 +123,58 @@ pub(super) fn ending(attributes: &Attributes, names: &[&str]) -> Value {
 }
 
 pub(super) fn requested_tools(names: &[String]) -> Value {
-    let first = names.iter().take(TOOLS_MAX);
-    let first: Vec<_> = first
-        .filter_map(|name| record_name(&format!("{name:.80}")))
+    let recorded_names: Vec<_> = names
+        .iter()
+        .take(TOOLS_MAX)
+        .filter_map(|name| record_name(&format!("{name:.TOOL_NAME_LEN_MAX$}")))
         .collect();
     json!({
         "requested_tool_count": (names.len() > TOOLS_MAX).then_some(names.len()),
-        "requested_tools": (!first.is_empty()).then_some(first),
+        "requested_tools": (!recorded_names.is_empty()).then_some(recorded_names),
     })
 }
 
 fn tool_names(attributes: &Attributes) -> Vec<String> {
     let messages = attributes.json(&["gen_ai.output.messages"]);
-    let messages = messages.as_array().into_iter().flatten();
-    let parts = messages.filter_map(|message| message.get("parts")?.as_array());
-    let calls = parts.flatten();
-    let calls = calls.filter(|part| part.get("type").is_some_and(|it| it == "tool_call"));
-    let names: Vec<_> = calls.filter_map(|it| text_of(it.get("name"))).collect();
+    let names: Vec<_> = messages
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|message| message.get("parts")?.as_array())
+        .flatten()
+        .filter(|part| part.get("type").is_some_and(|kind| kind == "tool_call"))
+        .filter_map(|call| non_empty_text(call.get("name")))
+        .collect();
     if !names.is_empty() {
         return names;
     }
 
-    let spread = attributes.under("llm.output_messages.");
-    let mut spread: Vec<_> = spread
-        .chain(attributes.under("gen_ai.completion."))
+    // Other conventions flatten the messages into one attribute for each field.
+    let mut flattened: Vec<_> = attributes
+        .with_prefix("llm.output_messages.")
+        .chain(attributes.with_prefix("gen_ai.completion."))
         .filter(|(name, _)| {
             name.contains(".tool_calls.") && name.rsplit('.').next() == Some("name")
         })
         .collect();
 
     // As text, the index 10 comes before 2.
-    spread.sort_by_key(|(name, _)| name.len());
-    let names = spread.into_iter();
-    names.filter_map(|(_, name)| text_of(Some(name))).collect()
+    flattened.sort_by_key(|(name, _)| name.len());
+    flattened
+        .into_iter()
+        .filter_map(|(_, name)| non_empty_text(Some(name)))
+        .collect()
 }
 
 fn parameters(attributes: &Attributes, invocation: &Value) -> Option<Map<String, Value>> {
-    let invoked = PARAMETERS.into_iter();
-    let invoked = invoked.filter_map(|name| Some((name, invocation.get(name)?)));
-    let all = invoked.chain(attributes.under("gen_ai.request."));
-    let all: Map<_, _> = all
+    let parameters: Map<_, _> = PARAMETERS
+        .into_iter()
+        .filter_map(|name| Some((name, invocation.get(name)?)))
+        .chain(attributes.with_prefix("gen_ai.request."))
         .filter(|(name, value)| *name != "model" && !value.is_null())
         .map(|(name, value)| (name.replace('.', "_"), value.clone()))
         .collect();
-    (!all.is_empty()).then_some(all)
+    (!parameters.is_empty()).then_some(parameters)
 }
 
 fn tokens(attributes: &Attributes) -> TokenUsage {

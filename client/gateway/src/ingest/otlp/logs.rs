@@ -8,9 +8,9 @@ use serde_json::json;
 use super::agent_log::Event;
 use super::attributes::Attributes;
 use super::draft::Draft;
-use super::spans::is_id;
+use super::spans::{SPAN_ID_BYTES, is_id};
 use super::{codex, gemini, inference};
-use crate::ingest::{digest, subject_of};
+use crate::ingest::{derived_subject, digest};
 
 const MODEL_CALL: &str = "gen_ai.client.inference.operation.details";
 
@@ -19,7 +19,7 @@ pub(super) fn convert(request: ExportLogsServiceRequest) -> (Vec<Draft>, Vec<Str
     let mut drafts = Vec::new();
     let mut rejected = Vec::new();
     for group in request.resource_logs {
-        let resource = Attributes::of_resource(group.resource);
+        let resource = Attributes::from_resource(group.resource);
         for scope in group.scope_logs {
             for log in scope.log_records {
                 match records(&resource, log) {
@@ -29,6 +29,7 @@ pub(super) fn convert(request: ExportLogsServiceRequest) -> (Vec<Draft>, Vec<Str
             }
         }
     }
+
     codex::mark_refused(&mut drafts);
     (drafts, rejected)
 }
@@ -37,8 +38,10 @@ fn records(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft>, String> 
     let attributes = Attributes::new(log.attributes);
     // Codex has a source location in the record's own field, and sets only the observed time.
     let name = attributes.text(&["event.name"]).unwrap_or(log.event_name);
-    let nanos = Some(log.time_unix_nano).filter(|nanos| *nanos != 0);
-    let nanos = nanos.unwrap_or(log.observed_time_unix_nano);
+    let nanos = match log.time_unix_nano {
+        0 => log.observed_time_unix_nano,
+        nanos => nanos,
+    };
     let (prefix, rest) = name.split_once('.').unwrap_or_default();
     let event = Event {
         name: rest,
@@ -48,7 +51,8 @@ fn records(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft>, String> 
     let source = resource.word(&["service.name"]);
 
     // A span reports its own call, and Gemini CLI has an event of its own for each.
-    let is_only_report = !is_id(&log.span_id, 8) && source.as_deref() != Some("gemini-cli");
+    let is_only_report =
+        !is_id(&log.span_id, SPAN_ID_BYTES) && source.as_deref() != Some("gemini-cli");
     let (agent, drafts) = match prefix {
         "codex" => (Some("codex"), Vec::from_iter(codex::convert(&event))),
         "gemini_cli" => (Some("gemini-cli"), gemini::convert(&event)),
@@ -66,13 +70,16 @@ fn records(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft>, String> 
         ));
     }
 
-    let decision = [&attributes, resource].map(|it| it.text(&["candor.decision"]));
-    let decision = decision.into_iter().flatten().next().or(run.clone());
-    let whole = attributes.gathered("").unwrap_or_default();
+    let decision = attributes
+        .text(&["candor.decision"])
+        .or_else(|| resource.text(&["candor.decision"]))
+        .or(run.clone());
+    let all_attributes = attributes.gather_as_json("").unwrap_or_default();
+
     let complete = |draft: Draft| {
         // A log record has no ID. This one is the same when it is sent again, in either encoding.
-        let id = digest(&format!("{}\n{nanos}\n{whole}", draft.kind));
-        let mut draft = draft.or(json!({
+        let id = digest(&format!("{}\n{nanos}\n{all_attributes}", draft.kind));
+        let mut draft = draft.with_defaults(json!({
             "agent": agent,
             "conversation": run,
             "environment": resource.word(&["deployment.environment.name"]),
@@ -80,7 +87,7 @@ fn records(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft>, String> 
             "source": source,
             "source_id": id,
         }));
-        draft.subject = decision.clone().unwrap_or_else(|| subject_of(&id));
+        draft.subject = decision.clone().unwrap_or_else(|| derived_subject(&id));
         draft.add_persons([attributes.persons(), resource.persons()].concat());
         draft
     };
@@ -89,7 +96,7 @@ fn records(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft>, String> 
 
 fn model_call(attributes: &Attributes) -> Draft {
     let error_type = attributes.text(&["error.type"]);
-    inference::draft(attributes).or(json!({
+    inference::draft(attributes).with_defaults(json!({
         "error_type": error_type,
         "operation": attributes.word(&["gen_ai.operation.name"]),
         "status": if error_type.is_some() { "error" } else { "ok" },

@@ -12,9 +12,9 @@ use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Ingested, shortened};
+use super::{ParsedBatch, shortened};
 use crate::price::PriceRule;
-use crate::trace::Reports;
+use crate::trace::ReportIndex;
 
 mod agent_log;
 mod attributes;
@@ -42,9 +42,9 @@ pub(super) enum Encoding {
 }
 
 /// The gateway's state that records depend on.
-pub(super) struct Context<'g> {
+pub(super) struct ConversionContext<'g> {
     pub(super) prices: &'g [PriceRule],
-    pub(super) reports: &'g Reports,
+    pub(super) reports: &'g ReportIndex,
     pub(super) store_content: bool,
 }
 
@@ -71,14 +71,15 @@ impl Signal {
         self,
         body: &[u8],
         encoding: Encoding,
-        context: &Context<'_>,
-    ) -> Result<Ingested, String> {
+        context: &ConversionContext<'_>,
+    ) -> Result<ParsedBatch, String> {
         let (drafts, rejected) = match self {
             Self::Logs => logs::convert(encoding.decode(body)?),
             // Exporters send all signals to one address, and would log an error for each refusal.
             Self::Metrics => Default::default(),
             Self::Traces => spans::convert(encoding.decode(body)?),
         };
+
         let records = drafts.into_iter().map(|mut draft| {
             match context
                 .reports
@@ -89,7 +90,7 @@ impl Signal {
             }
             draft.into_record(context.store_content)
         });
-        Ok(Ingested {
+        Ok(ParsedBatch {
             records: records.collect(),
             rejected,
         })

@@ -38,8 +38,11 @@ const VECTOR_STORES: [&str; 8] = [
 /// The most ancestors in which a span's person is looked for. Parents may form a cycle.
 const ANCESTORS_MAX: usize = 64;
 
+const TRACE_ID_BYTES: usize = 16;
+pub(super) const SPAN_ID_BYTES: usize = 8;
+
 /// A span with its attributes parsed.
-struct Parsed {
+struct ParsedSpan {
     span: Span,
     attributes: Attributes,
 }
@@ -49,29 +52,35 @@ pub(super) fn convert(request: ExportTraceServiceRequest) -> (Vec<Draft>, Vec<St
     let mut drafts = Vec::new();
     let mut rejected = Vec::new();
     for group in request.resource_spans {
-        let resource = Attributes::of_resource(group.resource);
+        let resource = Attributes::from_resource(group.resource);
         let spans = group.scope_spans.into_iter().flat_map(|scope| scope.spans);
-        let (valid, invalid): (Vec<_>, Vec<_>) = spans.map(Parsed::new).partition(Parsed::has_ids);
-        rejected.extend(invalid.iter().map(|Parsed { span, .. }| {
+        let (valid, invalid): (Vec<_>, Vec<_>) =
+            spans.map(ParsedSpan::new).partition(ParsedSpan::has_ids);
+        rejected.extend(invalid.iter().map(|ParsedSpan { span, .. }| {
             format!("span `{}` has an invalid trace ID or span ID", span.name)
         }));
-        let by_id = valid
+
+        let by_id: HashMap<_, _> = valid
             .iter()
-            .map(|one| ((&one.span.trace_id, &one.span.span_id), one));
-        let by_id: HashMap<_, _> = by_id.collect();
-        for one in &valid {
-            let Some(mut draft) = one.draft(&resource) else {
+            .map(|parsed| ((&parsed.span.trace_id, &parsed.span.span_id), parsed))
+            .collect();
+        for parsed in &valid {
+            let Some(mut draft) = parsed.draft(&resource) else {
                 continue;
             };
 
             // Programs often name the person only on the span of the whole request.
-            let lineage = std::iter::successors(Some(one), |child| {
+            let lineage = std::iter::successors(Some(parsed), |child| {
                 let parent = (&child.span.trace_id, &child.span.parent_span_id);
                 by_id.get(&parent).copied()
             });
-            let named = lineage.take(ANCESTORS_MAX).map(|one| &one.attributes);
-            let mut named = named.chain([&resource]).map(Attributes::persons);
-            draft.add_persons(named.find(|all| !all.is_empty()).unwrap_or_default());
+            let persons = lineage
+                .take(ANCESTORS_MAX)
+                .map(|ancestor| &ancestor.attributes)
+                .chain([&resource])
+                .map(Attributes::persons)
+                .find(|persons| !persons.is_empty());
+            draft.add_persons(persons.unwrap_or_default());
             drafts.push(draft);
         }
     }
@@ -82,47 +91,54 @@ pub(super) fn is_id(id: &[u8], len: usize) -> bool {
     id.len() == len && id.iter().any(|byte| *byte != 0)
 }
 
-impl Parsed {
+impl ParsedSpan {
     fn new(mut span: Span) -> Self {
         let attributes = Attributes::new(std::mem::take(&mut span.attributes));
         Self { span, attributes }
     }
 
     fn has_ids(&self) -> bool {
-        is_id(&self.span.trace_id, 16) && is_id(&self.span.span_id, 8)
+        is_id(&self.span.trace_id, TRACE_ID_BYTES) && is_id(&self.span.span_id, SPAN_ID_BYTES)
     }
 
     /// Converts the span, or returns `None` if it is no step of an AI program.
     fn draft(&self, resource: &Attributes) -> Option<Draft> {
         let Self { span, attributes } = self;
         let source = resource.text(&["service.name"]);
-        // Their spans repeat their logs, with less in them.
+        // The spans of coding agents repeat their logs, with fewer details.
         let is_coding_agent =
-            attributes.has_any_under(&["codex."]) || source.as_deref() == Some("gemini-cli");
-        if is_coding_agent || !attributes.has_any_under(&AI_PREFIXES) {
+            attributes.has_any_prefix(&["codex."]) || source.as_deref() == Some("gemini-cli");
+        if is_coding_agent || !attributes.has_any_prefix(&AI_PREFIXES) {
             return None;
         }
 
-        let operation = attributes.text(&OPERATIONS).map(|it| it.to_lowercase());
-        let draft = self.of_kind(operation.as_deref())?;
-        let status = span.status.as_ref();
-        let failure = status.filter(|it| StatusCode::try_from(it.code) == Ok(StatusCode::Error));
-        let error_type = attributes.text(&["error.type"]);
-        let error_type = error_type.or_else(|| failure.map(|_| "other".to_owned()));
+        let operation = attributes.text(&OPERATIONS).map(|name| name.to_lowercase());
+        let draft = self.operation_draft(operation.as_deref())?;
+
+        let failure = span
+            .status
+            .as_ref()
+            .filter(|status| StatusCode::try_from(status.code) == Ok(StatusCode::Error));
+        let mut error_type = attributes.text(&["error.type"]);
+        if failure.is_some() && error_type.is_none() {
+            error_type = Some("other".to_owned());
+        }
         let message = failure.map(|status| status.message.clone());
+
         let start = span.start_time_unix_nano;
         let end = span.end_time_unix_nano;
         let trace_id = hex::encode(&span.trace_id);
+        let has_parent = is_id(&span.parent_span_id, SPAN_ID_BYTES);
         let mut draft = draft
             .with_error(message.filter(|text| !text.is_empty()))
-            .or(json!({
+            .with_defaults(json!({
                 "conversation": attributes.text(&["gen_ai.conversation.id", "session.id"]),
                 "environment": resource.text(&["deployment.environment.name"]),
                 "error_type": error_type,
                 "latency_ms": end.saturating_sub(start) / 1_000_000,
                 "occurred": Micros(start / 1_000).to_string(),
                 "operation": operation,
-                "parent_span_id": is_id(&span.parent_span_id, 8).then(|| hex::encode(&span.parent_span_id)),
+                "parent_span_id": has_parent.then(|| hex::encode(&span.parent_span_id)),
                 "source": source,
                 "span_id": hex::encode(&span.span_id),
                 "status": if error_type.is_some() { "error" } else { "ok" },
@@ -135,10 +151,11 @@ impl Parsed {
     }
 
     /// Builds the part of the record that depends on the operation.
-    fn of_kind(&self, operation: Option<&str>) -> Option<Draft> {
+    fn operation_draft(&self, operation: Option<&str>) -> Option<Draft> {
         let attributes = &self.attributes;
         let store = attributes.text(&["db.system.name", "db.system"]);
-        let is_search = store.is_some_and(|it| VECTOR_STORES.contains(&&*it.to_lowercase()));
+        let is_search = store.is_some_and(|name| VECTOR_STORES.contains(&&*name.to_lowercase()));
+
         Some(match operation.unwrap_or_default() {
             "execute_tool" | "tool" | "tools/call" => self.tool(),
             "invoke_agent" | "create_agent" | "invoke_workflow" | "agent" | "chain"
@@ -152,9 +169,8 @@ impl Parsed {
             // The rest of MCP only keeps a session going.
             _ if attributes.get("mcp.method.name").is_some() => return None,
             _ if is_search => self.step("retrieval"),
-            _ if inference::is_model_call(attributes) => {
-                inference::draft(attributes).or(json!({ "operation": operation.unwrap_or("chat") }))
-            }
+            _ if inference::is_model_call(attributes) => inference::draft(attributes)
+                .with_defaults(json!({ "operation": operation.unwrap_or("chat") })),
             _ => self.step("agent_step"),
         })
     }
@@ -169,11 +185,12 @@ impl Parsed {
             "operation": attributes.text(&["mcp.method.name"]),
             "tool": name.as_deref().unwrap_or(in_span),
         });
+
         let arguments = attributes.text(&["gen_ai.tool.call.arguments"]);
         let result = attributes.text(&["gen_ai.tool.call.result"]);
         Draft::new("tool", fields)
-            .with(ARGUMENTS, arguments.or_else(|| self.input()))
-            .with(RESULT, result.or_else(|| self.output()))
+            .with_content(ARGUMENTS, arguments.or_else(|| self.input()))
+            .with_content(RESULT, result.or_else(|| self.output()))
     }
 
     fn agent(&self) -> Draft {
@@ -191,24 +208,29 @@ impl Parsed {
     /// Builds a step that runs no model. It names none either, so no search by model finds it.
     fn step(&self, kind: &'static str) -> Draft {
         let attributes = &self.attributes;
-        let named = attributes.word(&["gen_ai.data_source.id", "gen_ai.prompt.name"]);
+        let stated_name = attributes.word(&["gen_ai.data_source.id", "gen_ai.prompt.name"]);
         // The name of a span may end in a path or a URL.
         let words = self.span.name.split(' ').take_while(|word| is_word(word));
-        let name = named.unwrap_or_else(|| words.collect::<Vec<_>>().join(" "));
-        let input = attributes.text(&[
-            "gen_ai.retrieval.query.text",
-            "reranker.query",
-            "mcp.resource.uri",
-        ]);
-        let input = input.or_else(|| self.input());
-        let input = input.or_else(|| attributes.gathered("llm.prompt_template."));
-        let output = attributes.text(&["gen_ai.retrieval.documents"]);
-        let output = output.or_else(|| attributes.gathered("retrieval.documents."));
-        let output = output.or_else(|| attributes.gathered("reranker.output_documents."));
+        let name = stated_name.unwrap_or_else(|| words.collect::<Vec<_>>().join(" "));
+
+        let input = attributes
+            .text(&[
+                "gen_ai.retrieval.query.text",
+                "reranker.query",
+                "mcp.resource.uri",
+            ])
+            .or_else(|| self.input())
+            .or_else(|| attributes.gather_as_json("llm.prompt_template."));
+        let output = attributes
+            .text(&["gen_ai.retrieval.documents"])
+            .or_else(|| attributes.gather_as_json("retrieval.documents."))
+            .or_else(|| attributes.gather_as_json("reranker.output_documents."))
+            .or_else(|| self.output());
+
         let fields = json!({ "step_name": Some(name).filter(|name| !name.is_empty()) });
         Draft::new(kind, fields)
-            .with(INPUT, input)
-            .with(OUTPUT, output.or_else(|| self.output()))
+            .with_content(INPUT, input)
+            .with_content(OUTPUT, output)
     }
 
     fn input(&self) -> Option<String> {

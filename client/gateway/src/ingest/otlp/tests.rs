@@ -34,8 +34,8 @@ fn logs(events: &[Value]) -> String {
     json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": records }] }] }).to_string()
 }
 
-fn parse(signal: Signal, body: &[u8], encoding: Encoding, reports: &Reports) -> Ingested {
-    let context = Context {
+fn parse(signal: Signal, body: &[u8], encoding: Encoding, reports: &ReportIndex) -> ParsedBatch {
+    let context = ConversionContext {
         prices: &[],
         reports,
         store_content: true,
@@ -44,7 +44,7 @@ fn parse(signal: Signal, body: &[u8], encoding: Encoding, reports: &Reports) -> 
 }
 
 /// Returns the fields of each record, with its kind among them. All must fit their schemas.
-fn records(signal: Signal, body: &str, reports: &Reports) -> Vec<Value> {
+fn records(signal: Signal, body: &str, reports: &ReportIndex) -> Vec<Value> {
     let fields = |record: &PendingRecord| {
         let mut fields: Value = serde_json::from_str(&record.record).unwrap();
         let mut checked = fields.clone();
@@ -60,7 +60,9 @@ fn records(signal: Signal, body: &str, reports: &Reports) -> Vec<Value> {
 }
 
 fn column(records: &[Value], name: &str) -> String {
-    let texts = records.iter().map(|it| it[name].as_str().unwrap_or("-"));
+    let texts = records
+        .iter()
+        .map(|record| record[name].as_str().unwrap_or("-"));
     texts.collect::<Vec<_>>().join(" ")
 }
 
@@ -83,7 +85,7 @@ fn each_span_gets_its_own_kind_and_the_person_of_its_parent_in_both_encodings() 
     spans.extend((2..).zip(&children).map(|(id, child)| span(id, 1, child)));
 
     let body = traces(&spans);
-    let reports = Reports::default();
+    let reports = ReportIndex::default();
     let found = records(Signal::Traces, &body, &reports);
     let kinds = "agent inference tool retrieval prompt_template guardrail agent_step";
     assert_eq!(column(&found, "kind"), kinds);
@@ -104,7 +106,7 @@ fn each_span_gets_its_own_kind_and_the_person_of_its_parent_in_both_encodings() 
 
 #[test]
 fn a_call_counts_once_and_a_similar_call_still_counts() {
-    let reports = Reports::default();
+    let reports = ReportIndex::default();
     let proxied = |fields: Value| PendingRecord {
         subject: "other".to_owned(),
         kind: "inference".to_owned(),
@@ -193,7 +195,7 @@ fn an_agents_failures_are_not_ok_and_nothing_personal_is_permanent() {
         ),
         json!({ "event.name": "codex.user_prompt", "conversation.id": "ann@example.com" }),
     ]);
-    let found = records(Signal::Logs, &body, &Reports::default());
+    let found = records(Signal::Logs, &body, &ReportIndex::default());
     let kinds = "user_prompt inference tool_permission tool tool tool tool_permission tool";
     assert_eq!(column(&found, "kind"), kinds);
     assert_eq!(

@@ -12,9 +12,9 @@ pub(super) fn conversation(messages: &[Value]) -> Conversation {
     for block in messages.iter().flat_map(|message| message.list("content")) {
         let call = block.at("toolUse");
         let reply = block.at("toolResult");
-        conversation.note_arguments(call.text("toolUseId"), call.get("input"));
+        conversation.remember_arguments(call.text("toolUseId"), call.get("input"));
         if let Some(id) = reply.text("toolUseId") {
-            conversation.add_result(Some(id), None, result(reply));
+            conversation.add_result(Some(id), None, tool_result(reply));
         }
     }
     conversation
@@ -48,7 +48,7 @@ pub(super) fn read_event(event: &Value, response: &mut ParsedResponse) {
         response.end();
     }
 
-    // It follows the end of the message.
+    // The metadata event follows the end of the message.
     if let Some(payload) = event.get("metadata") {
         read_metadata(payload, response);
     }
@@ -61,11 +61,11 @@ fn read_block(index: u64, block: &Value, response: &mut ParsedResponse) {
         response.add_tool_call(call.at_position((0, index)));
     }
     if let Some(reply) = block.get("toolResult") {
-        response.add_tool_result(reply.text("toolUseId"), result(reply));
+        response.add_tool_result(reply.text("toolUseId"), tool_result(reply));
     }
 }
 
-fn result(reply: &Value) -> ToolResult {
+fn tool_result(reply: &Value) -> ToolResult {
     ToolResult::new(reply.at("content"), reply.text("status") == Some("error"))
 }
 
@@ -76,8 +76,10 @@ fn read_metadata(body: &Value, response: &mut ParsedResponse) {
         let tokens = usage.count(&format!("cache{kind}InputTokens"));
         tokens.or_else(|| usage.count(&format!("cache{kind}InputTokenCount")))
     };
-    let details = usage.list("cacheDetails").iter();
-    let hourly = details.filter(|detail| detail.text("ttl") == Some("1h"));
+    let hourly = usage
+        .list("cacheDetails")
+        .iter()
+        .filter(|detail| detail.text("ttl") == Some("1h"));
     response.count_tokens(TokenUsage {
         input: sum([usage.count("inputTokens"), cached("Read"), cached("Write")]),
         output: usage.count("outputTokens"),

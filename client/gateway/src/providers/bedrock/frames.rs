@@ -5,22 +5,35 @@
 //! ```
 
 const PRELUDE_BYTES: usize = 12;
+const CRC_BYTES: usize = 4;
+
+// The types of a header's value.
+const TRUE: u8 = 0;
+const FALSE: u8 = 1;
+const BYTE: u8 = 2;
+const SHORT: u8 = 3;
+const INTEGER: u8 = 4;
+const LONG: u8 = 5;
+const BYTE_ARRAY: u8 = 6;
 const STRING: u8 = 7;
+const TIMESTAMP: u8 = 8;
+const UUID: u8 = 9;
 
 /// A message whose checksums are right.
-pub(in crate::providers) struct Message<'a> {
+pub(in crate::providers) struct EventMessage<'a> {
     headers: &'a [u8],
     pub(in crate::providers) payload: &'a [u8],
 }
 
-impl<'a> Message<'a> {
+impl<'a> EventMessage<'a> {
     pub(in crate::providers) fn parse(bytes: &'a [u8]) -> Option<Self> {
-        let (checked, sum) = bytes.split_last_chunk()?;
-        let (lengths, rest) = checked.split_first_chunk::<8>()?;
-        let (prelude_sum, rest) = rest.split_first_chunk()?;
+        let (message, message_crc) = bytes.split_last_chunk()?;
+        let (lengths, rest) = message.split_first_chunk::<8>()?;
+        let (prelude_crc, rest) = rest.split_first_chunk()?;
         let headers_len = u32::from_be_bytes(*lengths.last_chunk()?);
         let (headers, payload) = rest.split_at_checked(headers_len.try_into().ok()?)?;
-        let is_intact = crc(checked) == *sum && crc(lengths) == *prelude_sum;
+
+        let is_intact = crc(message) == *message_crc && crc(lengths) == *prelude_crc;
         is_intact.then_some(Self { headers, payload })
     }
 
@@ -32,15 +45,18 @@ impl<'a> Message<'a> {
             let name = rest.split_off(..name_len)?;
             let kind = *rest.split_off_first()?;
             let len = match kind {
-                0 | 1 => 0,
-                2 => 1,
-                3 => 2,
-                4 => 4,
-                5 | 8 => 8,
-                9 => 16,
-                6 | STRING => u16::from_be_bytes(rest.split_off(..2)?.try_into().ok()?).into(),
+                TRUE | FALSE => 0,
+                BYTE => 1,
+                SHORT => 2,
+                INTEGER => 4,
+                LONG | TIMESTAMP => 8,
+                UUID => 16,
+                BYTE_ARRAY | STRING => {
+                    u16::from_be_bytes(rest.split_off(..2)?.try_into().ok()?).into()
+                }
                 _ => return None,
             };
+
             let value = rest.split_off(..len)?;
             if name == wanted.as_bytes() && kind == STRING {
                 return std::str::from_utf8(value).ok();
@@ -59,13 +75,11 @@ pub(in crate::providers) fn encode(headers: &[(&str, &str)], payload: &[u8]) -> 
         encoded.extend(len.to_be_bytes().into_iter().chain(value.bytes()));
     }
 
-    let lengths = [
-        PRELUDE_BYTES + encoded.len() + payload.len() + 4,
-        encoded.len(),
-    ];
-    let lengths = lengths.map(|len| u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes());
-    let lengths = lengths.as_flattened();
-    let mut message = [lengths, &crc(lengths), &encoded, payload].concat();
+    let encode_len = |len: usize| u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes();
+    let total_len = PRELUDE_BYTES + encoded.len() + payload.len() + CRC_BYTES;
+    let lengths = [encode_len(total_len), encode_len(encoded.len())].concat();
+
+    let mut message = [lengths.as_slice(), &crc(&lengths), &encoded, payload].concat();
     message.extend(crc(&message));
     message
 }

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use self::frames::Message;
+use self::frames::EventMessage;
 use super::anthropic::Anthropic;
 use super::endpoint::{Endpoint, Operation};
 use super::fields::{Fields as _, sum};
@@ -108,12 +108,18 @@ impl Provider for Bedrock {
 
         let tier = header("x-amzn-bedrock-service-tier");
         response.billing.set_tier(tier);
+
         let count = |kind: &str| {
             let count = header(&format!("x-amzn-bedrock-{kind}-token-count"))?;
             count.parse::<u32>().ok().map(u64::from)
         };
-        let counts = ["input", "cache-read-input", "cache-write-input", "output"].map(count);
-        count_billed(counts, response);
+        let billed = BilledTokens {
+            input: count("input"),
+            cache_read: count("cache-read-input"),
+            cache_write: count("cache-write-input"),
+            output: count("output"),
+        };
+        count_billed(&billed, response);
     }
 
     /// Reads an event of Converse, as `{NAME: PAYLOAD}`, or a model's own chunk.
@@ -128,14 +134,17 @@ impl Provider for Bedrock {
         }
 
         read_guardrail(event, response);
+
         // Bedrock adds these to the last chunk of every model.
         let metrics = event.at("amazon-bedrock-invocationMetrics");
         if metrics.is_object() {
-            let names = ["input", "cacheReadInput", "cacheWriteInput", "output"];
-            count_billed(
-                names.map(|it| metrics.count(&format!("{it}TokenCount"))),
-                response,
-            );
+            let billed = BilledTokens {
+                input: metrics.count("inputTokenCount"),
+                cache_read: metrics.count("cacheReadInputTokenCount"),
+                cache_write: metrics.count("cacheWriteInputTokenCount"),
+                output: metrics.count("outputTokenCount"),
+            };
+            count_billed(&billed, response);
             response.is_complete = true;
             response.end();
         }
@@ -144,7 +153,7 @@ impl Provider for Bedrock {
 
 /// Returns the event in a stream's message, or notes why it has none.
 pub(super) fn open_message(bytes: &[u8], response: &mut ParsedResponse) -> Option<Value> {
-    let Some(message) = Message::parse(bytes) else {
+    let Some(message) = EventMessage::parse(bytes) else {
         response.add_gap();
         return None;
     };
@@ -155,14 +164,14 @@ pub(super) fn open_message(bytes: &[u8], response: &mut ParsedResponse) -> Optio
         return None;
     }
 
-    let event = event_of(&message);
+    let event = parse_event(&message);
     if event.is_none() {
         response.fail("invalid_json");
     }
     event
 }
 
-fn event_of(message: &Message<'_>) -> Option<Value> {
+fn parse_event(message: &EventMessage<'_>) -> Option<Value> {
     let payload: Value = serde_json::from_slice(message.payload).ok()?;
     match message.header(":event-type")? {
         "chunk" => serde_json::from_slice(&STANDARD.decode(payload.text("bytes")?).ok()?).ok(),
@@ -172,10 +181,13 @@ fn event_of(message: &Message<'_>) -> Option<Value> {
 
 /// Reads the text and finish reasons of Llama, Mistral, Titan and Cohere, in a body or a chunk.
 fn read_other_family(body: &Value, response: &mut ParsedResponse) {
-    let listed = body.first_of(&["generations", "outputs", "results"]);
-    let listed = listed.and_then(Value::as_array);
-    for (index, item) in (0..).zip(listed.map_or(std::slice::from_ref(body), Vec::as_slice)) {
-        let text = |names: &[&str]| item.first_of(names).and_then(Value::as_str);
+    let items = match body.first_non_null(&["generations", "outputs", "results"]) {
+        Some(Value::Array(items)) => items.as_slice(),
+        _ => std::slice::from_ref(body),
+    };
+
+    for (index, item) in (0..).zip(items) {
+        let text = |names: &[&str]| item.first_non_null(names).and_then(Value::as_str);
         if let Some(text) = text(&["generation", "outputText", "text"]) {
             response.add_text(index, Some(text));
         }
@@ -191,14 +203,25 @@ fn read_guardrail(body: &Value, response: &mut ParsedResponse) {
     }
 }
 
-/// Notes Bedrock's own counts, unless the model's were read. Its input excludes the cached tokens.
-fn count_billed([input, read, written, output]: [Option<u64>; 4], response: &mut ParsedResponse) {
-    let known = response.tokens;
+/// Bedrock's own token counts, which it adds to the response of any model.
+struct BilledTokens {
+    /// Excludes the cached tokens.
+    input: Option<u64>,
+    cache_read: Option<u64>,
+    cache_write: Option<u64>,
+    output: Option<u64>,
+}
+
+/// Uses Bedrock's counts where the model reported none, and the larger count of output tokens.
+fn count_billed(billed: &BilledTokens, response: &mut ParsedResponse) {
+    let from_model = response.tokens;
     response.count_tokens(TokenUsage {
-        input: known.input.or(sum([input, read, written])),
-        output: known.output.max(output),
-        provider_cached: known.provider_cached.or(read),
-        cache_written: known.cache_written.or(written),
+        input: from_model
+            .input
+            .or(sum([billed.input, billed.cache_read, billed.cache_write])),
+        output: from_model.output.max(billed.output),
+        provider_cached: from_model.provider_cached.or(billed.cache_read),
+        cache_written: from_model.cache_written.or(billed.cache_write),
         ..TokenUsage::default()
     });
 }

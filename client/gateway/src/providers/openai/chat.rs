@@ -39,12 +39,15 @@ const HARMLESS_MEMBERS: [&str; 10] = [
 
 pub(super) fn read_request(operation: Operation, body: &Value) -> RequestFacts {
     let is_stream = body.enables("stream") && operation != Operation::Embeddings;
-    let format = match body.at("stream_options").enables("include_usage") {
-        _ if !is_stream => ResponseFormat::Json,
-        true => ResponseFormat::SseWithUsage,
-        false => ResponseFormat::Sse,
+    let format = if !is_stream {
+        ResponseFormat::Json
+    } else if body.at("stream_options").enables("include_usage") {
+        ResponseFormat::SseWithUsage
+    } else {
+        ResponseFormat::Sse
     };
-    let checked = check_settings(body)
+
+    let cacheable = check_settings(body)
         .and_then(|()| require(!body.enables("store"), STORED))
         .and_then(|()| check_parts(body.list("messages"), &INPUT_PARTS))
         // Text and token IDs are the only known inputs of an embedding.
@@ -52,13 +55,14 @@ pub(super) fn read_request(operation: Operation, body: &Value) -> RequestFacts {
             parts if parts.iter().any(Value::is_object) => check_parts(parts, &[]),
             _ => Ok(()),
         });
+
     RequestFacts {
         format,
         accepts_usage_option: is_stream
             && body.at("stream") == true
             && body.get("stream_options").is_none(),
         is_deterministic: is_greedy(body) || is_seeded(body),
-        bypass_reason: checked.err(),
+        bypass_reason: cacheable.err(),
         conversation: conversation(body.list("messages")),
     }
 }
@@ -90,6 +94,7 @@ pub(super) fn read(body: &Value, response: &mut ParsedResponse) {
     read_common(body, response);
     // Models that always search the web list their sources here.
     response.expect_known(!body.has("citations") && !body.has("search_results"));
+
     for (position, choice) in (0..).zip(body.list("choices")) {
         let index = choice.count("index").unwrap_or(position);
         // `OpenRouter` reports a provider's error in the choice.
@@ -139,14 +144,14 @@ fn tool_calls(message: &Value) -> impl Iterator<Item = &Value> {
 /// `custom`.
 fn tool_call(tool: &Value) -> ToolCall {
     let details = tool
-        .first_of(&[tool.kind(), "function", "custom"])
+        .first_non_null(&[tool.kind(), "function", "custom"])
         .unwrap_or(tool);
     let name = details.text("name").or_else(|| {
         // A tool of an unknown type may have no name.
         tool.text("type")
             .filter(|kind| !matches!(*kind, "function" | "custom"))
     });
-    let arguments = details.first_of(&["arguments", "input"]);
+    let arguments = details.first_non_null(&["arguments", "input"]);
     ToolCall::new(tool.text("id"), name, arguments.unwrap_or(&Value::Null))
 }
 
@@ -155,6 +160,7 @@ fn tool_call(tool: &Value) -> ToolCall {
 fn read_tool_delta(choice: u64, tool: &Value, response: &mut ParsedResponse) {
     let position = (choice, tool.count("index").unwrap_or(0));
     let piece = tool_call(tool).at_position(position);
+
     let is_continued = |call: &&mut ToolCall| {
         if piece.has_own_id {
             call.id == piece.id

@@ -113,6 +113,7 @@ fn read_common(body: &Value, response: &mut ParsedResponse) {
     if response.system_fingerprint.is_none() {
         response.system_fingerprint = body.text("system_fingerprint").and_then(record_name);
     }
+
     if body.at("usage").is_object() {
         response.count_tokens(tokens(body.at("usage")));
         response.billing.read_figures(body.at("usage"));
@@ -123,9 +124,10 @@ fn read_common(body: &Value, response: &mut ParsedResponse) {
 /// Reads a `usage` object. The input includes the cached tokens, even where `LiteLLM` repeats them
 /// under Anthropic's names.
 fn tokens(usage: &Value) -> TokenUsage {
-    let either = |names: [&str; 2]| usage.first_of(&names).unwrap_or(&Value::Null);
+    let either = |names: [&str; 2]| usage.first_non_null(&names).unwrap_or(&Value::Null);
     let input = either(["prompt_tokens_details", "input_tokens_details"]);
     let output = either(["completion_tokens_details", "output_tokens_details"]);
+
     TokenUsage {
         input: usage
             .count("prompt_tokens")

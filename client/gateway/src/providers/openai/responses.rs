@@ -50,22 +50,23 @@ pub(super) fn read_request(body: &Value) -> RequestFacts {
     let is_reference =
         |item: &Value| matches!(item.kind(), "" | "item_reference") && !item.has("role");
     let is_stored = body.enables("prompt") || items.iter().any(is_reference);
-    let checked = check_settings(body)
+    let cacheable = check_settings(body)
         .and_then(|()| require(!is_stored, STORED_STATE))
         .and_then(|()| check_parts(items, &INPUT_PARTS))
         // This API stores by default. A hit would hand out the ID of another caller's response.
         .and_then(|()| require(body.at("store") == false, STORED));
+
     let mut conversation = Conversation::default();
     conversation.continues(body.text("previous_response_id"));
     for item in items.iter().filter(|item| !is_result(item)) {
-        conversation.note_arguments(call_id(item), item.first_of(&ARGUMENTS));
+        conversation.remember_arguments(call_id(item), item.first_non_null(&ARGUMENTS));
     }
 
     for item in items
         .iter()
         .filter(|item| is_result(item) || item.kind() == "mcp_call")
     {
-        conversation.add_result(call_id(item), None, result(item));
+        conversation.add_result(call_id(item), None, tool_result(item));
     }
 
     RequestFacts {
@@ -76,7 +77,7 @@ pub(super) fn read_request(body: &Value) -> RequestFacts {
         },
         // This API has no seed.
         is_deterministic: is_greedy(body),
-        bypass_reason: checked.err(),
+        bypass_reason: cacheable.err(),
         conversation,
         ..RequestFacts::default()
     }
@@ -94,6 +95,7 @@ pub(super) fn read_body(body: &Value, response: &mut ParsedResponse) {
     if body.at("incomplete_details").text("reason") == Some(CONTENT_FILTER) {
         response.fail(CONTENT_FILTER);
     }
+
     response.update_choice(0, body.text("status"));
     response.is_complete = body.text("status") == Some("completed");
 }
@@ -115,7 +117,9 @@ pub(super) fn read_event(event: &Value, response: &mut ParsedResponse) {
             if kind == "response.failed" {
                 response.fail("failed");
             }
-            response.is_complete &= kind == "response.completed";
+            if kind != "response.completed" {
+                response.is_complete = false;
+            }
             response.end();
         }
         _ => read_common(event.at("response"), response),
@@ -139,7 +143,7 @@ fn read_item(index: u64, item: &Value, response: &mut ParsedResponse) {
                 }
             }
         }
-        _ if is_result(item) => response.add_tool_result(call_id(item), result(item)),
+        _ if is_result(item) => response.add_tool_result(call_id(item), tool_result(item)),
         _ if is_call(item) => response.put_tool_call(tool_call(item).at_position((0, index))),
         _ => response.add_output(Output::Unknown),
     }
@@ -147,7 +151,9 @@ fn read_item(index: u64, item: &Value, response: &mut ParsedResponse) {
 
 /// Recognises a call by its shape, so that a new type is recorded too.
 fn is_call(item: &Value) -> bool {
-    item.kind().ends_with("_call") || item.has("call_id") || item.first_of(&ARGUMENTS).is_some()
+    item.kind().ends_with("_call")
+        || item.has("call_id")
+        || item.first_non_null(&ARGUMENTS).is_some()
 }
 
 fn is_result(item: &Value) -> bool {
@@ -158,10 +164,15 @@ fn is_result(item: &Value) -> bool {
 
 /// Returns the ID that a call and its result have in common.
 fn call_id(item: &Value) -> Option<&str> {
-    let answered = item.text("approval_request_id").filter(|_| is_result(item));
-    item.text("call_id")
-        .or(answered)
-        .or_else(|| item.text("id"))
+    if let Some(id) = item.text("call_id") {
+        return Some(id);
+    }
+    if is_result(item)
+        && let Some(id) = item.text("approval_request_id")
+    {
+        return Some(id);
+    }
+    item.text("id")
 }
 
 fn tool_call(item: &Value) -> ToolCall {
@@ -172,13 +183,16 @@ fn tool_call(item: &Value) -> ToolCall {
         Some(name) => name,
         None => kind.strip_suffix("_call").unwrap_or(kind),
     };
-    let arguments = item.first_of(&ARGUMENTS).unwrap_or(&Value::Null);
+
+    let arguments = item.first_non_null(&ARGUMENTS).unwrap_or(&Value::Null);
     let mut call = ToolCall::new(call_id(item), Some(name), arguments);
-    call.result = item.first_of(&RESULTS).map(|_| result(item));
+    if item.first_non_null(&RESULTS).is_some() {
+        call.result = Some(tool_result(item));
+    }
     call
 }
 
-fn result(item: &Value) -> ToolResult {
+fn tool_result(item: &Value) -> ToolResult {
     let has_failed = |command: &Value| {
         command.has("outcome") && command.at("outcome").count("exit_code") != Some(0)
     };
@@ -186,5 +200,8 @@ fn result(item: &Value) -> ToolResult {
         || item.text("status") == Some("failed")
         || item.at("approve") == false
         || item.list("output").iter().any(has_failed);
-    ToolResult::new(item.first_of(&RESULTS).unwrap_or(&Value::Null), is_error)
+    ToolResult::new(
+        item.first_non_null(&RESULTS).unwrap_or(&Value::Null),
+        is_error,
+    )
 }

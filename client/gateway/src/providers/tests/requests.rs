@@ -323,7 +323,8 @@ fn the_cache_key_keeps_what_a_model_reads_in_order_and_what_a_provider_echoes() 
         (CHAT, metadata, r#"{"tags": ["eu"]}"#, "{}", false),
         (MESSAGES, metadata, r#"{"user_id": "u"}"#, "{}", true),
     ] {
-        let [first, second] = [first, second].map(|it| members.replace('@', it));
+        let first = members.replace('@', first);
+        let second = members.replace('@', second);
         assert_eq!(
             key(path, &first) == key(path, &second),
             is_shared,

@@ -13,8 +13,10 @@
 use std::collections::BTreeSet;
 
 use super::content;
-use super::lexicon::{CLASSES, Class, NEGATIONS, PREPOSITIONS, QUANTIFIERS, is_auxiliary, is_in};
-use super::words::Word;
+use super::lexicon::{
+    CLASSES, NEGATIONS, PREPOSITIONS, QUANTIFIERS, WordClass, is_auxiliary, is_in,
+};
+use super::words::{SENTENCE_BOUNDARY, Word};
 
 /// Function words that a prompt implies if it has no other of their class.
 const IMPLIED: &str = "am is are do does what which how of i me my it that there";
@@ -33,8 +35,8 @@ enum Overlap {
 }
 
 /// A function word in its place.
-struct Mark<'a> {
-    word: &'a str,
+struct FunctionWord<'a> {
+    text: &'a str,
     /// The number of content words before it.
     place: usize,
     /// The stem of the next content word, and how often it occurred before.
@@ -47,7 +49,8 @@ pub(super) fn is_negated(words: &[Word]) -> bool {
 
 /// Checks whether the function words give two prompts different meanings.
 pub(super) fn differs(first: &[Word], second: &[Word]) -> bool {
-    let [left, right] = [first, second].map(|words| content(words).collect::<BTreeSet<_>>());
+    let left: BTreeSet<_> = content(first).collect();
+    let right: BTreeSet<_> = content(second).collect();
     let shared: BTreeSet<_> = left.intersection(&right).collect();
     let order = |words| content(words).filter(|stem| shared.contains(stem));
     let overlap = match left.symmetric_difference(&right).count() {
@@ -56,6 +59,7 @@ pub(super) fn differs(first: &[Word], second: &[Word]) -> bool {
         unshared if unshared <= shared.len() => Overlap::Half,
         _ => Overlap::Little,
     };
+
     let is_inflected = changes_aspect(first, second) || changes_aspect(second, first);
     (overlap == Overlap::Equal && is_inflected)
         || CLASSES
@@ -70,36 +74,45 @@ fn changes_aspect(first: &[Word], second: &[Word]) -> bool {
     stems.any(|stem| has(second, &format!("{stem}ing")) && !has(first, &format!("{stem}ing")))
 }
 
-impl Class {
+impl WordClass {
     fn differs(&self, first: &[Word], second: &[Word], overlap: Overlap) -> bool {
-        let mut left = self.marks(first);
-        let mut right = self.marks(second);
-        self.cancel(&mut left, &mut right, |a, b| a.head == b.head);
-        let is_replaced = |a: &Mark<'_>| right.iter().any(|b| a.is_replaced_by(b, overlap));
+        let mut left = self.function_words(first);
+        let mut right = self.function_words(second);
+
+        self.remove_pairs(&mut left, &mut right, |left_word, right_word| {
+            left_word.head == right_word.head
+        });
+        let is_replaced = |left_word: &FunctionWord<'_>| {
+            right
+                .iter()
+                .any(|right_word| left_word.is_replaced_by(right_word, overlap))
+        };
         let is_compared = *self == PREPOSITIONS || (self.is_local && overlap >= Overlap::Half);
         if is_compared && left.iter().any(is_replaced) {
             return true;
         }
 
         // A particle may move to the end: "turn on the light", "turn the light on".
-        self.cancel(&mut left, &mut right, |a, b| {
-            let is_particle = *self == PREPOSITIONS && a.head.and(b.head).is_none();
+        self.remove_pairs(&mut left, &mut right, |left_word, right_word| {
+            let is_particle =
+                *self == PREPOSITIONS && (left_word.head.is_none() || right_word.head.is_none());
             is_particle || !self.is_local || overlap != Overlap::Equal
         });
-        let has_rivals = !left.is_empty() && !right.is_empty();
-        for marks in [&mut left, &mut right] {
-            marks.retain(|mark| !is_in(IMPLIED, mark.word));
+
+        let both_have_unpaired = !left.is_empty() && !right.is_empty();
+        for function_words in [&mut left, &mut right] {
+            function_words.retain(|word| !is_in(IMPLIED, word.text));
         }
 
-        let has_stated = !left.is_empty() || !right.is_empty();
-        let is_strong = |mark: &Mark<'_>| !is_in(WEAK, mark.word);
+        let has_explicit = !left.is_empty() || !right.is_empty();
+        let is_strong = |word: &FunctionWord<'_>| !is_in(WEAK, word.text);
         match overlap {
-            Overlap::Equal => has_rivals || has_stated,
-            Overlap::Almost if [QUANTIFIERS, NEGATIONS].contains(self) => has_stated,
+            Overlap::Equal => both_have_unpaired || has_explicit,
+            Overlap::Almost if [QUANTIFIERS, NEGATIONS].contains(self) => has_explicit,
             Overlap::Almost => {
-                (!self.is_local && has_rivals && has_stated)
-                    || left.iter().any(|mark| mark.is_ousted(first, second))
-                    || right.iter().any(|mark| mark.is_ousted(second, first))
+                (!self.is_local && both_have_unpaired && has_explicit)
+                    || left.iter().any(|word| word.is_displaced(first, second))
+                    || right.iter().any(|word| word.is_displaced(second, first))
             }
             Overlap::Half => {
                 !self.is_local && left.iter().any(is_strong) && right.iter().any(is_strong)
@@ -108,8 +121,8 @@ impl Class {
         }
     }
 
-    fn marks<'a>(&self, words: &'a [Word]) -> Vec<Mark<'a>> {
-        let mut marks = Vec::new();
+    fn function_words<'a>(&self, words: &'a [Word]) -> Vec<FunctionWord<'a>> {
+        let mut function_words = Vec::new();
         let mut has_auxiliary = false;
         for (index, word) in words.iter().enumerate() {
             let (before, rest) = words.split_at(index);
@@ -118,7 +131,7 @@ impl Class {
 
             // Word order and endings can do the job of a function word.
             let word = match word.text.as_str() {
-                "^" if is_auxiliary(next) => "whether",
+                SENTENCE_BOUNDARY if is_auxiliary(next) => "whether",
                 text if text.ends_with("ed") && !has_auxiliary => "did",
                 text => text,
             };
@@ -126,29 +139,41 @@ impl Class {
                 let count = |stem| content(before).filter(|other| *other == stem).count();
                 let head = content(rest).next().map(|stem| (stem, count(stem)));
                 let place = content(before).count();
-                marks.push(Mark { word, place, head });
+                function_words.push(FunctionWord {
+                    text: word,
+                    place,
+                    head,
+                });
             }
         }
-        marks
+        function_words
     }
 
-    /// Removes the pairs of marks that have the same meaning and may be paired. Those before one
+    /// Removes the pairs of words that have the same meaning and may be paired. Those before one
     /// head must be in the same order: "from me to you" is not "from you to me".
-    fn cancel<'a>(
+    fn remove_pairs<'a>(
         &self,
-        left: &mut Vec<Mark<'a>>,
-        right: &mut Vec<Mark<'a>>,
-        may_pair: impl Fn(&Mark<'a>, &Mark<'a>) -> bool,
+        left: &mut Vec<FunctionWord<'a>>,
+        right: &mut Vec<FunctionWord<'a>>,
+        may_pair: impl Fn(&FunctionWord<'a>, &FunctionWord<'a>) -> bool,
     ) {
         let mut head = None;
         let mut start = 0;
-        left.retain(|a| {
-            if std::mem::replace(&mut head, a.head) != a.head {
+        left.retain(|left_word| {
+            if head != left_word.head {
+                head = left_word.head;
                 start = 0;
             }
 
-            let groups = || self.groups.split(',').filter(|group| is_in(group, a.word));
-            let is_pair = |b: &Mark<'a>| may_pair(a, b) && groups().any(|it| is_in(it, b.word));
+            let groups = || {
+                self.groups
+                    .split(',')
+                    .filter(|group| is_in(group, left_word.text))
+            };
+            let is_pair = |right_word: &FunctionWord<'a>| {
+                may_pair(left_word, right_word)
+                    && groups().any(|group| is_in(group, right_word.text))
+            };
             let Some(offset) = right.iter().skip(start).position(is_pair) else {
                 return true;
             };
@@ -160,15 +185,15 @@ impl Class {
     }
 }
 
-impl Mark<'_> {
+impl FunctionWord<'_> {
     fn is_replaced_by(&self, other: &Self, overlap: Overlap) -> bool {
-        let is_clear = self.head.is_some() && !is_in(WEAK, self.word) && !is_in(WEAK, other.word);
+        let is_clear = self.head.is_some() && !is_in(WEAK, self.text) && !is_in(WEAK, other.text);
         self.head == other.head && (is_clear || overlap >= Overlap::Almost)
     }
 
     /// Checks whether the other prompt has a new content word in this place: "the us", "the uk".
-    fn is_ousted(&self, own: &[Word], other: &[Word]) -> bool {
-        let rival = content(other).nth(self.place);
-        rival.is_some_and(|rival| content(own).all(|stem| stem != rival))
+    fn is_displaced(&self, own: &[Word], other: &[Word]) -> bool {
+        let replacement = content(other).nth(self.place);
+        replacement.is_some_and(|replacement| content(own).all(|stem| stem != replacement))
     }
 }

@@ -9,7 +9,7 @@ mod words;
 
 use std::collections::BTreeSet;
 
-use words::{Text, Word};
+use words::{ParsedPrompt, Word};
 
 /// The version of these rules, which is recorded. Change it with them.
 pub(super) const VERSION: u32 = 2;
@@ -17,17 +17,19 @@ pub(super) const VERSION: u32 = 2;
 /// Checks that common encoders can read a prompt. They see other scripts as unknown tokens, which
 /// makes unrelated prompts identical.
 pub(super) fn is_readable(prompt: &str) -> bool {
+    // The Latin blocks end at U+024F. The second range has punctuation, currencies and operators.
     let is_latin = |char: char| char < '\u{250}' || ('\u{2000}'..'\u{2300}').contains(&char);
     prompt.chars().all(is_latin) && prompt.chars().any(char::is_alphabetic)
 }
 
 /// Returns the reason why the response to one prompt must not be served for the other.
 pub(super) fn refusal(first: &str, second: &str) -> Option<&'static str> {
-    let first = Text::parse(first);
-    let second = Text::parse(second);
+    let first = ParsedPrompt::parse(first);
+    let second = ParsedPrompt::parse(second);
     let has_same_notation = first.notation == second.notation;
     let first = first.words;
     let second = second.words;
+
     if !has_same_notation {
         Some("numbers_differ")
     } else if grammar::is_negated(&first) != grammar::is_negated(&second) {
@@ -53,17 +55,23 @@ fn lacks_a_name(words: &[Word], other: &[Word]) -> bool {
 /// Checks whether two words changed places around a third, as in "from savings to checking".
 fn has_swap(first: &[Word], second: &[Word]) -> bool {
     let only_position = |words: &[Word], stem: &str| {
-        let mut positions = (0..).zip(words).filter(|(_, word)| word.stem() == stem);
-        let (position, _): (usize, _) = positions.next()?;
+        let mut positions = words
+            .iter()
+            .enumerate()
+            .filter(|(_, word)| word.stem() == stem);
+        let (position, _) = positions.next()?;
         positions.next().is_none().then_some(position)
     };
 
     // The words that occur once in each prompt, with their positions in the second.
-    let shared = first.iter().filter_map(|word| {
-        only_position(first, word.stem())?;
-        Some((word, only_position(second, word.stem())?))
-    });
-    let shared: Vec<_> = shared.collect();
+    let shared: Vec<_> = first
+        .iter()
+        .filter_map(|word| {
+            only_position(first, word.stem())?;
+            Some((word, only_position(second, word.stem())?))
+        })
+        .collect();
+
     shared.iter().enumerate().any(|(index, (_, middle))| {
         let (before, after) = shared.split_at(index);
         before
@@ -77,7 +85,8 @@ fn has_swap(first: &[Word], second: &[Word]) -> bool {
 
 /// Checks whether exactly one content word was replaced, as in "enable" and "disable".
 fn has_one_replacement(first: &[Word], second: &[Word]) -> bool {
-    let [first, second] = [first, second].map(|words| content(words).collect::<BTreeSet<_>>());
+    let first: BTreeSet<_> = content(first).collect();
+    let second: BTreeSet<_> = content(second).collect();
     first.difference(&second).count() == 1 && second.difference(&first).count() == 1
 }
 

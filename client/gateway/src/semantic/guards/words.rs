@@ -6,6 +6,12 @@
 use super::content;
 use super::lexicon::{is_auxiliary, is_function_word, is_in};
 
+/// The word that stands between sentences.
+pub(super) const SENTENCE_BOUNDARY: &str = "^";
+
+/// A suffix is removed only if it leaves a stem of this length.
+const STEM_LEN_MIN: usize = 3;
+
 /// Numbers in words. `one` is left out because it is usually a pronoun.
 const NUMBERS: &str = "zero two three four five six seven eight nine ten eleven twelve thirteen \
     fourteen fifteen sixteen seventeen eighteen nineteen twenty thirty forty fifty sixty seventy \
@@ -26,7 +32,7 @@ const REWRITES: [(&str, &str); 27] = [
     ("how could", "how do"), ("where can", "where do"), ("how come", "why"), ("there any", "there"),
 ];
 
-pub(super) struct Text {
+pub(super) struct ParsedPrompt {
     pub(super) words: Vec<Word>,
     /// The numbers and symbols with their operands, in order.
     pub(super) notation: String,
@@ -41,24 +47,29 @@ pub(super) struct Word {
     pub(super) is_content: bool,
 }
 
-impl Text {
+impl ParsedPrompt {
     pub(super) fn parse(prompt: &str) -> Self {
-        let prompt = prompt.replace(['’', '‘'], "'").replace(['“', '”'], "\"");
-        let prompt = prompt.replace(['‐', '‑', '–', '—', '−'], "-");
+        let prompt = prompt
+            .replace(['’', '‘'], "'")
+            .replace(['“', '”'], "\"")
+            .replace(['‐', '‑', '–', '—', '−'], "-");
         // Some writers put a space before the last mark.
-        let ends = [" ?", " ."].map(|end| prompt.trim_end().strip_suffix(end));
-        let prompt = ends.into_iter().flatten().next().unwrap_or(&prompt);
+        let prompt = [" ?", " ."]
+            .iter()
+            .find_map(|end| prompt.trim_end().strip_suffix(end))
+            .unwrap_or(&prompt);
         let chunks: Vec<_> = prompt.split_whitespace().map(trim_prose).collect();
+
         let mut text = Self {
-            words: vec![Word::plain("^")],
+            words: vec![Word::plain(SENTENCE_BOUNDARY)],
             notation: String::new(),
         };
         for (index, &(chunk, punctuation)) in chunks.iter().enumerate() {
-            let beside = |index: Option<usize>| Some(chunks.get(index?)?.0);
-            let before = beside(index.checked_sub(1));
-            let after = beside(Some(index + 1));
-            let follows_number = before.is_some_and(|it| it.ends_with(char::is_numeric));
-            let is_operand = is_letter(chunk) && [before, after].into_iter().any(is_operator);
+            let chunk_at = |index: usize| chunks.get(index).map(|(chunk, _)| *chunk);
+            let before = index.checked_sub(1).and_then(chunk_at);
+            let after = chunk_at(index + 1);
+            let follows_number = before.is_some_and(|before| before.ends_with(char::is_numeric));
+            let is_operand = is_letter(chunk) && (is_operator(before) || is_operator(after));
 
             // The case of a unit matters, as in `Mb` and `MB`.
             let is_unit = follows_number && chunk.len() <= 2 && !is_function_word(chunk);
@@ -74,7 +85,7 @@ impl Text {
             let ends_sentence = punctuation.contains(['.', '?', '!', ':']) && !is_letter(chunk);
             let is_greeting = punctuation == "," && is_in(GREETINGS, &lower);
             if ends_sentence || is_greeting || after.is_none() {
-                text.words.push(Word::plain("^"));
+                text.words.push(Word::plain(SENTENCE_BOUNDARY));
             }
         }
 
@@ -82,7 +93,7 @@ impl Text {
             text.rewrite(phrase, plain);
         }
 
-        // Only of a sum does this ask for the value, and not for a price.
+        // "How much is" asks for a value only in pure arithmetic. Elsewhere it asks for a price.
         if content(&text.words).all(|stem| !stem.contains(char::is_alphabetic)) {
             text.rewrite("how much is", "what is");
         }
@@ -103,7 +114,10 @@ impl Text {
         let is_inner = |char: char| char.is_alphanumeric() || char == '\'';
         for piece in chunk.split_inclusive(|char| !is_inner(char)) {
             let word = piece.trim_end_matches(|char| !is_inner(char));
-            let starts_sentence = self.words.last().is_some_and(|last| last.text == "^");
+            let starts_sentence = self
+                .words
+                .last()
+                .is_some_and(|last| last.text == SENTENCE_BOUNDARY);
             let is_capital = word.starts_with(char::is_uppercase) && !starts_sentence;
 
             // `US` and the `A` of a vitamin are no function words.
@@ -141,17 +155,23 @@ impl Word {
     }
 
     pub(super) fn stem(&self) -> &str {
-        let suffixes = ["'s", "ing", "ed", "es", "s", "e"].iter();
-        let mut stems = suffixes.filter_map(|suffix| self.text.strip_suffix(suffix));
-        let stem = stems.find(|stem| self.is_content && stem.len() >= 3);
-        stem.unwrap_or(&self.text)
+        if !self.is_content {
+            return &self.text;
+        }
+
+        ["'s", "ing", "ed", "es", "s", "e"]
+            .iter()
+            .filter_map(|suffix| self.text.strip_suffix(suffix))
+            .find(|stem| stem.len() >= STEM_LEN_MIN)
+            .unwrap_or(&self.text)
     }
 }
 
 /// Removes the quotes and marks around a word. Returns the word, and the marks after it.
 fn trim_prose(chunk: &str) -> (&str, &str) {
-    let opened = chunk.trim_start_matches(['"', '\'', '«', '¿', '¡']);
-    let mut word = opened.trim_end_matches(['.', ',', ';', ':', '?', '!', '…', '"', '\'', '»']);
+    let without_opening = chunk.trim_start_matches(['"', '\'', '«', '¿', '¡']);
+    let mut word =
+        without_opening.trim_end_matches(['.', ',', ';', ':', '?', '!', '…', '"', '\'', '»']);
     if word.is_empty() {
         return (if chunk == "," { "" } else { chunk }, "");
     }
@@ -159,9 +179,9 @@ fn trim_prose(chunk: &str) -> (&str, &str) {
     // After a number, a variable or a symbol these are operators or units: `5!`, `f'`, `6"`.
     let last = word.rsplit(|char: char| !char.is_alphabetic()).next();
     if last.is_none_or(|last| last.chars().count() <= 1) {
-        word = opened.trim_end_matches(['.', ',', ';', ':', '?', '…']);
+        word = without_opening.trim_end_matches(['.', ',', ';', ':', '?', '…']);
     }
-    (word, opened.strip_prefix(word).unwrap_or_default())
+    (word, without_opening.strip_prefix(word).unwrap_or_default())
 }
 
 /// Checks for letters that only apostrophes and hyphens join. `a-b` is a subtraction.
@@ -191,7 +211,7 @@ fn expand(word: &str) -> String {
         _ if word == "cannot" => "can not".to_owned(),
         (Some("ca"), _) => "can not".to_owned(),
         (Some("wo" | "sha"), _) => "will not".to_owned(),
-        (Some(verb), mark) if mark.is_some() || is_auxiliary(verb) => {
+        (Some(verb), apostrophe) if apostrophe.is_some() || is_auxiliary(verb) => {
             format!("{verb} not")
         }
         (_, Some((head, "s"))) if is_function_word(head) => format!("{head} is"),
