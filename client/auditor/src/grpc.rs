@@ -8,7 +8,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use candor_client::{Environment, Error, Source, TlsFiles};
+use candor_client::{Environment, Error, ErrorCode, Source, TlsFiles};
 use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::replay::{LedgerReport, ReadEntry, Replay};
@@ -155,8 +155,8 @@ impl Node {
 }
 
 fn describe(error: &Error) -> String {
-    match error.code() {
-        "PERMISSION_DENIED" | "UNAUTHENTICATED" => {
+    match error.error_code() {
+        Some(ErrorCode::PermissionDenied | ErrorCode::Unauthenticated) => {
             format!("{error}: pass a token with the `audit-all` right (--token-file)")
         }
         _ => error.to_string(),

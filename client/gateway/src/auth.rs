@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::request::Parts;
-use candor_client::{Caller, Client, ClientBuilder, Error, GetOptions, Lookup};
+use candor_client::{
+    Caller, Client, ClientBuilder, Error, ErrorCode as NodeErrorCode, GetOptions, Lookup,
+};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::fingerprint::Fingerprint;
 use parking_lot::Mutex;
@@ -222,14 +224,14 @@ fn candor_token(request: &Parts) -> Result<String, Rejection> {
 }
 
 fn rejection(error: &Error) -> Option<Rejection> {
-    let rejection = match error.code() {
-        "UNAUTHENTICATED" => (
+    let rejection = match error.error_code() {
+        Some(NodeErrorCode::Unauthenticated) => (
             ErrorCode::Unauthenticated,
             "the Candor token is unknown, expired or revoked",
         ),
-        "PERMISSION_DENIED" => NO_RIGHT,
+        Some(NodeErrorCode::PermissionDenied) => NO_RIGHT,
         // The lookup's entry names another tenant than the gateway's.
-        "UNPROVEN" => OTHER_TENANT,
+        _ if matches!(error, Error::Unproven { .. }) => OTHER_TENANT,
         _ => {
             tracing::warn!(problem = %error, "failed to check a caller's token");
             return None;

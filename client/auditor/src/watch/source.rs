@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use candor_client::{Environment, Error, TlsFiles};
+use candor_client::{Environment, Error, ErrorCode, TlsFiles};
 use candor_ledger::entry::ENTRY_LEN_MAX;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
@@ -164,8 +164,8 @@ fn unreadable(error: &ReadError) -> WatchError {
 }
 
 fn refused(error: &Error) -> WatchError {
-    let advice = match error.code() {
-        "PERMISSION_DENIED" | "UNAUTHENTICATED" => {
+    let advice = match error.error_code() {
+        Some(ErrorCode::PermissionDenied | ErrorCode::Unauthenticated) => {
             ": pass a token with the `audit-all` right (--token-file)"
         }
         _ => "",

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::http::Method;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use candor_client::{AnchorOptions, AuditTrail, Client, Error};
+use candor_client::{AnchorOptions, AuditTrail, Client, Error, ErrorCode};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
@@ -318,18 +318,17 @@ async fn read_content(call: ApiCall, _: NoParameters) -> Result<Content, Problem
     };
 
     let content = match call.client.read_content(Seq(entry), role).await {
-        // The nodes have no code of their own for an erased content.
-        Err(Error::Rejected { code, message, .. }) if code == "INVALID_FIELD" => {
-            return Err(if message.ends_with("was erased") {
-                Problem::new(
-                    Code::Erased,
-                    format!("`{role}` of entry {entry} was erased"),
-                )
-            } else {
-                Problem::new(Code::NotFound, message)
-            });
+        Err(error) if error.is_erased() => {
+            let detail = format!("`{role}` of entry {entry} was erased");
+            return Err(Problem::new(Code::Erased, detail));
         }
-        read => read?,
+        // The entry is not a record, or it has no such role.
+        Err(Error::Rejected { code, message, .. })
+            if ErrorCode::parse(&code) == Some(ErrorCode::InvalidField) =>
+        {
+            return Err(Problem::new(Code::NotFound, message));
+        }
+        result => result?,
     };
 
     let text = str::from_utf8(&content.value).ok().map(str::to_owned);

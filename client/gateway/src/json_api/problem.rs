@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use candor_client::{Error, Fault};
+use candor_client::{Error, ErrorCode as NodeErrorCode, Fault};
 use candor_records::Violation;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -147,21 +147,30 @@ impl Problem {
 
     /// Describes a node's rejection, without the node's address.
     fn rejected(code: &str, message: String, field: Option<String>) -> Self {
-        let code = match code {
-            "INVALID_FIELD" | "TOO_LARGE" if field.is_some() => {
-                let field = field.unwrap_or_default();
-                let problem = message.trim_start_matches(&format!("`{field}`: "));
-                return Self::field(field, problem);
+        let node_code = match code {
+            // gRPC itself rejects an oversized message, with this status and no code of the node.
+            "OUT_OF_RANGE" => return Self::new(Code::TooLarge, message),
+            code => NodeErrorCode::parse(code),
+        };
+        if let Some(NodeErrorCode::InvalidField | NodeErrorCode::TooLarge) = node_code
+            && let Some(field) = field
+        {
+            let problem = message.trim_start_matches(&format!("`{field}`: "));
+            return Self::field(field, problem);
+        }
+
+        let code = match node_code {
+            Some(NodeErrorCode::InvalidField) => Code::InvalidField,
+            Some(NodeErrorCode::EntryNotFound | NodeErrorCode::UnknownFingerprint) => {
+                Code::NotFound
             }
-            "INVALID_FIELD" => Code::InvalidField,
-            "ENTRY_NOT_FOUND" | "UNKNOWN_FINGERPRINT" => Code::NotFound,
-            "LEGAL_HOLD" => Code::LegalHold,
-            "NOT_SEALED" | "OUTCOME_UNKNOWN" => Code::OutcomeUnknown,
-            "OUT_OF_RANGE" | "TOO_LARGE" => Code::TooLarge,
-            "PERMISSION_DENIED" => Code::Forbidden,
-            "QUOTA_EXCEEDED" => Code::QuotaExceeded,
-            "RATE_LIMIT" | "SUBJECT_LIMIT" => Code::RateLimit,
-            "UNAUTHENTICATED" => Code::Unauthenticated,
+            Some(NodeErrorCode::LegalHold) => Code::LegalHold,
+            Some(NodeErrorCode::NotSealed | NodeErrorCode::OutcomeUnknown) => Code::OutcomeUnknown,
+            Some(NodeErrorCode::TooLarge) => Code::TooLarge,
+            Some(NodeErrorCode::PermissionDenied) => Code::Forbidden,
+            Some(NodeErrorCode::QuotaExceeded) => Code::QuotaExceeded,
+            Some(NodeErrorCode::RateLimit | NodeErrorCode::SubjectLimit) => Code::RateLimit,
+            Some(NodeErrorCode::Unauthenticated) => Code::Unauthenticated,
             _ => Code::Unavailable,
         };
         Self::new(code, message)

@@ -2,12 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use candor_client::{
-    ChangeOptions, Client, Error, GetOptions, NewRecord, Recorded, Search, WaitFor,
-};
+use candor_client::{ChangeOptions, Error, NewRecord, Recorded, Search};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Subject, tenant};
-use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::rules::erasure_request;
 use candor_records::retraction;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -108,7 +105,8 @@ pub(super) async fn to_ledger(
     let sources = assign_source_ids(call, &key, &mut records);
     let key_guard = lock_key(call, &key, &sources, "directly").await?;
     if key_guard.is_repeat {
-        catch_up(call.reader()).await?;
+        // The searches below must see what the earlier attempt has committed.
+        call.reader().read_barrier().await?;
     }
 
     let searches: Vec<_> = records
@@ -202,16 +200,6 @@ async fn lock_key(
             let detail = format!("this `{KEY_HEADER}` was used for another request: use a new one");
             Problem::new(Code::IdempotencyKeyReused, detail)
         })
-}
-
-/// Makes the client's searches see everything that is committed, on whichever node they run.
-async fn catch_up(client: &Client) -> Result<(), Error> {
-    let options = GetOptions {
-        wait_for: Some(WaitFor::Sealed),
-        ..GetOptions::default()
-    };
-    let sentinel = Fingerprint(sha3_256(b"candor.catch-up"));
-    client.look_up(sentinel, None, options).await.map(drop)
 }
 
 /// Looks for an earlier attempt in one page of the subject's newest records of the same kind.

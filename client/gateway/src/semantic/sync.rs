@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use candor_client::{Client, ErasureGuard, Error, Fault, Poller, Search};
+use candor_client::{Client, ErasureGuard, Error, ErrorCode, Fault, Poller, Search};
 use candor_ledger::canonical::Object;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
@@ -203,7 +203,12 @@ impl Synchronizer {
 
         let row = match self.client.read_content(entry.seq, PROMPT).await {
             Ok(content) => IndexRow::from_record(entry, fields, &content.value),
-            Err(error) if error.fault() == Fault::Caller && error.code() != "RATE_LIMIT" => None,
+            Err(error)
+                if error.fault() == Fault::Caller
+                    && error.error_code() != Some(ErrorCode::RateLimit) =>
+            {
+                None
+            }
             Err(error) => return Err(error),
         };
 
@@ -280,11 +285,21 @@ impl Synchronizer {
 }
 
 /// Checks whether a read failed for a reason that passes, and not because the record is damaged.
-/// The client retries on damage too, so it names the code only in its message.
 fn is_outage(error: &Error) -> bool {
-    let is_damage =
-        ["STORAGE_DAMAGED", "ARCHIVE_DAMAGED"].map(|code| error.to_string().contains(code));
-    !is_damage.contains(&true) && !matches!(error, Error::Unproven { .. })
+    const DAMAGE_CODES: [ErrorCode; 2] = [ErrorCode::ArchiveDamaged, ErrorCode::StorageDamaged];
+
+    let is_damage = match error {
+        Error::Unproven { .. } => true,
+        // The client retries on damage too. When it gives up, these variants have no field for the
+        // node's code, but `last` quotes it.
+        Error::Unavailable { last } | Error::OutcomeUnknown { last, .. } => {
+            DAMAGE_CODES.iter().any(|code| last.contains(code.as_str()))
+        }
+        _ => error
+            .error_code()
+            .is_some_and(|code| DAMAGE_CODES.contains(&code)),
+    };
+    !is_damage
 }
 
 impl Feed {
