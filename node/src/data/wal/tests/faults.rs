@@ -107,7 +107,14 @@ async fn a_full_disk_ends_the_process_and_a_start_with_free_space_recovers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_callback_before_the_sync_returns() {
-    let (disk, wal) = fresh();
+    // This test runs in real time, and an idle write could overlap its last assertion.
+    let limits = Limits {
+        idle: Duration::from_hours(1),
+        ..SMALL
+    };
+    let disk = SimDisk::new();
+    let (wal, _) = Wal::open(&SimEnv::new(disk.clone(), 1), "raft", limits).unwrap();
+
     disk.hold_syncs();
     let (done, mut durable) = oneshot::channel();
     let done = Box::new(move |result| drop(done.send(result)));
