@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use candor_ledger::checkpoint::{Checkpoint, CosignerPublic};
 use candor_ledger::digest::ChainHash;
-use candor_ledger::entry::{Body, Entry, Member};
+use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::{LogState, Outcome};
 use candor_ledger::time::Micros;
@@ -118,9 +118,12 @@ pub fn checkpoint_at<D: Disk>(
     reader: &LedgerReader<D>,
     size: TreeSize,
 ) -> Result<Option<Checkpoint>, StoreError> {
-    let Some(last) = size.last().filter(|_| size <= reader.size()) else {
+    let Some(last) = size.last() else {
         return Ok(None);
     };
+    if size > reader.size() {
+        return Ok(None);
+    }
 
     let line = reader.entry(last)?;
     let Ok(entry) = Entry::parse(&line) else {
@@ -130,19 +133,13 @@ pub fn checkpoint_at<D: Disk>(
         return Ok(None);
     };
 
-    let genesis = reader.entry(Seq(0))?;
-    let Some(origin) = Entry::parse(&genesis)
-        .ok()
-        .and_then(|first| match first.body {
-            Body::Genesis(genesis) => Some(genesis.origin),
-            _ => None,
-        })
-    else {
+    let first_line = reader.entry(Seq(0))?;
+    let Ok(Body::Genesis(genesis)) = Entry::parse(&first_line).map(|first| first.body) else {
         return Ok(None);
     };
 
     Ok(Some(Checkpoint {
-        origin,
+        origin: genesis.origin,
         size,
         root: reader.root_at(size)?,
         chain: ChainHash::of(&line),
@@ -153,8 +150,10 @@ pub fn checkpoint_at<D: Disk>(
 
 /// Returns the public keys of the members whose cosignatures count.
 pub fn cosigners(log: &LogState) -> Vec<CosignerPublic> {
-    let member = |member: &Member| CosignerPublic::new(&log.origin, member.node, member.cosigner);
-    log.members.iter().map(member).collect()
+    log.members
+        .iter()
+        .map(|member| CosignerPublic::new(&log.origin, member.node, member.cosigner))
+        .collect()
 }
 
 // Former names, kept for compatibility.

@@ -130,6 +130,7 @@ impl<E: Env> LedgerMachine<E> {
         // Use the marker, because the note itself may be damaged until the verifier repairs it.
         let newest = marker.checkpoints.by_size.get(&marker.sealed.0);
         let sealed_time = newest.map_or(Micros::default(), |meta| meta.sealed);
+
         let machine = Self {
             ledger,
             state,
@@ -163,8 +164,8 @@ impl<E: Env> LedgerMachine<E> {
             self.rebuild_state(rules::ViewError(error.0).into()).await?;
         }
 
-        let full = self.state.read().needs_flush();
-        let mut draft_due = full;
+        let needs_flush = self.state.read().needs_flush();
+        let mut draft_due = needs_flush;
         let applied = match payload {
             Payload::Blank => Applied::Nothing,
             Payload::Membership(bytes) => {
@@ -176,15 +177,16 @@ impl<E: Env> LedgerMachine<E> {
                     // `cluster settle` proposes an empty batch to make every node write a marker
                     // here.
                     draft_due |= batch.items.is_empty();
-                    Applied::Batch(self.batch(batch).await?)
+                    Applied::Batch(self.apply_batch(batch).await?)
                 }
                 Command::Checkpoint(note) => {
                     draft_due = true;
-                    self.checkpoint(&note)?;
+                    self.apply_checkpoint(&note)?;
                     Applied::Checkpoint
                 }
             },
         };
+
         self.position = Some(at);
         if let Applied::Batch(BatchApplied {
             seal: Some(size), ..
@@ -197,17 +199,15 @@ impl<E: Env> LedgerMachine<E> {
             self.rebuild_state(error).await?;
             self.publish()?;
         }
-        draft_due |= self.since_draft >= DRAFT_EVERY;
-        self.since_draft = if draft_due {
-            0
-        } else {
-            self.since_draft.saturating_add(1)
-        };
-        if draft_due {
+
+        if draft_due || self.since_draft >= DRAFT_EVERY {
+            self.since_draft = 0;
             self.queue_marker();
+        } else {
+            self.since_draft = self.since_draft.saturating_add(1);
         }
 
-        if full {
+        if needs_flush {
             self.marker_queue.hurry();
             self.state.wait_for_space().await;
         }
@@ -225,6 +225,7 @@ impl<E: Env> LedgerMachine<E> {
             kept: BTreeMap::new(),
             note: String::new(),
         };
+
         let members = log.members.iter().map(|member| member.node).collect();
         Some(PendingSnapshot {
             manifest,
@@ -233,13 +234,14 @@ impl<E: Env> LedgerMachine<E> {
         })
     }
 
-    async fn batch(&mut self, batch: Batch) -> Result<BatchApplied, ApplyError> {
+    async fn apply_batch(&mut self, batch: Batch) -> Result<BatchApplied, ApplyError> {
         self.refuse_foreign_genesis(&batch)?;
         let (items, values): (Vec<Item>, Vec<Option<Bytes>>) = batch
             .items
             .into_iter()
             .map(|BatchItem { item, value }| (item, value))
             .unzip();
+
         let decide = |state: &SharedState| {
             let view = state.read();
             rules::decide(&*view, &batch.stamp, &items, batch.closes).map_err(ApplyError::from)
@@ -251,6 +253,7 @@ impl<E: Env> LedgerMachine<E> {
                 decide(&self.state)?
             }
         };
+
         self.store_values(&decision, &items, &values)?;
         for (tenant, digest) in &decision.erased {
             self.ledger.erase_value(tenant, digest)?;
@@ -339,7 +342,7 @@ impl<E: Env> LedgerMachine<E> {
         let mut supplied = BTreeMap::new();
         for (item, value) in items.iter().zip(values) {
             // Clients encrypt each record's contents with a new key, so these hardly ever repeat.
-            let is_record = record_of(item).is_some();
+            let is_record = as_add_record(item).is_some();
             for value in split_values(item, value.as_deref().unwrap_or_default()) {
                 let value = HashedValue::of(value).unique_if(is_record);
                 supplied.insert(value.hash(), value);
@@ -366,7 +369,7 @@ impl<E: Env> LedgerMachine<E> {
     }
 
     /// Accepts the first verified note for a size, and ignores later and unverified ones (INV-4).
-    fn checkpoint(&mut self, text: &str) -> Result<(), ApplyError> {
+    fn apply_checkpoint(&mut self, text: &str) -> Result<(), ApplyError> {
         let Ok(note) = Note::parse(text.as_bytes()) else {
             tracing::warn!("ignoring a proposed checkpoint: it is not a signed note");
             return Ok(());
@@ -388,16 +391,19 @@ impl<E: Env> LedgerMachine<E> {
                 return Ok(());
             }
         };
+
         let size = verified.checkpoint.size;
-        let enough = verified.vouched.len() >= majority(cosigners.len());
+        let has_majority = verified.vouched.len() >= majority(cosigners.len());
 
         // Reject unknown signature lines: they would let a stored note grow without bound.
-        if !enough || !verified.unknown.is_empty() || size <= self.sealed {
+        if !has_majority || !verified.unknown.is_empty() || size <= self.sealed {
             return Ok(());
         }
+
         self.compare(&verified.checkpoint)?;
         self.ledger.put_checkpoint(&verified.checkpoint, text)?;
         self.ledger.thin_checkpoints(thin_ages(&log));
+
         self.checkpoints = self.checkpoints.saturating_add(1);
         self.sealed = size;
         self.sealed_time = verified.checkpoint.sealed;
@@ -411,8 +417,11 @@ impl<E: Env> LedgerMachine<E> {
             members,
         }) = pending_snapshot
         {
-            let vouched = verified.vouched.iter();
-            let vouched = vouched.filter(|node| members.contains(node)).count();
+            let vouched = verified
+                .vouched
+                .iter()
+                .filter(|node| members.contains(node))
+                .count();
             // A snapshot's receiver knows only the members up to this size, not a later membership
             // change that lowered the quorum. Without a majority of those, wait for the next
             // checkpoint.
@@ -444,7 +453,8 @@ impl<E: Env> LedgerMachine<E> {
             return Ok(());
         }
 
-        let describe = |c: &Checkpoint| format!("{:?} {}", c.root, c.chain);
+        let describe =
+            |checkpoint: &Checkpoint| format!("{:?} {}", checkpoint.root, checkpoint.chain);
         Err(ApplyError::Diverged {
             size: sealed.size,
             sealed: describe(sealed),
@@ -479,10 +489,15 @@ impl<E: Env> LedgerMachine<E> {
 
     /// Looks for a key set outside the ledger first, because its entry may be damaged on this node.
     fn find_keys(&self, id: &KeySetId) -> Result<Option<KeySet>, ApplyError> {
-        let held = self.keyring.get(id).map(|keys| keys.key_set().clone());
-        if let Some(keys) = held.or_else(|| self.agreed_keys().filter(|keys| keys.id() == *id)) {
+        if let Some(keys) = self.keyring.get(id) {
+            return Ok(Some(keys.key_set().clone()));
+        }
+        if let Some(keys) = self.agreed_keys()
+            && keys.id() == *id
+        {
             return Ok(Some(keys));
         }
+
         let Some(log) = rules::log(&*self.state.read())? else {
             return Ok(None);
         };
@@ -511,7 +526,7 @@ impl<E: Env> LedgerMachine<E> {
     fn publish(&self) -> Result<(), ApplyError> {
         let view = self.state.read();
         let log = rules::log(&*view)?;
-        let now = ApplyStatus {
+        let status = ApplyStatus {
             size: self.ledger.size(),
             sealed: self.sealed,
             sealed_time: self.sealed_time,
@@ -527,7 +542,8 @@ impl<E: Env> LedgerMachine<E> {
             checkpoints: self.checkpoints,
         };
         drop(view);
-        self.status.send_replace(now);
+
+        self.status.send_replace(status);
         Ok(())
     }
 }
@@ -563,7 +579,7 @@ struct PendingSnapshot {
     members: Vec<NodeId>,
 }
 
-fn record_of(item: &Item) -> Option<&rules::AddRecord> {
+fn as_add_record(item: &Item) -> Option<&rules::AddRecord> {
     match item {
         Item::Client(Request {
             operation: Operation::AddRecord(add),
@@ -576,18 +592,18 @@ fn record_of(item: &Item) -> Option<&rules::AddRecord> {
 /// Splits an item's payload into the values to store. A record's contents are concatenated in role
 /// order.
 fn split_values<'v>(item: &Item, value: &'v [u8]) -> Vec<&'v [u8]> {
-    let Some(add) = record_of(item) else {
+    let Some(add) = as_add_record(item) else {
         return vec![value];
     };
 
     let mut rest = value;
     let lengths = add.content.values().map(|content| content.len);
-    let split_values = lengths.map_while(|len| {
+    let pieces = lengths.map_while(|len| {
         let (piece, after) = rest.split_at_checked(usize::try_from(len).ok()?)?;
         rest = after;
         Some(piece)
     });
-    split_values.collect()
+    pieces.collect()
 }
 
 /// Returns the checkpoint thinning ages from the ledger's current parameters.
@@ -626,6 +642,6 @@ fn decode(at: LogPos, bytes: &Bytes) -> Result<Command, ApplyError> {
 
 fn created_entry(outcome: &Outcome, first: Option<Seq>, lines: &[Bytes]) -> Option<(Seq, Bytes)> {
     let seq = outcome::created_by(outcome)?;
-    let at = usize::try_from(seq.0.checked_sub(first?.0)?).ok()?;
-    lines.get(at).map(|line| (seq, line.clone()))
+    let position = usize::try_from(seq.0.checked_sub(first?.0)?).ok()?;
+    lines.get(position).map(|line| (seq, line.clone()))
 }

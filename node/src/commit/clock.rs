@@ -64,7 +64,11 @@ impl ClockView {
     /// Adds the result of the check for a large wall clock step.
     #[must_use]
     pub fn with_step(self, step_ms: Option<i64>) -> Self {
-        let verdict = step_ms.map_or(self.verdict, |_| ClockVerdict::Unsure);
+        let verdict = if step_ms.is_some() {
+            ClockVerdict::Unsure
+        } else {
+            self.verdict
+        };
         Self {
             verdict,
             step_ms,
@@ -102,13 +106,13 @@ impl ClockView {
 #[derive(Clone, Debug, Default)]
 pub struct PeerClocks {
     last_poll: Option<(Instant, Micros)>,
-    samples: BTreeMap<u64, Sample>,
+    samples: BTreeMap<u64, ClockSample>,
     /// The time since which each other member has been polled.
     expected: BTreeMap<u64, Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Sample {
+struct ClockSample {
     at: Instant,
     /// This node's wall clock when the sample was received.
     own: Micros,
@@ -128,11 +132,17 @@ impl PeerClocks {
 
     /// Returns the peers that have been polled for the lifetime of a sample without responding.
     fn silent(&self, now: Instant) -> Vec<u64> {
-        let is_silent = |(peer, since): (&u64, &Instant)| {
-            let heard = self.samples.get(peer).map_or(*since, |sample| sample.at);
-            (now.saturating_duration_since(heard.max(*since)) > SAMPLE_LIFETIME).then_some(*peer)
-        };
-        self.expected.iter().filter_map(is_silent).collect()
+        let mut silent = Vec::new();
+        for (&peer, &polled_since) in &self.expected {
+            let silent_since = match self.samples.get(&peer) {
+                Some(sample) => sample.at.max(polled_since),
+                None => polled_since,
+            };
+            if now.saturating_duration_since(silent_since) > SAMPLE_LIFETIME {
+                silent.push(peer);
+            }
+        }
+        silent
     }
 
     /// Records this node's monotonic and wall clocks at the start of a poll.
@@ -154,9 +164,10 @@ impl PeerClocks {
         let behind = own_sent.0.saturating_sub(theirs.0);
         let middle = own_sent.0.midpoint(own_received.0);
         let offset_ms = i64::try_from(theirs.0.abs_diff(middle) / 1_000).unwrap_or(i64::MAX);
+
         self.samples.insert(
             peer,
-            Sample {
+            ClockSample {
                 at: received,
                 own: own_received,
                 distance: Duration::from_micros(ahead.max(behind)),
@@ -171,18 +182,19 @@ impl PeerClocks {
 
     /// Returns how far this node's wall clock moved against its monotonic clock between a sample
     /// and the last poll. The sample may be wrong by that much.
-    fn moved_since(&self, sample: &Sample) -> Duration {
+    fn moved_since(&self, sample: &ClockSample) -> Duration {
         let Some((polled_at, wall)) = self.last_poll else {
             return Duration::MAX;
         };
 
         let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
-        let before = micros(polled_at.saturating_duration_since(sample.at));
-        let behind = micros(sample.at.saturating_duration_since(polled_at));
+        // The sample may precede or follow the poll, so one of these is zero.
+        let before_poll = micros(polled_at.saturating_duration_since(sample.at));
+        let after_poll = micros(sample.at.saturating_duration_since(polled_at));
         let expected = sample
             .own
             .0
-            .saturating_add_signed(before.saturating_sub(behind));
+            .saturating_add_signed(before_poll.saturating_sub(after_poll));
         Duration::from_micros(expected.abs_diff(wall.0))
     }
 
@@ -194,15 +206,19 @@ impl PeerClocks {
         max_skew: Duration,
         now: Instant,
     ) -> ClockView {
-        let fresh = |sample: &Sample| now.saturating_duration_since(sample.at) <= SAMPLE_LIFETIME;
+        let is_fresh =
+            |sample: &ClockSample| now.saturating_duration_since(sample.at) <= SAMPLE_LIFETIME;
         let agrees = |peer: u64| {
-            let sample = self.samples.get(&peer).filter(|sample| fresh(sample));
+            let sample = self.samples.get(&peer).filter(|sample| is_fresh(sample));
             sample.is_some_and(|sample| {
                 sample.distance.saturating_add(self.moved_since(sample)) <= max_skew
             })
         };
+
         let members: Vec<u64> = members.into_iter().collect();
-        let agreeing = members.iter().filter(|it| **it == own || agrees(**it));
+        let agreeing = members
+            .iter()
+            .filter(|member| **member == own || agrees(**member));
         let verdict = if members == [own] {
             ClockVerdict::Alone
         } else if !members.is_empty() && agreeing.count() >= majority(members.len()) {
@@ -212,10 +228,13 @@ impl PeerClocks {
             // poll.
             ClockVerdict::Unsure
         };
-        let offsets = self.samples.iter().filter(|(_, sample)| fresh(sample));
+
+        let offsets = self.samples.iter().filter(|(_, sample)| is_fresh(sample));
         let silent = self.silent(now);
-        let has_responded = |peer: &u64| self.samples.get(peer).is_some_and(fresh);
-        let responding = members.iter().filter(|it| **it == own || has_responded(it));
+        let has_responded = |peer: &u64| self.samples.get(peer).is_some_and(is_fresh);
+        let responding = members
+            .iter()
+            .filter(|member| **member == own || has_responded(member));
         ClockView {
             lacks_majority: !members.is_empty() && responding.count() < majority(members.len()),
             silent,
@@ -325,10 +344,10 @@ mod tests {
         let both = "nodes 2 and 3 are unreachable".to_owned();
         assert_eq!(view(&clocks, later), (both, true));
         clocks.record_response(2, later, at(WALL, 90), WALL, WALL);
-        let one = "node 3 is unreachable".to_owned();
+        let only_third = "node 3 is unreachable".to_owned();
         assert_eq!(
             view(&clocks, later),
-            (one, false),
+            (only_third, false),
             "a peer with a wrong clock is reachable"
         );
 

@@ -64,10 +64,12 @@ impl StepGuard {
         let step = self.step_ms(now);
         let is_harmless = ledger_time
             .is_none_or(|time| Duration::from_micros(time.0.abs_diff(now.wall.0)) <= self.limit);
-        match step {
-            Some(_) if !is_harmless => return step,
-            None if now.since(&self.baseline) < BASELINE_LIFETIME => {}
-            _ => self.baseline = now,
+        if step.is_some() && !is_harmless {
+            return step;
+        }
+
+        if step.is_some() || now.since(&self.baseline) >= BASELINE_LIFETIME {
+            self.baseline = now;
         }
         None
     }

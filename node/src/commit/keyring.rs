@@ -25,8 +25,12 @@ impl Keyring {
 
     pub(crate) fn insert(&self, keys: Arc<SigningKeys>) {
         self.0.send_if_modified(|sets| {
-            let is_new = sets.iter().all(|held| held.key_set() != keys.key_set());
-            sets.extend(is_new.then_some(keys));
+            let is_new = sets
+                .iter()
+                .all(|existing| existing.key_set() != keys.key_set());
+            if is_new {
+                sets.push(keys);
+            }
             is_new
         });
     }

@@ -70,12 +70,14 @@ impl Manifest {
         body.u64_le(self.at.term).u64_le(self.at.leader);
         body.u64_le(self.at.index).bytes_le(&self.membership);
         body.u64_le(self.size.0).u64_le(self.sealed.0);
+
         body.varint_count(self.kept.len());
         let mut previous = 0;
         for (size, crc) in &self.kept {
             body.varint(size - previous).u32_le(*crc);
             previous = *size;
         }
+
         body.bytes_le(self.note.as_bytes());
         framed::encode(MAGIC, FORMAT, &body.finish())
     }
@@ -98,23 +100,25 @@ impl Manifest {
         let membership = Bytes::copy_from_slice(body.bytes_le()?);
         let size = TreeSize(body.u64_le()?);
         let sealed = TreeSize(body.u64_le()?);
-        let mut kept = BTreeMap::new();
+
+        let mut retained = BTreeMap::new();
         let mut previous = 0_u64;
         for _ in 0..body.varint()? {
             let size = previous.checked_add(body.varint()?);
             previous = size.ok_or_else(|| body.refused("checkpoint size overflows"))?;
-            kept.insert(previous, body.u32_le()?);
+            retained.insert(previous, body.u32_le()?);
         }
 
         let note = body.bytes_le()?;
         let note = body.utf8(note)?;
         body.finish()?;
+
         Ok(Self {
             at,
             membership,
             size,
             sealed,
-            kept,
+            kept: retained,
             note,
         })
     }
@@ -124,6 +128,7 @@ impl Manifest {
         let Some(bytes) = disk.read(file)? else {
             return Ok(None);
         };
+
         let manifest = Self::decode(&bytes);
         if manifest.is_none() {
             tracing::error!(file, "ignoring a damaged snapshot manifest");

@@ -1,7 +1,9 @@
 //! The queue of marker drafts from apply to the marker thread.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::data::state::FlushBatch;
@@ -10,10 +12,14 @@ use crate::data::store::MarkerDraft;
 /// Marker drafts and state batches that are waiting for the marker thread. A newer draft replaces
 /// an older one, but every state batch is kept.
 #[derive(Clone, Default)]
-pub struct MarkerQueue(Arc<Pending>);
+pub struct MarkerQueue(Arc<MarkerQueueInner>);
+
+// These are part of the released interface, and parking_lot's locks do not provide them.
+impl UnwindSafe for MarkerQueue {}
+impl RefUnwindSafe for MarkerQueue {}
 
 #[derive(Default)]
-struct Pending {
+struct MarkerQueueInner {
     /// Written by apply, and emptied by the marker thread.
     newest: Mutex<Option<(MarkerDraft, Vec<FlushBatch>)>>,
     offered: Notify,
@@ -32,6 +38,7 @@ impl MarkerQueue {
         batches.push(batch);
         *newest = Some((draft, batches));
         drop(newest);
+
         self.0.offered.notify_one();
     }
 
@@ -52,7 +59,7 @@ impl MarkerQueue {
         *newest = Some((draft, batches));
     }
 
-    pub(super) fn waiting(&self) -> bool {
+    pub(super) fn has_draft(&self) -> bool {
         self.newest().is_some()
     }
 
@@ -65,7 +72,7 @@ impl MarkerQueue {
     }
 
     fn newest(&self) -> MutexGuard<'_, Option<(MarkerDraft, Vec<FlushBatch>)>> {
-        self.0.newest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.newest.lock()
     }
 }
 

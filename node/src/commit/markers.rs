@@ -66,6 +66,7 @@ impl<E: Env> MarkerTask<E> {
         loop {
             let stopping = *self.stopping.borrow_and_update();
             self.write_newest().await;
+
             let written = self.writer.newest().last_applied.map_or(0, |at| at.index);
             let (reached, pending): (Vec<_>, Vec<_>) = waiting
                 .into_iter()
@@ -94,7 +95,7 @@ impl<E: Env> MarkerTask<E> {
                 }
             }
 
-            if !self.offers.waiting() {
+            if !self.offers.has_draft() {
                 tokio::select! {
                     () = self.offers.offered() => {}
                     Some(request) = self.requests.recv() => {
@@ -140,11 +141,13 @@ impl<E: Env> MarkerTask<E> {
         if let Err(error) = self.writer.write(draft.clone()) {
             self.postpone_or_exit(&error);
             self.offers.requeue(draft, batches);
-            return tokio::time::sleep(MARKER_INTERVAL).await;
+            tokio::time::sleep(MARKER_INTERVAL).await;
+            return;
         }
 
         self.publish_snapshots();
         (self.note_peers)();
+
         let durable = self.writer.newest().size;
         if let Err(error) = self.state.flush_or_hold(batches, durable) {
             tracing::error!(problem = %error, "the state store has failed; the state will be rebuilt from the ledger");

@@ -17,7 +17,10 @@ pub fn entry_of(outcome: &Outcome) -> Option<Seq> {
 
 /// Returns the entry only if this attempt created it.
 pub fn created_by(outcome: &Outcome) -> Option<Seq> {
-    entry_of(outcome).filter(|_| !is_replay(outcome))
+    if is_replay(outcome) {
+        return None;
+    }
+    entry_of(outcome)
 }
 
 /// Returns whether an earlier attempt of the request had already taken effect.

@@ -9,7 +9,8 @@ use crate::error::ApiError;
 /// A check that sees the state after every operation that precedes its own in the log.
 ///
 /// Consecutive operations with preconditions share a command, so one that affects the checks of
-/// others must be [`Precondition::last_in_command`]. No other client operation is in flight before or after that command.
+/// others must be [`Precondition::last_in_command`]. No other client operation is in flight before
+/// or after that command.
 pub(crate) struct Precondition {
     check: Box<dyn FnOnce() -> Result<(), ApiError> + Send + Sync>,
     refusal: oneshot::Sender<ApiError>,
@@ -26,16 +27,12 @@ impl Precondition {
         check: impl FnOnce() -> Result<(), ApiError> + Send + Sync + 'static,
     ) -> (Self, Refusal) {
         let (refusal, receiver) = oneshot::channel();
-        let check = Box::new(check);
-        let is_last = false;
-        (
-            Self {
-                check,
-                refusal,
-                is_last,
-            },
-            receiver,
-        )
+        let precondition = Self {
+            check: Box::new(check),
+            refusal,
+            is_last: false,
+        };
+        (precondition, receiver)
     }
 
     /// Lets no later operation with a precondition join the command.

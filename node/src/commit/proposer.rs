@@ -85,7 +85,9 @@ impl Proposer {
     pub(crate) fn want_sealed(&self, seq: Seq) {
         self.wanted.send_if_modified(|wanted| {
             let is_newer = *wanted < Some(seq);
-            *wanted = (*wanted).max(Some(seq));
+            if is_newer {
+                *wanted = Some(seq);
+            }
             is_newer
         });
     }
@@ -105,7 +107,7 @@ impl Proposer {
         self.enqueue(item, None, Some(precondition), waits_for)
     }
 
-    /// Queues an operation whose caller has said what it waits for.
+    /// Queues an operation whose caller specifies what it waits for.
     pub(crate) fn enqueue(
         &self,
         item: Item,
@@ -120,19 +122,22 @@ impl Proposer {
         let bytes = Arc::clone(&self.bytes)
             .try_acquire_many_owned(permits)
             .map_err(|_| SubmitError::QueueFull)?;
+
         let (reply, response) = oneshot::channel();
-        let waiting = QueuedOperation {
+        let operation = QueuedOperation {
             item: BatchItem { item, value },
             precondition,
             waits_for,
             reply,
             _bytes: bytes,
         };
-        self.queue.try_send(waiting).map_err(|e| match e {
-            mpsc::error::TrySendError::Full(_) => SubmitError::QueueFull,
-            mpsc::error::TrySendError::Closed(_) => SubmitError::Stopping,
-        })?;
-        Ok(Pending(response, refusal))
+        self.queue
+            .try_send(operation)
+            .map_err(|error| match error {
+                mpsc::error::TrySendError::Full(_) => SubmitError::QueueFull,
+                mpsc::error::TrySendError::Closed(_) => SubmitError::Stopping,
+            })?;
+        Ok(Pending { response, refusal })
     }
 
     /// Returns the number of queued operations.
@@ -145,10 +150,10 @@ impl Proposer {
 
 /// An operation that is queued or in flight.
 #[derive(Debug)]
-pub struct Pending(
-    oneshot::Receiver<Result<ItemApplied, SubmitError>>,
-    Option<Refusal>,
-);
+pub struct Pending {
+    response: oneshot::Receiver<Result<ItemApplied, SubmitError>>,
+    refusal: Option<Refusal>,
+}
 
 impl Pending {
     /// Waits for the operation's result. `Ok` means that it is committed: a quorum has it on disk.
@@ -156,12 +161,12 @@ impl Pending {
     /// # Errors
     /// [`SubmitError`]
     pub async fn applied(self) -> Result<ItemApplied, SubmitError> {
-        self.0.await.unwrap_or(Err(SubmitError::Unknown))
+        self.response.await.unwrap_or(Err(SubmitError::Unknown))
     }
 
     /// Like [`Pending::applied`], but also reports a precondition that was not met.
     pub(crate) async fn decided(mut self) -> Result<ItemApplied, ApiError> {
-        if let Some(refusal) = self.1.take()
+        if let Some(refusal) = self.refusal.take()
             && let Ok(error) = refusal.await
         {
             return Err(error);
@@ -213,18 +218,19 @@ pub fn proposer<E: Env, P: Propose>(
     limits: LimitsSection,
     sealing: SealingSection,
 ) -> (Proposer, impl Future<Output = ()> + Send) {
-    let (queue, waiting) = mpsc::channel(limits.queue_operations);
+    let (queue, queue_rx) = mpsc::channel(limits.queue_operations);
     let permits = usize::try_from(limits.queue_bytes).unwrap_or(Semaphore::MAX_PERMITS);
     let bytes = Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
     let (wanted, wanted_rx) = watch::channel(None);
+
     let now = env.monotonic();
-    let task = Task {
+    let task = ProposerTask {
         checked_wall: env.wall(),
         env,
         consensus,
         inputs,
         limits,
-        waiting,
+        queue: queue_rx,
         wanted: wanted_rx,
         carried_over: VecDeque::new(),
         is_exclusive: false,
@@ -233,25 +239,23 @@ pub fn proposer<E: Env, P: Propose>(
         group: SealGroup::new(sealing, now),
         ticked_at: now,
     };
-    (
-        Proposer {
-            queue,
-            bytes,
-            wanted,
-        },
-        task.run(),
-    )
+    let handle = Proposer {
+        queue,
+        bytes,
+        wanted,
+    };
+    (handle, task.run())
 }
 
 type Reply = oneshot::Sender<Result<ItemApplied, SubmitError>>;
 type Replies = Vec<Reply>;
 
-struct Task<E, P> {
+struct ProposerTask<E, P> {
     env: E,
     consensus: P,
     inputs: Inputs,
     limits: LimitsSection,
-    waiting: mpsc::Receiver<QueuedOperation>,
+    queue: mpsc::Receiver<QueuedOperation>,
     wanted: watch::Receiver<Option<Seq>>,
     /// Operations that were dequeued but could not join the last command. They start the next one.
     carried_over: VecDeque<QueuedOperation>,
@@ -260,7 +264,7 @@ struct Task<E, P> {
     /// The term that this node leads, once it has applied its own blank entry.
     term: Option<u64>,
     /// The closing command in flight, or the seal that is waiting for its checkpoint.
-    closing: Option<Closing>,
+    closing: Option<PendingSeal>,
     group: SealGroup,
     ticked_at: Instant,
     /// The wall clock reading that passed the clock check. A later reading could follow a step.
@@ -268,7 +272,7 @@ struct Task<E, P> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Closing {
+enum PendingSeal {
     Proposed,
     AwaitsCheckpoint(TreeSize),
 }
@@ -280,12 +284,13 @@ struct CompletedCommand {
     result: Result<Applied, ProposeError>,
 }
 
-impl<E: Env, P: Propose> Task<E, P> {
+impl<E: Env, P: Propose> ProposerTask<E, P> {
     async fn run(mut self) {
         let mut in_flight = FuturesUnordered::new();
         loop {
             self.follow_leadership();
             self.follow_seals();
+
             let now = self.env.monotonic();
             let can_propose =
                 self.term.is_some() && in_flight.len() < self.limits.commands_in_flight;
@@ -294,9 +299,10 @@ impl<E: Env, P: Propose> Task<E, P> {
                 continue;
             }
 
-            let refuses = self.term.is_none() || self.storage_error().is_some();
+            // A node that must reject operations dequeues them at once, so that they fail fast.
+            let must_reject = self.term.is_none() || self.storage_error().is_some();
             let may_overlap = in_flight.is_empty() || !self.needs_empty_pipeline();
-            let dequeues = refuses || (can_propose && may_overlap && !self.blocked());
+            let may_dequeue = must_reject || (can_propose && may_overlap && !self.is_blocked());
             let wake = self.next_wake(now);
             tokio::select! {
                 biased;
@@ -316,8 +322,8 @@ impl<E: Env, P: Propose> Task<E, P> {
                 changed = self.inputs.readiness.stopping.changed() => {
                     if changed.is_err() || *self.inputs.readiness.stopping.borrow() { break; }
                 }
-                Some(first) = next(&mut self.carried_over, &mut self.waiting), if dequeues => {
-                    if let Some((command, replies)) = self.take(first, in_flight.is_empty()) {
+                Some(first) = next_operation(&mut self.carried_over, &mut self.queue), if may_dequeue => {
+                    if let Some((command, replies)) = self.build_batch(first, in_flight.is_empty()) {
                         in_flight.push(self.send(command, replies));
                     }
                 }
@@ -326,13 +332,13 @@ impl<E: Env, P: Propose> Task<E, P> {
         }
 
         // Let in-flight commands finish, and reject queued operations, which have had no effect.
-        self.waiting.close();
+        self.queue.close();
         while let Some(done) = in_flight.next().await {
             self.finish(done);
         }
 
-        while let Some(waiting) = next(&mut self.carried_over, &mut self.waiting).await {
-            let _ = waiting.reply.send(Err(SubmitError::Stopping));
+        while let Some(operation) = next_operation(&mut self.carried_over, &mut self.queue).await {
+            let _ = operation.reply.send(Err(SubmitError::Stopping));
         }
     }
 
@@ -340,22 +346,23 @@ impl<E: Env, P: Propose> Task<E, P> {
     /// leader starts with the pending seal, if there is one.
     fn follow_leadership(&mut self) {
         let damaged = ledger_damage(&self.inputs.damages.borrow_and_update()).is_some();
-        let now_leads = match &*self.inputs.leadership.borrow_and_update() {
+        let leading_term = match &*self.inputs.leadership.borrow_and_update() {
             Leadership::Leader {
                 term,
                 since: Some(_),
             } if !damaged => Some(*term),
             _ => None,
         };
-        if now_leads != self.term {
-            self.term = now_leads;
+
+        if leading_term != self.term {
+            self.term = leading_term;
             self.group.restart(self.env.monotonic());
             self.closing = self
                 .inputs
                 .applying
                 .borrow()
                 .waiting_seal()
-                .map(Closing::AwaitsCheckpoint);
+                .map(PendingSeal::AwaitsCheckpoint);
         }
     }
 
@@ -363,7 +370,8 @@ impl<E: Env, P: Propose> Task<E, P> {
         let applying = *self.inputs.applying.borrow_and_update();
         let wanted = *self.wanted.borrow_and_update();
         self.group.set_wanted(wanted > applying.last_seal);
-        if let Some(Closing::AwaitsCheckpoint(size)) = self.closing
+
+        if let Some(PendingSeal::AwaitsCheckpoint(size)) = self.closing
             && applying.sealed >= size
         {
             self.closing = None;
@@ -381,8 +389,8 @@ impl<E: Env, P: Propose> Task<E, P> {
 
     /// Returns whether operations must wait: for genesis, or for a checkpoint while the group is
     /// full.
-    fn blocked(&self) -> bool {
-        self.full_group() || self.inputs.applying.borrow().size == TreeSize(0)
+    fn is_blocked(&self) -> bool {
+        self.is_group_full() || self.inputs.applying.borrow().size == TreeSize(0)
     }
 
     /// Returns whether the next batch must wait for the commands in flight; see [`Precondition`].
@@ -395,7 +403,10 @@ impl<E: Env, P: Propose> Task<E, P> {
     /// still sealed.
     fn storage_error(&self) -> Option<SubmitError> {
         let storage = *self.inputs.readiness.storage.borrow();
-        (!storage.accepts_writes()).then_some(match storage.pace {
+        if storage.accepts_writes() {
+            return None;
+        }
+        Some(match storage.pace {
             DiskSpeed::Stalled => SubmitError::StorageSlow,
             DiskSpeed::Prompt | DiskSpeed::Slow => SubmitError::StorageFull,
         })
@@ -419,7 +430,7 @@ impl<E: Env, P: Propose> Task<E, P> {
         SubmitError::NoMajority { silent }
     }
 
-    fn clock_sure(&mut self) -> bool {
+    fn check_clock(&mut self) -> bool {
         let now = self.env.monotonic();
         let wall = self.env.wall();
         self.checked_wall = wall;
@@ -428,7 +439,7 @@ impl<E: Env, P: Propose> Task<E, P> {
 
     /// Returns the genesis, a tick or an empty closing command, if one is due.
     fn due_internal_batch(&mut self, now: Instant) -> Option<Batch> {
-        if !self.clock_sure() {
+        if !self.check_clock() {
             return None;
         }
 
@@ -441,32 +452,31 @@ impl<E: Env, P: Propose> Task<E, P> {
                 return None;
             }
 
-            return Some(self.batch(
-                vec![BatchItem::without_value(Item::Genesis(Box::new(
-                    Genesis::clone(&genesis),
-                )))],
-                true,
-            ));
+            let item = Item::Genesis(Box::new(Genesis::clone(&genesis)));
+            return Some(self.stamp_batch(vec![BatchItem::without_value(item)], true));
         }
 
-        let low = self.storage_error().is_some();
-        let seals = !low || applying.unsealed_entries();
-        if self.carried_over.is_empty() && self.waiting.is_empty() && seals && self.seal_due(now) {
-            return Some(self.batch(Vec::new(), true));
+        // On a full or stalled disk, only existing entries are still sealed.
+        let has_storage_error = self.storage_error().is_some();
+        let may_seal = !has_storage_error || applying.unsealed_entries();
+        if self.carried_over.is_empty() && self.queue.is_empty() && may_seal && self.seal_due(now) {
+            return Some(self.stamp_batch(Vec::new(), true));
         }
 
-        let tick_due = !low
+        let tick_due = !has_storage_error
             && now.saturating_duration_since(self.ticked_at) >= TICK_INTERVAL
-            && !self.full_group()
+            && !self.is_group_full()
             && applying.next_work.is_some_and(|at| at <= self.env.wall());
-        tick_due.then(|| {
-            self.ticked_at = now;
-            let closes = self.seal_due(now);
-            self.batch(vec![BatchItem::without_value(Item::Tick)], closes)
-        })
+        if !tick_due {
+            return None;
+        }
+
+        self.ticked_at = now;
+        let closes = self.seal_due(now);
+        Some(self.stamp_batch(vec![BatchItem::without_value(Item::Tick)], closes))
     }
 
-    fn full_group(&self) -> bool {
+    fn is_group_full(&self) -> bool {
         self.closing.is_some() && self.group.remaining() == 0
     }
 
@@ -483,23 +493,36 @@ impl<E: Env, P: Propose> Task<E, P> {
             let until = Duration::from_micros(work.0.saturating_sub(self.env.wall().0));
             (now + until.min(TICK_INTERVAL)).max(self.ticked_at + TICK_INTERVAL)
         });
-        let ahead = seal.into_iter().chain(tick).filter(|at| *at > now);
-        ahead.fold(now + TICK_INTERVAL, Instant::min)
+
+        [seal, tick]
+            .into_iter()
+            .flatten()
+            .filter(|deadline| *deadline > now)
+            .fold(now + TICK_INTERVAL, Instant::min)
+    }
+
+    /// Returns the reason why this node may not propose an operation now, if there is one.
+    fn refusal(&mut self) -> Option<SubmitError> {
+        if self.term.is_none() {
+            return Some(SubmitError::NotLeader {
+                leader: leader(&self.inputs.leadership.borrow()),
+            });
+        }
+
+        let is_clock_sure = self.check_clock();
+        if let Some(error) = self.storage_error() {
+            return Some(error);
+        }
+        if !is_clock_sure {
+            return Some(self.clock_error());
+        }
+        None
     }
 
     /// Batches `first` and the operations queued after it into one command, or rejects `first` if
-    /// this node may not propose. `is_settled` means that no command is in flight.
-    fn take(&mut self, first: QueuedOperation, mut is_settled: bool) -> Option<(Batch, Replies)> {
-        let refusal = if self.term.is_none() {
-            Some(SubmitError::NotLeader {
-                leader: leader(&self.inputs.leadership.borrow()),
-            })
-        } else {
-            let is_sure = self.clock_sure();
-            let unsure = || (!is_sure).then(|| self.clock_error());
-            self.storage_error().or_else(unsure)
-        };
-        if let Some(refusal) = refusal {
+    /// this node may not propose. `is_idle` means that no command is in flight.
+    fn build_batch(&mut self, first: QueuedOperation, is_idle: bool) -> Option<(Batch, Replies)> {
+        if let Some(refusal) = self.refusal() {
             let _ = first.reply.send(Err(refusal));
             return None;
         }
@@ -511,29 +534,43 @@ impl<E: Env, P: Propose> Task<E, P> {
         let mut following = Some(first);
         let mut deferred = VecDeque::new();
         self.is_exclusive = false;
-        while let Some(waiting) = following {
-            let is_conditional = waiting.precondition.is_some();
-            let is_last = waiting.precondition.as_ref().is_some_and(|it| it.is_last);
-            is_settled &= is_conditional;
-            self.is_exclusive |= is_settled;
-            if is_conditional && !is_settled {
+
+        // A precondition is checked against the applied state, so no operation that could change
+        // its result may be in flight, or ahead of it in this command.
+        let mut may_check = is_idle;
+        while let Some(operation) = following {
+            let is_conditional = operation.precondition.is_some();
+            let is_last = operation
+                .precondition
+                .as_ref()
+                .is_some_and(|precondition| precondition.is_last);
+            if !is_conditional {
+                may_check = false;
+            }
+            if may_check {
+                self.is_exclusive = true;
+            }
+
+            if is_conditional && !may_check {
                 // Later operations overtake it, so that it does not break up their batch.
-                deferred.push_back(waiting);
-            } else if waiting.precondition.is_none_or(Precondition::passes) {
-                is_settled &= !is_last;
-                bytes += waiting.item.cost();
-                self.group.add(waiting.waits_for == WaitsFor::Seal);
+                deferred.push_back(operation);
+            } else if operation.precondition.is_none_or(Precondition::passes) {
+                if is_last {
+                    may_check = false;
+                }
+                bytes += operation.item.cost();
+                self.group.add(operation.waits_for == WaitsFor::Seal);
                 // Only `request_seal` queues a tick.
-                if matches!(waiting.item.item, Item::Tick) {
+                if matches!(operation.item.item, Item::Tick) {
                     self.group.request();
                 }
-                items.push(waiting.item);
-                replies.push(waiting.reply);
+                items.push(operation.item);
+                replies.push(operation.reply);
             }
 
             following = if items.len() < batch_limit {
                 let carried_over = self.carried_over.pop_front();
-                carried_over.or_else(|| self.waiting.try_recv().ok())
+                carried_over.or_else(|| self.queue.try_recv().ok())
             } else {
                 None
             };
@@ -546,11 +583,13 @@ impl<E: Env, P: Propose> Task<E, P> {
 
         deferred.append(&mut self.carried_over);
         self.carried_over = deferred;
+
         if items.is_empty() {
             return None;
         }
+
         let closes = self.seal_due(self.env.monotonic());
-        Some((self.batch(items, closes), replies))
+        Some((self.stamp_batch(items, closes), replies))
     }
 
     /// Returns how many operations the next command may hold without overfilling the seal group.
@@ -561,9 +600,9 @@ impl<E: Env, P: Propose> Task<E, P> {
             .min(usize::try_from(remaining).unwrap_or(usize::MAX))
     }
 
-    fn batch(&mut self, items: Vec<BatchItem>, closes: bool) -> Batch {
+    fn stamp_batch(&mut self, items: Vec<BatchItem>, closes: bool) -> Batch {
         if closes {
-            self.closing = Some(Closing::Proposed);
+            self.closing = Some(PendingSeal::Proposed);
             self.group.close(self.env.monotonic());
         }
 
@@ -612,7 +651,7 @@ impl<E: Env, P: Propose> Task<E, P> {
     fn finish(&mut self, done: CompletedCommand) {
         if done.closes && self.term == Some(done.term) {
             self.closing = match &done.result {
-                Ok(Applied::Batch(batch)) => batch.seal.map(Closing::AwaitsCheckpoint),
+                Ok(Applied::Batch(batch)) => batch.seal.map(PendingSeal::AwaitsCheckpoint),
                 // The outcome is unknown or refused, so take the pending seal from the applied
                 // ledger.
                 _ => self
@@ -620,16 +659,15 @@ impl<E: Env, P: Propose> Task<E, P> {
                     .applying
                     .borrow()
                     .waiting_seal()
-                    .map(Closing::AwaitsCheckpoint),
+                    .map(PendingSeal::AwaitsCheckpoint),
             };
         }
 
         let error = match done.result {
             Ok(Applied::Batch(batch)) => {
-                let results = batch.items.into_iter().map(Ok);
-                let missing = std::iter::repeat_with(|| Err(SubmitError::Unknown));
-                for (reply, result) in done.replies.into_iter().zip(results.chain(missing)) {
-                    let _ = reply.send(result);
+                let mut results = batch.items.into_iter();
+                for reply in done.replies {
+                    let _ = reply.send(results.next().ok_or(SubmitError::Unknown));
                 }
                 return;
             }
@@ -641,6 +679,7 @@ impl<E: Env, P: Propose> Task<E, P> {
             Err(ProposeError::TooLong(_)) => SubmitError::QueueFull,
             Err(ProposeError::Shutdown | ProposeError::Fatal(_)) => SubmitError::Stopping,
         };
+
         for reply in done.replies {
             let _ = reply.send(Err(error.clone()));
         }
@@ -670,12 +709,12 @@ fn leader(leadership: &Leadership) -> Option<u64> {
     }
 }
 
-async fn next(
+async fn next_operation(
     carried_over: &mut VecDeque<QueuedOperation>,
     queue: &mut mpsc::Receiver<QueuedOperation>,
 ) -> Option<QueuedOperation> {
     match carried_over.pop_front() {
-        Some(waiting) => Some(waiting),
+        Some(operation) => Some(operation),
         None => queue.recv().await,
     }
 }

@@ -53,7 +53,9 @@ impl SealGroup {
     /// Counts one operation. `awaited` is whether its caller waits for the checkpoint.
     pub(super) fn add(&mut self, awaited: bool) {
         self.operations += 1;
-        self.awaited += u64::from(awaited);
+        if awaited {
+            self.awaited += 1;
+        }
     }
 
     /// Makes the group due without delay, even if it is empty.
@@ -81,12 +83,14 @@ impl SealGroup {
         if self.remaining() == 0 || self.is_requested {
             return self.closed_at;
         }
-        let silent = self.closed_at + self.max_silence(applying);
+
+        let latest = self.closed_at + self.max_silence(applying);
         if self.operations == 0 && !applying.unsealed_entries() {
-            return silent;
+            return latest;
         }
-        let interval = self.closed_at + self.interval();
-        interval.max(self.callers_expected_by()).min(silent)
+
+        let earliest = self.closed_at + self.interval();
+        earliest.max(self.callers_expected_by()).min(latest)
     }
 
     /// Records that a closing command was proposed. Later operations belong to the next group.
@@ -105,7 +109,8 @@ impl SealGroup {
 
     /// Resets the counts after operations that created no entry, such as retried requests.
     pub(super) fn clear(&mut self) {
-        (self.operations, self.awaited) = (0, 0);
+        self.operations = 0;
+        self.awaited = 0;
     }
 
     /// Returns the minimum time between two seals, which is shorter if a caller is waiting.
@@ -114,7 +119,7 @@ impl SealGroup {
         Duration::from_millis(if self.awaits_nothing() {
             self.settings.interval_ms
         } else if self.all_callers_wait() && awaited_ms <= WAITING_INTERVAL_MS {
-            // An operator who raises the interval wants fewer checkpoints, so that one always holds.
+            // An operator who raises the interval wants fewer checkpoints, so it is not shortened.
             awaited_ms.min(ALL_WAITING_INTERVAL_MS)
         } else {
             awaited_ms

@@ -14,6 +14,7 @@ use candor_ledger::note::NoteSignature;
 use candor_ledger::rules::{self, LogState};
 use candor_ledger::signature::{CosignerKey, SignError, SigningKeys};
 use candor_ledger::tree::NodeHash;
+use futures::FutureExt as _;
 use futures::stream::{FuturesUnordered, Stream, StreamExt as _};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -145,6 +146,7 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
                 } if !is_damaged => Some(*term),
                 _ => None,
             };
+
             let waiting = applying.borrow_and_update().waiting_seal();
             if let (Some(term), Some(size)) = (term, waiting) {
                 // Read them before `seal` does, or a change between the two reads would be missed.
@@ -188,16 +190,16 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
         // 2. Make the three log signatures on their own thread, while the members recompute and
         //    cosign.
         let signing = self.signer.sign(checkpoint.clone());
-        let (signatures, nodes) =
+        let (signatures, cosignatures) =
             tokio::join!(signing, self.collect_cosignatures(&checkpoint, &text));
         let signatures = signatures.ok_or(SealError::NotSigned)?;
-        let Some(nodes) = nodes? else {
+        let Some(cosignatures) = cosignatures? else {
             self.diverged.send_replace(true);
             return Err(SealError::MajorityDiffers(size));
         };
 
         // 3. Propose the note. It becomes the checkpoint on each node when the command is applied.
-        let note = assemble_note(&text, &signatures, &nodes);
+        let note = assemble_note(&text, &signatures, &cosignatures);
         let command = Command::Checkpoint(note.encode()).encode();
         match self.consensus.propose(command, term).await {
             Ok(_) => Ok(()),
@@ -251,8 +253,9 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
 
         self.collect_former_cosignatures(&mut lines, &mut requests)
             .await?;
+
         // Include any further cosignatures that have already arrived.
-        while let Some(Some((node, Some(line)))) = ready(requests.next()) {
+        while let Some(Some((node, Some(line)))) = requests.next().now_or_never() {
             lines.insert(node, line);
         }
         Ok(Some(lines))
@@ -270,21 +273,25 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
         requests: &mut (impl Stream<Item = (NodeId, Option<NoteSignature>)> + Unpin),
     ) -> Result<(), SealError> {
         let former = self.former_members()?;
-        let met = |lines: &BTreeMap<NodeId, NoteSignature>| {
+        let has_majorities = |lines: &BTreeMap<NodeId, NoteSignature>| {
             former.iter().all(|set| {
                 let signed = set.iter().filter(|node| lines.contains_key(node));
                 signed.count() >= majority(set.len())
             })
         };
+
         let responses = async {
-            while !met(lines)
+            while !has_majorities(lines)
                 && let Some((node, line)) = requests.next().await
             {
-                lines.extend(line.map(|line| (node, line)));
+                if let Some(line) = line {
+                    lines.insert(node, line);
+                }
             }
         };
         let _ = tokio::time::timeout(FORMER_TIMEOUT, responses).await;
-        if !met(lines) {
+
+        if !has_majorities(lines) {
             tracing::warn!(
                 "no majority of the previous members cosigned the membership change: \
                      clients need the new trust policy"
@@ -300,12 +307,14 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
         let log = self.log()?;
         let sealed = Seq(self.ledger.applying.borrow().sealed.0);
         let present: BTreeSet<_> = log.members.iter().map(|member| member.node).collect();
+
         let mut members = present.clone();
         let mut former = Vec::new();
         let changes = self
             .ledger
             .reader
             .member_changes(sealed, log.lifecycle.last)?;
+        // The changes come newest first, so undoing each gives the membership before it.
         for (_, change) in changes {
             match change {
                 MemberChange::Join(new) => members.remove(&new.node),
@@ -318,6 +327,7 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
         Ok(former)
     }
 
+    /// Retries until the member cosigns; `None` if it computes a different root.
     async fn request_cosignature(
         &self,
         member: CosignerPublic,
@@ -340,6 +350,7 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
                 Some(CosignOutcome::Differs(_)) => return (member.node, None),
                 Some(CosignOutcome::NotYet | CosignOutcome::Passed) | None => {}
             }
+
             tokio::time::sleep(backoff).await;
             backoff = backoff.saturating_mul(2).min(BACKOFF_MAX);
         }
@@ -412,6 +423,7 @@ impl Signer {
                     tracing::error!("this node lacks the log keys that the seal names");
                     continue;
                 };
+
                 let mut fill = |bytes: &mut [u8]| thread_env.fill_random(bytes);
                 match keys.sign(checkpoint.text().as_bytes(), &mut fill) {
                     Ok(signatures) => drop(reply.send(signatures)),
@@ -436,12 +448,11 @@ async fn damage_detected(mut damages: watch::Receiver<Vec<Damage>>) {
 }
 
 async fn leadership_lost(mut leadership: watch::Receiver<Leadership>, term: u64) {
-    let leads = |l: &Leadership| matches!(l, Leadership::Leader { term: now, .. } if *now == term);
-    let _ = leadership.wait_for(|l| !leads(l)).await;
-}
-
-fn ready<F: Future>(future: F) -> Option<F::Output> {
-    futures::FutureExt::now_or_never(future)
+    let still_leads = |current: &Leadership| match current {
+        Leadership::Leader { term: led_term, .. } => *led_term == term,
+        _ => false,
+    };
+    let _ = leadership.wait_for(|current| !still_leads(current)).await;
 }
 
 // Former names, kept for compatibility.

@@ -2,11 +2,13 @@
 //! them.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use candor_ledger::ids::TreeSize;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -25,9 +27,13 @@ pub(crate) const GRACE: Duration = Duration::from_mins(1);
 
 /// Tracks the snapshots that this node can offer, the one offered to it, and outgoing transfers.
 #[derive(Clone)]
-pub struct SnapshotRegistry(Arc<Inner>);
+pub struct SnapshotRegistry(Arc<RegistryInner>);
 
-struct Inner {
+// These are part of the released interface, and parking_lot's locks do not provide them.
+impl UnwindSafe for SnapshotRegistry {}
+impl RefUnwindSafe for SnapshotRegistry {}
+
+struct RegistryInner {
     own: Mutex<OwnSnapshots>,
     offer: watch::Sender<Option<Arc<Offer>>>,
     progress: watch::Sender<Progress>,
@@ -110,7 +116,8 @@ impl SnapshotRegistry {
             newest,
             ..OwnSnapshots::default()
         };
-        Ok(Self(Arc::new(Inner {
+
+        Ok(Self(Arc::new(RegistryInner {
             own: Mutex::new(own),
             offer: watch::channel(None).0,
             progress: watch::channel(Progress::default()).0,
@@ -137,7 +144,9 @@ impl SnapshotRegistry {
     /// entries. Called by the marker thread.
     pub fn durable(&self, older: Option<LogPos>, size: TreeSize) {
         let mut own = self.own();
-        let count = own.waiting.partition_point(|(it, _)| Some(it.at) <= older);
+        let count = own
+            .waiting
+            .partition_point(|(manifest, _)| Some(manifest.at) <= older);
         let reached = own.waiting.drain(..count).next_back();
 
         // Apply must not wait for the copy.
@@ -148,6 +157,7 @@ impl SnapshotRegistry {
             }
             self.own().newest = Some(Arc::new(manifest));
         }
+
         self.0.durable_size.send_replace(size);
     }
 
@@ -160,9 +170,12 @@ impl SnapshotRegistry {
     /// any.
     pub fn retain_after(&self) -> Option<u64> {
         let mut own = self.own();
-        let live = |sent: &Transfer| sent.ended.is_none_or(|ended| ended.elapsed() < GRACE);
-        own.transfers.retain(|_, sent| live(sent));
-        own.transfers.values().map(|sent| sent.at.index).min()
+        own.transfers
+            .retain(|_, transfer| transfer.ended.is_none_or(|ended| ended.elapsed() < GRACE));
+        own.transfers
+            .values()
+            .map(|transfer| transfer.at.index)
+            .min()
     }
 
     /// Returns this node's progress in receiving a snapshot.
@@ -180,9 +193,10 @@ impl SnapshotRegistry {
     /// [`SNAPSHOT_STALL_MAX`]: crate::commit::consensus::SNAPSHOT_STALL_MAX
     pub async fn ready(&self) {
         let mut progress = self.0.progress.subscribe();
-        let ready = progress.wait_for(|now| now.stage == Stage::Installing);
+        let ready = progress.wait_for(|current| current.stage == Stage::Installing);
         // `self` owns the senders, so the channel cannot be closed.
         let _ = ready.await;
+
         let mut leader_informed = self.0.leader_informed.subscribe();
         let _ = tokio::time::timeout(
             INSTALL_NOTICE_TIMEOUT,
@@ -199,13 +213,13 @@ impl SnapshotRegistry {
     /// Discards an offer, unless a later one has replaced it.
     pub fn discard_offer(&self, offer: &Arc<Offer>) {
         self.0.offer.send_if_modified(|current| {
-            let same = current
+            let is_same = current
                 .as_ref()
                 .is_some_and(|current| Arc::ptr_eq(current, offer));
-            if same {
+            if is_same {
                 *current = None;
             }
-            same
+            is_same
         });
     }
 
@@ -223,18 +237,18 @@ impl SnapshotRegistry {
     /// data already fetched counts for both.
     fn take_offer(&self, from: u64, manifest: Manifest) {
         self.0.offer.send_if_modified(|current| {
-            let newer = current
+            let is_newer = current
                 .as_ref()
                 .is_none_or(|current| current.manifest.at < manifest.at);
-            if newer {
+            if is_newer {
                 *current = Some(Arc::new(Offer { from, manifest }));
             }
-            newer
+            is_newer
         });
     }
 
     fn own(&self) -> MutexGuard<'_, OwnSnapshots> {
-        self.0.own.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.own.lock()
     }
 }
 
@@ -287,8 +301,8 @@ impl Snapshots for SnapshotRegistry {
                 own.transfers.insert(to, Transfer { at, ended: None });
             }
             None => {
-                if let Some(sent) = own.transfers.get_mut(&to) {
-                    sent.ended = Some(Instant::now());
+                if let Some(transfer) = own.transfers.get_mut(&to) {
+                    transfer.ended = Some(Instant::now());
                 }
             }
         }

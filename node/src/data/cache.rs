@@ -8,14 +8,14 @@ use std::hash::Hash;
 /// Eviction is second-chance: the oldest entry is evicted unless it was read since it was inserted
 /// or last spared. A read only sets a flag. A value that exceeds the capacity is held alone.
 pub(super) struct Cache<K, V> {
-    entries: HashMap<K, Entry<V>>,
+    entries: HashMap<K, CacheEntry<V>>,
     /// Every key once, oldest first.
     queue: VecDeque<K>,
     weight: usize,
     capacity: usize,
 }
 
-struct Entry<V> {
+struct CacheEntry<V> {
     value: V,
     weight: usize,
     referenced: bool,
@@ -44,13 +44,14 @@ impl<K: Clone + Eq + Hash, V: Clone> Cache<K, V> {
     pub(super) fn insert(&mut self, key: &K, value: V, weight: usize) {
         self.evict(weight);
         self.weight += weight;
-        let entry = Entry {
+
+        let entry = CacheEntry {
             value,
             weight,
             referenced: false,
         };
         match self.entries.insert(key.clone(), entry) {
-            Some(before) => self.weight -= before.weight,
+            Some(replaced) => self.weight -= replaced.weight,
             None => self.queue.push_back(key.clone()),
         }
     }

@@ -26,7 +26,7 @@ const STEPS_MAX: usize = 8;
 pub(crate) struct HoldIndex {
     holds: Holds,
     /// The tracked tenants, each with the entries that remain to be read.
-    unread: BTreeMap<String, Vec<Scan>>,
+    unread: BTreeMap<String, Vec<EntryScan>>,
 }
 
 /// Whether a value is under a legal hold.
@@ -48,7 +48,7 @@ pub(crate) enum HoldError {
 
 /// A series of entries, read newest first, with the last one read.
 #[derive(Clone)]
-enum Scan {
+enum EntryScan {
     /// The entries under a name in an index. A decision's include the writes that name it.
     Indexed(Index, String, Option<Seq>),
     /// A model's own entries, with the next to read. Its index also lists all of its decisions.
@@ -56,7 +56,7 @@ enum Scan {
 }
 
 impl HoldIndex {
-    /// Takes note of an entry that is already in the state.
+    /// Tracks an entry that is already in the state.
     pub(super) fn observe(&mut self, fact: &HoldFact) {
         let Some(unread) = self.unread.get_mut(&fact.tenant) else {
             return;
@@ -66,10 +66,12 @@ impl HoldIndex {
         if was_held || fact.action.is_some() {
             self.holds.add(fact);
         }
+
+        // A new hold also protects the values of the subject's earlier entries.
         if !was_held && self.holds.is_held(&fact.tenant, &fact.subject) {
             unread.push(match &fact.subject {
-                Subject::Decision(id) => Scan::Indexed(Index::Decision, id.clone(), None),
-                other => Scan::Lifecycle(other.clone(), None),
+                Subject::Decision(id) => EntryScan::Indexed(Index::Decision, id.clone(), None),
+                other => EntryScan::Lifecycle(other.clone(), None),
             });
         }
     }
@@ -83,9 +85,11 @@ impl HoldIndex {
         digest: &[u8; 32],
     ) -> Result<Protection, HoldError> {
         for _ in 0..STEPS_MAX {
-            let all_holds = || vec![Scan::Indexed(Index::Kind, HOLD_KIND.to_owned(), None)];
-            let unread = self.unread.entry(tenant.to_owned());
-            let unread = unread.or_insert_with(all_holds);
+            let all_holds = || vec![EntryScan::Indexed(Index::Kind, HOLD_KIND.to_owned(), None)];
+            let unread = self
+                .unread
+                .entry(tenant.to_owned())
+                .or_insert_with(all_holds);
             let Some(scan) = unread.last() else {
                 let hold = self.holds.protecting(tenant, digest);
                 return Ok(hold.map_or(Protection::None, Protection::Held));
@@ -94,10 +98,15 @@ impl HoldIndex {
             // The scan is removed only after it was read, so an error loses nothing.
             let (entries, rest) = scan.read(state, ledger, tenant)?;
             unread.pop();
-            unread.extend(rest);
+            if let Some(rest) = rest {
+                unread.push(rest);
+            }
 
             // Only entries from rules version 2 on are indexed.
-            for fact in entries.iter().filter_map(|it| HoldFact::of(it, RULES_V2)) {
+            for fact in entries
+                .iter()
+                .filter_map(|entry| HoldFact::of(entry, RULES_V2))
+            {
                 self.observe(&fact);
             }
         }
@@ -105,7 +114,7 @@ impl HoldIndex {
     }
 }
 
-impl Scan {
+impl EntryScan {
     /// Reads the next entries, and returns them with the rest of the scan.
     fn read<D: Disk>(
         &self,
@@ -121,14 +130,16 @@ impl Scan {
                     name: name.clone(),
                     seq,
                 });
-                let within = Prefix::indexed(tenant, *by, name);
+
+                let prefix = Prefix::indexed(tenant, *by, name);
                 let mut entries = Vec::new();
-                for key in state.keys(&within, after.as_ref(), PAGE_LEN)? {
+                for key in state.keys(&prefix, after.as_ref(), PAGE_LEN)? {
                     if let Key::Indexed { seq, .. } = key {
                         entries.push(read_entry(ledger, seq)?);
                     }
                 }
 
+                // Only a full page can have a successor.
                 let last = entries.get(PAGE_LEN - 1);
                 let rest = last.map(|last| Self::Indexed(*by, name.clone(), Some(last.seq)));
                 Ok((entries, rest))
@@ -138,9 +149,11 @@ impl Scan {
                 let Some(seq) = next.or(newest.map(|newest| newest.last)) else {
                     return Ok((Vec::new(), None));
                 };
+
                 let entry = read_entry(ledger, seq)?;
-                let rest = entry.subject_prev;
-                let rest = rest.map(|seq| Self::Lifecycle(subject.clone(), Some(seq)));
+                let rest = entry
+                    .subject_prev
+                    .map(|seq| Self::Lifecycle(subject.clone(), Some(seq)));
                 Ok((vec![entry], rest))
             }
         }

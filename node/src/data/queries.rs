@@ -12,18 +12,15 @@ pub fn request_entry<V: StateView>(
     request_id: RequestId,
     actor: &str,
 ) -> Result<Option<Seq>, ViewError> {
-    let tenant = tenant.to_owned();
-    let actor = actor.to_owned();
-    Ok(
-        match view.get(&Key::Request {
-            tenant,
-            request_id,
-            actor,
-        })? {
-            Some(Record::Request(request)) => Some(request.seq),
-            _ => None,
-        },
-    )
+    let key = Key::Request {
+        tenant: tenant.to_owned(),
+        request_id,
+        actor: actor.to_owned(),
+    };
+    Ok(match view.get(&key)? {
+        Some(Record::Request(request)) => Some(request.seq),
+        _ => None,
+    })
 }
 
 /// Returns the entry that superseded a model, if there is one.
@@ -32,9 +29,11 @@ pub fn model_superseded_by<V: StateView>(
     tenant: &str,
     model: &Model,
 ) -> Result<Option<Seq>, ViewError> {
-    let tenant = tenant.to_owned();
-    let model = model.clone();
-    Ok(match view.get(&Key::ModelSuperseded { tenant, model })? {
+    let key = Key::ModelSuperseded {
+        tenant: tenant.to_owned(),
+        model: model.clone(),
+    };
+    Ok(match view.get(&key)? {
         Some(Record::ModelSuperseded(superseded)) => Some(superseded.seq),
         _ => None,
     })

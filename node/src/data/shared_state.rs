@@ -1,10 +1,11 @@
 //! The live state behind a lock: apply writes it, and the rest of the node reads it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::{Changes, ViewError};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::data::holds::{HoldError, HoldIndex, Protection};
@@ -14,15 +15,17 @@ use crate::env::Disk;
 
 /// A handle to the node's single [`LiveState`]. Never hold a guard across an await.
 #[derive(Clone)]
-pub struct SharedState(Arc<Shared>);
+pub struct SharedState(Arc<SharedStateInner>);
 
-struct Shared {
+struct SharedStateInner {
     /// Written by apply. The marker thread releases the changes that it has flushed.
+    ///
+    /// A standard lock, because [`SharedState::read`] returns its guard.
     state: RwLock<LiveState>,
     /// Locked before `state`, if both are needed.
     holds: Mutex<HoldIndex>,
     /// Batches that the durable ledger covers, and that wait to be written together with later ones.
-    held: Mutex<Vec<FlushBatch>>,
+    deferred_batches: Mutex<Vec<FlushBatch>>,
     /// Recreates the store after a failure.
     engine: Box<dyn Engine>,
     /// The ledger size of the newest durable marker reported so far.
@@ -37,12 +40,12 @@ impl SharedState {
     /// Shares a state whose store `engine` created. The ledger must be durable up to the state's
     /// size.
     pub fn new(state: LiveState, engine: Box<dyn Engine>) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(SharedStateInner {
             engine,
             durable: AtomicU64::new(state.claim().size.0),
             state: RwLock::new(state),
             holds: Mutex::default(),
-            held: Mutex::default(),
+            deferred_batches: Mutex::default(),
             ended: AtomicBool::new(false),
             flushed: Notify::new(),
         }))
@@ -57,7 +60,8 @@ impl SharedState {
     /// this.
     pub fn apply(&self, changes: &Changes) -> Result<(), ViewError> {
         self.write().apply(changes)?;
-        let mut holds = self.holds();
+
+        let mut holds = self.0.holds.lock();
         for fact in changes.hold_facts() {
             holds.observe(fact);
         }
@@ -71,7 +75,7 @@ impl SharedState {
         tenant: &str,
         digest: &[u8; 32],
     ) -> Result<Protection, HoldError> {
-        let mut holds = self.holds();
+        let mut holds = self.0.holds.lock();
         holds.lookup(&self.read(), ledger, tenant, digest)
     }
 
@@ -90,28 +94,33 @@ impl SharedState {
         ledger: &LedgerReader<D>,
         until: TreeSize,
     ) -> Result<(), StateError> {
-        let (limits, durable) = (self.read().limits(), self.0.durable.load(Ordering::Acquire));
+        let limits = self.read().limits();
+        let durable = TreeSize(self.0.durable.load(Ordering::Acquire));
         let engine = self.0.engine.as_ref();
-        let durable = TreeSize(durable);
+
         let mut rebuild = Rebuild::start(engine, limits, ledger, durable, until)?;
         while rebuild.step_fetching().await? {
             tokio::task::yield_now().await;
         }
+
         self.replace(rebuild.finish());
         Ok(())
     }
 
     /// Replaces the state. Batches of the old state are no longer flushed.
     pub(crate) fn replace(&self, state: LiveState) {
+        // The old state is dropped after the lock is released.
         let old = std::mem::replace(&mut *self.write(), state);
         drop(old);
-        *self.holds() = HoldIndex::default();
+
+        *self.0.holds.lock() = HoldIndex::default();
         self.0.flushed.notify_waiters();
     }
 
     /// Waits until the write buffer has space again, or can no longer be flushed.
     pub(crate) async fn wait_for_space(&self) {
         loop {
+            // Created before the check, so that a flush in between is not missed.
             let flushed = self.0.flushed.notified();
             {
                 let state = self.read();
@@ -131,6 +140,7 @@ impl SharedState {
         if let Err(error) = written.and_then(|()| self.read().prepare_to_close()) {
             tracing::warn!(problem = %error, "the state was not stored; the next start replays the ledger");
         }
+
         self.0.ended.store(true, Ordering::Release);
         self.0.flushed.notify_waiters();
     }
@@ -153,11 +163,12 @@ impl SharedState {
         durable: TreeSize,
     ) -> Result<(), StateStoreError> {
         self.0.durable.fetch_max(durable.0, Ordering::AcqRel);
+
         let mut held = self.take_held();
-        let new = held.len();
+        let first_new = held.len();
         held.extend(batches);
-        if self.read().can_hold_more() && FlushBatch::should_wait(&held, new) {
-            *self.held() = held;
+        if self.read().can_hold_more() && FlushBatch::should_wait(&held, first_new) {
+            *self.0.deferred_batches.lock() = held;
             return Ok(());
         }
         self.write_batches(&held, durable)
@@ -170,6 +181,7 @@ impl SharedState {
         durable: TreeSize,
     ) -> Result<(), StateStoreError> {
         self.0.durable.fetch_max(durable.0, Ordering::AcqRel);
+
         // The state may be replaced at any time, which makes its batches irrelevant.
         let replaced = batches.iter().take_while(|batch| !self.read().owns(batch));
         let batches = batches.get(replaced.count()..).unwrap_or_default();
@@ -181,22 +193,20 @@ impl SharedState {
         if !self.read().owns(last) {
             return Ok(());
         }
-        let released = written.is_ok().then(|| self.write().release(last));
+
+        let released = if written.is_ok() {
+            self.write().release(last)
+        } else {
+            None
+        };
         self.0.flushed.notify_waiters();
+        // Freeing the old buffer takes long, so the waiters go first.
         drop(released);
         written
     }
 
     fn take_held(&self) -> Vec<FlushBatch> {
-        std::mem::take(&mut self.held())
-    }
-
-    fn held(&self) -> MutexGuard<'_, Vec<FlushBatch>> {
-        self.0.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn holds(&self) -> MutexGuard<'_, HoldIndex> {
-        self.0.holds.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut self.0.deferred_batches.lock())
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, LiveState> {

@@ -311,6 +311,7 @@ fn parts(path: &str) -> io::Result<Vec<&str>> {
     if path.is_empty() {
         return Ok(Vec::new());
     }
+
     let parts: Vec<&str> = path.split('/').collect();
     let has_invalid_char = path.contains('\0') || path.contains('\\');
     if has_invalid_char || parts.iter().any(|part| matches!(*part, "" | "." | "..")) {

@@ -20,8 +20,8 @@ pub(crate) async fn get(
 ) -> io::Result<(bool, String)> {
     let stream = TcpStream::connect(address).await?;
     match tls {
-        Some((tls, host)) => page(tls.connect_http(host, stream).await?, path).await,
-        None => page(stream, path).await,
+        Some((tls, host)) => request_page(tls.connect_http(host, stream).await?, path).await,
+        None => request_page(stream, path).await,
     }
 }
 
@@ -36,16 +36,18 @@ pub(crate) fn local_address(listening: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, listening.port())
 }
 
-async fn page<S>(mut stream: S, path: &str) -> io::Result<(bool, String)>
+async fn request_page<S>(mut stream: S, path: &str) -> io::Result<(bool, String)>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let request = format!("GET {path} HTTP/1.1\r\nhost: node\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     stream.flush().await?;
+
     let mut response = String::new();
     let mut stream = stream.take(RESPONSE_LEN_MAX);
     stream.read_to_string(&mut response).await?;
+
     let (head, text) = response
         .split_once("\r\n\r\n")
         .filter(|(head, _)| head.starts_with("HTTP/1.1 "))

@@ -44,6 +44,7 @@ pub(crate) fn read_secret_bytes(path: &Path) -> io::Result<Vec<u8>> {
         let message = format!("other users can access it: its mode is {mode:o}, but must be 600");
         return Err(io::Error::other(message));
     }
+
     fs::read(path)
 }
 
@@ -94,23 +95,24 @@ pub(crate) async fn on_file_change(
     path: &Path,
     mut callback: impl FnMut(io::Result<String>),
 ) -> Infallible {
-    let state = || {
+    let file_version = || {
         let metadata = fs::metadata(path).ok()?;
         Some((metadata.modified().ok()?, metadata.len(), metadata.ino()))
     };
-    let mut known = state();
+
+    let mut last_version = file_version();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let now = state();
+        let version = file_version();
         // A file that is briefly missing is being replaced.
-        if now.is_none() || now == known {
+        if version.is_none() || version == last_version {
             continue;
         }
 
         // A file that has just changed may still be partly written, or empty.
         tokio::time::sleep(SETTLE_TIME).await;
-        if state() == now {
-            known = now;
+        if file_version() == version {
+            last_version = version;
             callback(read_text(path));
         }
     }
@@ -121,8 +123,8 @@ pub(crate) async fn on_file_change(
 async fn end_of_stdin() {
     let (sender, ended) = oneshot::channel();
     std::thread::spawn(move || {
-        let mut byte = [0; 64];
-        while matches!(io::stdin().read(&mut byte), Ok(1..)) {}
+        let mut buffer = [0; 64];
+        while matches!(io::stdin().read(&mut buffer), Ok(1..)) {}
         let _ = sender.send(());
     });
     let _ = ended.await;

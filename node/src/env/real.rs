@@ -54,6 +54,7 @@ impl Env for RealEnv {
     }
 
     fn uptime(&self) -> Option<Duration> {
+        // Only Linux has this file.
         let text = fs::read_to_string("/proc/uptime").ok()?;
         let seconds = text.split_ascii_whitespace().next()?.parse().ok()?;
         Duration::try_from_secs_f64(seconds).ok()
@@ -100,6 +101,7 @@ impl Env for RealEnv {
                 .expect("invariant: the process may open an event queue")
                 .block_on(run);
         };
+
         let thread = std::thread::Builder::new()
             .name(name.to_owned())
             .spawn(lane);
@@ -135,11 +137,11 @@ impl Listener for RealListener {
 #[derive(Clone, Debug)]
 pub struct RealDisk {
     pub(crate) root: Arc<Path>,
-    counters: Arc<Counters>,
+    counters: Arc<SyncCounters>,
 }
 
 #[derive(Debug, Default)]
-struct Counters {
+struct SyncCounters {
     files: AtomicU64,
     dirs: AtomicU64,
 }
@@ -151,7 +153,7 @@ impl RealDisk {
     /// If the path cannot be created or is not a directory.
     pub fn open(root: impl Into<PathBuf>) -> io::Result<Self> {
         let root = root.into();
-        let counters = Arc::<Counters>::default();
+        let counters = Arc::<SyncCounters>::default();
         create_dir_durably(&root, &counters.dirs)
             .map_err(|error| with_path(&root.to_string_lossy(), &error))?;
         Ok(Self {
@@ -160,16 +162,18 @@ impl RealDisk {
         })
     }
 
-    fn at(&self, path: &str) -> io::Result<PathBuf> {
+    fn resolve(&self, path: &str) -> io::Result<PathBuf> {
         let parts = parts(path)?;
         Ok(parts
             .into_iter()
-            .fold(self.root.to_path_buf(), |at, part| at.join(part)))
+            .fold(self.root.to_path_buf(), |ancestor, part| {
+                ancestor.join(part)
+            }))
     }
 
     fn file(&self, path: &str, options: &OpenOptions) -> io::Result<RealFile> {
         let file = options
-            .open(self.at(path)?)
+            .open(self.resolve(path)?)
             .map_err(|error| with_path(path, &error))?;
         let counters = Arc::clone(&self.counters);
         Ok(RealFile {
@@ -183,11 +187,14 @@ impl RealDisk {
 /// Creates a directory and its parents, and syncs each new directory entry. Otherwise a power
 /// failure could lose the directory with everything that was synced inside it.
 fn create_dir_durably(directory: &Path, syncs: &AtomicU64) -> io::Result<()> {
-    let is_named = |at: &&Path| !at.as_os_str().is_empty();
+    let is_named = |ancestor: &&Path| !ancestor.as_os_str().is_empty();
     let directories = directory.ancestors().take_while(is_named);
-    let new: Vec<_> = directories.take_while(|at| !at.is_dir()).collect();
+    let missing: Vec<_> = directories
+        .take_while(|ancestor| !ancestor.is_dir())
+        .collect();
+
     fs::create_dir_all(directory)?;
-    for directory in new {
+    for directory in missing {
         let parent = directory
             .parent()
             .filter(is_named)
@@ -212,23 +219,23 @@ impl Disk for RealDisk {
     }
 
     fn create_dir_all(&self, path: &str) -> io::Result<()> {
-        fs::create_dir_all(self.at(path)?).map_err(|error| with_path(path, &error))
+        fs::create_dir_all(self.resolve(path)?).map_err(|error| with_path(path, &error))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.at(from)?, self.at(to)?).map_err(|error| with_path(from, &error))
+        fs::rename(self.resolve(from)?, self.resolve(to)?).map_err(|error| with_path(from, &error))
     }
 
     fn remove_file(&self, path: &str) -> io::Result<()> {
-        fs::remove_file(self.at(path)?).map_err(|error| with_path(path, &error))
+        fs::remove_file(self.resolve(path)?).map_err(|error| with_path(path, &error))
     }
 
     fn remove_dir_all(&self, path: &str) -> io::Result<()> {
-        fs::remove_dir_all(self.at(path)?).map_err(|error| with_path(path, &error))
+        fs::remove_dir_all(self.resolve(path)?).map_err(|error| with_path(path, &error))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<DirEntry>> {
-        let listing = fs::read_dir(self.at(dir)?).map_err(|error| with_path(dir, &error))?;
+        let listing = fs::read_dir(self.resolve(dir)?).map_err(|error| with_path(dir, &error))?;
         let mut entries = listing
             .map(|entry| dir_entry(&entry?))
             .collect::<io::Result<Vec<_>>>()?;
@@ -238,14 +245,16 @@ impl Disk for RealDisk {
 
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
         self.counters.dirs.fetch_add(1, Ordering::Relaxed);
-        let synced = File::open(self.at(dir)?).and_then(|open| open.sync_all());
-        synced.map_err(|error| with_path(dir, &error))
+        File::open(self.resolve(dir)?)
+            .and_then(|handle| handle.sync_all())
+            .map_err(|error| with_path(dir, &error))
     }
 
     fn stat(&self, path: &str) -> io::Result<Option<Stat>> {
-        let Some(metadata) = absent_is_none(fs::metadata(self.at(path)?), path)? else {
+        let Some(metadata) = absent_is_none(fs::metadata(self.resolve(path)?), path)? else {
             return Ok(None);
         };
+
         let is_dir = metadata.is_dir();
         let len = if is_dir { 0 } else { metadata.len() };
         Ok(Some(Stat {
@@ -256,18 +265,20 @@ impl Disk for RealDisk {
     }
 
     fn read(&self, path: &str) -> io::Result<Option<Vec<u8>>> {
-        absent_is_none(fs::read(self.at(path)?), path)
+        absent_is_none(fs::read(self.resolve(path)?), path)
     }
 
     fn write_durable(&self, path: &str, bytes: &[u8], mode: u32) -> io::Result<()> {
         let temporary = format!("{path}.tmp");
         // Always recreate the file, because one left over from a crash may have wider permissions.
-        absent_is_none(fs::remove_file(self.at(&temporary)?), &temporary)?;
+        absent_is_none(fs::remove_file(self.resolve(&temporary)?), &temporary)?;
+
         let mut options = OpenOptions::new();
         options.write(true).create_new(true).mode(mode);
         let file = self.file(&temporary, &options)?;
         file.write_all_at(bytes, 0)?;
         file.sync_data()?;
+
         self.rename(&temporary, path)?;
         self.sync_dir(split(path).0)
     }
@@ -277,15 +288,15 @@ impl Disk for RealDisk {
         match file.try_lock() {
             Ok(()) => Ok(RealLock { _held: file }),
             Err(TryLockError::WouldBlock) => {
-                let held = format!("`{path}`: another process is using this data directory");
-                Err(io::Error::new(io::ErrorKind::WouldBlock, held))
+                let message = format!("`{path}`: another process is using this data directory");
+                Err(io::Error::new(io::ErrorKind::WouldBlock, message))
             }
             Err(TryLockError::Error(error)) => Err(with_path(path, &error)),
         }
     }
 
     fn real_path(&self, path: &str) -> Option<PathBuf> {
-        self.at(path).ok()
+        self.resolve(path).ok()
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -294,7 +305,7 @@ impl Disk for RealDisk {
     }
 
     fn syncs(&self) -> SyncCounts {
-        let Counters { files, dirs } = &*self.counters;
+        let SyncCounters { files, dirs } = &*self.counters;
         SyncCounts {
             files: files.load(Ordering::Relaxed),
             dirs: dirs.load(Ordering::Relaxed),
@@ -314,7 +325,7 @@ pub struct RealLock {
 pub struct RealFile {
     file: File,
     path: Box<str>,
-    counters: Arc<Counters>,
+    counters: Arc<SyncCounters>,
 }
 
 impl DiskFile for RealFile {
@@ -328,17 +339,17 @@ impl DiskFile for RealFile {
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        let mut done = 0;
-        while let Some(rest) = buf.get_mut(done..).filter(|rest| !rest.is_empty()) {
-            let from = offset.saturating_add(u64::try_from(done).unwrap_or(u64::MAX));
+        let mut filled = 0;
+        while let Some(rest) = buf.get_mut(filled..).filter(|rest| !rest.is_empty()) {
+            let from = offset.saturating_add(u64::try_from(filled).unwrap_or(u64::MAX));
             match self.file.read_at(rest, from) {
                 Ok(0) => break,
-                Ok(more) => done += more,
+                Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(with_path(&self.path, &error)),
             }
         }
-        Ok(done)
+        Ok(filled)
     }
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {

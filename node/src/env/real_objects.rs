@@ -34,6 +34,7 @@ impl RealObjects {
         let archive = Archive::open(location).map_err(|error| flatten(&error))?;
         let (jobs, queue) = mpsc::unbounded::<BoxFuture<'static, ()>>();
         drop(env.lane("archive-io", || queue.for_each_concurrent(None, |job| job)));
+
         Ok(Self {
             location: location.to_owned(),
             archive: Arc::new(archive),
@@ -53,17 +54,19 @@ impl RealObjects {
     {
         let transfer = Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
         let timeout = TIMEOUT_MIN.saturating_add(transfer).min(TIMEOUT_MAX);
+
         let operation = operation(Arc::clone(&self.archive));
         let (mut reply, result) = oneshot::channel();
         let job = async move {
-            let ended = tokio::select! {
-                ended = tokio::time::timeout(timeout, operation) => ended,
+            let outcome = tokio::select! {
+                outcome = tokio::time::timeout(timeout, operation) => outcome,
                 () = reply.cancellation() => return,
             };
-            drop(reply.send(match ended {
-                Ok(ended) => ended.map_err(|error| flatten(&error)),
+            let response = match outcome {
+                Ok(result) => result.map_err(|error| flatten(&error)),
                 Err(_) => Err(io::Error::other(format!("no response in {timeout:?}"))),
-            }));
+            };
+            drop(reply.send(response));
         };
 
         // If the lane has ended, dropping the job closes `result`.
@@ -92,6 +95,7 @@ impl Objects for RealObjects {
 
     fn sync(&self, name: &str) -> BoxFuture<'static, io::Result<()>> {
         let name = name.to_owned();
+        // The object's length is unknown here, so this gets the longest timeout.
         self.run(u64::MAX, async move |archive| archive.sync(&name).await)
     }
 

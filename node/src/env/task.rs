@@ -34,12 +34,12 @@ impl Task {
         let (abort, registration) = AbortHandle::new_pair();
         let (ended, end) = oneshot::channel();
         let run = async move {
-            let how = match Abortable::new(future, registration).await {
+            let outcome = match Abortable::new(future, registration).await {
                 Ok(()) => TaskEnd::Finished,
                 Err(_) => TaskEnd::Aborted,
             };
             // The handle may have been dropped.
-            let _ = ended.send(how);
+            let _ = ended.send(outcome);
         };
         (Self { name, abort, end }, run)
     }

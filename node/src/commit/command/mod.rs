@@ -22,8 +22,16 @@ use candor_ledger::time::Micros;
 const VERSION: u8 = 1;
 const BATCH: u8 = 1;
 const CHECKPOINT: u8 = 2;
+
+const ITEM_CLIENT: u8 = 1;
+const ITEM_GENESIS: u8 = 2;
+const ITEM_TICK: u8 = 3;
+const ITEM_ADMIN: u8 = 4;
+
 /// The maximum number of items in a decoded command. The proposer's own limit is far lower.
 const ITEMS_MAX: u32 = 1 << 20;
+/// Bounds the memory that a damaged count can reserve before any item is read.
+const PREALLOCATED_ITEMS_MAX: usize = 4_096;
 
 /// The payload of a normal Raft log entry.
 #[derive(Clone, Debug)]
@@ -85,6 +93,7 @@ impl Command {
     pub fn encode(&self) -> Bytes {
         let mut out = Writer::default();
         out.u8(VERSION);
+
         match self {
             Self::Batch(batch) => {
                 out.u8(BATCH).u64(batch.stamp.time.0);
@@ -126,12 +135,15 @@ impl Command {
                     return Err(input.refused("too many items").into());
                 }
 
-                let capacity = usize::try_from(count).unwrap_or_default().min(4_096);
+                let capacity = usize::try_from(count)
+                    .unwrap_or_default()
+                    .min(PREALLOCATED_ITEMS_MAX);
                 let mut items = Vec::with_capacity(capacity);
                 for _ in 0..count {
                     let item = read_item(&mut input)?;
-                    let value = input.option(Reader::bytes)?;
-                    let value = value.map(|value| bytes.slice_ref(value));
+                    let value = input
+                        .option(Reader::bytes)?
+                        .map(|value| bytes.slice_ref(value));
                     items.push(BatchItem { item, value });
                 }
 
@@ -147,6 +159,7 @@ impl Command {
             }
             _ => return Err(input.refused("unknown command kind").into()),
         };
+
         input.finish()?;
         Ok(command)
     }
@@ -155,25 +168,25 @@ impl Command {
 fn write_item(out: &mut Writer, item: &Item) {
     match item {
         Item::Client(request) => {
-            operations::write(out.u8(1), request);
+            operations::write(out.u8(ITEM_CLIENT), request);
         }
         Item::Genesis(genesis) => {
             let genesis = Value::Object(genesis.to_object());
-            out.u8(2).bytes(&genesis.to_bytes());
+            out.u8(ITEM_GENESIS).bytes(&genesis.to_bytes());
         }
         Item::Tick => {
-            out.u8(3);
+            out.u8(ITEM_TICK);
         }
         Item::Admin(admin) => {
-            operations::write_admin(out.u8(4), admin);
+            operations::write_admin(out.u8(ITEM_ADMIN), admin);
         }
     }
 }
 
 fn read_item(input: &mut Reader<'_>) -> Result<Item, Malformed> {
     Ok(match input.u8()? {
-        1 => Item::Client(operations::read(input)?),
-        2 => {
+        ITEM_CLIENT => Item::Client(operations::read(input)?),
+        ITEM_GENESIS => {
             let bytes = input.bytes()?;
             let body = canonical::parse_canonical(bytes)
                 .ok()
@@ -184,8 +197,8 @@ fn read_item(input: &mut Reader<'_>) -> Result<Item, Malformed> {
                 .ok_or_else(|| input.refused("invalid genesis"))?;
             Item::Genesis(Box::new(body))
         }
-        3 => Item::Tick,
-        4 => Item::Admin(Box::new(operations::read_admin(input)?)),
+        ITEM_TICK => Item::Tick,
+        ITEM_ADMIN => Item::Admin(Box::new(operations::read_admin(input)?)),
         _ => return Err(input.refused("unknown item kind")),
     })
 }

@@ -19,25 +19,48 @@ use candor_ledger::time::Micros;
 /// The estimated size of a request without its value (names, digests, parameters), for batching.
 pub(super) const COST: u64 = 1_024;
 
+const OP_GET: u8 = 1;
+const OP_SET: u8 = 2;
+const OP_SUPERSEDE: u8 = 3;
+const OP_REVOKE: u8 = 4;
+const OP_REINSTATE: u8 = 5;
+const OP_MODEL_SUPERSEDE: u8 = 6;
+const OP_ATTEST: u8 = 7;
+const OP_READ_AS_OF: u8 = 8;
+const OP_ADD_RECORD: u8 = 9;
+const OP_READ_CONTENT: u8 = 10;
+const OP_ERASE: u8 = 11;
+
+const ADMIN_JOIN: u8 = 1;
+const ADMIN_LEAVE: u8 = 2;
+const ADMIN_KEYS: u8 = 3;
+const ADMIN_PARAMS: u8 = 4;
+const ADMIN_RULES: u8 = 5;
+
+const PATTERN_EXACT: u8 = 1;
+const PATTERN_SEMANTIC: u8 = 2;
+const PATTERN_RESULT_ONLY: u8 = 3;
+
 pub(super) fn write(out: &mut Writer, request: &Request) {
     out.text(&request.tenant).text(&request.actor);
     out.raw(&request.request_id.to_bytes());
+
     match &request.operation {
         Operation::Get(get) => {
-            out.u8(1).raw(&get.fingerprint.0);
+            out.u8(OP_GET).raw(&get.fingerprint.0);
             out.option(get.semantic.as_ref(), write_semantic);
         }
         Operation::Set(set) => {
-            write_set(out.u8(2), set);
+            write_set(out.u8(OP_SET), set);
         }
         Operation::Supersede(supersede) => {
-            out.u8(3).raw(&supersede.fingerprint.0);
+            out.u8(OP_SUPERSEDE).raw(&supersede.fingerprint.0);
             out.raw(&supersede.successor.0).text(&supersede.reason);
         }
-        Operation::Revoke(revoke) => write_revocation(out.u8(4), revoke),
-        Operation::Reinstate(reinstate) => write_revocation(out.u8(5), reinstate),
+        Operation::Revoke(revoke) => write_revocation(out.u8(OP_REVOKE), revoke),
+        Operation::Reinstate(reinstate) => write_revocation(out.u8(OP_REINSTATE), reinstate),
         Operation::ModelSupersede(supersede) => {
-            out.u8(6);
+            out.u8(OP_MODEL_SUPERSEDE);
             for text in [
                 &supersede.from.name,
                 &supersede.from.version,
@@ -49,23 +72,25 @@ pub(super) fn write(out: &mut Writer, request: &Request) {
             }
         }
         Operation::Attest(attest) => {
-            out.u8(7).text(&attest.subject.to_string());
+            out.u8(OP_ATTEST).text(&attest.subject.to_string());
             out.text(attest.result.as_str()).u64(attest.size.0);
             out.raw(&attest.root).raw(&attest.auditor);
             out.raw(&attest.signature);
         }
         Operation::ReadAsOf(read) => {
-            out.u8(8).raw(&read.fingerprint.0);
+            out.u8(OP_READ_AS_OF).raw(&read.fingerprint.0);
             out.u64(read.moment.as_of.0);
             out.option(read.moment.time, |out, time| out.u64(time.0));
         }
-        Operation::AddRecord(add) => write_record(out.u8(9), add),
+        Operation::AddRecord(add) => write_record(out.u8(OP_ADD_RECORD), add),
         Operation::ReadContent(read) => {
-            out.u8(10).text(&read.subject.to_string()).u64(read.seq.0);
+            out.u8(OP_READ_CONTENT)
+                .text(&read.subject.to_string())
+                .u64(read.seq.0);
             out.text(&read.role).raw(&read.digest);
         }
         Operation::Erase(erase) => {
-            out.u8(11).text(&erase.subject.to_string());
+            out.u8(OP_ERASE).text(&erase.subject.to_string());
             out.raw(&erase.digest).text(&erase.reason);
             out.text(&erase.approver);
         }
@@ -76,20 +101,21 @@ pub(super) fn read(input: &mut Reader<'_>) -> Result<Request, Malformed> {
     let tenant = input.text()?;
     let actor = input.text()?;
     let request_id = read_request_id(input)?;
+
     let operation = match input.u8()? {
-        1 => Operation::Get(Get {
+        OP_GET => Operation::Get(Get {
             fingerprint: Fingerprint(input.array()?),
             semantic: input.option(read_semantic)?,
         }),
-        2 => Operation::Set(Box::new(read_set(input)?)),
-        3 => Operation::Supersede(Supersede {
+        OP_SET => Operation::Set(Box::new(read_set(input)?)),
+        OP_SUPERSEDE => Operation::Supersede(Supersede {
             fingerprint: Fingerprint(input.array()?),
             successor: Fingerprint(input.array()?),
             reason: input.text()?,
         }),
-        4 => Operation::Revoke(read_revocation(input)?),
-        5 => Operation::Reinstate(read_revocation(input)?),
-        6 => Operation::ModelSupersede(Box::new(ModelSupersede {
+        OP_REVOKE => Operation::Revoke(read_revocation(input)?),
+        OP_REINSTATE => Operation::Reinstate(read_revocation(input)?),
+        OP_MODEL_SUPERSEDE => Operation::ModelSupersede(Box::new(ModelSupersede {
             from: Model {
                 name: input.text()?,
                 version: input.text()?,
@@ -100,7 +126,7 @@ pub(super) fn read(input: &mut Reader<'_>) -> Result<Request, Malformed> {
             },
             reason: input.text()?,
         })),
-        7 => Operation::Attest(Box::new(Attest {
+        OP_ATTEST => Operation::Attest(Box::new(Attest {
             subject: read_subject(input)?,
             result: input.parsed("invalid verdict", Verdict::parse)?,
             size: TreeSize(input.u64()?),
@@ -108,21 +134,21 @@ pub(super) fn read(input: &mut Reader<'_>) -> Result<Request, Malformed> {
             auditor: input.array()?,
             signature: input.array()?,
         })),
-        8 => Operation::ReadAsOf(ReadAsOf {
+        OP_READ_AS_OF => Operation::ReadAsOf(ReadAsOf {
             fingerprint: Fingerprint(input.array()?),
             moment: entry::ReadAsOf {
                 as_of: TreeSize(input.u64()?),
                 time: input.option(Reader::u64)?.map(Micros),
             },
         }),
-        9 => Operation::AddRecord(Box::new(read_record(input)?)),
-        10 => Operation::ReadContent(Box::new(ReadContent {
+        OP_ADD_RECORD => Operation::AddRecord(Box::new(read_record(input)?)),
+        OP_READ_CONTENT => Operation::ReadContent(Box::new(ReadContent {
             subject: read_subject(input)?,
             seq: Seq(input.u64()?),
             role: input.text()?,
             digest: input.array()?,
         })),
-        11 => Operation::Erase(Box::new(EraseValue {
+        OP_ERASE => Operation::Erase(Box::new(EraseValue {
             subject: read_subject(input)?,
             digest: input.array()?,
             reason: input.text()?,
@@ -130,6 +156,7 @@ pub(super) fn read(input: &mut Reader<'_>) -> Result<Request, Malformed> {
         })),
         _ => return Err(input.refused("unknown operation")),
     };
+
     Ok(Request {
         tenant,
         actor,
@@ -141,28 +168,29 @@ pub(super) fn read(input: &mut Reader<'_>) -> Result<Request, Malformed> {
 pub(super) fn write_admin(out: &mut Writer, admin: &Admin) {
     out.text(&admin.actor);
     out.option(admin.request_id, |out, id| out.raw(&id.to_bytes()));
+
     match &admin.change {
         Change::Member(MemberChange::Join(member)) => {
-            out.u8(1).u64(member.node.0).raw(&member.cosigner);
+            out.u8(ADMIN_JOIN).u64(member.node.0).raw(&member.cosigner);
         }
         Change::Member(MemberChange::Leave(node)) => {
-            out.u8(2).u64(node.0);
+            out.u8(ADMIN_LEAVE).u64(node.0);
         }
         Change::Keys(keys) => {
-            out.u8(3).u32(u32::from(keys.keys.suite));
+            out.u8(ADMIN_KEYS).u32(u32::from(keys.keys.suite));
             for raw in &keys.keys.raw {
                 out.bytes(raw);
             }
             out.text(&keys.reason);
         }
         Change::Params(ParamsChange { params }) => {
-            out.u8(4);
-            for number in numbers(params) {
+            out.u8(ADMIN_PARAMS);
+            for number in param_values(params) {
                 out.u64(number);
             }
         }
         Change::Rules(rules) => {
-            out.u8(5).u32(rules.rules);
+            out.u8(ADMIN_RULES).u32(rules.rules);
         }
     }
 }
@@ -170,13 +198,14 @@ pub(super) fn write_admin(out: &mut Writer, admin: &Admin) {
 pub(super) fn read_admin(input: &mut Reader<'_>) -> Result<Admin, Malformed> {
     let actor = input.text()?;
     let request_id = input.option(read_request_id)?;
+
     let change = match input.u8()? {
-        1 => Change::Member(MemberChange::Join(Member {
+        ADMIN_JOIN => Change::Member(MemberChange::Join(Member {
             node: NodeId(input.u64()?),
             cosigner: input.array()?,
         })),
-        2 => Change::Member(MemberChange::Leave(NodeId(input.u64()?))),
-        3 => Change::Keys(KeysChange {
+        ADMIN_LEAVE => Change::Member(MemberChange::Leave(NodeId(input.u64()?))),
+        ADMIN_KEYS => Change::Keys(KeysChange {
             keys: LogKeys {
                 suite: u16::try_from(input.u32()?).map_err(|_| input.refused("invalid suite"))?,
                 raw: [
@@ -187,7 +216,7 @@ pub(super) fn read_admin(input: &mut Reader<'_>) -> Result<Admin, Malformed> {
             },
             reason: input.text()?,
         }),
-        4 => Change::Params(ParamsChange {
+        ADMIN_PARAMS => Change::Params(ParamsChange {
             params: Params {
                 dedup_window: input.u64()?,
                 entries_per_file: input.u64()?,
@@ -200,11 +229,12 @@ pub(super) fn read_admin(input: &mut Reader<'_>) -> Result<Admin, Malformed> {
                 value_len_max: input.u64()?,
             },
         }),
-        5 => Change::Rules(RulesChange {
+        ADMIN_RULES => Change::Rules(RulesChange {
             rules: input.u32()?,
         }),
         _ => return Err(input.refused("unknown admin change")),
     };
+
     Ok(Admin {
         actor,
         request_id,
@@ -212,7 +242,7 @@ pub(super) fn read_admin(input: &mut Reader<'_>) -> Result<Admin, Malformed> {
     })
 }
 
-fn numbers(params: &Params) -> [u64; 9] {
+fn param_values(params: &Params) -> [u64; 9] {
     [
         params.dedup_window,
         params.entries_per_file,
@@ -234,6 +264,7 @@ fn write_record(out: &mut Writer, add: &AddRecord) {
     out.text(&add.subject.to_string());
     out.text(&add.kind).text(&add.schema);
     out.text(&add.record.to_text());
+
     out.count(add.content.len());
     for (role, content) in &add.content {
         out.text(role).raw(&content.digest);
@@ -255,6 +286,7 @@ fn read_record(input: &mut Reader<'_>) -> Result<AddRecord, Malformed> {
         };
         Ok((role, content))
     };
+
     Ok(AddRecord {
         subject: read_subject(input)?,
         kind: input.text()?,
@@ -270,10 +302,10 @@ fn read_subject(input: &mut Reader<'_>) -> Result<Subject, Malformed> {
 
 fn write_set(out: &mut Writer, set: &Set) {
     match &set.fields {
-        FingerprintFields::Exact(fields) => write_exact(out.u8(1), fields),
-        FingerprintFields::Semantic(fields) => write_exact(out.u8(2), fields),
+        FingerprintFields::Exact(fields) => write_exact(out.u8(PATTERN_EXACT), fields),
+        FingerprintFields::Semantic(fields) => write_exact(out.u8(PATTERN_SEMANTIC), fields),
         FingerprintFields::ResultOnly(fields) => {
-            out.u8(3);
+            out.u8(PATTERN_RESULT_ONLY);
             for text in [
                 &fields.model_version,
                 &fields.computation_type,
@@ -293,9 +325,9 @@ fn write_set(out: &mut Writer, set: &Set) {
 
 fn read_set(input: &mut Reader<'_>) -> Result<Set, Malformed> {
     let fields = match input.u8()? {
-        1 => FingerprintFields::Exact(read_exact(input)?),
-        2 => FingerprintFields::Semantic(read_exact(input)?),
-        3 => FingerprintFields::ResultOnly(ResultOnlyFields {
+        PATTERN_EXACT => FingerprintFields::Exact(read_exact(input)?),
+        PATTERN_SEMANTIC => FingerprintFields::Semantic(read_exact(input)?),
+        PATTERN_RESULT_ONLY => FingerprintFields::ResultOnly(ResultOnlyFields {
             model_version: input.text()?,
             computation_type: input.text()?,
             parameters: input.text()?,
@@ -303,6 +335,7 @@ fn read_set(input: &mut Reader<'_>) -> Result<Set, Malformed> {
         }),
         _ => return Err(input.refused("unknown cache pattern")),
     };
+
     Ok(Set {
         fields,
         output_hash: input.array()?,

@@ -32,7 +32,7 @@ use openraft::raft::{
 };
 
 use super::types::{
-    Command, Entry, EntryPayload, LeaderId, LogId, LogPos, Membership, Peer, Receiving,
+    Entry, EntryPayload, LeaderId, LogId, LogPos, Membership, Peer, RawCommand, Receiving,
     StoredMembership, TypeConfig, Vote,
 };
 
@@ -58,10 +58,14 @@ pub const PEER_MESSAGE_LEN_MAX: usize = ENTRY_LEN_MAX + (64 << 10);
 
 /// An entry is a 26-byte header plus a command or a (shorter) membership.
 const ENTRY_LEN_MAX: usize = COMMAND_LEN_MAX + ENTRY_HEADER_LEN;
-const ENTRY_HEADER_LEN: usize = 1 + 1 + 24;
-const HARD_STATE_LEN_MAX: usize = 1 + (1 + 17) + (1 + 24);
+const ENTRY_HEADER_LEN: usize = 1 + 1 + LOG_ID_LEN;
+const LOG_ID_LEN: usize = 24;
+const VOTE_LEN: usize = 17;
+/// A node's id and the length of its address.
+const NODE_HEADER_LEN: usize = 8 + 2;
+const HARD_STATE_LEN_MAX: usize = 1 + (1 + VOTE_LEN) + (1 + LOG_ID_LEN);
 const MEMBERSHIP_LEN_MAX: usize =
-    1 + 2 * (2 + MEMBERS_MAX * 8) + 2 + MEMBERS_MAX * (10 + ADDRESS_LEN_MAX);
+    1 + 2 * (2 + MEMBERS_MAX * 8) + 2 + MEMBERS_MAX * (NODE_HEADER_LEN + ADDRESS_LEN_MAX);
 
 const _: () = assert!(
     MEMBERSHIP_LEN_MAX < COMMAND_LEN_MAX,
@@ -79,6 +83,10 @@ const _: () = assert!(
 
 /// The first byte of every message and record.
 const VERSION: u8 = 1;
+
+const ENTRY_BLANK: u8 = 0;
+const ENTRY_COMMAND: u8 = 1;
+const ENTRY_MEMBERSHIP: u8 = 2;
 
 /// An error decoding a Raft message or record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -115,7 +123,7 @@ pub(super) struct HardState {
 }
 
 pub(super) fn encode_hard_state(state: &HardState) -> Bytes {
-    let mut out = message(HARD_STATE_LEN_MAX);
+    let mut out = message_with_capacity(HARD_STATE_LEN_MAX);
     out.option(state.vote.as_ref(), put_vote);
     out.option(state.purged.as_ref(), put_log_id);
     out.finish().into()
@@ -132,7 +140,7 @@ pub(super) fn decode_hard_state(bytes: Bytes) -> Result<HardState, CodecError> {
 
 /// Encodes the commit hint, a lower bound of the commit index.
 pub(super) fn encode_hint(committed: &LogId) -> Bytes {
-    let mut out = message(24);
+    let mut out = message_with_capacity(LOG_ID_LEN);
     put_log_id(&mut out, committed);
     out.finish().into()
 }
@@ -142,7 +150,7 @@ pub(super) fn decode_hint(bytes: Bytes) -> Result<LogId, CodecError> {
 }
 
 pub(super) fn encode_entry(entry: &Entry) -> Bytes {
-    let mut out = message(entry_len(entry));
+    let mut out = message_with_capacity(entry_len(entry));
     put_entry(&mut out, entry);
     out.finish().into()
 }
@@ -152,9 +160,9 @@ pub(super) fn decode_entry(bytes: Bytes) -> Result<Entry, CodecError> {
         let kind = input.u8()?;
         let log_id = read_log_id(input)?;
         let payload = match kind {
-            0 => EntryPayload::Blank,
-            1 => EntryPayload::Normal(Command(read_rest("command", input, bytes)?)),
-            2 => EntryPayload::Membership(read_membership(input)?),
+            ENTRY_BLANK => EntryPayload::Blank,
+            ENTRY_COMMAND => EntryPayload::Normal(RawCommand(read_rest("command", input, bytes)?)),
+            ENTRY_MEMBERSHIP => EntryPayload::Membership(read_membership(input)?),
             other => return Err(CodecError::Tag("entry kind", other)),
         };
         Ok(Entry { log_id, payload })
@@ -162,7 +170,7 @@ pub(super) fn decode_entry(bytes: Bytes) -> Result<Entry, CodecError> {
 }
 
 pub(super) fn encode_stored_membership(stored: &StoredMembership) -> Bytes {
-    let mut out = message(256);
+    let mut out = message_with_capacity(256);
     out.option(stored.log_id().as_ref(), put_log_id);
     put_membership(&mut out, stored.membership());
     out.finish().into()
@@ -177,13 +185,15 @@ pub(super) fn decode_stored_membership(bytes: Bytes) -> Result<StoredMembership,
 
 pub(super) fn encode_append<R: Reply>(request: &AppendEntriesRequest<TypeConfig<R>>) -> Bytes {
     let entries = request.entries.iter().map(|entry| 4 + entry_len(entry));
-    let mut out = message(128 + entries.sum::<usize>());
+    let mut out = message_with_capacity(128 + entries.sum::<usize>());
     put_vote(&mut out, &request.vote);
     out.option(request.prev_log_id.as_ref(), put_log_id);
     out.option(request.leader_commit.as_ref(), put_log_id);
+
     out.count(request.entries.len());
     for entry in &request.entries {
-        put_entry(out.count(entry_len(entry)).u8(VERSION), entry);
+        out.count(entry_len(entry)).u8(VERSION);
+        put_entry(&mut out, entry);
     }
     out.finish().into()
 }
@@ -196,16 +206,18 @@ pub(super) fn decode_append<R: Reply>(
         let prev_log_id = input.option(read_log_id)?;
         let leader_commit = input.option(read_log_id)?;
         let count = u64::from(input.u32()?);
-        limit("entries", count, APPEND_ENTRIES_MAX)?;
+        check_limit("entries", count, APPEND_ENTRIES_MAX)?;
+
         let mut entries = Vec::new();
         let mut next = prev_log_id.map_or(Some(0), |id| id.index.checked_add(1));
         for _ in 0..count {
             let entry = input.bytes()?;
-            limit("entry", len64(entry.len()), len64(ENTRY_LEN_MAX))?;
+            check_limit("entry", to_u64(entry.len()), to_u64(ENTRY_LEN_MAX))?;
             let entry = decode_entry(bytes.slice_ref(entry))?;
             if Some(entry.log_id.index) != next {
                 return Err(CodecError::Invalid("entry indexes are not consecutive"));
             }
+
             next = entry.log_id.index.checked_add(1);
             entries.push(entry);
         }
@@ -222,7 +234,7 @@ pub(super) fn decode_append<R: Reply>(
 pub(super) fn encode_append_response<R: Reply>(
     reply: &AppendEntriesResponse<TypeConfig<R>>,
 ) -> Bytes {
-    let mut out = message(32);
+    let mut out = message_with_capacity(32);
     match reply {
         AppendEntriesResponse::Success => out.u8(0),
         AppendEntriesResponse::PartialSuccess(upto) => out.u8(1).option(upto.as_ref(), put_log_id),
@@ -247,7 +259,7 @@ pub(super) fn decode_append_response<R: Reply>(
 }
 
 pub(super) fn encode_vote_request<R: Reply>(request: &VoteRequest<TypeConfig<R>>) -> Bytes {
-    let mut out = message(64);
+    let mut out = message_with_capacity(64);
     put_vote(&mut out, &request.vote);
     out.option(request.last_log_id.as_ref(), put_log_id);
     out.flag(request.leadership_transfer);
@@ -267,7 +279,7 @@ pub(super) fn decode_vote_request<R: Reply>(
 }
 
 pub(super) fn encode_vote_response<R: Reply>(reply: &VoteResponse<TypeConfig<R>>) -> Bytes {
-    let mut out = message(64);
+    let mut out = message_with_capacity(64);
     put_vote(&mut out, &reply.vote).flag(reply.vote_granted);
     out.option(reply.last_log_id.as_ref(), put_log_id);
     out.finish().into()
@@ -287,33 +299,36 @@ pub(super) fn decode_vote_response<R: Reply>(
 
 /// A leader's offer of a snapshot or, without a manifest, its poll for the receiver's progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Offer {
+pub(super) struct SnapshotOffer {
     pub(super) vote: Vote,
     pub(super) at: LogPos,
     pub(super) manifest: Option<Bytes>,
 }
 
 pub(super) fn encode_offer(vote: &Vote, at: LogPos, manifest: Option<&Bytes>) -> Bytes {
-    let mut out = message(64 + manifest.map_or(0, Bytes::len));
+    let mut out = message_with_capacity(64 + manifest.map_or(0, Bytes::len));
     put_vote(&mut out, vote);
     put_log_id(&mut out, &at.into());
     out.option(manifest, |out, manifest| out.raw(manifest));
     out.finish().into()
 }
 
-pub(super) fn decode_offer(bytes: Bytes) -> Result<Offer, CodecError> {
+pub(super) fn decode_offer(bytes: Bytes) -> Result<SnapshotOffer, CodecError> {
     decode(bytes, |input, bytes| {
         let vote = read_vote(input)?;
         let at = read_log_id(input)?.into();
         let has_manifest = input.flag()?;
-        let manifest = has_manifest.then(|| read_rest("manifest", input, bytes));
-        let manifest = manifest.transpose()?;
-        Ok(Offer { vote, at, manifest })
+        let manifest = if has_manifest {
+            Some(read_rest("manifest", input, bytes)?)
+        } else {
+            None
+        };
+        Ok(SnapshotOffer { vote, at, manifest })
     })
 }
 
 pub(super) fn encode_receiving(vote: &Vote, receiving: Receiving) -> Bytes {
-    let mut out = message(64);
+    let mut out = message_with_capacity(64);
     put_vote(&mut out, vote);
     match receiving {
         Receiving::Unknown => out.u8(0),
@@ -342,7 +357,7 @@ pub(super) fn decode_receiving(bytes: Bytes) -> Result<(Vote, Receiving), CodecE
 }
 
 pub(super) fn encode_transfer<R: Reply>(request: &TransferLeaderRequest<TypeConfig<R>>) -> Bytes {
-    let mut out = message(64);
+    let mut out = message_with_capacity(64);
     put_vote(&mut out, request.from_leader()).u64(*request.to_node_id());
     out.option(request.last_log_id(), put_log_id);
     out.finish().into()
@@ -362,11 +377,12 @@ pub(super) fn decode_transfer<R: Reply>(
 pub(super) fn encode_transfer_response<R: Reply>(
     reply: &TransferLeaderResponse<TypeConfig<R>>,
 ) -> Bytes {
-    let mut out = message(64);
+    let mut out = message_with_capacity(64);
     match reply {
         Ok(()) => out.u8(0),
         Err(TransferLeaderError::VoteChanged { expected, actual }) => {
-            put_vote(put_vote(out.u8(1), expected), actual)
+            put_vote(out.u8(1), expected);
+            put_vote(&mut out, actual)
         }
         Err(TransferLeaderError::LogNotFlushed { expected, actual }) => {
             out.u8(2).option(expected.as_ref(), put_log_id);
@@ -399,7 +415,7 @@ pub(super) fn decode_transfer_response<R: Reply>(
 pub(super) trait Reply: Send + Sync + 'static {}
 impl<T: Send + Sync + 'static> Reply for T {}
 
-fn message(capacity: usize) -> Writer {
+fn message_with_capacity(capacity: usize) -> Writer {
     let mut out = Writer::with_capacity(capacity + 1);
     out.u8(VERSION);
     out
@@ -419,35 +435,39 @@ fn put_vote<'w>(out: &'w mut Writer, vote: &Vote) -> &'w mut Writer {
 fn put_entry(out: &mut Writer, entry: &Entry) {
     match &entry.payload {
         EntryPayload::Blank => {
-            put_log_id(out.u8(0), &entry.log_id);
+            put_log_id(out.u8(ENTRY_BLANK), &entry.log_id);
         }
         EntryPayload::Normal(command) => {
-            put_log_id(out.u8(1), &entry.log_id).raw(&command.0);
+            put_log_id(out.u8(ENTRY_COMMAND), &entry.log_id).raw(&command.0);
         }
         EntryPayload::Membership(membership) => {
-            put_membership(put_log_id(out.u8(2), &entry.log_id), membership);
+            put_membership(
+                put_log_id(out.u8(ENTRY_MEMBERSHIP), &entry.log_id),
+                membership,
+            );
         }
     }
 }
 
 fn entry_len(entry: &Entry) -> usize {
-    ENTRY_HEADER_LEN
-        + match &entry.payload {
-            EntryPayload::Blank => 0,
-            EntryPayload::Normal(command) => command.0.len(),
-            EntryPayload::Membership(membership) => {
-                let ids: usize = membership
-                    .get_joint_config()
-                    .iter()
-                    .map(|set| 2 + set.len() * 8)
-                    .sum();
-                let nodes: usize = membership
-                    .nodes()
-                    .map(|(_, peer)| 10 + peer.address.len())
-                    .sum();
-                1 + ids + 2 + nodes
-            }
+    let payload_len = match &entry.payload {
+        EntryPayload::Blank => 0,
+        EntryPayload::Normal(command) => command.0.len(),
+        EntryPayload::Membership(membership) => {
+            let ids: usize = membership
+                .get_joint_config()
+                .iter()
+                .map(|set| 2 + set.len() * 8)
+                .sum();
+            let nodes: usize = membership
+                .nodes()
+                .map(|(_, peer)| NODE_HEADER_LEN + peer.address.len())
+                .sum();
+            // The sets and the nodes are each preceded by their count.
+            1 + ids + 2 + nodes
         }
+    };
+    ENTRY_HEADER_LEN + payload_len
 }
 
 fn put_membership(out: &mut Writer, membership: &Membership) {
@@ -490,6 +510,7 @@ fn decode<T>(
         VERSION => {}
         other => return Err(CodecError::Version(other)),
     }
+
     let value = read(&mut input, &bytes)?;
     input.finish()?;
     Ok(value)
@@ -502,19 +523,19 @@ fn read_rest(
     bytes: &Bytes,
 ) -> Result<Bytes, CodecError> {
     let rest = input.rest();
-    limit(what, len64(rest.len()), len64(COMMAND_LEN_MAX))?;
+    check_limit(what, to_u64(rest.len()), to_u64(COMMAND_LEN_MAX))?;
     Ok(bytes.slice_ref(rest))
 }
 
 /// Rejects a count or length above its limit.
-fn limit(what: &'static str, len: u64, max: u64) -> Result<(), CodecError> {
+fn check_limit(what: &'static str, len: u64, max: u64) -> Result<(), CodecError> {
     if len > max {
         return Err(CodecError::TooLong { what, len, max });
     }
     Ok(())
 }
 
-fn len64(len: usize) -> u64 {
+fn to_u64(len: usize) -> u64 {
     u64::try_from(len).expect("invariant: usize is at most 64 bits")
 }
 
@@ -542,7 +563,7 @@ fn read_vote(input: &mut Reader<'_>) -> Result<Vote, Malformed> {
 fn read_membership(input: &mut Reader<'_>) -> Result<Membership, CodecError> {
     let sets = input.u8()?;
     // Joint consensus has two voter sets, old and new. An uninitialized node has none.
-    limit("voter sets", sets.into(), 2)?;
+    check_limit("voter sets", sets.into(), 2)?;
     let voters = (0..sets)
         .map(|_| read_voters(input))
         .collect::<Result<Vec<_>, _>>()?;
@@ -553,7 +574,8 @@ fn read_membership(input: &mut Reader<'_>) -> Result<Membership, CodecError> {
 
 fn read_voters(input: &mut Reader<'_>) -> Result<BTreeSet<u64>, CodecError> {
     let count = input.u16()?;
-    limit("voters", count.into(), len64(MEMBERS_MAX))?;
+    check_limit("voters", count.into(), to_u64(MEMBERS_MAX))?;
+
     let mut ids = BTreeSet::new();
     for _ in 0..count {
         let id = input.u64()?;
@@ -567,15 +589,17 @@ fn read_voters(input: &mut Reader<'_>) -> Result<BTreeSet<u64>, CodecError> {
 
 fn read_nodes(input: &mut Reader<'_>) -> Result<BTreeMap<u64, Peer>, CodecError> {
     let count = input.u16()?;
-    limit("nodes", count.into(), len64(MEMBERS_MAX))?;
+    check_limit("nodes", count.into(), to_u64(MEMBERS_MAX))?;
+
     let mut nodes = BTreeMap::new();
     for _ in 0..count {
         let id = input.u64()?;
         if nodes.last_key_value().is_some_and(|(last, _)| *last >= id) {
             return Err(CodecError::Invalid("nodes are not in ascending order"));
         }
+
         let len = input.u16()?;
-        limit("address", len.into(), len64(ADDRESS_LEN_MAX))?;
+        check_limit("address", len.into(), to_u64(ADDRESS_LEN_MAX))?;
         let address = input.raw(len.into())?;
         let address = input.utf8(address)?;
         nodes.insert(id, Peer { address });

@@ -150,7 +150,7 @@ pub enum HandleError {
     Stopped,
 }
 
-fn leader_of<R: Reply>(forward: ForwardToLeader<TypeConfig<R>>) -> Option<(u64, String)> {
+fn known_leader<R: Reply>(forward: ForwardToLeader<TypeConfig<R>>) -> Option<(u64, String)> {
     Some((forward.leader_id?, forward.leader_node?.address))
 }
 
@@ -158,7 +158,7 @@ pub(super) fn not_leader<R: Reply>(forward: ForwardToLeader<TypeConfig<R>>) -> P
     match forward.reason {
         ForwardReason::LeaseExpired => ProposeError::NoQuorum,
         ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => ProposeError::NotLeader {
-            leader: leader_of(forward),
+            leader: known_leader(forward),
         },
     }
 }
@@ -170,20 +170,23 @@ pub(super) fn change_error<R: Reply>(
         RaftError::Fatal(_) => return ChangeError::Stopped,
         RaftError::APIError(error) => error,
     };
+
     match error {
         ClientWriteError::ForwardToLeader(forward) => match forward.reason {
             ForwardReason::LeaseExpired => ChangeError::NoQuorum,
             ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => {
                 ChangeError::NotLeader {
-                    leader: leader_of(forward),
+                    leader: known_leader(forward),
                 }
             }
         },
         ClientWriteError::LogEntryDiscarded(_) => ChangeError::Unknown,
         ClientWriteError::PreconditionFailed(_) => ChangeError::InProgress,
-        ClientWriteError::ChangeMembershipError(e) => match e {
+        ClientWriteError::ChangeMembershipError(error) => match error {
             ChangeMembershipError::EmptyMembership(_) => ChangeError::NoVoters,
-            ChangeMembershipError::LearnerNotFound(e) => ChangeError::UnknownMember(e.node_id),
+            ChangeMembershipError::LearnerNotFound(error) => {
+                ChangeError::UnknownMember(error.node_id)
+            }
             _ => ChangeError::InProgress,
         },
     }

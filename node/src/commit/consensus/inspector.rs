@@ -41,10 +41,11 @@ impl Inspector {
             let metrics = metrics.borrow_watched().clone();
             let summarize = |(_, bytes): (u64, bytes::Bytes)| {
                 let digest = sha3_256(&bytes);
-                let entry = codec::decode_entry(bytes);
-                let entry = entry.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
+                let entry = codec::decode_entry(bytes)
+                    .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
                 Ok((LogPos::from(entry.log_id), digest))
             };
+
             let log = wal.read(from..u64::MAX, u64::MAX);
             let elected = metrics.vote.leader_id;
             Inspection {

@@ -11,11 +11,12 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::stream::{self, Stream};
 use openraft::LogState;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::codec::{self, APPEND_BYTES_MAX, HardState, Reply};
 use super::types::{Entry, LogId, TypeConfig, Vote};
@@ -50,24 +51,23 @@ impl<D: Disk> LogStore<D> {
     ///
     /// `InvalidData` if the log cannot be decoded.
     pub(super) async fn open(wal: Wal<D>, recovered: &Recovered) -> io::Result<Self> {
-        let hard = recovered
-            .vote
-            .clone()
-            .map(codec::decode_hard_state)
-            .transpose();
-        let hard = hard.map_err(invalid_data)?.unwrap_or_default();
-        let committed = recovered
-            .committed
-            .clone()
-            .map(codec::decode_hint)
-            .transpose();
-        let committed = committed.map_err(invalid_data)?;
+        let hard = match recovered.vote.clone() {
+            Some(bytes) => codec::decode_hard_state(bytes).map_err(invalid_data)?,
+            None => HardState::default(),
+        };
+        let committed = match recovered.committed.clone() {
+            Some(bytes) => Some(codec::decode_hint(bytes).map_err(invalid_data)?),
+            None => None,
+        };
+
         let store = Self {
             wal,
             summary: Arc::default(),
         };
-        let last = recovered.last.map(|index| store.entry(index)).transpose()?;
-        let last = last.map(|entry| entry.log_id);
+        let last = match recovered.last {
+            Some(index) => Some(store.entry(index)?.log_id),
+            None => None,
+        };
         if hard.purged.is_some() && hard.purged >= last {
             // A crash may have come after the purge was recorded but before its entries were
             // dropped.
@@ -101,8 +101,7 @@ impl<D: Disk> LogStore<D> {
     }
 
     fn summary(&self) -> MutexGuard<'_, LogSummary> {
-        // Every critical section only copies, so a panic cannot leave a partial update.
-        self.summary.lock().unwrap_or_else(PoisonError::into_inner)
+        self.summary.lock()
     }
 
     /// Reads up to `bytes_max` from the start of `range`, and at least one entry if the first
@@ -132,6 +131,7 @@ impl<D: Disk> LogStore<D> {
         let summary = *self.summary();
         let first = summary.hard.purged.map_or(0, |id| id.index + 1);
         let end = summary.last.map_or(0, |id| id.index + 1);
+
         let from = match range.start_bound() {
             Bound::Included(start) => *start,
             Bound::Excluded(start) => start.saturating_add(1),
@@ -164,7 +164,7 @@ impl<R: Reply, D: Disk> RaftLogReader<TypeConfig<R>> for LogStore<D> {
     where
         B: RangeBounds<u64> + Clone + Debug + Send,
     {
-        let cursor = Cursor {
+        let cursor = EntryCursor {
             store: self.clone(),
             remaining: self.clamp(&range),
             page: VecDeque::new(),
@@ -229,6 +229,7 @@ impl<R: Reply, D: Disk> RaftLogStorage<TypeConfig<R>> for LogStore<D> {
         let Some(committed) = self.summary().committed else {
             return Ok(None);
         };
+
         let stored = self.read(self.clamp(&(committed.index..=committed.index)), u64::MAX)?;
         Ok(stored
             .first()
@@ -277,6 +278,7 @@ impl<R: Reply, D: Disk> RaftLogStorage<TypeConfig<R>> for LogStore<D> {
             ..summary.hard
         })
         .await?;
+
         if summary.last <= Some(upto) {
             self.wal.truncate_after(None).await?;
             self.summary().last = Some(upto);
@@ -287,21 +289,21 @@ impl<R: Reply, D: Disk> RaftLogStorage<TypeConfig<R>> for LogStore<D> {
 }
 
 /// Reads a range page by page.
-struct Cursor<D: Disk> {
+struct EntryCursor<D: Disk> {
     store: LogStore<D>,
     remaining: Range<u64>,
     page: VecDeque<Entry>,
 }
 
-impl<D: Disk> Cursor<D> {
+impl<D: Disk> EntryCursor<D> {
     /// Returns the next entry. An error ends the iteration.
     fn next(&mut self) -> Option<io::Result<Entry>> {
         if self.page.is_empty() && !self.remaining.is_empty() {
             match self.read_page() {
                 Ok(page) => self.page = page,
-                Err(e) => {
+                Err(error) => {
                     self.remaining.start = self.remaining.end;
-                    return Some(Err(e));
+                    return Some(Err(error));
                 }
             }
         }
@@ -329,7 +331,7 @@ fn gap(index: u64) -> io::Error {
     )
 }
 
-fn invalid_data(error: codec::CodecError) -> io::Error {
+pub(super) fn invalid_data(error: codec::CodecError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 

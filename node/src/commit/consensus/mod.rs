@@ -17,8 +17,8 @@
 //! - A failure of the state machine or the log stops consensus on this node ([`Health`]).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,6 +27,7 @@ use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use openraft::impls::OneshotResponder;
 use openraft::raft::{AppendEntriesResponse, ClientWriteResponse, ClientWriteResult};
 use openraft::{ChangeMembers, Config, Raft, SnapshotPolicy};
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
@@ -37,17 +38,17 @@ pub use self::codec::{
 pub use self::error::{ChangeError, HandleError, ProposeError, StartError};
 use self::error::{change_error, not_leader};
 pub use self::inspector::{Inspection, Inspector};
-use self::log_store::LogStore;
-use self::network::Links;
+use self::log_store::{LogStore, invalid_data};
+use self::network::LinkFactory;
 pub use self::network::{APPEND_STALL_MAX, PeerError, PeerTransport, RaftCall, SNAPSHOT_STALL_MAX};
 use self::observer::{Observer, failure, status};
 pub use self::single_member::force_single_member;
 use self::state_machine::RaftMachine;
-use self::types::{Command, LeaderId, TypeConfig};
 pub use self::types::{
     Failure, Health, Leadership, LogPos, Machine, MachineError, Payload, Peer, PeerStatus,
     Receiving, Role, Snapshot, Snapshots, Status,
 };
+use self::types::{LeaderId, RawCommand, TypeConfig};
 use crate::data::wal::{Recovered, Wal};
 use crate::env::{Disk, Env, Task};
 
@@ -114,10 +115,10 @@ pub enum Abstention {
 
 /// A handle to this node's consensus. Clones share it.
 pub struct Consensus<M: Machine> {
-    inner: Arc<Inner<M>>,
+    inner: Arc<ConsensusInner<M>>,
 }
 
-struct Inner<M: Machine> {
+struct ConsensusInner<M: Machine> {
     node: u64,
     raft: Raft<TypeConfig<M::Reply>, RaftMachine<M>>,
     leadership: watch::Receiver<Leadership>,
@@ -163,11 +164,12 @@ impl<M: Machine> Consensus<M> {
             .await
             .map_err(StartError::Log)?;
         check_log(machine.applied().0, &log)?;
+
         let purged = log.purged().is_some();
         let (applier, signals) = RaftMachine::new(node, machine, Arc::clone(&snapshots), purged)
             .map_err(StartError::Membership)?;
         let failed = signals.failed.clone();
-        let links = Links {
+        let links = LinkFactory {
             node,
             transport: peers,
             snapshots: Arc::clone(&snapshots),
@@ -189,7 +191,8 @@ impl<M: Machine> Consensus<M> {
             health: health_tx,
         };
         let observer = Mutex::new(Some(env.spawn("consensus observer", observer.run())));
-        let inner = Inner {
+
+        let inner = ConsensusInner {
             node,
             raft,
             leadership,
@@ -245,7 +248,11 @@ impl<M: Machine> Consensus<M> {
             term,
             node_id: self.inner.node,
         };
-        let write = self.inner.raft.write(Command(command)).with_leader(leader);
+        let write = self
+            .inner
+            .raft
+            .write(RawCommand(command))
+            .with_leader(leader);
         match write.responder(responder).await {
             Ok(()) => Ok(Proposal { outcome }),
             Err(_) => Err(self.inner.stopped().await),
@@ -269,12 +276,12 @@ impl<M: Machine> Consensus<M> {
             .raft
             .initialize(members)
             .await
-            .map_err(|e| match e {
+            .map_err(|error| match error {
                 RaftError::APIError(InitializeError::NotAllowed(_)) => {
                     ChangeError::AlreadyInitialized
                 }
-                RaftError::APIError(InitializeError::NotInMembers(e)) => {
-                    ChangeError::UnknownMember(e.node_id)
+                RaftError::APIError(InitializeError::NotInMembers(error)) => {
+                    ChangeError::UnknownMember(error.node_id)
                 }
                 RaftError::Fatal(_) => ChangeError::Stopped,
             })
@@ -290,14 +297,27 @@ impl<M: Machine> Consensus<M> {
     /// [`ChangeError::OtherAddress`] if the node is already a member at another address.
     pub async fn add_learner(&self, id: u64, peer: Peer) -> Result<LogPos, ChangeError> {
         let known = self.status().peers;
-        check_members(known.len() + usize::from(!known.contains_key(&id)), [&peer])?;
-        if let Some(old) = known.get(&id).filter(|old| old.address != peer.address) {
+        let count = if known.contains_key(&id) {
+            known.len()
+        } else {
+            known.len() + 1
+        };
+        check_members(count, [&peer])?;
+        if let Some(old) = known.get(&id)
+            && old.address != peer.address
+        {
             return Err(ChangeError::OtherAddress {
                 node: id,
                 address: old.address.clone(),
             });
         }
-        let added = self.inner.raft.add_learner(id, peer, false).await;
+
+        let wait_for_catch_up = false;
+        let added = self
+            .inner
+            .raft
+            .add_learner(id, peer, wait_for_catch_up)
+            .await;
         added.map(|done| done.log_id.into()).map_err(change_error)
     }
 
@@ -311,6 +331,7 @@ impl<M: Machine> Consensus<M> {
         if !known.contains_key(&id) {
             return Err(ChangeError::UnknownMember(id));
         }
+
         check_members(known.len(), [&peer])?;
         let moved = BTreeMap::from([(id, peer)]);
         self.change(ChangeMembers::SetNodes(moved), true).await
@@ -379,6 +400,7 @@ impl<M: Machine> Consensus<M> {
         if to == self.inner.node {
             return Ok(());
         }
+
         self.inner
             .raft
             .trigger()
@@ -392,14 +414,14 @@ impl<M: Machine> Consensus<M> {
     ///
     /// A current leader remains the leader until it transfers leadership.
     pub fn abstain(&self, reason: Abstention) {
-        let mut reasons = self.inner.abstains();
+        let mut reasons = self.inner.abstains.lock();
         reasons.insert(reason);
         self.inner.raft.runtime_config().elect(false);
     }
 
     /// Clears one reason to abstain. The node stands for election again once none is left.
     pub fn resume(&self, reason: Abstention) {
-        let mut reasons = self.inner.abstains();
+        let mut reasons = self.inner.abstains.lock();
         reasons.remove(&reason);
         if reasons.is_empty() {
             self.inner.raft.runtime_config().elect(true);
@@ -408,7 +430,7 @@ impl<M: Machine> Consensus<M> {
 
     /// Returns whether this node currently abstains from elections.
     pub fn abstains(&self) -> bool {
-        !self.inner.abstains().is_empty()
+        !self.inner.abstains.lock().is_empty()
     }
 
     /// Purges the log up to index `upto`, or up to the newest snapshot if that is lower. Files are
@@ -416,22 +438,23 @@ impl<M: Machine> Consensus<M> {
     pub async fn purge(&self, upto: u64) -> Result<(), ChangeError> {
         let raft = &self.inner.raft;
         let stopped = |_| ChangeError::Stopped;
-        let known = || {
+        let has_snapshot = || {
             let metrics = raft.metrics();
             let snapshot = metrics.borrow_watched().snapshot;
             snapshot.is_some_and(|at| at.index >= upto)
         };
-        if !known() {
+
+        if !has_snapshot() {
             raft.trigger().snapshot().await.map_err(stopped)?;
             for _ in 0..SNAPSHOT_POLLS_MAX {
-                if known() {
+                if has_snapshot() {
                     break;
                 }
                 tokio::time::sleep(SNAPSHOT_POLL_INTERVAL).await;
             }
         }
 
-        if known() {
+        if has_snapshot() {
             raft.trigger().purge_log(upto).await.map_err(stopped)?;
         }
         Ok(())
@@ -454,7 +477,7 @@ impl<M: Machine> Consensus<M> {
     pub fn status(&self) -> Status {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let mut status = status(&metrics);
-        let silent = self.inner.last_heard().elapsed() > self.inner.silence_max;
+        let silent = self.inner.last_heard.lock().elapsed() > self.inner.silence_max;
         if silent && status.role != Role::Leader {
             status.leader = None;
         }
@@ -491,7 +514,7 @@ impl<M: Machine> Consensus<M> {
                     .await
                     .map_err(|_| HandleError::Stopped)?;
                 if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
-                    *self.inner.last_heard() = Instant::now();
+                    *self.inner.last_heard.lock() = Instant::now();
                 }
                 Ok(codec::encode_append_response(&reply))
             }
@@ -515,14 +538,15 @@ impl<M: Machine> Consensus<M> {
                 check_sender(from, request.from_leader().leader_id.node_id)?;
                 // openraft would stand for this election even with elections disabled.
                 let to_self = *request.to_node_id() == self.inner.node;
-                if to_self && !self.inner.abstains().is_empty() {
+                if to_self && !self.inner.abstains.lock().is_empty() {
                     return Err(HandleError::Abstains);
                 }
 
-                let reply = raft.handle_transfer_leader(request).await;
-                Ok(codec::encode_transfer_response(
-                    &reply.map_err(|_| HandleError::Stopped)?,
-                ))
+                let reply = raft
+                    .handle_transfer_leader(request)
+                    .await
+                    .map_err(|_| HandleError::Stopped)?;
+                Ok(codec::encode_transfer_response(&reply))
             }
             RaftCall::Snapshot => self.handle_snapshot_offer(from, codec::decode_offer(body)?),
         }
@@ -536,12 +560,8 @@ impl<M: Machine> Consensus<M> {
         self.inner.stopping.store(true, Ordering::SeqCst);
         // The observer already reports everything that the join error could.
         let _ = self.inner.raft.shutdown().await;
-        let observer = self
-            .inner
-            .observer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+
+        let observer = self.inner.observer.lock().take();
         if let Some(observer) = observer {
             let _ = observer.join().await;
         }
@@ -549,14 +569,18 @@ impl<M: Machine> Consensus<M> {
 
     /// Handles a leader's snapshot offer or progress poll. This bypasses openraft: a received
     /// snapshot takes effect by restarting consensus after it.
-    fn handle_snapshot_offer(&self, from: u64, offer: codec::Offer) -> Result<Bytes, HandleError> {
+    fn handle_snapshot_offer(
+        &self,
+        from: u64,
+        offer: codec::SnapshotOffer,
+    ) -> Result<Bytes, HandleError> {
         check_sender(from, offer.vote.leader_id.node_id)?;
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         if metrics.vote > offer.vote {
             return Ok(codec::encode_receiving(&metrics.vote, Receiving::Unknown));
         }
 
-        *self.inner.last_heard() = Instant::now();
+        *self.inner.last_heard.lock() = Instant::now();
         let applied = metrics.last_applied.map(LogPos::from);
         let receiving = if applied >= Some(offer.at) {
             Receiving::Installed
@@ -567,6 +591,7 @@ impl<M: Machine> Consensus<M> {
         Ok(codec::encode_receiving(&offer.vote, receiving))
     }
 
+    /// Changes the membership. With `retain`, a removed voter stays as a learner.
     async fn change(
         &self,
         change: ChangeMembers<u64, Peer>,
@@ -577,17 +602,7 @@ impl<M: Machine> Consensus<M> {
     }
 }
 
-impl<M: Machine> Inner<M> {
-    fn abstains(&self) -> MutexGuard<'_, BTreeSet<Abstention>> {
-        self.abstains.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn last_heard(&self) -> MutexGuard<'_, Instant> {
-        self.last_heard
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
+impl<M: Machine> ConsensusInner<M> {
     /// Waits until consensus has stopped, and returns the error to give a proposer.
     async fn stopped(&self) -> ProposeError {
         let mut health = self.health.clone();
@@ -606,19 +621,23 @@ impl<M: Machine> Inner<M> {
 ///
 /// An I/O error, or `InvalidData` if the log cannot be decoded.
 pub fn last_on_disk<D: Disk>(wal: &Wal<D>) -> std::io::Result<Option<LogPos>> {
-    let invalid = |e| std::io::Error::new(std::io::ErrorKind::InvalidData, e);
-    let hard = wal.vote().map(codec::decode_hard_state).transpose();
-    let purged = hard.map_err(invalid)?.and_then(|hard| hard.purged);
+    let purged = match wal.vote() {
+        Some(bytes) => {
+            codec::decode_hard_state(bytes)
+                .map_err(invalid_data)?
+                .purged
+        }
+        None => None,
+    };
     let Some(index) = wal.durable_index() else {
         return Ok(purged.map(LogPos::from));
     };
 
-    let newest = wal.read(index..index.saturating_add(1), u64::MAX)?.pop();
-    let entry = newest
-        .map(|(_, bytes)| codec::decode_entry(bytes))
-        .transpose();
-    let entry = entry.map_err(invalid)?.map(|entry| entry.log_id);
-    Ok(entry.max(purged).map(LogPos::from))
+    let newest = match wal.read(index..index.saturating_add(1), u64::MAX)?.pop() {
+        Some((_, bytes)) => Some(codec::decode_entry(bytes).map_err(invalid_data)?.log_id),
+        None => None,
+    };
+    Ok(newest.max(purged).map(LogPos::from))
 }
 
 /// Decodes a stored membership into member ids and addresses.
@@ -656,21 +675,22 @@ pub async fn begin_log_after<D: Disk>(
     recovered: &mut Recovered,
     at: LogPos,
 ) -> std::io::Result<()> {
-    let invalid = |e| std::io::Error::new(std::io::ErrorKind::InvalidData, e);
-    let hard = recovered.vote.clone().map(codec::decode_hard_state);
-    let hard = hard.transpose().map_err(invalid)?.unwrap_or_default();
+    let hard = match recovered.vote.clone() {
+        Some(bytes) => codec::decode_hard_state(bytes).map_err(invalid_data)?,
+        None => codec::HardState::default(),
+    };
     if hard.purged.map(LogPos::from) >= Some(at) {
         return Ok(());
     }
 
-    let stored = wal.read(at.index..at.index.saturating_add(1), u64::MAX)?;
-    let stored = stored
-        .into_iter()
-        .map(|(_, bytes)| codec::decode_entry(bytes));
-    let stored: Result<Vec<_>, _> = stored.collect();
-    let is_snapshot_entry = |entry: &types::Entry| LogPos::from(entry.log_id) == at;
-    if stored.map_err(invalid)?.iter().any(is_snapshot_entry) {
-        return Ok(());
+    if let Some((_, bytes)) = wal
+        .read(at.index..at.index.saturating_add(1), u64::MAX)?
+        .pop()
+    {
+        let entry = codec::decode_entry(bytes).map_err(invalid_data)?;
+        if LogPos::from(entry.log_id) == at {
+            return Ok(());
+        }
     }
 
     // Truncate first: a crash in between leaves an empty log, and the next call records the purge.
@@ -678,7 +698,9 @@ pub async fn begin_log_after<D: Disk>(
     let purged = Some(at.into());
     let vote = codec::encode_hard_state(&codec::HardState { purged, ..hard });
     wal.save_vote(vote.clone()).await?;
-    (recovered.first, recovered.last) = (None, None);
+
+    recovered.first = None;
+    recovered.last = None;
     recovered.vote = Some(vote);
     Ok(())
 }
@@ -718,8 +740,9 @@ pub struct AppliedAt<R> {
 }
 
 fn raft_config(settings: &Settings) -> Result<Config, StartError> {
-    let millis =
-        |d: Duration| u64::try_from(d.as_millis()).map_err(|e| StartError::Settings(e.to_string()));
+    let millis = |duration: Duration| {
+        u64::try_from(duration.as_millis()).map_err(|error| StartError::Settings(error.to_string()))
+    };
     let config = Config {
         cluster_name: settings.cluster.clone(),
         heartbeat_interval: millis(settings.heartbeat)?,
@@ -740,13 +763,15 @@ fn raft_config(settings: &Settings) -> Result<Config, StartError> {
     };
     config
         .validate()
-        .map_err(|e| StartError::Settings(e.to_string()))
+        .map_err(|error| StartError::Settings(error.to_string()))
 }
 
 /// Checks that the log contains the last applied entry, or was purged exactly up to it.
 fn check_log<D: Disk>(applied: Option<LogPos>, log: &LogStore<D>) -> Result<(), StartError> {
     let purged = log.purged().map(LogPos::from);
-    if let Some(purged) = purged.filter(|purged| applied < Some(*purged)) {
+    if let Some(purged) = purged
+        && applied < Some(purged)
+    {
         return Err(StartError::LogPurged { applied, purged });
     }
     let Some(applied) = applied else {
@@ -760,6 +785,7 @@ fn check_log<D: Disk>(applied: Option<LogPos>, log: &LogStore<D>) -> Result<(), 
     if last.is_none_or(|last| last.index < applied.index) {
         return Err(StartError::LogBehind { applied, last });
     }
+
     let found = LogPos::from(log.entry(applied.index).map_err(StartError::Log)?.log_id);
     if found != applied {
         return Err(StartError::LogDiffers { applied, found });

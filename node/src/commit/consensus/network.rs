@@ -134,13 +134,13 @@ type AppendResponses<'s, R> = Result<
 >;
 
 /// Creates a [`Link`] for each member.
-pub(super) struct Links<T> {
+pub(super) struct LinkFactory<T> {
     pub(super) node: u64,
     pub(super) transport: T,
     pub(super) snapshots: Arc<dyn Snapshots>,
 }
 
-impl<T: PeerTransport> Links<T> {
+impl<T: PeerTransport> LinkFactory<T> {
     fn link(&self, to: u64, peer: &Peer, append: RaftCall) -> Link<T> {
         let address = peer.address.clone();
         Link {
@@ -154,7 +154,7 @@ impl<T: PeerTransport> Links<T> {
     }
 }
 
-impl<R: Reply, T: PeerTransport> RaftNetworkFactory<TypeConfig<R>> for Links<T> {
+impl<R: Reply, T: PeerTransport> RaftNetworkFactory<TypeConfig<R>> for LinkFactory<T> {
     type Network = Link<T>;
 
     async fn new_client(&mut self, to: u64, peer: &Peer) -> Link<T> {
@@ -190,14 +190,16 @@ impl<T: PeerTransport> Link<T> {
             .call(self.to, &self.address, kind, body, timeout)
             .await;
         match response {
-            Ok(bytes) => decode(bytes).map_err(|e| RPCError::Network(NetworkError::from_string(e))),
+            Ok(bytes) => {
+                decode(bytes).map_err(|error| RPCError::Network(NetworkError::from_string(error)))
+            }
             Err(PeerError::Timeout(timeout)) => Err(RPCError::Timeout(Timeout {
-                action: action(kind),
+                action: rpc_type(kind),
                 id: self.node,
                 target: self.to,
                 timeout,
             })),
-            Err(e) => Err(RPCError::Unreachable(Unreachable::from_string(e))),
+            Err(error) => Err(RPCError::Unreachable(Unreachable::from_string(error))),
         }
     }
 }
@@ -211,12 +213,12 @@ impl<T: PeerTransport> Link<T> {
         vote: &Vote,
         manifest: Bytes,
     ) -> Result<Vote, StreamingError<TypeConfig<R>>> {
-        let mut offer = false;
-        let mut last = None;
+        let mut needs_manifest = false;
+        let mut last_progress = None;
         let mut progressed_at = Instant::now();
         loop {
-            let sent_manifest = offer;
-            let manifest = offer.then_some(&manifest);
+            let sent_manifest = needs_manifest;
+            let manifest = needs_manifest.then_some(&manifest);
             let body = codec::encode_offer(vote, transfer.at, manifest);
             let response = self
                 .call::<R, _>(
@@ -226,31 +228,35 @@ impl<T: PeerTransport> Link<T> {
                     codec::decode_receiving,
                 )
                 .await;
+
             match response {
                 Ok((theirs, _)) if theirs > *vote => return Ok(theirs),
                 Ok((_, Receiving::Installed)) => return Ok(*vote),
                 Ok((_, receiving)) => {
-                    offer = receiving == Receiving::Unknown;
-                    if last != Some(receiving) {
-                        (last, progressed_at) = (Some(receiving), Instant::now());
+                    needs_manifest = receiving == Receiving::Unknown;
+                    if last_progress != Some(receiving) {
+                        last_progress = Some(receiving);
+                        progressed_at = Instant::now();
                     }
                     transfer.report(receiving);
                 }
                 // The member has never responded: openraft retries with backoff.
-                Err(e) if last.is_none() => return Err(e.into()),
+                Err(error) if last_progress.is_none() => return Err(error.into()),
                 Err(_) => {}
             }
 
-            let stall = match last {
+            let stall_max = match last_progress {
                 Some(Receiving::Installing) => INSTALL_STALL_MAX,
                 _ => SNAPSHOT_STALL_MAX,
             };
-            if progressed_at.elapsed() > stall {
+            if progressed_at.elapsed() > stall_max {
                 let reason = format!("snapshot transfer to node {} has stalled", self.to);
                 tracing::warn!(at = %transfer.at, "{reason}");
                 return Err(Unreachable::from_string(reason).into());
             }
-            if sent_manifest || last != Some(Receiving::Unknown) {
+
+            // A member that has just reported the snapshot as unknown gets the manifest at once.
+            if sent_manifest || last_progress != Some(Receiving::Unknown) {
                 tokio::time::sleep(SNAPSHOT_POLL_INTERVAL).await;
             }
         }
@@ -292,6 +298,7 @@ impl<R: Reply, T: PeerTransport> RaftNetworkV2<TypeConfig<R>> for Link<T> {
         let reply = self
             .call(self.append, body, timeout, codec::decode_append_response)
             .await?;
+
         if matches_request(&request, &reply) {
             Ok(reply)
         } else {
@@ -419,7 +426,7 @@ fn matches_request<R: Reply>(
     }
 }
 
-fn action(kind: RaftCall) -> RPCTypes {
+fn rpc_type(kind: RaftCall) -> RPCTypes {
     match kind {
         RaftCall::Append | RaftCall::Heartbeat => RPCTypes::AppendEntries,
         RaftCall::Vote | RaftCall::PreVote => RPCTypes::Vote,

@@ -33,17 +33,18 @@ impl<M: Machine> Observer<M> {
     pub(super) async fn run(mut self) {
         loop {
             let server = self.server.borrow_watched().clone();
-            let opened = *self.signals.opened.borrow();
-            self.publish(leadership(self.node, &server, opened));
+            let own_blank_entry = *self.signals.own_blank.borrow();
+            self.publish(leadership(self.node, &server, own_blank_entry));
             tokio::select! {
                 changed = self.server.changed() => if changed.is_err() { break },
                 // The state machine is dropped after the core, unless it panicked.
-                opened = self.signals.opened.changed() => if opened.is_err() { break },
+                own_blank = self.signals.own_blank.changed() => if own_blank.is_err() { break },
             }
         }
 
         // Consensus has stopped, so there is no known leader.
         self.publish(Leadership::None);
+
         let ended = self.metrics.borrow_watched().running_state.clone();
         let requested = self.stopping.load(Ordering::SeqCst);
         self.health.send_replace(match ended {
@@ -57,10 +58,10 @@ impl<M: Machine> Observer<M> {
         });
     }
 
-    fn publish(&self, now: Leadership) {
-        self.leadership.send_if_modified(|before| {
-            let changed = *before != now;
-            *before = now;
+    fn publish(&self, leadership: Leadership) {
+        self.leadership.send_if_modified(|current| {
+            let changed = *current != leadership;
+            *current = leadership;
             changed
         });
     }
@@ -69,11 +70,11 @@ impl<M: Machine> Observer<M> {
 fn leadership<R: Reply>(
     node: u64,
     server: &RaftServerMetrics<TypeConfig<R>>,
-    opened: Option<LogPos>,
+    own_blank_entry: Option<LogPos>,
 ) -> Leadership {
     let elected = server.vote.leader_id;
     if server.state == ServerState::Leader && server.vote.committed && elected.node_id == node {
-        let since = opened
+        let since = own_blank_entry
             .filter(|blank| blank.term == elected.term)
             .map(|blank| blank.index);
         return Leadership::Leader {
@@ -98,11 +99,14 @@ fn leadership<R: Reply>(
 pub(super) fn status<R: Reply>(metrics: &RaftMetrics<TypeConfig<R>>) -> Status {
     let membership = &metrics.membership_config;
     let peers = membership.nodes().map(|(id, peer)| {
-        let matched = metrics.replication.as_ref().and_then(|all| *all.get(id)?);
+        let matched = metrics
+            .replication
+            .as_ref()
+            .and_then(|by_peer| *by_peer.get(id)?);
         let heard = metrics
             .heartbeat
             .as_ref()
-            .and_then(|all| all.get(id).copied().flatten());
+            .and_then(|by_peer| by_peer.get(id).copied().flatten());
         let status = PeerStatus {
             address: peer.address.clone(),
             matched: matched.map(LogPos::from),
@@ -110,6 +114,7 @@ pub(super) fn status<R: Reply>(metrics: &RaftMetrics<TypeConfig<R>>) -> Status {
         };
         (*id, status)
     });
+
     Status {
         node: metrics.id,
         role: match metrics.state {
@@ -141,7 +146,7 @@ pub(super) fn failure<R: Reply>(
         return failure;
     }
     match fatal {
-        Fatal::StorageError(e) => Failure::Log(e.to_string()),
+        Fatal::StorageError(error) => Failure::Log(error.to_string()),
         // An unrequested stop means that a task the core depends on is gone.
         Fatal::Panicked | Fatal::Stopped => Failure::Panicked,
     }

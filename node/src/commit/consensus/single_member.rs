@@ -5,6 +5,7 @@ use std::io;
 
 use tokio::sync::oneshot;
 
+use super::log_store::invalid_data;
 use super::types::{Entry, EntryPayload, LeaderId, LogId, LogPos, Membership, Peer, Vote};
 use super::{begin_log_after, codec, last_on_disk};
 use crate::data::wal::{Recovered, Wal};
@@ -24,14 +25,17 @@ pub async fn force_single_member<D: Disk>(
     applied: Option<LogPos>,
     (node, peer): (u64, Peer),
 ) -> io::Result<()> {
-    let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-    if let Some(applied) = applied.filter(|_| recovered.last.is_none()) {
+    if let Some(applied) = applied
+        && recovered.last.is_none()
+    {
         begin_log_after(wal, recovered, applied).await?;
     }
 
     let last = last_on_disk(wal)?;
-    let hard = wal.vote().map(codec::decode_hard_state).transpose();
-    let hard = hard.map_err(invalid)?.unwrap_or_default();
+    let hard = match wal.vote() {
+        Some(bytes) => codec::decode_hard_state(bytes).map_err(invalid_data)?,
+        None => codec::HardState::default(),
+    };
 
     // Use a term above every term this node has seen, as if it had won that election.
     let voted = hard.vote.map_or(0, |vote| vote.leader_id.term);
@@ -40,8 +44,8 @@ pub async fn force_single_member<D: Disk>(
     let saved = codec::encode_hard_state(&codec::HardState { vote, ..hard });
     wal.save_vote(saved).await?;
 
-    let members = Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, peer)]));
-    let members = members.map_err(|error| io::Error::other(error.to_string()))?;
+    let members = Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, peer)]))
+        .map_err(|error| io::Error::other(error.to_string()))?;
     let index = last.map_or(0, |last| last.index + 1);
     let leader_id = LeaderId {
         term,
@@ -51,6 +55,7 @@ pub async fn force_single_member<D: Disk>(
         log_id: LogId { leader_id, index },
         payload: EntryPayload::Membership(members),
     };
+
     let (done, written) = oneshot::channel();
     let done = Box::new(move |result| drop(done.send(result)));
     wal.append(vec![(index, codec::encode_entry(&entry))], done)

@@ -18,6 +18,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use tokio::sync::watch;
 
 use super::codec::{self, CodecError};
+use super::log_store::invalid_data;
 use super::types::{
     Entry, EntryPayload, Failure, LeaderId, LogId, LogPos, Machine, Payload, Peer, Snapshots,
     StoredMembership, TypeConfig,
@@ -34,14 +35,14 @@ pub(super) struct RaftMachine<M> {
     /// Whether part of the log is purged, in which case openraft requires a snapshot.
     purged: bool,
     /// The position of the newest blank entry that this node proposed and has applied.
-    opened: watch::Sender<Option<LogPos>>,
+    own_blank: watch::Sender<Option<LogPos>>,
     /// The failure that stopped the state machine; written once.
     failed: watch::Sender<Option<Failure>>,
 }
 
 /// The notifications from apply to the rest of consensus.
 pub(super) struct Signals {
-    pub(super) opened: watch::Receiver<Option<LogPos>>,
+    pub(super) own_blank: watch::Receiver<Option<LogPos>>,
     pub(super) failed: watch::Receiver<Option<Failure>>,
 }
 
@@ -64,31 +65,29 @@ impl<M: Machine> RaftMachine<M> {
             ));
         }
 
-        let (opened, opened_rx) = watch::channel(None);
+        let (own_blank, own_blank_rx) = watch::channel(None);
         let (failed, failed_rx) = watch::channel(None);
         let applied = last.map(LogId::from);
-        let this = Self {
+        let adapter = Self {
             machine,
             node,
             applied,
             membership,
             snapshots,
             purged,
-            opened,
+            own_blank,
             failed,
         };
-        Ok((
-            this,
-            Signals {
-                opened: opened_rx,
-                failed: failed_rx,
-            },
-        ))
+        let signals = Signals {
+            own_blank: own_blank_rx,
+            failed: failed_rx,
+        };
+        Ok((adapter, signals))
     }
 
     async fn apply_one(&mut self, entry: Entry) -> io::Result<M::Reply> {
         let at = LogPos::from(entry.log_id);
-        let blank = matches!(entry.payload, EntryPayload::Blank);
+        let is_blank = matches!(entry.payload, EntryPayload::Blank);
         let payload = match entry.payload {
             EntryPayload::Blank => Payload::Blank,
             EntryPayload::Normal(command) => Payload::Command(command.0),
@@ -97,28 +96,30 @@ impl<M: Machine> RaftMachine<M> {
                 Payload::Membership(codec::encode_stored_membership(&self.membership))
             }
         };
+
         let reply = self.machine.apply(at, payload).await.map_err(|error| {
             let failure = Failure::Machine { at, error };
             let error = io::Error::other(failure.clone());
             self.failed.send_replace(Some(failure));
             error
         })?;
+
         self.applied = Some(entry.log_id);
-        if blank && at.leader == self.node {
-            self.opened.send_replace(Some(at));
+        if is_blank && at.leader == self.node {
+            self.own_blank.send_replace(Some(at));
         }
         Ok(reply)
     }
+
     /// Returns the owner's newest snapshot. If the log is purged and the snapshot file was lost,
     /// returns an empty placeholder at the last applied entry: it cannot be sent, and the next real
     /// snapshot replaces it.
     fn current(&self) -> io::Result<Option<Snapshot>> {
-        let newest = self.snapshots.newest();
-        let reached = |at: LogPos| self.applied >= Some(LogId::from(at));
-        if let Some(newest) = newest.filter(|newest| reached(newest.at)) {
-            let membership = codec::decode_stored_membership(newest.membership);
+        if let Some(newest) = self.snapshots.newest()
+            && self.applied >= Some(LogId::from(newest.at))
+        {
             let last_membership =
-                membership.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
+                codec::decode_stored_membership(newest.membership).map_err(invalid_data)?;
             let meta = SnapshotMeta {
                 last_log_id: Some(newest.at.into()),
                 last_membership,
@@ -127,18 +128,23 @@ impl<M: Machine> RaftMachine<M> {
             return Ok(Some(Snapshot { meta, snapshot }));
         }
 
+        if !self.purged {
+            return Ok(None);
+        }
         let meta = SnapshotMeta {
             last_log_id: self.applied,
             last_membership: self.membership.clone(),
         };
-        let snapshot = None;
-        Ok(self.purged.then_some(Snapshot { meta, snapshot }))
+        Ok(Some(Snapshot {
+            meta,
+            snapshot: None,
+        }))
     }
 }
 
 impl<M: Machine> RaftStateMachine<TypeConfig<M::Reply>> for RaftMachine<M> {
     type SnapshotData = SnapshotData;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.applied, self.membership.clone()))
@@ -155,6 +161,7 @@ impl<M: Machine> RaftStateMachine<TypeConfig<M::Reply>> for RaftMachine<M> {
                 // with it, so yield to the thread that is about to write it.
                 give_way();
             }
+
             let reply = self.apply_one(entry).await?;
             if let Some(responder) = responder {
                 responder.send(reply);
@@ -163,14 +170,14 @@ impl<M: Machine> RaftStateMachine<TypeConfig<M::Reply>> for RaftMachine<M> {
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let builder = self.get_snapshot_builder().await;
         let ready = matches!(&builder.0, Ok(Some(_)));
         (force || ready).then_some(builder)
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder(self.current())
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        SnapshotBuilder(self.current())
     }
 
     async fn install_snapshot(&mut self, _: &SnapshotMeta, _: SnapshotData) -> io::Result<()> {
@@ -187,9 +194,9 @@ impl<M: Machine> RaftStateMachine<TypeConfig<M::Reply>> for RaftMachine<M> {
 pub(super) type SnapshotData = Option<Bytes>;
 
 /// A snapshot builder that returns an existing snapshot.
-pub(super) struct Builder(io::Result<Option<Snapshot>>);
+pub(super) struct SnapshotBuilder(io::Result<Option<Snapshot>>);
 
-impl<R: codec::Reply> RaftSnapshotBuilder<TypeConfig<R>> for Builder {
+impl<R: codec::Reply> RaftSnapshotBuilder<TypeConfig<R>> for SnapshotBuilder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {

@@ -3,12 +3,13 @@
 #![allow(clippy::unwrap_used, reason = "test")]
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::storage::RaftLogStorage;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::*;
 use crate::data::wal::{Limits, Wal};
@@ -29,7 +30,7 @@ pub(super) struct JournalState {
 
 impl Journal {
     pub(super) fn state(&self) -> MutexGuard<'_, JournalState> {
-        self.0.lock().unwrap()
+        self.0.lock()
     }
 
     pub(super) fn commands(&self) -> Vec<Bytes> {
@@ -53,6 +54,7 @@ impl Machine for Journal {
             "`{at}` after `{:?}`",
             state.applied
         );
+
         match payload {
             Payload::Blank => {}
             Payload::Membership(bytes) => state.membership = Some(bytes),
@@ -65,6 +67,7 @@ impl Machine for Journal {
             }
             Payload::Command(bytes) => state.commands.push(bytes),
         }
+
         state.applied = Some(at);
         Ok(u64::try_from(state.commands.len()).unwrap())
     }
@@ -85,7 +88,7 @@ impl TestSnapshots {
     }
 
     pub(super) fn received(&self) -> Option<(LogPos, Bytes)> {
-        self.received.lock().unwrap().clone()
+        self.received.lock().clone()
     }
 
     /// Decodes a snapshot into the journal state that it covers.
@@ -122,7 +125,7 @@ impl Snapshots for TestSnapshots {
     }
 
     fn offered(&self, _: u64, at: LogPos, manifest: Option<Bytes>) -> Receiving {
-        let mut received = self.received.lock().unwrap();
+        let mut received = self.received.lock();
         if let Some(manifest) = manifest {
             *received = Some((at, manifest));
         }
@@ -137,10 +140,10 @@ impl Snapshots for TestSnapshots {
 
 /// The in-memory network: calls go directly to the other node's `handle`, unless the link is cut.
 #[derive(Clone, Default)]
-pub(super) struct Network(Arc<Mutex<Links>>);
+pub(super) struct Network(Arc<Mutex<NetworkState>>);
 
 #[derive(Default)]
-struct Links {
+struct NetworkState {
     nodes: BTreeMap<u64, (Consensus<Journal>, Power)>,
     /// The directions in which links are cut.
     cut: BTreeSet<(u64, u64)>,
@@ -167,8 +170,8 @@ impl Power {
 }
 
 impl Network {
-    fn links(&self) -> MutexGuard<'_, Links> {
-        self.0.lock().unwrap()
+    fn links(&self) -> MutexGuard<'_, NetworkState> {
+        self.0.lock()
     }
 
     fn check(&self, from: u64, to: u64) -> Result<(), PeerError> {
@@ -215,24 +218,23 @@ impl PeerTransport for TestTransport {
                 .entries
                 .len();
             let full = usize::try_from(APPEND_BYTES_MAX).unwrap() + (64 << 10);
-            assert!(
-                body.len()
-                    <= if entries > 1 {
-                        full
-                    } else {
-                        PEER_MESSAGE_LEN_MAX
-                    }
-            );
+            let len_max = if entries > 1 {
+                full
+            } else {
+                PEER_MESSAGE_LEN_MAX
+            };
+            assert!(body.len() <= len_max);
             assert!(kind == RaftCall::Append || entries == 0);
         }
 
         let kind = RaftCall::try_from(u8::from(kind)).unwrap();
         self.power.check()?;
         self.network.check(self.node, to)?;
+
         let target = self.network.links().nodes.get(&to).cloned();
         let (target, power) = target.ok_or(PeerError::Unreachable("down".into()))?;
         let response = target.handle(kind, self.node, body).await;
-        let response = response.map_err(|e| PeerError::Refused(e.to_string()))?;
+        let response = response.map_err(|error| PeerError::Refused(error.to_string()))?;
 
         // The call has taken effect, but its response may be lost.
         power.check()?;
@@ -270,6 +272,7 @@ impl Cluster {
         for id in 1..=3 {
             cluster.start(id).await;
         }
+
         let members = (1..=3).map(|id| (id, Self::peer(id))).collect();
         cluster.node(1).initialize(members).await.unwrap();
         cluster
@@ -305,6 +308,7 @@ impl Cluster {
         let env = SimEnv::new(disk, id);
         let (wal, recovered) = Wal::open(&env, "raft", Limits::default()).unwrap();
         self.wals.insert(id, wal.clone());
+
         let power = Power::default();
         let transport = TestTransport {
             node: id,
@@ -339,6 +343,7 @@ impl Cluster {
         let disk = self.disk(id).fork();
         disk.crash(crash);
         self.journals.insert(id, Journal::default());
+
         // The remains of the old node run on a disk that is never read again.
         self.disks.insert(id, disk).unwrap().release_syncs();
         node.shutdown().await;
@@ -416,7 +421,7 @@ impl Cluster {
                         return;
                     }
                 }
-                Err(e) => panic!("{e}"),
+                Err(error) => panic!("{error}"),
             }
         }
     }
@@ -449,6 +454,7 @@ impl Cluster {
             done.then_some(())
         })
         .await;
+
         for id in ids {
             assert_eq!(self.journal(*id).commands(), first.commands(), "node {id}");
         }
@@ -504,12 +510,13 @@ impl LogOnDisk {
     pub(crate) async fn append(&mut self, at: LogPos, command: Bytes) {
         let entry = types::Entry {
             log_id: at.into(),
-            payload: types::EntryPayload::Normal(Command(command)),
+            payload: types::EntryPayload::Normal(RawCommand(command)),
         };
         let done = openraft::storage::IOFlushed::noop();
         let log = &mut self.log;
         let appended = RaftLogStorage::<TypeConfig<u64>>::append(log, [entry], done);
         appended.await.unwrap();
+
         while self.wal.durable_index() < Some(at.index) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }

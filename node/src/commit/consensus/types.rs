@@ -253,15 +253,15 @@ pub struct PeerStatus {
 
 /// The command of one log entry; opaque to consensus.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Command(pub(super) Bytes);
+pub(super) struct RawCommand(pub(super) Bytes);
 
-impl fmt::Debug for Command {
+impl fmt::Debug for RawCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "command of {} bytes", self.0.len())
     }
 }
 
-impl fmt::Display for Command {
+impl fmt::Display for RawCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
@@ -271,7 +271,7 @@ impl fmt::Display for Command {
 pub(super) struct TypeConfig<R>(PhantomData<fn() -> R>);
 
 impl<R: Send + Sync + 'static> RaftTypeConfig for TypeConfig<R> {
-    type D = Command;
+    type D = RawCommand;
     type R = R;
     type NodeId = u64;
     type Node = Peer;
@@ -295,7 +295,7 @@ impl<R: Send + Sync + 'static> RaftTypeConfig for TypeConfig<R> {
 pub(super) type LeaderId = leader_id_adv::LeaderId<u64, u64>;
 pub(super) type LogId = openraft::LogId<LeaderId>;
 pub(super) type Vote = openraft::Vote<LeaderId>;
-pub(super) type EntryPayload = openraft::EntryPayload<Command, u64, Peer>;
+pub(super) type EntryPayload = openraft::EntryPayload<RawCommand, u64, Peer>;
 pub(super) type Entry = openraft::Entry<LeaderId, EntryPayload>;
 pub(super) type Membership = openraft::Membership<u64, Peer>;
 pub(super) type StoredMembership = openraft::StoredMembership<LeaderId, u64, Peer>;

@@ -17,9 +17,11 @@ pub(super) fn catch_panic<T, E: Display>(
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(result) => result.map_err(unreadable),
         Err(panic) => {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-            let text = text.unwrap_or("no message");
+            let text = panic
+                .downcast_ref::<String>()
+                .map(String::as_str)
+                .or_else(|| panic.downcast_ref::<&str>().copied())
+                .unwrap_or("no message");
             Err(StateStoreError(format!("the store panicked: {text}")))
         }
     }
@@ -35,8 +37,7 @@ pub(super) fn after_claim(from: Bound<&[u8]>) -> Bound<&[u8]> {
 
 /// Decodes a stored claim.
 pub(super) fn decode_claim(bytes: &[u8]) -> Result<Claim, StateStoreError> {
-    let claim = Claim::from_bytes(bytes);
-    claim.ok_or_else(|| {
+    Claim::from_bytes(bytes).ok_or_else(|| {
         StateStoreError("the stored claim is invalid or has an unsupported version".to_owned())
     })
 }

@@ -23,16 +23,20 @@ pub struct FlushBatch {
 }
 
 impl FlushBatch {
-    /// Returns whether to hold batches back for more, given that those from position `new` on
+    /// Returns whether to hold batches back for more, given that those from `first_new` on
     /// arrived with the latest marker. An engine sorts and merges few large writes with far less
     /// work than many small ones.
-    pub(crate) fn should_wait(batches: &[Self], new: usize) -> bool {
-        let latest = batches.iter().skip(new);
+    pub(crate) fn should_wait(batches: &[Self], first_new: usize) -> bool {
+        let latest = batches.iter().skip(first_new);
         let changes: usize = latest.map(|batch| batch.changes.len()).sum();
-        let stored = batches.first().and_then(|first| first.from);
-        let stored = stored.map_or(0, |claim| claim.size.0);
+
+        let stored_size = batches
+            .first()
+            .and_then(|first| first.from)
+            .map_or(0, |claim| claim.size.0);
         let size = batches.last().map_or(0, |last| last.to.size.0);
-        changes >= BUSY_CHANGES && size.saturating_sub(stored) < HELD_ENTRIES_MAX
+
+        changes >= BUSY_CHANGES && size.saturating_sub(stored_size) < HELD_ENTRIES_MAX
     }
 
     /// Writes consecutive batches of one state to its store, as one write.
@@ -54,21 +58,27 @@ impl FlushBatch {
 
         let mut previous = store.flushed_claim();
         for batch in batches {
-            if batch.from != previous.replace(batch.to) {
+            if batch.from != previous {
                 let missing = "the previous flush batch is missing".to_owned();
                 return Err(store.fail(StateStoreError(missing)));
             }
+            previous = Some(batch.to);
         }
-        store.flush(&combined(batches), &last.to)
+
+        store.flush(&net_changes(batches), &last.to)
     }
 }
 
 /// Returns the net change of each key, sorted by key.
-fn combined(batches: &[FlushBatch]) -> Vec<Delta> {
-    let changes = batches.iter().flat_map(|batch| &batch.changes);
-    let mut changes: Vec<Delta> = changes.cloned().collect();
+fn net_changes(batches: &[FlushBatch]) -> Vec<Delta> {
+    let mut changes: Vec<Delta> = batches
+        .iter()
+        .flat_map(|batch| &batch.changes)
+        .cloned()
+        .collect();
+
     // The sort is stable, so the changes of one key stay in their order.
-    changes.sort_by(|one, other| one.key.cmp(&other.key));
+    changes.sort_by(|left, right| left.key.cmp(&right.key));
     changes.dedup_by(|later, earlier| {
         let is_same = later.key == earlier.key;
         if is_same {

@@ -2,15 +2,16 @@
 
 use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use candor_ledger::rules::{Key, Prefix, StateDigest, ViewError};
+use parking_lot::Mutex;
 
 use super::filter::{BitPositions, BloomFilter};
 use super::packing::{pack, unpack};
 use super::store::{
-    CHECK_RECORDS, Delta, OVERHEAD_BYTES, Pair, SharedBytes, StateStore, StateStoreError, start,
-    verify_checksum,
+    CHECK_RECORDS, Delta, OVERHEAD_BYTES, Pair, SharedBytes, StateStore, StateStoreError,
+    lower_bound, verify_checksum,
 };
 use super::{Claim, MemoryLimits};
 use crate::data::cache::Cache;
@@ -32,13 +33,13 @@ pub(super) struct CachedStore {
     is_verified: AtomicBool,
     /// Whether the filter has all erased digests, even if it lacks other keys.
     has_all_erased: AtomicBool,
-    flushed: Mutex<Flushed>,
+    flushed: Mutex<FlushState>,
     failed: Mutex<Option<StateStoreError>>,
 }
 
 /// The store's position, and the scans that each flush must correct.
 #[derive(Default)]
-struct Flushed {
+struct FlushState {
     /// The claim of the store's contents; `None` before the first flush.
     claim: Option<Claim>,
     /// Set while the store may be ahead of `claim`. Scans then pause.
@@ -70,13 +71,14 @@ impl CachedStore {
 
     /// Continues from a store that has contents, which are not verified yet.
     pub(super) fn start_from(&self, claim: Claim) -> Result<(), ViewError> {
-        lock(&self.flushed).claim = Some(claim);
+        self.flushed.lock().claim = Some(claim);
         self.is_verified.store(false, Ordering::Release);
+
         // Every content is looked up among these, and many ledgers have few.
-        let within = Prefix::erased();
-        let within = within.as_bytes();
-        let mut erased = self.range(within, start(within, None), CHECK_RECORDS)?;
-        erased.retain(|(key, _)| key.starts_with(within));
+        let prefix = Prefix::erased();
+        let prefix = prefix.as_bytes();
+        let mut erased = self.range(prefix, lower_bound(prefix, None), CHECK_RECORDS)?;
+        erased.retain(|(key, _)| key.starts_with(prefix));
         for (key, _) in &erased {
             self.add_key(key);
         }
@@ -91,12 +93,17 @@ impl CachedStore {
         if self.filter_covers(key) && !self.filter.may_contain(key) {
             return Ok(None);
         }
+
         if Key::indexed_entry(key).is_some() {
             // It may be packed under another key.
             let first = self.range(&[], Bound::Included(key), 1)?.pop();
-            return Ok(first.and_then(|(found, record)| (*found == *key).then_some(record)));
+            return Ok(match first {
+                Some((found, record)) if *found == *key => Some(record),
+                _ => None,
+            });
         }
-        if let Some(record) = lock(&self.cache).get(key) {
+
+        if let Some(record) = self.cache.lock().get(key) {
             return Ok(record);
         }
 
@@ -105,14 +112,14 @@ impl CachedStore {
             let record = stored.as_deref().map(|stored| verify_checksum(key, stored));
             Ok(record.transpose()?.map(Arc::from))
         })?;
-        cache_record(&mut lock(&self.cache), &Arc::from(key), record.clone());
+        cache_record(&mut self.cache.lock(), &Arc::from(key), record.clone());
         Ok(record)
     }
 
     /// Reads up to `limit` records, starting at `from`. It may stop at the end of a prefix.
     pub(super) fn range(
         &self,
-        within: &[u8],
+        prefix: &[u8],
         from: Bound<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Pair>, ViewError> {
@@ -120,7 +127,7 @@ impl CachedStore {
             let mut pairs = Vec::new();
             let mut unpacked = Ok(());
             let wanted = (from, Bound::Unbounded);
-            store.visit_range(within, from, limit, &mut |key, stored| {
+            store.visit_range(prefix, from, limit, &mut |key, stored| {
                 unpacked = unpack(key, stored, |key, record| {
                     if pairs.len() < limit && RangeBounds::<[u8]>::contains(&wanted, key) {
                         pairs.push((Arc::from(key), Arc::from(record)));
@@ -150,39 +157,42 @@ impl CachedStore {
     }
 
     pub(super) fn flushed_claim(&self) -> Option<Claim> {
-        lock(&self.flushed).claim
+        self.flushed.lock().claim
     }
 
     /// Writes changes, which are sorted by key and lead from the flushed claim to `to`.
     pub(super) fn flush(&self, changes: &[Delta], to: &Claim) -> Result<(), StateStoreError> {
         let stored = pack(changes);
         let scans: Vec<_> = {
-            let mut flushed = lock(&self.flushed);
+            let mut flushed = self.flushed.lock();
             flushed.is_writing = true;
             flushed.scans.iter().filter_map(Weak::upgrade).collect()
         };
+
         let written = self.guarded(|store| store.keep(&stored, to));
         for progress in scans {
-            lock(&progress).correct(changes);
+            progress.lock().correct(changes);
         }
 
-        let mut flushed = lock(&self.flushed);
-        (flushed.claim, flushed.is_writing) = (Some(*to), false);
+        let mut flushed = self.flushed.lock();
+        flushed.claim = Some(*to);
+        flushed.is_writing = false;
         drop(flushed);
+
         written.map_err(|error| StateStoreError(error.0))?;
         self.update_cache(changes);
         Ok(())
     }
 
     pub(super) fn prepare_to_close(&self) -> Result<(), StateStoreError> {
-        let prepared = self.guarded(StateStore::prepare_to_close);
-        prepared.map_err(|error| StateStoreError(error.0))
+        self.guarded(StateStore::prepare_to_close)
+            .map_err(|error| StateStoreError(error.0))
     }
 
     /// Registers a scan, which flushes correct until it is dropped.
     pub(super) fn start_scan(&self) -> Arc<Mutex<ScanProgress>> {
         let progress = Arc::default();
-        let scans = &mut lock(&self.flushed).scans;
+        let scans = &mut self.flushed.lock().scans;
         scans.retain(|scan| scan.strong_count() > 0);
         scans.push(Arc::downgrade(&progress));
         progress
@@ -191,14 +201,16 @@ impl CachedStore {
     /// Takes one step of a scan; see [`super::StoreScan::step`].
     pub(super) fn scan(&self, progress: &Mutex<ScanProgress>) -> Result<Option<usize>, ViewError> {
         // The lock keeps a flush from starting during the step.
-        let flushed = lock(&self.flushed);
+        let flushed = self.flushed.lock();
         if flushed.is_writing {
             return Ok(Some(0));
         }
 
-        let mut progress = lock(progress);
-        let from = progress.last.as_deref();
-        let from = from.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut progress = progress.lock();
+        let from = match progress.last.as_deref() {
+            Some(last) => Bound::Excluded(last),
+            None => Bound::Unbounded,
+        };
         let mut bytes = 0;
         for (key, record) in self.range(&[], from, CHECK_RECORDS)? {
             bytes += key.len() + record.len();
@@ -210,9 +222,10 @@ impl CachedStore {
         if bytes > 0 {
             return Ok(Some(bytes));
         }
+
         if let Some(claim) = flushed.claim {
-            let compared = self.compare(claim, progress.digest);
-            compared.map_err(|error| ViewError(error.0))?;
+            self.compare(claim, progress.digest)
+                .map_err(|error| ViewError(error.0))?;
         }
         Ok(None)
     }
@@ -224,6 +237,7 @@ impl CachedStore {
             let problem = format!("the store claims {claim} but contains {actual}");
             return Err(self.fail(StateStoreError(problem)));
         }
+
         self.is_verified.store(true, Ordering::Release);
         Ok(())
     }
@@ -233,16 +247,16 @@ impl CachedStore {
     }
 
     pub(super) fn cache_bytes(&self) -> usize {
-        lock(&self.cache).weight()
+        self.cache.lock().weight()
     }
 
     pub(super) fn failed(&self) -> Option<StateStoreError> {
-        lock(&self.failed).clone()
+        self.failed.lock().clone()
     }
 
     /// Marks the store as permanently failed.
     pub(super) fn fail(&self, error: StateStoreError) -> StateStoreError {
-        lock(&self.failed).get_or_insert_with(|| error.clone());
+        self.failed.lock().get_or_insert_with(|| error.clone());
         // A damaged store may have kept keys out of the filter.
         self.is_verified.store(false, Ordering::Release);
         self.has_all_erased.store(false, Ordering::Release);
@@ -264,22 +278,23 @@ impl CachedStore {
             if Key::indexed_entry(key).is_some() {
                 continue;
             }
-            let mut cache = lock(&self.cache);
+
+            let mut cache = self.cache.lock();
             if Key::is_subject(key) || cache.get(key).is_some() {
                 cache_record(&mut cache, key, after.clone());
             }
         }
     }
 
+    /// Runs an operation unless the store has failed, and makes its error permanent.
     fn guarded<T>(
         &self,
         operation: impl FnOnce(&dyn StateStore) -> Result<T, StateStoreError>,
     ) -> Result<T, ViewError> {
-        let result = match self.failed() {
-            Some(error) => return Err(ViewError(error.0)),
-            None => operation(self.store.as_ref()),
-        };
-        result.map_err(|error| ViewError(self.fail(error).0))
+        if let Some(error) = self.failed() {
+            return Err(ViewError(error.0));
+        }
+        operation(self.store.as_ref()).map_err(|error| ViewError(self.fail(error).0))
     }
 }
 
@@ -295,8 +310,4 @@ impl ScanProgress {
 fn cache_record(cache: &mut RecordCache, key: &SharedBytes, record: Option<SharedBytes>) {
     let bytes = key.len() + record.as_ref().map_or(0, |record| record.len()) + OVERHEAD_BYTES;
     cache.insert(key, record, bytes);
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,9 +3,8 @@
 //! The digest is a sum, so any reader may take any key range. The key distribution is unknown in
 //! advance, so an idle reader is given half of another reader's remaining range.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-
 use candor_ledger::rules::{StateDigest, StateHasher};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::cached_store::CachedStore;
 use super::filter::BitPositions;
@@ -15,32 +14,35 @@ use super::{StateStore, StateStoreError};
 use crate::env::on_each_core;
 
 /// The number of records or entries between two progress messages.
-pub(super) const PROGRESS: u64 = 1_000_000;
+pub(super) const PROGRESS_INTERVAL: u64 = 1_000_000;
 
 /// Returns the digest of all records in a store, and fills the Bloom filter of `cached`.
 pub(super) fn read_all(
     store: &dyn StateStore,
     cached: &CachedStore,
 ) -> Result<StateDigest, StateStoreError> {
-    let readers = Readers::of(KeyRange::default());
+    let readers = ReaderPool::new(KeyRange::default());
     on_each_core(|| {
         while let Some(reader) = readers.next() {
             reader.read(store, cached);
         }
     });
+
     let shared = readers.shared.into_inner();
-    let shared = shared.unwrap_or_else(PoisonError::into_inner);
-    shared.failed.map_or(Ok(shared.digest), Err)
+    match shared.failed {
+        Some(error) => Err(error),
+        None => Ok(shared.digest),
+    }
 }
 
 /// The parallel readers of one store.
-struct Readers {
-    shared: Mutex<Shared>,
+struct ReaderPool {
+    shared: Mutex<PoolState>,
     /// Signals that a range is available, or that no more will be.
     changed: Condvar,
 }
 
-struct Shared {
+struct PoolState {
     /// The ranges that no reader has taken yet.
     unassigned: Vec<KeyRange>,
     reading: usize,
@@ -60,8 +62,8 @@ struct KeyRange {
 }
 
 /// The reader of one key range.
-struct Reader<'a> {
-    readers: &'a Readers,
+struct RangeReader<'a> {
+    readers: &'a ReaderPool,
     range: KeyRange,
     /// The last key read; empty before the first.
     last: Vec<u8>,
@@ -72,9 +74,9 @@ struct Reader<'a> {
     positions: Vec<BitPositions>,
 }
 
-impl Readers {
-    fn of(all: KeyRange) -> Self {
-        let shared = Shared {
+impl ReaderPool {
+    fn new(all: KeyRange) -> Self {
+        let shared = PoolState {
             unassigned: vec![all],
             reading: 0,
             waiting: 0,
@@ -89,7 +91,7 @@ impl Readers {
     }
 
     /// Waits for a range; `None` once all are read or one has failed.
-    fn next(&self) -> Option<Reader<'_>> {
+    fn next(&self) -> Option<RangeReader<'_>> {
         let mut shared = self.shared();
         loop {
             if shared.failed.is_some() {
@@ -97,7 +99,7 @@ impl Readers {
             }
             if let Some(range) = shared.unassigned.pop() {
                 shared.reading += 1;
-                return Some(Reader {
+                return Some(RangeReader {
                     readers: self,
                     range,
                     last: Vec::new(),
@@ -107,22 +109,23 @@ impl Readers {
                 });
             }
 
+            // Only an active reader can give away a new range.
             if shared.reading == 0 {
                 return None;
             }
+
             shared.waiting += 1;
-            let woken = self.changed.wait(shared);
-            shared = woken.unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut shared);
             shared.waiting -= 1;
         }
     }
 
-    fn shared(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    fn shared(&self) -> MutexGuard<'_, PoolState> {
+        self.shared.lock()
     }
 }
 
-impl Reader<'_> {
+impl RangeReader<'_> {
     fn read(mut self, store: &dyn StateStore, cached: &CachedStore) {
         let from = std::mem::take(&mut self.range.from);
         let mut visited = Ok(true);
@@ -131,6 +134,7 @@ impl Reader<'_> {
             matches!(visited, Ok(true))
         });
         cached.add_keys(&self.positions);
+
         let mut shared = self.readers.shared();
         match read.and(visited) {
             Ok(_) => shared.digest.add_all(self.hasher.digest()),
@@ -145,11 +149,8 @@ impl Reader<'_> {
         stored: &[u8],
         cached: &CachedStore,
     ) -> Result<bool, StateStoreError> {
-        if self
-            .range
-            .until
-            .as_deref()
-            .is_some_and(|until| key >= until)
+        if let Some(until) = self.range.until.as_deref()
+            && key >= until
         {
             return Ok(false);
         }
@@ -158,9 +159,12 @@ impl Reader<'_> {
         }
 
         unpack(key, stored, |key, record| self.hasher.add(key, record))?;
-        self.positions.extend(cached.positions(key));
+        if let Some(positions) = cached.positions(key) {
+            self.positions.push(positions);
+        }
         self.last.clear();
         self.last.extend_from_slice(key);
+
         self.records += 1;
         if self.records == CHECK_RECORDS {
             cached.add_keys(&self.positions);
@@ -175,9 +179,10 @@ impl Reader<'_> {
         let mut shared = self.readers.shared();
         let before = shared.records;
         shared.records += u64::try_from(std::mem::take(&mut self.records)).unwrap_or_default();
-        if before / PROGRESS != shared.records / PROGRESS {
+        if before / PROGRESS_INTERVAL != shared.records / PROGRESS_INTERVAL {
             tracing::info!(records = shared.records, "verifying the state store");
         }
+
         if shared.waiting > shared.unassigned.len()
             && let Some(half) = self.range.split(&self.last)
         {
@@ -187,7 +192,7 @@ impl Reader<'_> {
     }
 }
 
-impl Drop for Reader<'_> {
+impl Drop for RangeReader<'_> {
     fn drop(&mut self) {
         self.readers.shared().reading -= 1;
         self.readers.changed.notify_all();
@@ -206,8 +211,11 @@ impl KeyRange {
 /// Returns a key between `low` and `high`: the midpoint of the eight bytes after their common
 /// prefix, or `None` if those bytes leave no key in between.
 fn middle(low: &[u8], high: Option<&[u8]>) -> Option<Vec<u8>> {
-    let common_len = low.iter().zip(high.unwrap_or_default());
-    let common_len = common_len.take_while(|(low, high)| low == high).count();
+    let common_len = low
+        .iter()
+        .zip(high.unwrap_or_default())
+        .take_while(|(low, high)| low == high)
+        .count();
     let number = |key: &[u8]| {
         let mut bytes = [0; 8];
         for (to, from) in bytes.iter_mut().zip(key.iter().skip(common_len)) {
@@ -215,6 +223,7 @@ fn middle(low: &[u8], high: Option<&[u8]>) -> Option<Vec<u8>> {
         }
         u64::from_be_bytes(bytes)
     };
+
     let low_number = number(low);
     let middle = low_number.midpoint(high.map_or(u64::MAX, number));
     let common = low.get(..common_len).unwrap_or_default();

@@ -35,7 +35,11 @@ impl Claim {
         let (versions, rest) = bytes.split_first_chunk::<2>()?;
         let (size, rest) = rest.split_first_chunk::<8>()?;
         let (head, digest) = rest.split_first_chunk::<32>()?;
-        (*versions == [VERSION, RECORD_VERSION]).then_some(Self {
+        if *versions != [VERSION, RECORD_VERSION] {
+            return None;
+        }
+
+        Some(Self {
             size: TreeSize(u64::from_le_bytes(*size)),
             head: ChainHash(*head),
             digest: StateDigest(digest.try_into().ok()?),

@@ -35,10 +35,10 @@ impl<D: Disk> StoreDir<D> {
     /// Returns the store's path, and removes everything else in `state/`, including other engines'
     /// stores.
     pub(super) fn current(&self) -> Result<PathBuf, StateStoreError> {
-        let not_real = || io::Error::other("the state directory is not on a real file system");
-        let path = self.prepare(false).map(|path| self.disk.real_path(&path));
-        let path = path.and_then(|path| path.ok_or_else(not_real));
-        path.map_err(unreadable)
+        let path = self.prepare(false).map_err(unreadable)?;
+        self.disk
+            .real_path(&path)
+            .ok_or_else(|| unreadable("the state directory is not on a real file system"))
     }
 
     /// Deletes the store.
@@ -51,23 +51,26 @@ impl<D: Disk> StoreDir<D> {
     pub(super) fn prepare(&self, fresh: bool) -> io::Result<String> {
         let disk = &self.disk;
         disk.create_dir_all(STATE_DIR)?;
-        let entry = disk.list(STATE_DIR)?;
-        let number = |name: &str| {
-            let (engine, number) = name.rsplit_once('.')?;
-            let number: u64 = number.parse().ok()?;
-            Some((engine == self.engine, number))
-        };
-        let numbers = entry.iter().filter_map(|entry| number(&entry.name));
-        let newest = numbers.max_by_key(|(_, number)| *number);
+        let entries = disk.list(STATE_DIR)?;
+
+        let newest = entries
+            .iter()
+            .filter_map(|entry| {
+                let (engine, number) = entry.name.rsplit_once('.')?;
+                Some((engine, number.parse::<u64>().ok()?))
+            })
+            .max_by_key(|(_, number)| *number);
         let number = match newest {
-            Some((true, number)) if !fresh => number,
+            Some((engine, number)) if engine == self.engine && !fresh => number,
             Some((_, number)) => number.saturating_add(1),
             None => 1,
         };
+
         let name = format!("{}.{number}", self.engine);
         let path = format!("{STATE_DIR}/{name}");
         disk.create_dir_all(&path)?;
-        for other in entry.into_iter().filter(|entry| entry.name != name) {
+
+        for other in entries.into_iter().filter(|entry| entry.name != name) {
             let path = format!("{STATE_DIR}/{}", other.name);
             if other.is_dir {
                 disk.remove_dir_all(&path)?;

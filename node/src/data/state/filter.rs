@@ -37,7 +37,7 @@ impl BloomFilter {
     /// Creates an empty filter of about `bytes` bytes. A page takes memory only once a key is in
     /// it.
     pub(super) fn new(bytes: usize) -> Self {
-        let words = (bytes / 8 / LINE_WORDS).max(1) * LINE_WORDS;
+        let words = (bytes / size_of::<u64>() / LINE_WORDS).max(1) * LINE_WORDS;
         Self {
             words: <[AtomicU64]>::new_box_zeroed_with_elems(words)
                 .expect("invariant: allocation does not fail"),
@@ -74,8 +74,10 @@ impl BloomFilter {
         let mut hasher = DefaultHasher::new();
         hasher.write(key);
         let line = hasher.finish();
+        // One more byte yields a second hash of the same key.
         hasher.write_u8(0);
         let bits = hasher.finish();
+
         let lines = u64::try_from(self.words.len() / LINE_WORDS).unwrap_or(u64::MAX);
         let first = usize::try_from(line % lines).unwrap_or_default() * LINE_WORDS;
         BitPositions { first, bits }
@@ -93,9 +95,10 @@ impl BloomFilter {
 impl BitPositions {
     fn words(self) -> impl Iterator<Item = (usize, u64)> {
         (0..PROBES).map(move |probe| {
-            let at = self.bits >> (9 * probe);
-            let word = usize::try_from(at >> 6 & 7).unwrap_or_default();
-            (self.first + word, 1 << (at & 63))
+            // Of a probe's nine bits, the upper three select the word, and the lower six its bit.
+            let probe_bits = self.bits >> (9 * probe);
+            let word = usize::try_from(probe_bits >> 6 & 7).unwrap_or_default();
+            (self.first + word, 1 << (probe_bits & 63))
         })
     }
 }
@@ -108,17 +111,17 @@ mod tests {
     #[test]
     fn there_are_no_false_negatives_and_few_false_positives() {
         let filter = BloomFilter::new(16 * 1024);
-        let key = |at: u32| at.to_be_bytes();
-        for at in 0..5_000 {
-            filter.add(&key(at));
+        let key = |number: u32| number.to_be_bytes();
+        for number in 0..5_000 {
+            filter.add(&key(number));
         }
 
         let others: Vec<_> = (5_000..10_000)
-            .map(|at| filter.positions(&key(at)))
+            .map(|number| filter.positions(&key(number)))
             .collect();
         filter.add_all(&others);
-        assert!((0..10_000).all(|at| filter.may_contain(&key(at))));
-        let others = (10_000..60_000).filter(|at| filter.may_contain(&key(*at)));
+        assert!((0..10_000).all(|number| filter.may_contain(&key(number))));
+        let others = (10_000..60_000).filter(|number| filter.may_contain(&key(*number)));
         assert!(others.count() < 500);
     }
 }

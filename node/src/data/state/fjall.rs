@@ -80,6 +80,7 @@ impl<D: Disk> Engine for FjallEngine<D> {
                 .worker_threads(1)
                 .open()?;
             let records = database.keyspace(KEYSPACE, || options(self.table_bytes))?;
+
             let store: Arc<dyn StateStore> = Arc::new(FjallStore {
                 database,
                 records,
@@ -103,6 +104,7 @@ fn options(memtable_bytes: u64) -> KeyspaceCreateOptions {
     let compaction = Leveled::default()
         .with_l0_threshold(LEVEL_0_TABLES)
         .with_table_target_size(MERGED_TABLE_BYTES);
+
     KeyspaceCreateOptions::default()
         .max_memtable_size(memtable_bytes)
         .filter_policy(FilterPolicy::all(filter))
@@ -126,6 +128,7 @@ impl FjallStore {
         }
 
         tables.finish()?;
+
         // Unlike a batch, an ingestion neither waits for merges that are behind nor reports that
         // one has failed.
         while self.records.l0_table_count() >= 3 * usize::from(LEVEL_0_TABLES)
@@ -145,6 +148,7 @@ impl FjallStore {
                 None => batch.remove(&self.records, &key[..]),
             }
         }
+
         batch.insert(&self.records, CLAIM, claim);
         batch.commit()
     }

@@ -1,7 +1,7 @@
 //! The live state, which apply changes and the rules read: a write buffer over the store.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::Subject;
@@ -10,10 +10,11 @@ use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::{
     self, Changes, Key, Prefix, Record, StateDigest, StateView, ViewError, register,
 };
+use parking_lot::Mutex;
 
 use super::cached_store::CachedStore;
 use super::check::read_all;
-use super::store::{Delta, Lookup, start};
+use super::store::{Delta, Lookup, lower_bound};
 use super::windows::{WindowLookup, Windows};
 use super::write_buffer::WriteBuffer;
 use super::{
@@ -72,16 +73,20 @@ impl LiveState {
         }
 
         let log = rules::log(&state).map_err(unreadable)?;
-        let position = log.map_or((state.size, state.head), |log| (log.size, log.head));
-        if position != (claim.size, claim.head) {
-            let size = position.0;
+        let (size, head) = match log {
+            Some(log) => (log.size, log.head),
+            None => (state.size, state.head),
+        };
+        if size != claim.size || head != claim.head {
             return Err(StateStoreError(format!(
                 "the store claims {claim} but its records end at size `{size}`"
             )));
         }
 
         state.last_batch = Some(claim);
-        (state.size, state.head, state.digest) = (claim.size, claim.head, claim.digest);
+        state.size = claim.size;
+        state.head = claim.head;
+        state.digest = claim.digest;
         Ok(state)
     }
 
@@ -97,15 +102,18 @@ impl LiveState {
             // An index key of a new entry cannot exist yet, and looking it up would dominate the
             // cost.
             let is_new = Key::indexed_entry(key).is_some_and(|seq| seq.0 >= self.size.0);
-            let before = match record {
-                _ if is_new => None,
-                Some(_) => self.find(key)?,
-                None => self.find_deleted(key)?,
+            let before = if is_new {
+                None
+            } else if record.is_some() {
+                self.find(key)?
+            } else {
+                self.find_deleted(key)?
             };
             let after = record.map(|record| match record {
                 Record::Present => Arc::clone(&present),
                 other => Arc::from(other.to_bytes()),
             });
+
             if before != after {
                 let key = Arc::from(key);
                 deltas.push(Delta { key, before, after });
@@ -113,11 +121,12 @@ impl LiveState {
         }
 
         if let Some(Some(Record::Log(log))) = changes.get(&Key::Log) {
-            (self.size, self.head) = (log.size, log.head);
+            self.size = log.size;
+            self.head = log.head;
         }
         self.digest.change_all(deltas.iter().map(Delta::parts));
+
         let registers = self.registers.get_mut();
-        let registers = registers.unwrap_or_else(PoisonError::into_inner);
         for (tenant, _) in changes
             .iter()
             .filter_map(|(key, _)| register::change_in(key))
@@ -126,7 +135,6 @@ impl LiveState {
         }
 
         let windows = self.windows.get_mut();
-        let windows = windows.unwrap_or_else(PoisonError::into_inner);
         for delta in deltas {
             windows.change(&delta.key, delta.after.as_ref());
             self.store.add_key(&delta.key);
@@ -205,7 +213,7 @@ impl LiveState {
         limit: usize,
     ) -> Result<Vec<Key>, ViewError> {
         let after = after.map(Key::to_bytes);
-        let (pairs, _) = self.merged(within.as_bytes(), after.as_deref(), limit)?;
+        let (pairs, _) = self.read_merged(within.as_bytes(), after.as_deref(), limit)?;
         let keys = pairs.iter().map(|(key, _)| Key::from_bytes(key));
         Ok(keys.collect::<Result<_, _>>()?)
     }
@@ -265,7 +273,7 @@ impl LiveState {
 
     /// Like `find` for a key that is being deleted, which usually was just read from a window.
     fn find_deleted(&self, key: &[u8]) -> Result<Option<SharedBytes>, ViewError> {
-        let windows = self.windows.lock().unwrap_or_else(PoisonError::into_inner);
+        let windows = self.windows.lock();
         match windows.get(key) {
             Lookup::Record(record) => Ok(Some(record)),
             Lookup::Nothing | Lookup::Unknown => self.find(key),
@@ -273,24 +281,25 @@ impl LiveState {
     }
 
     /// Returns the first key with a prefix after `after`, using the prefix's window if it has one.
-    fn find_next(&self, within: &Prefix, after: Option<&[u8]>) -> Result<Option<Pair>, ViewError> {
-        let bytes = within.as_bytes();
-        if !within.is_queue() {
-            return Ok(self.merged(bytes, after, 1)?.0.pop());
+    fn find_next(&self, prefix: &Prefix, after: Option<&[u8]>) -> Result<Option<Pair>, ViewError> {
+        let bytes = prefix.as_bytes();
+        if !prefix.is_queue() {
+            return Ok(self.read_merged(bytes, after, 1)?.0.pop());
         }
 
         loop {
-            let windows = || self.windows.lock().unwrap_or_else(PoisonError::into_inner);
-            let lookup = windows().next(bytes, after);
+            let lookup = self.windows.lock().next(bytes, after);
             match lookup {
                 WindowLookup::Next(next) => return Ok(next),
-                WindowLookup::Unknown => return Ok(self.merged(bytes, after, 1)?.0.pop()),
+                WindowLookup::Unknown => return Ok(self.read_merged(bytes, after, 1)?.0.pop()),
                 WindowLookup::Continue(from) => {
                     // Read without the lock: the state cannot change while it is borrowed, and
                     // another reader that extends the same window adds the same keys.
                     let (pairs, exhausted) =
-                        self.merged(bytes, from.as_deref(), WINDOW_READ_RECORDS)?;
-                    windows().extend(bytes, from.as_deref(), &pairs, exhausted);
+                        self.read_merged(bytes, from.as_deref(), WINDOW_READ_RECORDS)?;
+                    self.windows
+                        .lock()
+                        .extend(bytes, from.as_deref(), &pairs, exhausted);
                 }
             }
         }
@@ -298,44 +307,47 @@ impl LiveState {
 
     /// Merges the write buffer and the store: returns up to `limit` records with a prefix after
     /// `after`, and whether the range is exhausted.
-    fn merged(
+    fn read_merged(
         &self,
-        within: &[u8],
+        prefix: &[u8],
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<(Vec<Pair>, bool), ViewError> {
         let mut pairs = Vec::new();
-        let mut buffer = self.buffer.range(within, after).peekable();
+        let mut buffer = self.buffer.range(prefix, after).peekable();
         let mut from: Option<SharedBytes> = after.map(Arc::from);
         loop {
-            let step = limit.max(READ_RECORDS_MIN);
-            let stored = self
-                .store
-                .range(within, start(within, from.as_deref()), step)?;
-            let short_read = stored.len() < step;
-            let in_range = |key: &[u8]| key.starts_with(within);
-            let beyond = stored.last().is_none_or(|(key, _)| !in_range(key));
-            let ends = short_read || beyond;
+            let page_len = limit.max(READ_RECORDS_MIN);
+            let stored =
+                self.store
+                    .range(prefix, lower_bound(prefix, from.as_deref()), page_len)?;
+            let short_read = stored.len() < page_len;
+            let in_range = |key: &[u8]| key.starts_with(prefix);
+            let is_past_prefix = stored.last().is_none_or(|(key, _)| !in_range(key));
+            let is_last_page = short_read || is_past_prefix;
+
             for (key, record) in stored.into_iter().filter(|(key, _)| in_range(key)) {
                 // Buffered keys before this one come first, and a buffered change to this key
                 // overrides it.
-                let mut changed = false;
-                while let Some((new, record)) = buffer.next_if(|(new, _)| *new <= key) {
-                    changed |= new == key;
-                    if push(&mut pairs, limit, &new, record.as_ref()) {
+                let mut is_overridden = false;
+                while let Some((buffered_key, record)) =
+                    buffer.next_if(|(buffered_key, _)| *buffered_key <= key)
+                {
+                    is_overridden |= buffered_key == key;
+                    if push_until_full(&mut pairs, limit, &buffered_key, record.as_ref()) {
                         return Ok((pairs, false));
                     }
                 }
 
-                if !changed && push(&mut pairs, limit, &key, Some(&record)) {
+                if !is_overridden && push_until_full(&mut pairs, limit, &key, Some(&record)) {
                     return Ok((pairs, false));
                 }
                 from = Some(key);
             }
 
-            if ends {
-                for (new, record) in buffer {
-                    if push(&mut pairs, limit, &new, record.as_ref()) {
+            if is_last_page {
+                for (buffered_key, record) in buffer {
+                    if push_until_full(&mut pairs, limit, &buffered_key, record.as_ref()) {
                         return Ok((pairs, false));
                     }
                 }
@@ -346,7 +358,7 @@ impl LiveState {
 }
 
 /// Adds a key unless it is deleted, and returns whether `limit` is reached.
-fn push(
+fn push_until_full(
     pairs: &mut Vec<Pair>,
     limit: usize,
     key: &SharedBytes,
@@ -360,9 +372,10 @@ fn push(
 
 impl StateView for LiveState {
     fn get(&self, key: &Key) -> Result<Option<Record>, ViewError> {
-        let record = self.find(&key.to_bytes())?;
-        let record = record.map(|record| Record::from_bytes(&record));
-        Ok(record.transpose()?)
+        let Some(bytes) = self.find(&key.to_bytes())? else {
+            return Ok(None);
+        };
+        Ok(Some(Record::from_bytes(&bytes)?))
     }
 
     fn next(
@@ -378,18 +391,15 @@ impl StateView for LiveState {
     }
 
     fn register(&self, tenant: &str) -> Result<Arc<Register>, ViewError> {
-        let registers = || {
-            self.registers
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
-        if let Some(register) = registers().get(tenant) {
+        if let Some(register) = self.registers.lock().get(tenant) {
             return Ok(Arc::clone(register));
         }
 
         // Read without the lock: the state cannot change while it is borrowed.
         let register = Arc::new(register::read(self, tenant)?);
-        registers().insert(tenant.to_owned(), Arc::clone(&register));
+        self.registers
+            .lock()
+            .insert(tenant.to_owned(), Arc::clone(&register));
         Ok(register)
     }
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use super::Claim;
 use super::store::{Change, Engine, RawPairs, SharedBytes, StateStore, StateStoreError};
@@ -32,24 +34,24 @@ impl Engine for MemoryEngine {
 
 impl StateStore for MemoryStore {
     fn claim(&self) -> Result<Option<Claim>, StateStoreError> {
-        let contents = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let contents = self.0.read();
         Ok(contents.claim)
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateStoreError> {
-        let contents = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let contents = self.0.read();
         Ok(contents.records.get(key).map(|record| record.to_vec()))
     }
 
     fn range(&self, from: Bound<&[u8]>, limit: usize) -> Result<RawPairs, StateStoreError> {
-        let contents = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let contents = self.0.read();
         let range = contents.records.range::<[u8], _>((from, Bound::Unbounded));
         let pairs = range.map(|(key, record)| (key.to_vec(), record.to_vec()));
         Ok(pairs.take(limit).collect())
     }
 
     fn keep(&self, changes: &[Change], claim: &Claim) -> Result<(), StateStoreError> {
-        let mut contents = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut contents = self.0.write();
         for (key, record) in changes {
             match record {
                 Some(record) => drop(contents.records.insert(Arc::clone(key), Arc::clone(record))),

@@ -4,7 +4,7 @@ use candor_ledger::entry::{Entry, EntryError};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::{EvolveError, ViewError, evolve_all};
 
-use super::check::PROGRESS;
+use super::check::PROGRESS_INTERVAL;
 use super::store::unreadable;
 use super::{Engine, FlushBatch, LiveState, MemoryLimits, StateStoreError};
 use crate::data::store::{LedgerReader, Marker, StoreError};
@@ -69,17 +69,14 @@ pub fn open<D: Disk>(
     ledger: &LedgerReader<D>,
     marker: &Marker,
 ) -> Result<(LiveState, StateOrigin), StateError> {
-    let (mut rebuild, origin) = match check(engine, limits, ledger, marker.size) {
+    let (mut rebuild, origin) = match load_if_valid(engine, limits, ledger, marker.size) {
         Ok(state) => {
-            let durable = marker.size;
-            let until = marker.size;
-            let ledger = ledger.clone();
             let origin = StateOrigin::Loaded { size: state.size };
             let rebuild = Rebuild {
                 state,
-                ledger,
-                durable,
-                until,
+                ledger: ledger.clone(),
+                durable: marker.size,
+                until: marker.size,
             };
             (rebuild, origin)
         }
@@ -90,6 +87,7 @@ pub fn open<D: Disk>(
             (rebuild, StateOrigin::Rebuilt { why })
         }
     };
+
     while rebuild.step_blocking()? {}
     if matches!(origin, StateOrigin::Rebuilt { .. }) && marker.size.0 > 0 {
         // Flush now: if the node applied nothing more, the next start would repeat the rebuild.
@@ -154,12 +152,13 @@ impl<D: Disk> Rebuild<D> {
     }
 
     fn replay_page(&mut self, lines: &[Vec<u8>]) -> Result<bool, StateError> {
-        let next = self.state.size.0;
+        let size_before = self.state.size.0;
         for lines in lines.chunks(REPLAY_BATCH_ENTRIES) {
             self.replay(lines)?;
         }
+
         let size = self.state.size;
-        if next / PROGRESS != size.0 / PROGRESS {
+        if size_before / PROGRESS_INTERVAL != size.0 / PROGRESS_INTERVAL {
             tracing::info!(%size, until = %self.until, "replaying the ledger");
         }
         Ok(size < self.until)
@@ -174,14 +173,15 @@ impl<D: Disk> Rebuild<D> {
         let mut entries = Vec::with_capacity(lines.len());
         for (seq, line) in (self.state.size.0..).zip(lines) {
             let seq = Seq(seq);
-            let entry = Entry::parse(line.as_ref());
-            let entry = entry.map_err(|error| StateError::Entry { seq, error })?;
+            let entry =
+                Entry::parse(line.as_ref()).map_err(|error| StateError::Entry { seq, error })?;
             entries.push((entry, line.as_ref()));
         }
 
         let entries = entries.iter().map(|(entry, line)| (entry, *line));
         let changes = evolve_all(&self.state, entries)?;
         self.state.apply(&changes)?;
+
         if self.state.needs_flush() && self.state.size <= self.durable {
             self.flush()?;
         }
@@ -198,7 +198,7 @@ impl<D: Disk> Rebuild<D> {
 }
 
 /// Accepts the store only if its claim matches the ledger.
-fn check<D: Disk>(
+fn load_if_valid<D: Disk>(
     engine: &dyn Engine,
     limits: MemoryLimits,
     ledger: &LedgerReader<D>,
@@ -216,8 +216,9 @@ fn check<D: Disk>(
         ));
     }
 
-    let head = ledger.blocking(|| ledger.head_at(claim.size));
-    let head = head.map_err(unreadable)?;
+    let head = ledger
+        .blocking(|| ledger.head_at(claim.size))
+        .map_err(unreadable)?;
     if claim.head != head {
         let size = claim.size;
         let stored = claim.head;
@@ -225,5 +226,6 @@ fn check<D: Disk>(
             "the chain head at size `{size}` is `{stored}`, but the ledger has `{head}`"
         ));
     }
+
     LiveState::load(&store, claim, limits)
 }

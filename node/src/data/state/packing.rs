@@ -30,9 +30,11 @@ static PRESENT: LazyLock<Vec<u8>> = LazyLock::new(|| Record::Present.to_bytes())
 
 /// Returns sorted changes as they are stored, with their checksums.
 pub(super) fn pack(changes: &[Delta]) -> Vec<Change> {
-    let names = changes.chunk_by(share_a_list);
-    let lists = names.flat_map(|keys| keys.chunks(LIST_KEYS_MAX));
-    lists.filter_map(pack_list).collect()
+    changes
+        .chunk_by(share_a_list)
+        .flat_map(|keys| keys.chunks(LIST_KEYS_MAX))
+        .filter_map(pack_list)
+        .collect()
 }
 
 /// Verifies a stored record's checksum, and visits the records that it stands for, in ascending
@@ -43,31 +45,34 @@ pub(super) fn unpack(
     mut visit: impl FnMut(&[u8], &[u8]),
 ) -> Result<(), StateStoreError> {
     let record = verify_checksum(key, stored)?;
-    let (Some((name, mut place)), Some((&LIST, distances))) = (split(key), record.split_first())
+    let (Some((name, mut suffix)), Some((&LIST, distances))) =
+        (split_index_key(key), record.split_first())
     else {
         visit(key, record);
         return Ok(());
     };
 
     let mut reader = Reader::new("list of entries", distances);
-    let mut places = vec![place];
+    let mut suffixes = vec![suffix];
     while reader.left() > 0 {
-        place = place.wrapping_sub(reader.varint().map_err(unreadable)?);
-        places.push(place);
+        suffix = suffix.wrapping_sub(reader.varint().map_err(unreadable)?);
+        suffixes.push(suffix);
     }
 
     let mut key = name.to_vec();
-    for place in places.into_iter().rev() {
+    for suffix in suffixes.into_iter().rev() {
         key.truncate(name.len());
-        key.extend_from_slice(&place.to_be_bytes());
+        key.extend_from_slice(&suffix.to_be_bytes());
         visit(&key, &PRESENT);
     }
     Ok(())
 }
 
-fn share_a_list(one: &Delta, next: &Delta) -> bool {
-    let keys = new_index_key(one).zip(new_index_key(next));
-    keys.is_some_and(|((one, _), (next, _))| one == next)
+fn share_a_list(delta: &Delta, next: &Delta) -> bool {
+    match (new_index_key(delta), new_index_key(next)) {
+        (Some((name, _)), Some((next_name, _))) => name == next_name,
+        _ => false,
+    }
 }
 
 fn pack_list(changes: &[Delta]) -> Option<Change> {
@@ -77,24 +82,28 @@ fn pack_list(changes: &[Delta]) -> Option<Change> {
         return Some((Arc::clone(key), stored));
     }
 
-    let (mut list, (_, mut previous)) = (Writer::default(), split(key)?);
+    let (_, mut previous) = split_index_key(key)?;
+    let mut list = Writer::default();
     list.u8(LIST);
-    for (_, place) in newer.iter().rev().filter_map(new_index_key) {
-        list.varint(previous - place);
-        previous = place;
+    for (_, suffix) in newer.iter().rev().filter_map(new_index_key) {
+        list.varint(previous - suffix);
+        previous = suffix;
     }
+
     let stored: SharedBytes = add_checksum(key, &list.finish());
     Some((Arc::clone(key), Some(stored)))
 }
 
+/// Returns the parts of the index key that a change creates; `None` for any other change.
 fn new_index_key(delta: &Delta) -> Option<(&[u8], u64)> {
-    let is_new = || delta.before.is_none() && delta.after.as_deref() == Some(&PRESENT[..]);
-    split(&delta.key).filter(|_| is_new())
+    let parts = split_index_key(&delta.key)?;
+    let is_new = delta.before.is_none() && delta.after.as_deref() == Some(&PRESENT[..]);
+    is_new.then_some(parts)
 }
 
 /// Splits an index key into its name and the number at its end, which is lower for newer entries.
-fn split(key: &[u8]) -> Option<(&[u8], u64)> {
+fn split_index_key(key: &[u8]) -> Option<(&[u8], u64)> {
     Key::indexed_entry(key)?;
-    let (name, place) = key.split_last_chunk()?;
-    Some((name, u64::from_be_bytes(*place)))
+    let (name, suffix) = key.split_last_chunk()?;
+    Some((name, u64::from_be_bytes(*suffix)))
 }

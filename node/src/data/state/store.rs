@@ -127,6 +127,7 @@ pub trait StateStore: Send + Sync + 'static {
             if !pairs.iter().all(|(key, record)| visit(key, record)) {
                 return Ok(());
             }
+
             match pairs.into_iter().next_back() {
                 None => return Ok(()),
                 Some((last, _)) => from = Bound::Excluded(last),
@@ -191,8 +192,8 @@ fn checksum(key: &[u8], record: &[u8]) -> u32 {
 }
 
 /// Returns the lower bound of a scan within a prefix.
-pub(super) fn start<'a>(within: &'a [u8], after: Option<&'a [u8]>) -> Bound<&'a [u8]> {
-    after.map_or(Bound::Included(within), Bound::Excluded)
+pub(super) fn lower_bound<'a>(prefix: &'a [u8], after: Option<&'a [u8]>) -> Bound<&'a [u8]> {
+    after.map_or(Bound::Included(prefix), Bound::Excluded)
 }
 
 pub(super) fn unreadable(error: impl std::fmt::Display) -> StateStoreError {

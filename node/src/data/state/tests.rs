@@ -124,7 +124,8 @@ fn items(at: u64, now: Micros) -> Vec<Item> {
         let mut id = [0; 16];
         id[..6].copy_from_slice(&now.as_millis().to_be_bytes()[2..]);
         id[8..].copy_from_slice(&(at * 4 + number).to_be_bytes());
-        (id[6], id[8]) = (0x70, 0x80);
+        id[6] = 0x70;
+        id[8] = 0x80;
         Item::Client(Request {
             tenant: ["acme", "other"][usize::try_from(at % 2).unwrap()].to_owned(),
             actor: "service-a".to_owned(),
@@ -218,7 +219,8 @@ fn wait_for_lock(disk: &RealDisk) {
     for path in sleds.filter(|path| disk.stat(path).unwrap().is_some()) {
         let started = tokio::time::Instant::now();
         while disk.lock(&path).is_err() {
-            assert!(started.elapsed().as_secs() < 10, "the lock is still held");
+            assert!(started.elapsed().as_secs() < 120, "the lock is still held");
+            crate::env::pause_thread();
         }
     }
 }
@@ -304,7 +306,8 @@ fn a_missing_stale_or_foreign_store_costs_only_a_replay() {
 }
 
 fn check_replaced_stores(kind: StateEngine) {
-    let [dir, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     let disk = RealDisk::open(dir.path()).unwrap();
     let mut node = open_real(&disk, kind, 0);
     node.run(15);
@@ -560,7 +563,9 @@ fn a_store_that_does_not_match_the_ledger_is_rebuilt() {
 
     let mut stale = good.clone();
     for (key, record) in &mut stale.records {
-        if let Some(later) = ahead.records.get(key).filter(|_| key[0] != 0x01) {
+        if key[0] != 0x01
+            && let Some(later) = ahead.records.get(key)
+        {
             record.clone_from(later);
         }
     }

@@ -1,8 +1,9 @@
 //! Verifies the state store in the background, a few records at a time.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use candor_ledger::rules::ViewError;
+use parking_lot::Mutex;
 
 use super::cached_store::{CachedStore, ScanProgress};
 

@@ -8,21 +8,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::limits::WindowLimits;
-use super::store::{Lookup, Pair, SharedBytes, start};
+use super::store::{Lookup, Pair, SharedBytes, lower_bound};
 
 /// The windows, by the prefix of their range.
 pub(super) struct Windows {
-    by_prefix: BTreeMap<Vec<u8>, Window>,
+    by_prefix: BTreeMap<Vec<u8>, KeyWindow>,
     limits: WindowLimits,
+    /// A logical clock that advances with each lookup.
     clock: u64,
 }
 
 /// Exactly the keys of a range up to `until`.
 #[derive(Default)]
-struct Window {
+struct KeyWindow {
     keys: BTreeMap<SharedBytes, SharedBytes>,
     until: Until,
-    used: u64,
+    last_used: u64,
 }
 
 #[derive(Default)]
@@ -56,18 +57,18 @@ impl Windows {
     }
 
     /// Looks up the first key with a prefix after `after`, as far as the prefix's window covers it.
-    pub(super) fn next(&mut self, within: &[u8], after: Option<&[u8]>) -> WindowLookup {
+    pub(super) fn next(&mut self, prefix: &[u8], after: Option<&[u8]>) -> WindowLookup {
         self.clock += 1;
-        let clock = self.clock;
-        let Some(window) = self.by_prefix.get_mut(within) else {
+
+        let Some(window) = self.by_prefix.get_mut(prefix) else {
             return match after {
                 None => WindowLookup::Continue(None),
                 Some(_) => WindowLookup::Unknown,
             };
         };
 
-        window.used = clock;
-        let from = start(within, after);
+        window.last_used = self.clock;
+        let from = lower_bound(prefix, after);
         let mut keys = window
             .keys
             .range::<[u8], _>((from, std::ops::Bound::Unbounded));
@@ -91,10 +92,15 @@ impl Windows {
 
     /// Looks up a key among those that the windows hold.
     pub(super) fn get(&self, key: &[u8]) -> Lookup {
-        let windows = self.by_prefix.iter();
-        let mut windows = windows.filter(|(within, _)| key.starts_with(within));
-        let record = windows.find_map(|(_, window)| window.keys.get(key));
-        record.cloned().map_or(Lookup::Unknown, Lookup::Record)
+        let record = self
+            .by_prefix
+            .iter()
+            .filter(|(prefix, _)| key.starts_with(prefix))
+            .find_map(|(_, window)| window.keys.get(key));
+        match record {
+            Some(record) => Lookup::Record(Arc::clone(record)),
+            None => Lookup::Unknown,
+        }
     }
 
     /// Adds the keys that follow the position from [`WindowLookup::Continue`]. `exhausted`
@@ -104,23 +110,24 @@ impl Windows {
     /// next ones.
     pub(super) fn extend(
         &mut self,
-        within: &[u8],
+        prefix: &[u8],
         from: Option<&[u8]>,
         pairs: &[Pair],
         exhausted: bool,
     ) {
-        self.make_room(within);
-        let window = self.by_prefix.entry(within.to_owned()).or_default();
-        let at = match &window.until {
+        self.make_room(prefix);
+        let window = self.by_prefix.entry(prefix.to_owned()).or_default();
+
+        let covered_until = match &window.until {
             Until::Nowhere => None,
             Until::Key(until) => Some(&until[..]),
             Until::End => return,
         };
-        if at != from {
+        if covered_until != from {
             return;
         }
 
-        window.used = self.clock;
+        window.last_used = self.clock;
         window.keys.extend(pairs.iter().cloned());
         if exhausted {
             window.until = Until::End;
@@ -132,8 +139,8 @@ impl Windows {
     /// Applies a change to the windows that cover its key.
     pub(super) fn change(&mut self, key: &SharedBytes, record: Option<&SharedBytes>) {
         let keys_max = self.limits.keys_max;
-        for (within, window) in &mut self.by_prefix {
-            if key.starts_with(within) && window.covers(key) {
+        for (prefix, window) in &mut self.by_prefix {
+            if key.starts_with(prefix) && window.covers(key) {
                 match record {
                     Some(record) => window.put(key, record, keys_max),
                     None => drop(window.keys.remove(key)),
@@ -143,18 +150,22 @@ impl Windows {
     }
 
     /// Evicts the least recently used window if a new one would exceed the limit.
-    fn make_room(&mut self, within: &[u8]) {
-        if self.by_prefix.len() < self.limits.windows_max || self.by_prefix.contains_key(within) {
+    fn make_room(&mut self, prefix: &[u8]) {
+        if self.by_prefix.len() < self.limits.windows_max || self.by_prefix.contains_key(prefix) {
             return;
         }
-        let oldest = self.by_prefix.iter().min_by_key(|(_, window)| window.used);
-        if let Some(oldest) = oldest.map(|(within, _)| within.clone()) {
+
+        let oldest = self
+            .by_prefix
+            .iter()
+            .min_by_key(|(_, window)| window.last_used);
+        if let Some(oldest) = oldest.map(|(prefix, _)| prefix.clone()) {
             self.by_prefix.remove(&oldest);
         }
     }
 }
 
-impl Window {
+impl KeyWindow {
     fn covers(&self, key: &[u8]) -> bool {
         match &self.until {
             Until::Nowhere => false,

@@ -7,11 +7,12 @@
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use candor_ledger::rules::Key;
+use parking_lot::Mutex;
 
-use super::store::{Change, Delta, Lookup, SharedBytes, start};
+use super::store::{Change, Delta, Lookup, SharedBytes, lower_bound};
 
 /// The memory that a change takes beside its bytes: two allocations, and its places in the hash
 /// map, a batch and a [`KeyOrder`].
@@ -23,7 +24,7 @@ const CHANGE_OVERHEAD_BYTES: usize = 176;
 /// known to hold it. So a reader that checks the buffer first never sees a partial flush.
 #[derive(Default)]
 pub(super) struct WriteBuffer {
-    newest: HashMap<SharedBytes, Newest>,
+    newest: HashMap<SharedBytes, LatestChange>,
     /// The keys of `newest`, by [`Key::family`].
     orders: Mutex<BTreeMap<Vec<u8>, KeyOrder>>,
     /// The changes since the last batch, one for each key.
@@ -37,7 +38,7 @@ pub(super) struct WriteBuffer {
 
 /// The newest change of a key.
 #[derive(Clone)]
-struct Newest {
+struct LatestChange {
     batch: u64,
     /// The change's position in that batch.
     position: usize,
@@ -53,29 +54,32 @@ struct KeyOrder {
 
 impl WriteBuffer {
     pub(super) fn put(&mut self, delta: Delta) {
-        self.pending_bytes += cost(&delta);
-        let newest = Newest {
+        self.pending_bytes += memory_bytes(&delta);
+        let newest = LatestChange {
             batch: self.next_batch,
             position: self.pending.len(),
             record: delta.after.clone(),
         };
+
         match self.newest.entry(Arc::clone(&delta.key)) {
-            Entry::Vacant(place) => {
-                place.insert(newest);
+            Entry::Vacant(entry) => {
+                entry.insert(newest);
                 self.add_to_order(&delta.key);
             }
-            Entry::Occupied(mut place) => {
-                let earlier = place.get_mut();
+            Entry::Occupied(mut entry) => {
+                let earlier = entry.get_mut();
                 if earlier.batch == self.next_batch
                     && let Some(pending) = self.pending.get_mut(earlier.position)
                 {
-                    self.pending_bytes -= cost(pending);
-                    (earlier.record, pending.after) = (newest.record, delta.after);
+                    self.pending_bytes -= memory_bytes(pending);
+                    earlier.record = newest.record;
+                    pending.after = delta.after;
                     return;
                 }
                 *earlier = newest;
             }
         }
+
         self.pending.push(delta);
     }
 
@@ -88,11 +92,11 @@ impl WriteBuffer {
     /// Iterates over the buffered changes with a prefix after `after`, in ascending order.
     pub(super) fn range<'a>(
         &'a self,
-        within: &'a [u8],
+        prefix: &'a [u8],
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = Change> + use<'a> {
-        let first = self.next(within, after);
-        std::iter::successors(first, move |(key, _)| self.next(within, Some(key)))
+        let first = self.next(prefix, after);
+        std::iter::successors(first, move |(key, _)| self.next(prefix, Some(key)))
     }
 
     /// Returns the buffer's memory use in bytes.
@@ -132,12 +136,12 @@ impl WriteBuffer {
                 rest.add_to_order(key);
             }
         }
+
         std::mem::replace(self, rest)
     }
 
     fn add_to_order(&mut self, key: &SharedBytes) {
         let orders = self.orders.get_mut();
-        let orders = orders.unwrap_or_else(PoisonError::into_inner);
         let family = Key::family(key);
         let order = match orders.get_mut(family) {
             Some(order) => order,
@@ -146,17 +150,18 @@ impl WriteBuffer {
         order.unsorted.push(Arc::clone(key));
     }
 
-    fn next(&self, within: &[u8], after: Option<&[u8]>) -> Option<Change> {
-        let mut orders = self.orders.lock().unwrap_or_else(PoisonError::into_inner);
-        let sorted = orders.get_mut(Key::family(within))?.sorted();
-        let mut keys = sorted.range::<[u8], _>((start(within, after), Bound::Unbounded));
-        let key = keys.next().filter(|key| key.starts_with(within))?;
+    fn next(&self, prefix: &[u8], after: Option<&[u8]>) -> Option<Change> {
+        let mut orders = self.orders.lock();
+        let sorted = orders.get_mut(Key::family(prefix))?.sorted();
+        let mut keys = sorted.range::<[u8], _>((lower_bound(prefix, after), Bound::Unbounded));
+        let key = keys.next().filter(|key| key.starts_with(prefix))?;
         Some((Arc::clone(key), self.newest.get(key)?.record.clone()))
     }
 }
 
 impl KeyOrder {
     fn sorted(&mut self) -> &BTreeSet<SharedBytes> {
+        // A large batch is cheaper to sort and merge than to insert key by key.
         if self.unsorted.len() > self.sorted.len() {
             self.sorted.append(&mut self.unsorted.drain(..).collect());
         }
@@ -166,6 +171,6 @@ impl KeyOrder {
 }
 
 /// Returns a change's memory use.
-fn cost(delta: &Delta) -> usize {
+fn memory_bytes(delta: &Delta) -> usize {
     delta.key.len() + delta.after.as_deref().map_or(0, <[u8]>::len) + CHANGE_OVERHEAD_BYTES
 }

@@ -20,14 +20,15 @@ pub enum DiskSpace {
 impl DiskSpace {
     /// Returns the next level for `free` bytes, with hysteresis.
     pub(crate) fn next(self, free: u64, reserve: u64) -> Self {
-        let of = |free: u64| match free {
+        let level_for = |free: u64| match free {
             free if free < reserve / EXHAUSTED_DIVISOR => Self::Exhausted,
             free if free < reserve => Self::Low,
             _ => Self::Enough,
         };
-        let entered = of(free);
+
+        let entered = level_for(free);
         // The level improves only if it would also improve with the margin subtracted.
-        let with_margin = of(free.saturating_sub(reserve / HYSTERESIS_DIVISOR));
+        let with_margin = level_for(free.saturating_sub(reserve / HYSTERESIS_DIVISOR));
         entered.max(with_margin.min(self))
     }
 }

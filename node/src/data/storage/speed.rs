@@ -44,7 +44,7 @@ mod tests {
     fn repeated_slow_writes_are_slow_and_an_unfinished_write_is_stalled() {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
-        let pace = |writes: &WriteTimes, ms: u64| {
+        let speed = |writes: &WriteTimes, ms: u64| {
             DiskSpeed::of(
                 writes,
                 at(ms),
@@ -53,33 +53,33 @@ mod tests {
             )
         };
         let mut writes = WriteTimes::default();
-        assert_eq!(pace(&writes, 0), DiskSpeed::Prompt);
+        assert_eq!(speed(&writes, 0), DiskSpeed::Prompt);
 
         // Two slow writes may be chance, but a third one in progress is not.
         for (from, to) in [(0, 100), (100, 200)] {
             writes.begin(at(from));
             writes.end(at(to));
-            assert_eq!(pace(&writes, to), DiskSpeed::Prompt);
+            assert_eq!(speed(&writes, to), DiskSpeed::Prompt);
         }
 
         writes.begin(at(300));
-        assert_eq!(pace(&writes, 399), DiskSpeed::Prompt);
-        assert_eq!(pace(&writes, 400), DiskSpeed::Slow);
-        assert_eq!(pace(&writes, 1_299), DiskSpeed::Slow);
-        assert_eq!(pace(&writes, 1_300), DiskSpeed::Stalled);
+        assert_eq!(speed(&writes, 399), DiskSpeed::Prompt);
+        assert_eq!(speed(&writes, 400), DiskSpeed::Slow);
+        assert_eq!(speed(&writes, 1_299), DiskSpeed::Slow);
+        assert_eq!(speed(&writes, 1_300), DiskSpeed::Stalled);
         writes.end(at(1_400));
-        assert_eq!(pace(&writes, 1_400), DiskSpeed::Slow);
+        assert_eq!(speed(&writes, 1_400), DiskSpeed::Slow);
 
         // Slow writes expire after a while,
-        assert_eq!(pace(&writes, 30_100), DiskSpeed::Slow);
-        assert_eq!(pace(&writes, 30_201), DiskSpeed::Prompt);
+        assert_eq!(speed(&writes, 30_100), DiskSpeed::Slow);
+        assert_eq!(speed(&writes, 30_201), DiskSpeed::Prompt);
 
         // or once enough fast writes have followed.
         for ms in 2_000..2_006 {
-            assert_eq!(pace(&writes, ms), DiskSpeed::Slow);
+            assert_eq!(speed(&writes, ms), DiskSpeed::Slow);
             writes.begin(at(ms));
             writes.end(at(ms + 1));
         }
-        assert_eq!(pace(&writes, 2_006), DiskSpeed::Prompt);
+        assert_eq!(speed(&writes, 2_006), DiskSpeed::Prompt);
     }
 }

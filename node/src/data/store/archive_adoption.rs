@@ -26,8 +26,7 @@ use super::archive::index::{self, IndexBuilder};
 use super::archive::{ArchivedFile, object, write_notice};
 use super::entries::EntryWriter;
 use super::framed::{self, FrameError};
-use super::lengths::{bytes_of, u64_of};
-use super::locks::write_locked;
+use super::lengths::{byte_len, to_u64, to_usize};
 use super::{
     ArchiveError, ENTRY_BYTES_MAX, InstallError, LedgerReader, OpenedLedger, StoreError, names,
 };
@@ -49,7 +48,7 @@ pub(crate) struct AdoptedFile {
 
 impl AdoptedFile {
     pub(crate) fn end(&self) -> TreeSize {
-        TreeSize(self.first.0 + u64_of(self.leaves.len()))
+        TreeSize(self.first.0 + to_u64(self.leaves.len()))
     }
 
     /// Returns the entries that the index holds, which include all changes of members and keys.
@@ -75,10 +74,12 @@ impl AdoptedFile {
         let first = TreeSize(body.varint()?);
         let root = NodeHash(body.array()?);
         let head = ChainHash(body.array()?);
-        let leaves = (0..body.varint()?).map(|_| body.array().map(NodeHash));
-        let leaves = leaves.collect::<Result<_, _>>()?;
+        let leaves = (0..body.varint()?)
+            .map(|_| body.array().map(NodeHash))
+            .collect::<Result<_, _>>()?;
         let index = body.varint_bytes()?.to_vec();
         body.finish()?;
+
         Ok(Self {
             first,
             root,
@@ -105,24 +106,25 @@ impl<D: Disk> LedgerReader<D> {
 
     /// Returns the end of the file that starts at `first`.
     pub(crate) fn end_of_file(&self, first: TreeSize) -> TreeSize {
-        TreeSize(first.0 + self.0.archived.per_file)
+        TreeSize(first.0 + self.files.archived.per_file)
     }
 
-    /// Downloads the file that extends the tree `before` to `root`, and returns it with the length
+    /// Downloads the file that extends `frontier` to `root`, and returns it with the length
     /// of its object. Returns `None` if the archive does not have it. Cancel-safe.
     pub(crate) async fn download_file(
         &self,
-        mut before: Frontier,
+        mut frontier: Frontier,
         root: NodeHash,
     ) -> Result<Option<(AdoptedFile, u64)>, ArchiveError> {
-        let archived = &self.0.archived;
-        let first = before.size();
+        let archived = &self.files.archived;
+        let first = frontier.size();
         let stem = names::stem(first.0, &root);
 
         // The timeout grows with the range, so a short read finds an outage sooner.
         if archived.download(&stem, 0..1).await?.is_none() {
             return Ok(None);
         }
+
         let len_max = archived.per_file * (ENTRY_BYTES_MAX + 1);
         let Some(object) = archived.download(&stem, 0..len_max).await? else {
             return Ok(None);
@@ -133,25 +135,31 @@ impl<D: Disk> LedgerReader<D> {
         let mut rest = &object[..];
         let mut leaves = Vec::new();
         let mut head = ChainHash::EMPTY;
-        while u64_of(leaves.len()) < archived.per_file {
+        while to_u64(leaves.len()) < archived.per_file {
             let block = rest;
             let Some(entries) = object::take_block(&mut rest) else {
                 break;
             };
-            index.add(block.split_at(block.len() - rest.len()).0, &entries);
+
+            let (compressed, _) = block.split_at(block.len() - rest.len());
+            index.add(compressed, &entries);
             leaves.extend(leaf_hashes(&entries));
-            head = entries.last().map_or(head, |last| ChainHash::of(last));
+            if let Some(last) = entries.last() {
+                head = ChainHash::of(last);
+            }
             tokio::task::yield_now().await;
         }
 
-        before.extend(leaves.clone());
-        if !rest.is_empty() || (before.size(), before.root()) != (self.end_of_file(first), root) {
+        frontier.extend(leaves.clone());
+        if !rest.is_empty() || frontier.size() != self.end_of_file(first) || frontier.root() != root
+        {
             return Err(archived.damaged(&stem, first.0, "was changed"));
         }
 
         // The node that uploaded it may have crashed before it was durable.
         let remote = archived.remote()?;
         archived.observe(remote, remote.objects.sync(&names::object(&stem)).await)?;
+
         let file = AdoptedFile {
             first,
             root,
@@ -159,7 +167,7 @@ impl<D: Disk> LedgerReader<D> {
             leaves,
             index: index.finish(),
         };
-        Ok(Some((file, bytes_of(&object))))
+        Ok(Some((file, byte_len(&object))))
     }
 }
 
@@ -167,10 +175,11 @@ impl<D: Disk> OpenedLedger<D> {
     /// Extends the ledger to the end of the file that starts at [`LedgerReader::adoptable_from`].
     /// Nothing takes effect before [`OpenedLedger::install`] has written its marker.
     pub(crate) fn adopt(&mut self, file: &AdoptedFile) -> Result<(), InstallError> {
-        let own = self.ledger.size().0.checked_sub(file.first.0);
-        let own = own.and_then(|own| usize::try_from(own).ok());
-        let leaves = own.and_then(|own| file.leaves.get(own..));
-        self.append_adopted(file, leaves.unwrap_or_default())?;
+        // The tree already has the leaves of the file's local part.
+        let local_count = self.ledger.size().0.checked_sub(file.first.0);
+        let new_leaves = local_count.and_then(|count| file.leaves.get(to_usize(count)..));
+        self.append_adopted(file, new_leaves.unwrap_or_default())?;
+
         if self.ledger.tree.root() != file.root {
             let reason = format!("the archived file at `{}` has another root", file.first);
             return Err(InstallError::Differs(reason));
@@ -188,24 +197,28 @@ impl<D: Disk> OpenedLedger<D> {
         let end = file.end().0;
         let files = &ledger.files;
         let disk = &ledger.files.disk;
-        let grown = ledger.tree.append_leaves(&files.dirty, leaves.to_vec())?;
+        let new_nodes = ledger.tree.append_leaves(&files.dirty, leaves.to_vec())?;
 
         // This bounds the files held open for the marker.
         files.dirty.take().sync(disk)?;
+
         disk.create_dir_all(names::ARCHIVED)?;
-        files.dirty.dir("ledger");
+        files.dirty.mark_dir("ledger");
         disk.write_durable(&names::index(&stem), &file.index, MODE_PUBLIC)?;
-        write_locked(&files.archived.files).push(ArchivedFile {
+
+        files.archived.files.write().push(ArchivedFile {
             stem,
-            index_bytes: bytes_of(&file.index),
+            index_bytes: byte_len(&file.index),
             summary: None,
         });
         files.archived.size.store(end, Ordering::Release);
         ledger.entries = EntryWriter::new(disk.clone(), files.archived.per_file, end, 0);
 
-        let mut published = write_locked(&files.published);
-        (published.size, published.head, published.root) = (end, file.head, file.root);
-        published.recent.extend(grown);
+        let mut published = files.published.write();
+        published.size = end;
+        published.head = file.head;
+        published.root = file.root;
+        published.recent.extend(new_nodes);
         Ok(())
     }
 
@@ -214,6 +227,7 @@ impl<D: Disk> OpenedLedger<D> {
         // The other slot still references that part, and may have the format of earlier releases.
         self.markers.rewrite()?;
         self.marker = self.markers.newest().clone();
+
         let files = &self.ledger.files;
         for path in [names::lines(first.0), names::offsets(first.0)] {
             if files.disk.stat(&path)?.is_some() {

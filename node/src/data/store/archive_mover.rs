@@ -17,9 +17,8 @@ use candor_ledger::time::Micros;
 use candor_ledger::tree::{NodeHash, leaf_hashes, verify_consistency};
 
 use super::archive::index::IndexBuilder;
-use super::archive::{Archived, ArchivedFile, object, write_notice};
-use super::lengths::{bytes_of, u64_of};
-use super::locks::{locked, write_locked};
+use super::archive::{ArchiveTier, ArchivedFile, object, write_notice};
+use super::lengths::{byte_len, to_u64};
 use super::{ENTRY_BYTES_MAX, LedgerReader, StoreError, marker, names};
 use crate::env::{Disk, MODE_PUBLIC};
 
@@ -27,15 +26,17 @@ use crate::env::{Disk, MODE_PUBLIC};
 const PROBE: &str = "probe";
 
 /// Moves one ledger's files. There is at most one, and it blocks its thread.
-pub(crate) struct Mover<D: Disk>(LedgerReader<D>);
+pub(crate) struct Mover<D: Disk> {
+    reader: LedgerReader<D>,
+}
 
 impl<D: Disk> Mover<D> {
     pub(crate) fn new(reader: LedgerReader<D>) -> Self {
-        Self(reader)
+        Self { reader }
     }
 
-    fn archived(&self) -> &Archived {
-        &self.0.0.archived
+    fn archived(&self) -> &ArchiveTier {
+        &self.reader.files.archived
     }
 
     /// Returns the first entry of each archived file.
@@ -49,15 +50,16 @@ impl<D: Disk> Mover<D> {
     pub(crate) async fn probe(&self) -> Result<(), StoreError> {
         let archived = self.archived();
         let remote = archived.remote()?;
+
+        // Either the newest or the oldest object identifies the archive.
         let mut missing = None;
         for first in [self.files().last(), self.files().next()] {
             let stem = first.map_or(PROBE.to_owned(), |first| archived.stem(first));
             let found = archived.download(&stem, 0..1).await?;
-            missing = first.filter(|_| found.is_none());
-            match missing {
-                Some(first) => drop(archived.damaged(&stem, first, "is missing")),
-                None => break,
-            }
+            missing = if found.is_none() { first } else { None };
+            let Some(first) = missing else { break };
+            // Raises the alarm, even if the other object turns out to exist.
+            archived.damaged(&stem, first, "is missing");
         }
 
         if let Some(first) = missing {
@@ -65,9 +67,10 @@ impl<D: Disk> Mover<D> {
             let stem = archived.stem(first);
             return Err(archived.damaged(&stem, first, problem).into());
         }
-        if locked(&archived.health).locked.is_none() {
+
+        if archived.health.lock().locked.is_none() {
             let is_locked = remote.objects.is_locked().await;
-            locked(&archived.health).locked = is_locked.ok();
+            archived.health.lock().locked = is_locked.ok();
         }
         Ok(())
     }
@@ -78,15 +81,17 @@ impl<D: Disk> Mover<D> {
     /// seals any part of it.
     pub(crate) fn is_due(&self, cutoff: Micros) -> Result<bool, StoreError> {
         let end = self.archived().size() + self.archived().per_file;
-        if self.0.size().0 <= end {
+        if self.reader.size().0 <= end {
             return Ok(false);
         }
-        let last = Entry::parse(&self.0.entry(Seq(end - 1))?);
+
+        let last = Entry::parse(&self.reader.entry(Seq(end - 1))?);
         if !last.is_ok_and(|last| last.time <= cutoff) {
             return Ok(false);
         }
-        let _no_marker = locked(&self.0.0.repairing);
-        Ok(marker::sealed_in_both(&self.0.0.disk)?.0 > end)
+
+        let _no_marker = self.reader.files.repairing.lock();
+        Ok(marker::sealed_in_both(&self.reader.files.disk)?.0 > end)
     }
 
     /// Moves the oldest local file, which must be due, and returns its object's name. Cancel-safe.
@@ -106,10 +111,11 @@ impl<D: Disk> Mover<D> {
         }
 
         // Compression can add a little to the length.
-        let local = self.0.0.disk.stat(&names::lines(first))?;
+        let local = self.reader.files.disk.stat(&names::lines(first))?;
         let len_max = local.map_or(0, |stat| stat.len) * 2 + 4_096;
         let index = self.read_back(&stem, first, &leaves, len_max).await?;
         archived.observe(remote, remote.objects.sync(&name).await)?;
+
         self.commit(stem, first, &index)?;
         Ok(name)
     }
@@ -118,18 +124,21 @@ impl<D: Disk> Mover<D> {
     /// damaged, or if the object was restored with a different compression. Cancel-safe.
     pub(crate) async fn verify(&self, first: u64) -> Result<(), StoreError> {
         let archived = self.archived();
-        let disk = &self.0.0.disk;
-        let ((leaves, _), stem) = (self.proved_leaves(first)?, archived.stem(first));
+        let disk = &self.reader.files.disk;
+        let (leaves, _) = self.proved_leaves(first)?;
+        let stem = archived.stem(first);
+
         let len_max = match archived.read_index(disk, first) {
             Ok((index, _)) => index.object_len() * 2,
             Err(_) => archived.per_file * (ENTRY_BYTES_MAX + 1),
         };
         let index = self.read_back(&stem, first, &leaves, len_max).await?;
+
         let path = names::index(&stem);
         if disk.read(&path).ok().flatten().as_ref() != Some(&index) {
             disk.write_durable(&path, &index, MODE_PUBLIC)?;
-            locked(&archived.indexes).remove(&first);
-            locked(&archived.remote()?.blocks).clear();
+            archived.indexes.lock().remove(&first);
+            archived.remote()?.blocks.lock().clear();
             archived.read_index(disk, first)?;
             tracing::warn!(file = path, "rebuilt an index from the archive");
         }
@@ -139,11 +148,12 @@ impl<D: Disk> Mover<D> {
     /// Returns the leaves of a complete file and the root at its end, after proving that they are
     /// part of the current tree.
     fn proved_leaves(&self, first: u64) -> Result<(Vec<NodeHash>, NodeHash), StoreError> {
-        let reader = &self.0;
+        let reader = &self.reader;
         let count = self.archived().per_file;
         let leaves = reader.hashes(0, first, usize::try_from(count).unwrap_or(usize::MAX))?;
         let mut frontier = reader.frontier(TreeSize(first))?;
         frontier.extend(leaves.clone());
+
         let end = frontier.size();
         let root = frontier.root();
         let tip = reader.tip();
@@ -153,6 +163,7 @@ impl<D: Disk> Mover<D> {
             StoreError::damaged(file, first, "leaves of the current tree", "others")
         });
         reader.report_damage(proved)?;
+
         Ok((leaves, root))
     }
 
@@ -161,9 +172,11 @@ impl<D: Disk> Mover<D> {
         let end = first + self.archived().per_file;
         let mut bytes = Vec::new();
         while next < end {
-            let entries = self.0.entries(Seq(next)..Seq(end), object::BLOCK_BYTES)?;
+            let entries = self
+                .reader
+                .entries(Seq(next)..Seq(end), object::BLOCK_BYTES)?;
             object::append_block(&mut bytes, &entries)?;
-            next += u64_of(entries.len());
+            next += to_u64(entries.len());
             tokio::task::yield_now().await;
         }
         Ok(bytes)
@@ -181,7 +194,8 @@ impl<D: Disk> Mover<D> {
         let damaged = |problem: String| StoreError::from(archived.damaged(stem, first, problem));
         let object = archived.download(stem, 0..len_max).await?;
         let object = object.ok_or_else(|| damaged("is missing".to_owned()))?;
-        let permanent = self.0.permanent_checkpoints().into_iter();
+
+        let permanent = self.reader.permanent_checkpoints().into_iter();
         let seals = permanent.filter_map(|size| Some(size.last()?.0));
         let mut index = IndexBuilder::new(first, seals.collect());
         let mut rest = &object[..];
@@ -198,7 +212,8 @@ impl<D: Disk> Mover<D> {
                 return Err(damaged(format!("was changed at or after entry {seq}")));
             };
 
-            index.add(before.split_at(before.len() - rest.len()).0, &entries);
+            let (compressed, _) = before.split_at(before.len() - rest.len());
+            index.add(compressed, &entries);
             leaves = later;
             tokio::task::yield_now().await;
         }
@@ -206,31 +221,35 @@ impl<D: Disk> Mover<D> {
         if !rest.is_empty() {
             return Err(damaged("was changed after its last entry".to_owned()));
         }
-        locked(&archived.health).damaged.remove(&first);
+        archived.health.lock().damaged.remove(&first);
         Ok(index.finish())
     }
 
     /// Replaces a local file with its index.
     fn commit(&self, stem: String, first: u64, index: &[u8]) -> Result<(), StoreError> {
-        let files = &*self.0.0;
+        let files = &*self.reader.files;
         let archived = self.archived();
         let disk = &files.disk;
-        let no_marker_or_repair = locked(&files.repairing);
+
+        let no_marker_or_repair = files.repairing.lock();
         disk.create_dir_all(names::ARCHIVED)?;
         disk.sync_dir("ledger")?;
         marker::upgrade(disk)?;
         disk.write_durable(&names::index(&stem), index, MODE_PUBLIC)?;
-        write_locked(&archived.files).push(ArchivedFile {
+
+        archived.files.write().push(ArchivedFile {
             stem,
-            index_bytes: bytes_of(index),
+            index_bytes: byte_len(index),
             summary: None,
         });
 
         let end = first + archived.per_file;
         archived.size.store(end, Ordering::Release);
         drop(no_marker_or_repair);
-        let index = Arc::new(archived.read_index(disk, first)?.0);
-        locked(&archived.indexes).insert(&first, index, 1);
+
+        let (index, _) = archived.read_index(disk, first)?;
+        archived.indexes.lock().insert(&first, Arc::new(index), 1);
+
         disk.remove_file(&names::offsets(first))?;
         match first {
             0 => write_notice(disk)?,

@@ -1,16 +1,16 @@
 //! The archive reader, through which every archived entry passes.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 
 use candor_ledger::digest::sha3_256;
 use candor_ledger::ids::{Seq, TreeSize};
+use parking_lot::Mutex;
 
-use super::archive::{ArchiveStatus, DOWNLOADS_MAX, Output, Remote, object};
+use super::archive::{ArchiveStatus, ArchivedOutput, DOWNLOADS_MAX, Remote, object};
 use super::files::LedgerFiles;
-use super::lengths::{bytes_of, usize_of};
-use super::locks::locked;
+use super::lengths::{byte_len, to_usize};
 use super::{ArchiveError, LedgerReader, StoreError, names};
 use crate::data::cache::Cache;
 use crate::env::{Disk, Objects};
@@ -27,7 +27,7 @@ impl<D: Disk> LedgerReader<D> {
     /// Connects the ledger to its archive, with a cache of at most `cache_bytes`. Only the first
     /// call has an effect.
     pub(crate) fn attach_archive(&self, objects: Arc<dyn Objects>, cache_bytes: usize) {
-        self.0.archived.remote.get_or_init(|| Remote {
+        self.files.archived.remote.get_or_init(|| Remote {
             objects,
             blocks: Mutex::new(Cache::new(cache_bytes)),
             downloads: std::array::from_fn(|_| futures::lock::Mutex::new(())),
@@ -36,42 +36,48 @@ impl<D: Disk> LedgerReader<D> {
 
     /// States whether this node moves its packs of values to the archive.
     pub(crate) fn set_moves_values(&self, moves: bool) {
-        self.0.archived.moves_values.store(moves, Ordering::Relaxed);
+        self.files
+            .archived
+            .moves_values
+            .store(moves, Ordering::Relaxed);
     }
 
     /// Returns the number of archived entries, which are the ledger's first.
     pub(crate) fn archived_size(&self) -> TreeSize {
-        TreeSize(self.0.archived.size())
+        TreeSize(self.files.archived.size())
     }
 
     pub(crate) fn archive_status(&self) -> ArchiveStatus {
-        self.0.archived.status()
+        self.files.archived.status()
     }
 
     /// Returns the location of the archive, if there is one.
     pub(crate) fn archive_location(&self) -> Option<&str> {
-        Some(self.0.archived.remote.get()?.objects.location())
+        Some(self.files.archived.remote.get()?.objects.location())
     }
 
     /// Returns the bytes of the local entry files, of the tree and of the values.
     pub(crate) fn local_bytes(&self) -> [u64; 3] {
         // A listing fails if a file is archived meanwhile.
-        let list = || self.0.disk.list(names::ENTRIES);
+        let list = || self.files.disk.list(names::ENTRIES);
         let files = list().or_else(|_| list()).unwrap_or_default();
-        let tree = super::tree::files(self.size().0, self.0.tree.per_file());
+        let tree = super::tree::files(self.size().0, self.files.tree.per_file());
         [
             files.iter().map(|file| file.len).sum(),
             tree.map(|file| file.bytes()).sum(),
-            self.0.values.packs.local_bytes(),
+            self.files.values.packs.local_bytes(),
         ]
     }
 
     /// Returns the outputs that the file of an archived entry names, and the end of that file.
     /// Reads only its local index.
-    pub(crate) fn archived_outputs(&self, seq: Seq) -> Result<(Vec<Output>, Seq), StoreError> {
-        let archived = &self.0.archived;
-        let first = Seq(self.0.entries.first_of(seq.0));
-        let (_, outputs) = self.report_damage(archived.read_index(&self.0.disk, first.0))?;
+    pub(crate) fn archived_outputs(
+        &self,
+        seq: Seq,
+    ) -> Result<(Vec<ArchivedOutput>, Seq), StoreError> {
+        let archived = &self.files.archived;
+        let first = Seq(self.files.entries.file_start(seq.0));
+        let (_, outputs) = self.report_damage(archived.read_index(&self.files.disk, first.0))?;
         Ok((outputs, Seq(first.0 + archived.per_file)))
     }
 
@@ -103,7 +109,7 @@ impl<D: Disk> LedgerReader<D> {
     pub(crate) async fn load_missing(&self, error: StoreError) -> Result<(), StoreError> {
         match error {
             StoreError::Archive(ArchiveError::NotLoaded { seq, is_scan }) => {
-                self.report_damage(self.0.load(seq, is_scan).await)
+                self.report_damage(self.files.load(seq, is_scan).await)
             }
             other => Err(other),
         }
@@ -131,23 +137,26 @@ impl<D: Disk> LedgerFiles<D> {
     ) -> Result<Vec<Vec<u8>>, StoreError> {
         let index = self
             .archived
-            .index(&self.disk, self.entries.first_of(from))?;
+            .index(&self.disk, self.entries.file_start(from))?;
         if let Some(entry) = index.resident.get(&from) {
             return Ok(vec![entry.clone()]);
         }
 
         let remote = self.archived.remote()?;
-        let start = index.blocks.get(index.position(from));
-        let start = start.map_or(from, |block| block.entries.start);
-        let block = locked(&remote.blocks).get(&start);
-        let block = block.ok_or(ArchiveError::NotLoaded {
+        let start = index
+            .blocks
+            .get(index.position(from))
+            .map_or(from, |block| block.entries.start);
+        let cached = remote.blocks.lock().get(&start);
+        let block = cached.ok_or(ArchiveError::NotLoaded {
             seq: from,
             is_scan: until > from + 1,
         })?;
+
         let mut run = Vec::new();
         let mut bytes = 0;
-        for (_, entry) in (start..until).zip(&*block).skip(usize_of(from - start)) {
-            bytes += bytes_of(entry) + 1;
+        for (_, entry) in (start..until).zip(&*block).skip(to_usize(from - start)) {
+            bytes += byte_len(entry) + 1;
             if !run.is_empty() && bytes > bytes_max {
                 break;
             }
@@ -159,40 +168,50 @@ impl<D: Disk> LedgerFiles<D> {
     /// Fetches the block of an entry into the cache, and for a scan the next blocks too.
     async fn load(&self, seq: u64, is_scan: bool) -> Result<(), StoreError> {
         let archived = &self.archived;
-        let first = self.entries.first_of(seq);
+        let first = self.entries.file_start(seq);
         let remote = archived.remote()?;
         let stem = archived.stem(first);
         let index = archived.index(&self.disk, first)?;
-        let at = index.position(seq);
+
+        let position = index.position(seq);
         let count = if is_scan {
-            SCAN_BLOCKS - at % SCAN_BLOCKS
+            SCAN_BLOCKS - position % SCAN_BLOCKS
         } else {
             1
         };
-        let blocks: Vec<_> = index.blocks.iter().skip(at).take(count).collect();
+        let blocks: Vec<_> = index.blocks.iter().skip(position).take(count).collect();
         let (Some(wanted), Some(last)) = (blocks.first(), blocks.last()) else {
             let path = names::index(&stem);
             let expected = "a block with this entry";
             return Err(StoreError::damaged(path, seq, expected, "none"));
         };
 
-        let turn = (archived.number(first) + at / SCAN_BLOCKS) % DOWNLOADS_MAX;
-        let turn = remote.downloads.get(turn);
-        let _turn = turn.expect("invariant: below the length").lock().await;
-        if locked(&remote.blocks).get(&wanted.entries.start).is_some() {
+        // The previous holder of this lock may have fetched the same block.
+        let stripe = (archived.number(first) + position / SCAN_BLOCKS) % DOWNLOADS_MAX;
+        let download_lock = remote
+            .downloads
+            .get(stripe)
+            .expect("invariant: below the length");
+        let _downloading = download_lock.lock().await;
+        if remote.blocks.lock().get(&wanted.entries.start).is_some() {
             return Ok(());
         }
 
-        let bytes = archived.download(&stem, wanted.bytes.start..last.bytes.end);
-        let bytes = bytes.await?;
-        let bytes = bytes.ok_or_else(|| archived.damaged(&stem, first, "is missing"))?;
+        let bytes = archived
+            .download(&stem, wanted.bytes.start..last.bytes.end)
+            .await?
+            .ok_or_else(|| archived.damaged(&stem, first, "is missing"))?;
+
         for block in &blocks {
-            let [start, end] = [block.bytes.start, block.bytes.end]
-                .map(|offset| usize_of(offset - wanted.bytes.start));
-            let intact = bytes
-                .get(start..end)
-                .filter(|it| sha3_256(it) == block.digest);
-            let Some(entries) = intact.and_then(|mut it| object::take_block(&mut it)) else {
+            let start = to_usize(block.bytes.start - wanted.bytes.start);
+            let end = to_usize(block.bytes.end - wanted.bytes.start);
+            let entries = match bytes.get(start..end) {
+                Some(mut compressed) if sha3_256(compressed) == block.digest => {
+                    object::take_block(&mut compressed)
+                }
+                _ => None,
+            };
+            let Some(entries) = entries else {
                 let Range { start, end } = block.bytes;
                 let problem = format!("was changed between bytes {start} and {end}");
                 let error = archived.damaged(&stem, first, problem);
@@ -203,8 +222,11 @@ impl<D: Disk> LedgerFiles<D> {
                 continue;
             };
 
-            let weight = entries.iter().map(|it| it.len() + ENTRY_OVERHEAD).sum();
-            let mut cache = locked(&remote.blocks);
+            let weight = entries
+                .iter()
+                .map(|entry| entry.len() + ENTRY_OVERHEAD)
+                .sum();
+            let mut cache = remote.blocks.lock();
             cache.insert(&block.entries.start, Arc::new(entries), weight);
 
             // Counts as a read, so that the next blocks cannot evict this one before its reader comes.

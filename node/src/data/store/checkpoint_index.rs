@@ -47,22 +47,27 @@ impl RetainedCheckpoints {
         }
     }
 
-    /// Adds the newest checkpoint. `for_good` means that it is the first to cover a membership
+    /// Adds the newest checkpoint. `permanent` means that it is the first to cover a membership
     /// change.
-    pub(super) fn push(&mut self, checkpoint: &Checkpoint, crc: u32, for_good: bool) {
+    pub(super) fn push(&mut self, checkpoint: &Checkpoint, crc: u32, permanent: bool) {
+        // The last checkpoint under a key set ties the new keys to the old, so it is never thinned.
         if self.keyset != checkpoint.keyset
             && let Some((&size, &newest)) = self.by_size.last()
         {
-            let for_good = true;
-            self.by_size
-                .insert_mut(size, CheckpointMeta { for_good, ..newest });
+            self.by_size.insert_mut(
+                size,
+                CheckpointMeta {
+                    for_good: true,
+                    ..newest
+                },
+            );
         }
 
         self.keyset = checkpoint.keyset;
         let meta = CheckpointMeta {
             crc,
             sealed: checkpoint.sealed,
-            for_good,
+            for_good: permanent,
         };
         self.by_size.insert_mut(checkpoint.size.0, meta);
     }
@@ -78,7 +83,9 @@ impl RetainedCheckpoints {
 
     /// Copies the CRC-32C of each note, by size.
     pub(crate) fn checksums(&self) -> BTreeMap<u64, u32> {
-        let all = self.by_size.iter();
-        all.map(|(size, meta)| (*size, meta.crc)).collect()
+        self.by_size
+            .iter()
+            .map(|(size, meta)| (*size, meta.crc))
+            .collect()
     }
 }

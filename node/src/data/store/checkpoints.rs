@@ -6,26 +6,26 @@
 //! note.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::time::Micros;
+use parking_lot::RwLock;
 
 use super::checkpoint_index::RetainedCheckpoints;
-use super::dirty::Dirty;
-use super::locks::{read_locked, write_locked};
+use super::dirty::DirtyTracker;
 use super::thinning::{Thinner, ThinningAges};
 use super::{CheckpointIndex, StoreError, names};
 use crate::env::{Disk, DiskFile, OpenMode};
 
 /// The retained checkpoints. Only apply changes them.
 #[derive(Default)]
-pub(super) struct Checkpoints(RwLock<Index>);
+pub(super) struct Checkpoints(RwLock<CheckpointsState>);
 
 #[derive(Default)]
-struct Index {
+struct CheckpointsState {
     retained: RetainedCheckpoints,
     /// Dropped checkpoints whose files the durable marker still references.
     dropped: BTreeSet<u64>,
@@ -35,9 +35,9 @@ struct Index {
 
 impl Checkpoints {
     pub(super) fn new(retained: &CheckpointIndex) -> Self {
-        Self(RwLock::new(Index {
+        Self(RwLock::new(CheckpointsState {
             retained: RetainedCheckpoints::new(retained),
-            ..Index::default()
+            ..CheckpointsState::default()
         }))
     }
 
@@ -46,47 +46,47 @@ impl Checkpoints {
     pub(super) fn put<D: Disk>(
         &self,
         disk: &D,
-        dirty: &Dirty<D>,
-        (checkpoint, note): (&Checkpoint, &str),
+        dirty: &DirtyTracker<D>,
+        checkpoint: &Checkpoint,
+        note: &str,
         permanent: bool,
     ) -> Result<(), StoreError> {
         let crc = crc32c::crc32c(note.as_bytes());
         let size = checkpoint.size;
-        let refused = |problem: String| StoreError::BadCheckpoint { size, problem };
         if self.crc(size) == Some(crc) {
             return Ok(());
         }
-        if let Some((newest, meta)) = read_locked(&self.0).retained.by_size.last()
+
+        if let Some((newest, meta)) = self.0.read().retained.by_size.last()
             && (*newest >= size.0 || meta.sealed > checkpoint.sealed)
         {
             let sealed = meta.sealed;
-            return Err(refused(format!(
-                "the newest checkpoint has size `{newest}` and was sealed at `{sealed}`"
-            )));
+            let problem =
+                format!("the newest checkpoint has size `{newest}` and was sealed at `{sealed}`");
+            return Err(StoreError::BadCheckpoint { size, problem });
         }
 
         let path: Arc<str> = names::checkpoint(size.0).into();
         let file = Arc::new(disk.open(&path, OpenMode::Create)?);
         file.set_len(0)?;
         file.write_all_at(note.as_bytes(), 0)?;
-        dirty.file(&path, &file);
-        dirty.dir(names::CHECKPOINTS);
-        write_locked(&self.0)
-            .retained
-            .push(checkpoint, crc, permanent);
+        dirty.mark_file(&path, &file);
+        dirty.mark_dir(names::CHECKPOINTS);
+
+        self.0.write().retained.push(checkpoint, crc, permanent);
         Ok(())
     }
 
     /// Drops a checkpoint. Its file is deleted once a durable marker no longer references it.
     pub(super) fn remove(&self, size: TreeSize) -> bool {
-        let mut index = write_locked(&self.0);
+        let mut index = self.0.write();
         index.remove(size.0)
     }
 
     /// Drops the checkpoints that are superfluous at the newest one's time, and returns their
     /// number.
     pub(super) fn thin(&self, thinner: &mut Thinner, ages: ThinningAges) -> usize {
-        let mut index = write_locked(&self.0);
+        let mut index = self.0.write();
         let superfluous = thinner.superfluous(&index.retained.by_size, ages);
         for size in &superfluous {
             index.remove(*size);
@@ -98,39 +98,42 @@ impl Checkpoints {
     pub(super) fn unlink_dropped<D: Disk>(
         &self,
         disk: &D,
-        dirty: &Dirty<D>,
+        dirty: &DirtyTracker<D>,
         referenced: &CheckpointIndex,
     ) -> Result<(), StoreError> {
         let unreferenced = |size: &u64| !referenced.by_size.contains_key(size);
-        let deletable: Vec<u64> = read_locked(&self.0)
+        let deletable: Vec<u64> = self
+            .0
+            .read()
             .dropped
             .iter()
             .copied()
             .filter(unreferenced)
             .collect();
+
         for size in deletable {
             disk.remove_file(&names::checkpoint(size))?;
-            dirty.dir(names::CHECKPOINTS);
-            write_locked(&self.0).dropped.remove(&size);
+            dirty.mark_dir(names::CHECKPOINTS);
+            self.0.write().dropped.remove(&size);
         }
         Ok(())
     }
 
     /// Returns the checkpoints that are retained now, in constant time.
     pub(super) fn retained(&self) -> RetainedCheckpoints {
-        read_locked(&self.0).retained.clone()
+        self.0.read().retained.clone()
     }
 
     /// Returns the size of the newest retained checkpoint.
     pub(super) fn newest(&self) -> Option<TreeSize> {
-        let index = read_locked(&self.0);
+        let index = self.0.read();
         let newest = index.retained.by_size.last();
         newest.map(|(size, _)| TreeSize(*size))
     }
 
     /// Returns the time at which a retained checkpoint was sealed.
     pub(super) fn sealed(&self, size: TreeSize) -> Option<Micros> {
-        let index = read_locked(&self.0);
+        let index = self.0.read();
         index.retained.by_size.get(&size.0).map(|meta| meta.sealed)
     }
 
@@ -141,7 +144,7 @@ impl Checkpoints {
         disk: &D,
     ) -> Result<Option<(TreeSize, Bytes)>, StoreError> {
         while let Some(size) = self.newest() {
-            if let Some((cached, note)) = &read_locked(&self.0).newest
+            if let Some((cached, note)) = &self.0.read().newest
                 && *cached == size.0
             {
                 return Ok(Some((size, note.clone())));
@@ -150,7 +153,7 @@ impl Checkpoints {
             // Retry if the checkpoint was dropped in the meantime.
             if let Some(note) = self.read(disk, size)? {
                 let note = Bytes::from(note);
-                write_locked(&self.0).newest = Some((size.0, note.clone()));
+                self.0.write().newest = Some((size.0, note.clone()));
                 return Ok(Some((size, note)));
             }
         }
@@ -183,21 +186,23 @@ impl Checkpoints {
         };
 
         let actual = crc32c::crc32c(&bytes);
-        let note = String::from_utf8(bytes).ok().filter(|_| actual == crc);
-        let damaged = || {
-            let expected = format!("a note with CRC-32C `{crc:08x}`");
-            StoreError::damaged(file, size.0, expected, format!("`{actual:08x}`"))
-        };
-        note.map(Some).ok_or_else(damaged)
+        match String::from_utf8(bytes) {
+            Ok(note) if actual == crc => Ok(Some(note)),
+            _ => {
+                let expected = format!("a note with CRC-32C `{crc:08x}`");
+                let found = format!("`{actual:08x}`");
+                Err(StoreError::damaged(file, size.0, expected, found))
+            }
+        }
     }
 
     pub(super) fn crc(&self, size: TreeSize) -> Option<u32> {
-        let index = read_locked(&self.0);
+        let index = self.0.read();
         index.retained.by_size.get(&size.0).map(|meta| meta.crc)
     }
 }
 
-impl Index {
+impl CheckpointsState {
     fn remove(&mut self, size: u64) -> bool {
         let was_retained = self.retained.by_size.remove_mut(&size);
         if was_retained {

@@ -9,23 +9,22 @@ use candor_ledger::tree::{NodeHash, leaf_hash, node_hash};
 
 use super::entries::ENTRY_BYTES_MAX;
 use super::files::LedgerFiles;
-use super::locks::read_locked;
 use super::{StoreError, names};
 use crate::env::Disk;
 
 impl<D: Disk> LedgerFiles<D> {
     /// Recomputes a tree node: a leaf from its entry, and any other node from its children. The leaf
     /// of an archived entry is returned as it is stored.
-    pub(super) fn recomputed(&self, level: u8, index: u64) -> Result<NodeHash, StoreError> {
+    pub(super) fn recompute_node(&self, level: u8, index: u64) -> Result<NodeHash, StoreError> {
         match level.checked_sub(1) {
-            None if self.archived.holds(index) => self.tree.stored_one(0, index),
+            None if self.archived.holds(index) => self.tree.read_node(0, index),
             None => {
                 let entry = self.unchecked_run(index, index + 1, 0)?;
                 Ok(leaf_hash(&entry.concat()))
             }
             Some(below) => {
-                let left = self.tree.stored_one(below, index * 2)?;
-                let right = self.tree.stored_one(below, index * 2 + 1)?;
+                let left = self.tree.read_node(below, index * 2)?;
+                let right = self.tree.read_node(below, index * 2 + 1)?;
                 Ok(node_hash(&left, &right))
             }
         }
@@ -37,22 +36,23 @@ impl<D: Disk> LedgerFiles<D> {
         self.find_node(level, index).unwrap_or_else(|error| error)
     }
 
+    /// Returns the diagnosis as `Ok`, and a read that failed during the search as `Err`.
     fn find_node(&self, level: u8, index: u64) -> Result<StoreError, StoreError> {
-        let stored = self.tree.stored_one(level, index)?;
-        let computed = self.recomputed(level, index)?;
+        let stored = self.tree.read_node(level, index)?;
+        let computed = self.recompute_node(level, index)?;
         let Some(below) = level.checked_sub(1) else {
             return Ok(self.diagnose_entry(index, &computed, &stored));
         };
 
         for child in [index * 2, index * 2 + 1] {
-            let stored = self.tree.stored_one(below, child)?;
-            let computed = self.recomputed(below, child)?;
+            let stored = self.tree.read_node(below, child)?;
+            let computed = self.recompute_node(below, child)?;
             if stored != computed && below == 0 {
                 // The leaf matches neither its entry nor its parent, so it is damaged, unless both
                 // of those are.
                 return Ok(self
                     .tree
-                    .damaged(below, child, text(&computed), text(&stored)));
+                    .damaged(below, child, quoted(&computed), quoted(&stored)));
             }
             if stored != computed {
                 return self.find_node(below, child);
@@ -61,7 +61,7 @@ impl<D: Disk> LedgerFiles<D> {
 
         Ok(self
             .tree
-            .damaged(level, index, text(&computed), text(&stored)))
+            .damaged(level, index, quoted(&computed), quoted(&stored)))
     }
 
     /// Locates the damage when an entry does not match its leaf. If the leaf matches its parent,
@@ -74,12 +74,12 @@ impl<D: Disk> LedgerFiles<D> {
     ) -> StoreError {
         match self.parent_matches(seq) {
             Err(error) => error,
-            Ok(Some(false)) => self.tree.damaged(0, seq, text(computed), text(stored)),
+            Ok(Some(false)) => self.tree.damaged(0, seq, quoted(computed), quoted(stored)),
             // The last entry may have no parent yet; its hash is then the marker's chain head.
             Ok(Some(true) | None) => {
-                let file = names::lines(self.entries.first_of(seq));
-                let expected = format!("an entry with leaf hash {}", text(stored));
-                StoreError::damaged(file, seq, expected, text(computed))
+                let file = names::lines(self.entries.file_start(seq));
+                let expected = format!("an entry with leaf hash {}", quoted(stored));
+                StoreError::damaged(file, seq, expected, quoted(computed))
             }
         }
     }
@@ -88,10 +88,10 @@ impl<D: Disk> LedgerFiles<D> {
     /// exist yet.
     pub(super) fn parent_matches(&self, seq: u64) -> Result<Option<bool>, StoreError> {
         let parent = seq / 2;
-        if parent >= read_locked(&self.published).size / 2 {
+        if parent >= self.published.read().size / 2 {
             return Ok(None);
         }
-        let matches = self.recomputed(1, parent)? == self.tree.stored_one(1, parent)?;
+        let matches = self.recompute_node(1, parent)? == self.tree.read_node(1, parent)?;
         Ok(Some(matches))
     }
 
@@ -101,34 +101,38 @@ impl<D: Disk> LedgerFiles<D> {
         self.find_line(seq).unwrap_or_else(|error| error)
     }
 
+    /// Returns the diagnosis as `Ok`, and a read that failed during the search as `Err`.
     fn find_line(&self, seq: u64) -> Result<StoreError, StoreError> {
-        let first = self.entries.first_of(seq);
-        let offsets = |seq| {
+        let first = self.entries.file_start(seq);
+        let damaged_offsets = |seq| {
             let expected = "the end of its line";
             StoreError::damaged(names::offsets(first), seq, expected, "a different offset")
         };
-        let lines = |seq| {
+        let damaged_lines = |seq| {
             let file = names::lines(first);
             StoreError::damaged(file, seq, "one line", "no line, or several")
         };
-        let leaf = self.tree.stored_one(0, seq)?;
+
+        let leaf = self.tree.read_node(0, seq)?;
         let span = self.entries.span(seq)?;
         let before = span.start.saturating_sub(1);
-        let starts = span.start == 0 || self.entries.bytes(seq, before, 1)? == b"\n";
+        let starts_line = span.start == 0 || self.entries.bytes(seq, before, 1)? == b"\n";
+
         let rest = self.entries.bytes(seq, span.start, ENTRY_BYTES_MAX + 1)?;
-        let ends = rest.iter().position(|byte| *byte == b'\n');
-        let line = ends.and_then(|end| rest.get(..end));
+        let line_end = rest.iter().position(|byte| *byte == b'\n');
+        let line = line_end.and_then(|end| rest.get(..end));
         let is_entry = line.is_some_and(|line| leaf_hash(line) == leaf);
-        Ok(match (starts, is_entry) {
-            (true, true) => offsets(seq),
-            (true, false) => lines(seq),
+
+        Ok(match (starts_line, is_entry) {
+            (true, true) => damaged_offsets(seq),
+            (true, false) => damaged_lines(seq),
             // The previous entry ends elsewhere, or its LF is missing.
-            (false, true) => lines(seq - 1),
-            (false, false) => offsets(seq - 1),
+            (false, true) => damaged_lines(seq - 1),
+            (false, false) => damaged_offsets(seq - 1),
         })
     }
 }
 
-fn text(node: &NodeHash) -> String {
+fn quoted(node: &NodeHash) -> String {
     format!("`{node}`")
 }

@@ -1,9 +1,10 @@
 //! Tracks the files and directories written since their last fsync.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use super::locks::locked;
+use parking_lot::Mutex;
+
 use crate::env::{Disk, DiskFile};
 
 /// Files and directories to sync before the next marker.
@@ -11,7 +12,7 @@ use crate::env::{Disk, DiskFile};
 /// The writer marks a file dirty AFTER writing to it, and before the marker that covers those bytes
 /// is drafted. So everything that a draft covers is either in this set when its marker is written,
 /// or was synced for an earlier marker. A mark that comes too late belongs to a later draft.
-pub(super) struct Dirty<D: Disk>(Mutex<DirtySet<D::File>>);
+pub(super) struct DirtyTracker<D: Disk>(Mutex<DirtySet<D::File>>);
 
 /// A set of dirty files and directories.
 pub(super) struct DirtySet<F> {
@@ -28,24 +29,24 @@ impl<F> Default for DirtySet<F> {
     }
 }
 
-impl<D: Disk> Default for Dirty<D> {
+impl<D: Disk> Default for DirtyTracker<D> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<D: Disk> Dirty<D> {
+impl<D: Disk> DirtyTracker<D> {
     /// Marks a file as written.
-    pub(super) fn file(&self, path: &Arc<str>, file: &Arc<D::File>) {
-        let mut set = locked(&self.0);
+    pub(super) fn mark_file(&self, path: &Arc<str>, file: &Arc<D::File>) {
+        let mut set = self.0.lock();
         if !set.files.contains_key(path) {
             set.files.insert(Arc::clone(path), Arc::clone(file));
         }
     }
 
     /// Marks a directory in which an entry was created or removed.
-    pub(super) fn dir(&self, path: &str) {
-        let mut set = locked(&self.0);
+    pub(super) fn mark_dir(&self, path: &str) {
+        let mut set = self.0.lock();
         if !set.dirs.contains(path) {
             set.dirs.insert(path.to_owned());
         }
@@ -53,7 +54,7 @@ impl<D: Disk> Dirty<D> {
 
     /// Takes the dirty set. The caller must sync it or end the process.
     pub(super) fn take(&self) -> DirtySet<D::File> {
-        std::mem::take(&mut *locked(&self.0))
+        std::mem::take(&mut *self.0.lock())
     }
 }
 

@@ -11,8 +11,8 @@
 use std::io;
 use std::sync::Arc;
 
-use super::dirty::Dirty;
-use super::lengths::{bytes_of, u64_of};
+use super::dirty::DirtyTracker;
+use super::lengths::{byte_len, to_u64, to_usize};
 use super::open_files::OpenFiles;
 use super::{StoreError, names};
 use crate::env::{Disk, DiskFile, OpenMode};
@@ -41,12 +41,17 @@ pub(super) struct EntryWriter<D: Disk> {
     size: u64,
     /// The current length of the lines file that entry `size` goes to.
     end: u64,
-    current: Option<Pair<D::File>>,
+    current: Option<FilePair<D::File>>,
 }
 
-struct Pair<F> {
-    lines: (Arc<str>, Arc<F>),
-    offsets: (Arc<str>, Arc<F>),
+struct FilePair<F> {
+    lines: NamedFile<F>,
+    offsets: NamedFile<F>,
+}
+
+struct NamedFile<F> {
+    path: Arc<str>,
+    file: Arc<F>,
 }
 
 impl<D: Disk> EntryWriter<D> {
@@ -69,14 +74,13 @@ impl<D: Disk> EntryWriter<D> {
     /// Appends entries that have passed [`check`].
     pub(super) fn append<B: AsRef<[u8]>>(
         &mut self,
-        dirty: &Dirty<D>,
+        dirty: &DirtyTracker<D>,
         entries: &[B],
     ) -> Result<(), StoreError> {
         let mut rest = entries;
         while !rest.is_empty() {
             let room = self.per_file - self.size % self.per_file;
-            let fits = usize::try_from(room).unwrap_or(usize::MAX).min(rest.len());
-            let (run, later) = rest.split_at(fits);
+            let (run, later) = rest.split_at(to_usize(room).min(rest.len()));
             self.append_run(dirty, run)?;
             rest = later;
         }
@@ -86,43 +90,48 @@ impl<D: Disk> EntryWriter<D> {
     /// Appends entries that all belong to one file.
     fn append_run<B: AsRef<[u8]>>(
         &mut self,
-        dirty: &Dirty<D>,
+        dirty: &DirtyTracker<D>,
         run: &[B],
     ) -> Result<(), StoreError> {
-        let at = self.size % self.per_file;
-        if at == 0 {
-            (self.current, self.end) = (None, 0);
+        let index_in_file = self.size % self.per_file;
+        if index_in_file == 0 {
+            self.current = None;
+            self.end = 0;
         }
 
         let len: usize = run.iter().map(|entry| entry.as_ref().len() + 1).sum();
         let mut lines = Vec::with_capacity(len);
-        let mut offsets = Vec::with_capacity(run.len() * 8);
+        let mut offsets = Vec::with_capacity(run.len() * to_usize(OFFSET_BYTES));
         let mut end = self.end;
         for entry in run {
             lines.extend_from_slice(entry.as_ref());
             lines.push(b'\n');
-            end += bytes_of(entry.as_ref()) + 1;
+            end += byte_len(entry.as_ref()) + 1;
             offsets.extend_from_slice(&end.to_le_bytes());
         }
 
         let start = self.end;
         let pair = self.pair(dirty)?;
-        pair.lines.1.write_all_at(&lines, start)?;
-        pair.offsets.1.write_all_at(&offsets, at * OFFSET_BYTES)?;
-        dirty.file(&pair.lines.0, &pair.lines.1);
-        dirty.file(&pair.offsets.0, &pair.offsets.1);
-        self.size += u64_of(run.len());
+        pair.lines.file.write_all_at(&lines, start)?;
+        pair.offsets
+            .file
+            .write_all_at(&offsets, index_in_file * OFFSET_BYTES)?;
+        dirty.mark_file(&pair.lines.path, &pair.lines.file);
+        dirty.mark_file(&pair.offsets.path, &pair.offsets.file);
+
+        self.size += to_u64(run.len());
         self.end = end;
         Ok(())
     }
 
-    fn pair(&mut self, dirty: &Dirty<D>) -> Result<&Pair<D::File>, StoreError> {
+    fn pair(&mut self, dirty: &DirtyTracker<D>) -> Result<&FilePair<D::File>, StoreError> {
         if self.current.is_none() {
             let first = self.size - self.size % self.per_file;
-            let pair = Pair::open(&self.disk, first, OpenMode::Create)?;
-            dirty.dir(names::ENTRIES);
+            let pair = FilePair::open(&self.disk, first, OpenMode::Create)?;
+            dirty.mark_dir(names::ENTRIES);
             self.current = Some(pair);
         }
+
         Ok(self
             .current
             .as_ref()
@@ -130,11 +139,14 @@ impl<D: Disk> EntryWriter<D> {
     }
 }
 
-impl<F: DiskFile> Pair<F> {
+impl<F: DiskFile> FilePair<F> {
     fn open<D: Disk<File = F>>(disk: &D, first: u64, mode: OpenMode) -> io::Result<Self> {
-        let open = |path: String| -> io::Result<(Arc<str>, Arc<F>)> {
+        let open = |path: String| -> io::Result<NamedFile<F>> {
             let file = Arc::new(disk.open(&path, mode)?);
-            Ok((path.into(), file))
+            Ok(NamedFile {
+                path: path.into(),
+                file,
+            })
         };
         Ok(Self {
             lines: open(names::lines(first))?,
@@ -147,7 +159,7 @@ impl<F: DiskFile> Pair<F> {
 pub(super) fn check(seq: Seq, entry: &[u8]) -> Result<(), StoreError> {
     let problem = if entry.is_empty() {
         "it is empty".to_owned()
-    } else if bytes_of(entry) > ENTRY_BYTES_MAX {
+    } else if byte_len(entry) > ENTRY_BYTES_MAX {
         format!(
             "its `{}` bytes exceed the limit of {ENTRY_BYTES_MAX}",
             entry.len()
@@ -167,7 +179,7 @@ pub(super) struct EntryFiles<D: Disk> {
     disk: D,
     per_file: u64,
     /// The open files, by their first sequence number.
-    open: OpenFiles<u64, Pair<D::File>>,
+    open: OpenFiles<u64, FilePair<D::File>>,
 }
 
 /// An error reading a run of entries.
@@ -202,7 +214,7 @@ impl<D: Disk> EntryFiles<D> {
     }
 
     /// Returns the first entry of the file that contains `seq`.
-    pub(super) fn first_of(&self, seq: u64) -> u64 {
+    pub(super) fn file_start(&self, seq: u64) -> u64 {
         seq - seq % self.per_file
     }
 
@@ -219,12 +231,13 @@ impl<D: Disk> EntryFiles<D> {
         until: u64,
         bytes_max: u64,
     ) -> Result<Vec<Vec<u8>>, ReadError> {
-        let file_end = self.first_of(from).saturating_add(self.per_file);
+        let file_end = self.file_start(from).saturating_add(self.per_file);
         let count = until.min(file_end).saturating_sub(from);
         let spans = self.spans(from, count.min(READ_ENTRIES_MAX))?;
         let Some(first) = spans.first().copied() else {
             return Ok(Vec::new());
         };
+
         let fits = |span: &&Span| span.end - first.start <= bytes_max || span.start == first.start;
         let spans: Vec<Span> = spans.iter().take_while(fits).copied().collect();
         self.lines(from, &spans)
@@ -241,21 +254,36 @@ impl<D: Disk> EntryFiles<D> {
     /// Returns the byte ranges of up to `count` entries of one file; at least one.
     fn spans(&self, from: u64, count: u64) -> Result<Vec<Span>, StoreError> {
         let pair = self.pair(from)?;
-        let at = from % self.per_file;
-        let before = at.saturating_sub(1);
-        let bytes = (at - before + count) * OFFSET_BYTES;
-        let mut buffer = vec![0; usize_of(bytes)];
-        let read = pair.offsets.1.read_at(&mut buffer, before * OFFSET_BYTES)?;
+        let index_in_file = from % self.per_file;
+
+        // A line starts where the previous one ends, so that offset is read too.
+        let previous = index_in_file.saturating_sub(1);
+        let bytes = (index_in_file - previous + count) * OFFSET_BYTES;
+        let mut buffer = vec![0; to_usize(bytes)];
+        let read = pair
+            .offsets
+            .file
+            .read_at(&mut buffer, previous * OFFSET_BYTES)?;
         if read != buffer.len() {
             let found = format!("only `{read}` of them");
             let expected = format!("`{bytes}` bytes of offsets");
-            return Err(StoreError::damaged(&*pair.offsets.0, from, expected, found));
+            return Err(StoreError::damaged(
+                &*pair.offsets.path,
+                from,
+                expected,
+                found,
+            ));
         }
 
         let mut ends = buffer.as_chunks().0.iter().copied().map(u64::from_le_bytes);
-        let mut start = if at == 0 { Some(0) } else { ends.next() }.unwrap_or(0);
+        let mut start = if index_in_file == 0 {
+            0
+        } else {
+            ends.next().unwrap_or(0)
+        };
         let mut spans = Vec::new();
         for end in ends {
+            // A line has at least one byte and its LF.
             let len = end.checked_sub(start);
             if len.is_none_or(|len| !(2..=ENTRY_BYTES_MAX + 1).contains(&len)) {
                 // Return the preceding entries first: the wrong offset may be this start, which is
@@ -275,10 +303,19 @@ impl<D: Disk> EntryFiles<D> {
     /// wrong.
     fn diagnose_offsets(&self, seq: u64, start: u64, end: u64) -> StoreError {
         let before = self.bytes(seq, start.saturating_sub(1), 1);
-        let starts = start == 0 || before.is_ok_and(|byte| byte == b"\n");
-        let (at, found) = if starts { (seq, end) } else { (seq - 1, start) };
-        let file = names::offsets(self.first_of(seq));
-        StoreError::damaged(file, at, "the end of its line", format!("`{found}`"))
+        let starts_line = start == 0 || before.is_ok_and(|byte| byte == b"\n");
+        let (damaged_seq, found) = if starts_line {
+            (seq, end)
+        } else {
+            (seq - 1, start)
+        };
+        let file = names::offsets(self.file_start(seq));
+        StoreError::damaged(
+            file,
+            damaged_seq,
+            "the end of its line",
+            format!("`{found}`"),
+        )
     }
 
     /// Reads the entries at consecutive spans. Each must be exactly one line.
@@ -301,7 +338,7 @@ impl<D: Disk> EntryFiles<D> {
         let mut entries = Vec::with_capacity(spans.len());
         for (seq, span) in (from..).zip(spans) {
             let (line, later) = rest
-                .split_at_checked(usize_of(span.end - span.start))
+                .split_at_checked(to_usize(span.end - span.start))
                 .ok_or(ReadError::NoLine(seq))?;
             match line.split_last() {
                 Some((b'\n', entry)) if !entry.contains(&b'\n') => entries.push(entry.to_vec()),
@@ -314,17 +351,18 @@ impl<D: Disk> EntryFiles<D> {
 
     /// Reads bytes from the lines file of `seq`; fewer than `len` if the file ends early.
     pub(super) fn bytes(&self, seq: u64, start: u64, len: u64) -> Result<Vec<u8>, StoreError> {
-        let mut buffer = vec![0; usize_of(len)];
-        let read = self.pair(seq)?.lines.1.read_at(&mut buffer, start)?;
+        let mut buffer = vec![0; to_usize(len)];
+        let read = self.pair(seq)?.lines.file.read_at(&mut buffer, start)?;
         buffer.truncate(read);
         Ok(buffer)
     }
 
-    fn pair(&self, seq: u64) -> Result<Arc<Pair<D::File>>, StoreError> {
-        let first = self.first_of(seq);
-        let open = || Pair::open(&self.disk, first, OpenMode::Read);
-        let pair = self.open.file(first, open);
-        pair.map_err(|error| map_not_found(error, first))
+    fn pair(&self, seq: u64) -> Result<Arc<FilePair<D::File>>, StoreError> {
+        let first = self.file_start(seq);
+        let open = || FilePair::open(&self.disk, first, OpenMode::Read);
+        self.open
+            .file(first, open)
+            .map_err(|error| map_not_found(error, first))
     }
 }
 
@@ -334,8 +372,4 @@ fn map_not_found(error: io::Error, first: u64) -> StoreError {
         return StoreError::damaged(file, first, "this file and its offsets", "nothing");
     }
     error.into()
-}
-
-fn usize_of(bytes: u64) -> usize {
-    usize::try_from(bytes).expect("invariant: a u64 fits a usize on a 64-bit machine")
 }

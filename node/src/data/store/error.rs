@@ -148,7 +148,7 @@ pub enum ArchiveError {
         problem: String,
     },
     /// An object is missing or does not hold the ledger's entries.
-    #[error("the archived object `{object}` ({}) {problem}", contents(*first, *last))]
+    #[error("the archived object `{object}` ({}) {problem}", describe_contents(*first, *last))]
     Damaged {
         /// The object, with its location.
         object: String,
@@ -161,7 +161,7 @@ pub enum ArchiveError {
     },
 }
 
-fn contents(first: u64, last: u64) -> String {
+fn describe_contents(first: u64, last: u64) -> String {
     match last {
         0 => "contents and outputs".to_owned(),
         _ => format!("entries {first} to {last}"),

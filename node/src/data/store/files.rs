@@ -1,16 +1,14 @@
 //! The files and in-memory state that all handles to a ledger share.
 
-use std::sync::{Mutex, RwLock};
-
 use candor_ledger::digest::ChainHash;
 use candor_ledger::tree::NodeHash;
+use parking_lot::{Mutex, RwLock};
 
 use super::StoreError;
-use super::archive::Archived;
+use super::archive::ArchiveTier;
 use super::checkpoints::Checkpoints;
-use super::dirty::Dirty;
+use super::dirty::DirtyTracker;
 use super::entries::{ENTRIES_PER_FILE, EntryFiles};
-use super::locks::locked;
 use super::registry::DamageRegistry;
 use super::tree::{RecentNodes, TreeFiles};
 use super::values::{HashedValue, PACK_BYTES_MAX, PackWriter, Values};
@@ -38,21 +36,21 @@ impl Default for Layout {
 pub(super) struct LedgerFiles<D: Disk> {
     pub(super) disk: D,
     /// The end of the ledger as readers see it. Apply updates it at the end of each append.
-    pub(super) published: RwLock<Published>,
+    pub(super) published: RwLock<PublishedTip>,
     pub(super) entries: EntryFiles<D>,
-    pub(super) archived: Archived,
+    pub(super) archived: ArchiveTier,
     pub(super) tree: TreeFiles<D>,
     pub(super) checkpoints: Checkpoints,
     pub(super) values: Values<D>,
     /// Appends to the packs. Used by apply and by the tasks that fetch missing values.
     pub(super) packs: Mutex<PackWriter<D>>,
-    pub(super) dirty: Dirty<D>,
+    pub(super) dirty: DirtyTracker<D>,
     pub(super) registry: DamageRegistry,
     /// Held while a file is repaired in place or replaced by its index, and while a marker is written.
     pub(super) repairing: Mutex<()>,
 }
 
-pub(super) struct Published {
+pub(super) struct PublishedTip {
     pub(super) size: u64,
     pub(super) head: ChainHash,
     pub(super) root: NodeHash,
@@ -69,7 +67,9 @@ impl<D: Disk> LedgerFiles<D> {
         tenant: &str,
         values: &[HashedValue<'_>],
     ) -> Result<usize, StoreError> {
-        locked(&self.packs).put(&self.values, &self.dirty, tenant, values)
+        self.packs
+            .lock()
+            .put(&self.values, &self.dirty, tenant, values)
     }
 
     /// Erases a value; `false` if it was not stored. The Raft log may contain the bytes too, so
@@ -79,7 +79,8 @@ impl<D: Disk> LedgerFiles<D> {
         if self.disk.stat(ERASED)?.is_none() {
             self.disk.write_durable(ERASED, b"", MODE_PUBLIC)?;
         }
-        let mut packs = locked(&self.packs);
+
+        let mut packs = self.packs.lock();
         self.values.set_erased(tenant, hash);
         packs.remove(&self.values, &self.dirty, tenant, hash)
     }

@@ -75,15 +75,16 @@ impl<D: Disk> OpenedLedger<D> {
             return Err(InstallError::Differs(reason));
         }
 
-        let own = self.ledger.retained_checkpoints();
-        for size in own.keys().filter(|size| !target.kept.contains_key(size)) {
+        let local = self.ledger.retained_checkpoints();
+        for size in local.keys().filter(|size| !target.kept.contains_key(size)) {
             self.ledger.drop_checkpoint(TreeSize(*size));
         }
-        let newest = own.last_key_value().map_or(0, |(size, _)| *size);
+
+        let newest = local.last_key_value().map_or(0, |(size, _)| *size);
         for size in target.kept.keys().filter(|size| **size > newest) {
             let size = TreeSize(*size);
             if let Some(note) = note(size).map_err(StoreError::from)? {
-                let checkpoint = checkpoint_of(&note, size).ok_or_else(|| {
+                let checkpoint = parse_checkpoint(&note, size).ok_or_else(|| {
                     InstallError::Differs(format!("invalid note for size `{size}`"))
                 })?;
                 self.ledger.put_checkpoint(&checkpoint, &note)?;
@@ -103,33 +104,34 @@ impl<D: Disk> OpenedLedger<D> {
         size: TreeSize,
         entries: &mut dyn Iterator<Item = std::io::Result<Vec<u8>>>,
     ) -> Result<(), InstallError> {
-        let mut synced = self.ledger.size().0;
+        let mut synced_size = self.ledger.size().0;
         while self.ledger.size() < size {
             let remaining = size.0 - self.ledger.size().0;
             let remaining = usize::try_from(remaining)
                 .unwrap_or(usize::MAX)
                 .min(RUN_ENTRIES);
-            let run: std::io::Result<Vec<Vec<u8>>> =
-                Iterator::take(&mut *entries, remaining).collect();
-            let run = run.map_err(StoreError::from)?;
+            let run: Vec<Vec<u8>> = (&mut *entries)
+                .take(remaining)
+                .collect::<Result<_, _>>()
+                .map_err(StoreError::from)?;
             if run.is_empty() {
                 let reason = format!("the entries end at `{}`", self.ledger.size());
                 return Err(InstallError::Differs(reason));
             }
 
-            let grown = self.ledger.append(&run)?.0;
-            if grown - synced >= SYNC_ENTRIES {
+            let new_size = self.ledger.append(&run)?.0;
+            if new_size - synced_size >= SYNC_ENTRIES {
                 let files = &self.ledger.files;
                 let dirty_set = files.dirty.take();
                 dirty_set.sync(&files.disk).map_err(StoreError::from)?;
-                synced = grown;
+                synced_size = new_size;
             }
         }
         Ok(())
     }
 }
 
-fn checkpoint_of(note: &str, size: TreeSize) -> Option<Checkpoint> {
+fn parse_checkpoint(note: &str, size: TreeSize) -> Option<Checkpoint> {
     let note = Note::parse(note.as_bytes()).ok()?;
     let checkpoint = Checkpoint::parse(&note.text).ok()?;
     (checkpoint.size == size).then_some(checkpoint)

@@ -36,7 +36,10 @@ impl<D: Disk> LedgerReader<D> {
     /// Returns the key sets up to the state `log`, oldest first. The last may not be in force yet.
     pub(crate) fn key_history(&self, log: &LogState) -> Result<Vec<NamedKeySet>, StoreError> {
         let newest = log.keyset_next.unwrap_or(log.keyset).seq;
-        let mut handovers = BTreeMap::from([Seq(0), log.keyset.seq, newest].map(|seq| (seq, None)));
+
+        // Maps each set's entry to the size of the checkpoint that handed over to that set.
+        let mut handovers =
+            BTreeMap::from([(Seq(0), None), (log.keyset.seq, None), (newest, None)]);
         if newest > Seq(0) {
             for size in self.checkpoints_of_changes() {
                 for change in self.changes_first_covered(size)? {
@@ -47,6 +50,7 @@ impl<D: Disk> LedgerReader<D> {
             }
         }
 
+        // A set's last checkpoint is the handover to the next set.
         let last_sizes = handovers.values().skip(1).copied().chain([None]);
         let sets = handovers.keys().zip(last_sizes).map(|(seq, last_size)| {
             Ok(NamedKeySet {
@@ -66,6 +70,7 @@ impl<D: Disk> LedgerReader<D> {
             return Ok(None);
         }
 
+        // The handover is the earliest seal after the rotation, and seals link backwards.
         let mut handover = None;
         let mut next = log.last_seal;
         while let Some(seq) = next.filter(|seq| *seq > rotation) {
@@ -118,6 +123,7 @@ impl<D: Disk> LedgerReader<D> {
                 _ => {}
             }
         }
+
         changes.reverse();
         Ok(changes)
     }
@@ -128,13 +134,13 @@ impl<D: Disk> LedgerReader<D> {
             Body::Keys(change) => change.keys,
             _ => return Err(unexpected(seq, "log keys", "another operation")),
         };
-        let keys = keys.key_set(origin);
-        keys.map_err(|error| unexpected(seq, "log keys", &error.to_string()))
+        keys.key_set(origin)
+            .map_err(|error| unexpected(seq, "log keys", &error.to_string()))
     }
 
     fn parsed_entry(&self, seq: Seq) -> Result<Entry, StoreError> {
-        let entry = Entry::parse(&self.entry(seq)?);
-        entry.map_err(|error| unexpected(seq, "a valid entry", &error.to_string()))
+        Entry::parse(&self.entry(seq)?)
+            .map_err(|error| unexpected(seq, "a valid entry", &error.to_string()))
     }
 }
 

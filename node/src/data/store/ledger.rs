@@ -11,8 +11,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 
 use super::entries::{self, EntryWriter};
 use super::files::LedgerFiles;
-use super::lengths::u64_of;
-use super::locks::{read_locked, write_locked};
+use super::lengths::to_u64;
 use super::thinning::Thinner;
 use super::tree::TreeWriter;
 use super::{
@@ -50,14 +49,16 @@ impl<D: Disk> Ledger<D> {
             return Ok(size);
         };
         let head = ChainHash::of(last.as_ref());
+
         self.write(|ledger| {
             ledger.entries.append(&ledger.files.dirty, entries)?;
-            let grown = ledger.tree.append(&ledger.files.dirty, entries)?;
-            let mut published = write_locked(&ledger.files.published);
-            published.size += u64_of(entries.len());
+            let new_nodes = ledger.tree.append(&ledger.files.dirty, entries)?;
+
+            let mut published = ledger.files.published.write();
+            published.size += to_u64(entries.len());
             published.head = head;
             published.root = ledger.tree.root();
-            published.recent.extend(grown);
+            published.recent.extend(new_nodes);
             Ok(TreeSize(published.size))
         })
     }
@@ -73,9 +74,8 @@ impl<D: Disk> Ledger<D> {
     ) -> Result<(), StoreError> {
         let appended = self.size();
         if checkpoint.size > appended {
-            let asked = checkpoint.size.0;
             return Err(StoreError::Beyond {
-                asked,
+                asked: checkpoint.size.0,
                 size: appended,
             });
         }
@@ -87,14 +87,12 @@ impl<D: Disk> Ledger<D> {
             // Damage hides which changes it covers, and one checkpoint too many is harmless.
             Err(_) => true,
         };
+
         self.write(|ledger| {
-            let LedgerFiles {
-                disk,
-                dirty,
-                checkpoints,
-                ..
-            } = &*ledger.files;
-            checkpoints.put(disk, dirty, (checkpoint, note), permanent)
+            let files = &ledger.files;
+            files
+                .checkpoints
+                .put(&files.disk, &files.dirty, checkpoint, note, permanent)
         })
     }
 
@@ -154,7 +152,7 @@ impl<D: Disk> Ledger<D> {
         membership: Option<Bytes>,
         sealed: TreeSize,
     ) -> MarkerDraft {
-        let published = read_locked(&self.files.published);
+        let published = self.files.published.read();
         let marker = Marker {
             generation: 0,
             size: TreeSize(published.size),
@@ -167,6 +165,7 @@ impl<D: Disk> Ledger<D> {
             packs: self.files.values.packs.lengths(),
             tails: Vec::new(),
         };
+
         MarkerDraft {
             marker,
             checkpoints: self.retained(),
@@ -176,7 +175,7 @@ impl<D: Disk> Ledger<D> {
 
     /// Returns the number of entries.
     pub fn size(&self) -> TreeSize {
-        TreeSize(read_locked(&self.files.published).size)
+        TreeSize(self.files.published.read().size)
     }
 
     /// Returns the retained checkpoints, with the CRC-32C of each note.

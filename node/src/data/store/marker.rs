@@ -108,12 +108,15 @@ impl Marker {
         let mut body = Writer::default();
         body.u64_le(self.generation).u64_le(self.size.0);
         body.raw(&self.head.0).raw(&self.root.0);
-        body.option(self.last_applied, |body, at| {
-            body.u64_le(at.term).u64_le(at.leader).u64_le(at.index)
+        body.option(self.last_applied, |body, position| {
+            body.u64_le(position.term)
+                .u64_le(position.leader)
+                .u64_le(position.index)
         });
         body.option(self.membership.as_ref(), |body, bytes| body.bytes_le(bytes));
         body.u64_le(self.sealed.0);
         self.encode_checkpoints(&mut body);
+
         body.varint_count(self.packs.len());
         for (tenant, packs) in &self.packs {
             body.varint_bytes(tenant.as_bytes());
@@ -128,18 +131,24 @@ impl Marker {
             body.varint_bytes(tail.file.as_bytes());
             body.varint(tail.offset).varint_bytes(&tail.bytes);
         }
+
         framed::encode(MAGIC, format, &body.finish())
     }
 
     fn encode_checkpoints(&self, body: &mut Writer) {
         body.raw(&self.checkpoints.keyset);
         body.varint_count(self.checkpoints.by_size.len());
-        let mut previous = (0, 0);
+
+        let mut previous_size = 0;
+        let mut previous_sealed = 0;
         for (size, meta) in &self.checkpoints.by_size {
-            body.varint(size - previous.0).u32_le(meta.crc);
-            let time_delta = meta.sealed.0 - previous.1;
+            body.varint(size - previous_size).u32_le(meta.crc);
+            // The lowest bit marks a permanent checkpoint.
+            let time_delta = meta.sealed.0 - previous_sealed;
             body.varint(time_delta * 2 + u64::from(meta.for_good));
-            previous = (*size, meta.sealed.0);
+
+            previous_size = *size;
+            previous_sealed = meta.sealed.0;
         }
     }
 
@@ -148,24 +157,26 @@ impl Marker {
             keyset: body.array()?,
             ..CheckpointIndex::default()
         };
+
         let mut size = 0_u64;
         let mut sealed = 0_u64;
         for _ in 0..body.varint()? {
             let size_delta = body.varint()?;
             let crc = body.u32_le()?;
-            let time_delta = body.varint()?;
-            let sums = size
-                .checked_add(size_delta)
-                .zip(sealed.checked_add(time_delta / 2));
-            (size, sealed) =
-                sums.ok_or_else(|| body.refused("checkpoint size or time overflows"))?;
+            let time_delta_and_flag = body.varint()?;
 
-            let note = CheckpointMeta {
+            let overflow = || body.refused("checkpoint size or time overflows");
+            size = size.checked_add(size_delta).ok_or_else(overflow)?;
+            sealed = sealed
+                .checked_add(time_delta_and_flag / 2)
+                .ok_or_else(overflow)?;
+
+            let meta = CheckpointMeta {
                 crc,
                 sealed: Micros(sealed),
-                for_good: time_delta % 2 == 1,
+                for_good: time_delta_and_flag % 2 == 1,
             };
-            index.by_size.insert(size, note);
+            index.by_size.insert(size, meta);
         }
         Ok(index)
     }
@@ -206,12 +217,13 @@ impl Marker {
         marker.membership = membership.map(Bytes::copy_from_slice);
         marker.sealed = TreeSize(body.u64_le()?);
         marker.checkpoints = Self::decode_checkpoints(&mut body)?;
+
         for _ in 0..body.varint()? {
             let tenant = body.varint_text()?;
             let mut packs = BTreeMap::new();
             for _ in 0..body.varint()? {
-                let number = u32::try_from(body.varint()?);
-                let number = number.map_err(|_| body.refused("pack number overflows"))?;
+                let number = u32::try_from(body.varint()?)
+                    .map_err(|_| body.refused("pack number overflows"))?;
                 packs.insert(number, body.varint()?);
             }
             marker.packs.insert(tenant, packs);
@@ -224,6 +236,7 @@ impl Marker {
                 bytes: body.varint_bytes()?.to_vec(),
             });
         }
+
         body.finish()?;
         Ok(marker)
     }
@@ -241,24 +254,27 @@ pub(super) struct Slots {
 
 /// Reads both slots; `None` if neither exists, as before the first start.
 pub(super) fn read<D: Disk>(disk: &D) -> Result<Option<Slots>, StoreError> {
-    let [zero, one] = [read_slot(disk, 0)?, read_slot(disk, 1)?];
-    let (newest, other) = match (zero, one) {
-        (Slot::Absent, Slot::Absent) => return Ok(None),
-        (Slot::Good(a), Slot::Good(b)) if a.generation > b.generation => (a, Slot::Good(b)),
-        (Slot::Good(a), Slot::Good(b)) => (b, Slot::Good(a)),
-        (Slot::Good(good), other) | (other, Slot::Good(good)) => (good, other),
-        (zero, one) => {
-            let why = format!("{}, {}", zero.lost(0), one.lost(1));
+    let (newest, other) = match (read_slot(disk, 0)?, read_slot(disk, 1)?) {
+        (SlotState::Absent, SlotState::Absent) => return Ok(None),
+        (SlotState::Good(a), SlotState::Good(b)) if a.generation > b.generation => {
+            (a, SlotState::Good(b))
+        }
+        (SlotState::Good(a), SlotState::Good(b)) => (b, SlotState::Good(a)),
+        (SlotState::Good(good), other) | (other, SlotState::Good(good)) => (good, other),
+        (first, second) => {
+            let why = format!("{}, {}", first.describe(0), second.describe(1));
             return Err(StoreError::MarkerLost { why });
         }
     };
+
     let other_slot = (newest.generation + 1) % 2;
     let (older_applied, lost) = match other {
-        Slot::Good(older) => (older.last_applied, None),
+        SlotState::Good(older) => (older.last_applied, None),
         // The first start crashed between writing the two slots.
-        Slot::Absent if newest.generation == 1 => (None, None),
-        other => (None, Some(other.lost(other_slot))),
+        SlotState::Absent if newest.generation == 1 => (None, None),
+        other => (None, Some(other.describe(other_slot))),
     };
+
     Ok(Some(Slots {
         newest: *newest,
         older_applied,
@@ -269,11 +285,15 @@ pub(super) fn read<D: Disk>(disk: &D) -> Result<Option<Slots>, StoreError> {
 /// Writes a marker durably to its slot.
 pub(super) fn write<D: Disk>(disk: &D, marker: &Marker) -> Result<(), StoreError> {
     let file = slot_name(marker.generation % 2);
-    Ok(disk.write_durable(&file, &marker.encode_as(format_of(disk)?), MODE_PUBLIC)?)
+    Ok(disk.write_durable(
+        &file,
+        &marker.encode_as(required_format(disk)?),
+        MODE_PUBLIC,
+    )?)
 }
 
-/// Returns the format that only the releases accept that can use this directory.
-fn format_of<D: Disk>(disk: &D) -> Result<u32, StoreError> {
+/// Returns the format version that locks out the releases that cannot use this directory.
+fn required_format<D: Disk>(disk: &D) -> Result<u32, StoreError> {
     Ok(match disk.stat(names::VALUE_KEYS)? {
         Some(_) => FORMAT_ARCHIVED_VALUES,
         None if disk.stat(names::ARCHIVED)?.is_some() => FORMAT_ARCHIVED,
@@ -283,10 +303,12 @@ fn format_of<D: Disk>(disk: &D) -> Result<u32, StoreError> {
 
 /// Rewrites the slots that have an earlier format than the directory now needs.
 pub(super) fn upgrade<D: Disk>(disk: &D) -> Result<(), StoreError> {
-    let format = format_of(disk)?;
-    for file in [0, 1].map(slot_name) {
+    let format = required_format(disk)?;
+    for slot in 0..2 {
+        let file = slot_name(slot);
         let bytes = disk.read(&file)?.unwrap_or_default();
-        let earlier = (FORMAT..format).find_map(|it| framed::decode(&bytes, MAGIC, it).ok());
+        let earlier =
+            (FORMAT..format).find_map(|version| framed::decode(&bytes, MAGIC, version).ok());
         if let Some(mut body) = earlier {
             let upgraded = framed::encode(MAGIC, format, body.rest());
             disk.write_durable(&file, &upgraded, MODE_PUBLIC)?;
@@ -301,7 +323,7 @@ pub(super) fn newest_pack_in_both<D: Disk>(
     tenant: &str,
 ) -> Result<Option<u32>, StoreError> {
     let newest = |slot| match slot {
-        Slot::Good(marker) => marker.packs.get(tenant)?.keys().last().copied(),
+        SlotState::Good(marker) => marker.packs.get(tenant)?.keys().last().copied(),
         _ => None,
     };
     Ok(newest(read_slot(disk, 0)?).min(newest(read_slot(disk, 1)?)))
@@ -310,19 +332,19 @@ pub(super) fn newest_pack_in_both<D: Disk>(
 /// Returns the sealed size that a start reaches with either slot.
 pub(super) fn sealed_in_both<D: Disk>(disk: &D) -> Result<TreeSize, StoreError> {
     Ok(match [read_slot(disk, 0)?, read_slot(disk, 1)?] {
-        [Slot::Good(a), Slot::Good(b)] => a.sealed.min(b.sealed),
+        [SlotState::Good(a), SlotState::Good(b)] => a.sealed.min(b.sealed),
         _ => TreeSize(0),
     })
 }
 
-enum Slot {
+enum SlotState {
     Good(Box<Marker>),
     Bad(&'static str),
     Absent,
 }
 
-impl Slot {
-    fn lost(&self, slot: u64) -> String {
+impl SlotState {
+    fn describe(&self, slot: u64) -> String {
         let file = slot_name(slot);
         match self {
             Self::Good(_) => format!("`{file}` is readable"),
@@ -332,15 +354,15 @@ impl Slot {
     }
 }
 
-fn read_slot<D: Disk>(disk: &D, slot: u64) -> Result<Slot, StoreError> {
+fn read_slot<D: Disk>(disk: &D, slot: u64) -> Result<SlotState, StoreError> {
     let file = slot_name(slot);
     let Some(bytes) = disk.read(&file)? else {
-        return Ok(Slot::Absent);
+        return Ok(SlotState::Absent);
     };
     Ok(match Marker::decode(&file, &bytes)? {
-        Ok(marker) if marker.generation % 2 == slot => Slot::Good(Box::new(marker)),
-        Ok(_) => Slot::Bad("it belongs to the other slot"),
-        Err(why) => Slot::Bad(why),
+        Ok(marker) if marker.generation % 2 == slot => SlotState::Good(Box::new(marker)),
+        Ok(_) => SlotState::Bad("it belongs to the other slot"),
+        Err(why) => SlotState::Bad(why),
     })
 }
 

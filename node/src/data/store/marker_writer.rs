@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::files::LedgerFiles;
-use super::locks::locked;
 use super::marker::{self, Marker};
 use super::{RetainedCheckpoints, StoreError, tails};
 use crate::data::position::LogPos;
@@ -81,6 +80,7 @@ impl<D: Disk> MarkerWriter<D> {
 
         next.generation = self.newest.generation + 1;
         next.checkpoints = draft.checkpoints.to_index();
+
         let LedgerFiles {
             disk,
             dirty,
@@ -88,8 +88,10 @@ impl<D: Disk> MarkerWriter<D> {
             repairing,
             ..
         } = &*self.files;
-        let no_repair = locked(repairing);
-        next.tails = tails::of(&self.files, next.size.0, draft.lines_end)?;
+        let no_repair = repairing.lock();
+        next.tails = tails::capture(&self.files, next.size.0, draft.lines_end)?;
+
+        // Stays set if any of the following steps fails.
         self.stopped = true;
         dirty.take().sync(disk)?;
         marker::write(disk, &next)?;
@@ -97,6 +99,7 @@ impl<D: Disk> MarkerWriter<D> {
         // A crash here leaves unreferenced files, which the next start removes.
         checkpoints.unlink_dropped(disk, dirty, &next.checkpoints)?;
         self.stopped = false;
+
         self.older_applied = self.newest.last_applied;
         self.newest = next;
         self.lines_end = draft.lines_end;
@@ -119,8 +122,10 @@ impl<D: Disk> MarkerWriter<D> {
             return Err(StoreError::Stopped);
         }
 
-        let _no_repair = locked(&self.files.repairing);
-        let tails = tails::of(&self.files, self.newest.size.0, self.lines_end)?;
+        let _no_repair = self.files.repairing.lock();
+        let tails = tails::capture(&self.files, self.newest.size.0, self.lines_end)?;
+
+        // Stays set if a write fails.
         self.stopped = true;
         for _ in 0..2 {
             let mut next = self.newest.clone();
@@ -130,6 +135,7 @@ impl<D: Disk> MarkerWriter<D> {
             self.older_applied = self.newest.last_applied;
             self.newest = next;
         }
+
         self.stopped = false;
         Ok(())
     }

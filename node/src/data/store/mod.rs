@@ -43,7 +43,6 @@ mod install;
 mod key_history;
 mod ledger;
 mod lengths;
-mod locks;
 mod marker;
 mod marker_writer;
 mod names;

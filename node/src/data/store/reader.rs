@@ -15,8 +15,7 @@ use tokio::sync::watch;
 
 use super::entries::ReadError;
 use super::files::LedgerFiles;
-use super::lengths::bytes_of;
-use super::locks::read_locked;
+use super::lengths::byte_len;
 use super::{Damage, StoreError};
 use crate::env::Disk;
 
@@ -26,7 +25,9 @@ use crate::env::Disk;
 /// children, a checkpoint against its checksum, and a value against its hash. So a corrupted byte
 /// causes an error that names the file and location, and is never returned as data.
 #[derive(Clone)]
-pub struct LedgerReader<D: Disk>(pub(super) Arc<LedgerFiles<D>>);
+pub struct LedgerReader<D: Disk> {
+    pub(super) files: Arc<LedgerFiles<D>>,
+}
 
 /// The end of a ledger at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,13 +41,13 @@ pub struct Tip {
 }
 
 impl<D: Disk> LedgerReader<D> {
-    pub(super) fn new(shared: Arc<LedgerFiles<D>>) -> Self {
-        Self(shared)
+    pub(super) fn new(files: Arc<LedgerFiles<D>>) -> Self {
+        Self { files }
     }
 
     /// Returns the size, chain head and root as one consistent snapshot.
     pub fn tip(&self) -> Tip {
-        let published = read_locked(&self.0.published);
+        let published = self.files.published.read();
         Tip {
             size: TreeSize(published.size),
             head: published.head,
@@ -70,8 +71,11 @@ impl<D: Disk> LedgerReader<D> {
     /// [`StoreError::Beyond`] above the current size, or [`StoreError::Damaged`].
     pub fn head_at(&self, size: TreeSize) -> Result<ChainHash, StoreError> {
         let tip = self.tip();
+        if size == tip.size {
+            return Ok(tip.head);
+        }
+
         match size.last() {
-            _ if size == tip.size => Ok(tip.head),
             None => Ok(ChainHash::EMPTY),
             Some(last) => Ok(ChainHash::of(&self.entry(last)?)),
         }
@@ -104,8 +108,8 @@ impl<D: Disk> LedgerReader<D> {
     /// # Errors
     /// [`StoreError::Beyond`] above the current size, or [`StoreError::Damaged`].
     pub fn root_at(&self, size: TreeSize) -> Result<NodeHash, StoreError> {
-        self.0.check_size(size.0)?;
-        self.report_damage(root_at(&*self.0, size))
+        self.files.check_size(size.0)?;
+        self.report_damage(root_at(&*self.files, size))
     }
 
     /// Returns the right edge of the tree of `size` entries, from which the tree can be extended.
@@ -113,16 +117,19 @@ impl<D: Disk> LedgerReader<D> {
     /// # Errors
     /// [`StoreError::Beyond`] above the current size, or [`StoreError::Damaged`].
     pub fn frontier(&self, size: TreeSize) -> Result<Frontier, StoreError> {
-        self.0.check_size(size.0)?;
-        let complete = (0..u64::BITS)
+        self.files.check_size(size.0)?;
+
+        // Each set bit of the size stands for one complete subtree.
+        let levels = (0..u64::BITS)
             .rev()
             .filter(|level| size.0 >> level & 1 == 1);
-        let nodes = complete.map(|level| {
+        let nodes = levels.map(|level| {
             let index = (size.0 >> level) - 1;
             let level = u8::try_from(level).expect("invariant: a u64 has 64 bits");
-            self.0.node(level, index)
+            self.files.node(level, index)
         });
         let nodes: Result<Vec<NodeHash>, StoreError> = nodes.collect();
+
         let frontier = Frontier::from_nodes(size, self.report_damage(nodes)?);
         Ok(frontier.expect("invariant: there is one node for each set bit of the size"))
     }
@@ -133,8 +140,8 @@ impl<D: Disk> LedgerReader<D> {
     /// [`StoreError::Beyond`] if the entry is not in that tree or `size` is above the current size,
     /// or [`StoreError::Damaged`].
     pub fn inclusion(&self, seq: Seq, size: TreeSize) -> Result<Vec<NodeHash>, StoreError> {
-        self.0.check_size(size.0)?;
-        self.report_damage(inclusion_path(&*self.0, seq, size).map_err(path_error))
+        self.files.check_size(size.0)?;
+        self.report_damage(inclusion_path(&*self.files, seq, size).map_err(path_error))
     }
 
     /// Returns the consistency path between two sizes.
@@ -143,8 +150,8 @@ impl<D: Disk> LedgerReader<D> {
     /// [`StoreError::NoPath`] if `old` is above `new`, or is 0 while `new` is not;
     /// [`StoreError::Beyond`]; or [`StoreError::Damaged`].
     pub fn consistency(&self, old: TreeSize, new: TreeSize) -> Result<Vec<NodeHash>, StoreError> {
-        self.0.check_size(new.0)?;
-        self.report_damage(consistency_path(&*self.0, old, new).map_err(path_error))
+        self.files.check_size(new.0)?;
+        self.report_damage(consistency_path(&*self.files, old, new).map_err(path_error))
     }
 
     /// Reads the signed note of exactly this size, if it is retained.
@@ -152,12 +159,12 @@ impl<D: Disk> LedgerReader<D> {
     /// # Errors
     /// [`StoreError::Damaged`].
     pub fn checkpoint(&self, size: TreeSize) -> Result<Option<String>, StoreError> {
-        self.report_damage(self.0.checkpoints.read(&self.0.disk, size))
+        self.report_damage(self.files.checkpoints.read(&self.files.disk, size))
     }
 
     /// Returns the time at which a checkpoint was sealed; `None` if it is not retained.
     pub fn sealed(&self, size: TreeSize) -> Option<Micros> {
-        self.0.checkpoints.sealed(size)
+        self.files.checkpoints.sealed(size)
     }
 
     /// Like [`LedgerReader::latest_checkpoint`], but cached in memory.
@@ -165,7 +172,7 @@ impl<D: Disk> LedgerReader<D> {
     /// # Errors
     /// [`StoreError::Damaged`], on the first read only.
     pub fn newest_note(&self) -> Result<Option<(TreeSize, Bytes)>, StoreError> {
-        self.report_damage(self.0.checkpoints.newest_note(&self.0.disk))
+        self.report_damage(self.files.checkpoints.newest_note(&self.files.disk))
     }
 
     /// Reads the newest signed note, and returns it with its size.
@@ -184,15 +191,18 @@ impl<D: Disk> LedgerReader<D> {
 
     /// Returns the sizes of all retained checkpoints, ascending.
     pub fn checkpoints(&self) -> Vec<TreeSize> {
-        let retained = self.0.checkpoints.retained().by_size;
+        let retained = self.files.checkpoints.retained().by_size;
         retained.keys().copied().map(TreeSize).collect()
     }
 
     /// Returns the sizes of the checkpoints that are exempt from thinning, ascending.
     pub fn permanent_checkpoints(&self) -> Vec<TreeSize> {
-        let retained = self.0.checkpoints.retained().by_size;
-        let for_good = retained.iter().filter(|(_, meta)| meta.for_good);
-        for_good.map(|(size, _)| TreeSize(*size)).collect()
+        let retained = self.files.checkpoints.retained().by_size;
+        retained
+            .iter()
+            .filter(|(_, meta)| meta.for_good)
+            .map(|(size, _)| TreeSize(*size))
+            .collect()
     }
 
     /// Returns the membership changes that the seal ending at `size` was the first to cover,
@@ -211,8 +221,8 @@ impl<D: Disk> LedgerReader<D> {
             return Ok(Vec::new());
         };
 
-        let before = seal.prev_seal.and_then(Seq::size_including);
-        let from = Seq(before.unwrap_or_default().0);
+        let previously_sealed = seal.prev_seal.and_then(Seq::size_including);
+        let from = Seq(previously_sealed.unwrap_or_default().0);
         let mut changes = self.member_changes(from, last)?;
         changes.reverse();
         Ok(changes)
@@ -246,29 +256,31 @@ impl<D: Disk> LedgerReader<D> {
 
     /// Watches the damage that any reader has found since startup.
     pub fn damages(&self) -> watch::Receiver<Vec<Damage>> {
-        self.0.registry.watch()
+        self.files.registry.watch()
     }
 
     fn read_entries(&self, range: Range<Seq>, bytes_max: u64) -> Result<Vec<Vec<u8>>, StoreError> {
-        self.0.check_size(range.end.0)?;
+        self.files.check_size(range.end.0)?;
+
         let mut from = range.start.0;
         let until = range.end.0;
         let mut entries = Vec::new();
         let mut bytes = 0_u64;
         while from < until {
             let remaining = bytes_max.saturating_sub(bytes);
-            let run = match self.0.run(from, until, remaining) {
+            let run = match self.files.run(from, until, remaining) {
                 // The caller asks again for the rest, and may then wait for the archive.
                 Err(StoreError::Archive(_)) if !entries.is_empty() => break,
                 run => run?,
             };
-            let first = run.first().map_or(0, |entry| bytes_of(entry) + 1);
-            if !entries.is_empty() && first > remaining {
+            let first_len = run.first().map_or(0, |entry| byte_len(entry) + 1);
+            if !entries.is_empty() && first_len > remaining {
                 break;
             }
 
             for entry in run {
-                (from, bytes) = (from + 1, bytes + bytes_of(&entry) + 1);
+                from += 1;
+                bytes += byte_len(&entry) + 1;
                 entries.push(entry);
             }
             if bytes >= bytes_max {
@@ -281,15 +293,18 @@ impl<D: Disk> LedgerReader<D> {
     /// Reports any damage in a result to the registry. Every read returns through here, so damage
     /// is never known to only one caller.
     pub(super) fn report_damage<T>(&self, read: Result<T, StoreError>) -> Result<T, StoreError> {
-        read.inspect_err(|error| self.0.registry.report(error))
+        read.inspect_err(|error| self.files.registry.report(error))
     }
 }
 
 impl<D: Disk> LedgerFiles<D> {
-    pub(super) fn check_size(&self, asked: u64) -> Result<(), StoreError> {
-        let size = TreeSize(read_locked(&self.published).size);
-        if asked > size.0 {
-            return Err(StoreError::Beyond { asked, size });
+    pub(super) fn check_size(&self, requested: u64) -> Result<(), StoreError> {
+        let size = TreeSize(self.published.read().size);
+        if requested > size.0 {
+            return Err(StoreError::Beyond {
+                asked: requested,
+                size,
+            });
         }
         Ok(())
     }
@@ -318,11 +333,13 @@ impl<D: Disk> LedgerFiles<D> {
         bytes_max: u64,
     ) -> Result<Vec<Vec<u8>>, StoreError> {
         if !self.archived.holds(from) {
-            let run = self.entries.run(from, until, bytes_max);
-            let run = run.map_err(|error| match error {
-                ReadError::Store(error) => error,
-                ReadError::NoLine(seq) => self.diagnose_line(seq),
-            });
+            let run = self
+                .entries
+                .run(from, until, bytes_max)
+                .map_err(|error| match error {
+                    ReadError::Store(error) => error,
+                    ReadError::NoLine(seq) => self.diagnose_line(seq),
+                });
             // The file may have been archived and deleted during the read.
             if run.is_ok() || !self.archived.holds(from) {
                 return run;
@@ -336,15 +353,15 @@ impl<D: Disk> LedgerFiles<D> {
         if let Some(leaves) = self.recent_leaves(from, count) {
             return Ok(leaves);
         }
-        self.tree.stored(0, from, count)
+        self.tree.read_nodes(0, from, count)
     }
 
     fn recent_leaves(&self, from: u64, count: usize) -> Option<Vec<NodeHash>> {
-        let published = read_locked(&self.published);
-        let leaves = (from..)
+        let published = self.published.read();
+        (from..)
             .take(count)
-            .map(|seq| published.recent.node(0, seq));
-        leaves.collect()
+            .map(|seq| published.recent.node(0, seq))
+            .collect()
     }
 }
 
@@ -353,12 +370,13 @@ impl<D: Disk> Nodes for LedgerFiles<D> {
 
     /// Returns a node from memory, or reads it from disk and verifies it against the level below.
     fn node(&self, level: u8, index: u64) -> Result<NodeHash, StoreError> {
-        let recent = read_locked(&self.published).recent.node(level, index);
+        let recent = self.published.read().recent.node(level, index);
         if let Some(node) = recent {
             return Ok(node);
         }
 
-        let stored = self.tree.stored_one(level, index)?;
+        let stored = self.tree.read_node(level, index)?;
+
         // Proofs must not need the archive, so such a leaf is verified against its parent.
         if level == 0 && self.archived.holds(index) {
             return match self.parent_matches(index)? {
@@ -366,7 +384,8 @@ impl<D: Disk> Nodes for LedgerFiles<D> {
                 _ => Err(self.diagnose_node(1, index / 2)),
             };
         }
-        if self.recomputed(level, index)? == stored {
+
+        if self.recompute_node(level, index)? == stored {
             return Ok(stored);
         }
         Err(self.diagnose_node(level, index))

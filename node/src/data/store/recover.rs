@@ -7,17 +7,18 @@
 //! are reported as damage, as if a reader had found them, and the verifier repairs them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::Arc;
 
 use candor_ledger::digest::ChainHash;
 use candor_ledger::ids::Seq;
 use candor_ledger::tree::{Frontier, NodeHash, inclusion_path, leaf_hash, verify_inclusion};
+use parking_lot::{Mutex, RwLock};
 
-use super::archive::Archived;
+use super::archive::ArchiveTier;
 use super::checkpoints::Checkpoints;
-use super::dirty::Dirty;
-use super::entries::{EntryFiles, EntryWriter};
-use super::files::{LedgerFiles, Published};
+use super::dirty::DirtyTracker;
+use super::entries::{EntryFiles, EntryWriter, OFFSET_BYTES};
+use super::files::{LedgerFiles, PublishedTip};
 use super::marker::{self, Slots};
 use super::reader::path_error;
 use super::redo;
@@ -33,6 +34,14 @@ use crate::env::Disk;
 /// The number of newest entry files whose last line a start reads. The older ones are only listed,
 /// and the verifier reads them.
 const READ_FILES_MAX: u64 = 16;
+
+/// The directories that every ledger has.
+const DATA_DIRS: [&str; 4] = [
+    names::ENTRIES,
+    names::TREE,
+    names::CHECKPOINTS,
+    names::VALUES,
+];
 
 /// The result of [`Ledger::open`].
 pub struct OpenedLedger<D: Disk> {
@@ -86,22 +95,24 @@ impl<D: Disk> Ledger<D> {
         // since.
         let mut restored: Vec<String> = redo::replay(&disk)?.into_iter().collect();
         restored.extend(tails::restore(&disk, &marker.tails)?);
-        let files = files(&disk, layout, &marker)?;
-        let checked = StartupCheck {
+
+        let files = open_files(&disk, layout, &marker)?;
+        let check = StartupCheck {
             files: &files,
             marker: &marker,
             layout,
         };
-        let end = checked.entries()?;
-        let frontier = checked.tree()?;
-        checked.tolerate_damage(checked.genesis())?;
+        let lines_end = check.entries()?;
+        let frontier = check.tree()?;
+        check.tolerate_damage(check.genesis())?;
 
         // An older marker may reference checkpoints that a newer, now unreadable marker dropped.
         if lost.is_none() {
-            checked.checkpoints()?;
+            check.checkpoints()?;
         }
+
         files.archived.recover(&disk)?;
-        truncate_to_marker(&disk, layout, &marker, files.archived.size(), end)?;
+        truncate_to_marker(&disk, layout, &marker, files.archived.size(), lines_end)?;
         let values_damaged = files.values.recover(&disk, &marker.packs)?;
         for damage in &values_damaged {
             files.registry.report(damage);
@@ -109,7 +120,12 @@ impl<D: Disk> Ledger<D> {
 
         let files = Arc::new(files);
         let ledger = Ledger {
-            entries: EntryWriter::new(disk.clone(), layout.entries_per_file, marker.size.0, end),
+            entries: EntryWriter::new(
+                disk.clone(),
+                layout.entries_per_file,
+                marker.size.0,
+                lines_end,
+            ),
             tree: TreeWriter::new(disk, layout.entries_per_file, frontier),
             files: Arc::clone(&files),
             thinner: Thinner::default(),
@@ -117,7 +133,7 @@ impl<D: Disk> Ledger<D> {
         };
         Ok(OpenedLedger {
             ledger,
-            markers: MarkerWriter::new(files, marker.clone(), end, older_applied),
+            markers: MarkerWriter::new(files, marker.clone(), lines_end, older_applied),
             marker,
             slot_lost: lost,
             restored,
@@ -127,12 +143,7 @@ impl<D: Disk> Ledger<D> {
 }
 
 fn create_dirs<D: Disk>(disk: &D) -> Result<(), StoreError> {
-    for dir in [
-        names::ENTRIES,
-        names::TREE,
-        names::CHECKPOINTS,
-        names::VALUES,
-    ] {
+    for dir in DATA_DIRS {
         disk.create_dir_all(dir)?;
     }
     disk.sync_dir("ledger")?;
@@ -142,12 +153,7 @@ fn create_dirs<D: Disk>(disk: &D) -> Result<(), StoreError> {
 /// Initializes an empty ledger. Both slots are written before the first entry, so a directory with
 /// data but no slots has lost them.
 fn initialize<D: Disk>(disk: &D) -> Result<Slots, StoreError> {
-    for dir in [
-        names::ENTRIES,
-        names::TREE,
-        names::CHECKPOINTS,
-        names::VALUES,
-    ] {
+    for dir in DATA_DIRS {
         if !disk.list(dir)?.is_empty() {
             let why = format!("no marker exists, but `{dir}` is not empty");
             return Err(StoreError::MarkerLost { why });
@@ -163,8 +169,12 @@ fn initialize<D: Disk>(disk: &D) -> Result<Slots, StoreError> {
     })
 }
 
-fn files<D: Disk>(disk: &D, layout: Layout, marker: &Marker) -> Result<LedgerFiles<D>, StoreError> {
-    let published = Published {
+fn open_files<D: Disk>(
+    disk: &D,
+    layout: Layout,
+    marker: &Marker,
+) -> Result<LedgerFiles<D>, StoreError> {
+    let published = PublishedTip {
         size: marker.size.0,
         head: marker.head,
         root: marker.root,
@@ -173,12 +183,12 @@ fn files<D: Disk>(disk: &D, layout: Layout, marker: &Marker) -> Result<LedgerFil
     Ok(LedgerFiles {
         published: RwLock::new(published),
         entries: EntryFiles::new(disk.clone(), layout.entries_per_file),
-        archived: Archived::list(disk, layout.entries_per_file, marker.size.0)?,
+        archived: ArchiveTier::list(disk, layout.entries_per_file, marker.size.0)?,
         tree: TreeFiles::new(disk.clone(), layout.entries_per_file),
         checkpoints: Checkpoints::new(&marker.checkpoints),
         values: Values::new(disk, layout.entries_per_file),
         packs: Mutex::new(PackWriter::new(disk.clone(), layout.pack_bytes_max)),
-        dirty: Dirty::default(),
+        dirty: DirtyTracker::default(),
         registry: DamageRegistry::new(),
         repairing: Mutex::default(),
         disk: disk.clone(),
@@ -198,7 +208,7 @@ impl<D: Disk> StartupCheck<'_, D> {
     fn tolerate_damage<T>(&self, checked: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
         match checked {
             Ok(value) => Ok(Some(value)),
-            Err(error) if Damage::of(&error).is_some() => {
+            Err(error) if Damage::from_error(&error).is_some() => {
                 self.files.registry.report(&error);
                 Ok(None)
             }
@@ -213,11 +223,18 @@ impl<D: Disk> StartupCheck<'_, D> {
         let per_file = self.layout.entries_per_file;
         let lengths = lengths(&self.files.disk, names::ENTRIES)?;
         let archived = self.files.archived.size();
+
         for first in (archived..size).step_by(usize::try_from(per_file).unwrap_or(usize::MAX)) {
             let count = per_file.min(size - first);
             let last = first + count - 1;
             let full = count == per_file;
-            check_len(&lengths, &names::offsets(first), first, count * 8, full)?;
+            check_len(
+                &lengths,
+                &names::offsets(first),
+                first,
+                count * OFFSET_BYTES,
+                full,
+            )?;
             check_len(&lengths, &names::lines(first), last, 1, false)?;
             if (size - first) / per_file >= READ_FILES_MAX {
                 continue;
@@ -234,6 +251,7 @@ impl<D: Disk> StartupCheck<'_, D> {
                 }
             }
         }
+
         self.tolerate_damage(self.last_entry())?;
         self.lines_end()
     }
@@ -249,7 +267,7 @@ impl<D: Disk> StartupCheck<'_, D> {
             return Ok(());
         }
 
-        let file = names::lines(self.files.entries.first_of(last.0));
+        let file = names::lines(self.files.entries.file_start(last.0));
         let expected = format!("an entry with hash `{}`", self.marker.head);
         Err(StoreError::damaged(
             file,
@@ -263,14 +281,15 @@ impl<D: Disk> StartupCheck<'_, D> {
     /// file ends on a block boundary, the last stored offset.
     fn lines_end(&self) -> Result<u64, StoreError> {
         let size = self.marker.size;
-        let Some(last) = size
-            .last()
-            .filter(|_| !size.0.is_multiple_of(self.layout.entries_per_file))
-        else {
+        let Some(last) = size.last() else {
             return Ok(0);
         };
+        if size.0.is_multiple_of(self.layout.entries_per_file) {
+            // The next entry starts a new file.
+            return Ok(0);
+        }
 
-        let lines = names::lines(self.files.entries.first_of(last.0));
+        let lines = names::lines(self.files.entries.file_start(last.0));
         let tail = self.marker.tails.iter().find(|tail| tail.file == lines);
         match tail {
             Some(tail) => Ok(tail.end()),
@@ -287,15 +306,16 @@ impl<D: Disk> StartupCheck<'_, D> {
             check_len(&lengths, &file.name(), seq, file.bytes(), file.full)?;
         }
 
+        // The frontier has one node for each set bit of the size.
         let mut nodes = Vec::new();
-        let of_size = (0..tree::levels(size))
+        let frontier_levels = (0..tree::levels(size))
             .rev()
             .filter(|level| size >> level & 1 == 1);
-        for level in of_size {
+        for level in frontier_levels {
             let index = (size >> level) - 1;
-            let stored = self.files.tree.stored_one(level, index)?;
-            let below = self.tolerate_damage(self.files.recomputed(level, index))?;
-            if below.is_some_and(|below| below != stored) {
+            let stored = self.files.tree.read_node(level, index)?;
+            let recomputed = self.tolerate_damage(self.files.recompute_node(level, index))?;
+            if recomputed.is_some_and(|recomputed| recomputed != stored) {
                 self.files
                     .registry
                     .report(&self.files.diagnose_node(level, index));
@@ -317,6 +337,7 @@ impl<D: Disk> StartupCheck<'_, D> {
         if !size.covers(first) {
             return Ok(());
         }
+
         let entry = self.files.run(0, 1, 0)?.concat();
         let path = inclusion_path(self.files, first, size).map_err(path_error)?;
         let verified = verify_inclusion(&leaf_hash(&entry), first, size, &path, &self.marker.root);
@@ -374,7 +395,7 @@ fn truncate_to_marker<D: Disk>(
     layout: Layout,
     marker: &Marker,
     archived: u64,
-    end: u64,
+    lines_end: u64,
 ) -> Result<(), StoreError> {
     let size = marker.size.0;
     let per_file = layout.entries_per_file;
@@ -386,18 +407,18 @@ fn truncate_to_marker<D: Disk>(
 
     for first in (archived..size).step_by(usize::try_from(per_file).unwrap_or(usize::MAX)) {
         let full = size - first >= per_file;
-        let (lines, offsets) = if full {
-            (None, per_file)
-        } else {
-            (Some(end), size - first)
-        };
-        entries.insert(names::lines(first), lines);
-        entries.insert(names::offsets(first), Some(offsets * 8));
+        // A full lines file keeps whatever length it has.
+        let lines_len = if full { None } else { Some(lines_end) };
+        let count = per_file.min(size - first);
+        entries.insert(names::lines(first), lines_len);
+        entries.insert(names::offsets(first), Some(count * OFFSET_BYTES));
     }
 
     truncate_dir(disk, names::ENTRIES, &entries)?;
+
     let nodes = tree::files(size, per_file).map(|file| (file.name(), Some(file.bytes())));
     truncate_dir(disk, names::TREE, &nodes.collect())?;
+
     let checkpoints = marker.checkpoints.by_size.keys();
     let retained = checkpoints.map(|size| (names::checkpoint(*size), None));
     Ok(truncate_dir(disk, names::CHECKPOINTS, &retained.collect())?)

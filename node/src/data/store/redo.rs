@@ -27,13 +27,13 @@ const FORMAT: u32 = 1;
 
 /// The bytes that a file must contain at an offset.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Redo {
+pub(super) struct RedoRecord {
     pub(super) file: String,
     pub(super) offset: u64,
     pub(super) bytes: Vec<u8>,
 }
 
-impl Redo {
+impl RedoRecord {
     /// Writes the redo record durably.
     pub(super) fn begin<D: Disk>(&self, disk: &D) -> std::io::Result<()> {
         let mut body = Writer::default();
@@ -45,9 +45,10 @@ impl Redo {
 
     /// Writes the bytes to the target file durably.
     pub(super) fn write<D: Disk>(&self, disk: &D) -> std::io::Result<()> {
-        let open = disk.open(&self.file, OpenMode::Create)?;
-        open.write_all_at(&self.bytes, self.offset)?;
-        open.sync_data()?;
+        let file = disk.open(&self.file, OpenMode::Create)?;
+        file.write_all_at(&self.bytes, self.offset)?;
+        file.sync_data()?;
+
         // The directory entry may be new, or come from a process that died before syncing it.
         match self.file.rsplit_once('/') {
             Some((dir, _)) => disk.sync_dir(dir),
@@ -82,7 +83,7 @@ pub(super) fn replay<D: Disk>(disk: &D) -> Result<Option<String>, StoreError> {
         return Ok(None);
     };
 
-    let redo = Redo::decode(&bytes).ok();
+    let redo = RedoRecord::decode(&bytes).ok();
     if let Some(redo) = &redo {
         redo.write(disk)?;
     } else {
@@ -91,6 +92,7 @@ pub(super) fn replay<D: Disk>(disk: &D) -> Result<Option<String>, StoreError> {
             "discarding a damaged redo record; its repair is not repeated"
         );
     }
+
     end(disk)?;
     Ok(redo.map(|redo| redo.file))
 }

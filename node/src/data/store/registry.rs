@@ -13,7 +13,7 @@ use super::StoreError;
 /// The maximum number of locations recorded. More would add no information.
 const DAMAGES_MAX: usize = 64;
 
-/// The Linux error number for an I/O error.
+/// The error number for an I/O error, on Linux and macOS.
 const EIO: i32 = 5;
 
 /// One damaged location in this node's files.
@@ -62,7 +62,7 @@ impl Damage {
     }
 
     /// Converts an error; `None` if it does not indicate damage on the disk.
-    pub(super) fn of(error: &StoreError) -> Option<Self> {
+    pub(super) fn from_error(error: &StoreError) -> Option<Self> {
         let (file, place) = match error {
             StoreError::Damaged { file, seq, .. } => (file.as_str(), *seq),
             StoreError::ValueDamaged { file, offset, .. } => (file.as_str(), *offset),
@@ -74,6 +74,7 @@ impl Damage {
         } else {
             DamageKind::Ledger
         };
+
         Some(Self {
             kind,
             file: file.to_owned(),
@@ -92,7 +93,7 @@ impl DamageRegistry {
     }
 
     pub(super) fn report(&self, error: &StoreError) {
-        if let Some(damage) = Damage::of(error) {
+        if let Some(damage) = Damage::from_error(error) {
             self.put(damage);
         }
     }
@@ -100,12 +101,12 @@ impl DamageRegistry {
     /// Records damage, and returns whether it was added.
     pub(super) fn put(&self, damage: Damage) -> bool {
         self.0.send_if_modified(|damages| {
-            let known = |old: &Damage| (&old.file, old.place) == (&damage.file, damage.place);
-            let new = damages.len() < DAMAGES_MAX && !damages.iter().any(known);
-            if new {
+            let is_same = |old: &Damage| old.file == damage.file && old.place == damage.place;
+            let is_added = damages.len() < DAMAGES_MAX && !damages.iter().any(is_same);
+            if is_added {
                 damages.push(damage);
             }
-            new
+            is_added
         })
     }
 

@@ -16,10 +16,9 @@ use candor_ledger::tree::{Frontier, NodeHash};
 
 use super::entries::OFFSET_BYTES;
 use super::files::LedgerFiles;
-use super::lengths::{bytes_of, u64_of};
-use super::locks::{locked, read_locked};
+use super::lengths::{byte_len, to_u64};
 use super::marker;
-use super::redo::{self, Redo};
+use super::redo::{self, RedoRecord};
 use super::registry::{Damage, DamageKind};
 use super::tails::BLOCK_BYTES;
 use super::tree::{NODE_BYTES, NewNodes, grow};
@@ -84,7 +83,7 @@ struct ExpectedBytes {
     first: u64,
     offset: u64,
     bytes: Vec<u8>,
-    of: FileKind,
+    kind: FileKind,
 }
 
 enum FileKind {
@@ -95,26 +94,28 @@ enum FileKind {
 
 /// Compares files with their expected contents and rewrites them, concurrently with apply.
 #[derive(Clone)]
-pub struct Repairer<D: Disk>(Arc<LedgerFiles<D>>);
+pub struct Repairer<D: Disk> {
+    files: Arc<LedgerFiles<D>>,
+}
 
 impl<D: Disk> Repairer<D> {
-    pub(super) fn new(shared: Arc<LedgerFiles<D>>) -> Self {
-        Self(shared)
+    pub(super) fn new(files: Arc<LedgerFiles<D>>) -> Self {
+        Self { files }
     }
 
     /// Marks every local value for [`Repairer::remove_marked_value`]. Storing a value clears its mark.
     pub fn mark_values(&self) {
-        self.0.values.mark_all();
+        self.files.values.mark_all();
     }
 
     /// Marks one value; `false` if it is not stored.
     pub(crate) fn mark_value(&self, tenant: &str, hash: &[u8; 32]) -> bool {
-        self.0.values.mark(tenant, hash)
+        self.files.values.mark(tenant, hash)
     }
 
     /// Clears the mark of a value that is needed.
     pub fn unmark_value(&self, tenant: &str, hash: &[u8; 32]) {
-        self.0.values.unmark(tenant, hash);
+        self.files.values.unmark(tenant, hash);
     }
 
     /// Removes one marked value from the disk; `false` when none is left.
@@ -132,18 +133,20 @@ impl<D: Disk> Repairer<D> {
 
     /// Returns the tenant and hash of a marked value, if any is left.
     pub(crate) fn first_marked_value(&self) -> Option<(String, [u8; 32])> {
-        self.0.values.first_marked()
+        self.files.values.first_marked()
     }
 
     /// Removes a value from the disk; `false` if it is no longer marked.
     pub(crate) fn remove_value_if_marked(
         &self,
-        name: &(String, [u8; 32]),
+        (tenant, hash): &(String, [u8; 32]),
     ) -> Result<bool, StoreError> {
-        let (values, mut packs) = (&self.0.values, locked(&self.0.packs));
-        let is_marked = values.unmark(&name.0, &name.1);
+        let values = &self.files.values;
+        // Storing a value clears its mark under this lock, so a value stored again is not removed.
+        let mut packs = self.files.packs.lock();
+        let is_marked = values.unmark(tenant, hash);
         if is_marked {
-            packs.remove(values, &self.0.dirty, &name.0, &name.1)?;
+            packs.remove(values, &self.files.dirty, tenant, hash)?;
         }
         Ok(is_marked)
     }
@@ -153,7 +156,7 @@ impl<D: Disk> Repairer<D> {
     /// # Errors
     /// [`StoreError::Io`].
     pub fn erase_value(&self, tenant: &str, hash: &[u8; 32]) -> Result<bool, StoreError> {
-        self.0.erase_value(tenant, hash)
+        self.files.erase_value(tenant, hash)
     }
 
     /// Reads up to `bytes_max` bytes of entries from one file (at least one entry), without
@@ -168,9 +171,9 @@ impl<D: Disk> Repairer<D> {
         until: TreeSize,
         bytes_max: u64,
     ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
-        match self.0.unchecked_run(from.0, until.0, bytes_max) {
+        match self.files.unchecked_run(from.0, until.0, bytes_max) {
             Ok(entries) => Ok(Some(entries)),
-            Err(error) if Damage::of(&error).is_some() => Ok(None),
+            Err(error) if Damage::from_error(&error).is_some() => Ok(None),
             Err(StoreError::Archive(_)) => Ok(None),
             Err(error) => Err(error),
         }
@@ -178,20 +181,15 @@ impl<D: Disk> Repairer<D> {
 
     /// Returns the end of the file that contains entry `from`. A chunk must not extend beyond it.
     pub fn file_end(&self, from: TreeSize) -> TreeSize {
-        let shared = &*self.0;
-        TreeSize(
-            shared
-                .entries
-                .first_of(from.0)
-                .saturating_add(shared.tree.per_file()),
-        )
+        let first = self.files.entries.file_start(from.0);
+        TreeSize(first.saturating_add(self.files.tree.per_file()))
     }
 
     /// Returns a cursor at the start of the file that contains entry `size`, or at entry 0 if the
     /// stored tree is unreadable there.
     pub(crate) fn cursor_near(&self, size: TreeSize) -> ScanCursor {
-        let first = TreeSize(self.0.entries.first_of(size.0));
-        let frontier = LedgerReader::new(Arc::clone(&self.0)).frontier(first);
+        let first = TreeSize(self.files.entries.file_start(size.0));
+        let frontier = LedgerReader::new(Arc::clone(&self.files)).frontier(first);
         ScanCursor {
             frontier: frontier.unwrap_or_default(),
             line: 0,
@@ -200,7 +198,7 @@ impl<D: Disk> Repairer<D> {
 
     /// Computes the expected file contents if `entries`, all of one file, follow the cursor `from`.
     pub fn chunk<'a>(&self, from: &ScanCursor, entries: &'a [Vec<u8>]) -> Chunk<'a> {
-        let per_file = self.0.tree.per_file();
+        let per_file = self.files.tree.per_file();
         let mut to = from.clone();
         if from.size().0.is_multiple_of(per_file) {
             to.line = 0;
@@ -209,7 +207,7 @@ impl<D: Disk> Repairer<D> {
         let start = to.line;
         let mut ends = Vec::with_capacity(entries.len());
         for entry in entries {
-            to.line += bytes_of(entry) + 1;
+            to.line += byte_len(entry) + 1;
             ends.push(to.line);
         }
 
@@ -234,10 +232,11 @@ impl<D: Disk> Repairer<D> {
     ) -> Result<Option<ScanCursor>, StoreError> {
         let first = from.size().0;
         let count = usize::try_from(until.0 - first).unwrap_or(usize::MAX);
-        let leaves = match self.0.tree.stored(0, first, count) {
-            Err(error) if Damage::of(&error).is_some() => return Ok(None),
+        let leaves = match self.files.tree.read_nodes(0, first, count) {
+            Err(error) if Damage::from_error(&error).is_some() => return Ok(None),
             leaves => leaves?,
         };
+
         let mut chunk = self.chunk(from, &[]);
         chunk.nodes = (0..).zip(chunk.to.frontier.extend(leaves)).collect();
         Ok(self.matches(&chunk)?.then_some(chunk.to))
@@ -249,7 +248,7 @@ impl<D: Disk> Repairer<D> {
     /// [`StoreError::Io`].
     pub fn matches(&self, chunk: &Chunk<'_>) -> Result<bool, StoreError> {
         for expected in chunk.derived() {
-            if self.0.first_difference(&expected)?.is_some() {
+            if self.files.first_difference(&expected)?.is_some() {
                 return Ok(false);
             }
         }
@@ -265,8 +264,8 @@ impl<D: Disk> Repairer<D> {
     pub fn repair(&self, chunk: &Chunk<'_>) -> Result<Vec<Mismatch>, StoreError> {
         let mut repaired = Vec::new();
         for expected in std::iter::once(chunk.lines()).chain(chunk.derived()) {
-            if let Some(offset) = self.0.first_difference(&expected)? {
-                self.0.overwrite(&expected)?;
+            if let Some(offset) = self.files.first_difference(&expected)? {
+                self.files.overwrite(&expected)?;
                 repaired.push(chunk.locate(expected, offset));
             }
         }
@@ -278,14 +277,14 @@ impl<D: Disk> Repairer<D> {
     /// # Errors
     /// As [`Repairer::repair`].
     pub fn repair_note(&self, size: TreeSize, note: &str) -> Result<bool, StoreError> {
-        if self.0.checkpoints.crc(size) != Some(crc32c::crc32c(note.as_bytes())) {
+        if self.files.checkpoints.crc(size) != Some(crc32c::crc32c(note.as_bytes())) {
             return Ok(false);
         }
 
-        let disk = &self.0.disk;
+        let disk = &self.files.disk;
         let file = names::checkpoint(size.0);
         if let Ok(Some(bytes)) = disk.read(&file) {
-            self.0.quarantine(&file, 0, &bytes)?;
+            self.files.quarantine(&file, 0, &bytes)?;
         }
 
         disk.write_durable(&file, note.as_bytes(), MODE_PUBLIC)
@@ -300,61 +299,69 @@ impl<D: Disk> Repairer<D> {
     /// [`StoreError::BadValue`] if the tenant name is empty; or an I/O error, after which the next
     /// value overwrites the partial write.
     pub fn put_value(&self, tenant: &str, value: HashedValue<'_>) -> Result<bool, StoreError> {
-        Ok(self.0.put_values(tenant, &[value])? > 0)
+        Ok(self.files.put_values(tenant, &[value])? > 0)
     }
 
     /// Returns a number that changes whenever [`Repairer::put_value`] stops refusing the values of
     /// earlier erasures. A value that was requested before such a change must not be stored.
     pub(crate) fn erased_epoch(&self) -> u64 {
-        self.0.values.erased_epoch()
+        self.files.values.erased_epoch()
     }
 
     /// States whether the node is fetching the values of a snapshot. The packs that it fills meanwhile
     /// move to the archive at once.
     pub(crate) fn set_catching_up(&self, is_catching_up: bool) {
-        let flag = &self.0.values.packs.is_catching_up;
+        let flag = &self.files.values.packs.is_catching_up;
         flag.store(is_catching_up, Ordering::Relaxed);
     }
 
     /// Returns the number of such packs that are waiting to be moved.
     pub(crate) fn fetched_packs_to_move(&self) -> usize {
-        if !self.0.archived.moves_values.load(Ordering::Relaxed) {
+        if !self.files.archived.moves_values.load(Ordering::Relaxed) {
             return 0;
         }
-        let packs = self.0.values.packs.local();
+        let packs = self.files.values.packs.local();
         packs.iter().filter(|pack| pack.is_fetched).count()
     }
 
     /// Reports the inconsistencies after the cursor as damage, for when they cannot be repaired.
-    pub fn report_mismatches(&self, cursor: &ScanCursor, own: Option<&[Vec<u8>]>, until: TreeSize) {
+    pub fn report_mismatches(
+        &self,
+        cursor: &ScanCursor,
+        local_entries: Option<&[Vec<u8>]>,
+        until: TreeSize,
+    ) {
         // A read reports the damage itself, unless the entries match their leaves.
-        let reader = LedgerReader::new(Arc::clone(&self.0));
+        let reader = LedgerReader::new(Arc::clone(&self.files));
         let mut from = cursor.size().0;
-        if self.0.archived.holds(from) {
-            let first = self.0.entries.first_of(from);
+        if self.files.archived.holds(from) {
+            let first = self.files.entries.file_start(from);
             let end = self.file_end(cursor.size());
             let count = usize::try_from(end.0 - first).unwrap_or(usize::MAX);
             if reader.hashes(0, first, count).is_ok() {
                 // The leaves are intact, so a node above them is not.
-                let file = names::TREE.to_owned();
-                let offset = 0;
-                let seq = Seq(from);
-                self.report(&Mismatch { file, offset, seq });
+                self.report(&Mismatch {
+                    file: names::TREE.to_owned(),
+                    offset: 0,
+                    seq: Seq(from),
+                });
             }
             return;
         }
 
         while from < until.0 {
             match reader.entries(Seq(from)..Seq(until.0), u64::MAX) {
-                Ok(entries) => from += u64_of(entries.len()),
+                Ok(entries) => from += to_u64(entries.len()),
                 Err(_) => return,
             }
         }
 
-        let Some(own) = own else { return };
-        let chunk = self.chunk(cursor, own);
+        let Some(local_entries) = local_entries else {
+            return;
+        };
+        let chunk = self.chunk(cursor, local_entries);
         for expected in chunk.derived() {
-            if let Ok(Some(offset)) = self.0.first_difference(&expected) {
+            if let Ok(Some(offset)) = self.files.first_difference(&expected) {
                 self.report(&chunk.locate(expected, offset));
             }
         }
@@ -365,8 +372,8 @@ impl<D: Disk> Repairer<D> {
         let actual = format!("different bytes starting at byte `{}`", mismatch.offset);
         let file = mismatch.file.as_str();
         let error = StoreError::damaged(file, mismatch.seq.0, "the ledger's contents", actual);
-        self.0.registry.report(&error);
-        Damage::of(&error)
+        self.files.registry.report(&error);
+        Damage::from_error(&error)
     }
 
     /// Reports damage to the Raft log; `None` if that location is already known.
@@ -377,7 +384,7 @@ impl<D: Disk> Repairer<D> {
             place: offset,
             problem: format!("`{file}` is damaged at byte `{offset}`: {problem}"),
         };
-        self.0.registry.put(damage.clone()).then_some(damage)
+        self.files.registry.put(damage.clone()).then_some(damage)
     }
 
     /// Checks that both marker slots are readable.
@@ -385,17 +392,17 @@ impl<D: Disk> Repairer<D> {
     /// # Errors
     /// The reason why one or both slots are unreadable.
     pub fn check_marker(&self) -> Result<(), String> {
-        let slots = marker::read(&self.0.disk).map_err(|problem| problem.to_string())?;
-        match slots.map(|slots| slots.lost) {
-            None => Err("both slots are missing".to_owned()),
-            Some(None) => Ok(()),
-            Some(Some(lost)) => Err(lost),
+        let slots = marker::read(&self.files.disk).map_err(|problem| problem.to_string())?;
+        let slots = slots.ok_or("both slots are missing")?;
+        match slots.lost {
+            Some(problem) => Err(problem),
+            None => Ok(()),
         }
     }
 
     /// Removes repaired damage from the registry.
     pub fn clear_damage(&self, damages: &[Damage]) {
-        self.0.registry.remove(damages);
+        self.files.registry.remove(damages);
     }
 }
 
@@ -413,50 +420,48 @@ impl Chunk<'_> {
             first,
             offset: self.start,
             bytes,
-            of: FileKind::Lines,
+            kind: FileKind::Lines,
         }
     }
 
     /// Returns the offsets and tree nodes that derive from the entries.
     fn derived(&self) -> Vec<ExpectedBytes> {
-        let at = self.first % self.per_file;
+        let index_in_file = self.first % self.per_file;
         let mut derived = vec![ExpectedBytes {
-            file: names::offsets(self.first - at),
-            first: self.first - at,
-            offset: at * OFFSET_BYTES,
+            file: names::offsets(self.first - index_in_file),
+            first: self.first - index_in_file,
+            offset: index_in_file * OFFSET_BYTES,
             bytes: self.ends.iter().flat_map(|end| end.to_le_bytes()).collect(),
-            of: FileKind::Offsets,
+            kind: FileKind::Offsets,
         }];
+
         for (level, (first, nodes)) in &self.nodes {
             let mut by_file: BTreeMap<u64, (u64, Vec<u8>)> = BTreeMap::new();
             for (index, node) in (*first..).zip(nodes) {
-                let at = index % self.per_file;
+                let index_in_file = index % self.per_file;
                 let (_, bytes) = by_file
-                    .entry(index - at)
-                    .or_insert_with(|| (at * NODE_BYTES, Vec::new()));
+                    .entry(index - index_in_file)
+                    .or_insert_with(|| (index_in_file * NODE_BYTES, Vec::new()));
                 bytes.extend_from_slice(&node.0);
             }
 
-            let level = *level;
-            derived.extend(
-                by_file
-                    .into_iter()
-                    .map(|(first, (offset, bytes))| ExpectedBytes {
-                        file: names::nodes(level, first),
-                        first,
-                        offset,
-                        bytes,
-                        of: FileKind::Nodes { level },
-                    }),
-            );
+            for (first, (offset, bytes)) in by_file {
+                derived.push(ExpectedBytes {
+                    file: names::nodes(*level, first),
+                    first,
+                    offset,
+                    bytes,
+                    kind: FileKind::Nodes { level: *level },
+                });
+            }
         }
         derived
     }
 
     /// Maps a differing byte to the entry that it belongs to.
     fn locate(&self, expected: ExpectedBytes, offset: u64) -> Mismatch {
-        let seq = match expected.of {
-            FileKind::Lines => self.first + u64_of(self.ends.partition_point(|end| *end <= offset)),
+        let seq = match expected.kind {
+            FileKind::Lines => self.first + to_u64(self.ends.partition_point(|end| *end <= offset)),
             FileKind::Offsets => self.first + (offset - expected.offset) / OFFSET_BYTES,
             FileKind::Nodes { level } => (expected.first + offset / NODE_BYTES) << level,
         };
@@ -481,7 +486,7 @@ impl<D: Disk> LedgerFiles<D> {
     }
 
     fn is_archived(&self, expected: &ExpectedBytes) -> bool {
-        !matches!(expected.of, FileKind::Nodes { .. }) && self.archived.holds(expected.first)
+        !matches!(expected.kind, FileKind::Nodes { .. }) && self.archived.holds(expected.first)
     }
 
     fn compare(&self, expected: &ExpectedBytes) -> Result<Option<u64>, StoreError> {
@@ -490,33 +495,34 @@ impl<D: Disk> LedgerFiles<D> {
         }
 
         let mut actual = vec![0; expected.bytes.len()];
-        let open = self.disk.open(&expected.file, OpenMode::Read)?;
-        let read = open.read_at(&mut actual, expected.offset).unwrap_or(0);
+        let file = self.disk.open(&expected.file, OpenMode::Read)?;
+        let read = file.read_at(&mut actual, expected.offset).unwrap_or(0);
         actual.truncate(read);
         if actual == expected.bytes {
             return Ok(None);
         }
 
-        let same = actual
+        let common_prefix = actual
             .iter()
             .zip(&expected.bytes)
             .take_while(|(a, b)| a == b);
-        Ok(Some(expected.offset + u64_of(same.count())))
+        Ok(Some(expected.offset + to_u64(common_prefix.count())))
     }
 
     /// Durably writes the expected bytes to a file.
     ///
     /// After a crash, the file is either unchanged, or the next start writes it again.
     fn overwrite(&self, expected: &ExpectedBytes) -> Result<(), StoreError> {
-        let _no_marker = locked(&self.repairing);
+        let _no_marker = self.repairing.lock();
         if self.is_archived(expected) {
             return Ok(());
         }
 
         let mut actual = vec![0; expected.bytes.len()];
-        let open = self.disk.open(&expected.file, OpenMode::Read);
-        let read = open.and_then(|open| open.read_at(&mut actual, expected.offset));
+        let file = self.disk.open(&expected.file, OpenMode::Read);
+        let read = file.and_then(|file| file.read_at(&mut actual, expected.offset));
         actual.truncate(read.unwrap_or(0));
+
         let saved_len = actual.len().min(QUARANTINE_BYTES_MAX);
         self.quarantine(
             &expected.file,
@@ -526,35 +532,35 @@ impl<D: Disk> LedgerFiles<D> {
 
         let redo = self.redo(expected, &actual);
         redo.begin(&self.disk)?;
+
         let written = redo.write(&self.disk).and_then(|()| redo::end(&self.disk));
         let file = expected.file.clone();
         written.map_err(|problem| StoreError::NotRepaired { file, problem })
     }
 
     /// Builds the redo record: the differing bytes, and the rest of the blocks that contain them.
-    fn redo(&self, expected: &ExpectedBytes, actual: &[u8]) -> Redo {
+    fn redo(&self, expected: &ExpectedBytes, actual: &[u8]) -> RedoRecord {
         let len = expected.bytes.len();
-        let differs = |at: &usize| actual.get(*at) != expected.bytes.get(*at);
+        let differs = |index: &usize| actual.get(*index) != expected.bytes.get(*index);
         let from = (0..len).find(differs).unwrap_or(0);
         let to = (0..len).rev().find(differs).map_or(len, |last| last + 1);
-        let start = expected.offset + u64_of(from);
-        let end = expected.offset + u64_of(to);
+        let start = expected.offset + to_u64(from);
+        let end = expected.offset + to_u64(to);
         let bytes = expected.bytes.get(from..to).unwrap_or_default();
-        let [before, after] = [
-            start - start % BLOCK_BYTES..start,
-            end..self.immutable_end(expected, end),
-        ];
 
         // Omit unreadable neighbours: a torn write cannot make them worse.
-        let [before, after] = [before, after].map(|range| {
+        let read_neighbour = |range: std::ops::Range<u64>| {
             let mut bytes = vec![0; usize::try_from(range.end - range.start).unwrap_or(0)];
-            let open = self.disk.open(&expected.file, OpenMode::Read);
-            let read = open.and_then(|open| open.read_exact_at(&mut bytes, range.start));
-            read.map_or(Vec::new(), |()| bytes)
-        });
-        Redo {
+            let file = self.disk.open(&expected.file, OpenMode::Read);
+            let read = file.and_then(|file| file.read_exact_at(&mut bytes, range.start));
+            if read.is_ok() { bytes } else { Vec::new() }
+        };
+        let before = read_neighbour(start - start % BLOCK_BYTES..start);
+        let after = read_neighbour(end..self.immutable_end(expected, end));
+
+        RedoRecord {
             file: expected.file.clone(),
-            offset: start - bytes_of(&before),
+            offset: start - byte_len(&before),
             bytes: [&*before, bytes, &*after].concat(),
         }
     }
@@ -564,17 +570,19 @@ impl<D: Disk> LedgerFiles<D> {
     /// That is unknown for the last block of a growing file. But the durable part of that block is
     /// in the marker, and no newer marker is written before the repair is done.
     fn immutable_end(&self, expected: &ExpectedBytes, end: u64) -> u64 {
-        let block = end.next_multiple_of(BLOCK_BYTES);
+        let block_end = end.next_multiple_of(BLOCK_BYTES);
         let stat = self.disk.stat(&expected.file).ok().flatten();
         let len = stat.map_or(0, |stat| stat.len).max(end);
-        let level = match expected.of {
+
+        let level = match expected.kind {
             FileKind::Lines | FileKind::Offsets => 0,
             FileKind::Nodes { level } => level,
         };
-        let grown = read_locked(&self.published).size >> level;
-        let full = grown >= expected.first + self.tree.per_file();
-        if full || len >= block {
-            block.min(len)
+        let level_size = self.published.read().size >> level;
+        let full = level_size >= expected.first + self.tree.per_file();
+
+        if full || len >= block_end {
+            block_end.min(len)
         } else {
             end
         }

@@ -7,8 +7,9 @@
 
 use candor_ledger::ids::TreeSize;
 
+use super::entries::OFFSET_BYTES;
 use super::files::LedgerFiles;
-use super::lengths::bytes_of;
+use super::lengths::{byte_len, to_u64};
 use super::{StoreError, names, tree};
 use crate::env::{Disk, DiskFile, OpenMode};
 
@@ -27,7 +28,7 @@ pub(super) struct Tail {
 impl Tail {
     /// Returns the length that the file had when the tail was copied.
     pub(super) fn end(&self) -> u64 {
-        self.offset + bytes_of(&self.bytes)
+        self.offset + byte_len(&self.bytes)
     }
 }
 
@@ -36,13 +37,12 @@ impl Tail {
 ///
 /// # Errors
 /// A read error. Damage is also reported to the registry.
-pub(super) fn of<D: Disk>(
+pub(super) fn capture<D: Disk>(
     files: &LedgerFiles<D>,
     size: u64,
     lines_end: u64,
 ) -> Result<Vec<Tail>, StoreError> {
-    let read = read(files, size, lines_end);
-    read.inspect_err(|error| files.registry.report(error))
+    read(files, size, lines_end).inspect_err(|error| files.registry.report(error))
 }
 
 fn read<D: Disk>(
@@ -58,27 +58,24 @@ fn read<D: Disk>(
         }
     }
 
-    let first = files.entries.first_of(size);
+    let first = files.entries.file_start(size);
     if let Some(last) = TreeSize(size).last()
         && last.0 >= first
     {
-        lengths.push((names::offsets(first), (size - first) * 8));
+        lengths.push((names::offsets(first), (size - first) * OFFSET_BYTES));
         lengths.push((names::lines(first), lines_end));
     }
 
     let mut tails = Vec::new();
     for (file, len) in lengths {
-        let rest = len % BLOCK_BYTES;
-        if rest > 0 {
-            let offset = len - rest;
-            let mut bytes = vec![0; usize::try_from(rest).expect("invariant: below a block")];
-            let open = files.disk.open(&file, OpenMode::Read)?;
-            let actual = open.read_at(&mut bytes, offset)?;
-            if actual < bytes.len() {
-                let actual = format!(
-                    "only `{}`",
-                    offset + bytes_of(bytes.get(..actual).unwrap_or(&[]))
-                );
+        let tail_len = len % BLOCK_BYTES;
+        if tail_len > 0 {
+            let offset = len - tail_len;
+            let mut bytes = vec![0; usize::try_from(tail_len).expect("invariant: below a block")];
+            let handle = files.disk.open(&file, OpenMode::Read)?;
+            let read_len = handle.read_at(&mut bytes, offset)?;
+            if read_len < bytes.len() {
+                let actual = format!("only `{}`", offset + to_u64(read_len));
                 let expected = format!("`{len}` bytes");
                 return Err(StoreError::damaged(file, size - 1, expected, actual));
             }
@@ -105,17 +102,17 @@ pub(super) fn restore<D: Disk>(disk: &D, tails: &[Tail]) -> Result<Vec<String>, 
     } in tails
     {
         let stat = disk.stat(file)?;
-        if stat.is_none_or(|stat| stat.len < offset + bytes_of(bytes)) {
+        if stat.is_none_or(|stat| stat.len < offset + byte_len(bytes)) {
             continue;
         }
 
-        let open = disk.open(file, OpenMode::ReadWrite)?;
+        let handle = disk.open(file, OpenMode::ReadWrite)?;
         let mut actual = vec![0; bytes.len()];
         // An unreadable block may still be writable.
-        let same = open.read_exact_at(&mut actual, *offset).is_ok() && actual == *bytes;
-        if !same {
-            open.write_all_at(bytes, *offset)?;
-            open.sync_data()?;
+        let is_intact = handle.read_exact_at(&mut actual, *offset).is_ok() && actual == *bytes;
+        if !is_intact {
+            handle.write_all_at(bytes, *offset)?;
+            handle.sync_data()?;
             restored.push(file.clone());
         }
     }

@@ -16,7 +16,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{MemoryNodes, NodeHash, leaf_hash, verify_consistency, verify_inclusion};
 
-use super::lengths::{bytes_of, u64_of};
+use super::lengths::{byte_len, to_u64};
 use super::*;
 use crate::data::position::LogPos;
 use crate::env::real::{RealDisk, RealEnv};
@@ -90,8 +90,8 @@ fn read_all<D: Disk>(reader: &LedgerReader<D>) -> Result<(), StoreError> {
     let tip = reader.tip();
     let size = tip.size.0;
     let mut actual = Vec::new();
-    while u64_of(actual.len()) < size {
-        actual.extend(reader.entries(Seq(u64_of(actual.len()))..Seq(size), 500)?);
+    while to_u64(actual.len()) < size {
+        actual.extend(reader.entries(Seq(to_u64(actual.len()))..Seq(size), 500)?);
     }
 
     assert_eq!(actual, entries(0..size));
@@ -144,13 +144,13 @@ fn reads_and_proves_every_entry_hot_and_cold() {
             .unwrap();
         assert_eq!(
             actual,
-            entries(range.start..range.start + u64_of(actual.len()))
+            entries(range.start..range.start + to_u64(actual.len()))
         );
 
-        let bytes: u64 = actual.iter().map(|entry| bytes_of(entry) + 1).sum();
+        let bytes: u64 = actual.iter().map(|entry| byte_len(entry) + 1).sum();
         assert!(bytes <= bytes_max || actual.len() == 1, "{bytes}");
-        let more = bytes + bytes_of(&entry(range.start + u64_of(actual.len()))) + 1;
-        assert!(u64_of(actual.len()) == range.end - range.start || more > bytes_max);
+        let more = bytes + byte_len(&entry(range.start + to_u64(actual.len()))) + 1;
+        assert!(to_u64(actual.len()) == range.end - range.start || more > bytes_max);
     }
 
     let beyond = reader.entry(Seq(41)).unwrap_err();
@@ -174,8 +174,9 @@ fn reads_and_proves_every_entry_hot_and_cold() {
 #[test]
 fn nodes_with_equal_markers_have_equal_directories() {
     // The entries and checkpoints are the same; batches, markers, restarts and values differ.
-    let [one, two] = [SimDisk::new(), SimDisk::new()];
-    let mut a = open(&one);
+    let disk_a = SimDisk::new();
+    let disk_b = SimDisk::new();
+    let mut a = open(&disk_a);
     a.ledger.append(&entries(0..20)).unwrap();
     for size in [4, 9, 20] {
         put_checkpoint(&mut a.ledger, size).unwrap();
@@ -185,7 +186,7 @@ fn nodes_with_equal_markers_have_equal_directories() {
     a.markers.write(draft(&a.ledger, 9)).unwrap();
 
     for seq in 0..20 {
-        let mut b = open(&two);
+        let mut b = open(&disk_b);
         assert_eq!(b.marker.size, TreeSize(seq));
         b.ledger.append(&entries(seq..seq + 1)).unwrap();
         if [3, 8, 19].contains(&seq) {
@@ -203,8 +204,8 @@ fn nodes_with_equal_markers_have_equal_directories() {
         b.ledger.append(&entries(seq + 1..seq + 12)).unwrap();
         put_checkpoint(&mut b.ledger, seq + 12).unwrap();
     }
-    drop(open(&two));
-    assert_eq!(dump(&one, "ledger"), dump(&two, "ledger"));
+    drop(open(&disk_b));
+    assert_eq!(dump(&disk_a, "ledger"), dump(&disk_b, "ledger"));
 }
 
 #[test]
@@ -436,7 +437,7 @@ async fn readers_and_markers_run_concurrently_with_appends() {
             let actual = reader
                 .entries(Seq(from)..Seq(tip.size.0), u64::MAX)
                 .unwrap();
-            assert_eq!(actual, entries(from..from + u64_of(actual.len())));
+            assert_eq!(actual, entries(from..from + to_u64(actual.len())));
             assert_eq!(reader.root_at(tip.size).unwrap(), tip.root);
         }
     });

@@ -57,14 +57,15 @@ impl Thinner {
             return dropped;
         };
 
-        let hourly = Pass {
+        let hourly = ThinningPass {
             retained,
             now,
             after_ms: ages.hour_after_ms,
             slot_us: HOUR_US,
         };
         self.hours = hourly.run(self.hours, &mut dropped);
-        let minutely = Pass {
+
+        let minutely = ThinningPass {
             after_ms: ages.minute_after_ms,
             slot_us: MINUTE_US,
             ..hourly
@@ -75,14 +76,14 @@ impl Thinner {
 }
 
 /// One thinning pass, which retains the last checkpoint of each time slot.
-struct Pass<'a> {
+struct ThinningPass<'a> {
     retained: &'a CheckpointMap,
     now: Micros,
     after_ms: u64,
     slot_us: u64,
 }
 
-impl Pass<'_> {
+impl ThinningPass<'_> {
     /// Examines the checkpoints from size `from` on that are old enough at the newest one's time,
     /// and returns where it stopped.
     fn run(&self, from: u64, dropped: &mut BTreeSet<u64>) -> u64 {

@@ -4,7 +4,7 @@ use candor_ledger::ids::TreeSize;
 use candor_ledger::tree::{NodeHash, Nodes as _, node_hash};
 
 use super::files::LedgerFiles;
-use super::lengths::u64_of;
+use super::lengths::to_u64;
 use super::{LedgerReader, StoreError};
 use crate::env::Disk;
 
@@ -17,16 +17,20 @@ impl<D: Disk> LedgerReader<D> {
     /// # Errors
     /// [`StoreError::Beyond`] if the last node is not complete, or [`StoreError::Damaged`].
     pub fn hashes(&self, level: u8, first: u64, count: usize) -> Result<Vec<NodeHash>, StoreError> {
-        let end = first.saturating_add(u64_of(count));
-        let required = end.checked_mul(1_u64.checked_shl(level.into()).unwrap_or(0));
-        self.0
-            .check_size(required.filter(|_| level < 64).unwrap_or(u64::MAX))?;
-        self.report_damage(self.0.row(level, first, count))
+        let end = first.saturating_add(to_u64(count));
+        // A node covers 2^level entries. An overflow means a size that no ledger reaches.
+        let required_size = 1_u64
+            .checked_shl(level.into())
+            .and_then(|entries_per_node| end.checked_mul(entries_per_node))
+            .unwrap_or(u64::MAX);
+        self.files.check_size(required_size)?;
+
+        self.report_damage(self.files.row(level, first, count))
     }
 
     /// Returns the size of the newest checkpoint, which bounds what may be published.
     pub fn newest_checkpoint(&self) -> Option<TreeSize> {
-        self.0.checkpoints.newest()
+        self.files.checkpoints.newest()
     }
 }
 
@@ -36,18 +40,19 @@ impl<D: Disk> LedgerFiles<D> {
             return Ok(Vec::new());
         }
 
-        let row = self.tree.stored(level, first, count)?;
-        let mut at = first;
+        let row = self.tree.read_nodes(level, first, count)?;
+        let mut index = first;
         let mut rest = row.as_slice();
         while !rest.is_empty() {
-            let height = block_height(at, rest.len());
+            let height = block_height(index, rest.len());
             let (block, after) = rest.split_at(1 << height);
             // A block of one node is verified against the level below.
-            let above = self.node(level + height, at >> height)?;
+            let above = self.node(level + height, index >> height)?;
             if subtree_root(block.to_vec()) != Some(above) {
-                return Err(self.diagnose_row(level, at, block.len()));
+                return Err(self.diagnose_row(level, index, block.len()));
             }
-            at += u64_of(block.len());
+
+            index += to_u64(block.len());
             rest = after;
         }
         Ok(row)
@@ -57,13 +62,14 @@ impl<D: Disk> LedgerFiles<D> {
     /// does not match the level below or, if all match, the node above.
     fn diagnose_row(&self, level: u8, first: u64, count: usize) -> StoreError {
         for index in (first..).take(count) {
-            let stored = self.tree.stored_one(level, index);
-            match (stored, self.recomputed(level, index)) {
+            let stored = self.tree.read_node(level, index);
+            match (stored, self.recompute_node(level, index)) {
                 (Ok(stored), Ok(computed)) if stored == computed => {}
                 (Ok(_), Ok(_)) => return self.diagnose_node(level, index),
                 (Err(error), _) | (_, Err(error)) => return error,
             }
         }
+
         let height = block_height(first, count);
         self.diagnose_node(level + height, first >> height)
     }
@@ -72,7 +78,7 @@ impl<D: Disk> LedgerFiles<D> {
 /// Returns the height of the largest complete subtree that starts at `first` and spans at most
 /// `count` nodes.
 fn block_height(first: u64, count: usize) -> u8 {
-    let aligned = first.trailing_zeros().min(63);
+    let aligned = first.trailing_zeros().min(u64::BITS - 1);
     let height = aligned.min(count.ilog2());
     u8::try_from(height).expect("invariant: below 64")
 }

@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hashes};
 
-use super::dirty::Dirty;
-use super::lengths::u64_of;
+use super::dirty::DirtyTracker;
+use super::lengths::to_u64;
 use super::open_files::OpenFiles;
 use super::{StoreError, names};
 use crate::env::{Disk, DiskFile, OpenMode};
@@ -89,10 +89,10 @@ pub(super) struct TreeWriter<D: Disk> {
     per_file: u64,
     frontier: Frontier,
     /// The file that each level is appending to.
-    current: BTreeMap<u8, Current<D::File>>,
+    current: BTreeMap<u8, CurrentFile<D::File>>,
 }
 
-struct Current<F> {
+struct CurrentFile<F> {
     first: u64,
     path: Arc<str>,
     file: Arc<F>,
@@ -115,7 +115,7 @@ impl<D: Disk> TreeWriter<D> {
     /// Appends the leaves of entries and every node that they complete.
     pub(super) fn append<B: AsRef<[u8]>>(
         &mut self,
-        dirty: &Dirty<D>,
+        dirty: &DirtyTracker<D>,
         entries: &[B],
     ) -> Result<NewNodes, StoreError> {
         self.append_leaves(dirty, leaf_hashes(entries))
@@ -124,20 +124,20 @@ impl<D: Disk> TreeWriter<D> {
     /// Appends leaves and every node that they complete.
     pub(super) fn append_leaves(
         &mut self,
-        dirty: &Dirty<D>,
+        dirty: &DirtyTracker<D>,
         leaves: Vec<NodeHash>,
     ) -> Result<NewNodes, StoreError> {
-        let grown: NewNodes = (0..).zip(self.frontier.extend(leaves)).collect();
-        for (level, (first, nodes)) in &grown {
+        let new_nodes: NewNodes = (0..).zip(self.frontier.extend(leaves)).collect();
+        for (level, (first, nodes)) in &new_nodes {
             self.append_level(dirty, *level, *first, nodes)?;
         }
-        Ok(grown)
+        Ok(new_nodes)
     }
 
     /// Appends consecutive nodes of one level, which may span several files.
     fn append_level(
         &mut self,
-        dirty: &Dirty<D>,
+        dirty: &DirtyTracker<D>,
         level: u8,
         first: u64,
         nodes: &[NodeHash],
@@ -145,14 +145,18 @@ impl<D: Disk> TreeWriter<D> {
         let mut index = first;
         let mut rest = nodes;
         while !rest.is_empty() {
-            let at = index % self.per_file;
-            let room = usize::try_from(self.per_file - at).unwrap_or(usize::MAX);
+            let index_in_file = index % self.per_file;
+            let room = usize::try_from(self.per_file - index_in_file).unwrap_or(usize::MAX);
             let (run, later) = rest.split_at(room.min(rest.len()));
+
             let bytes: Vec<u8> = run.iter().flat_map(|node| node.0).collect();
-            let current = self.file(dirty, level, index - at)?;
-            current.file.write_all_at(&bytes, at * NODE_BYTES)?;
-            dirty.file(&current.path, &current.file);
-            index += u64_of(run.len());
+            let current = self.file(dirty, level, index - index_in_file)?;
+            current
+                .file
+                .write_all_at(&bytes, index_in_file * NODE_BYTES)?;
+            dirty.mark_file(&current.path, &current.file);
+
+            index += to_u64(run.len());
             rest = later;
         }
         Ok(())
@@ -160,16 +164,17 @@ impl<D: Disk> TreeWriter<D> {
 
     fn file(
         &mut self,
-        dirty: &Dirty<D>,
+        dirty: &DirtyTracker<D>,
         level: u8,
         first: u64,
-    ) -> Result<&Current<D::File>, StoreError> {
+    ) -> Result<&CurrentFile<D::File>, StoreError> {
         let current = self.current.get(&level);
         if current.is_none_or(|current| current.first != first) {
             let path: Arc<str> = names::nodes(level, first).into();
             let file = Arc::new(self.disk.open(&path, OpenMode::Create)?);
-            dirty.dir(names::TREE);
-            self.current.insert(level, Current { first, path, file });
+            dirty.mark_dir(names::TREE);
+            self.current
+                .insert(level, CurrentFile { first, path, file });
         }
 
         Ok(self
@@ -201,15 +206,15 @@ impl<D: Disk> TreeFiles<D> {
     }
 
     /// Reads one node, unverified.
-    pub(super) fn stored_one(&self, level: u8, index: u64) -> Result<NodeHash, StoreError> {
-        let nodes = self.stored(level, index, 1)?;
+    pub(super) fn read_node(&self, level: u8, index: u64) -> Result<NodeHash, StoreError> {
+        let nodes = self.read_nodes(level, index, 1)?;
         Ok(*nodes
             .first()
             .expect("invariant: one node was requested and read"))
     }
 
     /// Reads consecutive nodes, unverified.
-    pub(super) fn stored(
+    pub(super) fn read_nodes(
         &self,
         level: u8,
         first: u64,
@@ -219,16 +224,20 @@ impl<D: Disk> TreeFiles<D> {
         let mut index = first;
         let mut rest = nodes.as_mut_slice();
         while !rest.is_empty() {
-            let at = index % self.per_file;
-            let room = usize::try_from(self.per_file - at).unwrap_or(usize::MAX);
+            let index_in_file = index % self.per_file;
+            let room = usize::try_from(self.per_file - index_in_file).unwrap_or(usize::MAX);
             let (run, later) = rest.split_at_mut(room.min(rest.len()));
+
             let bytes = run.as_flattened_mut();
-            let read = self.file(level, index)?.read_at(bytes, at * NODE_BYTES)?;
+            let read = self
+                .file(level, index)?
+                .read_at(bytes, index_in_file * NODE_BYTES)?;
             if read < bytes.len() {
-                let index = index + u64_of(read / NODE_LEN);
+                let index = index + to_u64(read / NODE_LEN);
                 return Err(self.damaged(level, index, "a node", "the end of the file"));
             }
-            index += u64_of(run.len());
+
+            index += to_u64(run.len());
             rest = later;
         }
         Ok(nodes.into_iter().map(NodeHash).collect())
@@ -242,17 +251,17 @@ impl<D: Disk> TreeFiles<D> {
         expected: impl Into<String>,
         found: impl Into<String>,
     ) -> StoreError {
-        let file = names::nodes(level, self.first_of(index));
+        let file = names::nodes(level, self.file_start(index));
         StoreError::damaged(file, index << level, expected, found)
     }
 
     /// Returns the first node of the file that contains node `index`.
-    fn first_of(&self, index: u64) -> u64 {
+    fn file_start(&self, index: u64) -> u64 {
         index - index % self.per_file
     }
 
     fn file(&self, level: u8, index: u64) -> Result<Arc<D::File>, StoreError> {
-        let first = self.first_of(index);
+        let first = self.file_start(index);
         let open = || self.disk.open(&names::nodes(level, first), OpenMode::Read);
         let opened = self.open.file((level, first), open);
         opened.map_err(|error| match error.kind() {
@@ -273,23 +282,24 @@ struct RecentLevel {
 }
 
 impl RecentNodes {
-    pub(super) fn extend(&mut self, grown: NewNodes) {
-        for (level, (first, nodes)) in grown {
+    pub(super) fn extend(&mut self, new_nodes: NewNodes) {
+        for (level, (first, nodes)) in new_nodes {
             let recent = self.0.entry(level).or_default();
             if recent.nodes.is_empty() {
                 recent.first = first;
             }
             recent.nodes.extend(nodes);
+
             let excess = recent.nodes.len().saturating_sub(RECENT_NODES);
             recent.nodes.drain(..excess);
-            recent.first += u64_of(excess);
+            recent.first += to_u64(excess);
         }
     }
 
     pub(super) fn node(&self, level: u8, index: u64) -> Option<NodeHash> {
         let recent = self.0.get(&level)?;
-        let at = usize::try_from(index.checked_sub(recent.first)?).ok()?;
-        recent.nodes.get(at).copied()
+        let position = usize::try_from(index.checked_sub(recent.first)?).ok()?;
+        recent.nodes.get(position).copied()
     }
 }
 

@@ -33,5 +33,8 @@ pub(super) fn remove<D: Disk>(disk: &D, path: &str, is_dir: bool) -> io::Result<
 
 /// Lists a directory that need not exist.
 pub(super) fn list<D: Disk>(disk: &D, dir: &str) -> io::Result<Vec<DirEntry>> {
-    disk.stat(dir)?.map_or(Ok(Vec::new()), |_| disk.list(dir))
+    match disk.stat(dir)? {
+        Some(_) => disk.list(dir),
+        None => Ok(Vec::new()),
+    }
 }

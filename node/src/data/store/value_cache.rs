@@ -1,9 +1,9 @@
 //! A cache of recently served values, so that hot values are not read and hashed on every request.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The capacity of the cache in bytes.
 const BYTES_MAX: usize = 32 << 20;
@@ -30,6 +30,7 @@ impl ValueCache {
         if let Some(value) = young.values.get(&key) {
             return Some(value.clone());
         }
+
         let value = old.take(&key)?;
         put(&mut generations, key, value.clone());
         Some(value)
@@ -47,6 +48,7 @@ impl ValueCache {
         if value.len() > VALUE_BYTES_MAX {
             return;
         }
+
         let mut generations = self.lock();
         if !is_erased() {
             put(&mut generations, (*hash, tenant.to_owned()), value.clone());
@@ -61,9 +63,7 @@ impl ValueCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, [Generation; 2]> {
-        self.0
-            .lock()
-            .expect("invariant: nothing panics while holding it")
+        self.0.lock()
     }
 }
 
@@ -79,9 +79,10 @@ fn put([young, old]: &mut [Generation; 2], key: ([u8; 32], String), value: Bytes
     if young.bytes + value.len() > BYTES_MAX / 2 {
         *old = std::mem::take(young);
     }
+
     young.bytes += value.len();
-    if let Some(before) = young.values.insert(key, value) {
-        young.bytes -= before.len();
+    if let Some(replaced) = young.values.insert(key, value) {
+        young.bytes -= replaced.len();
     }
 }
 

@@ -5,8 +5,7 @@ use candor_ledger::digest::sha3_256;
 use futures::StreamExt as _;
 
 use super::archive::DOWNLOADS_MAX;
-use super::locks::locked;
-use super::values::{ArchivedPack, ObjectId, Row, Stored};
+use super::values::{ArchivedPack, ObjectId, Row, StoredValue};
 use super::{ArchiveError, LedgerReader, StoreError};
 use crate::env::Disk;
 
@@ -17,10 +16,12 @@ impl<D: Disk> LedgerReader<D> {
     /// [`StoreError::ValueDamaged`] if it no longer matches its hash. The value is then missing
     /// until it is stored again. [`StoreError::Archive`] if it has moved to the archive.
     pub fn value(&self, tenant: &str, hash: &[u8; 32]) -> Result<Option<Vec<u8>>, StoreError> {
-        match self.report_damage(self.0.values.read(tenant, hash))? {
+        match self.report_damage(self.files.values.read(tenant, hash))? {
             None => Ok(None),
-            Some(Stored::Local(value)) => Ok(Some(value)),
-            Some(Stored::Archived(..)) => Err(self.unavailable("this read cannot wait for it")),
+            Some(StoredValue::Local(value)) => Ok(Some(value)),
+            Some(StoredValue::Archived(..)) => {
+                Err(self.unavailable("this read cannot wait for it"))
+            }
         }
     }
 
@@ -30,15 +31,18 @@ impl<D: Disk> LedgerReader<D> {
         tenant: &str,
         hash: &[u8; 32],
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        let (pack, row) = match self.report_damage(self.0.values.read(tenant, hash))? {
+        let (pack, row) = match self.report_damage(self.files.values.read(tenant, hash))? {
             None => return Ok(None),
-            Some(Stored::Local(value)) => return Ok(Some(value)),
-            Some(Stored::Archived(pack, row)) => (pack, row),
+            Some(StoredValue::Local(value)) => return Ok(Some(value)),
+            Some(StoredValue::Archived(pack, row)) => (pack, row),
         };
+
         // Boxed, so that the callers' futures stay small.
         let sealed = Box::pin(self.download_values(pack.id, row.range())).await?;
         let value = self.open_row(&pack, &row, &sealed)?;
-        let is_wanted = sha3_256(&value) == *hash && !self.0.values.is_erased(tenant, hash);
+
+        // A row holds only the start of the hash, and an erasure may have overtaken the download.
+        let is_wanted = sha3_256(&value) == *hash && !self.files.values.is_erased(tenant, hash);
         Ok(is_wanted.then_some(value))
     }
 
@@ -48,7 +52,7 @@ impl<D: Disk> LedgerReader<D> {
     /// As [`LedgerReader::value`].
     pub fn served_value(&self, tenant: &str, hash: &[u8; 32]) -> Result<Option<Bytes>, StoreError> {
         let read = || self.value(tenant, hash);
-        self.0.values.serve(tenant, hash, read)
+        self.files.values.serve(tenant, hash, read)
     }
 
     /// Like [`LedgerReader::served_value`], but waits for the archive. Cancel-safe.
@@ -61,8 +65,9 @@ impl<D: Disk> LedgerReader<D> {
             Err(StoreError::Archive(_)) => {}
             local => return local,
         }
+
         let fetched = Box::pin(self.fetch_value(tenant, hash)).await;
-        self.0.values.serve(tenant, hash, || fetched)
+        self.files.values.serve(tenant, hash, || fetched)
     }
 
     /// Reads as many of the named values as fit in `bytes_max`, and at least one. A missing, damaged
@@ -72,7 +77,7 @@ impl<D: Disk> LedgerReader<D> {
         names: impl Iterator<Item = (&'a str, [u8; 32])>,
         bytes_max: usize,
     ) -> Vec<Option<Vec<u8>>> {
-        let mut page = Page::new(bytes_max);
+        let mut page = ValuePage::new(bytes_max);
         for (tenant, hash) in names {
             if !page.add(self.value(tenant, &hash).unwrap_or_default()) {
                 break;
@@ -96,7 +101,8 @@ impl<D: Disk> LedgerReader<D> {
         let mut values = futures::stream::iter(names)
             .map(fetch)
             .buffered(DOWNLOADS_MAX);
-        let mut page = Page::new(bytes_max);
+
+        let mut page = ValuePage::new(bytes_max);
         while let Some(value) = values.next().await {
             if !page.add(none_if_damaged(value)?) {
                 break;
@@ -107,7 +113,7 @@ impl<D: Disk> LedgerReader<D> {
 
     /// Returns whether a value is stored, locally or in the archive, without reading it.
     pub fn has_value(&self, tenant: &str, hash: &[u8; 32]) -> bool {
-        self.0.values.has(tenant, hash)
+        self.files.values.has(tenant, hash)
     }
 
     /// Reads a range of an archived pack's object, and raises or clears its alarm.
@@ -116,17 +122,18 @@ impl<D: Disk> LedgerReader<D> {
         id: ObjectId,
         range: std::ops::Range<u64>,
     ) -> Result<Bytes, StoreError> {
-        let archived = &self.0.archived;
+        let archived = &self.files.archived;
         if self.archive_location().is_none() {
             return Err(self.unavailable("values are archived, but `archive.location` is not set"));
         }
+
         if let Some(bytes) = archived.download_object(&id.object(), range).await? {
-            locked(&archived.health).damaged.remove(&alarm_key(id));
+            archived.health.lock().damaged.remove(&alarm_key(id));
             return Ok(bytes);
         }
 
         let error = self.damaged_object(id, "is missing");
-        archived.raise(alarm_key(id), &error);
+        archived.raise_alarm(alarm_key(id), &error);
         Err(error.into())
     }
 
@@ -140,7 +147,7 @@ impl<D: Disk> LedgerReader<D> {
     ) -> Result<Vec<u8>, StoreError> {
         let value = row.open(sealed).ok_or_else(|| {
             let slot = row.slot(pack.number);
-            self.0.values.set_damaged(&pack.tenant, slot);
+            self.files.values.set_damaged(&pack.tenant, slot);
             let object = pack.id.object();
             let offset = row.range().start;
             StoreError::damaged(object, offset, "an encrypted value", "other bytes")
@@ -182,13 +189,13 @@ pub(super) fn alarm_key(id: ObjectId) -> u64 {
 }
 
 /// The values of one response.
-struct Page {
+struct ValuePage {
     values: Vec<Option<Vec<u8>>>,
     bytes: usize,
     bytes_max: usize,
 }
 
-impl Page {
+impl ValuePage {
     fn new(bytes_max: usize) -> Self {
         Self {
             values: Vec::new(),
@@ -202,7 +209,9 @@ impl Page {
         let len = value.as_ref().map_or(0, Vec::len);
         self.bytes = self.bytes.saturating_add(len);
         let fits = self.values.is_empty() || self.bytes <= self.bytes_max;
-        self.values.extend(fits.then_some(value));
+        if fits {
+            self.values.push(value);
+        }
         fits
     }
 }

@@ -50,6 +50,9 @@ pub(super) type LogId = [u8; 16];
 const MAGIC: [u8; 6] = *b"candwl";
 const VERSION: u16 = 1;
 
+/// The length of the CRC-32C at the end of every header.
+pub(super) const CRC_LEN: usize = 4;
+
 const _: () = assert!(HEADER_LEN <= 512, "a header must fit in one sector");
 
 /// The header of a group.
@@ -61,12 +64,12 @@ pub struct Header {
     pub records: u32,
     pub(super) body_crc: u32,
     pub(super) votes: u64,
-    pub(super) previous: Previous,
+    pub(super) previous: GroupLink,
 }
 
 /// A header's link to the previous group; zeros in the first group of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Previous {
+pub(super) struct GroupLink {
     pub(super) segment: u64,
     pub(super) end: u64,
     pub(super) digest: [u8; 16],
@@ -120,36 +123,39 @@ impl Header {
         bytes.put_u64(self.previous.end);
         bytes.put_slice(&self.previous.digest);
         bytes.put_u32(crc32c::crc32c(&bytes));
+
         bytes
             .try_into()
             .expect("invariant: the fields add up to a header")
     }
 
     pub fn decode(bytes: &[u8; HEADER_LEN]) -> Result<Self, HeaderError> {
-        let mut from = Reader::new("group header", bytes);
-        if from.array()? != MAGIC {
+        let mut reader = Reader::new("group header", bytes);
+        if reader.array()? != MAGIC {
             return Err(HeaderError::Bad);
         }
 
-        let version = from.u16()?;
+        let version = reader.u16()?;
         if version != VERSION {
             return Err(HeaderError::Version(version));
         }
+
         let header = Self {
-            log_id: from.array()?,
-            sequence: from.u64()?,
-            body_len: from.u32()?,
-            records: from.u32()?,
-            body_crc: from.u32()?,
-            votes: from.u64()?,
-            previous: Previous {
-                segment: from.u64()?,
-                end: from.u64()?,
-                digest: from.array()?,
+            log_id: reader.array()?,
+            sequence: reader.u64()?,
+            body_len: reader.u32()?,
+            records: reader.u32()?,
+            body_crc: reader.u32()?,
+            votes: reader.u64()?,
+            previous: GroupLink {
+                segment: reader.u64()?,
+                end: reader.u64()?,
+                digest: reader.array()?,
             },
         };
-        let covered = bytes.get(..HEADER_LEN - 4).unwrap_or_default();
-        if from.u32()? != crc32c::crc32c(covered) || !header.body_len_fits() {
+
+        let covered = bytes.get(..HEADER_LEN - CRC_LEN).unwrap_or_default();
+        if reader.u32()? != crc32c::crc32c(covered) || !header.body_len_fits() {
             return Err(HeaderError::Bad);
         }
         Ok(header)
@@ -157,9 +163,10 @@ impl Header {
 
     /// Returns the digest with which the next header links to this one.
     pub(super) fn digest(&self) -> [u8; 16] {
-        let [digest @ .., _, _, _, _, _, _, _, _, _, _, _, _, _, _, _, _] =
-            sha256_parts(&[&self.encode()]);
-        digest
+        let digest = sha256_parts(&[&self.encode()]);
+        *digest
+            .first_chunk()
+            .expect("invariant: SHA-256 has 32 bytes")
     }
 
     /// Returns the length of the whole group, including padding.
@@ -181,6 +188,7 @@ pub fn put_record(body: &mut Vec<u8>, record: &Record) {
         Record::Floor(segment) => (FLOOR, *segment, [].as_slice()),
         Record::Truncate(from) => (TRUNCATE, *from, [].as_slice()),
     };
+
     let start = body.len();
     body.put_u8(kind);
     body.put_u64(number);
@@ -195,34 +203,36 @@ pub fn put_record(body: &mut Vec<u8>, record: &Record) {
 /// Decodes the records of a body, each with its offset; `None` unless they fill the body exactly.
 pub fn records(body: &Bytes, count: u32) -> Option<Vec<(usize, Record)>> {
     let mut records = Vec::new();
-    let mut at = 0;
+    let mut offset = 0;
     for _ in 0..count {
-        let (record, len) = record(&body.get(at..).map(|rest| body.slice_ref(rest))?)?;
-        records.push((at, record));
-        at += len;
+        let rest = body.slice_ref(body.get(offset..)?);
+        let (record, len) = decode_record(&rest)?;
+        records.push((offset, record));
+        offset += len;
     }
-    (at == body.len()).then_some(records)
+    (offset == body.len()).then_some(records)
 }
 
 /// Returns the length of a record's payload and, for an entry, its index. Neither is verified,
 /// because the record's checksum also covers the payload.
 pub(super) fn peek(head: &[u8; RECORD_HEADER_LEN]) -> Option<(usize, Option<u64>)> {
-    let mut from = Reader::new("record", head);
-    let kind = from.u8().ok()?;
-    let number = from.u64().ok()?;
-    let payload_len = usize::try_from(from.u32().ok()?).ok()?;
+    let mut reader = Reader::new("record", head);
+    let kind = reader.u8().ok()?;
+    let number = reader.u64().ok()?;
+    let payload_len = usize::try_from(reader.u32().ok()?).ok()?;
     Some((payload_len, (kind == ENTRY).then_some(number)))
 }
 
 /// Decodes the record at the start of `bytes`, and returns it with its length.
-pub(super) fn record(bytes: &Bytes) -> Option<(Record, usize)> {
-    let mut from = Reader::new("record", bytes);
-    let kind = from.u8().ok()?;
-    let number = from.u64().ok()?;
-    let payload_len = usize::try_from(from.u32().ok()?).ok()?;
-    let crc = from.u32().ok()?;
-    let payload = from.raw(payload_len).ok()?;
-    let head = bytes.get(..RECORD_HEADER_LEN - 4)?;
+pub(super) fn decode_record(bytes: &Bytes) -> Option<(Record, usize)> {
+    let mut reader = Reader::new("record", bytes);
+    let kind = reader.u8().ok()?;
+    let number = reader.u64().ok()?;
+    let payload_len = usize::try_from(reader.u32().ok()?).ok()?;
+    let crc = reader.u32().ok()?;
+    let payload = reader.raw(payload_len).ok()?;
+
+    let head = bytes.get(..RECORD_HEADER_LEN - CRC_LEN)?;
     if crc != crc32c::crc32c_append(crc32c::crc32c(head), payload) {
         return None;
     }
@@ -253,7 +263,7 @@ mod tests {
             records: 7,
             body_crc: 0xdead_beef,
             votes: 3,
-            previous: Previous {
+            previous: GroupLink {
                 segment: 9,
                 end: 1024,
                 digest: *b"fedcba9876543210",

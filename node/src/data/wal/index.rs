@@ -43,7 +43,7 @@ impl EntryIndex {
     }
 
     pub(super) fn last(&self) -> Option<u64> {
-        self.first().and(self.end.checked_sub(1))
+        (self.first < self.end).then(|| self.end - 1)
     }
 
     /// Returns whether `index` may be appended next: an empty log may begin anywhere, and otherwise
@@ -66,12 +66,12 @@ impl EntryIndex {
     /// Adds the next entry during recovery, which leaves all payloads on disk.
     pub(super) fn push_recovered(&mut self, index: u64, location: Location) {
         self.push(index, Bytes::new());
-        self.written(index, location);
+        self.mark_written(index, location);
         self.drop_tail_front();
     }
 
     /// Records where an entry was written. Entries are written in order.
-    pub(super) fn written(&mut self, index: u64, location: Location) {
+    pub(super) fn mark_written(&mut self, index: u64, location: Location) {
         debug_assert_eq!(index, self.written_end(), "written in order");
         self.locations.push_back(location);
     }
@@ -86,7 +86,8 @@ impl EntryIndex {
         }
 
         if self.first == self.end {
-            (self.first, self.end) = (0, 0);
+            self.first = 0;
+            self.end = 0;
         }
         let remaining = usize::try_from(self.end - self.first).unwrap_or(usize::MAX);
         self.locations.truncate(remaining);
@@ -97,7 +98,7 @@ impl EntryIndex {
         while self
             .locations
             .front()
-            .is_some_and(|at| at.segment < segment)
+            .is_some_and(|location| location.segment < segment)
         {
             self.locations.pop_front();
             self.first += 1;
@@ -117,20 +118,20 @@ impl EntryIndex {
 
     /// Returns the payload, if it is in memory.
     pub(super) fn cached(&self, index: u64) -> Option<Bytes> {
-        let at = usize::try_from(index.checked_sub(self.tail_first())?).ok()?;
-        self.tail.get(at).cloned()
+        let position = usize::try_from(index.checked_sub(self.tail_first())?).ok()?;
+        self.tail.get(position).cloned()
     }
 
     /// Returns the entry's location, if it has been written.
     pub(super) fn location(&self, index: u64) -> Option<Location> {
-        let at = usize::try_from(index.checked_sub(self.first)?).ok()?;
-        self.locations.get(at).copied()
+        let position = usize::try_from(index.checked_sub(self.first)?).ok()?;
+        self.locations.get(position).copied()
     }
 
     /// Returns the oldest segment with an entry above `upto`; `None` if no such entry is written.
     pub(super) fn oldest_segment_above(&self, upto: u64) -> Option<u64> {
         let from = upto.saturating_add(1).max(self.first);
-        self.location(from).map(|at| at.segment)
+        self.location(from).map(|location| location.segment)
     }
 
     fn drop_tail_front(&mut self) {
@@ -140,15 +141,15 @@ impl EntryIndex {
     }
 
     fn tail_first(&self) -> u64 {
-        self.end - length(self.tail.len())
+        self.end - to_u64(self.tail.len())
     }
 
     fn written_end(&self) -> u64 {
-        self.first + length(self.locations.len())
+        self.first + to_u64(self.locations.len())
     }
 }
 
-fn length(len: usize) -> u64 {
+fn to_u64(len: usize) -> u64 {
     u64::try_from(len).expect("invariant: a length in memory fits 64 bits")
 }
 
@@ -175,7 +176,7 @@ mod tests {
         (10..15).for_each(|index| entries.push(index, payload(index)));
         entries.evict(0);
         assert_eq!(entries.cached(10), Some(payload(10)));
-        (10..13).for_each(|index| entries.written(index, at(1)));
+        (10..13).for_each(|index| entries.mark_written(index, at(1)));
         entries.evict(24);
         assert_eq!(
             (entries.cached(11), entries.cached(12)),
@@ -196,7 +197,7 @@ mod tests {
     fn truncation_removes_cached_written_or_all_entries() {
         let mut entries = EntryIndex::default();
         (5..10).for_each(|index| entries.push(index, payload(index)));
-        (5..9).for_each(|index| entries.written(index, at(1)));
+        (5..9).for_each(|index| entries.mark_written(index, at(1)));
         entries.evict(8);
         entries.truncate(9);
         assert_eq!((entries.range(), entries.cached(9)), (5..9, None));
@@ -214,8 +215,8 @@ mod tests {
     fn dropping_old_segments_drops_their_entries() {
         let mut entries = EntryIndex::default();
         (1..7).for_each(|index| entries.push(index, payload(index)));
-        (1..4).for_each(|index| entries.written(index, at(1)));
-        (4..6).for_each(|index| entries.written(index, at(4)));
+        (1..4).for_each(|index| entries.mark_written(index, at(1)));
+        (4..6).for_each(|index| entries.mark_written(index, at(4)));
         assert_eq!(entries.oldest_segment_above(2), Some(1));
         assert_eq!(entries.oldest_segment_above(3), Some(4));
         assert_eq!(entries.oldest_segment_above(5), None);

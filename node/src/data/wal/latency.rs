@@ -48,9 +48,15 @@ impl WriteTimes {
     /// Counts the writes that took at least `threshold` and ended within `window`, including the
     /// one in progress.
     pub fn count_slower(&self, threshold: Duration, now: Instant, window: Duration) -> usize {
-        let counts = |(ended, latency): &&(Instant, Duration)| {
+        let is_slow = |(ended, latency): &&(Instant, Duration)| {
             *latency >= threshold && now.saturating_duration_since(*ended) <= window
         };
-        self.ended.iter().filter(counts).count() + usize::from(self.in_progress(now) >= threshold)
+        let completed = self.ended.iter().filter(is_slow).count();
+
+        if self.in_progress(now) >= threshold {
+            completed + 1
+        } else {
+            completed
+        }
     }
 }

@@ -37,10 +37,12 @@ mod writer;
 
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -49,7 +51,7 @@ use crate::env::{Disk, Env, Task};
 use frame::{BODY_LEN_MAX, RECORD_HEADER_LEN};
 use recover::{Recovery, recover};
 use shared::SharedLog;
-use writer::{Group, Job, Writer};
+use writer::{Job, PendingGroup, WalWriter};
 
 pub use frame::RECORD_LEN_MAX;
 pub use latency::WriteTimes;
@@ -132,6 +134,10 @@ pub struct Wal<D: Disk> {
     jobs: Jobs,
     thread: Arc<Mutex<Option<Task>>>,
 }
+
+// These are part of the released interface, and parking_lot's locks do not provide them.
+impl<D: Disk> UnwindSafe for Wal<D> {}
+impl<D: Disk> RefUnwindSafe for Wal<D> {}
 
 type Jobs = Arc<Mutex<Option<UnboundedSender<Job>>>>;
 
@@ -223,7 +229,9 @@ impl<D: Disk> Wal<D> {
         limits: Limits,
         applied: Option<u64>,
     ) -> Result<(Self, Recovered), WalError> {
-        let (dir, limits): (Arc<str>, _) = (dir.into(), limits.clamped());
+        let dir: Arc<str> = dir.into();
+        let limits = limits.clamped();
+
         let recovery = recover(env.disk(), &dir, &limits, applied)?;
         let recovered = Recovered {
             vote: recovery.vote.as_ref().map(|vote| vote.payload.clone()),
@@ -232,6 +240,7 @@ impl<D: Disk> Wal<D> {
             last: recovery.entries.last(),
             torn: recovery.torn.clone(),
         };
+
         let Recovery {
             vote_file,
             vote,
@@ -250,7 +259,8 @@ impl<D: Disk> Wal<D> {
             env.fill_random(&mut id);
             id
         });
-        let mut writer = Writer {
+
+        let mut writer = WalWriter {
             env: env.clone(),
             dir: Arc::clone(&dir),
             limits,
@@ -264,7 +274,7 @@ impl<D: Disk> Wal<D> {
             vote: vote.map(|vote| vote.payload),
             committed,
             force_roll: false,
-            group: Group::default(),
+            group: PendingGroup::default(),
         };
         writer.cover()?;
 
@@ -274,17 +284,15 @@ impl<D: Disk> Wal<D> {
             let _closer = closer;
             writer.run(receiver).await;
         });
-        let jobs = Arc::new(Mutex::new(Some(sender)));
+
         shared.state().vote.clone_from(&recovered.vote);
-        Ok((
-            Self {
-                dir,
-                shared,
-                jobs,
-                thread: Arc::new(Mutex::new(Some(thread))),
-            },
-            recovered,
-        ))
+        let wal = Self {
+            dir,
+            shared,
+            jobs: Arc::new(Mutex::new(Some(sender))),
+            thread: Arc::new(Mutex::new(Some(thread))),
+        };
+        Ok((wal, recovered))
     }
 
     /// Appends entries directly after the last one. An empty log may begin at any index.
@@ -296,12 +304,12 @@ impl<D: Disk> Wal<D> {
     /// `InvalidInput` for a gap or a payload above [`RECORD_LEN_MAX`], or `BrokenPipe` if the log
     /// is closed. Nothing was appended then, and `done` is dropped.
     pub async fn append(&self, records: Vec<(u64, Bytes)>, done: AppendDone) -> io::Result<()> {
-        let bytes = check(&records)?;
+        let bytes = validate_append(&records)?;
         let space = self.shared.space(bytes).await?;
+
         let mut state = self.shared.state();
-        if let Some((first, _)) = records
-            .first()
-            .filter(|(first, _)| !state.entries.accepts(*first))
+        if let Some((first, _)) = records.first()
+            && !state.entries.accepts(*first)
         {
             let last = state.entries.last();
             return Err(invalid(format!(
@@ -318,7 +326,7 @@ impl<D: Disk> Wal<D> {
             done,
             space,
         })
-        .map_err(|_| ended())
+        .map_err(|_| closed_error())
     }
 
     /// Returns the latencies of the latest writes, including the one in progress.
@@ -341,7 +349,7 @@ impl<D: Disk> Wal<D> {
         let (done, saved) = oneshot::channel();
         let vote = payload.clone();
         self.send(Job::Vote { payload, done })?;
-        saved.await.map_err(|_| ended())?;
+        saved.await.map_err(|_| closed_error())?;
         self.shared.state().vote = Some(vote);
         Ok(())
     }
@@ -400,9 +408,10 @@ impl<D: Disk> Wal<D> {
             state.durable = state.durable.min(from.checked_sub(1));
             state.truncations.push_back(from);
             jobs.send(Job::Truncate { from, done })
-                .map_err(|_| ended())?;
+                .map_err(|_| closed_error())?;
         }
-        truncated.await.map_err(|_| ended())
+
+        truncated.await.map_err(|_| closed_error())
     }
 
     /// Deletes the segments whose entries are all at or below `upto`, or truncated.
@@ -414,7 +423,7 @@ impl<D: Disk> Wal<D> {
     pub async fn purge(&self, upto: u64) -> io::Result<()> {
         let (done, purged) = oneshot::channel();
         self.send(Job::Purge { upto, done })?;
-        purged.await.map_err(|_| ended())
+        purged.await.map_err(|_| closed_error())
     }
 
     /// Reads the existing entries of `range` from its start, up to `bytes_max` bytes of payloads,
@@ -425,8 +434,8 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// An I/O error, or `InvalidData` if a record is damaged.
     pub fn read(&self, range: Range<u64>, bytes_max: u64) -> io::Result<Vec<(u64, Bytes)>> {
-        let source = self.shared.find(range, bytes_max);
-        source
+        self.shared
+            .find(range, bytes_max)
             .into_iter()
             .map(|(index, source)| Ok((index, source.payload(index)?)))
             .collect()
@@ -455,17 +464,8 @@ impl<D: Disk> Wal<D> {
     /// Writes the queued jobs and a covering group, and ends the writer thread. Later calls on any
     /// handle fail.
     pub async fn close(&self) {
-        drop(
-            self.jobs
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take(),
-        );
-        let thread = self
-            .thread
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        drop(self.jobs.lock().take());
+        let thread = self.thread.lock().take();
         if let Some(thread) = thread {
             thread.join().await;
         }
@@ -473,20 +473,20 @@ impl<D: Disk> Wal<D> {
 
     /// Returns the job sender, if the writer thread is still running.
     fn jobs(&self) -> io::Result<UnboundedSender<Job>> {
-        let jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        let jobs = self.jobs.lock();
         jobs.as_ref()
             .filter(|jobs| !jobs.is_closed())
             .cloned()
-            .ok_or_else(ended)
+            .ok_or_else(closed_error)
     }
 
     fn send(&self, job: Job) -> io::Result<()> {
-        self.jobs()?.send(job).map_err(|_| ended())
+        self.jobs()?.send(job).map_err(|_| closed_error())
     }
 }
 
 /// Validates the entries of an append, and returns the queue space that they take.
-fn check(records: &[(u64, Bytes)]) -> io::Result<usize> {
+fn validate_append(records: &[(u64, Bytes)]) -> io::Result<usize> {
     let mut expected = records.first().map(|(index, _)| *index);
     let mut bytes = 0;
     for (index, payload) in records {
@@ -498,6 +498,7 @@ fn check(records: &[(u64, Bytes)]) -> io::Result<usize> {
         if expected != Some(*index) || *index == u64::MAX {
             return Err(invalid(format!("entry `{index}` leaves a gap")));
         }
+
         expected = index.checked_add(1);
         bytes += RECORD_HEADER_LEN + payload.len();
     }
@@ -517,7 +518,7 @@ fn invalid(reason: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, reason)
 }
 
-fn ended() -> io::Error {
+fn closed_error() -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the raft log is closed")
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::env::{Disk, DiskFile, MODE_PUBLIC, OpenMode};
 
-use super::frame::{self, HEADER_LEN, Header, HeaderError, LogId, Previous, Record, SECTOR_LEN};
+use super::frame::{self, GroupLink, HEADER_LEN, Header, HeaderError, LogId, Record, SECTOR_LEN};
 use super::index::{EntryIndex, Location};
 use super::skim::{self, PlacedRecord};
 use super::vote::{Vote, VoteFile};
@@ -37,7 +37,7 @@ pub(super) struct LogEnd {
     pub(super) log_id: Option<LogId>,
     /// The sequence number of the last group; 0 if there is none.
     pub(super) sequence: u64,
-    pub(super) previous: Previous,
+    pub(super) previous: GroupLink,
     /// The oldest segment still needed.
     pub(super) floor: u64,
     /// The number of the newest vote that a header records.
@@ -85,7 +85,8 @@ pub(super) fn recover<D: Disk>(
     let vote = vote_file.newest()?;
     let segments = open_segments(disk, dir)?;
     let floor = last_floor(&segments)?;
-    let mut scan = Scan {
+
+    let mut scan = RecoveryScan {
         dir,
         limits,
         applied,
@@ -101,7 +102,7 @@ pub(super) fn recover<D: Disk>(
     let torn = scan.segments(&segments)?;
     scan.check_vote(vote.as_ref())?;
 
-    let Scan {
+    let RecoveryScan {
         end,
         entries,
         committed,
@@ -119,9 +120,12 @@ pub(super) fn recover<D: Disk>(
         disk.remove_file(&segment_path(dir, segment))?;
     }
 
-    let torn = torn.map(|(segment, offset)| discard_torn(disk, dir, &mut files, segment, offset));
-    let torn = torn.transpose()?;
-    let Previous {
+    let torn = match torn {
+        Some((segment, offset)) => Some(discard_torn(disk, dir, &mut files, segment, offset)?),
+        None => None,
+    };
+
+    let GroupLink {
         segment, end: len, ..
     } = end.previous;
     if let Some(last) = files.get_mut(&segment) {
@@ -160,10 +164,11 @@ fn open_segments<D: Disk>(disk: &D, dir: &str) -> io::Result<BTreeMap<u64, Arc<D
             .name
             .strip_suffix(".wal")
             .and_then(|name| name.parse().ok());
+        let Some(number) = number else { continue };
+
         // Ignore files whose names are not in the canonical form.
-        let path = number.map(|number| (number, segment_path(dir, number)));
-        let path = path.filter(|(_, path)| path.ends_with(&entry.name) && !entry.is_dir);
-        if let Some((number, path)) = path {
+        let path = segment_path(dir, number);
+        if path.ends_with(&entry.name) && !entry.is_dir {
             segments.insert(number, Arc::new(disk.open(&path, OpenMode::ReadWrite)?));
         }
     }
@@ -179,14 +184,11 @@ fn last_floor<F: DiskFile>(segments: &BTreeMap<u64, Arc<F>>) -> Result<u64, WalE
         let mut offset = 0;
         let mut floor = None;
         while let Ok(group) = read_group(&**file, offset, len)? {
-            let floors = group
-                .records
-                .iter()
-                .filter_map(|placed| match placed.record {
-                    Record::Floor(segment) => Some(segment),
-                    _ => None,
-                });
-            floor = floor.max(floors.max());
+            for placed in &group.records {
+                if let Record::Floor(segment) = placed.record {
+                    floor = floor.max(Some(segment));
+                }
+            }
             offset += group.header.group_len();
         }
 
@@ -208,6 +210,7 @@ fn discard_torn<D: Disk>(
 ) -> io::Result<TornWrite> {
     let file = segment_path(dir, segment);
     let len = disk.stat(&file)?.map_or(0, |stat| stat.len);
+
     if offset == 0 {
         files.remove(&segment);
         disk.remove_file(&file)?;
@@ -224,7 +227,7 @@ fn rewrite<D: Disk>(disk: &D, path: &str, file: &D::File, len: u64) -> io::Resul
 }
 
 /// A pass over all segments, oldest first.
-struct Scan<'a> {
+struct RecoveryScan<'a> {
     dir: &'a str,
     limits: &'a Limits,
     applied: Option<u64>,
@@ -252,7 +255,7 @@ pub(super) enum GroupError {
     Version(u16),
 }
 
-impl Scan<'_> {
+impl RecoveryScan<'_> {
     /// Reads all needed segments, and returns the location of the torn group, if there is one.
     fn segments<F: DiskFile>(
         &mut self,
@@ -287,8 +290,8 @@ impl Scan<'_> {
     ) -> Result<Option<u64>, WalError> {
         let len = file.len()?;
         // Only checksums tell a torn group from a complete one, and a short segment costs little.
-        let skims = !is_last && len >= self.limits.segment_bytes / 2;
-        let skip_upto = self.applied.filter(|_| skims);
+        let may_skim = !is_last && len >= self.limits.segment_bytes / 2;
+        let skip_upto = if may_skim { self.applied } else { None };
         let mut offset = 0;
 
         // An empty file is a segment whose first group was never written.
@@ -311,9 +314,10 @@ impl Scan<'_> {
                         return Err(self.corrupt(segment, offset, problem));
                     }
                     let is_unused = offset > 0 && is_zeros(file, offset, len)?;
-                    return Ok((!is_unused).then_some(offset));
+                    return Ok(if is_unused { None } else { Some(offset) });
                 }
             };
+
             self.check_link(segment, offset, &group.header)?;
             self.replay(segment, offset, &group)?;
             offset += group.header.group_len();
@@ -323,20 +327,22 @@ impl Scan<'_> {
 
     /// Returns whether a vote or a later header proves that the group at `offset` was durable.
     fn is_covered<F: DiskFile>(&self, file: &F, offset: u64, len: u64) -> io::Result<bool> {
-        let bad = self.end.sequence.saturating_add(1);
-        if self.durable_by_vote >= bad {
+        let unreadable_sequence = self.end.sequence.saturating_add(1);
+        if self.durable_by_vote >= unreadable_sequence {
             return Ok(true);
         }
 
         let is_later = |header: &Header| {
-            header.sequence > bad && self.end.log_id.is_none_or(|id| id == header.log_id)
+            header.sequence > unreadable_sequence
+                && self.end.log_id.is_none_or(|id| id == header.log_id)
         };
-        let mut at = offset + SECTOR_LEN;
-        while at < len {
-            if read_header(file, at)?.is_ok_and(|header| is_later(&header)) {
+
+        let mut sector = offset + SECTOR_LEN;
+        while sector < len {
+            if read_header(file, sector)?.is_ok_and(|header| is_later(&header)) {
                 return Ok(true);
             }
-            at += SECTOR_LEN;
+            sector += SECTOR_LEN;
         }
         Ok(false)
     }
@@ -356,10 +362,11 @@ impl Scan<'_> {
         let follows = if is_oldest {
             // The groups before the oldest segment are purged, unless it is the log's first
             // segment.
-            header.sequence == floor && (floor > 1 || header.previous == Previous::default())
+            header.sequence == floor && (floor > 1 || header.previous == GroupLink::default())
         } else {
             header.sequence == sequence + 1 && header.previous == previous
         };
+
         if log_id.is_some_and(|id| id != header.log_id) {
             return Err(self.corrupt(segment, offset, "the group belongs to another log"));
         }
@@ -403,7 +410,7 @@ impl Scan<'_> {
         self.end.sequence = header.sequence;
         self.end.votes = header.votes;
         let end = offset + header.group_len();
-        self.end.previous = Previous {
+        self.end.previous = GroupLink {
             segment,
             end,
             digest: header.digest(),
@@ -413,7 +420,9 @@ impl Scan<'_> {
 
     /// Cross-checks the log and the vote, each of which records the other's progress.
     fn check_vote(&self, vote: Option<&Vote>) -> Result<(), WalError> {
-        let (number, sequence) = vote.map_or((0, 0), |vote| (vote.number, vote.sequence));
+        let number = vote.map_or(0, |vote| vote.number);
+        let sequence = vote.map_or(0, |vote| vote.sequence);
+
         let problem = if number < self.end.votes {
             "the newest vote is missing"
         } else if sequence > self.end.sequence {
@@ -463,6 +472,7 @@ fn skim_group<F: DiskFile>(
     if header.group_len() > len - offset {
         return Ok(Err(GroupError::Bad("the group is truncated")));
     }
+
     if let Some(applied) = skip_upto
         && let Some(records) = skim::records(file, offset, &header, applied)?
     {
@@ -477,13 +487,13 @@ fn skim_group<F: DiskFile>(
         return Ok(Err(GroupError::Bad("the records are damaged")));
     }
 
-    let records = frame::records(&Bytes::from(body), header.records);
-    Ok(records
-        .map(|records| records.into_iter().map(PlacedRecord::new).collect())
-        .map(|records| Group { header, records })
-        .ok_or(GroupError::Foreign(
+    let Some(records) = frame::records(&Bytes::from(body), header.records) else {
+        return Ok(Err(GroupError::Foreign(
             "the records are invalid for this format version",
-        )))
+        )));
+    };
+    let records = records.into_iter().map(PlacedRecord::new).collect();
+    Ok(Ok(Group { header, records }))
 }
 
 /// Returns whether only zeros follow `offset`, which is unused preallocated space.
@@ -505,15 +515,11 @@ fn read_header<F: DiskFile>(file: &F, offset: u64) -> io::Result<Result<Header, 
 
 /// Returns the location of a record of the group at `offset`.
 fn location(segment: u64, offset: u64, placed: &PlacedRecord) -> Location {
-    let start = u32::try_from(offset)
-        .ok()
-        .zip(u32::try_from(HEADER_LEN + placed.at).ok());
-    let offset = start.and_then(|(offset, at)| offset.checked_add(at));
-    let len = u32::try_from(placed.payload_len).ok();
-    let expected = "invariant: a segment is below 4 GiB";
+    let invariant = "invariant: a segment is below 4 GiB";
+    let offset_in_group = u64::try_from(HEADER_LEN + placed.offset).expect(invariant);
     Location {
         segment,
-        offset: offset.expect(expected),
-        len: len.expect(expected),
+        offset: u32::try_from(offset + offset_in_group).expect(invariant),
+        len: u32::try_from(placed.payload_len).expect(invariant),
     }
 }

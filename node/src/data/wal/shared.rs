@@ -3,17 +3,18 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::env::{Disk, DiskFile};
 
-use super::frame::{self, Previous, RECORD_HEADER_LEN, Record};
+use super::frame::{self, GroupLink, RECORD_HEADER_LEN, Record};
 use super::index::{EntryIndex, Location};
 use super::latency::WriteTimes;
-use super::{Counters, Limits, ended};
+use super::{Counters, Limits, closed_error};
 
 /// The state shared between the handles and the writer thread.
 pub(super) struct SharedLog<D: Disk> {
@@ -37,8 +38,8 @@ pub(super) struct LogContents<D: Disk> {
     pub(super) truncations: VecDeque<u64>,
     pub(super) files: BTreeMap<u64, Arc<D::File>>,
     /// The end of the newest durable group; zeros before the first.
-    pub(super) end: Previous,
-    pub(super) retired: Option<Retired>,
+    pub(super) end: GroupLink,
+    pub(super) retired: Option<RetiredSegments>,
     /// The last saved vote.
     pub(super) vote: Option<Bytes>,
     pub(super) counters: Counters,
@@ -46,7 +47,7 @@ pub(super) struct LogContents<D: Disk> {
 
 /// Segments that are retired and waiting to be purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Retired {
+pub(super) struct RetiredSegments {
     /// The first segment that is not retired.
     pub(super) segment: u64,
     /// The highest entry index in the retired segments.
@@ -57,7 +58,7 @@ impl<D: Disk> SharedLog<D> {
     pub(super) fn new(
         entries: EntryIndex,
         files: BTreeMap<u64, Arc<D::File>>,
-        end: Previous,
+        end: GroupLink,
         limits: &Limits,
     ) -> Self {
         let state = LogContents {
@@ -82,8 +83,7 @@ impl<D: Disk> SharedLog<D> {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, LogContents<D>> {
-        // A panic elsewhere ends the node, and none of this state survives the restart.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) async fn space(&self, bytes: usize) -> io::Result<OwnedSemaphorePermit> {
@@ -91,15 +91,15 @@ impl<D: Disk> SharedLog<D> {
         Arc::clone(&self.space)
             .acquire_many_owned(wanted)
             .await
-            .map_err(|_| ended())
+            .map_err(|_| closed_error())
     }
 
     pub(super) fn hint(&self) -> MutexGuard<'_, Option<Bytes>> {
-        self.hint.lock().unwrap_or_else(PoisonError::into_inner)
+        self.hint.lock()
     }
 
     pub(super) fn writes(&self) -> MutexGuard<'_, WriteTimes> {
-        self.writes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writes.lock()
     }
 
     pub(super) fn has_hint(&self) -> bool {
@@ -115,10 +115,10 @@ impl<D: Disk> SharedLog<D> {
     }
 
     /// Records that a group is durable, and applies its changes in order.
-    pub(super) fn written(
+    pub(super) fn mark_written(
         &self,
-        changes: impl Iterator<Item = Written>,
-        end: Previous,
+        changes: impl Iterator<Item = DurableChange>,
+        end: GroupLink,
         bytes: u64,
         cache_bytes: usize,
     ) {
@@ -126,8 +126,8 @@ impl<D: Disk> SharedLog<D> {
         state.end = end;
         for change in changes {
             match change {
-                Written::Entry(index, location) => state.entry_written(index, location),
-                Written::Truncate => drop(state.truncations.pop_front()),
+                DurableChange::Entry(index, location) => state.entry_written(index, location),
+                DurableChange::Truncate => drop(state.truncations.pop_front()),
             }
         }
 
@@ -142,6 +142,7 @@ impl<D: Disk> SharedLog<D> {
         let mut state = self.state();
         state.entries.drop_before(segment);
         state.retired = state.retired.filter(|retired| retired.segment > segment);
+
         let retained = state.files.split_off(&segment);
         std::mem::replace(&mut state.files, retained)
             .into_keys()
@@ -152,6 +153,7 @@ impl<D: Disk> SharedLog<D> {
     pub(super) fn find(&self, range: Range<u64>, bytes_max: u64) -> Vec<(u64, PayloadSource<D>)> {
         let state = self.state();
         let available = state.entries.range();
+
         let mut remaining = bytes_max;
         let mut sources = Vec::new();
         for index in range.start.max(available.start)..range.end.min(available.end) {
@@ -171,7 +173,7 @@ impl<D: Disk> LogContents<D> {
         self.counters.entries += 1;
         // The entry may have been truncated, and even replaced, before it was written.
         if self.truncations.iter().all(|from| index < *from) {
-            self.entries.written(index, location);
+            self.entries.mark_written(index, location);
             self.durable = Some(index);
         }
     }
@@ -182,17 +184,17 @@ impl<D: Disk> LogContents<D> {
             return (len, PayloadSource::InMemory(payload));
         }
 
-        let at = self
+        let location = self
             .entries
             .location(index)
             .expect("invariant: an entry is cached or written");
         let file = self
             .files
-            .get(&at.segment)
+            .get(&location.segment)
             .expect("invariant: a location refers to an open segment");
         (
-            u64::from(at.len),
-            PayloadSource::OnFile(at, Arc::clone(file)),
+            u64::from(location.len),
+            PayloadSource::OnFile(location, Arc::clone(file)),
         )
     }
 }
@@ -205,14 +207,16 @@ pub(super) enum PayloadSource<D: Disk> {
 
 impl<D: Disk> PayloadSource<D> {
     pub(super) fn payload(self, index: u64) -> io::Result<Bytes> {
-        let (at, file) = match self {
+        let (location, file) = match self {
             Self::InMemory(payload) => return Ok(payload),
-            Self::OnFile(at, file) => (at, file),
+            Self::OnFile(location, file) => (location, file),
         };
-        let len = usize::try_from(at.len).map_err(io::Error::other)?;
+
+        let len = usize::try_from(location.len).map_err(io::Error::other)?;
         let mut bytes = vec![0; RECORD_HEADER_LEN + len];
-        file.read_exact_at(&mut bytes, u64::from(at.offset))?;
-        match frame::record(&Bytes::from(bytes)) {
+        file.read_exact_at(&mut bytes, u64::from(location.offset))?;
+
+        match frame::decode_record(&Bytes::from(bytes)) {
             Some((
                 Record::Entry {
                     index: stored_index,
@@ -229,7 +233,7 @@ impl<D: Disk> PayloadSource<D> {
 }
 
 /// One change made by a durable group.
-pub(super) enum Written {
+pub(super) enum DurableChange {
     Entry(u64, Location),
     Truncate,
 }

@@ -16,20 +16,20 @@ const SKIP_BYTES_MIN: usize = 4_096;
 
 /// A record and its place in the body of its group.
 pub(super) struct PlacedRecord {
-    pub(super) at: usize,
+    pub(super) offset: usize,
     pub(super) payload_len: usize,
     /// The payload of an entry is empty if it was skipped.
     pub(super) record: Record,
 }
 
 impl PlacedRecord {
-    pub(super) fn new((at, record): (usize, Record)) -> Self {
+    pub(super) fn new((offset, record): (usize, Record)) -> Self {
         let payload_len = match &record {
             Record::Committed(payload) | Record::Entry { payload, .. } => payload.len(),
             Record::Floor(_) | Record::Truncate(_) => 0,
         };
         Self {
-            at,
+            offset,
             payload_len,
             record,
         }
@@ -52,25 +52,29 @@ pub(super) fn records<F: DiskFile>(
     }
 
     let mut records = Vec::with_capacity(count);
-    let mut at = 0;
+    let mut body_offset = 0;
     for _ in 0..count {
-        let start = offset + u64::try_from(HEADER_LEN + at).map_err(io::Error::other)?;
-        let Some((payload_len, record)) = record(file, start, body_len - at, applied)? else {
+        let start = offset + u64::try_from(HEADER_LEN + body_offset).map_err(io::Error::other)?;
+        let Some((payload_len, record)) =
+            read_record(file, start, body_len - body_offset, applied)?
+        else {
             return Ok(None);
         };
+
         records.push(PlacedRecord {
-            at,
+            offset: body_offset,
             payload_len,
             record,
         });
-        at += RECORD_HEADER_LEN + payload_len;
+        body_offset += RECORD_HEADER_LEN + payload_len;
     }
-    Ok((at == body_len).then_some(records))
+
+    Ok((body_offset == body_len).then_some(records))
 }
 
 /// Reads the record at `start`, which has at most `len_max` bytes, and returns it with the length
 /// of its payload.
-fn record<F: DiskFile>(
+fn read_record<F: DiskFile>(
     file: &F,
     start: u64,
     len_max: usize,
@@ -85,12 +89,16 @@ fn record<F: DiskFile>(
     let Some((len, index)) = frame::peek(&head).filter(|(len, _)| *len <= payload_max) else {
         return Ok(None);
     };
-    if let Some(index) = index.filter(|index| *index <= applied && len >= SKIP_BYTES_MIN) {
+
+    if let Some(index) = index
+        && index <= applied
+        && len >= SKIP_BYTES_MIN
+    {
         let payload = Bytes::new();
         return Ok(Some((len, Record::Entry { index, payload })));
     }
 
     let mut bytes = vec![0; RECORD_HEADER_LEN + len];
     file.read_exact_at(&mut bytes, start)?;
-    Ok(frame::record(&Bytes::from(bytes)).map(|(record, _)| (len, record)))
+    Ok(frame::decode_record(&Bytes::from(bytes)).map(|(record, _)| (len, record)))
 }

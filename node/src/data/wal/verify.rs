@@ -11,10 +11,10 @@ use tokio::sync::oneshot;
 
 use crate::env::{Disk, DiskFile};
 
-use super::frame::Previous;
+use super::frame::GroupLink;
 use super::recover::{Group, GroupError, read_group, segment_path};
 use super::writer::Job;
-use super::{Wal, WalError, ended};
+use super::{Wal, WalError, closed_error};
 
 /// The position of a scrub over the durable groups. It starts at the oldest.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub struct VerifyCursor {
     segment: u64,
     offset: u64,
     /// The sequence number and location of the previous group, if it was read.
-    before: Option<(u64, Previous)>,
+    before: Option<(u64, GroupLink)>,
 }
 
 impl<D: Disk> Wal<D> {
@@ -47,6 +47,7 @@ impl<D: Disk> Wal<D> {
             if segment != cursor.segment {
                 cursor.enter(segment);
             }
+
             let end = if segment == durable.segment {
                 durable.end
             } else {
@@ -72,7 +73,7 @@ impl<D: Disk> Wal<D> {
     pub async fn retire_segment(&self, segment: u64) -> io::Result<()> {
         let (done, retired) = oneshot::channel();
         self.send(Job::Retire { segment, done })?;
-        retired.await.map_err(|_| ended())
+        retired.await.map_err(|_| closed_error())
     }
 
     /// Returns the newest entry of the segments that are retired but not purged yet.
@@ -88,7 +89,7 @@ impl<D: Disk> Wal<D> {
     pub async fn verify_vote(&self, repair: bool) -> io::Result<bool> {
         let (done, intact) = oneshot::channel();
         self.send(Job::VerifyVote { repair, done })?;
-        intact.await.map_err(|_| ended())
+        intact.await.map_err(|_| closed_error())
     }
 
     fn verify_group(
@@ -124,7 +125,8 @@ impl VerifyCursor {
         self.before = self
             .before
             .filter(|(sequence, _)| sequence.checked_add(1) == Some(segment));
-        (self.segment, self.offset) = (segment, 0);
+        self.segment = segment;
+        self.offset = 0;
     }
 
     fn follows(&self, group: &Group) -> bool {
@@ -139,7 +141,7 @@ impl VerifyCursor {
 
     fn advance(&mut self, group: &Group) -> usize {
         self.offset += group.header.group_len();
-        let previous = Previous {
+        let previous = GroupLink {
             segment: self.segment,
             end: self.offset,
             digest: group.header.digest(),

@@ -23,7 +23,7 @@ use candor_ledger::codec::{Malformed, Reader};
 use crate::env::{Disk, DiskFile, MODE_PUBLIC, OpenMode};
 
 use super::WalError;
-use super::frame::LogId;
+use super::frame::{CRC_LEN, LogId};
 
 /// The maximum vote length: a slot minus its header.
 pub const VOTE_LEN_MAX: usize = SLOT_LEN - SLOT_HEADER_LEN;
@@ -68,10 +68,14 @@ impl<D: Disk> VoteFile<D> {
         };
 
         let mut newest: Option<Vote> = None;
-        for (slot, number) in bytes.chunks(SLOT_LEN).zip([0, 1]) {
-            let vote = self.slot(slot)?.filter(|vote| vote.number % 2 == number);
-            if vote.as_ref().map(|vote| vote.number) > newest.as_ref().map(|vote| vote.number) {
-                newest = vote;
+        for (slot, slot_number) in bytes.chunks(SLOT_LEN).zip([0, 1]) {
+            if let Some(vote) = self.decode_slot(slot)?
+                && vote.number % 2 == slot_number
+                && newest
+                    .as_ref()
+                    .is_none_or(|newest| vote.number > newest.number)
+            {
+                newest = Some(vote);
             }
         }
         Ok(newest)
@@ -91,9 +95,10 @@ impl<D: Disk> VoteFile<D> {
     /// Saves a vote; durable on return.
     pub(super) fn write(&mut self, vote: &Vote) -> std::io::Result<()> {
         let is_new = self.file.is_none();
-        let file = self.opened()?;
+        let file = self.open_file()?;
         file.write_all_at(&vote.encode(), vote.offset())?;
         file.sync_data()?;
+
         if is_new {
             self.disk.sync_dir(&self.dir)?;
         }
@@ -108,17 +113,22 @@ impl<D: Disk> VoteFile<D> {
             return false;
         };
 
-        let slot = |number: u64| {
-            let at = usize::try_from(number % 2).map_or(0, |at| at * SLOT_LEN);
-            let slot = bytes.get(at..)?;
+        let read_vote = |number: u64| {
+            let offset = if number.is_multiple_of(2) {
+                0
+            } else {
+                SLOT_LEN
+            };
+            let slot = bytes.get(offset..)?;
             let vote = Vote::decode(slot.get(..SLOT_LEN).unwrap_or(slot)).ok()??;
             (vote.number == number).then_some(vote)
         };
-        let is_newest = slot(number).is_some_and(|vote| *vote.payload == *payload);
-        is_newest && (number < 2 || slot(number - 1).is_some())
+
+        let is_newest = read_vote(number).is_some_and(|vote| *vote.payload == *payload);
+        is_newest && (number < 2 || read_vote(number - 1).is_some())
     }
 
-    fn slot(&self, bytes: &[u8]) -> Result<Option<Vote>, WalError> {
+    fn decode_slot(&self, bytes: &[u8]) -> Result<Option<Vote>, WalError> {
         match Vote::decode(bytes) {
             Ok(vote) => Ok(vote),
             Err(version) => Err(WalError::UnknownVersion {
@@ -129,7 +139,7 @@ impl<D: Disk> VoteFile<D> {
         }
     }
 
-    fn opened(&mut self) -> std::io::Result<&D::File> {
+    fn open_file(&mut self) -> std::io::Result<&D::File> {
         let file = match self.file.take() {
             Some(file) => file,
             None => self.disk.open(&self.path(), OpenMode::Create)?,
@@ -166,27 +176,32 @@ impl Vote {
     /// # Errors
     /// The slot's version, if it is unsupported.
     fn decode(bytes: &[u8]) -> Result<Option<Self>, u16> {
-        let mut from = Reader::new("vote", bytes);
-        if from.array() != Ok(MAGIC) {
+        let mut reader = Reader::new("vote", bytes);
+        if reader.array() != Ok(MAGIC) {
             return Ok(None);
         }
-        match from.u16() {
-            Ok(VERSION) => Ok(Self::fields(bytes, from).ok().flatten()),
+
+        match reader.u16() {
+            Ok(VERSION) => Ok(Self::decode_fields(bytes, reader).ok().flatten()),
             Ok(version) => Err(version),
             Err(_) => Ok(None),
         }
     }
 
-    fn fields(bytes: &[u8], mut from: Reader<'_>) -> Result<Option<Self>, Malformed> {
-        let log_id = from.array()?;
-        let number = from.u64()?;
-        let sequence = from.u64()?;
-        let payload_len = from.u32()?;
-        let crc = from.u32()?;
-        let payload = from.raw(usize::try_from(payload_len).unwrap_or(usize::MAX))?;
-        let head = bytes.get(..SLOT_HEADER_LEN - 4).unwrap_or_default();
-        let intact = crc == crc32c::crc32c_append(crc32c::crc32c(head), payload);
-        Ok(intact.then(|| Self {
+    fn decode_fields(bytes: &[u8], mut reader: Reader<'_>) -> Result<Option<Self>, Malformed> {
+        let log_id = reader.array()?;
+        let number = reader.u64()?;
+        let sequence = reader.u64()?;
+        let payload_len = reader.u32()?;
+        let crc = reader.u32()?;
+        let payload = reader.raw(usize::try_from(payload_len).unwrap_or(usize::MAX))?;
+
+        let head = bytes.get(..SLOT_HEADER_LEN - CRC_LEN).unwrap_or_default();
+        if crc != crc32c::crc32c_append(crc32c::crc32c(head), payload) {
+            return Ok(None);
+        }
+
+        Ok(Some(Self {
             log_id,
             number,
             sequence,

@@ -17,10 +17,10 @@ use tokio::time::timeout;
 
 use crate::env::{Disk, DiskFile, Env, OpenMode};
 
-use super::frame::{self, HEADER_LEN, Header, LogId, Previous, Record};
+use super::frame::{self, GroupLink, HEADER_LEN, Header, LogId, Record};
 use super::index::Location;
 use super::recover::{LogEnd, segment_path};
-use super::shared::{Retired, SharedLog, Written};
+use super::shared::{DurableChange, RetiredSegments, SharedLog};
 use super::vote::{Vote, VoteFile};
 use super::{AppendDone, EXIT_DISK, Limits};
 
@@ -61,7 +61,7 @@ pub(super) enum Job {
     },
 }
 
-pub(super) struct Writer<E: Env> {
+pub(super) struct WalWriter<E: Env> {
     pub(super) env: E,
     pub(super) dir: Arc<str>,
     pub(super) limits: Limits,
@@ -81,21 +81,25 @@ pub(super) struct Writer<E: Env> {
     pub(super) committed: Option<Bytes>,
     /// Forces the next group to start a new segment.
     pub(super) force_roll: bool,
-    pub(super) group: Group,
+    pub(super) group: PendingGroup,
 }
 
 /// A group being assembled.
 #[derive(Default)]
-pub(super) struct Group {
+pub(super) struct PendingGroup {
     body: Vec<u8>,
     records: u32,
     /// The group's changes to the log, in order. Offsets are relative to the body.
-    changes: Vec<Change>,
+    changes: Vec<PendingChange>,
     completions: Vec<Completion>,
 }
 
-enum Change {
-    Entry { index: u64, at: usize, len: usize },
+enum PendingChange {
+    Entry {
+        index: u64,
+        offset_in_body: usize,
+        len: usize,
+    },
     Truncate,
 }
 
@@ -114,7 +118,7 @@ enum Completion {
     },
 }
 
-impl<E: Env> Writer<E> {
+impl<E: Env> WalWriter<E> {
     /// Runs until the log is closed or every handle is dropped.
     pub(super) async fn run(mut self, mut jobs: UnboundedReceiver<Job>) {
         loop {
@@ -147,6 +151,7 @@ impl<E: Env> Writer<E> {
         }
     }
 
+    /// Returns whether a later header proves that every entry, truncation and vote was durable.
     fn is_covered(&self) -> bool {
         (self.end.closed || self.end.sequence == 0) && self.end.votes == self.votes
     }
@@ -160,16 +165,17 @@ impl<E: Env> Writer<E> {
         }
     }
 
+    /// Handles a job and all that are queued behind it, and then writes what they added.
     fn gather(&mut self, job: Job, jobs: &mut UnboundedReceiver<Job>) -> io::Result<()> {
         let mut next = Some(job);
         while let Some(job) = next {
-            self.take(job)?;
+            self.handle(job)?;
             next = jobs.try_recv().ok();
         }
         self.flush_gathered()
     }
 
-    fn take(&mut self, job: Job) -> io::Result<()> {
+    fn handle(&mut self, job: Job) -> io::Result<()> {
         match job {
             Job::Append {
                 records,
@@ -221,19 +227,18 @@ impl<E: Env> Writer<E> {
 
     fn write_vote(&mut self, payload: Bytes) -> io::Result<()> {
         let number = self.votes + 1;
-        let log_id = self.log_id;
-        let sequence = self.end.sequence;
         let began = self.env.monotonic();
         self.shared.writes().begin(began);
         self.vote_file.write(&Vote {
-            log_id,
+            log_id: self.log_id,
             number,
-            sequence,
+            sequence: self.end.sequence,
             payload: payload.clone(),
         })?;
 
         let ended = self.env.monotonic();
         self.shared.writes().end(ended);
+
         self.votes = number;
         self.vote = Some(payload);
         self.shared.count_sync();
@@ -243,7 +248,7 @@ impl<E: Env> Writer<E> {
     /// Starts a new segment, unless `segment` is already retired.
     fn retire_segment(&mut self, segment: u64) -> io::Result<()> {
         self.flush_gathered()?;
-        let is_retired = |retired: Retired| segment < retired.segment;
+        let is_retired = |retired: RetiredSegments| segment < retired.segment;
         if self.shared.state().retired.is_some_and(is_retired) {
             return Ok(());
         }
@@ -251,8 +256,9 @@ impl<E: Env> Writer<E> {
         self.force_roll = true;
         self.flush()?;
         self.force_roll = false;
+
         let mut state = self.shared.state();
-        state.retired = Some(Retired {
+        state.retired = Some(RetiredSegments {
             segment: self.end.previous.segment,
             upto: state.durable.unwrap_or(0),
         });
@@ -268,8 +274,10 @@ impl<E: Env> Writer<E> {
         if self.vote_file.holds(self.votes, &payload) {
             return Ok(true);
         }
+
         if repair {
             self.flush_gathered()?;
+            // Votes alternate between the slots, so two writes replace both.
             self.write_vote(payload.clone())?;
             self.write_vote(payload)?;
         }
@@ -287,6 +295,7 @@ impl<E: Env> Writer<E> {
         if self.group.records > 0 {
             self.flush()?;
         }
+
         // A purge may have had nothing to write, but must still be completed.
         let completions = std::mem::take(&mut self.group.completions);
         completions
@@ -299,26 +308,31 @@ impl<E: Env> Writer<E> {
     fn flush(&mut self) -> io::Result<()> {
         let hint = self.shared.take_hint();
         let group = std::mem::take(&mut self.group);
-        let rolls = self.rolls(group.body.len());
-        let (prefix, prefix_records) = self.prefix(rolls, hint);
+        let starts_segment = self.needs_new_segment(group.body.len());
+        let (prefix, prefix_records) = self.prefix(starts_segment, hint);
         let header = Header {
             log_id: self.log_id,
             sequence: self.end.sequence + 1,
-            body_len: fits(prefix.len() + group.body.len()),
+            body_len: len_to_u32(prefix.len() + group.body.len()),
             records: prefix_records + group.records,
             body_crc: crc32c::crc32c_append(crc32c::crc32c(&prefix), &group.body),
             votes: self.votes,
             previous: self.end.previous,
         };
+
         let began = self.env.monotonic();
         self.shared.writes().begin(began);
 
-        let file = self.current_file(rolls, header.sequence)?;
+        let file = self.current_file(starts_segment, header.sequence)?;
         let segment = self
             .segment
             .as_ref()
             .map_or(header.sequence, |(segment, _)| *segment);
-        let start = if rolls { 0 } else { self.end.previous.end };
+        let start = if starts_segment {
+            0
+        } else {
+            self.end.previous.end
+        };
         self.preallocate(&*file, start, header.group_len())?;
         file.write_all_at(&assemble(&header, &prefix, &group.body), start)?;
         file.sync_data()?;
@@ -329,7 +343,7 @@ impl<E: Env> Writer<E> {
         // The group is durable. A crash from here on loses only the completions.
         let end = start + header.group_len();
         let digest = header.digest();
-        self.end.previous = Previous {
+        self.end.previous = GroupLink {
             segment,
             end,
             digest,
@@ -338,18 +352,20 @@ impl<E: Env> Writer<E> {
         self.end.votes = header.votes;
         self.end.closed = group.changes.is_empty();
 
-        let body_at = fits_u64(start).checked_add(fits(HEADER_LEN + prefix.len()));
-        let body_at = body_at.expect("invariant: a segment is below 4 GiB");
+        let body_offset = offset_to_u32(start)
+            .checked_add(len_to_u32(HEADER_LEN + prefix.len()))
+            .expect("invariant: a segment is below 4 GiB");
         let changes = group
             .changes
             .iter()
-            .map(|change| change.written(segment, body_at));
-        self.shared.written(
+            .map(|change| change.to_durable(segment, body_offset));
+        self.shared.mark_written(
             changes,
             self.end.previous,
             header.group_len(),
             self.limits.cache_bytes,
         );
+
         group
             .completions
             .into_iter()
@@ -365,6 +381,7 @@ impl<E: Env> Writer<E> {
             self.preallocated = self.preallocated.saturating_sub(group_len);
             return Ok(());
         }
+
         self.preallocated = space.min(PREALLOCATE_BYTES);
         let len = usize::try_from(self.preallocated).map_err(io::Error::other)?;
         file.write_all_at(&vec![0; len], end)
@@ -374,7 +391,9 @@ impl<E: Env> Writer<E> {
     /// but the last. After an earlier crash this is still the last segment, and recovery truncates
     /// them.
     fn trim(&mut self) -> io::Result<()> {
-        if let Some((_, file)) = self.segment.as_ref().filter(|_| self.preallocated > 0) {
+        if self.preallocated > 0
+            && let Some((_, file)) = &self.segment
+        {
             file.set_len(self.end.previous.end)?;
             file.sync_data()?;
             self.shared.count_sync();
@@ -384,9 +403,9 @@ impl<E: Env> Writer<E> {
     }
 
     /// Returns whether a body of this length starts a new segment.
-    fn rolls(&self, body_len: usize) -> bool {
+    fn needs_new_segment(&self, body_len: usize) -> bool {
         // This ignores the prefix, whose small hint may take a segment over its limit.
-        let len = u64::from(fits(HEADER_LEN + body_len));
+        let len = u64::from(len_to_u32(HEADER_LEN + body_len));
         self.segment.is_none()
             || self.force_roll
             || self.end.previous.end + len > self.limits.segment_bytes
@@ -394,19 +413,23 @@ impl<E: Env> Writer<E> {
 
     /// Returns the records that precede the assembled ones: a new commit hint and, in a segment's
     /// first group, the floor and hint that must outlive the earlier segments.
-    fn prefix(&mut self, rolls: bool, hint: Option<Bytes>) -> (Vec<u8>, u32) {
+    fn prefix(&mut self, starts_segment: bool, hint: Option<Bytes>) -> (Vec<u8>, u32) {
         let mut prefix = Vec::new();
         let mut records = 0;
-        if rolls {
+        if starts_segment {
             self.end.floor = self.end.floor.max(1);
             frame::put_record(&mut prefix, &Record::Floor(self.end.floor));
             records += 1;
         }
 
         let is_new = hint.is_some();
-        self.committed = hint.or_else(|| self.committed.take());
-        if let Some(hint) = self.committed.clone().filter(|_| is_new || rolls) {
-            frame::put_record(&mut prefix, &Record::Committed(hint));
+        if is_new {
+            self.committed = hint;
+        }
+        if (is_new || starts_segment)
+            && let Some(hint) = &self.committed
+        {
+            frame::put_record(&mut prefix, &Record::Committed(hint.clone()));
             records += 1;
         }
         (prefix, records)
@@ -414,10 +437,10 @@ impl<E: Env> Writer<E> {
 
     fn current_file(
         &mut self,
-        rolls: bool,
+        starts_segment: bool,
         sequence: u64,
     ) -> io::Result<Arc<<E::Disk as Disk>::File>> {
-        if let Some((_, file)) = self.segment.as_ref().filter(|_| !rolls) {
+        if !starts_segment && let Some((_, file)) = &self.segment {
             return Ok(Arc::clone(file));
         }
 
@@ -425,6 +448,7 @@ impl<E: Env> Writer<E> {
         let path = segment_path(&self.dir, sequence);
         let file = Arc::new(self.env.disk().open(&path, OpenMode::CreateNew)?);
         self.env.disk().sync_dir(&self.dir)?;
+
         self.segment = Some((sequence, Arc::clone(&file)));
         self.shared
             .state()
@@ -461,41 +485,46 @@ impl<E: Env> Writer<E> {
     }
 }
 
-impl Change {
+impl PendingChange {
     /// Returns the change with its location, given the offset of the assembled records in the
     /// segment.
-    fn written(&self, segment: u64, body_at: u32) -> Written {
+    fn to_durable(&self, segment: u64, body_offset: u32) -> DurableChange {
         match self {
-            Self::Entry { index, at, len } => {
-                let offset = body_at + fits(*at);
-                Written::Entry(
+            Self::Entry {
+                index,
+                offset_in_body,
+                len,
+            } => {
+                let offset = body_offset + len_to_u32(*offset_in_body);
+                DurableChange::Entry(
                     *index,
                     Location {
                         segment,
                         offset,
-                        len: fits(*len),
+                        len: len_to_u32(*len),
                     },
                 )
             }
-            Self::Truncate => Written::Truncate,
+            Self::Truncate => DurableChange::Truncate,
         }
     }
 }
 
-impl Group {
+impl PendingGroup {
     fn push(&mut self, record: &Record) {
-        let at = self.body.len();
+        let offset_in_body = self.body.len();
         match record {
             Record::Entry { index, payload } => {
-                self.changes.push(Change::Entry {
+                self.changes.push(PendingChange::Entry {
                     index: *index,
-                    at,
+                    offset_in_body,
                     len: payload.len(),
                 });
             }
-            Record::Truncate(_) => self.changes.push(Change::Truncate),
+            Record::Truncate(_) => self.changes.push(PendingChange::Truncate),
             Record::Committed(_) | Record::Floor(_) => {}
         }
+
         self.records += 1;
         frame::put_record(&mut self.body, record);
     }
@@ -511,10 +540,10 @@ fn assemble(header: &Header, prefix: &[u8], body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-fn fits(len: usize) -> u32 {
+fn len_to_u32(len: usize) -> u32 {
     u32::try_from(len).expect("invariant: a group is below 4 GiB")
 }
 
-fn fits_u64(offset: u64) -> u32 {
+fn offset_to_u32(offset: u64) -> u32 {
     u32::try_from(offset).expect("invariant: a segment is below 4 GiB")
 }

@@ -48,10 +48,11 @@ impl Crash {
     pub(super) fn survive(&self, image: &mut Image, pending: &[Op]) {
         match self {
             Self::DropAll => {}
-            Self::Prefix(kept) => pending.iter().take(*kept).for_each(|op| image.apply(op)),
+            Self::Prefix(count) => pending.iter().take(*count).for_each(|op| image.apply(op)),
             Self::Seeded(seed) => {
                 let mut rng = Xoshiro256PlusPlus::seed_from_u64(*seed);
                 for op in pending {
+                    // Of eight operations, three survive, one is torn and four are lost.
                     match rng.random_range(0..8_u8) {
                         0..=2 => image.apply(op),
                         3 => image.apply_torn(op, Tear::Sectors(rng.random())),
@@ -59,12 +60,12 @@ impl Crash {
                     }
                 }
             }
-            Self::Subset(kept) => {
-                let survivors = pending
-                    .iter()
-                    .enumerate()
-                    .filter(|(at, _)| kept.contains(at));
-                survivors.for_each(|(_, op)| image.apply(op));
+            Self::Subset(survivors) => {
+                for (position, op) in pending.iter().enumerate() {
+                    if survivors.contains(&position) {
+                        image.apply(op);
+                    }
+                }
             }
             Self::Torn { kept, tear } => {
                 pending.iter().take(*kept).for_each(|op| image.apply(op));
@@ -77,7 +78,7 @@ impl Crash {
 }
 
 impl Pending {
-    pub(super) fn of(op: &Op) -> Self {
+    pub(super) fn from_op(op: &Op) -> Self {
         match op {
             Op::SetLen { .. } => Self::Length,
             Op::Write { offset, bytes, .. } => Self::Write {

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::PathBuf;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::crash::{Crash, Pending};
 use super::history::{History, Step};
@@ -25,6 +28,10 @@ pub struct SimDisk {
     released: Arc<Condvar>,
 }
 
+// These are part of the released interface, and parking_lot's locks do not provide them.
+impl UnwindSafe for SimDisk {}
+impl RefUnwindSafe for SimDisk {}
+
 impl Default for SimDisk {
     fn default() -> Self {
         Self::new()
@@ -41,9 +48,7 @@ impl SimDisk {
     /// history.
     #[must_use]
     pub fn fork(&self) -> Self {
-        let state = self.state();
-        let mut fork = state.clone();
-        drop(state);
+        let mut fork = self.state().clone();
         fork.history = None;
         fork.faults = Faults::default();
         fork.locks = BTreeSet::new();
@@ -57,19 +62,19 @@ impl SimDisk {
         let mut image = state.durable.clone();
         crash.survive(&mut image, &state.pending);
         image.drop_unreachable();
-        state.begin_with(image);
-        state.faults.power_for = None;
+        state.reset_to(image);
+        state.faults.steps_until_power_cut = None;
     }
 
     /// Cuts the power after this many more changes and syncs. Later ones fail without effect, until
     /// [`SimDisk::crash`] decides what survives.
     pub fn cut_power_after(&self, steps: u64) {
-        self.state().faults.power_for = Some(steps);
+        self.state().faults.steps_until_power_cut = Some(steps);
     }
 
     /// Checks whether the scheduled power cut has happened.
     pub fn is_without_power(&self) -> bool {
-        self.state().faults.power_for == Some(0)
+        self.state().faults.steps_until_power_cut == Some(0)
     }
 
     /// Simulates a process crash. Written data stays visible but unsynced, and all open files and
@@ -90,12 +95,12 @@ impl SimDisk {
         };
         let mut state = self.state();
         state.inode_next = state.inode_next.max(inode_next);
-        state.begin_with(image);
+        state.reset_to(image);
     }
 
     /// The operations that a crash would put at risk, in order.
     pub fn pending(&self) -> Vec<Pending> {
-        self.state().pending.iter().map(Pending::of).collect()
+        self.state().pending.iter().map(Pending::from_op).collect()
     }
 
     /// Checks whether a file in this directory has unsynced bytes that a process might believe to
@@ -181,15 +186,15 @@ impl SimDisk {
     /// # Errors
     /// If there is no such file, or it ends before the first byte.
     pub fn overwrite(&self, path: &str, offset: usize, bytes: &[u8]) -> io::Result<()> {
-        let other = |at: usize, byte| bytes.get(at).copied().unwrap_or(byte);
-        self.corrupt(path, offset, other, bytes.len())
+        let replacement = |index: usize, byte| bytes.get(index).copied().unwrap_or(byte);
+        self.corrupt(path, offset, replacement, bytes.len())
     }
 
     fn corrupt(
         &self,
         path: &str,
         offset: usize,
-        other: impl Fn(usize, u8) -> u8,
+        replacement: impl Fn(usize, u8) -> u8,
         len: usize,
     ) -> io::Result<()> {
         let mut state = self.state();
@@ -200,9 +205,9 @@ impl SimDisk {
         }
 
         for image in [live, durable] {
-            for at in 0..len {
-                if let Some(byte) = image.byte(inode, offset + at) {
-                    *byte = other(at, *byte);
+            for index in 0..len {
+                if let Some(byte) = image.byte(inode, offset + index) {
+                    *byte = replacement(index, *byte);
                 }
             }
         }
@@ -217,30 +222,28 @@ impl SimDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, DiskState> {
-        // No call leaves the state half changed, so a poisoned lock is safe to use.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Locks the state, waiting while syncs are held.
     fn state_for_sync(&self) -> MutexGuard<'_, DiskState> {
-        let held = |state: &mut DiskState| state.faults.syncs_held;
-        let waited = self.released.wait_while(self.state(), held);
-        waited.unwrap_or_else(PoisonError::into_inner)
+        let mut state = self.state();
+        self.released
+            .wait_while(&mut state, |state| state.faults.syncs_held);
+        state
     }
 
-    fn make(&self, path: &str, mode: u32) -> io::Result<SimFile> {
+    fn create_file(&self, path: &str, mode: u32) -> io::Result<SimFile> {
         let mut state = self.state();
         let inode = state.make_file(path, mode)?;
-        Ok(self.opened(&state, inode, path))
+        Ok(self.file_handle(&state, inode, path))
     }
 
-    fn opened(&self, state: &DiskState, inode: Inode, path: &str) -> SimFile {
-        let disk = self.clone();
-        let path = path.into();
+    fn file_handle(&self, state: &DiskState, inode: Inode, path: &str) -> SimFile {
         SimFile {
-            disk,
+            disk: self.clone(),
             inode,
-            path,
+            path: path.into(),
             incarnation: state.incarnation,
         }
     }
@@ -259,7 +262,7 @@ impl Disk for SimDisk {
             (None, OpenMode::Create | OpenMode::CreateNew) => state.make_file(path, MODE_PUBLIC)?,
             _ => state.live.file(path)?,
         };
-        Ok(self.opened(&state, inode, path))
+        Ok(self.file_handle(&state, inode, path))
     }
 
     fn create_dir_all(&self, path: &str) -> io::Result<()> {
@@ -270,7 +273,7 @@ impl Disk for SimDisk {
                 Some(found) if state.live.dirs.contains_key(&found) => found,
                 Some(_) => return Err(with_path(path, &io::ErrorKind::NotADirectory.into())),
                 None => {
-                    let inode = state.inode();
+                    let inode = state.allocate_inode();
                     state.perform(Op::MakeDir {
                         dir,
                         name: part.to_owned(),
@@ -285,9 +288,9 @@ impl Disk for SimDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.state();
-        let inode = state.live.present(from)?;
-        let from = state.live.place(from)?;
-        let to = state.live.place(to)?;
+        let inode = state.live.resolve(from)?;
+        let from = state.live.parent_and_name(from)?;
+        let to = state.live.parent_and_name(to)?;
         let mode = state.live.files.get(&inode).map(|file| file.mode);
         state.perform(Op::Rename {
             from,
@@ -300,27 +303,27 @@ impl Disk for SimDisk {
     fn remove_file(&self, path: &str) -> io::Result<()> {
         let mut state = self.state();
         state.live.file(path)?;
-        let (dir, name) = state.live.place(path)?;
+        let (dir, name) = state.live.parent_and_name(path)?;
         state.perform(Op::Unlink { dir, name })
     }
 
     fn remove_dir_all(&self, path: &str) -> io::Result<()> {
         let mut state = self.state();
         let top = state.live.dir(path)?;
-        let mut open = vec![top];
+        let mut unvisited = vec![top];
 
         // As on a real disk, a crash in the middle leaves part of the tree.
-        while let Some(dir) = open.pop() {
+        while let Some(dir) = unvisited.pop() {
             for (name, inode) in state.live.dirs.get(&dir).cloned().unwrap_or_default() {
                 if state.live.dirs.contains_key(&inode) {
-                    open.push(inode);
+                    unvisited.push(inode);
                 }
                 state.perform(Op::Unlink { dir, name })?;
             }
         }
 
         if top != ROOT {
-            let (dir, name) = state.live.place(path)?;
+            let (dir, name) = state.live.parent_and_name(path)?;
             state.perform(Op::Unlink { dir, name })?;
         }
         Ok(())
@@ -332,7 +335,7 @@ impl Disk for SimDisk {
         let names = state.live.dirs.get(&inode).into_iter().flatten();
         let entry = |(name, inode): (&String, &Inode)| {
             let file = state.live.files.get(inode);
-            let len = file.map_or(0, |file| length(file.bytes.len()));
+            let len = file.map_or(0, |file| to_u64(file.bytes.len()));
             DirEntry {
                 name: name.clone(),
                 len,
@@ -360,7 +363,7 @@ impl Disk for SimDisk {
 
         Ok(Some(match state.live.files.get(&inode) {
             Some(file) => Stat {
-                len: length(file.bytes.len()),
+                len: to_u64(file.bytes.len()),
                 mode: file.mode,
                 is_dir: false,
             },
@@ -377,6 +380,7 @@ impl Disk for SimDisk {
         if inode.is_none() {
             return Ok(None);
         }
+
         let file = self.open(path, OpenMode::Read)?;
         let mut bytes = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
         file.read_exact_at(&mut bytes, 0)?;
@@ -388,7 +392,8 @@ impl Disk for SimDisk {
         if self.stat(&temporary)?.is_some() {
             self.remove_file(&temporary)?;
         }
-        let file = self.make(&temporary, mode)?;
+
+        let file = self.create_file(&temporary, mode)?;
         file.write_all_at(bytes, 0)?;
         file.sync_data()?;
         self.rename(&temporary, path)?;
@@ -402,11 +407,9 @@ impl Disk for SimDisk {
             return Err(with_path(path, &io::ErrorKind::WouldBlock.into()));
         }
 
-        let disk = self.clone();
-        let path = path.to_owned();
         Ok(SimLock {
-            disk,
-            path,
+            disk: self.clone(),
+            path: path.to_owned(),
             incarnation: state.incarnation,
         })
     }
@@ -416,8 +419,8 @@ impl Disk for SimDisk {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let left = self.state().faults.space_left;
-        Ok(left.map_or(u64::MAX, |left| u64::try_from(left).unwrap_or(u64::MAX)))
+        let free = self.state().faults.space_left;
+        Ok(free.map_or(u64::MAX, |free| u64::try_from(free).unwrap_or(u64::MAX)))
     }
 
     fn syncs(&self) -> SyncCounts {
@@ -476,14 +479,18 @@ impl SimFile {
 impl DiskFile for SimFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let state = self.check_alive(self.disk.state())?;
-        let offset = position(offset)?;
-        let held = state.live.bytes(self.inode);
-        let held = held.get(offset..).unwrap_or_default();
-        let read = held.len().min(buf.len());
-        let mut bad = state.faults.unreadable.range((self.inode, offset)..);
-        if bad
+        let offset = to_usize(offset)?;
+        let stored = state
+            .live
+            .bytes(self.inode)
+            .get(offset..)
+            .unwrap_or_default();
+        let read = stored.len().min(buf.len());
+
+        let mut unreadable = state.faults.unreadable.range((self.inode, offset)..);
+        if unreadable
             .next()
-            .is_some_and(|(inode, at)| *inode == self.inode && *at < offset + read)
+            .is_some_and(|(inode, byte)| *inode == self.inode && *byte < offset + read)
         {
             return Err(io::Error::other(format!(
                 "`{}`: simulated read error",
@@ -491,7 +498,7 @@ impl DiskFile for SimFile {
             )));
         }
 
-        if let (Some(to), Some(from)) = (buf.get_mut(..read), held.get(..read)) {
+        if let (Some(to), Some(from)) = (buf.get_mut(..read), stored.get(..read)) {
             to.copy_from_slice(from);
         }
         Ok(read)
@@ -499,10 +506,11 @@ impl DiskFile for SimFile {
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         let mut state = self.check_alive(self.disk.state())?;
-        let offset = position(offset)?;
-        let held = state.live.bytes(self.inode).len();
-        let fits = state.take_space(offset, buf.len(), held);
-        let bytes = buf.get(..fits).unwrap_or_default().to_vec();
+        let offset = to_usize(offset)?;
+        let file_len = state.live.bytes(self.inode).len();
+        let writable_len = state.take_space(offset, buf.len(), file_len);
+
+        let bytes = buf.get(..writable_len).unwrap_or_default().to_vec();
         if !bytes.is_empty() {
             state.perform(Op::Write {
                 inode: self.inode,
@@ -511,7 +519,7 @@ impl DiskFile for SimFile {
             })?;
         }
 
-        if fits < buf.len() {
+        if writable_len < buf.len() {
             return Err(with_path(&self.path, &io::ErrorKind::StorageFull.into()));
         }
         Ok(())
@@ -522,12 +530,16 @@ impl DiskFile for SimFile {
         state.syncs.files += 1;
         let inode = self.inode;
         let synced = |op: &Op| op.touches_file(inode);
-        state.sync(Step::SyncedFile(inode), Some(Step::Forgot(inode)), synced)
+        state.sync(
+            Step::SyncedFile(inode),
+            Some(Step::SyncFailed(inode)),
+            synced,
+        )
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut state = self.check_alive(self.disk.state())?;
-        let len = position(len)?;
+        let len = to_usize(len)?;
         state.perform(Op::SetLen {
             inode: self.inode,
             len,
@@ -536,14 +548,14 @@ impl DiskFile for SimFile {
 
     fn len(&self) -> io::Result<u64> {
         let state = self.check_alive(self.disk.state())?;
-        Ok(length(state.live.bytes(self.inode).len()))
+        Ok(to_u64(state.live.bytes(self.inode).len()))
     }
 }
 
-fn position(offset: u64) -> io::Result<usize> {
+fn to_usize(offset: u64) -> io::Result<usize> {
     usize::try_from(offset).map_err(io::Error::other)
 }
 
-fn length(len: usize) -> u64 {
+fn to_u64(len: usize) -> u64 {
     u64::try_from(len).expect("invariant: a length in memory fits 64 bits")
 }

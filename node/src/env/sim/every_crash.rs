@@ -53,13 +53,13 @@ const RECOVERY_STEPS_MAX: usize = 40;
 /// durable when its predecessor died.
 pub(crate) async fn every_crash<T: Debug + PartialEq>(
     history: &History,
-    pace: Pace,
+    sampling: Pace,
     mut check: impl AsyncFnMut(&SimDisk, &At) -> T,
 ) -> usize {
     let mut states = 0_usize;
     for step in 0..=history.len() {
         let before = history.disk_after(step);
-        let ends = crashes(&before.pending(), step, pace.torn);
+        let ends = crashes(&before.pending(), step, sampling.torn);
         for end in ends.into_iter().map(End::Crash).chain([End::Killed]) {
             let disk = before.fork();
             match &end {
@@ -68,35 +68,39 @@ pub(crate) async fn every_crash<T: Debug + PartialEq>(
             }
 
             disk.record();
-            let mut at = At {
+            let mut point = At {
                 step,
                 end,
                 again: None,
             };
-            let result = check(&disk, &at).await;
+            let result = check(&disk, &point).await;
             states += 1;
 
-            let (count, of) = match at.end {
-                End::Killed => (step, pace.again_killed),
-                End::Crash(_) => (states, pace.again),
+            let is_sampled = match point.end {
+                End::Killed => step.is_multiple_of(sampling.again_killed),
+                End::Crash(_) => states.is_multiple_of(sampling.again),
             };
             let recovery = disk.history().expect("invariant: it is being recorded");
-            let stride = recovery.len() / RECOVERY_STEPS_MAX + 1;
-            let again = count.is_multiple_of(of) || pace.closely.contains(&step);
-            let steps = if again { 0..recovery.len() } else { 0..0 };
-
+            let mut recovery_steps = Vec::new();
+            if is_sampled || sampling.closely.contains(&step) {
+                let stride = recovery.len() / RECOVERY_STEPS_MAX + 1;
+                recovery_steps.extend((0..recovery.len()).step_by(stride));
+            }
             // After the last step, the recovered result must be durable.
-            let end = (at.end == End::Killed || !steps.is_empty()).then_some(recovery.len());
-            for inner in steps.step_by(stride).chain(end) {
-                let half = recovery.disk_after(inner);
-                for crash in recovery_crashes(&half.pending(), states + inner) {
-                    let disk = half.fork();
+            if point.end == End::Killed || !recovery_steps.is_empty() {
+                recovery_steps.push(recovery.len());
+            }
+
+            for recovery_step in recovery_steps {
+                let interrupted = recovery.disk_after(recovery_step);
+                for crash in recovery_crashes(&interrupted.pending(), states + recovery_step) {
+                    let disk = interrupted.fork();
                     disk.crash(&crash);
-                    at.again = Some((inner, crash));
-                    let second_result = check(&disk, &at).await;
+                    point.again = Some((recovery_step, crash));
+                    let second_result = check(&disk, &point).await;
                     assert!(
-                        second_result == result || inner < recovery.len(),
-                        "{at:?}: {second_result:?}, and before the second crash {result:?}"
+                        second_result == result || recovery_step < recovery.len(),
+                        "{point:?}: {second_result:?}, and before the second crash {result:?}"
                     );
                     states += 1;
                 }
@@ -113,30 +117,40 @@ fn crashes(pending: &[Pending], seed: usize, torn: usize) -> Vec<Crash> {
     let count = pending.len();
     let mut crashes = vec![Crash::DropAll];
     if count <= 3 {
-        let subset = |set: usize| (0..count).filter(|at| set >> at & 1 == 1).collect();
+        let subset = |set: usize| {
+            (0..count)
+                .filter(|position| set >> position & 1 == 1)
+                .collect()
+        };
         crashes.extend((1..1 << count).map(|set| Crash::Subset(subset(set))));
     } else {
-        crashes.extend([count, count - 1].map(Crash::Prefix));
+        crashes.extend([Crash::Prefix(count), Crash::Prefix(count - 1)]);
         let last = count - 1;
         crashes.push(Crash::Subset([last].into()));
         for names in [true, false] {
-            let is_name = |at: &usize| (pending.get(*at) == Some(&Pending::Name)) == names;
-            crashes.push(Crash::Subset((0..count).filter(is_name).collect()));
+            let survives =
+                |position: &usize| (pending.get(*position) == Some(&Pending::Name)) == names;
+            crashes.push(Crash::Subset((0..count).filter(survives).collect()));
         }
+
         let seed = u64::try_from(seed).unwrap_or(0) * 16;
         crashes.extend((seed..seed + 3).map(Crash::Seeded));
     }
 
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(u64::try_from(seed).unwrap_or(0));
-    let writes: Vec<(usize, usize, usize)> = pending.iter().enumerate().filter_map(write).collect();
-    for left in 0..torn.min(writes.len()) {
-        let chosen = match left {
+    let writes = pending_writes(pending);
+    for attempt in 0..torn.min(writes.len()) {
+        let chosen = match attempt {
             0 => writes.len() - 1,
             _ => rng.random_range(0..writes.len()),
         };
-        let (kept, offset, len) = writes.get(chosen).copied().unwrap_or_default();
-        let tears = tears(offset, len).into_iter();
-        crashes.extend(tears.map(|tear| Crash::Torn { kept, tear }));
+        let write = writes.get(chosen).copied().unwrap_or_default();
+        for tear in tears(write.offset, write.len) {
+            crashes.push(Crash::Torn {
+                kept: write.position,
+                tear,
+            });
+        }
     }
     crashes
 }
@@ -149,18 +163,36 @@ fn recovery_crashes(pending: &[Pending], seed: usize) -> Vec<Crash> {
         let seed = u64::try_from(seed).unwrap_or(0);
         crashes.extend([Crash::Prefix(count), Crash::Seeded(seed)]);
     }
-    if let Some((kept, _, len)) = pending.iter().enumerate().filter_map(write).next_back() {
-        let tear = Tear::Garbage(len / 2);
-        crashes.push(Crash::Torn { kept, tear });
+
+    if let Some(write) = pending_writes(pending).last() {
+        crashes.push(Crash::Torn {
+            kept: write.position,
+            tear: Tear::Garbage(write.len / 2),
+        });
     }
     crashes
 }
 
-fn write((at, pending): (usize, &Pending)) -> Option<(usize, usize, usize)> {
-    match pending {
-        Pending::Write { offset, len } => Some((at, *offset, *len)),
-        Pending::Length | Pending::Name => None,
+#[derive(Clone, Copy, Default)]
+struct PendingWrite {
+    /// Its position among the unsynced operations.
+    position: usize,
+    offset: usize,
+    len: usize,
+}
+
+fn pending_writes(pending: &[Pending]) -> Vec<PendingWrite> {
+    let mut writes = Vec::new();
+    for (position, op) in pending.iter().enumerate() {
+        if let Pending::Write { offset, len } = *op {
+            writes.push(PendingWrite {
+                position,
+                offset,
+                len,
+            });
+        }
     }
+    writes
 }
 
 /// Returns tears in the first, a middle and the last sector of a write, and at their boundaries.
@@ -169,6 +201,7 @@ fn tears(offset: usize, len: usize) -> Vec<Tear> {
     let border = |sector: usize| (sector * SECTOR_BYTES).saturating_sub(offset).min(len);
     let first = offset / SECTOR_BYTES;
     let last = (offset + len.saturating_sub(1)) / SECTOR_BYTES;
+
     let mut tears = vec![Tear::Length];
     let mut sectors = vec![first, first.midpoint(last), last];
     sectors.dedup();
@@ -176,8 +209,9 @@ fn tears(offset: usize, len: usize) -> Vec<Tear> {
         let start = border(sector);
         let end = border(sector + 1);
         let inside = start + (end - start) / 3;
-        let bit = 1_u64.checked_shl(u32::try_from(sector - first).unwrap_or(64));
-        let bit = bit.unwrap_or(0);
+        let bit = 1_u64
+            .checked_shl(u32::try_from(sector - first).unwrap_or(u64::BITS))
+            .unwrap_or(0);
         tears.extend([
             Tear::Garbage(inside),
             Tear::Head(inside),

@@ -14,7 +14,7 @@ pub struct History {
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     /// A sync failed, and the data that it should have written is lost.
-    Forgot(Inode),
+    SyncFailed(Inode),
     Op(Op),
     SyncedDir(Inode),
     SyncedFile(Inode),

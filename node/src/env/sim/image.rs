@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 
 use super::SECTOR_BYTES;
 use crate::env::{parts, split, with_path};
@@ -141,18 +142,21 @@ impl Image {
         let inode = *inode;
         let offset = *offset;
         match tear {
-            Tear::Garbage(kept) => {
-                self.write_part(inode, offset, bytes, 0, kept);
-                self.garble_sector(inode, offset + kept.min(bytes.len()), offset + bytes.len());
+            Tear::Garbage(intact_len) => {
+                self.write_part(inode, offset, bytes, 0, intact_len);
+                self.garble_sector(
+                    inode,
+                    offset + intact_len.min(bytes.len()),
+                    offset + bytes.len(),
+                );
             }
-            Tear::Head(kept) => self.write_part(inode, offset, bytes, 0, kept),
+            Tear::Head(intact_len) => self.write_part(inode, offset, bytes, 0, intact_len),
             Tear::Length => self.grow(inode, offset + bytes.len()),
             Tear::Sectors(set) => {
-                for (from, to) in sectors(offset, bytes.len())
-                    .zip(0_u32..64)
-                    .filter_map(|(range, bit)| (set >> bit & 1 == 1).then_some(range))
-                {
-                    self.write_part(inode, offset, bytes, from, to);
+                for (sector, bit) in sectors(offset, bytes.len()).zip(0..u64::BITS) {
+                    if set >> bit & 1 == 1 {
+                        self.write_part(inode, offset, bytes, sector.start, sector.end);
+                    }
                 }
             }
             Tear::Tail(from) => self.write_part(inode, offset, bytes, from, bytes.len()),
@@ -162,14 +166,15 @@ impl Image {
     /// Drops the inodes that no name refers to.
     pub(super) fn drop_unreachable(&mut self) {
         let mut reached = BTreeSet::from([ROOT]);
-        let mut open = vec![ROOT];
-        while let Some(dir) = open.pop() {
+        let mut unvisited = vec![ROOT];
+        while let Some(dir) = unvisited.pop() {
             for inode in self.dirs.get(&dir).into_iter().flat_map(BTreeMap::values) {
                 if reached.insert(*inode) {
-                    open.push(*inode);
+                    unvisited.push(*inode);
                 }
             }
         }
+
         self.files.retain(|inode, _| reached.contains(inode));
         self.dirs.retain(|inode, _| reached.contains(inode));
     }
@@ -196,15 +201,14 @@ impl Image {
         let end = offset + bytes.len();
         self.grow(inode, end);
         let file = self.files.get_mut(&inode);
-        if let Some(held) = file.and_then(|file| file.bytes.get_mut(offset..end)) {
-            held.copy_from_slice(bytes);
+        if let Some(target) = file.and_then(|file| file.bytes.get_mut(offset..end)) {
+            target.copy_from_slice(bytes);
         }
     }
 
     fn write_part(&mut self, inode: Inode, offset: usize, bytes: &[u8], from: usize, to: usize) {
-        if let Some(part) = bytes
-            .get(from..to.min(bytes.len()))
-            .filter(|part| !part.is_empty())
+        if let Some(part) = bytes.get(from..to.min(bytes.len()))
+            && !part.is_empty()
         {
             self.write(inode, offset + from, part);
         }
@@ -213,8 +217,8 @@ impl Image {
     /// Fills the sector that contains `at` with garbage, up to the end of the file or the write.
     fn garble_sector(&mut self, inode: Inode, at: usize, write_end: usize) {
         let start = at - at % SECTOR_BYTES;
-        let held = self.files.get(&inode).map_or(0, |file| file.bytes.len());
-        let end = (start + SECTOR_BYTES).min(held.max(write_end));
+        let file_len = self.files.get(&inode).map_or(0, |file| file.bytes.len());
+        let end = (start + SECTOR_BYTES).min(file_len.max(write_end));
         let garbage: Vec<u8> = (start..end).map(garbage_at).collect();
         if !garbage.is_empty() {
             self.write(inode, start, &garbage);
@@ -234,21 +238,25 @@ impl Image {
             .try_fold(ROOT, |dir, part| self.entry(dir, part)))
     }
 
-    pub(super) fn present(&self, path: &str) -> io::Result<Inode> {
+    pub(super) fn resolve(&self, path: &str) -> io::Result<Inode> {
         let inode = self.find(path)?;
         inode.ok_or_else(|| with_path(path, &io::ErrorKind::NotFound.into()))
     }
 
     pub(super) fn file(&self, path: &str) -> io::Result<Inode> {
-        let inode = self.present(path)?;
-        let is_file = self.files.contains_key(&inode).then_some(inode);
-        is_file.ok_or_else(|| with_path(path, &io::ErrorKind::IsADirectory.into()))
+        let inode = self.resolve(path)?;
+        if !self.files.contains_key(&inode) {
+            return Err(with_path(path, &io::ErrorKind::IsADirectory.into()));
+        }
+        Ok(inode)
     }
 
     pub(super) fn dir(&self, path: &str) -> io::Result<Inode> {
-        let inode = self.present(path)?;
-        let is_dir = self.dirs.contains_key(&inode).then_some(inode);
-        is_dir.ok_or_else(|| with_path(path, &io::ErrorKind::NotADirectory.into()))
+        let inode = self.resolve(path)?;
+        if !self.dirs.contains_key(&inode) {
+            return Err(with_path(path, &io::ErrorKind::NotADirectory.into()));
+        }
+        Ok(inode)
     }
 
     pub(super) fn bytes(&self, file: Inode) -> &[u8] {
@@ -256,7 +264,7 @@ impl Image {
     }
 
     /// The directory that holds, or would hold, the last part of a path.
-    pub(super) fn place(&self, path: &str) -> io::Result<(Inode, String)> {
+    pub(super) fn parent_and_name(&self, path: &str) -> io::Result<(Inode, String)> {
         let (dir, name) = split(path);
         if name.is_empty() {
             return Err(with_path(path, &io::ErrorKind::InvalidInput.into()));
@@ -303,13 +311,17 @@ impl Op {
 }
 
 /// The sectors that a write touches, as ranges of the write's own bytes.
-fn sectors(offset: usize, len: usize) -> impl Iterator<Item = (usize, usize)> {
+fn sectors(offset: usize, len: usize) -> impl Iterator<Item = Range<usize>> {
     let mut from = 0;
     std::iter::from_fn(move || {
         let to = (from + SECTOR_BYTES - (offset + from) % SECTOR_BYTES).min(len);
-        let sector = (from, to);
+        let sector = from..to;
         from = to;
-        (sector.0 < sector.1).then_some(sector)
+        if sector.is_empty() {
+            None
+        } else {
+            Some(sector)
+        }
     })
 }
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -17,26 +18,35 @@ pub struct MemoryObjects {
     pub(crate) objects: Mutex<BTreeMap<String, Vec<u8>>>,
     /// Reports success for uploads, but stores only half of each.
     pub(crate) loses_data: bool,
-    pub(crate) is_down: Mutex<bool>,
+    pub(crate) is_down: AtomicBool,
 }
 
 impl MemoryObjects {
     /// Starts or ends an outage. During it every operation fails, but an upload still takes effect,
     /// as if only its response were lost.
     pub fn set_down(&self, is_down: bool) {
-        *locked(&self.is_down) = is_down;
+        self.is_down.store(is_down, Ordering::SeqCst);
     }
 
     /// Returns the names of all objects, ascending.
     pub fn names(&self) -> Vec<String> {
-        locked(&self.objects).keys().cloned().collect()
+        self.objects().keys().cloned().collect()
+    }
+
+    fn objects(&self) -> MutexGuard<'_, BTreeMap<String, Vec<u8>>> {
+        self.objects
+            .lock()
+            .expect("invariant: only a failing test panics while holding it")
     }
 
     fn respond<T: Send + 'static>(&self, value: T) -> BoxFuture<'static, io::Result<T>> {
-        let is_down = *locked(&self.is_down);
-        // This kind means damage when a local read returns it.
-        let error = || io::ErrorKind::UnexpectedEof.into();
-        std::future::ready((!is_down).then_some(value).ok_or_else(error)).boxed()
+        let result = if self.is_down.load(Ordering::SeqCst) {
+            // This kind means damage when a local read returns it.
+            Err(io::ErrorKind::UnexpectedEof.into())
+        } else {
+            Ok(value)
+        };
+        std::future::ready(result).boxed()
     }
 }
 
@@ -46,9 +56,13 @@ impl Objects for MemoryObjects {
     }
 
     fn read(&self, name: &str, range: Range<u64>) -> BoxFuture<'static, io::Result<Option<Bytes>>> {
-        self.respond(locked(&self.objects).get(name).map(|bytes| {
-            let within = |at| usize::try_from(at).unwrap_or(usize::MAX).min(bytes.len());
-            let part = bytes.get(within(range.start)..within(range.end));
+        self.respond(self.objects().get(name).map(|bytes| {
+            let clamp = |offset| {
+                usize::try_from(offset)
+                    .unwrap_or(usize::MAX)
+                    .min(bytes.len())
+            };
+            let part = bytes.get(clamp(range.start)..clamp(range.end));
             Bytes::copy_from_slice(part.unwrap_or_default())
         }))
     }
@@ -57,7 +71,7 @@ impl Objects for MemoryObjects {
         if self.loses_data {
             bytes.truncate(bytes.len() / 2);
         }
-        let mut objects = locked(&self.objects);
+        let mut objects = self.objects();
         objects.entry(name.to_owned()).or_insert(bytes.into());
         self.respond(())
     }
@@ -69,8 +83,4 @@ impl Objects for MemoryObjects {
     fn is_locked(&self) -> BoxFuture<'static, io::Result<bool>> {
         self.respond(false)
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -14,9 +14,11 @@ mod tests;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 use tokio::io::DuplexStream;
@@ -45,6 +47,10 @@ pub struct SimEnv {
     /// The first call of `exit`, if any.
     exit: Arc<OnceLock<Exit>>,
 }
+
+// These are part of the released interface, and parking_lot's locks do not provide them.
+impl UnwindSafe for SimEnv {}
+impl RefUnwindSafe for SimEnv {}
 
 /// A call of [`Env::exit`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,8 +93,7 @@ impl Env for SimEnv {
     }
 
     fn fill_random(&self, buf: &mut [u8]) {
-        let rng = self.rng.lock();
-        rng.unwrap_or_else(PoisonError::into_inner).fill_bytes(buf);
+        self.rng.lock().fill_bytes(buf);
     }
 
     fn disk(&self) -> &SimDisk {

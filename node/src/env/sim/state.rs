@@ -34,7 +34,7 @@ pub(super) struct Faults {
     pub(super) sync_fails_after: Option<u64>,
     pub(super) syncs_held: bool,
     /// Changes and syncs until the power is gone.
-    pub(super) power_for: Option<u64>,
+    pub(super) steps_until_power_cut: Option<u64>,
     /// Growth in bytes until the disk is full.
     pub(super) space_left: Option<usize>,
     pub(super) unreadable: BTreeSet<(Inode, usize)>,
@@ -42,9 +42,9 @@ pub(super) struct Faults {
 
 impl DiskState {
     pub(super) fn new(durable: Image, live: Image, pending: Vec<Op>) -> Self {
-        let known = live.files.keys().chain(live.dirs.keys()).max().copied();
+        let highest_inode = live.files.keys().chain(live.dirs.keys()).max().copied();
         Self {
-            inode_next: known.unwrap_or(ROOT) + 1,
+            inode_next: highest_inode.unwrap_or(ROOT) + 1,
             live,
             durable,
             pending,
@@ -64,10 +64,10 @@ impl DiskState {
         let mut state = Self::new(durable, live, history.pending.clone());
         for step in history.steps.iter().take(steps) {
             match step {
-                Step::Forgot(inode) => state.forget(|op| op.touches(*inode)),
+                Step::SyncFailed(inode) => state.discard_pending(|op| op.touches(*inode)),
                 Step::Op(op) => state.put(op.clone()),
-                Step::SyncedDir(dir) => state.settle(|op| op.touches_dir(*dir)),
-                Step::SyncedFile(file) => state.settle(|op| op.touches_file(*file)),
+                Step::SyncedDir(dir) => state.make_durable(|op| op.touches_dir(*dir)),
+                Step::SyncedFile(file) => state.make_durable(|op| op.touches_file(*file)),
             }
         }
 
@@ -76,7 +76,7 @@ impl DiskState {
     }
 
     /// Resets the disk to a fully durable image and invalidates all open files and locks.
-    pub(super) fn begin_with(&mut self, image: Image) {
+    pub(super) fn reset_to(&mut self, image: Image) {
         self.live = image.clone();
         self.durable = image;
         self.pending.clear();
@@ -86,15 +86,15 @@ impl DiskState {
         self.history = None;
     }
 
-    pub(super) fn inode(&mut self) -> Inode {
+    pub(super) fn allocate_inode(&mut self) -> Inode {
         let inode = self.inode_next;
         self.inode_next += 1;
         inode
     }
 
     pub(super) fn make_file(&mut self, path: &str, mode: u32) -> io::Result<Inode> {
-        let (dir, name) = self.live.place(path)?;
-        let inode = self.inode();
+        let (dir, name) = self.live.parent_and_name(path)?;
+        let inode = self.allocate_inode();
         self.perform(Op::MakeFile {
             dir,
             name,
@@ -114,21 +114,21 @@ impl DiskState {
 
     fn put(&mut self, op: Op) {
         self.live.apply(&op);
-        self.note(Step::Op(op.clone()));
+        self.record_step(Step::Op(op.clone()));
         self.pending.push(op);
     }
 
     /// Counts one change or sync towards a scheduled power cut.
     fn take_power(&mut self) -> io::Result<()> {
-        match &mut self.faults.power_for {
+        match &mut self.faults.steps_until_power_cut {
             Some(0) => return Err(io::Error::other("simulated power cut")),
-            Some(left) => *left -= 1,
+            Some(remaining) => *remaining -= 1,
             None => {}
         }
         Ok(())
     }
 
-    fn note(&mut self, step: Step) {
+    fn record_step(&mut self, step: Step) {
         if let Some(history) = &mut self.history {
             history.steps.push(step);
         }
@@ -146,66 +146,65 @@ impl DiskState {
             Some(0) => {
                 self.faults.sync_fails_after = None;
                 if let Some(lost) = lost {
-                    self.forget(chosen);
-                    if let Step::Forgot(file) = lost {
+                    self.discard_pending(chosen);
+                    if let Step::SyncFailed(file) = lost {
                         self.lost.insert(file, Some(self.incarnation));
                     }
-                    self.note(lost);
+                    self.record_step(lost);
                 }
                 return Err(io::Error::other("simulated sync error"));
             }
-            Some(left) => *left -= 1,
+            Some(remaining) => *remaining -= 1,
             None => {}
         }
 
-        self.settle(chosen);
+        self.make_durable(chosen);
         if let Step::SyncedFile(file) = done
             && let Some(notified) = self.lost.get_mut(&file)
         {
             *notified = None;
         }
-        self.note(done);
+        self.record_step(done);
         Ok(())
     }
 
     /// Checks whether a process might believe that unsynced bytes of this file are durable. Only
     /// the process that saw the sync fail knows better.
     pub(super) fn is_unsynced(&self, file: Inode) -> bool {
-        let [live_bytes, durable_bytes] = [&self.live, &self.durable].map(|image| {
-            let file = image.files.get(&file);
-            file.map(|file| &file.bytes)
-        });
-        let notified = |process: &Option<u64>| *process == Some(self.incarnation);
+        let live_bytes = self.live.files.get(&file).map(|file| &file.bytes);
+        let durable_bytes = self.durable.files.get(&file).map(|file| &file.bytes);
         let may_be_believed = self
             .lost
             .get(&file)
-            .is_some_and(|process| !notified(process));
+            .is_some_and(|notified| *notified != Some(self.incarnation));
+
         self.pending.iter().any(|op| op.touches_file(file))
             || may_be_believed && live_bytes != durable_bytes
     }
 
-    fn settle(&mut self, chosen: impl Fn(&Op) -> bool) {
-        let (settled, pending) = std::mem::take(&mut self.pending)
+    fn make_durable(&mut self, chosen: impl Fn(&Op) -> bool) {
+        let (synced, pending): (Vec<Op>, Vec<Op>) = std::mem::take(&mut self.pending)
             .into_iter()
             .partition(chosen);
         self.pending = pending;
-        let settled: Vec<Op> = settled;
-        for op in &settled {
+        for op in &synced {
             self.durable.apply(op);
         }
     }
 
-    fn forget(&mut self, chosen: impl Fn(&Op) -> bool) {
+    fn discard_pending(&mut self, chosen: impl Fn(&Op) -> bool) {
         self.pending.retain(|op| !chosen(op));
     }
 
     /// Returns how many of the bytes fit, and subtracts the file's growth from the free space.
-    pub(super) fn take_space(&mut self, offset: usize, len: usize, held: usize) -> usize {
-        let Some(left) = &mut self.faults.space_left else {
+    pub(super) fn take_space(&mut self, offset: usize, len: usize, file_len: usize) -> usize {
+        let Some(free) = &mut self.faults.space_left else {
             return len;
         };
-        let fits = (held.max(offset) + *left).saturating_sub(offset).min(len);
-        *left -= (offset + fits).saturating_sub(held.max(offset));
-        fits
+        let writable_len = (file_len.max(offset) + *free)
+            .saturating_sub(offset)
+            .min(len);
+        *free -= (offset + writable_len).saturating_sub(file_len.max(offset));
+        writable_len
     }
 }

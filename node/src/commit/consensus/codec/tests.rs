@@ -49,7 +49,7 @@ fn payload() -> impl Strategy<Value = EntryPayload> {
     prop_oneof![
         Just(EntryPayload::Blank),
         prop::collection::vec(any::<u8>(), 0..200)
-            .prop_map(|bytes| EntryPayload::Normal(Command(bytes.into()))),
+            .prop_map(|bytes| EntryPayload::Normal(RawCommand(bytes.into()))),
         membership().prop_map(EntryPayload::Membership),
     ]
 }
@@ -135,7 +135,7 @@ proptest! {
         let member = Entry::new(id, EntryPayload::Membership(stored.1.clone()));
         assert_round_trip(&encode_entry(&member), &member, decode_entry);
         // A command extends to the end of its record, so a shorter record is a shorter command.
-        let command = Entry::new(id, EntryPayload::Normal(Command(body.into())));
+        let command = Entry::new(id, EntryPayload::Normal(RawCommand(body.into())));
         let bytes = encode_entry(&command);
         assert_eq!(bytes.len(), entry_len(&command));
         assert_eq!(decode_entry(bytes).unwrap(), command);
@@ -213,7 +213,10 @@ fn entries_have_the_documented_bytes() {
         },
         index: 0x0102,
     };
-    let entry = Entry::new(id, EntryPayload::Normal(Command(Bytes::from_static(b"go"))));
+    let entry = Entry::new(
+        id,
+        EntryPayload::Normal(RawCommand(Bytes::from_static(b"go"))),
+    );
     assert_eq!(
         hex::encode(encode_entry(&entry)),
         "0101000000000000000200000000000000030000000000000102676f"
@@ -295,7 +298,7 @@ fn inconsistent_and_oversized_input_is_rejected() {
 
     // A command above the limit.
     let long = vec![0; COMMAND_LEN_MAX + 1];
-    let long = Entry::new(id(0), EntryPayload::Normal(Command(long.into())));
+    let long = Entry::new(id(0), EntryPayload::Normal(RawCommand(long.into())));
     assert!(matches!(
         decode_entry(encode_entry(&long)).unwrap_err(),
         CodecError::TooLong {

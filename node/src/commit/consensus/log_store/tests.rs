@@ -12,7 +12,7 @@ use openraft::{SnapshotMeta, StorageError};
 use super::*;
 use crate::commit::consensus::state_machine::RaftMachine;
 use crate::commit::consensus::testing::Journal;
-use crate::commit::consensus::types::{Command, EntryPayload, LeaderId};
+use crate::commit::consensus::types::{EntryPayload, LeaderId, RawCommand};
 use crate::data::wal::Limits;
 use crate::env::sim::{SimDisk, SimEnv};
 
@@ -31,7 +31,7 @@ impl RaftStateMachine<C> for WithSnapshots {
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembershipOf<C>)> {
-        match &*self.snapshot.lock().unwrap() {
+        match &*self.snapshot.lock() {
             Some(meta) if self.installed => {
                 return Ok((meta.last_log_id, meta.last_membership.clone()));
             }
@@ -60,13 +60,13 @@ impl RaftStateMachine<C> for WithSnapshots {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<C>, (): ()) -> io::Result<()> {
-        *self.snapshot.lock().unwrap() = Some(meta.clone());
+        *self.snapshot.lock() = Some(meta.clone());
         self.installed = true;
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<C, ()>>> {
-        let meta = self.snapshot.lock().unwrap().clone();
+        let meta = self.snapshot.lock().clone();
         Ok(meta.map(|meta| openraft::Snapshot { meta, snapshot: () }))
     }
 }
@@ -80,7 +80,7 @@ impl RaftSnapshotBuilder<C> for Builder {
     type SnapshotData = ();
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<C, ()>> {
-        *self.snapshot.lock().unwrap() = Some(self.meta.clone());
+        *self.snapshot.lock() = Some(self.meta.clone());
         Ok(openraft::Snapshot {
             meta: self.meta.clone(),
             snapshot: (),
@@ -142,7 +142,7 @@ fn id(term: u64, index: u64) -> LogId {
 #[tokio::test]
 async fn replication_reads_an_entry_that_is_longer_than_a_batch() {
     let bytes = vec![7; usize::try_from(APPEND_BYTES_MAX).unwrap() + 1];
-    let mut log = four_entries(4, &EntryPayload::Normal(Command(bytes.into()))).await;
+    let mut log = four_entries(4, &EntryPayload::Normal(RawCommand(bytes.into()))).await;
     let read = RaftLogReader::<C>::limited_get_log_entries(&mut log, 1, 4).await;
     let read: Vec<_> = read.unwrap().iter().map(|entry| entry.log_id).collect();
     assert_eq!(read, [id(4, 1)]);

@@ -91,7 +91,8 @@ async fn a_record_that_is_missing_from_a_large_store_is_noticed_and_restored() {
 fn a_busy_node_combines_its_flushes_and_neither_a_crash_nor_a_stop_loses_them() {
     let (disk, mock) = stopped();
     let mut node = open_large(&disk, mock.clone(), COMMANDS);
-    let (stored, writes) = (node.ledger.size(), mock.0.lock().unwrap().writes);
+    let stored = node.ledger.size();
+    let writes = mock.0.lock().unwrap().writes;
     for _ in 0..2 {
         node.run(COMMANDS);
         let batches = vec![node.mark()];

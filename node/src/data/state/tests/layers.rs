@@ -21,8 +21,11 @@ const STEPS: u32 = 300;
 #[test]
 fn every_layer_and_store_matches_the_in_memory_model() {
     for seed in 0..SEEDS {
-        let on_disk = ENGINES.iter().copied().filter(|_| seed < SEEDS_ON_DISK);
-        for kind in [None].into_iter().chain(on_disk.map(Some)) {
+        let mut kinds = vec![None];
+        if seed < SEEDS_ON_DISK {
+            kinds.extend(ENGINES.iter().copied().map(Some));
+        }
+        for kind in kinds {
             println!("seed {seed} {kind:?}");
             let dir = tempfile::tempdir().unwrap();
             let disk = RealDisk::open(dir.path()).unwrap();
@@ -132,7 +135,8 @@ impl Scenario {
     }
 
     fn index_name(&mut self) -> (&'static str, Index, &'static str) {
-        let [tenant, name] = [(); 2].map(|()| ["a", "ab"][self.rng.random_range(0..2)]);
+        let tenant = ["a", "ab"][self.rng.random_range(0..2)];
+        let name = ["a", "ab"][self.rng.random_range(0..2)];
         let by = [Index::Actor, Index::Kind][self.rng.random_range(0..2)];
         (tenant, by, name)
     }
@@ -260,6 +264,7 @@ fn model(number: u8) -> Model {
 
 fn request_id(number: u8) -> RequestId {
     let mut id = [number; 16];
-    (id[6], id[8]) = (0x70, 0x80);
+    id[6] = 0x70;
+    id[8] = 0x80;
     RequestId::from_bytes(id).unwrap()
 }

@@ -20,13 +20,13 @@ use memchr::memmem::Finder;
 
 use super::super::StoreError;
 use super::super::framed::{self, FrameError};
-use super::super::lengths::{bytes_of, u64_of};
+use super::super::lengths::{byte_len, to_u64};
 
 const MAGIC: [u8; 8] = *b"CANDORAX";
 const FORMAT: u32 = 1;
 
 #[derive(Debug, Default)]
-pub(in crate::data::store) struct Index {
+pub(in crate::data::store) struct ArchiveIndex {
     pub(in crate::data::store) blocks: Vec<Block>,
     /// The entries that apply and the sealer may read: changes to the ledger itself, and the seals
     /// through which those are found.
@@ -47,25 +47,26 @@ pub(in crate::data::store) struct Block {
 /// A value that an archived `cache.write` names. Listing these lets retention run without the
 /// archive.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Output {
+pub(crate) struct ArchivedOutput {
     pub(crate) tenant: String,
     pub(crate) hash: [u8; 32],
     /// The latest expiry of its writes in the file.
     pub(crate) expires: Micros,
 }
 
-impl Index {
+impl ArchiveIndex {
     pub(in crate::data::store) fn object_len(&self) -> u64 {
         self.blocks.last().map_or(0, |block| block.bytes.end)
     }
 
     /// Returns the position of the block that holds an entry of this file.
     pub(in crate::data::store) fn position(&self, seq: u64) -> usize {
-        self.blocks.partition_point(|it| it.entries.end <= seq)
+        self.blocks
+            .partition_point(|block| block.entries.end <= seq)
     }
 
     fn push(&mut self, first: u64, entries: u64, len: u64, digest: [u8; 32]) {
-        let seq = self.blocks.last().map_or(first, |it| it.entries.end);
+        let seq = self.blocks.last().map_or(first, |block| block.entries.end);
         let start = self.object_len();
         self.blocks.push(Block {
             entries: seq..seq.saturating_add(entries),
@@ -78,7 +79,7 @@ impl Index {
 /// Builds an index from an object's blocks, in order.
 pub(in crate::data::store) struct IndexBuilder {
     first: u64,
-    index: Index,
+    index: ArchiveIndex,
     outputs: BTreeMap<String, BTreeMap<[u8; 32], Micros>>,
     /// The seals of the checkpoints that are never thinned.
     permanent: BTreeSet<u64>,
@@ -91,7 +92,7 @@ impl IndexBuilder {
     pub(in crate::data::store) fn new(first: u64, permanent: BTreeSet<u64>) -> Self {
         Self {
             first,
-            index: Index::default(),
+            index: ArchiveIndex::default(),
             outputs: BTreeMap::new(),
             permanent,
             last_seal: None,
@@ -107,7 +108,10 @@ impl IndexBuilder {
 
     pub(in crate::data::store) fn add(&mut self, compressed: &[u8], entries: &[Vec<u8>]) {
         // Parse only the candidates. A record's fields can contain the same text.
-        let finders = [&br#""op":"ledger."#[..], br#""op":"cache.write""#].map(Finder::new);
+        let finders = [
+            Finder::new(br#""op":"ledger."#),
+            Finder::new(br#""op":"cache.write""#),
+        ];
         for (seq, line) in (self.next_seq()..).zip(entries) {
             if seq == 0 {
                 self.index.resident.insert(seq, line.clone());
@@ -122,8 +126,9 @@ impl IndexBuilder {
         if let Some(last) = entries.last().and_then(|line| Entry::parse(line).ok()) {
             self.index.last_time = last.time;
         }
-        let count = u64_of(entries.len());
-        let len = bytes_of(compressed);
+
+        let count = to_u64(entries.len());
+        let len = byte_len(compressed);
         self.index
             .push(self.first, count, len, sha3_256(compressed));
     }
@@ -132,8 +137,8 @@ impl IndexBuilder {
         let resident = &mut self.index.resident;
         match entry.body {
             Body::Write(write) => {
-                let of_tenant = self.outputs.entry(entry.tenant).or_default();
-                let expires = of_tenant.entry(write.output_hash).or_default();
+                let tenant_outputs = self.outputs.entry(entry.tenant).or_default();
+                let expires = tenant_outputs.entry(write.output_hash).or_default();
                 *expires = entry.time.plus_millis(write.ttl_ms).max(*expires);
             }
             Body::Seal(_) => {
@@ -162,6 +167,7 @@ impl IndexBuilder {
     fn encode(&self) -> Vec<u8> {
         let mut body = Writer::default();
         body.varint(self.index.last_time.0);
+
         body.varint_count(self.index.blocks.len());
         for block in &self.index.blocks {
             body.varint(block.entries.end - block.entries.start);
@@ -173,6 +179,7 @@ impl IndexBuilder {
         for (seq, line) in &self.index.resident {
             body.varint(*seq).varint_bytes(line);
         }
+
         body.varint_count(self.outputs.len());
         for (tenant, outputs) in &self.outputs {
             body.varint_bytes(tenant.as_bytes());
@@ -181,6 +188,7 @@ impl IndexBuilder {
                 body.raw(hash).varint(expires.0);
             }
         }
+
         framed::encode(MAGIC, FORMAT, &body.finish())
     }
 }
@@ -190,7 +198,7 @@ pub(in crate::data::store) fn decode(
     path: &str,
     first: u64,
     bytes: &[u8],
-) -> Result<(Index, Vec<Output>), StoreError> {
+) -> Result<(ArchiveIndex, Vec<ArchivedOutput>), StoreError> {
     let body = framed::decode(bytes, MAGIC, FORMAT);
     let decoded = body.and_then(|body| Ok(decode_body(first, body)?));
     decoded.map_err(|error| match error {
@@ -211,18 +219,25 @@ pub fn reencode_archive_index(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut builder = IndexBuilder::new(0, BTreeSet::new());
     builder.index = index;
     for output in outputs {
-        let of_tenant = builder.outputs.entry(output.tenant).or_default();
-        of_tenant.insert(output.hash, output.expires);
+        let tenant_outputs = builder.outputs.entry(output.tenant).or_default();
+        tenant_outputs.insert(output.hash, output.expires);
     }
     Some(builder.encode())
 }
 
-fn decode_body(first: u64, mut body: Reader<'_>) -> Result<(Index, Vec<Output>), Malformed> {
-    let mut index = Index::default();
+fn decode_body(
+    first: u64,
+    mut body: Reader<'_>,
+) -> Result<(ArchiveIndex, Vec<ArchivedOutput>), Malformed> {
+    let mut index = ArchiveIndex::default();
     let mut outputs = Vec::new();
     index.last_time = Micros(body.varint()?);
+
     for _ in 0..body.varint()? {
-        index.push(first, body.varint()?, body.varint()?, body.array()?);
+        let entries = body.varint()?;
+        let len = body.varint()?;
+        let digest = body.array()?;
+        index.push(first, entries, len, digest);
     }
 
     for _ in 0..body.varint()? {
@@ -234,13 +249,14 @@ fn decode_body(first: u64, mut body: Reader<'_>) -> Result<(Index, Vec<Output>),
     for _ in 0..body.varint()? {
         let tenant = body.varint_text()?;
         for _ in 0..body.varint()? {
-            outputs.push(Output {
+            outputs.push(ArchivedOutput {
                 tenant: tenant.clone(),
                 hash: body.array()?,
                 expires: Micros(body.varint()?),
             });
         }
     }
+
     body.finish()?;
     Ok((index, outputs))
 }

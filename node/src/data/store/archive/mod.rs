@@ -20,14 +20,14 @@ pub(super) mod object;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use candor_ledger::time::Micros;
+use parking_lot::{Mutex, RwLock};
 
-use self::index::Index;
-pub(crate) use self::index::Output;
-use super::lengths::{bytes_of, u64_of};
-use super::locks::{locked, read_locked, write_locked};
+use self::index::ArchiveIndex;
+pub(crate) use self::index::ArchivedOutput;
+use super::lengths::{byte_len, to_u64};
 use super::{ArchiveError, StoreError, names};
 use crate::data::cache::Cache;
 use crate::env::{Disk, MODE_PUBLIC, Objects};
@@ -60,23 +60,30 @@ pub(crate) struct ArchiveStatus {
 }
 
 /// The archived files of one ledger. They are always its first ones.
-pub(super) struct Archived {
+pub(super) struct ArchiveTier {
     pub(super) per_file: u64,
     /// The number of archived entries. It grows before the local files are deleted.
     pub(super) size: AtomicU64,
     pub(super) files: RwLock<Vec<ArchivedFile>>,
-    pub(super) indexes: Mutex<Cache<u64, Arc<Index>>>,
+    pub(super) indexes: Mutex<Cache<u64, Arc<ArchiveIndex>>>,
     pub(super) remote: OnceLock<Remote>,
     pub(super) moves_values: AtomicBool,
-    pub(super) health: Mutex<Health>,
+    pub(super) health: Mutex<ArchiveHealth>,
 }
 
 pub(super) struct ArchivedFile {
     /// The name of the object and of the index, without their extensions.
     pub(super) stem: String,
     pub(super) index_bytes: u64,
-    /// The object's length and the time of its last entry, once the index has been read.
-    pub(super) summary: Option<(u64, Micros)>,
+    /// Known once the index has been read.
+    pub(super) summary: Option<ObjectSummary>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct ObjectSummary {
+    len: u64,
+    /// The time of the object's last entry.
+    last_time: Micros,
 }
 
 /// The connection to the archive.
@@ -89,24 +96,25 @@ pub(super) struct Remote {
 }
 
 #[derive(Default)]
-pub(super) struct Health {
+pub(super) struct ArchiveHealth {
     pub(super) locked: Option<bool>,
     pub(super) unavailable: Option<String>,
     pub(super) damaged: BTreeMap<u64, String>,
     pub(super) fetched_bytes: u64,
 }
 
-impl Archived {
+impl ArchiveTier {
     /// Lists the archived files of a ledger that is durable up to `size`. A file whose index is
     /// missing counts as local, so the startup checks report it.
     pub(super) fn list<D: Disk>(disk: &D, per_file: u64, size: u64) -> Result<Self, StoreError> {
         let mut files = Vec::new();
         if disk.stat(names::ARCHIVED)?.is_some() {
             for entry in disk.list(names::ARCHIVED)? {
-                let first = u64_of(files.len()) * per_file;
-                let stem = entry.name.strip_suffix(names::INDEX_EXTENSION);
-                let is_next = |stem: &&str| stem.starts_with(&format!("{first:012}-"));
-                if let Some(stem) = stem.filter(is_next).filter(|_| first + per_file < size) {
+                let first = to_u64(files.len()) * per_file;
+                if let Some(stem) = entry.name.strip_suffix(names::INDEX_EXTENSION)
+                    && stem.starts_with(&format!("{first:012}-"))
+                    && first + per_file < size
+                {
                     files.push(ArchivedFile {
                         stem: stem.to_owned(),
                         index_bytes: entry.len,
@@ -118,7 +126,7 @@ impl Archived {
 
         Ok(Self {
             per_file,
-            size: AtomicU64::new(u64_of(files.len()) * per_file),
+            size: AtomicU64::new(to_u64(files.len()) * per_file),
             files: RwLock::new(files),
             indexes: Mutex::new(Cache::new(INDEXES_MAX)),
             remote: OnceLock::new(),
@@ -162,7 +170,7 @@ impl Archived {
     }
 
     pub(super) fn stem(&self, first: u64) -> String {
-        let files = read_locked(&self.files);
+        let files = self.files.read();
         let file = files.get(self.number(first));
         file.expect("invariant: the file is archived").stem.clone()
     }
@@ -172,13 +180,19 @@ impl Archived {
     }
 
     /// Returns the index of an archived file.
-    pub(super) fn index<D: Disk>(&self, disk: &D, first: u64) -> Result<Arc<Index>, StoreError> {
-        let cached = locked(&self.indexes).get(&first);
+    pub(super) fn index<D: Disk>(
+        &self,
+        disk: &D,
+        first: u64,
+    ) -> Result<Arc<ArchiveIndex>, StoreError> {
+        let cached = self.indexes.lock().get(&first);
         if let Some(index) = cached {
             return Ok(index);
         }
-        let index = Arc::new(self.read_index(disk, first)?.0);
-        locked(&self.indexes).insert(&first, Arc::clone(&index), 1);
+
+        let (index, _) = self.read_index(disk, first)?;
+        let index = Arc::new(index);
+        self.indexes.lock().insert(&first, Arc::clone(&index), 1);
         Ok(index)
     }
 
@@ -187,13 +201,17 @@ impl Archived {
         &self,
         disk: &D,
         first: u64,
-    ) -> Result<(Index, Vec<Output>), StoreError> {
+    ) -> Result<(ArchiveIndex, Vec<ArchivedOutput>), StoreError> {
         let path = names::index(&self.stem(first));
         let bytes = disk.read(&path)?.unwrap_or_default();
         let (index, outputs) = index::decode(&path, first, &bytes)?;
-        if let Some(file) = write_locked(&self.files).get_mut(self.number(first)) {
-            file.summary = Some((index.object_len(), index.last_time));
-            file.index_bytes = bytes_of(&bytes);
+
+        if let Some(file) = self.files.write().get_mut(self.number(first)) {
+            file.summary = Some(ObjectSummary {
+                len: index.object_len(),
+                last_time: index.last_time,
+            });
+            file.index_bytes = byte_len(&bytes);
         }
         Ok((index, outputs))
     }
@@ -213,7 +231,7 @@ impl Archived {
             location: remote.objects.location().to_owned(),
             problem: error.to_string(),
         });
-        locked(&self.health).unavailable = result.as_ref().err().map(ToString::to_string);
+        self.health.lock().unavailable = result.as_ref().err().map(ToString::to_string);
         result
     }
 
@@ -226,7 +244,7 @@ impl Archived {
         self.download_object(&names::object(stem), range).await
     }
 
-    /// Like [`Archived::download`], with the object's complete name.
+    /// Like [`ArchiveTier::download`], with the object's complete name.
     pub(super) async fn download_object(
         &self,
         name: &str,
@@ -235,7 +253,7 @@ impl Archived {
         let remote = self.remote()?;
         let read = remote.objects.read(name, range).await;
         let bytes = self.observe(remote, read)?;
-        locked(&self.health).fetched_bytes += bytes.as_deref().map_or(0, bytes_of);
+        self.health.lock().fetched_bytes += bytes.as_deref().map_or(0, byte_len);
         Ok(bytes)
     }
 
@@ -246,40 +264,50 @@ impl Archived {
         first: u64,
         problem: impl Into<String>,
     ) -> ArchiveError {
-        let location = self.remote.get().map_or("", |it| it.objects.location());
+        let location = self
+            .remote
+            .get()
+            .map_or("", |remote| remote.objects.location());
         let error = ArchiveError::Damaged {
             object: format!("{}/{}", location.trim_end_matches('/'), names::object(stem)),
             first,
             last: first + self.per_file - 1,
             problem: problem.into(),
         };
-        self.raise(first, &error);
+        self.raise_alarm(first, &error);
         error
     }
 
     /// Raises the alarm for a damaged object.
-    pub(super) fn raise(&self, key: u64, error: &ArchiveError) {
-        let damaged = &mut locked(&self.health).damaged;
+    pub(super) fn raise_alarm(&self, key: u64, error: &ArchiveError) {
+        let damaged = &mut self.health.lock().damaged;
         if damaged.insert(key, error.to_string()).is_none() {
             tracing::error!(problem = %error, "the archive is damaged");
         }
     }
 
     pub(super) fn status(&self) -> ArchiveStatus {
-        let (files, health) = (read_locked(&self.files), locked(&self.health));
-        let summaries = || files.iter().filter_map(|file| file.summary);
+        let files = self.files.read();
+        let health = self.health.lock();
+
         let remote = self.remote();
-        let not_configured = remote.as_ref().err().filter(|_| !files.is_empty());
-        let not_configured = not_configured.map(ToString::to_string);
+        let unavailable = match &remote {
+            Err(not_configured) if !files.is_empty() => Some(not_configured.to_string()),
+            _ => health.unavailable.clone(),
+        };
+        let summaries = files.iter().filter_map(|file| file.summary);
+
         ArchiveStatus {
-            location: remote.ok().map(|it| it.objects.location().to_owned()),
-            entries: u64_of(files.len()) * self.per_file,
-            objects: u64_of(files.len()),
-            bytes: summaries().map(|(len, _)| len).sum(),
+            location: remote
+                .ok()
+                .map(|remote| remote.objects.location().to_owned()),
+            entries: to_u64(files.len()) * self.per_file,
+            objects: to_u64(files.len()),
+            bytes: summaries.map(|summary| summary.len).sum(),
             index_bytes: files.iter().map(|file| file.index_bytes).sum(),
-            last_time: files.last().and_then(|file| Some(file.summary?.1)),
+            last_time: files.last().and_then(|file| Some(file.summary?.last_time)),
             locked: health.locked,
-            unavailable: not_configured.or_else(|| health.unavailable.clone()),
+            unavailable,
             damaged: health.damaged.clone(),
             fetched_bytes: health.fetched_bytes,
         }
@@ -289,7 +317,7 @@ impl Archived {
 /// Replaces the first entry file with [`NOTICE`], unless that is done.
 pub(super) fn write_notice<D: Disk>(disk: &D) -> Result<(), StoreError> {
     let path = names::lines(0);
-    if disk.stat(&path)?.map(|stat| stat.len) != Some(bytes_of(NOTICE)) {
+    if disk.stat(&path)?.map(|stat| stat.len) != Some(byte_len(NOTICE)) {
         disk.write_durable(&path, NOTICE, MODE_PUBLIC)?;
     }
     Ok(())

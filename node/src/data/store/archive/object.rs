@@ -10,7 +10,7 @@ use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 
 use super::super::ENTRY_BYTES_MAX;
-use super::super::lengths::bytes_of;
+use super::super::lengths::byte_len;
 
 /// The uncompressed size up to which a block is filled.
 pub(in crate::data::store) const BLOCK_BYTES: u64 = 256 << 10;
@@ -22,6 +22,7 @@ pub(in crate::data::store) fn append_block(
 ) -> io::Result<()> {
     let mut lines = entries.join(&b'\n');
     lines.push(b'\n');
+
     // Entries are mostly digests, so the higher levels take longer and gain about 6%.
     let mut encoder = GzEncoder::new(object, Compression::new(3));
     encoder.write_all(&lines)?;
@@ -33,9 +34,10 @@ pub(in crate::data::store) fn append_block(
 pub(in crate::data::store) fn take_block(bytes: &mut &[u8]) -> Option<Vec<Vec<u8>>> {
     let len_max = BLOCK_BYTES + ENTRY_BYTES_MAX + 1;
     let mut lines = Vec::new();
+    // One byte beyond the limit reveals an oversized block without decompressing all of it.
     let mut decoder = GzDecoder::new(bytes).take(len_max + 1);
     decoder.read_to_end(&mut lines).ok()?;
-    if bytes_of(&lines) > len_max || !lines.ends_with(b"\n") {
+    if byte_len(&lines) > len_max || !lines.ends_with(b"\n") {
         return None;
     }
 

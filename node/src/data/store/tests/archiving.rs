@@ -93,8 +93,10 @@ async fn a_crash_at_any_step_of_archiving_loses_nothing_and_ends_with_the_same_b
         let archived = reader.archived_size().0;
         seen.insert(archived);
         // Earlier releases know only format 3, and must refuse the directory.
-        for slot in ["marker.0", "marker.1"].iter().filter(|_| archived > 0) {
-            assert_eq!(disk.read(slot).unwrap().unwrap()[8], 4, "{at:?}");
+        if archived > 0 {
+            for slot in ["marker.0", "marker.1"] {
+                assert_eq!(disk.read(slot).unwrap().unwrap()[8], 4, "{at:?}");
+            }
         }
 
         if at.again.is_none() {
@@ -167,7 +169,7 @@ async fn an_object_with_other_entries_fails_verification() {
 #[tokio::test]
 async fn startup_writes_proofs_and_the_verifier_need_no_archive() {
     let (disk, bucket) = archived_ledger().await;
-    *bucket.is_down.lock().unwrap() = true;
+    bucket.set_down(true);
     let mut ledger = open(&disk).ledger;
     let reader = ledger.reader();
     let repairer = ledger.repairer();
@@ -202,10 +204,10 @@ async fn a_damaged_index_or_leaf_of_an_archived_file_is_local_damage_and_is_repa
         disk.write_durable(path, &bytes, MODE_PUBLIC).unwrap();
         let reader = attached(&disk, &bucket);
         let read = reader.blocking(|| reader.entry(Seq(9)));
-        assert_eq!(Damage::of(&read.unwrap_err()).unwrap().file, path);
+        assert_eq!(Damage::from_error(&read.unwrap_err()).unwrap().file, path);
         reader
     };
-    let mut indexes = reference.keys().filter(|it| it.contains("archived"));
+    let mut indexes = reference.keys().filter(|path| path.contains("archived"));
     let reader = flip(indexes.nth(1).unwrap());
     Mover::new(reader).verify(8).await.unwrap();
     assert_eq!(dump(&disk, "ledger"), reference);

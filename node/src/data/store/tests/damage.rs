@@ -24,7 +24,7 @@ fn at_rest() -> SimDisk {
 /// Returns the location that an error should report for a byte of a file.
 fn place(disk: &SimDisk, file: &str, byte: usize) -> u64 {
     let name = file.rsplit('/').next().unwrap();
-    let byte_u64 = u64_of(byte);
+    let byte_u64 = to_u64(byte);
     if let Some((level, first)) = name.split_once('-') {
         return (first.parse::<u64>().unwrap() + byte_u64 / 32) << level.parse::<u8>().unwrap();
     }
@@ -35,7 +35,7 @@ fn place(disk: &SimDisk, file: &str, byte: usize) -> u64 {
         first + byte_u64 / 8
     } else if kind == "jsonl" {
         let bytes = disk.read(file).unwrap().unwrap();
-        first + u64_of(bytes[..byte].split(|b| *b == b'\n').count() - 1)
+        first + to_u64(bytes[..byte].split(|b| *b == b'\n').count() - 1)
     } else {
         first
     }
@@ -171,7 +171,7 @@ fn a_short_or_missing_file_fails_startup_and_nothing_is_modified() {
                 None => damaged.remove_file(&file).unwrap(),
                 Some(len) => {
                     let open = damaged.open(&file, OpenMode::ReadWrite).unwrap();
-                    open.set_len(u64_of(len)).unwrap();
+                    open.set_len(to_u64(len)).unwrap();
                 }
             }
 

@@ -140,7 +140,7 @@ fn repair_all(
     let mut grows = scenario.is_some();
     while cursor.size().0 < SIZE {
         let until = repairer.file_end(cursor.size()).0.min(SIZE);
-        let until = until.min(cursor.size().0 + u64_of(PAGE));
+        let until = until.min(cursor.size().0 + to_u64(PAGE));
         let page = entries(cursor.size().0..until);
         let chunk = repairer.chunk(&cursor, &page);
         repairer.repair(&chunk).unwrap();

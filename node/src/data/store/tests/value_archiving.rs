@@ -132,8 +132,10 @@ async fn after_a_crash_at_any_step_of_archiving_each_value_is_readable_and_erasa
         assert_eq!(keys + plain, 12, "{at:?}");
 
         // Earlier releases would not erase the keys, and must refuse the directory.
-        for slot in ["marker.0", "marker.1"].iter().filter(|_| keys > 0) {
-            assert_eq!(disk.read(slot).unwrap().unwrap()[8], 5, "{at:?}");
+        if keys > 0 {
+            for slot in ["marker.0", "marker.1"] {
+                assert_eq!(disk.read(slot).unwrap().unwrap()[8], 5, "{at:?}");
+            }
         }
         let disk = disk.fork();
         let mut ledger = attached(&disk, &bucket).ledger;
@@ -196,7 +198,8 @@ async fn a_lost_index_is_rebuilt_from_the_key_tables() {
 async fn a_changed_object_makes_its_values_missing_and_an_absent_one_raises_an_alarm() {
     let (disk, bucket) = archived().await;
     let opened = attached(&disk, &bucket);
-    let (reader, (hash, bytes)) = (opened.ledger.reader(), content(6));
+    let reader = opened.ledger.reader();
+    let (hash, bytes) = content(6);
     let mover = ValueMover::new(reader.clone());
     let pack = mover.archived_packs().remove(1);
     mover.verify(&pack).await.unwrap();

@@ -13,7 +13,10 @@ fn content(number: u64) -> ([u8; 32], Vec<u8>) {
 /// Stores contents in one write, and makes them durable.
 fn store(opened: &mut OpenedLedger<SimDisk>, numbers: std::ops::Range<u64>) {
     let contents: Vec<_> = numbers.clone().map(content).collect();
-    let values: Vec<_> = contents.iter().map(|it| HashedValue::of(&it.1)).collect();
+    let values: Vec<_> = contents
+        .iter()
+        .map(|(_, bytes)| HashedValue::of(bytes))
+        .collect();
     opened.ledger.put_values(TENANT, &values).unwrap();
     let draft = draft(&opened.ledger, numbers.end);
     opened.markers.write(draft).unwrap();
@@ -76,7 +79,10 @@ fn an_erasure_finds_every_copy_even_if_the_index_is_damaged_or_lost() {
         let flip = |disk: &SimDisk| disk.flip_bit(&run, 9, 0).unwrap();
         let remove = |disk: &SimDisk| disk.remove_file(&run).unwrap();
         let faults: [&dyn Fn(&SimDisk); 2] = [&flip, &remove];
-        for (fault, is_running) in faults.iter().flat_map(|it| [(it, false), (it, true)]) {
+        for (fault, is_running) in faults
+            .iter()
+            .flat_map(|fault| [(fault, false), (fault, true)])
+        {
             let disk = disk.fork();
             let running = is_running.then(|| open(&disk));
             fault(&disk);

@@ -73,7 +73,7 @@ proptest! {
         } else {
             AGES
         };
-        let (mut log, mut now) = (Log::default(), Micros(1_700_000_000_000_000));
+        let mut log = Log::default(); let mut now = Micros(1_700_000_000_000_000);
         let mut thinner = Thinner::default();
         for (kind, gap) in gaps {
             now = Micros(now.0 + match kind {

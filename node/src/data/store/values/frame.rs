@@ -26,8 +26,18 @@ pub(super) const ALIGN: u64 = 512;
 /// The hash in the header of an erased value.
 pub(super) const ERASED_HASH: [u8; 32] = [0; 32];
 
-/// A place in a tenant's packs: a pack's number, and an offset in it.
-pub(super) type Position = (u32, u64);
+/// A position in a tenant's packs. The default is the start of the first pack.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::data::store) struct Position {
+    pub(super) pack: u32,
+    pub(in crate::data::store) offset: u64,
+}
+
+impl Position {
+    pub(super) fn new(pack: u32, offset: u64) -> Self {
+        Self { pack, offset }
+    }
+}
 
 /// The location of a frame, under the key of its value. Slots sort by key, then by age.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,7 +54,7 @@ pub(super) type Visit<'a> = dyn FnMut(Slot, [u8; 32]) -> Result<(), StoreError> 
 
 impl Slot {
     pub(in crate::data::store) fn position(self) -> Position {
-        (self.pack, u64::from(self.offset))
+        Position::new(self.pack, u64::from(self.offset))
     }
 
     /// Returns the offsets of the value in its pack.
@@ -65,6 +75,7 @@ pub(super) fn push_header(bytes: &mut Vec<u8>, hash: &[u8; 32], len: u32) {
     bytes.extend_from_slice(&VERSION.to_le_bytes());
     bytes.extend_from_slice(hash);
     bytes.extend_from_slice(&u64::from(len).to_le_bytes());
+
     let crc = crc32c::crc32c(bytes.split_at(start).1);
     bytes.extend_from_slice(&crc.to_le_bytes());
 }
@@ -75,11 +86,15 @@ pub(super) fn parse_header(frame: &[u8]) -> Option<([u8; 32], u32)> {
     if crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
         return None;
     }
+
     let (magic, body) = body.split_first_chunk::<4>()?;
     let (version, body) = body.split_first_chunk::<4>()?;
     let (hash, body) = body.split_first_chunk::<32>()?;
     let len = u32::try_from(u64::from_le_bytes(body.try_into().ok()?)).ok()?;
-    (*magic == MAGIC && u32::from_le_bytes(*version) == VERSION).then_some((*hash, len))
+    if *magic != MAGIC || u32::from_le_bytes(*version) != VERSION {
+        return None;
+    }
+    Some((*hash, len))
 }
 
 /// Visits the frames in a range of a pack, except the erased ones. Returns the offset of the damage
@@ -91,13 +106,14 @@ pub(super) fn scan(
     visit: &mut Visit<'_>,
 ) -> Result<Option<u64>, StoreError> {
     let end = range.end.min(file.len()?);
-    let mut after = range.start;
-    while after < range.end {
-        let at = after.next_multiple_of(ALIGN);
+    let mut frame_end = range.start;
+    while frame_end < range.end {
+        let frame_start = frame_end.next_multiple_of(ALIGN);
         let mut header = [0; HEADER_BYTES];
-        file.read_at(&mut header, at)?;
-        let (Some((hash, len)), Ok(offset)) = (parse_header(&header), u32::try_from(at)) else {
-            return Ok(Some(at));
+        file.read_at(&mut header, frame_start)?;
+        let (Some((hash, len)), Ok(offset)) = (parse_header(&header), u32::try_from(frame_start))
+        else {
+            return Ok(Some(frame_start));
         };
 
         let slot = Slot {
@@ -106,9 +122,9 @@ pub(super) fn scan(
             offset,
             len,
         };
-        after = slot.value().end;
-        if after > end {
-            return Ok(Some(at));
+        frame_end = slot.value().end;
+        if frame_end > end {
+            return Ok(Some(frame_start));
         }
 
         if hash != ERASED_HASH {

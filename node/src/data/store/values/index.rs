@@ -11,16 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, RwLock};
+
+use parking_lot::{Mutex, RwLock};
 
 use super::super::StoreError;
-use super::super::lengths::u64_of;
-use super::super::locks::{locked, read_locked, write_locked};
+use super::super::lengths::to_u64;
 use super::super::open_files::OpenFiles;
 use super::super::registry::is_unreadable;
 use super::frame::{Position, Slot};
 use super::merge::{self, Merge, RunError};
-use super::packs::{PackLengths, Packs, end_of};
+use super::packs::{PackLengths, Packs, end_position};
 use super::run::{self, Run};
 use crate::env::{Disk, OpenMode};
 
@@ -32,7 +32,7 @@ const MERGE_BUDGET_FACTOR: u64 = 8;
 /// The number of runs that one lookup rebuilds before it gives up on the disk.
 const REBUILDS_MAX: usize = 64;
 
-pub(super) struct Index<D: Disk> {
+pub(super) struct ValueIndex<D: Disk> {
     disk: D,
     pub(super) pending_max: AtomicU64,
     pending: Mutex<BTreeMap<String, BTreeSet<Slot>>>,
@@ -44,7 +44,7 @@ pub(super) struct Index<D: Disk> {
 }
 
 /// The result of indexing a part of the packs.
-struct Built {
+struct PartialIndex {
     runs: Vec<Run>,
     /// The slots after the last run.
     rest: Vec<Slot>,
@@ -52,24 +52,28 @@ struct Built {
 }
 
 /// Selects the fewest runs that cover the packs from their start, and not beyond `end`.
-pub(super) fn chain(found: &[Run], end: Position) -> Vec<Run> {
+pub(super) fn covering_runs(candidates: &[Run], end: Position) -> Vec<Run> {
     let mut runs = Vec::new();
     loop {
-        let from = covered(&runs);
+        let from = covered_until(&runs);
         let fits =
             |run: &&Run| run.span.start == from && from < run.span.end && run.span.end <= end;
-        match found.iter().filter(fits).max_by_key(|run| run.span.end) {
+        match candidates
+            .iter()
+            .filter(fits)
+            .max_by_key(|run| run.span.end)
+        {
             Some(run) => runs.push(run.clone()),
             None => return runs,
         }
     }
 }
 
-fn covered(runs: &[Run]) -> Position {
-    runs.last().map_or((0, 0), |run| run.span.end)
+fn covered_until(runs: &[Run]) -> Position {
+    runs.last().map_or(Position::default(), |run| run.span.end)
 }
 
-impl<D: Disk> Index<D> {
+impl<D: Disk> ValueIndex<D> {
     pub(super) fn new(disk: D, pending_max: u64) -> Self {
         Self {
             disk,
@@ -94,15 +98,15 @@ impl<D: Disk> Index<D> {
         mut runs: Vec<Run>,
         end: Position,
     ) -> Result<Vec<StoreError>, StoreError> {
-        let built = self.build(packs, tenant, covered(&runs)..end)?;
+        let built = self.build(packs, tenant, covered_until(&runs)..end)?;
         runs.extend(built.runs);
-        write_locked(&self.runs).insert(tenant.to_owned(), runs);
+        self.runs.write().insert(tenant.to_owned(), runs);
         self.add(tenant, built.rest);
         Ok(built.damages)
     }
 
     pub(super) fn add(&self, tenant: &str, slots: Vec<Slot>) {
-        let mut pending = locked(&self.pending);
+        let mut pending = self.pending.lock();
         pending.entry(tenant.to_owned()).or_default().extend(slots);
     }
 
@@ -112,10 +116,16 @@ impl<D: Disk> Index<D> {
             key,
             ..Slot::default()
         };
-        let pending = locked(&self.pending);
-        let from = pending.get(tenant).into_iter();
-        let from = from.flat_map(|slots| slots.range(least..));
-        from.take_while(|slot| slot.key == key).copied().collect()
+
+        let pending = self.pending.lock();
+        let Some(slots) = pending.get(tenant) else {
+            return Vec::new();
+        };
+        slots
+            .range(least..)
+            .take_while(|slot| slot.key == key)
+            .copied()
+            .collect()
     }
 
     /// Returns all slots of a key, newest first.
@@ -129,7 +139,7 @@ impl<D: Disk> Index<D> {
         let mut slots = self.find_pending(tenant, key);
         let mut found = self.find_in_runs(tenant, key);
         if found.is_err() {
-            let mut merges = locked(&self.merges);
+            let mut merges = self.merges.lock();
             // Another reader may have rebuilt the run meanwhile.
             found = self.find_in_runs(tenant, key);
             for _ in 0..REBUILDS_MAX {
@@ -147,7 +157,7 @@ impl<D: Disk> Index<D> {
 
     fn find_in_runs(&self, tenant: &str, key: u64) -> Result<Vec<Slot>, RunError> {
         let mut found = Vec::new();
-        for run in read_locked(&self.runs).get(tenant).into_iter().flatten() {
+        for run in self.runs.read().get(tenant).into_iter().flatten() {
             let open = || self.disk.open(&run.path, OpenMode::Read);
             let file = self.files.file(run.path.clone(), open);
             let read = file.and_then(|file| run.find(&*file, key, &mut found));
@@ -163,10 +173,10 @@ impl<D: Disk> Index<D> {
         packs: &Packs<D>,
         durable: &PackLengths,
     ) -> Result<(), StoreError> {
-        let mut merges = locked(&self.merges);
+        let mut merges = self.merges.lock();
         let mut budget = self.pending_max().saturating_mul(MERGE_BUDGET_FACTOR);
         for tenant in self.overfull() {
-            let end = durable.get(&tenant).map_or((0, 0), end_of);
+            let end = durable.get(&tenant).map(end_position).unwrap_or_default();
             budget = budget.saturating_add(self.flush(&tenant, end)? * MERGE_BUDGET_FACTOR);
             if let Err(error) = self.begin_merge(&mut merges, &tenant) {
                 self.rebuild(&mut merges, packs, &tenant, error)?;
@@ -176,7 +186,7 @@ impl<D: Disk> Index<D> {
         // The smallest first, so that new runs do not pile up behind a merge that takes minutes.
         merges.sort_by_key(|merge| std::cmp::Reverse(merge.output.run.slots));
         while let Some(mut merge) = merges.pop() {
-            let stepped = match merge.step(&self.disk, &mut budget) {
+            let result = match merge.step(&self.disk, &mut budget) {
                 Ok(None) => {
                     merges.push(merge);
                     break;
@@ -190,7 +200,7 @@ impl<D: Disk> Index<D> {
                     Err(error)
                 }
             };
-            if let Err(error) = stepped {
+            if let Err(error) = result {
                 self.rebuild(&mut merges, packs, &merge.tenant, error)?;
             }
         }
@@ -199,12 +209,16 @@ impl<D: Disk> Index<D> {
 
     /// Returns the tenants with the most pending slots, without which the rest is below the limit.
     fn overfull(&self) -> Vec<String> {
-        let pending = locked(&self.pending);
-        let mut counts: Vec<_> = pending.iter().map(|(name, it)| (it.len(), name)).collect();
+        let pending = self.pending.lock();
+        let mut counts: Vec<_> = pending
+            .iter()
+            .map(|(name, slots)| (slots.len(), name))
+            .collect();
         counts.sort();
+
         let mut sum = 0;
         let over = counts.into_iter().skip_while(|(count, _)| {
-            sum += u64_of(*count);
+            sum += to_u64(*count);
             sum < self.pending_max()
         });
         over.map(|(_, tenant)| tenant.clone()).collect()
@@ -213,7 +227,7 @@ impl<D: Disk> Index<D> {
     /// Moves a tenant's pending slots before `end` to a new run, and returns their number.
     fn flush(&self, tenant: &str, end: Position) -> io::Result<u64> {
         let is_durable = |slot: &Slot| slot.position() < end;
-        let slots: Vec<Slot> = match locked(&self.pending).get(tenant) {
+        let slots: Vec<Slot> = match self.pending.lock().get(tenant) {
             Some(slots) => slots.iter().copied().filter(is_durable).collect(),
             None => Vec::new(),
         };
@@ -221,32 +235,41 @@ impl<D: Disk> Index<D> {
             return Ok(0);
         }
 
-        let from = read_locked(&self.runs).get(tenant).map(|it| covered(it));
+        let from = self.runs.read().get(tenant).map(|runs| covered_until(runs));
         let run = run::write(&self.disk, tenant, from.unwrap_or_default()..end, &slots)?;
-        let mut runs = write_locked(&self.runs);
+        let mut runs = self.runs.write();
         runs.entry(tenant.to_owned()).or_default().push(run);
         drop(runs);
-        if let Some(pending) = locked(&self.pending).get_mut(tenant) {
+
+        if let Some(pending) = self.pending.lock().get_mut(tenant) {
             pending.retain(|slot| !is_durable(slot));
         }
-        Ok(u64_of(slots.len()))
+        Ok(to_u64(slots.len()))
     }
 
     /// Begins a merge of the runs that are newer than those being merged, if one is due.
     fn begin_merge(&self, merges: &mut Vec<Merge<D>>, tenant: &str) -> Result<(), RunError> {
-        let of_tenant = merges.iter().filter(|merge| merge.tenant == tenant);
-        let busy_until = of_tenant.map(|merge| merge.output.run.span.end).max();
-        let mut free = read_locked(&self.runs).get(tenant).cloned();
-        let free = free.get_or_insert_default();
-        free.retain(|run| Some(run.span.start) >= busy_until);
-        merges.extend(Merge::begin(&self.disk, tenant, merge::due(free))?);
+        let busy_until = merges
+            .iter()
+            .filter(|merge| merge.tenant == tenant)
+            .map(|merge| merge.output.run.span.end)
+            .max();
+
+        let mut idle_runs = self.runs.read().get(tenant).cloned().unwrap_or_default();
+        if let Some(busy_until) = busy_until {
+            idle_runs.retain(|run| run.span.start >= busy_until);
+        }
+
+        if let Some(merge) = Merge::begin(&self.disk, tenant, merge::due(&idle_runs))? {
+            merges.push(merge);
+        }
         Ok(())
     }
 
     /// Replaces the runs within a span, and deletes their files.
     fn replace(&self, tenant: &str, span: &Range<Position>, new: Vec<Run>) {
-        let mut all = write_locked(&self.runs);
-        let runs = all.entry(tenant.to_owned()).or_default();
+        let mut runs_by_tenant = self.runs.write();
+        let runs = runs_by_tenant.entry(tenant.to_owned()).or_default();
         let from = runs.partition_point(|run| run.span.start < span.start);
         let to = runs.partition_point(|run| run.span.start < span.end);
         let mut old: Vec<Run> = runs.splice(from..to, new).collect();
@@ -256,7 +279,7 @@ impl<D: Disk> Index<D> {
 
         // A rebuilt run may have the name of the damaged one.
         old.retain(|run| !runs.contains(run));
-        drop(all);
+        drop(runs_by_tenant);
         self.delete(&old);
     }
 
@@ -276,20 +299,26 @@ impl<D: Disk> Index<D> {
         RunError { run, error }: RunError,
     ) -> Result<(), StoreError> {
         let is_damage = is_unreadable(&error) || error.kind() == io::ErrorKind::NotFound;
-        let Some(run) = run.filter(|_| is_damage) else {
-            return Err(error.into());
+        let run = match run {
+            Some(run) if is_damage => run,
+            _ => return Err(error.into()),
         };
 
         tracing::error!(file = run.path, problem = %error, "rebuilding a part of the index of values");
         for merge in merges.extract_if(.., |merge| merge.tenant == tenant) {
             merge.output.abandon(&self.disk);
         }
+
         let mut built = self.build(packs, tenant, run.span.clone())?;
-        let from = built.runs.last().map_or(run.span.start, |it| it.span.end);
+        let from = built
+            .runs
+            .last()
+            .map_or(run.span.start, |last| last.span.end);
         built.rest.sort();
         let last = run::write(&self.disk, tenant, from..run.span.end, &built.rest)?;
         built.runs.push(last);
         self.replace(tenant, &run.span, built.runs);
+
         for damage in built.damages {
             tracing::error!(problem = %damage, "some values are missing from the index");
         }
@@ -302,12 +331,12 @@ impl<D: Disk> Index<D> {
         packs: &Packs<D>,
         tenant: &str,
         span: Range<Position>,
-    ) -> Result<Built, StoreError> {
+    ) -> Result<PartialIndex, StoreError> {
         let mut runs = Vec::new();
         let mut rest = Vec::new();
         let mut from = span.start;
         let damages = packs.scan(tenant, &span, &mut |slot, _| {
-            if u64_of(rest.len()) >= self.pending_max() {
+            if to_u64(rest.len()) >= self.pending_max() {
                 rest.sort();
                 runs.push(run::write(
                     &self.disk,
@@ -315,15 +344,16 @@ impl<D: Disk> Index<D> {
                     from..slot.position(),
                     &rest,
                 )?);
-                let merged = self.merge_now(tenant, &mut runs);
-                merged.map_err(|failed| failed.error)?;
+                self.merge_now(tenant, &mut runs)
+                    .map_err(|failed| failed.error)?;
                 from = slot.position();
                 rest.clear();
             }
             rest.push(slot);
             Ok(())
         })?;
-        Ok(Built {
+
+        Ok(PartialIndex {
             runs,
             rest,
             damages,
@@ -334,7 +364,8 @@ impl<D: Disk> Index<D> {
     fn merge_now(&self, tenant: &str, runs: &mut Vec<Run>) -> Result<(), RunError> {
         let inputs = runs.split_off(runs.len() - merge::due(runs).len());
         if let Some(mut merge) = Merge::begin(&self.disk, tenant, &inputs)? {
-            runs.extend(merge.step(&self.disk, &mut { u64::MAX })?);
+            let mut unlimited_budget = u64::MAX;
+            runs.extend(merge.step(&self.disk, &mut unlimited_budget)?);
             self.delete(&inputs);
         }
         Ok(())

@@ -52,7 +52,7 @@ impl ObjectId {
     }
 
     /// Returns the pack and the object that a key table's name stands for.
-    pub(super) fn of_table(name: &str) -> Option<(u32, Self)> {
+    pub(super) fn parse_table_name(name: &str) -> Option<(u32, Self)> {
         let (pack, id) = name.split_once('-')?;
         let id = hex::decode(id).ok()?.try_into().ok()?;
         Some((pack.parse().ok()?, Self(id)))
@@ -73,7 +73,8 @@ impl Row {
     /// Encrypts a value to the end of `object`, and returns its row.
     pub(in crate::data::store) fn seal(
         object: &mut Vec<u8>,
-        (slot, hash): (Slot, &[u8; 32]),
+        slot: Slot,
+        hash: &[u8; 32],
         value: &[u8],
         key: Zeroizing<[u8; 32]>,
     ) -> Self {
@@ -84,6 +85,7 @@ impl Row {
             hash_start: hash.first_chunk().copied().unwrap_or_default(),
             key,
         };
+
         let sealed = row.cipher().encrypt([LABEL], value);
         object.extend(sealed.expect("invariant: one header is within the limit"));
         row
@@ -92,7 +94,7 @@ impl Row {
     /// Decrypts this row's part of the object; `None` if that is not the value.
     pub(in crate::data::store) fn open(&self, sealed: &[u8]) -> Option<Vec<u8>> {
         let value = self.cipher().decrypt([LABEL], sealed).ok()?;
-        self.is_of(&sha3_256(&value)).then_some(value)
+        self.matches_hash(&sha3_256(&value)).then_some(value)
     }
 
     fn cipher(&self) -> Aes256Siv {
@@ -117,7 +119,7 @@ impl Row {
         }
     }
 
-    pub(super) fn is_of(&self, hash: &[u8; 32]) -> bool {
+    pub(super) fn matches_hash(&self, hash: &[u8; 32]) -> bool {
         hash.starts_with(&self.hash_start) && !self.is_erased()
     }
 
@@ -126,7 +128,8 @@ impl Row {
     }
 
     pub(super) fn erase(&mut self) {
-        (self.hash_start, *self.key) = Default::default();
+        self.hash_start = [0; 16];
+        *self.key = [0; 32];
     }
 
     pub(super) fn encode(&self) -> Zeroizing<Vec<u8>> {
@@ -134,6 +137,7 @@ impl Row {
         row.u32_le(self.offset).u32_le(self.len);
         row.u32_le(self.object_offset);
         row.raw(&self.hash_start).raw(&*self.key);
+
         let mut row = Zeroizing::new(row.finish());
         let crc = crc32c::crc32c(&row);
         row.extend_from_slice(&crc.to_le_bytes());
@@ -159,7 +163,7 @@ impl Row {
 }
 
 /// The result of searching a key table.
-pub(super) enum Search {
+pub(super) enum RowSearch {
     /// The row, with its offset in the table.
     Found(u64, Row),
     /// No intact row matches. If a damaged one did, its offset is among these.
@@ -167,10 +171,11 @@ pub(super) enum Search {
 }
 
 /// Finds the row of the frame that was at `offset` in the pack. Damaged rows hide no others.
-pub(super) fn search(table: &impl DiskFile, offset: u32) -> io::Result<Search> {
+pub(super) fn search(table: &impl DiskFile, offset: u32) -> io::Result<RowSearch> {
     let mut rows = 0..table.len()?.div_ceil(ROW_LEN);
     let mut damaged = Vec::new();
     while !rows.is_empty() {
+        // A binary search, whose pivot is the first intact row from the middle on.
         let middle = rows.start.midpoint(rows.end);
         let mut intact = None;
         for number in middle..rows.end {
@@ -181,16 +186,18 @@ pub(super) fn search(table: &impl DiskFile, offset: u32) -> io::Result<Search> {
                 break;
             }
             // An erasure leaves zeros in place of a damaged row.
-            damaged.extend((*bytes != [0; ROW_BYTES]).then_some(number * ROW_LEN));
+            if *bytes != [0; ROW_BYTES] {
+                damaged.push(number * ROW_LEN);
+            }
         }
 
         match intact {
             Some((number, row)) if row.offset == offset => {
-                return Ok(Search::Found(number * ROW_LEN, row));
+                return Ok(RowSearch::Found(number * ROW_LEN, row));
             }
             Some((number, row)) if row.offset < offset => rows.start = number + 1,
             _ => rows.end = middle,
         }
     }
-    Ok(Search::Absent { damaged })
+    Ok(RowSearch::Absent { damaged })
 }

@@ -53,7 +53,8 @@ pub(super) fn due(mut runs: &[Run]) -> &[Run] {
         if !later.is_empty() && oldest.slots * RATIO <= slots {
             break;
         }
-        (runs, slots) = (later, slots - oldest.slots);
+        slots -= oldest.slots;
+        runs = later;
     }
     runs
 }
@@ -90,14 +91,19 @@ impl<D: Disk> Merge<D> {
     /// Merges as many slots as `budget` allows, and deducts them. Returns the run once it is durable.
     pub(super) fn step(&mut self, disk: &D, budget: &mut u64) -> Result<Option<Run>, RunError> {
         while *budget > 0 {
-            let left = self.inputs.iter_mut().filter(|it| !it.slots.is_empty());
-            let Some(least) = left.min_by_key(|input| input.slots.last().copied()) else {
+            let unfinished = self
+                .inputs
+                .iter_mut()
+                .filter(|input| !input.slots.is_empty());
+            let Some(least) = unfinished.min_by_key(|input| input.slots.last().copied()) else {
                 return Ok(Some(self.output.finish(disk)?));
             };
+
             self.output.push(least.slots.pop().unwrap_or_default())?;
             least.refill()?;
             *budget -= 1;
         }
+
         self.output.sync()?;
         Ok(None)
     }

@@ -19,22 +19,21 @@ mod run;
 mod writer;
 
 use std::collections::BTreeSet;
-use std::sync::RwLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use candor_ledger::digest::sha3_256;
+use parking_lot::RwLock;
 
 use self::frame::{ERASED_HASH, Position, Slot};
-use self::index::Index;
+use self::index::ValueIndex;
 pub(crate) use self::key_table::ObjectId;
 pub(super) use self::key_table::Row;
 use self::packs::Packs;
 pub(crate) use self::packs::{ArchivedPack, LocalPack};
-pub(super) use self::packs::{Frame, PackLengths, Part};
+pub(super) use self::packs::{Frame, FramePart, PackLengths};
 pub(super) use self::writer::PackWriter;
 use super::StoreError;
-use super::locks::{read_locked, write_locked};
 use super::value_cache::ValueCache;
 use crate::env::Disk;
 
@@ -46,7 +45,7 @@ pub const PACK_BYTES_MAX: u64 = 256 * 1024 * 1024;
 const ERASED_MIN: usize = 32_768;
 
 /// A value's tenant and hash.
-type Name = (String, [u8; 32]);
+type ValueId = (String, [u8; 32]);
 
 /// A value with its SHA3-256, so that it is hashed only once.
 #[derive(Clone, Copy, Debug)]
@@ -81,14 +80,14 @@ impl<'a> HashedValue<'a> {
 /// The stored values. Apply changes them, and all readers share them.
 pub(super) struct Values<D: Disk> {
     pub(super) packs: Packs<D>,
-    index: Index<D>,
+    index: ValueIndex<D>,
     /// The latest erasures, in two generations. A fetch that began earlier may still deliver one of
     /// these values.
-    erased: RwLock<[BTreeSet<Name>; 2]>,
+    erased: RwLock<[BTreeSet<ValueId>; 2]>,
     /// The number of generations that were dropped.
     erased_epoch: AtomicU64,
     /// The values that will be removed unless they turn out to be needed.
-    marked: RwLock<BTreeSet<Name>>,
+    marked: RwLock<BTreeSet<ValueId>>,
     /// The frames that were found damaged, so that their values can be stored again.
     damaged: RwLock<BTreeSet<(String, Position)>>,
     /// Held for writing while a value is overwritten, which a reader could take for damage.
@@ -97,7 +96,7 @@ pub(super) struct Values<D: Disk> {
 }
 
 /// The newest intact copy of a value.
-pub(super) enum Stored {
+pub(super) enum StoredValue {
     Local(Vec<u8>),
     Archived(ArchivedPack, Row),
 }
@@ -107,7 +106,7 @@ impl<D: Disk> Values<D> {
     pub(super) fn new(disk: &D, pending_max: u64) -> Self {
         Self {
             packs: Packs::new(disk.clone()),
-            index: Index::new(disk.clone(), pending_max),
+            index: ValueIndex::new(disk.clone(), pending_max),
             erased: RwLock::default(),
             erased_epoch: AtomicU64::new(0),
             marked: RwLock::default(),
@@ -133,27 +132,32 @@ impl<D: Disk> Values<D> {
     /// Returns whether a value is stored, without reading it.
     pub(super) fn has(&self, tenant: &str, hash: &[u8; 32]) -> bool {
         let slots = self.slots(tenant, hash);
-        let stored = slots.and_then(|slots| self.newest(tenant, hash, slots, Part::Header));
+        let stored = slots.and_then(|slots| self.newest(tenant, hash, slots, FramePart::Header));
         matches!(stored, Ok(Some(_)))
     }
 
     /// Returns whether a value needs a new frame. An archived one does, because it is in use again.
-    fn wants(&self, tenant: &str, value: &HashedValue<'_>) -> Result<bool, StoreError> {
+    fn needs_frame(&self, tenant: &str, value: &HashedValue<'_>) -> Result<bool, StoreError> {
         if self.is_erased(tenant, &value.hash) {
             return Ok(false);
         }
+
         let slots = if value.is_unique {
             self.index.find_pending(tenant, frame::key(&value.hash))
         } else {
             self.slots(tenant, &value.hash)?
         };
-        let stored = self.newest(tenant, &value.hash, slots, Part::Header);
-        Ok(!matches!(stored, Ok(Some(Stored::Local(_)))))
+        let stored = self.newest(tenant, &value.hash, slots, FramePart::Header);
+        Ok(!matches!(stored, Ok(Some(StoredValue::Local(_)))))
     }
 
     /// Reads a value and verifies its hash, or finds it in the archive; `None` if it is not stored.
-    pub(super) fn read(&self, tenant: &str, hash: &[u8; 32]) -> Result<Option<Stored>, StoreError> {
-        self.newest(tenant, hash, self.slots(tenant, hash)?, Part::Whole)
+    pub(super) fn read(
+        &self,
+        tenant: &str,
+        hash: &[u8; 32],
+    ) -> Result<Option<StoredValue>, StoreError> {
+        self.newest(tenant, hash, self.slots(tenant, hash)?, FramePart::Whole)
     }
 
     fn newest(
@@ -161,22 +165,22 @@ impl<D: Disk> Values<D> {
         tenant: &str,
         hash: &[u8; 32],
         slots: Vec<Slot>,
-        part: Part,
-    ) -> Result<Option<Stored>, StoreError> {
+        part: FramePart,
+    ) -> Result<Option<StoredValue>, StoreError> {
         let mut damage = None;
         for slot in slots {
             if self.is_damaged(tenant, slot) {
                 continue;
             }
             match self.frame(tenant, hash, slot, part)? {
-                Frame::Local(value) => return Ok(Some(Stored::Local(value))),
-                Frame::Archived(pack, row) => return Ok(Some(Stored::Archived(pack, row))),
+                Frame::Local(value) => return Ok(Some(StoredValue::Local(value))),
+                Frame::Archived(pack, row) => return Ok(Some(StoredValue::Archived(pack, row))),
                 Frame::Damaged(file) => damage = Some((slot, file)),
                 Frame::Other => {}
             }
         }
 
-        let (Some((slot, file)), Part::Whole) = (damage, part) else {
+        let (Some((slot, file)), FramePart::Whole) = (damage, part) else {
             return Ok(None);
         };
         self.set_damaged(tenant, slot);
@@ -194,11 +198,11 @@ impl<D: Disk> Values<D> {
         tenant: &str,
         hash: &[u8; 32],
         slot: Slot,
-        part: Part,
+        part: FramePart,
     ) -> std::io::Result<Frame> {
         match self.packs.read(tenant, hash, slot, part)? {
             Frame::Damaged(_) => {
-                let _unchanged = read_locked(&self.wiping);
+                let _unchanged = self.wiping.read();
                 self.packs.read(tenant, hash, slot, part)
             }
             frame => Ok(frame),
@@ -211,34 +215,36 @@ impl<D: Disk> Values<D> {
         tenant: &str,
         pack: u32,
     ) -> Result<Vec<(Slot, [u8; 32])>, StoreError> {
-        // As in `frame`.
+        // A concurrent erasure can look like damage, so retry while none is in progress.
         self.packs.frames(tenant, pack).or_else(|_| {
-            let _unchanged = read_locked(&self.wiping);
+            let _unchanged = self.wiping.read();
             self.packs.frames(tenant, pack)
         })
     }
 
     /// Runs `wipe`, which overwrites a value, and drops the value from the cache.
-    fn wiping(
+    fn with_wipe_lock(
         &self,
         tenant: &str,
         hash: &[u8; 32],
         wipe: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let _changing = write_locked(&self.wiping);
+        let _changing = self.wiping.write();
         let wiped = wipe();
         self.cache.forget(tenant, hash);
         wiped
     }
 
     fn is_damaged(&self, tenant: &str, slot: Slot) -> bool {
-        let damaged = read_locked(&self.damaged);
+        let damaged = self.damaged.read();
         !damaged.is_empty() && damaged.contains(&(tenant.to_owned(), slot.position()))
     }
 
     /// Makes reads skip a frame, so that its value counts as missing.
     pub(super) fn set_damaged(&self, tenant: &str, slot: Slot) {
-        write_locked(&self.damaged).insert((tenant.to_owned(), slot.position()));
+        self.damaged
+            .write()
+            .insert((tenant.to_owned(), slot.position()));
     }
 
     /// Returns a recently served value from memory, or else calls `read`.
@@ -251,6 +257,7 @@ impl<D: Disk> Values<D> {
         if let Some(value) = self.cache.get(tenant, hash) {
             return Ok(Some(value));
         }
+
         let value = read()?.map(Bytes::from);
         if let Some(value) = &value {
             let is_erased = || self.is_erased(tenant, hash);
@@ -261,7 +268,7 @@ impl<D: Disk> Values<D> {
 
     /// Prevents a value from being stored again by a fetch that is in progress.
     pub(super) fn set_erased(&self, tenant: &str, hash: &[u8; 32]) {
-        let [young, old] = &mut *write_locked(&self.erased);
+        let [young, old] = &mut *self.erased.write();
         if young.len() >= ERASED_MIN {
             *old = std::mem::take(young);
             self.erased_epoch.fetch_add(1, Ordering::AcqRel);
@@ -270,7 +277,7 @@ impl<D: Disk> Values<D> {
     }
 
     pub(super) fn is_erased(&self, tenant: &str, hash: &[u8; 32]) -> bool {
-        let [young, old] = &*read_locked(&self.erased);
+        let [young, old] = &*self.erased.read();
         let name = || (tenant.to_owned(), *hash);
         !young.is_empty() && (young.contains(&name()) || old.contains(&name()))
     }
@@ -281,31 +288,33 @@ impl<D: Disk> Values<D> {
     }
 
     /// Returns the tenant and hash of a marked value, if any is left.
-    pub(super) fn first_marked(&self) -> Option<Name> {
-        read_locked(&self.marked).first().cloned()
+    pub(super) fn first_marked(&self) -> Option<ValueId> {
+        self.marked.read().first().cloned()
     }
 
     /// Marks every value of the readable local packs for removal.
     pub(super) fn mark_all(&self) {
         let mut marked = BTreeSet::new();
         for (tenant, lengths) in self.packs.lengths() {
-            let span = (0, 0)..packs::end_of(&lengths);
+            let span = Position::default()..packs::end_position(&lengths);
             drop(self.packs.scan(&tenant, &span, &mut |_, hash| {
-                marked.extend((hash != ERASED_HASH).then(|| (tenant.clone(), hash)));
+                if hash != ERASED_HASH {
+                    marked.insert((tenant.clone(), hash));
+                }
                 Ok(())
             }));
         }
-        *write_locked(&self.marked) = marked;
+        *self.marked.write() = marked;
     }
 
     /// Marks one value; `false` if it is not stored.
     pub(super) fn mark(&self, tenant: &str, hash: &[u8; 32]) -> bool {
-        self.has(tenant, hash) && write_locked(&self.marked).insert((tenant.to_owned(), *hash))
+        self.has(tenant, hash) && self.marked.write().insert((tenant.to_owned(), *hash))
     }
 
     /// Clears a value's mark, and returns whether it had one.
     pub(super) fn unmark(&self, tenant: &str, hash: &[u8; 32]) -> bool {
-        let mut marked = write_locked(&self.marked);
+        let mut marked = self.marked.write();
         !marked.is_empty() && marked.remove(&(tenant.to_owned(), *hash))
     }
 }

@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, RwLock};
 
 use candor_ledger::digest::sha3_256;
+use parking_lot::RwLock;
 use zeroize::Zeroizing;
 
-use super::super::lengths::usize_of;
-use super::super::locks::{read_locked, write_locked};
+use super::super::lengths::to_usize;
 use super::super::open_files::OpenFiles;
 use super::super::{StoreError, names};
 use super::frame::{self, ALIGN, HEADER_BYTES, Position, Slot, Visit};
-use super::key_table::{self, ObjectId, Row, Search};
+use super::key_table::{self, ObjectId, Row, RowSearch};
 use crate::env::{Disk, DiskFile, OpenMode};
 
 /// The number of packs and key tables held open for readers.
@@ -24,21 +24,23 @@ const OPEN_FILES_MAX: usize = 64;
 pub(in crate::data::store) type PackLengths = BTreeMap<String, BTreeMap<u32, u64>>;
 
 /// Returns the position after a tenant's last frame.
-pub(super) fn end_of(lengths: &BTreeMap<u32, u64>) -> Position {
-    let last = lengths.last_key_value();
-    last.map_or((0, 0), |(number, len)| (*number, *len))
+pub(super) fn end_position(lengths: &BTreeMap<u32, u64>) -> Position {
+    match lengths.last_key_value() {
+        Some((&pack, &len)) => Position::new(pack, len),
+        None => Position::default(),
+    }
 }
 
 pub(in crate::data::store) struct Packs<D: Disk> {
     disk: D,
     files: OpenFiles<String, D::File>,
-    pub(super) tenants: RwLock<BTreeMap<String, Tenant>>,
+    pub(super) tenants: RwLock<BTreeMap<String, TenantPacks>>,
     /// Set while the node fetches the values of a snapshot, most of which are old.
     pub(in crate::data::store) is_catching_up: AtomicBool,
 }
 
 #[derive(Default)]
-pub(super) struct Tenant {
+pub(super) struct TenantPacks {
     pub(super) lengths: BTreeMap<u32, u64>,
     /// Whether the newest pack has a damaged header or tail, so that no frame may be appended to it.
     pub(super) is_torn: bool,
@@ -70,7 +72,7 @@ pub(crate) struct ArchivedPack {
 
 /// How much of a local frame to read.
 #[derive(Clone, Copy)]
-pub(in crate::data::store) enum Part {
+pub(in crate::data::store) enum FramePart {
     Header,
     Whole,
 }
@@ -98,24 +100,31 @@ impl<D: Disk> Packs<D> {
 
     /// Returns the pack lengths to store in a marker.
     pub(in crate::data::store) fn lengths(&self) -> PackLengths {
-        let tenants = read_locked(&self.tenants);
-        let lengths = |(name, tenant): (&String, &Tenant)| (name.clone(), tenant.lengths.clone());
+        let tenants = self.tenants.read();
+        let lengths =
+            |(name, tenant): (&String, &TenantPacks)| (name.clone(), tenant.lengths.clone());
         tenants.iter().map(lengths).collect()
     }
 
     /// Returns the packs that are not empty and can move to the archive.
     pub(in crate::data::store) fn local(&self) -> Vec<LocalPack> {
         let mut packs = Vec::new();
-        for (name, tenant) in &*read_locked(&self.tenants) {
-            let stays =
-                |number| tenant.archived.contains_key(number) || tenant.pinned.contains(number);
-            let movable = tenant.lengths.iter().filter(|it| *it.1 > 0 && !stays(it.0));
-            packs.extend(movable.map(|(number, _)| LocalPack {
-                tenant: name.clone(),
-                number: *number,
-                is_open: *number == end_of(&tenant.lengths).0,
-                is_fetched: tenant.fetched.contains(number),
-            }));
+        for (name, tenant) in &*self.tenants.read() {
+            for (number, len) in &tenant.lengths {
+                if *len == 0
+                    || tenant.archived.contains_key(number)
+                    || tenant.pinned.contains(number)
+                {
+                    continue;
+                }
+
+                packs.push(LocalPack {
+                    tenant: name.clone(),
+                    number: *number,
+                    is_open: *number == end_position(&tenant.lengths).pack,
+                    is_fetched: tenant.fetched.contains(number),
+                });
+            }
         }
         packs
     }
@@ -123,8 +132,11 @@ impl<D: Disk> Packs<D> {
     /// Returns the archived packs that have an object.
     pub(in crate::data::store) fn archived(&self) -> Vec<ArchivedPack> {
         let mut packs = Vec::new();
-        for (name, tenant) in &*read_locked(&self.tenants) {
-            let stored = tenant.archived.iter().filter(|it| *it.1 != ObjectId::NONE);
+        for (name, tenant) in &*self.tenants.read() {
+            let stored = tenant
+                .archived
+                .iter()
+                .filter(|(_, id)| **id != ObjectId::NONE);
             packs.extend(stored.map(|(number, id)| ArchivedPack {
                 tenant: name.clone(),
                 number: *number,
@@ -136,21 +148,22 @@ impl<D: Disk> Packs<D> {
 
     /// Returns the bytes of the local packs and their index, and of the key tables.
     pub(in crate::data::store) fn local_bytes(&self) -> u64 {
-        let tenants: Vec<String> = read_locked(&self.tenants).keys().cloned().collect();
-        let dirs = tenants.iter();
-        let dirs = dirs.flat_map(|name| [names::tenant_dir(name), names::keys_dir(name)]);
+        let tenants: Vec<String> = self.tenants.read().keys().cloned().collect();
+        let dirs = tenants
+            .iter()
+            .flat_map(|name| [names::tenant_dir(name), names::keys_dir(name)]);
         // A listing fails if a file is deleted meanwhile.
         let list = |dir: String| self.disk.list(&dir).or_else(|_| self.disk.list(&dir));
         dirs.flat_map(list).flatten().map(|file| file.len).sum()
     }
 
     pub(super) fn object(&self, tenant: &str, pack: u32) -> Option<ObjectId> {
-        let tenants = read_locked(&self.tenants);
+        let tenants = self.tenants.read();
         tenants.get(tenant)?.archived.get(&pack).copied()
     }
 
-    pub(super) fn change<T>(&self, tenant: &str, change: impl FnOnce(&mut Tenant) -> T) -> T {
-        let mut tenants = write_locked(&self.tenants);
+    pub(super) fn change<T>(&self, tenant: &str, change: impl FnOnce(&mut TenantPacks) -> T) -> T {
+        let mut tenants = self.tenants.write();
         change(tenants.entry(tenant.to_owned()).or_default())
     }
 
@@ -161,23 +174,28 @@ impl<D: Disk> Packs<D> {
 
     /// Returns the position of a tenant's next frame.
     pub(super) fn next_position(&self, tenant: &str, pack_bytes_max: u64) -> Position {
-        let tenants = read_locked(&self.tenants);
+        let tenants = self.tenants.read();
         let Some(tenant) = tenants.get(tenant) else {
-            return (0, 0);
+            return Position::default();
         };
-        let (number, len) = end_of(&tenant.lengths);
-        if tenant.is_torn || len >= pack_bytes_max || tenant.archived.contains_key(&number) {
-            return (number + 1, 0);
+
+        let end = end_position(&tenant.lengths);
+        if tenant.is_torn || end.offset >= pack_bytes_max || tenant.archived.contains_key(&end.pack)
+        {
+            return Position::new(end.pack + 1, 0);
         }
-        (number, len.next_multiple_of(ALIGN))
+        Position::new(end.pack, end.offset.next_multiple_of(ALIGN))
     }
 
     /// Records that a tenant's frames now end at a position.
-    pub(super) fn grown(&self, tenant: &str, (pack, len): Position) {
+    pub(super) fn set_end(&self, tenant: &str, end: Position) {
         self.change(tenant, |tenant| {
-            let is_new = tenant.lengths.insert(pack, len).is_none();
-            if is_new && self.is_catching_up.load(Ordering::Relaxed) {
-                tenant.fetched.extend(pack.checked_sub(1));
+            let is_new = tenant.lengths.insert(end.pack, end.offset).is_none();
+            if is_new
+                && self.is_catching_up.load(Ordering::Relaxed)
+                && let Some(closed_pack) = end.pack.checked_sub(1)
+            {
+                tenant.fetched.insert(closed_pack);
             }
             tenant.is_torn = false;
         });
@@ -207,7 +225,7 @@ impl<D: Disk> Packs<D> {
         tenant: &str,
         hash: &[u8; 32],
         slot: Slot,
-        part: Part,
+        part: FramePart,
     ) -> io::Result<Frame> {
         let Some(id) = self.object(tenant, slot.pack) else {
             return match self.read_local(tenant, hash, slot, part)? {
@@ -226,11 +244,11 @@ impl<D: Disk> Packs<D> {
         };
 
         Ok(match key_table::search(&*table, slot.offset)? {
-            Search::Found(_, row) if row.is_of(hash) => {
+            RowSearch::Found(_, row) if row.matches_hash(hash) => {
                 let tenant = tenant.to_owned();
                 Frame::Archived(ArchivedPack { tenant, number, id }, row)
             }
-            Search::Absent { damaged } if !damaged.is_empty() => Frame::Damaged(path),
+            RowSearch::Absent { damaged } if !damaged.is_empty() => Frame::Damaged(path),
             _ => Frame::Other,
         })
     }
@@ -240,7 +258,7 @@ impl<D: Disk> Packs<D> {
         tenant: &str,
         hash: &[u8; 32],
         slot: Slot,
-        part: Part,
+        part: FramePart,
     ) -> io::Result<Frame> {
         let path = names::pack(tenant, slot.pack);
         let Some(file) = self.open(&path)? else {
@@ -248,15 +266,15 @@ impl<D: Disk> Packs<D> {
         };
 
         let len = match part {
-            Part::Header => 0,
-            Part::Whole => usize_of(slot.len.into()),
+            FramePart::Header => 0,
+            FramePart::Whole => to_usize(slot.len.into()),
         };
         let mut bytes = vec![0; HEADER_BYTES + len];
         let is_complete = file.read_at(&mut bytes, slot.offset.into())? == bytes.len();
         let header = frame::parse_header(&bytes);
         bytes.drain(..HEADER_BYTES);
 
-        let is_intact = || matches!(part, Part::Header) || sha3_256(&bytes) == *hash;
+        let is_intact = || matches!(part, FramePart::Header) || sha3_256(&bytes) == *hash;
         Ok(match header {
             Some((found, _)) if found != *hash => Frame::Other,
             Some(_) if is_complete && is_intact() => Frame::Local(bytes),
@@ -283,8 +301,10 @@ impl<D: Disk> Packs<D> {
     ) -> Result<Vec<StoreError>, StoreError> {
         let lengths = self.change(tenant, |tenant| tenant.lengths.clone());
         let mut damages = Vec::new();
-        for (&pack, &len) in lengths.range(span.start.0..=span.end.0) {
-            let range = span.start.max((pack, 0)).1..span.end.min((pack, len)).1;
+        for (&pack, &len) in lengths.range(span.start.pack..=span.end.pack) {
+            let start = span.start.max(Position::new(pack, 0));
+            let end = span.end.min(Position::new(pack, len));
+            let range = start.offset..end.offset;
             if range.is_empty() {
                 continue;
             }
@@ -293,10 +313,12 @@ impl<D: Disk> Packs<D> {
             let path = names::pack(tenant, pack);
             let file = self.open(&path)?;
             if let Some(id) = self.object(tenant, pack) {
-                let rows = self.rows(&id.table(tenant, pack))?;
-                let slots = rows.iter().map(|row| row.slot(pack));
-                let mut slots = slots.filter(|slot| span.contains(&slot.position()));
-                slots.try_for_each(|slot| visit(slot, frame::ERASED_HASH))?;
+                for row in self.rows(&id.table(tenant, pack))? {
+                    let slot = row.slot(pack);
+                    if span.contains(&slot.position()) {
+                        visit(slot, frame::ERASED_HASH)?;
+                    }
+                }
                 continue;
             }
 
@@ -307,7 +329,11 @@ impl<D: Disk> Packs<D> {
             if let Some(offset) = damage {
                 let expected = format!("frames up to byte `{len}`");
                 damages.push(StoreError::damaged(path, offset, expected, "none there"));
-                self.change(tenant, |it| it.is_torn |= end_of(&it.lengths).0 == pack);
+                self.change(tenant, |tenant| {
+                    if end_position(&tenant.lengths).pack == pack {
+                        tenant.is_torn = true;
+                    }
+                });
             }
         }
         Ok(damages)
@@ -320,10 +346,15 @@ impl<D: Disk> Packs<D> {
         pack: u32,
     ) -> Result<Vec<(Slot, [u8; 32])>, StoreError> {
         let mut frames = Vec::new();
-        let mut damages = self.scan(tenant, &((pack, 0)..(pack + 1, 0)), &mut |slot, hash| {
+        let span = Position::new(pack, 0)..Position::new(pack + 1, 0);
+        let mut damages = self.scan(tenant, &span, &mut |slot, hash| {
             frames.push((slot, hash));
             Ok(())
         })?;
-        damages.pop().map_or(Ok(frames), Err)
+
+        match damages.pop() {
+            Some(damage) => Err(damage),
+            None => Ok(frames),
+        }
     }
 }

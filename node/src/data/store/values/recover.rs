@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::truncate::{list, remove, truncate_dir};
 use super::super::{StoreError, names};
 use super::Values;
-use super::index::chain;
+use super::index::covering_runs;
 use super::key_table::ObjectId;
-use super::packs::{PackLengths, end_of};
+use super::packs::{PackLengths, end_position};
 use super::run::Run;
 use crate::env::Disk;
 
@@ -42,36 +42,46 @@ impl<D: Disk> Values<D> {
         lengths: &BTreeMap<u32, u64>,
     ) -> Result<Vec<StoreError>, StoreError> {
         let dir = names::tenant_dir(tenant);
-        let end = end_of(lengths);
+        let end = end_position(lengths);
         let archived = key_tables(disk, tenant)?;
 
         // The index of archived packs is written here, even if the directory was lost.
         disk.create_dir_all(&dir)?;
         let mut runs = Vec::new();
-        let mut found = BTreeMap::new();
+        let mut file_lengths = BTreeMap::new();
         for file in disk.list(&dir)? {
-            runs.extend(Run::named(tenant, &file.name));
-            found.insert(format!("{dir}/{}", file.name), file.len);
+            if let Some(run) = Run::from_file_name(tenant, &file.name) {
+                runs.push(run);
+            }
+            file_lengths.insert(format!("{dir}/{}", file.name), file.len);
         }
 
-        let runs = chain(&runs, end);
+        let runs = covering_runs(&runs, end);
         let mut keep: BTreeMap<_, _> = runs.iter().map(|run| (run.path.clone(), None)).collect();
         let mut damages = Vec::new();
         let mut is_torn = false;
-        for (number, len) in lengths.iter().filter(|it| !archived.contains_key(it.0)) {
+        for (number, len) in lengths {
+            if archived.contains_key(number) {
+                continue;
+            }
+
             let path = names::pack(tenant, *number);
-            let actual = found.get(&path).copied().unwrap_or(0);
+            let actual = file_lengths.get(&path).copied().unwrap_or(0);
+            // Only the newest pack is appended to, so the last iteration decides.
             is_torn = actual < *len;
             if is_torn {
-                let [expected, found] = [*len, actual].map(|len| format!("`{len}` bytes"));
+                let expected = format!("`{len}` bytes");
+                let found = format!("`{actual}` bytes");
                 damages.push(StoreError::damaged(&path, actual, expected, found));
             }
             keep.insert(path, Some(*len));
         }
 
         truncate_dir(disk, &dir, &keep)?;
-        self.packs.change(tenant, |it| {
-            (it.lengths, it.archived, it.is_torn) = (lengths.clone(), archived, is_torn);
+        self.packs.change(tenant, |packs| {
+            packs.lengths = lengths.clone();
+            packs.archived = archived;
+            packs.is_torn = is_torn;
         });
         damages.extend(self.index.load(&self.packs, tenant, runs, end)?);
         Ok(damages)
@@ -87,7 +97,9 @@ fn key_tables<D: Disk>(disk: &D, tenant: &str) -> Result<BTreeMap<u32, ObjectId>
         if file.name.rsplit('.').next() == Some("tmp") {
             disk.remove_file(&format!("{dir}/{}", file.name))?;
         }
-        tables.extend(ObjectId::of_table(&file.name));
+        if let Some((pack, id)) = ObjectId::parse_table_name(&file.name) {
+            tables.insert(pack, id);
+        }
     }
 
     if !files.is_empty() {

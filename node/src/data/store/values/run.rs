@@ -12,13 +12,16 @@
 use std::io;
 use std::ops::Range;
 
-use super::super::lengths::{bytes_of, u64_of, usize_of};
+use super::super::lengths::{byte_len, to_u64, to_usize};
 use super::super::names;
 use super::frame::{Position, Slot};
 use crate::env::{Disk, DiskFile, OpenMode};
 
 const EXTENSION: &str = ".index";
 const SLOT_BYTES: usize = 20;
+const CRC_BYTES: usize = 4;
+/// The number of steps in which a search interpolates, before it falls back to bisection.
+const INTERPOLATION_STEPS: u32 = 4;
 const BLOCK_SLOTS: u64 = 204;
 const BLOCK_BYTES: u64 = 4_096;
 /// The number of bytes that a writer collects before it writes them.
@@ -36,17 +39,26 @@ impl Run {
         let dir = names::tenant_dir(tenant);
         let from = span.start;
         let to = span.end;
-        let name = format!("{}-{}-{}-{}-{slots}", from.0, from.1, to.0, to.1);
+        let name = format!(
+            "{}-{}-{}-{}-{slots}",
+            from.pack, from.offset, to.pack, to.offset
+        );
         let path = format!("{dir}/{name}{EXTENSION}");
         Self { path, span, slots }
     }
 
     /// Returns the run that a file in a tenant's directory holds, if it is named like one.
-    pub(super) fn named(tenant: &str, name: &str) -> Option<Self> {
+    pub(super) fn from_file_name(tenant: &str, name: &str) -> Option<Self> {
         let mut numbers = name.strip_suffix(EXTENSION)?.split('-');
-        let mut position = || Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?));
-        let span = position()?..position()?;
+        let mut next_position = || {
+            let pack = numbers.next()?.parse().ok()?;
+            let offset = numbers.next()?.parse().ok()?;
+            Some(Position::new(pack, offset))
+        };
+        let span = next_position()?..next_position()?;
         let run = Self::new(tenant, span, numbers.next()?.parse().ok()?);
+
+        // Rejects extra parts, and numbers that are not in their canonical form.
         (run.path.rsplit('/').next() == Some(name)).then_some(run)
     }
 
@@ -55,15 +67,16 @@ impl Run {
     }
 
     fn checksum(&self, block: u64, slots: &[u8]) -> u32 {
-        let of_path = crc32c::crc32c(self.path.as_bytes());
-        crc32c::crc32c_append(crc32c::crc32c_append(of_path, &block.to_le_bytes()), slots)
+        let path_crc = crc32c::crc32c(self.path.as_bytes());
+        crc32c::crc32c_append(crc32c::crc32c_append(path_crc, &block.to_le_bytes()), slots)
     }
 
     /// Reads the slots of a block. A damaged one is [`io::ErrorKind::InvalidData`].
     pub(super) fn block(&self, file: &impl DiskFile, number: u64) -> io::Result<Vec<Slot>> {
         let count = BLOCK_SLOTS.min(self.slots - number * BLOCK_SLOTS);
-        let mut bytes = vec![0; usize_of(count) * SLOT_BYTES + 4];
+        let mut bytes = vec![0; to_usize(count) * SLOT_BYTES + CRC_BYTES];
         file.read_exact_at(&mut bytes, number * BLOCK_BYTES)?;
+
         match bytes.split_last_chunk() {
             Some((slots, crc)) if self.checksum(number, slots) == u32::from_le_bytes(*crc) => {
                 Ok(slots.as_chunks().0.iter().map(decode).collect())
@@ -87,27 +100,33 @@ impl Run {
         let mut keys = 0..u64::MAX;
         let mut steps = 0;
         while !blocks.is_empty() {
-            let at = match steps {
-                0..4 => predict(&blocks, &keys, key),
-                _ => blocks.start.midpoint(blocks.end),
+            let number = if steps < INTERPOLATION_STEPS {
+                predict(&blocks, &keys, key)
+            } else {
+                blocks.start.midpoint(blocks.end)
             };
             steps += 1;
-            let block = self.block(file, at)?;
-            let [first, last] = [block.first(), block.last()].map(|it| it.map_or(0, |it| it.key));
+
+            let block = self.block(file, number)?;
+            let first = block.first().map_or(0, |slot| slot.key);
+            let last = block.last().map_or(0, |slot| slot.key);
             if last < key {
-                (blocks.start, keys.start) = (at + 1, last);
+                blocks.start = number + 1;
+                keys.start = last;
             } else if first >= key {
-                (blocks.end, keys.end) = (at, first);
+                blocks.end = number;
+                keys.end = first;
             } else if key < last {
                 found.extend(block.iter().filter(|slot| slot.key == key));
                 return Ok(());
             } else {
-                blocks = at..at;
+                // The key's slots start in this block, and may continue in the next ones.
+                blocks = number..number;
             }
         }
 
-        for at in blocks.start..self.blocks() {
-            let block = self.block(file, at)?;
+        for number in blocks.start..self.blocks() {
+            let block = self.block(file, number)?;
             found.extend(block.iter().filter(|slot| slot.key == key));
             if block.last().is_some_and(|last| last.key > key) {
                 break;
@@ -125,14 +144,15 @@ fn predict(blocks: &Range<u64>, keys: &Range<u64>, key: u64) -> u64 {
 }
 
 fn decode(bytes: &[u8; SLOT_BYTES]) -> Slot {
-    let word = |at: usize| bytes.split_at(at).1.first_chunk().copied();
-    let [pack, offset, len] =
-        [8, 12, 16].map(|at| u32::from_le_bytes(word(at).unwrap_or_default()));
+    let u32_at = |offset: usize| {
+        let (_, rest) = bytes.split_at(offset);
+        u32::from_le_bytes(rest.first_chunk().copied().unwrap_or_default())
+    };
     Slot {
         key: u64::from_le_bytes(bytes.first_chunk().copied().unwrap_or_default()),
-        pack,
-        offset,
-        len,
+        pack: u32_at(8),
+        offset: u32_at(12),
+        len: u32_at(16),
     }
 }
 
@@ -148,7 +168,7 @@ pub(super) struct RunWriter<D: Disk> {
 
 impl<D: Disk> RunWriter<D> {
     pub(super) fn create(disk: &D, run: Run) -> io::Result<Self> {
-        let file = disk.open(&temporary(&run), OpenMode::Create)?;
+        let file = disk.open(&temporary_path(&run), OpenMode::Create)?;
         Ok(Self {
             run,
             file,
@@ -172,15 +192,16 @@ impl<D: Disk> RunWriter<D> {
         }
 
         let number = (self.slots - 1) / BLOCK_SLOTS;
-        let start = usize_of(number * BLOCK_BYTES - self.written);
+        let start = to_usize(number * BLOCK_BYTES - self.written);
         let crc = self.run.checksum(number, self.buffer.split_at(start).1);
         self.buffer.extend_from_slice(&crc.to_le_bytes());
         if !is_last {
-            self.buffer.resize(start + usize_of(BLOCK_BYTES), 0);
+            self.buffer.resize(start + to_usize(BLOCK_BYTES), 0);
         }
+
         if is_last || self.buffer.len() >= BUFFER_BYTES {
             self.file.write_all_at(&self.buffer, self.written)?;
-            self.written += bytes_of(&self.buffer);
+            self.written += byte_len(&self.buffer);
             self.buffer.clear();
         }
         Ok(())
@@ -194,18 +215,18 @@ impl<D: Disk> RunWriter<D> {
     /// Makes the run durable under its name.
     pub(super) fn finish(&self, disk: &D) -> io::Result<Run> {
         self.sync()?;
-        disk.rename(&temporary(&self.run), &self.run.path)?;
+        disk.rename(&temporary_path(&self.run), &self.run.path)?;
         disk.sync_dir(self.run.path.rsplit_once('/').map_or("", |(dir, _)| dir))?;
         Ok(self.run.clone())
     }
 
     /// Deletes an unfinished run. If that fails, the next start does it.
     pub(super) fn abandon(&self, disk: &D) {
-        drop(disk.remove_file(&temporary(&self.run)));
+        drop(disk.remove_file(&temporary_path(&self.run)));
     }
 }
 
-fn temporary(run: &Run) -> String {
+fn temporary_path(run: &Run) -> String {
     format!("{}.tmp", run.path)
 }
 
@@ -216,10 +237,12 @@ pub(super) fn write<D: Disk>(
     span: Range<Position>,
     slots: &[Slot],
 ) -> io::Result<Run> {
-    let mut writer = RunWriter::create(disk, Run::new(tenant, span, u64_of(slots.len())))?;
-    let pushed = slots.iter().try_for_each(|slot| writer.push(*slot));
-    let written = pushed.and_then(|()| writer.finish(disk));
-    written.inspect_err(|_| writer.abandon(disk))
+    let mut writer = RunWriter::create(disk, Run::new(tenant, span, to_u64(slots.len())))?;
+    slots
+        .iter()
+        .try_for_each(|slot| writer.push(*slot))
+        .and_then(|()| writer.finish(disk))
+        .inspect_err(|_| writer.abandon(disk))
 }
 
 #[cfg(test)]
@@ -240,7 +263,7 @@ mod tests {
         disk.create_dir_all("values/t").unwrap();
         for (spread, count) in spreads
             .iter()
-            .flat_map(|it| [0, 1, 204, 2_500].map(|n| (it, n)))
+            .flat_map(|spread| [0, 1, 204, 2_500].map(|count| (spread, count)))
         {
             let slot = |offset| Slot {
                 key: spread(u64::from(offset)),
@@ -249,7 +272,7 @@ mod tests {
             };
             let mut slots: Vec<Slot> = (0..count).map(slot).collect();
             slots.sort();
-            let run = write(&disk, "t", (0, 0)..(0, 1), &slots).unwrap();
+            let run = write(&disk, "t", Position::new(0, 0)..Position::new(0, 1), &slots).unwrap();
             let file = disk.open(&run.path, OpenMode::Read).unwrap();
             let mut keys: Vec<u64> = slots.iter().map(|slot| slot.key).collect();
             keys.dedup();
@@ -258,8 +281,12 @@ mod tests {
             for key in near.chain([0, u64::MAX]) {
                 let mut found = Vec::new();
                 run.find(&file, key, &mut found).unwrap();
-                let from = slots.split_at(slots.partition_point(|it| it.key < key)).1;
-                let expected = from.split_at(from.partition_point(|it| it.key == key)).0;
+                let from = slots
+                    .split_at(slots.partition_point(|slot| slot.key < key))
+                    .1;
+                let expected = from
+                    .split_at(from.partition_point(|slot| slot.key == key))
+                    .0;
                 assert_eq!(found, expected, "key {key} of {count}");
             }
         }

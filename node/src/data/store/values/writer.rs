@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use zeroize::Zeroizing;
 
-use super::super::dirty::Dirty;
-use super::super::lengths::{bytes_of, usize_of};
+use super::super::dirty::DirtyTracker;
+use super::super::lengths::{byte_len, to_usize};
 use super::super::{StoreError, names};
-use super::frame::{self, ALIGN, ERASED_HASH, Slot};
-use super::key_table::{self, ObjectId, ROW_BYTES, Row, Search};
-use super::packs::{Frame, Part, end_of};
+use super::frame::{self, ALIGN, ERASED_HASH, Position, Slot};
+use super::key_table::{self, ObjectId, ROW_BYTES, Row, RowSearch};
+use super::packs::{Frame, FramePart, end_position};
 use super::{HashedValue, Values};
 use crate::env::{Disk, DiskFile, MODE_SECRET, OpenMode};
 
@@ -25,9 +25,15 @@ pub(in crate::data::store) struct PackWriter<D: Disk> {
     disk: D,
     pack_bytes_max: u64,
     open: BTreeMap<String, (Arc<str>, Arc<D::File>)>,
-    /// The tenant and number of the pack that is being archived, with the offsets of the frames that
-    /// were erased since that began.
-    moving: Option<(String, u32, BTreeSet<u32>)>,
+    moving: Option<MovingPack>,
+}
+
+/// The pack that is being archived.
+struct MovingPack {
+    tenant: String,
+    pack: u32,
+    /// The offsets of the frames that were erased since the move began.
+    wiped: BTreeSet<u32>,
 }
 
 impl<D: Disk> PackWriter<D> {
@@ -46,29 +52,33 @@ impl<D: Disk> PackWriter<D> {
     pub(in crate::data::store) fn put(
         &mut self,
         values: &Values<D>,
-        dirty: &Dirty<D>,
+        dirty: &DirtyTracker<D>,
         tenant: &str,
         offered: &[HashedValue<'_>],
     ) -> Result<usize, StoreError> {
-        let (mut new, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut new = Vec::new();
+        let mut seen = BTreeSet::new();
         for value in offered {
-            let len = check(tenant, value)?;
+            let len = checked_len(tenant, value)?;
             values.unmark(tenant, &value.hash);
-            if seen.insert(&value.hash) && values.wants(tenant, value)? {
+            if seen.insert(&value.hash) && values.needs_frame(tenant, value)? {
                 new.push((value, len));
             }
         }
 
         let mut rest = new.iter().peekable();
         while rest.peek().is_some() {
-            let (pack, start) = values.packs.next_position(tenant, self.pack_bytes_max);
+            let Position {
+                pack,
+                offset: start,
+            } = values.packs.next_position(tenant, self.pack_bytes_max);
             let mut bytes = Vec::new();
             let mut slots = Vec::new();
-            while let Some((value, len)) =
-                rest.next_if(|_| slots.is_empty() || start + bytes_of(&bytes) < self.pack_bytes_max)
+            while (slots.is_empty() || start + byte_len(&bytes) < self.pack_bytes_max)
+                && let Some((value, len)) = rest.next()
             {
-                bytes.resize(bytes.len().next_multiple_of(usize_of(ALIGN)), 0);
-                let offset = u32::try_from(start + bytes_of(&bytes));
+                bytes.resize(bytes.len().next_multiple_of(to_usize(ALIGN)), 0);
+                let offset = u32::try_from(start + byte_len(&bytes));
                 slots.push(Slot {
                     key: frame::key(&value.hash),
                     pack,
@@ -81,11 +91,13 @@ impl<D: Disk> PackWriter<D> {
 
             let (path, file) = self.pack(dirty, tenant, pack)?;
             file.write_all_at(&bytes, start)?;
-            dirty.file(&path, &file);
+            dirty.mark_file(&path, &file);
 
             // A marker may take the new length at once, and its run must then have these slots.
             values.index.add(tenant, slots);
-            values.packs.grown(tenant, (pack, start + bytes_of(&bytes)));
+            values
+                .packs
+                .set_end(tenant, Position::new(pack, start + byte_len(&bytes)));
         }
         Ok(new.len())
     }
@@ -94,16 +106,17 @@ impl<D: Disk> PackWriter<D> {
     pub(in crate::data::store) fn remove(
         &mut self,
         values: &Values<D>,
-        dirty: &Dirty<D>,
+        dirty: &DirtyTracker<D>,
         tenant: &str,
         hash: &[u8; 32],
     ) -> Result<bool, StoreError> {
         let mut was_stored = false;
-        values.wiping(tenant, hash, || {
+        values.with_wipe_lock(tenant, hash, || {
             for slot in values.slots(tenant, hash)? {
-                if let Frame::Other = values.packs.read(tenant, hash, slot, Part::Header)? {
+                if let Frame::Other = values.packs.read(tenant, hash, slot, FramePart::Header)? {
                     continue;
                 }
+
                 was_stored = true;
                 match values.packs.object(tenant, slot.pack) {
                     Some(id) => self.wipe_key(dirty, &id.table(tenant, slot.pack), slot)?,
@@ -116,46 +129,49 @@ impl<D: Disk> PackWriter<D> {
     }
 
     /// Overwrites a value and its hash with zeros. The frame remains valid.
-    fn wipe_frame(&mut self, dirty: &Dirty<D>, tenant: &str, slot: Slot) -> io::Result<()> {
-        if let Some((name, pack, wiped)) = &mut self.moving
-            && (name.as_str(), *pack) == (tenant, slot.pack)
+    fn wipe_frame(&mut self, dirty: &DirtyTracker<D>, tenant: &str, slot: Slot) -> io::Result<()> {
+        if let Some(moving) = &mut self.moving
+            && moving.tenant == tenant
+            && moving.pack == slot.pack
         {
-            wiped.insert(slot.offset);
+            moving.wiped.insert(slot.offset);
         }
 
         let (path, file) = self.pack(dirty, tenant, slot.pack)?;
-        for at in slot.value().step_by(ZEROS.len()) {
-            let len = usize_of(slot.value().end - at).min(ZEROS.len());
-            file.write_all_at(ZEROS.split_at(len).0, at)?;
+        for offset in slot.value().step_by(ZEROS.len()) {
+            let len = to_usize(slot.value().end - offset).min(ZEROS.len());
+            file.write_all_at(ZEROS.split_at(len).0, offset)?;
         }
 
         let mut header = Vec::new();
         frame::push_header(&mut header, &ERASED_HASH, slot.len);
         file.write_all_at(&header, slot.offset.into())?;
         file.release(slot.value().start, slot.len.into());
-        dirty.file(&path, &file);
+        dirty.mark_file(&path, &file);
         Ok(())
     }
 
     /// Overwrites an archived value's key with zeros.
-    fn wipe_key(&self, dirty: &Dirty<D>, path: &str, slot: Slot) -> io::Result<()> {
+    fn wipe_key(&self, dirty: &DirtyTracker<D>, path: &str, slot: Slot) -> io::Result<()> {
         let table = match self.disk.open(path, OpenMode::ReadWrite) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             table => Arc::new(table?),
         };
+
         match key_table::search(&*table, slot.offset)? {
-            Search::Found(at, mut row) => {
+            RowSearch::Found(offset, mut row) => {
                 row.erase();
-                table.write_all_at(&row.encode(), at)?;
+                table.write_all_at(&row.encode(), offset)?;
             }
             // A damaged row may still hold most of the key.
-            Search::Absent { damaged } => {
-                for at in damaged {
-                    table.write_all_at(&[0; ROW_BYTES], at)?;
+            RowSearch::Absent { damaged } => {
+                for offset in damaged {
+                    table.write_all_at(&[0; ROW_BYTES], offset)?;
                 }
             }
         }
-        dirty.file(&Arc::from(path), &table);
+
+        dirty.mark_file(&Arc::from(path), &table);
         Ok(())
     }
 
@@ -163,20 +179,27 @@ impl<D: Disk> PackWriter<D> {
     pub(in crate::data::store) fn close(
         &mut self,
         values: &Values<D>,
-        dirty: &Dirty<D>,
+        dirty: &DirtyTracker<D>,
         tenant: &str,
         pack: u32,
     ) -> io::Result<()> {
-        if values.packs.change(tenant, |it| end_of(&it.lengths).0) == pack {
+        let end = values
+            .packs
+            .change(tenant, |packs| end_position(&packs.lengths));
+        if end.pack == pack {
             self.pack(dirty, tenant, pack + 1)?;
-            values.packs.grown(tenant, (pack + 1, 0));
+            values.packs.set_end(tenant, Position::new(pack + 1, 0));
         }
         Ok(())
     }
 
-    /// Begins to note the erasures in a pack that is about to be read for the archive.
+    /// Begins to track the erasures in a pack that is about to be read for the archive.
     pub(in crate::data::store) fn begin_move(&mut self, tenant: &str, pack: u32) {
-        self.moving = Some((tenant.to_owned(), pack, BTreeSet::new()));
+        self.moving = Some(MovingPack {
+            tenant: tenant.to_owned(),
+            pack,
+            wiped: BTreeSet::new(),
+        });
     }
 
     /// Replaces the pack of [`PackWriter::begin_move`] with a key table, which lacks the keys of the
@@ -190,7 +213,11 @@ impl<D: Disk> PackWriter<D> {
         id: ObjectId,
         rows: Vec<Row>,
     ) -> Result<(), StoreError> {
-        let (tenant, pack, wiped) = self.moving.take().expect("invariant: a move has begun");
+        let MovingPack {
+            tenant,
+            pack,
+            wiped,
+        } = self.moving.take().expect("invariant: a move has begun");
         let mut table = Zeroizing::new(Vec::with_capacity(rows.len() * ROW_BYTES));
         for row in rows.into_iter().filter(|row| !wiped.contains(&row.offset)) {
             table.extend_from_slice(&row.encode());
@@ -199,19 +226,20 @@ impl<D: Disk> PackWriter<D> {
         let path = id.table(&tenant, pack);
         let file = names::pack(&tenant, pack);
         if let Err(error) = self.disk.write_durable(&path, &table, MODE_SECRET) {
-            let undone = self.remove_table(&tenant, &path);
-            undone.map_err(|problem| StoreError::NotRepaired {
-                file: path,
-                problem,
-            })?;
+            self.remove_table(&tenant, &path)
+                .map_err(|problem| StoreError::NotRepaired {
+                    file: path,
+                    problem,
+                })?;
             return Err(error.into());
         }
 
         values.packs.switch_to_archive(&tenant, pack, id);
         self.open.remove(&tenant);
-        let removed = self.disk.remove_file(&file);
-        let removed = removed.and_then(|()| self.disk.sync_dir(&names::tenant_dir(&tenant)));
-        removed.map_err(|problem| StoreError::NotRepaired { file, problem })
+        self.disk
+            .remove_file(&file)
+            .and_then(|()| self.disk.sync_dir(&names::tenant_dir(&tenant)))
+            .map_err(|problem| StoreError::NotRepaired { file, problem })
     }
 
     fn remove_table(&self, tenant: &str, path: &str) -> io::Result<()> {
@@ -225,15 +253,15 @@ impl<D: Disk> PackWriter<D> {
 
     fn pack(
         &mut self,
-        dirty: &Dirty<D>,
+        dirty: &DirtyTracker<D>,
         tenant: &str,
         number: u32,
     ) -> io::Result<(Arc<str>, Arc<D::File>)> {
         let path = names::pack(tenant, number);
-        if let Some(open) = self.open.get(tenant)
-            && *open.0 == *path
+        if let Some((open_path, file)) = self.open.get(tenant)
+            && **open_path == *path
         {
-            return Ok(open.clone());
+            return Ok((Arc::clone(open_path), Arc::clone(file)));
         }
         if self.open.len() >= OPEN_PACKS_MAX {
             self.open.clear();
@@ -242,8 +270,9 @@ impl<D: Disk> PackWriter<D> {
         let dir = names::tenant_dir(tenant);
         self.disk.create_dir_all(&dir)?;
         let file = Arc::new(self.disk.open(&path, OpenMode::Create)?);
-        dirty.dir(names::VALUES);
-        dirty.dir(&dir);
+        dirty.mark_dir(names::VALUES);
+        dirty.mark_dir(&dir);
+
         let open = (Arc::from(path), file);
         self.open.insert(tenant.to_owned(), open.clone());
         Ok(open)
@@ -251,13 +280,14 @@ impl<D: Disk> PackWriter<D> {
 }
 
 /// Returns the length of a value that can be stored.
-fn check(tenant: &str, value: &HashedValue<'_>) -> Result<u32, StoreError> {
+fn checked_len(tenant: &str, value: &HashedValue<'_>) -> Result<u32, StoreError> {
     let problem = match u32::try_from(value.value.len()) {
         Ok(len) if !tenant.is_empty() => return Ok(len),
         Ok(_) => "the tenant name is empty",
         Err(_) => "it has 4 GiB or more",
     };
-    let tenant = tenant.to_owned();
-    let problem = problem.to_owned();
-    Err(StoreError::BadValue { tenant, problem })
+    Err(StoreError::BadValue {
+        tenant: tenant.to_owned(),
+        problem: problem.to_owned(),
+    })
 }

@@ -299,7 +299,7 @@ async fn a_payload_that_looks_like_a_later_group_covers_nothing() {
         records: 0,
         body_crc: 0,
         votes: 0,
-        previous: frame::Previous::default(),
+        previous: frame::GroupLink::default(),
     };
 
     // A body begins at byte 88 of its group and a payload 17 bytes later, so the header is at byte

@@ -146,7 +146,7 @@ impl Scenario {
 
     /// Crashes and reopens the log, and returns how many unacknowledged changes were lost.
     async fn crash(&mut self) -> usize {
-        let thread = self.wal.thread.lock().unwrap().take().unwrap();
+        let thread = self.wal.thread.lock().take().unwrap();
         thread.abort();
         thread.join().await;
         self.disk.crash(&Crash::Seeded(self.rng.random()));
