@@ -8,7 +8,7 @@ use candor_ledger::digest::sha3_256;
 use candor_node::env::sim::SimDisk;
 use candor_node::env::{Disk as _, DiskFile as _, OpenMode};
 
-use crate::damage::below;
+use crate::damage::list_recursively;
 
 /// The directory of a node's entry files.
 const FOLDER: &str = "ledger/entries";
@@ -74,10 +74,12 @@ impl LedgerAgreement {
                         String::from_utf8_lossy(line),
                     ),
                 }
+
                 cursor.seq += 1;
                 cursor.offset += u64::try_from(line.len() + 1)?;
             }
         }
+
         self.cursors.insert(node, cursor);
         Ok(())
     }
@@ -112,7 +114,7 @@ type Files = BTreeMap<String, Option<Vec<u8>>>;
 
 fn read(disk: &SimDisk) -> std::io::Result<Files> {
     let mut names = Vec::new();
-    below(disk, "ledger", &mut names);
+    list_recursively(disk, "ledger", &mut names);
     let read = |name: String| disk.read(&name).map(|bytes| (name, bytes));
     names.into_iter().map(read).collect()
 }
@@ -122,7 +124,12 @@ pub(crate) fn files(disk: &SimDisk) -> std::io::Result<Vec<String>> {
     if disk.stat(FOLDER)?.is_none() {
         return Ok(Vec::new());
     }
+
     let files = disk.list(FOLDER)?.into_iter().map(|file| file.name);
-    let entries = files.filter(|name| Path::new(name).extension().is_some_and(|it| it == "jsonl"));
+    let entries = files.filter(|name| {
+        Path::new(name)
+            .extension()
+            .is_some_and(|extension| extension == "jsonl")
+    });
     Ok(entries.map(|name| format!("{FOLDER}/{name}")).collect())
 }

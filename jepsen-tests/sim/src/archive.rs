@@ -18,7 +18,7 @@ pub(crate) struct Archive {
 }
 
 impl Archive {
-    pub(crate) fn of(swarm: &Swarm) -> Self {
+    pub(crate) fn new(swarm: &Swarm) -> Self {
         let mut rng = stream(swarm.seed, "archive outages");
         let mut millis = |range| Duration::from_millis(rng.random_range(range));
         let mut outages = Vec::new();

@@ -5,19 +5,20 @@
 
 use std::error::Error;
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt as _};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, StreamBody};
-use hyper::body::{Buf as _, Bytes, Frame, Incoming};
+use hyper::body::{Bytes, Frame, Incoming};
 use hyper::client::conn::http2::SendRequest;
 use hyper::http::request::Parts;
 use hyper::service::service_fn;
 use hyper::{Request, Response, client, server};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use tokio::io::DuplexStream;
@@ -29,21 +30,23 @@ const BUFFER_BYTES: usize = 1 << 16;
 const KEEPALIVE: Duration = Duration::from_secs(5);
 /// The maximum delay of a duplicated request.
 const DUPLICATE_DELAY_MS_MAX: u64 = 3_000;
+/// The prefix of a gRPC message: a compression flag and a 32-bit length.
+const MESSAGE_PREFIX_LEN: usize = 5;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
 type Body = UnsyncBoxBody<Bytes, BoxError>;
 
 /// The request-level fault injector.
-pub(crate) struct Calls {
-    disturbed: AtomicBool,
+pub(crate) struct CallProxy {
+    faults_enabled: AtomicBool,
     /// Locked for one draw at a time.
     rng: Mutex<Rng>,
 }
 
-enum Fate {
+enum Delivery {
     /// The request completes normally.
-    Delivered,
+    Normal,
     /// The request never arrives.
     Lost,
     /// The request arrives, but its response is lost.
@@ -52,33 +55,33 @@ enum Fate {
     Twice(Duration),
 }
 
-impl Calls {
+impl CallProxy {
     pub(crate) fn new(rng: Rng) -> Self {
         Self {
-            disturbed: AtomicBool::new(false),
+            faults_enabled: AtomicBool::new(false),
             rng: Mutex::new(rng),
         }
     }
 
     /// Enables or disables the faults.
-    pub(crate) fn disturb(&self, disturbed: bool) {
-        self.disturbed.store(disturbed, Ordering::SeqCst);
+    pub(crate) fn set_faults_enabled(&self, faults_enabled: bool) {
+        self.faults_enabled.store(faults_enabled, Ordering::SeqCst);
     }
 
     /// Proxies a connection and returns the caller's end.
-    pub(crate) fn through(self: &Arc<Self>, to: TcpStream) -> DuplexStream {
-        let (near, far) = tokio::io::duplex(BUFFER_BYTES);
+    pub(crate) fn intercept(self: &Arc<Self>, to: TcpStream) -> DuplexStream {
+        let (caller_end, proxy_end) = tokio::io::duplex(BUFFER_BYTES);
         let calls = Arc::clone(self);
         tokio::spawn(async move {
             // Either end may close at any time, which closes the other.
-            if let Err(error) = calls.pass(far, to).await {
+            if let Err(error) = calls.serve(proxy_end, to).await {
                 tracing::debug!(problem = error, "a connection ended");
             }
         });
-        near
+        caller_end
     }
 
-    async fn pass(self: Arc<Self>, from: DuplexStream, to: TcpStream) -> Result<(), String> {
+    async fn serve(self: Arc<Self>, from: DuplexStream, to: TcpStream) -> Result<(), String> {
         let to_text = |error: hyper::Error| error.to_string();
         let mut client = client::conn::http2::Builder::new(TokioExecutor::new());
         client
@@ -86,81 +89,84 @@ impl Calls {
             .keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE)
             .keep_alive_while_idle(true);
-        let (calls, connection) = client.handshake(TokioIo::new(to)).await.map_err(to_text)?;
-        let carry = service_fn(move |request| carry(Arc::clone(&self), calls.clone(), request));
+        let (sender, connection) = client.handshake(TokioIo::new(to)).await.map_err(to_text)?;
+
+        let service =
+            service_fn(move |request| forward(Arc::clone(&self), sender.clone(), request));
         let mut server = server::conn::http2::Builder::new(TokioExecutor::new());
         server.timer(TokioTimer::new());
+
         tokio::select! {
             ended = connection => ended.map_err(to_text),
-            ended = server.serve_connection(TokioIo::new(from), carry) => ended.map_err(to_text),
+            ended = server.serve_connection(TokioIo::new(from), service) => ended.map_err(to_text),
         }
     }
 
-    fn fate(&self) -> Fate {
-        if !self.disturbed.load(Ordering::SeqCst) {
-            return Fate::Delivered;
+    fn choose_delivery(&self) -> Delivery {
+        if !self.faults_enabled.load(Ordering::SeqCst) {
+            return Delivery::Normal;
         }
 
-        let mut rng = lock(&self.rng);
+        let mut rng = self.rng.lock();
         match rng.random_range(0..20) {
-            0 => Fate::Lost,
-            1 => Fate::ResponseLost,
-            2..5 => Fate::Twice(Duration::from_millis(
+            0 => Delivery::Lost,
+            1 => Delivery::ResponseLost,
+            2..5 => Delivery::Twice(Duration::from_millis(
                 rng.random_range(0..DUPLICATE_DELAY_MS_MAX),
             )),
-            _ => Fate::Delivered,
+            _ => Delivery::Normal,
         }
     }
 }
 
-async fn carry(
-    calls: Arc<Calls>,
+async fn forward(
+    calls: Arc<CallProxy>,
     mut to: SendRequest<Body>,
     request: Request<Incoming>,
 ) -> Result<Response<Incoming>, BoxError> {
     let (head, body) = request.into_parts();
     if head.uri.path().ends_with("/Talk") {
-        let replayable = Replayable {
+        let replayable = ReplayableRequest {
             head,
             to: to.clone(),
         };
-        let request = replayable.request(talk(calls, replayable.clone(), body));
+        let request = replayable.request(forward_stream(calls, replayable.clone(), body));
         to.ready().await?;
         return Ok(to.send_request(request).await?);
     }
 
-    let replayable = Replayable { head, to };
+    let replayable = ReplayableRequest { head, to };
     let body = body.collect().await?.to_bytes();
-    match calls.fate() {
-        Fate::Delivered => replayable.send(body).await,
+    match calls.choose_delivery() {
+        Delivery::Normal => replayable.send(body).await,
         // The caller eventually times out.
-        Fate::Lost => pending().await,
-        Fate::ResponseLost => {
+        Delivery::Lost => pending().await,
+        Delivery::ResponseLost => {
             replayable.send(body).await?.into_body().collect().await?;
             pending().await
         }
-        Fate::Twice(after) => {
-            replayable.clone().later(after, body.clone());
+        Delivery::Twice(after) => {
+            replayable.clone().send_later(after, body.clone());
             replayable.send(body).await
         }
     }
 }
 
 /// Proxies a streaming call, applying the faults to each message.
-fn talk(calls: Arc<Calls>, replayable: Replayable, body: Incoming) -> Body {
+fn forward_stream(calls: Arc<CallProxy>, replayable: ReplayableRequest, body: Incoming) -> Body {
     let passed = messages(body).then(move |message| {
-        let fate = calls.fate();
+        let delivery = calls.choose_delivery();
         let replayable = replayable.clone();
         async move {
             let message = message?;
-            match fate {
-                Fate::Delivered => {}
-                Fate::Lost => pending().await,
-                Fate::ResponseLost => {
-                    replayable.later(Duration::ZERO, message);
+            match delivery {
+                Delivery::Normal => {}
+                Delivery::Lost => pending().await,
+                Delivery::ResponseLost => {
+                    replayable.send_later(Duration::ZERO, message);
                     return pending().await;
                 }
-                Fate::Twice(after) => replayable.later(after, message.clone()),
+                Delivery::Twice(after) => replayable.send_later(after, message.clone()),
             }
             Ok(Frame::data(message))
         }
@@ -170,32 +176,37 @@ fn talk(calls: Arc<Calls>, replayable: Replayable, body: Incoming) -> Body {
 
 /// Splits a gRPC body into its length-prefixed messages.
 fn messages(body: Incoming) -> impl Stream<Item = Result<Bytes, BoxError>> + Send {
-    stream::unfold((body, Vec::new()), |(mut body, mut read)| async move {
+    stream::unfold((body, Vec::new()), |(mut body, mut buffer)| async move {
         loop {
-            let mut head = read.get(1..5).unwrap_or_default();
-            let len = (head.len() == 4)
-                .then(|| 5 + usize::try_from(head.get_u32()).unwrap_or(usize::MAX));
-            if let Some(len) = len.filter(|len| *len <= read.len()) {
-                let left = read.split_off(len);
-                return Some((Ok(Bytes::from(read)), (body, left)));
+            if let Some(len) = message_len(&buffer)
+                && len <= buffer.len()
+            {
+                let rest = buffer.split_off(len);
+                return Some((Ok(Bytes::from(buffer)), (body, rest)));
             }
 
             match body.frame().await? {
-                Ok(frame) => read.extend_from_slice(frame.data_ref().map_or(&[], |data| data)),
-                Err(error) => return Some((Err(error.into()), (body, read))),
+                Ok(frame) => buffer.extend_from_slice(frame.data_ref().map_or(&[], |data| data)),
+                Err(error) => return Some((Err(error.into()), (body, buffer))),
             }
         }
     })
 }
 
+/// Returns the length of the first message including its prefix, once the prefix has arrived.
+fn message_len(buffer: &[u8]) -> Option<usize> {
+    let [_is_compressed, len @ ..] = *buffer.first_chunk::<MESSAGE_PREFIX_LEN>()?;
+    Some(MESSAGE_PREFIX_LEN + usize::try_from(u32::from_be_bytes(len)).ok()?)
+}
+
 /// A request that can be sent again.
 #[derive(Clone)]
-struct Replayable {
+struct ReplayableRequest {
     head: Parts,
     to: SendRequest<Body>,
 }
 
-impl Replayable {
+impl ReplayableRequest {
     fn request(&self, body: Body) -> Request<Body> {
         Request::from_parts(self.head.clone(), body)
     }
@@ -207,7 +218,7 @@ impl Replayable {
         Ok(self.to.send_request(request).await?)
     }
 
-    fn later(self, after: Duration, body: Bytes) {
+    fn send_later(self, after: Duration, body: Bytes) {
         tokio::spawn(async move {
             tokio::time::sleep(after).await;
             if let Ok(response) = self.send(body).await {
@@ -216,9 +227,4 @@ impl Replayable {
             }
         });
     }
-}
-
-/// Locks a mutex, ignoring poisoning: a panic leaves the guarded data consistent.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

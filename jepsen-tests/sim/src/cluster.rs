@@ -2,8 +2,8 @@
 //! them at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -18,6 +18,7 @@ use candor_ledger::entry::ClusterId;
 use candor_ledger::signature::KeySet;
 use candor_node::principal::{Right, token_line};
 use hyper_util::rt::TokioIo;
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng as _;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -25,9 +26,9 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-use crate::calls::{Calls, lock};
+use crate::calls::CallProxy;
 use crate::clock::Clock;
-use crate::damage::Verified;
+use crate::damage::VerifierStatus;
 use crate::host::{address, connect, connect_for_calls};
 use crate::streams::stream;
 use crate::swarm::Swarm;
@@ -63,7 +64,7 @@ pub(crate) struct Progress {
     /// Set once the cluster is initialized and the clients are running.
     pub(crate) initialized: AtomicBool,
     /// Set when the clients may stop.
-    pub(crate) enough: AtomicBool,
+    pub(crate) may_stop: AtomicBool,
     /// The ledger size at which all nodes settled. An idle ledger may seal itself beyond that.
     pub(crate) settled: AtomicUsize,
     /// The result of comparing the settled nodes' files; `None` until they are compared.
@@ -92,16 +93,16 @@ struct ObservedState {
     /// persist.
     terms: BTreeMap<u64, u64>,
     /// The nodes with corrupted files, with their first and latest verifier status since.
-    watched: BTreeMap<u64, Option<(Verified, Verified)>>,
+    watched: BTreeMap<u64, Option<(VerifierStatus, VerifierStatus)>>,
     /// The nodes that run under an ID that is no longer theirs.
     impostors: BTreeSet<u64>,
     /// The first invariant violation observed.
-    wrong: Option<String>,
+    violation: Option<String>,
 }
 
 impl Observations {
     /// Records that a node's process has exited.
-    pub(crate) fn gone(&self, node: u64) {
+    pub(crate) fn record_exit(&self, node: u64) {
         let mut state = self.state();
         *state.exit_count.entry(node).or_default() += 1;
         state.serving.remove(&node);
@@ -129,7 +130,7 @@ impl Observations {
     pub(crate) fn is_healed(&self, node: u64) -> bool {
         let mut state = self.state();
         let statuses = state.watched.get(&node).copied().flatten();
-        let healed = statuses.is_some_and(|(first, last)| last.heals(first));
+        let healed = statuses.is_some_and(|(first, last)| last.is_repaired_since(first));
         if healed {
             state.watched.remove(&node);
         }
@@ -140,16 +141,16 @@ impl Observations {
         self.state().watched.contains_key(&node)
     }
 
-    fn verified(&self, node: u64, now: Verified) {
+    fn record_verifier_status(&self, node: u64, status: VerifierStatus) {
         if let Some(statuses) = self.state().watched.get_mut(&node) {
-            let (first, _) = statuses.get_or_insert((now, now));
-            *statuses = Some((*first, now));
+            let (first, _) = statuses.get_or_insert((status, status));
+            *statuses = Some((*first, status));
         }
     }
 
     /// Returns the first invariant violation observed.
-    pub(crate) fn wrong(&self) -> Option<String> {
-        self.state().wrong.clone()
+    pub(crate) fn violation(&self) -> Option<String> {
+        self.state().violation.clone()
     }
 
     fn exit_count(&self, node: u64) -> u64 {
@@ -166,14 +167,15 @@ impl Observations {
         if state.impostors.contains(&node) {
             return;
         }
+
         if state.exit_count.get(&node).copied().unwrap_or_default() == exit_count {
             state.serving.insert(node);
             let known = state.terms.entry(node).or_default();
             let before = *known;
             *known = before.max(term);
             if term < before {
-                let wrong = format!("node {node} went back from term {before} to term {term}");
-                state.wrong.get_or_insert(wrong);
+                let violation = format!("node {node} went back from term {before} to term {term}");
+                state.violation.get_or_insert(violation);
             }
         }
 
@@ -183,7 +185,7 @@ impl Observations {
     }
 
     fn state(&self) -> MutexGuard<'_, ObservedState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -192,7 +194,7 @@ pub(crate) struct ClientHost {
     pub(crate) swarm: Swarm,
     pub(crate) clock: Clock,
     /// The proxy for the clients' requests, if the run has request-level faults.
-    pub(crate) calls: Option<Arc<Calls>>,
+    pub(crate) calls: Option<Arc<CallProxy>>,
     pub(crate) keys: KeySet,
     pub(crate) recorder: Arc<Recorder>,
     pub(crate) progress: Arc<Progress>,
@@ -216,26 +218,27 @@ impl ClientHost {
             .initialize(&nodes)
             .await
             .context("cannot initialize the cluster")?;
+
         let mut pollers = JoinSet::new();
         let mut polled = BTreeSet::new();
         let membership = &self.progress.membership;
         membership.set_initial_members(&nodes);
 
         let clients = Clients::start(&self.recorder, self.client_plan(&nodes, &policy)?)?;
-        *lock(&self.progress.policy) = policy;
+        *self.progress.policy.lock() = policy;
         self.progress.initialized.store(true, Ordering::SeqCst);
 
-        while !self.progress.enough.load(Ordering::SeqCst) || membership.next().is_some() {
+        while !self.progress.may_stop.load(Ordering::SeqCst) || membership.next().is_some() {
             for node in membership.members() {
                 if polled.insert(node) {
                     pollers.spawn(self.poller(node)?.run());
                 }
             }
 
-            if let Some(order) = membership.next() {
+            if let Some(change) = membership.next() {
                 let operator = |node| self.operator(node, OPERATOR_TIMEOUT);
-                if let Err(error) = execute_change(membership, order, operator).await {
-                    tracing::info!(order = ?order, problem = %error, "not yet");
+                if let Err(error) = execute_change(membership, change, operator).await {
+                    tracing::info!(order = ?change, problem = %error, "not yet");
                 }
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -254,11 +257,11 @@ impl ClientHost {
 
     /// Waits until the driver finds all members' ledgers identical.
     async fn compare(&self) -> anyhow::Result<()> {
-        let until = self.clock.now() + IDENTICAL_TIMEOUT;
+        let deadline = self.clock.now() + IDENTICAL_TIMEOUT;
         loop {
-            match lock(&self.progress.compared).take() {
+            match self.progress.compared.lock().take() {
                 Some(Ok(())) => return Ok(()),
-                Some(Err(difference)) if self.clock.now() > until => {
+                Some(Err(difference)) if self.clock.now() > deadline => {
                     bail!("the nodes are settled, but their ledgers differ in {difference}")
                 }
                 _ => {}
@@ -270,8 +273,8 @@ impl ClientHost {
     async fn initialize(&self, nodes: &[u64]) -> anyhow::Result<String> {
         let operators = nodes
             .iter()
-            .map(|node| self.operator(*node, OPERATOR_TIMEOUT));
-        let operators = operators.collect::<anyhow::Result<Vec<_>>>()?;
+            .map(|node| self.operator(*node, OPERATOR_TIMEOUT))
+            .collect::<anyhow::Result<Vec<_>>>()?;
         for operator in &operators {
             while operator.identity().await.is_err() {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -281,6 +284,7 @@ impl ClientHost {
         let mut id = [0; 16];
         stream(self.swarm.seed, "cluster id").fill_bytes(&mut id);
         bootstrap(&operators, &self.keys, ClusterId(id)).await?;
+
         for operator in &operators {
             while operator.status().await?.sealed_size == 0 {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -295,29 +299,29 @@ impl ClientHost {
 
     /// Waits until all nodes have settled, and returns the ledger size.
     async fn settle(&self, nodes: &[u64]) -> anyhow::Result<usize> {
-        let until = self.clock.now() + SETTLE_TIMEOUT;
-        let mut last = String::new();
-        while self.clock.now() < until {
+        let deadline = self.clock.now() + SETTLE_TIMEOUT;
+        let mut last_response = String::new();
+        while self.clock.now() < deadline {
             for node in nodes {
                 match self.operator(*node, OPERATOR_TIMEOUT)?.settle().await {
-                    Ok(all) if is_settled(&all) => {
-                        let size = all.first().map_or(0, |node| node.ledger_size);
+                    Ok(statuses) if is_settled(&statuses) => {
+                        let size = statuses.first().map_or(0, |node| node.ledger_size);
                         return Ok(usize::try_from(size)?);
                     }
-                    Ok(all) => last = format!("{all:?}"),
+                    Ok(statuses) => last_response = format!("{statuses:?}"),
                     // Prefer the leader's response, which says what is missing.
-                    Err(error) if last.is_empty() => last = error.to_string(),
+                    Err(error) if last_response.is_empty() => last_response = error.to_string(),
                     Err(_) => {}
                 }
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        bail!("the nodes did not settle: {last}")
+        bail!("the nodes did not settle: {last_response}")
     }
 
     fn client_plan(&self, nodes: &[u64], policy: &str) -> anyhow::Result<ClientPlan> {
         let client = |(number, first): (u64, &u64)| {
-            let settings = Client::builder()
+            let mut builder = Client::builder()
                 .tenant(TENANT)
                 .token(TOKEN)
                 .policy(policy)
@@ -327,15 +331,20 @@ impl ClientHost {
                 .timeout(TIMEOUT)
                 .attempt_timeout(TRY_TIMEOUT)
                 .retries_max(1_000_000);
-            let order = nodes.iter().filter(|node| *node >= first);
-            let order = order.chain(nodes.iter().filter(|node| *node < first));
-            let settings = order.fold(settings, |settings, node| settings.endpoint(uri(*node)));
-            anyhow::Ok((*first, settings.build()?))
+
+            // The endpoints are rotated, so that each client tries its own node first.
+            let from_first = nodes.iter().filter(|node| *node >= first);
+            let before_first = nodes.iter().filter(|node| *node < first);
+            for node in from_first.chain(before_first) {
+                builder = builder.endpoint(uri(*node));
+            }
+            anyhow::Ok((*first, builder.build()?))
         };
-        let each = (0..self.swarm.clients).zip(nodes.iter().cycle());
+
+        let assignments = (0..self.swarm.clients).zip(nodes.iter().cycle());
         Ok(ClientPlan {
             tenant: TENANT.to_owned(),
-            clients: each.map(client).collect::<Result<_, _>>()?,
+            clients: assignments.map(client).collect::<Result<_, _>>()?,
             pause: self.swarm.pause,
             seed: self.swarm.seed,
         })
@@ -351,12 +360,12 @@ impl ClientHost {
         )?)
     }
 
-    fn client_environment(&self, stream_name: &str, calls: Option<Arc<Calls>>) -> Environment {
+    fn client_environment(&self, stream_name: &str, calls: Option<Arc<CallProxy>>) -> Environment {
         let clock = self.clock.clone();
         let rng: Mutex<Rng> = Mutex::new(stream(self.swarm.seed, stream_name));
         Environment::real()
             .with_clock(move || clock.wall())
-            .with_random(move |bytes| lock(&rng).fill_bytes(bytes))
+            .with_random(move |bytes| rng.lock().fill_bytes(bytes))
             .with_dial(move |endpoint| dial(endpoint, calls.clone()))
     }
 
@@ -389,20 +398,19 @@ impl Poller {
                 if observations.is_watched(self.node)
                     && let Ok(Ok(metrics)) = timeout(PROBE_TIMEOUT, self.get("/metrics")).await
                 {
-                    let verified = Verified::read(&metrics, &status);
-                    observations.verified(self.node, verified);
+                    observations
+                        .record_verifier_status(self.node, VerifierStatus::read(&metrics, &status));
                 }
             }
 
-            let note = timeout(PROBE_TIMEOUT, self.note()).await;
-            if let Ok(Ok(note)) = note {
+            if let Ok(Ok(note)) = timeout(PROBE_TIMEOUT, self.fetch_checkpoint()).await {
                 self.recorder.saw(self.node, note);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn note(&self) -> anyhow::Result<String> {
+    async fn fetch_checkpoint(&self) -> anyhow::Result<String> {
         served_checkpoint::note_of(&self.get(served_checkpoint::PATH).await?)
     }
 
@@ -411,6 +419,7 @@ impl Poller {
         stream
             .write_all(served_checkpoint::get_request(path).as_bytes())
             .await?;
+
         let mut response = String::new();
         stream.read_to_string(&mut response).await?;
         Ok(response)
@@ -421,7 +430,7 @@ fn uri(node: u64) -> String {
     format!("http://{}", address(node, CLIENT_PORT))
 }
 
-fn dial(endpoint: &Endpoint, calls: Option<Arc<Calls>>) -> Channel {
+fn dial(endpoint: &Endpoint, calls: Option<Arc<CallProxy>>) -> Channel {
     endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
         let calls = calls.clone();
         async move {

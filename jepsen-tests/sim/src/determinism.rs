@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use anyhow::{Context as _, ensure};
 
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Arguments {
+pub(crate) struct DeterminismArguments {
     /// The first seed.
     #[arg(long, default_value_t = 1)]
     from: u64,
@@ -25,30 +25,34 @@ pub(crate) struct Arguments {
 ///
 /// # Errors
 /// Fails if a child process cannot be run.
-pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
-    let mut same = true;
+pub(crate) fn run(arguments: &DeterminismArguments) -> anyhow::Result<bool> {
+    let mut all_identical = true;
     for seed in arguments.from..arguments.from + arguments.count {
-        match twice(seed, arguments)? {
+        match compare_two_runs(seed, arguments)? {
             Ok(lines) => println!("seed {seed}: {lines} lines, identical in both runs"),
             Err(difference) => {
                 println!("seed {seed}: {difference}");
-                same = false;
+                all_identical = false;
             }
         }
     }
-    Ok(same)
+    Ok(all_identical)
 }
 
 /// Runs a seed twice. Returns the number of identical lines, or the first difference.
-fn twice(seed: u64, arguments: &Arguments) -> anyhow::Result<Result<u64, String>> {
-    let mut one = child(seed, arguments)?;
-    let mut other = child(seed, arguments)?;
-    let mut lines_of_one = lines(&mut one)?;
-    let mut lines_of_other = lines(&mut other)?;
+fn compare_two_runs(
+    seed: u64,
+    arguments: &DeterminismArguments,
+) -> anyhow::Result<Result<u64, String>> {
+    let mut first = spawn_run(seed, arguments)?;
+    let mut second = spawn_run(seed, arguments)?;
+    let mut first_lines = lines(&mut first)?;
+    let mut second_lines = lines(&mut second)?;
+
     let mut number = 0;
     let difference = loop {
-        let left = lines_of_one.next().transpose()?;
-        let right = lines_of_other.next().transpose()?;
+        let left = first_lines.next().transpose()?;
+        let right = second_lines.next().transpose()?;
         number += 1;
         if left != right {
             break Some(format!("line {number} differs:\n  {left:?}\n  {right:?}"));
@@ -58,24 +62,24 @@ fn twice(seed: u64, arguments: &Arguments) -> anyhow::Result<Result<u64, String>
         }
     };
     if difference.is_some() {
-        one.kill().ok();
-        other.kill().ok();
+        first.kill().ok();
+        second.kill().ok();
     }
 
-    let one = one.wait()?;
-    let other = other.wait()?;
+    let first = first.wait()?;
+    let second = second.wait()?;
     if let Some(difference) = difference {
         return Ok(Err(difference));
     }
 
     ensure!(
-        one.success() && other.success(),
-        "seed {seed} fails: {one}, {other}"
+        first.success() && second.success(),
+        "seed {seed} fails: {first}, {second}"
     );
     Ok(Ok(number - 1))
 }
 
-fn child(seed: u64, arguments: &Arguments) -> anyhow::Result<Child> {
+fn spawn_run(seed: u64, arguments: &DeterminismArguments) -> anyhow::Result<Child> {
     Ok(Command::new(std::env::current_exe()?)
         .arg(seed.to_string())
         .args([

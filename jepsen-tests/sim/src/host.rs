@@ -5,41 +5,41 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use candor_ledger::time::Micros;
-use candor_node::consensus::{Inspector, Look};
+use candor_node::commit::consensus::{Inspection, Inspector};
 use candor_node::env::sim::SimDisk;
 use candor_node::env::{Env, Listener, Objects, Task};
 use futures::FutureExt as _;
+use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tonic::transport::server::Connected;
 use turmoil::net::{TcpListener, TcpStream};
 
-use crate::calls::{Calls, lock};
+use crate::calls::CallProxy;
 use crate::clock::Clock;
 
 /// One node's environment. Like a machine, it outlives the node's processes.
 #[derive(Clone)]
 pub(crate) struct Host {
     disk: SimDisk,
-    world: Arc<World>,
+    state: Arc<HostState>,
 }
 
 /// The state of a machine that outlives its processes.
-struct World {
+struct HostState {
     clock: Clock,
     /// The proxy for calls to peers, if the run has request-level faults.
-    calls: Option<Arc<Calls>>,
+    calls: Option<Arc<CallProxy>>,
     archive: Arc<dyn Objects>,
     /// The wall clock's error.
     clock_error: Mutex<ClockError>,
-    /// How often its Raft instance has started, and the view into it.
-    view: Mutex<(u64, RaftView)>,
+    raft: Mutex<RaftInstance>,
     /// Locked while drawing bytes.
     rng: Mutex<Rng>,
     /// The reason why the process exited, until the driver takes it.
@@ -57,11 +57,27 @@ struct ClockError {
     since: Duration,
 }
 
+/// The machine's latest Raft instance.
+struct RaftInstance {
+    /// The number of instances started so far.
+    start: u64,
+    view: RaftView,
+}
+
+/// The state of one Raft instance at one moment.
+pub(crate) struct RaftObservation {
+    /// The instance's start number.
+    pub(crate) start: u64,
+    /// The first log index included.
+    pub(crate) from: u64,
+    pub(crate) snapshot: Inspection,
+}
+
 enum RaftView {
     Nothing,
     Open(Inspector),
     /// The last snapshot before the process exited.
-    Last(Box<Look>),
+    Last(Box<Inspection>),
 }
 
 /// The panic payload that unwinds the task that exits the process.
@@ -71,63 +87,76 @@ impl Host {
     pub(crate) fn new(
         disk: SimDisk,
         clock: Clock,
-        calls: Option<Arc<Calls>>,
+        calls: Option<Arc<CallProxy>>,
         archive: Arc<dyn Objects>,
         rng: Rng,
     ) -> Self {
-        let world = World {
+        let state = HostState {
             clock,
             calls,
             archive,
             clock_error: Mutex::default(),
-            view: Mutex::new((0, RaftView::Nothing)),
+            raft: Mutex::new(RaftInstance {
+                start: 0,
+                view: RaftView::Nothing,
+            }),
             rng: Mutex::new(rng),
             ended: Mutex::default(),
         };
         Self {
             disk,
-            world: Arc::new(world),
+            state: Arc::new(state),
         }
     }
 
     /// Sets the wall clock's offset in microseconds.
     pub(crate) fn set_offset(&self, micros: i64) {
-        lock(&self.world.clock_error).offset = micros;
+        self.state.clock_error.lock().offset = micros;
     }
 
     /// Sets the wall clock's drift in microseconds per second, starting now. With 0, only the
     /// offset remains.
-    pub(crate) fn set_rate(&self, micros_a_second: i64) {
-        let mut clock_error = lock(&self.world.clock_error);
-        (clock_error.rate, clock_error.since) = (micros_a_second, self.world.clock.now());
+    pub(crate) fn set_rate(&self, micros_per_second: i64) {
+        let mut clock_error = self.state.clock_error.lock();
+        clock_error.rate = micros_per_second;
+        clock_error.since = self.state.clock.now();
     }
 
     /// Registers the inspector of a newly started Raft instance.
-    pub(crate) fn show(&self, inspector: Inspector) {
-        let mut view = lock(&self.world.view);
-        *view = (view.0 + 1, RaftView::Open(inspector));
+    pub(crate) fn set_inspector(&self, inspector: Inspector) {
+        let mut raft = self.state.raft.lock();
+        raft.start += 1;
+        raft.view = RaftView::Open(inspector);
     }
 
     /// Saves a last snapshot before the process exits, to be inspected once.
     pub(crate) fn close(&self) {
-        let mut view = lock(&self.world.view);
-        if let RaftView::Open(inspector) = &view.1 {
-            view.1 = RaftView::Last(Box::new(inspector.look(0)));
+        let mut raft = self.state.raft.lock();
+        if let RaftView::Open(inspector) = &raft.view {
+            raft.view = RaftView::Last(Box::new(inspector.inspect(0)));
         }
     }
 
-    /// Inspects the current Raft instance, or the previous one's last snapshot. Returns its start
-    /// number, the first log index included, and the snapshot. `from` chooses that index from the
-    /// start number.
-    pub(crate) fn inspect(&self, from: impl FnOnce(u64) -> u64) -> Option<(u64, u64, Look)> {
-        let mut view = lock(&self.world.view);
-        let start = view.0;
-        if let RaftView::Open(inspector) = &view.1 {
-            let from = from(start);
-            return Some((start, from, inspector.look(from)));
+    /// Inspects the current Raft instance, or the previous one's last snapshot. `first_index`
+    /// chooses the first log index to include, given the instance's start number.
+    pub(crate) fn inspect(&self, first_index: impl FnOnce(u64) -> u64) -> Option<RaftObservation> {
+        let mut raft = self.state.raft.lock();
+        let start = raft.start;
+        if let RaftView::Open(inspector) = &raft.view {
+            let from = first_index(start);
+            return Some(RaftObservation {
+                start,
+                from,
+                snapshot: inspector.inspect(from),
+            });
         }
-        match std::mem::replace(&mut view.1, RaftView::Nothing) {
-            RaftView::Last(snapshot) => Some((start, 0, *snapshot)),
+
+        match std::mem::replace(&mut raft.view, RaftView::Nothing) {
+            RaftView::Last(snapshot) => Some(RaftObservation {
+                start,
+                from: 0,
+                snapshot: *snapshot,
+            }),
             RaftView::Nothing | RaftView::Open(_) => None,
         }
     }
@@ -135,18 +164,18 @@ impl Host {
     /// Whether a running Raft instance has unsynced log writes. In the simulation, no time passes
     /// between a write and its sync.
     pub(crate) fn has_unsynced_log(&self) -> bool {
-        let runs = matches!(lock(&self.world.view).1, RaftView::Open(_));
-        runs && self.disk.has_unsynced("raft").unwrap_or_default()
+        let is_running = matches!(self.state.raft.lock().view, RaftView::Open(_));
+        is_running && self.disk.has_unsynced("raft").unwrap_or_default()
     }
 
     /// Records that the process has exited. The driver removes it at the end of the tick.
     pub(crate) fn end(&self, why: String) {
-        lock(&self.world.ended).get_or_insert(why);
+        self.state.ended.lock().get_or_insert(why);
     }
 
     /// Takes the reason why the process exited.
-    pub(crate) fn take_end(&self) -> Option<String> {
-        lock(&self.world.ended).take()
+    pub(crate) fn take_exit_reason(&self) -> Option<String> {
+        self.state.ended.lock().take()
     }
 }
 
@@ -173,14 +202,18 @@ pub(crate) async fn connect(to: &str) -> io::Result<Stream> {
     let node = ip.strip_prefix("127.77.0.").ok_or_else(invalid)?;
     let node: u64 = node.parse().map_err(|_| invalid())?;
     let port: u16 = port.parse().map_err(|_| invalid())?;
+
     let stream = TcpStream::connect((name(node), port)).await?;
     Ok(Stream::Plain(stream))
 }
 
 /// Like [`connect`], but through the fault-injecting proxy if there is one.
-pub(crate) async fn connect_for_calls(to: &str, calls: Option<&Arc<Calls>>) -> io::Result<Stream> {
+pub(crate) async fn connect_for_calls(
+    to: &str,
+    calls: Option<&Arc<CallProxy>>,
+) -> io::Result<Stream> {
     Ok(match (connect(to).await?, calls) {
-        (Stream::Plain(stream), Some(calls)) => Stream::Through(calls.through(stream)),
+        (Stream::Plain(stream), Some(calls)) => Stream::Proxied(calls.intercept(stream)),
         (stream, _) => stream,
     })
 }
@@ -195,15 +228,22 @@ impl Env for Host {
             offset,
             rate,
             since,
-        } = *lock(&self.world.clock_error);
-        let passed = self.world.clock.now().saturating_sub(since);
-        let millis = i64::try_from(passed.as_millis()).unwrap_or(i64::MAX);
-        let off = offset.saturating_add(rate.saturating_mul(millis) / 1_000);
-        Micros(self.world.clock.wall().0.saturating_add_signed(off))
+        } = *self.state.clock_error.lock();
+
+        let elapsed = self.state.clock.now().saturating_sub(since);
+        let millis = i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX);
+        let error_micros = offset.saturating_add(rate.saturating_mul(millis) / 1_000);
+        Micros(
+            self.state
+                .clock
+                .wall()
+                .0
+                .saturating_add_signed(error_micros),
+        )
     }
 
     fn fill_random(&self, buf: &mut [u8]) {
-        lock(&self.world.rng).fill_bytes(buf);
+        self.state.rng.lock().fill_bytes(buf);
     }
 
     fn disk(&self) -> &SimDisk {
@@ -211,7 +251,7 @@ impl Env for Host {
     }
 
     fn archive(&self, _location: &str) -> io::Result<Arc<dyn Objects>> {
-        Ok(Arc::clone(&self.world.archive))
+        Ok(Arc::clone(&self.state.archive))
     }
 
     async fn listen(&self, addr: SocketAddr) -> io::Result<Socket> {
@@ -220,7 +260,7 @@ impl Env for Host {
     }
 
     async fn connect(&self, addr: &str) -> io::Result<Stream> {
-        connect_for_calls(addr, self.world.calls.as_ref()).await
+        connect_for_calls(addr, self.state.calls.as_ref()).await
     }
 
     fn spawn(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) -> Task {
@@ -274,7 +314,7 @@ pub(crate) enum Stream {
     /// A direct connection between two hosts.
     Plain(TcpStream),
     /// A connection to the fault-injecting proxy.
-    Through(DuplexStream),
+    Proxied(DuplexStream),
 }
 
 impl Connected for Stream {
@@ -291,7 +331,7 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
-            Self::Through(stream) => Pin::new(stream).poll_read(cx, buf),
+            Self::Proxied(stream) => Pin::new(stream).poll_read(cx, buf),
         }
     }
 }
@@ -304,21 +344,21 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_write(cx, buf),
-            Self::Through(stream) => Pin::new(stream).poll_write(cx, buf),
+            Self::Proxied(stream) => Pin::new(stream).poll_write(cx, buf),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Through(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Proxied(stream) => Pin::new(stream).poll_flush(cx),
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
-            Self::Through(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Proxied(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }
 }

@@ -22,15 +22,15 @@ pub(crate) const ORIGIN: &str = "sim.test/log";
 enum MemberState {
     Member,
     /// It is being removed or is gone. Its process may still run, but no fault targets it.
-    Leaves,
-    /// Like `Leaves`, and it runs under its old ID with a different data directory.
+    Leaving,
+    /// Like `Leaving`, and it runs under its old ID with a different data directory.
     Impostor,
 }
 
 /// A node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Process {
-    Runs,
+    Running,
     Down,
     /// It can never be started again.
     Lost,
@@ -63,7 +63,7 @@ impl Machine {
             node,
             host,
             disk,
-            process: Process::Runs,
+            process: Process::Running,
             member_state: MemberState::Member,
             sync_fails: false,
             damaged: false,
@@ -86,12 +86,12 @@ impl Machine {
     }
 
     /// Whether its process is running.
-    pub(crate) fn runs(&self) -> bool {
-        self.process == Process::Runs
+    pub(crate) fn is_running(&self) -> bool {
+        self.process == Process::Running
     }
 
     /// Whether it is a member that is not being removed.
-    pub(crate) fn stays(&self) -> bool {
+    pub(crate) fn is_member(&self) -> bool {
         self.member_state == MemberState::Member
     }
 
@@ -102,11 +102,11 @@ impl Machine {
 
     /// Marks it for removal. Returns `false` if it already was.
     pub(crate) fn leave(&mut self) -> bool {
-        let stayed = self.stays();
-        if stayed {
-            self.member_state = MemberState::Leaves;
+        let was_member = self.is_member();
+        if was_member {
+            self.member_state = MemberState::Leaving;
         }
-        stayed
+        was_member
     }
 
     /// Marks it as permanently lost, and for removal. Returns `false` if it already was being
@@ -125,7 +125,7 @@ impl Machine {
 
     /// Whether it is running without any fault to recover from.
     pub(crate) fn is_healthy(&self) -> bool {
-        self.runs() && !self.sync_fails && !self.damaged && !self.lacks_keys()
+        self.is_running() && !self.sync_fails && !self.damaged && !self.lacks_keys()
     }
 
     /// Whether its log keys are wrong or missing.
@@ -146,14 +146,15 @@ impl Machine {
         self.disk.kill();
         self.disk.limit_space(free_space);
         self.sync_fails = false;
-        let outcome = self.runs();
-        if outcome {
+
+        let was_running = self.is_running();
+        if was_running {
             self.process = Process::Down;
             sim.crash(name(self.node));
             // An exit in the same tick counts as part of this stop.
-            self.host.take_end();
+            self.host.take_exit_reason();
         }
-        outcome
+        was_running
     }
 
     /// Starts the process unless it is running or lost. Returns whether it did.
@@ -161,7 +162,8 @@ impl Machine {
         if self.process != Process::Down {
             return false;
         }
-        self.process = Process::Runs;
+
+        self.process = Process::Running;
         self.older = Some(self.disk.fork());
         sim.bounce(name(self.node));
         true
@@ -181,14 +183,18 @@ impl Machine {
     }
 
     /// Restores the log keys if they were taken.
-    pub(crate) fn give_keys(&mut self) -> anyhow::Result<()> {
-        self.keys.take().map_or(Ok(()), |keys| self.put_keys(&keys))
+    pub(crate) fn restore_keys(&mut self) -> anyhow::Result<()> {
+        match self.keys.take() {
+            Some(keys) => self.put_keys(&keys),
+            None => Ok(()),
+        }
     }
 
     /// Writes the log keys, even if the disk is full.
     pub(crate) fn put_keys(&self, keys: &[u8]) -> anyhow::Result<()> {
         let free_space = self.free_space();
         self.disk.limit_space(None);
+
         if let Some((folder, _)) = LOG_KEY_PATH.rsplit_once('/') {
             self.disk.create_dir_all(folder)?;
             self.disk.sync_dir("")?;
@@ -201,9 +207,11 @@ impl Machine {
     /// Replaces the data directory with an empty one, or with the copy from before the last start.
     /// Returns whether it used the copy.
     pub(crate) fn lose_folder(&mut self, may_be_older: bool) -> anyhow::Result<bool> {
-        let older = self.older.take().filter(|_| may_be_older);
+        let copy = self.older.take();
+        let older = if may_be_older { copy } else { None };
         let keys = self.disk.read(LOG_KEY_PATH)?.unwrap_or_default();
         let is_older = older.is_some();
+
         self.disk.replace_by(&older.unwrap_or_default());
         self.put_keys(&keys)?;
         self.member_state = MemberState::Impostor;
@@ -212,7 +220,9 @@ impl Machine {
 
     /// Returns the free bytes if the disk's space is limited.
     pub(crate) fn free_space(&self) -> Option<usize> {
-        let free_space = self.disk.free_bytes().ok().filter(|it| *it < u64::MAX);
-        free_space.and_then(|free_space| usize::try_from(free_space).ok())
+        match self.disk.free_bytes() {
+            Ok(u64::MAX) | Err(_) => None,
+            Ok(bytes) => usize::try_from(bytes).ok(),
+        }
     }
 }

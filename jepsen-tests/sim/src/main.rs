@@ -51,25 +51,25 @@ struct Program {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
-    one: run::Arguments,
+    single_run: run::RunArguments,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run seeds twice and compare their traces and histories byte by byte.
     #[command(alias = "meta")]
-    Determinism(determinism::Arguments),
+    Determinism(determinism::DeterminismArguments),
     /// Moved to `cargo run -p candor-jepsen -- mutants`.
     Mutants,
     /// Run many seeds, each in its own process.
-    Sweep(sweep::Arguments),
+    Sweep(sweep::SweepArguments),
     /// Find the fewest faults with which a seed still fails.
-    Shrink(shrink::Arguments),
+    Shrink(shrink::ShrinkArguments),
 }
 
 fn main() -> ExitCode {
     let program = Program::parse();
-    let done = match &program.command {
+    let result = match &program.command {
         _ if !cfg!(tokio_unstable) => Err(anyhow!(
             "run this with `cargo sim`: without `--cfg tokio_unstable`, tokio's choices do \
                  not depend on the seed"
@@ -80,9 +80,10 @@ fn main() -> ExitCode {
         )),
         Some(Command::Sweep(arguments)) => sweep::run(arguments),
         Some(Command::Shrink(arguments)) => shrink::run(arguments),
-        None => run::run(&program.one),
+        None => run::run(&program.single_run),
     };
-    match done {
+
+    match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {

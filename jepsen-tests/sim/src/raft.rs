@@ -14,16 +14,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::ensure;
-use candor_node::consensus::{LogPos, Look, Role};
+use candor_node::commit::consensus::{Inspection, LogPos, Role};
 
-use crate::host::Host;
+use crate::host::{Host, RaftObservation};
 
 /// A term and its leader. Openraft lets a higher node ID take over within a term.
 type Leader = (u64, u64);
 
 /// Everything observed on all nodes.
 #[derive(Default)]
-pub(crate) struct Raft {
+pub(crate) struct RaftChecker {
     nodes: BTreeMap<u64, Node>,
     /// Every entry observed in any log.
     entries: BTreeMap<LogPos, ObservedEntry>,
@@ -35,7 +35,7 @@ pub(crate) struct Raft {
     /// counted them.
     lost: BTreeMap<u64, Node>,
     /// The last log index that each of them came back with.
-    back: BTreeMap<u64, Option<u64>>,
+    rejoined_at: BTreeMap<u64, Option<u64>>,
 }
 
 struct ObservedEntry {
@@ -58,7 +58,7 @@ struct Node {
     purged: Option<LogPos>,
 }
 
-impl Raft {
+impl RaftChecker {
     /// Checks all nodes.
     ///
     /// # Errors
@@ -73,23 +73,25 @@ impl Raft {
                 !host.has_unsynced_log(),
                 "node {node} continued with unsynced bytes in its Raft log"
             );
+
             let known = self.nodes.entry(node).or_default();
-            let begin = |start| {
-                let committed = known.committed.filter(|_| known.start == start);
-                committed.map_or(0, |at| at.index + 1)
+            // The committed part of a log is read only once for each start.
+            let first_index = |start| match known.committed {
+                Some(committed) if known.start == start => committed.index + 1,
+                _ => 0,
             };
-            if let Some((start, from, snapshot)) = host.inspect(begin) {
-                let before = self.observe(node, start, from, &snapshot)?;
-                snapshots.push((node, before, snapshot));
+            if let Some(observation) = host.inspect(first_index) {
+                let before = self.observe(node, &observation)?;
+                snapshots.push((node, before, observation.snapshot));
             }
         }
 
         // Only now are the contents of all disks known.
         for (node, before, snapshot) in &snapshots {
-            self.committed(*node, *before, snapshot)?;
+            self.check_commits(*node, *before, snapshot)?;
         }
         for (node, _, snapshot) in &snapshots {
-            self.leads(*node, snapshot)?;
+            self.check_new_leader(*node, snapshot)?;
         }
 
         for (node, _, snapshot) in snapshots {
@@ -105,18 +107,18 @@ impl Raft {
     /// # Errors
     /// Fails if it has received entries.
     pub(crate) fn check_impostor(&mut self, node: u64, host: &Host) -> anyhow::Result<()> {
-        let snapshot = host.inspect(|_| 0);
+        let observation = host.inspect(|_| 0);
         if self.nodes.contains_key(&node) {
-            if let Some((start, from, snapshot)) = snapshot {
-                self.observe(node, start, from, &snapshot)?;
+            if let Some(observation) = observation {
+                self.observe(node, &observation)?;
             }
             self.lost.extend(self.nodes.remove_entry(&node));
-        } else if let Some((_, _, snapshot)) = snapshot {
-            let last = snapshot.status.last_log;
-            let had = *self.back.entry(node).or_insert(last);
+        } else if let Some(observation) = observation {
+            let last = observation.snapshot.status.last_log;
+            let initial = *self.rejoined_at.entry(node).or_insert(last);
             ensure!(
-                last <= had,
-                "node {node} lost its files, but members sent it entries: {last:?} after {had:?}"
+                last <= initial,
+                "node {node} lost its files, but members sent it entries: {last:?} after {initial:?}"
             );
         }
         Ok(())
@@ -126,15 +128,16 @@ impl Raft {
     fn observe(
         &mut self,
         node: u64,
-        start: u64,
-        from: u64,
-        snapshot: &Look,
+        observation: &RaftObservation,
     ) -> anyhow::Result<Option<LogPos>> {
+        let snapshot = &observation.snapshot;
         let status = &snapshot.status;
         let known = self.nodes.entry(node).or_default();
-        if known.start != start {
-            known.start = start;
-            (known.committed, known.applied, known.purged) = (None, None, None);
+        if known.start != observation.start {
+            known.start = observation.start;
+            known.committed = None;
+            known.applied = None;
+            known.purged = None;
         }
 
         ensure!(
@@ -143,6 +146,7 @@ impl Raft {
             snapshot.vote,
             known.vote
         );
+
         let index = |at: Option<LogPos>| at.map(|at| at.index);
         let order = [
             index(status.purged),
@@ -154,15 +158,16 @@ impl Raft {
             order.is_sorted(),
             "node {node}: purged, applied, committed and last entry are {order:?}"
         );
-        for (name, was, is) in [
+
+        for (name, previous, current) in [
             ("purged", &mut known.purged, status.purged),
             ("applied", &mut known.applied, status.applied),
         ] {
             ensure!(
-                is >= *was,
-                "node {node}: {name} goes back from {was:?} to {is:?}"
+                current >= *previous,
+                "node {node}: {name} goes back from {previous:?} to {current:?}"
             );
-            *was = is;
+            *previous = current;
         }
 
         let before = known.committed;
@@ -171,42 +176,47 @@ impl Raft {
             "node {node}: committed goes back from {before:?} to {:?}",
             status.committed
         );
-        (known.vote, known.committed) = (snapshot.vote, status.committed);
+        known.vote = snapshot.vote;
+        known.committed = status.committed;
         known.durable = snapshot.durable;
 
-        known.log.split_off(&from);
+        known.log.split_off(&observation.from);
         // A corrupted log cannot be read. The node either repairs it or exits.
         for (at, digest) in snapshot.log.as_ref().into_iter().flatten() {
-            let last = at.index.checked_sub(1);
-            let last = last.and_then(|last| known.log.get(&last).copied());
+            let predecessor = at
+                .index
+                .checked_sub(1)
+                .and_then(|index| known.log.get(&index).copied());
             known.log.insert(at.index, *at);
-            let held = self.entries.entry(*at).or_insert(ObservedEntry {
+
+            let observed = self.entries.entry(*at).or_insert(ObservedEntry {
                 digest: *digest,
-                before: last,
+                before: predecessor,
             });
+            let is_same_predecessor = predecessor.is_none()
+                || observed.before.is_none()
+                || observed.before == predecessor;
             ensure!(
-                held.digest == *digest
-                    && (last.is_none() || held.before.is_none_or(|it| Some(it) == last)),
+                observed.digest == *digest && is_same_predecessor,
                 "logs do not match: node {node} has a different entry {at}, or a different \
                      predecessor"
             );
-            held.before = held.before.or(last);
+            observed.before = observed.before.or(predecessor);
         }
         Ok(before)
     }
 
     /// Checks the entries that a node has committed since the last check.
-    fn committed(
+    fn check_commits(
         &mut self,
         node: u64,
         before: Option<LogPos>,
-        snapshot: &Look,
+        snapshot: &Inspection,
     ) -> anyhow::Result<()> {
-        let Some(upto) = snapshot
-            .status
-            .committed
-            .filter(|_| snapshot.status.committed != before)
-        else {
+        if snapshot.status.committed == before {
+            return Ok(());
+        }
+        let Some(upto) = snapshot.status.committed else {
             return Ok(());
         };
         let Some(known) = self.nodes.get(&node) else {
@@ -220,6 +230,7 @@ impl Raft {
             .map(|(_, at)| *at)
             .collect();
         new.push(upto);
+
         let steady = !snapshot.status.changing && snapshot.status.voters == known.voters;
         for at in new {
             let is_new = !self.committed.contains_key(&at.index);
@@ -235,12 +246,14 @@ impl Raft {
             // Check only new commits, since some disks may be lost later.
             if steady && is_new {
                 let voters = &snapshot.status.voters;
-                let hold = voters.iter().filter(|voter| self.has_on_disk(**voter, at));
-                let hold = hold.count();
-                let all = voters.len();
+                let copies = voters
+                    .iter()
+                    .filter(|voter| self.has_on_disk(**voter, at))
+                    .count();
+                let voter_count = voters.len();
                 ensure!(
-                    hold > all / 2,
-                    "node {node} committed {at}, which is on only {hold} of {all} disks"
+                    copies > voter_count / 2,
+                    "node {node} committed {at}, which is on only {copies} of {voter_count} disks"
                 );
             }
         }
@@ -251,14 +264,14 @@ impl Raft {
     fn has_on_disk(&self, node: u64, at: LogPos) -> bool {
         let known = self.nodes.get(&node).or_else(|| self.lost.get(&node));
         known.is_some_and(|known| {
-            let in_log = || known.log.get(&at.index).is_none_or(|held| *held == at);
+            let in_log = || known.log.get(&at.index).is_none_or(|stored| *stored == at);
             known.purged.is_some_and(|purged| purged.index >= at.index)
                 || known.durable >= Some(at.index) && in_log()
         })
     }
 
     /// Checks leader completeness for a new leader.
-    fn leads(&mut self, node: u64, snapshot: &Look) -> anyhow::Result<()> {
+    fn check_new_leader(&mut self, node: u64, snapshot: &Inspection) -> anyhow::Result<()> {
         let leader = (snapshot.status.term, node);
         let leads = snapshot.status.role == Role::Leader && snapshot.vote == leader;
         if !leads || !self.leaders.insert(leader) {
@@ -266,7 +279,7 @@ impl Raft {
         }
 
         let mut earlier = self.committed.values().rev();
-        let Some((last, _)) = earlier.find(|(_, under)| *under < leader) else {
+        let Some((last, _)) = earlier.find(|(_, committed_by)| *committed_by < leader) else {
             return Ok(());
         };
         let Some(known) = self.nodes.get(&node) else {
@@ -277,7 +290,11 @@ impl Raft {
             .purged
             .is_some_and(|purged| purged.index >= last.index);
         ensure!(
-            purged || known.log.get(&last.index).is_none_or(|held| held == last),
+            purged
+                || known
+                    .log
+                    .get(&last.index)
+                    .is_none_or(|stored| stored == last),
             "node {node} leads term {} without {last}, which was committed before",
             snapshot.status.term
         );

@@ -9,6 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, anyhow, ensure};
 use candor_jepsen::check::{self, CheckResult, Coverage, Requirements, Run, Verdict};
+use candor_jepsen::history::EventKind;
 use candor_jepsen::recording::{Recorder, Recording, RunFiles, TIMEOUT, complete_lines};
 use candor_ledger::signature::SigningKeys;
 use candor_node::config::Config;
@@ -27,13 +28,13 @@ use turmoil::Sim;
 
 use crate::agreement::{self, LedgerAgreement};
 use crate::archive::Archive;
-use crate::calls::{Calls, lock};
+use crate::calls::CallProxy;
 use crate::clock::{Clock, EPOCH};
 use crate::cluster::{self, ACTOR, CLIENT_PORT, ClientHost, HTTP_PORT, NAME, PEER_PORT, Progress};
 use crate::host::{Host, address, name};
 use crate::machine::{Machine, ORIGIN};
 use crate::nemesis::{FaultCounts, Nemesis, RESERVE};
-use crate::raft::Raft;
+use crate::raft::RaftChecker;
 use crate::streams::stream;
 use crate::swarm::{Kind, Overrides, Swarm};
 
@@ -51,7 +52,7 @@ const EXTRA_TIME_MAX: Duration = Duration::from_mins(4);
 const RECOVERY: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Arguments {
+pub(crate) struct RunArguments {
     /// The seed that determines the entire run.
     #[arg(required = true)]
     pub(crate) seed: Option<u64>,
@@ -98,11 +99,12 @@ pub(crate) struct Report {
 ///
 /// # Errors
 /// Fails if the harness fails.
-pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
+pub(crate) fn run(arguments: &RunArguments) -> anyhow::Result<bool> {
     let seed = arguments.seed.context("a seed is required")?;
     mad_turmoil::rand::set_rng(StdRng::seed_from_u64(seed));
     let _clocks = mad_turmoil::time::SimClocksGuard::init();
     let clock = Clock::default();
+
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::try_new(&arguments.log)?)
         .with_timer(SimulatedTime(clock.clone()))
@@ -110,7 +112,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         .with_writer(std::io::stdout)
         .init();
 
-    let mut swarm = Swarm::of(seed, &arguments.overrides);
+    let mut swarm = Swarm::from_seed(seed, &arguments.overrides);
     swarm.states = arguments.states;
     if arguments.only_listed {
         let named = &arguments.overrides.with;
@@ -132,23 +134,15 @@ fn simulate(
     clock: &Clock,
     store: Option<PathBuf>,
 ) -> anyhow::Result<(Report, Option<PathBuf>)> {
-    let mut random = stream(swarm.seed, "log keys");
-    let fill = &mut |bytes: &mut [u8]| random.fill_bytes(bytes);
-    let disturbed = swarm.faults.contains(&Kind::Calls);
-    let calls = disturbed.then(|| Arc::new(Calls::new(stream(swarm.seed, "calls"))));
-    let archive = Archive::of(swarm);
-    let world = World {
-        swarm: swarm.clone(),
-        clock: clock.clone(),
-        calls: calls.clone(),
-        archive: Arc::clone(&archive.objects),
-        keys: SigningKeys::generate(ORIGIN, fill)?,
-    };
+    let archive = Archive::new(swarm);
+    let world = World::new(swarm, clock, &archive)?;
+    let calls = world.calls.clone();
     let progress = Arc::new(Progress::default());
     let recorder = {
         let clock = clock.clone();
         Arc::new(Recorder::new(move || clock.now()))
     };
+
     let mut sim = network(swarm);
     let mut machines = BTreeMap::new();
     for node in 1..=swarm.nodes {
@@ -165,11 +159,17 @@ fn simulate(
     };
     sim.client(NAME, async move { Ok(client_host.run().await?) });
 
-    let make = Box::new(move |sim: &mut Sim<'_>, node| world.machine(sim, node));
-    let known = (Arc::clone(&recorder), Arc::clone(&progress));
-    let mut nemesis = Nemesis::new(swarm, machines, known, calls, make);
+    let create_machine = Box::new(move |sim: &mut Sim<'_>, node| world.machine(sim, node));
+    let mut nemesis = Nemesis::new(
+        swarm,
+        machines,
+        Arc::clone(&recorder),
+        Arc::clone(&progress),
+        calls,
+        create_machine,
+    );
     let mut invariants = Invariants::default();
-    let driven = drive(
+    let result = drive(
         &mut sim,
         swarm,
         clock,
@@ -178,24 +178,23 @@ fn simulate(
         &mut nemesis,
         &mut invariants,
     );
-    let failure = driven.err().map(|error| format!("{error:#}"));
-    let mut wrong: Vec<String> = failure.into_iter().collect();
 
     let recording = recorder.finish();
     let store_requested = store.is_some();
     let folder = store.unwrap_or_else(|| {
         std::env::temp_dir().join(format!("candor-sim-{}-{}", swarm.seed, std::process::id()))
     });
-    let run = stored(swarm, &progress, &nemesis, &recording, &folder)?;
-    let mut covered = Coverage::default();
-    if wrong.is_empty() {
-        (covered, wrong) = run_checkers(&run);
-    }
+    let run = store_run(swarm, &progress, &nemesis, &recording, &folder)?;
+    let (covered, violations) = match result {
+        Ok(()) => run_checkers(&run),
+        Err(error) => (Coverage::default(), vec![format!("{error:#}")]),
+    };
 
-    let keep = store_requested || !wrong.is_empty();
+    let keep = store_requested || !violations.is_empty();
     if !keep {
         std::fs::remove_dir_all(&folder).ok();
     }
+
     let report = Report {
         seed: swarm.seed,
         nodes: swarm.nodes,
@@ -213,7 +212,7 @@ fn simulate(
         },
         digest: digest(&recording, &run),
         covered,
-        wrong,
+        wrong: violations,
     };
     Ok((report, keep.then_some(folder)))
 }
@@ -235,12 +234,12 @@ fn network(swarm: &Swarm) -> Sim<'static> {
 /// Runs the checkers. Returns the coverage and the findings of those that did not pass.
 fn run_checkers(run: &Run) -> (Coverage, Vec<String>) {
     let check_results = check::check_all(run);
-    let bad = check_results
+    let failed = check_results
         .iter()
         .filter(|check_result| check_result.verdict != Verdict::True);
     (
         Coverage::of(run, &check_results),
-        bad.map(format_result).collect(),
+        failed.map(format_result).collect(),
     )
 }
 
@@ -248,7 +247,7 @@ fn run_checkers(run: &Run) -> (Coverage, Vec<String>) {
 #[derive(Default)]
 struct Invariants {
     ledger: LedgerAgreement,
-    raft: Raft,
+    raft: RaftChecker,
 }
 
 /// Steps the simulation until the client host is done.
@@ -285,8 +284,8 @@ fn drive(
         archive.tick(since);
         nemesis.supervise(sim, since)?;
         if let Some(recovery) = &mut recovery {
-            if recovery.is_enough(sim, nemesis)? {
-                progress.enough.store(true, Ordering::SeqCst);
+            if recovery.is_complete(sim, nemesis)? {
+                progress.may_stop.store(true, Ordering::SeqCst);
             }
         } else if initialized_at.is_some() {
             let lost = nemesis.tally.nodes_lost;
@@ -320,13 +319,14 @@ struct Recovery {
 
 impl Recovery {
     /// Whether the cluster has been healthy for long enough.
-    fn is_enough(&mut self, sim: &mut Sim<'_>, nemesis: &mut Nemesis) -> anyhow::Result<bool> {
+    fn is_complete(&mut self, sim: &mut Sim<'_>, nemesis: &mut Nemesis) -> anyhow::Result<bool> {
         let now = sim.elapsed();
         let damaged = nemesis.damaged();
         ensure!(
             damaged.is_empty() || now < self.healed_at + REPAIR_TIMEOUT,
             "node {damaged:?} did not repair its files"
         );
+
         if self.cut_at.is_none() && damaged.is_empty() {
             nemesis.cut_all(sim);
             self.cut_at = Some(now);
@@ -353,18 +353,23 @@ fn check_invariants(
         }
     }
 
-    let members = nemesis.machines.iter();
-    let members = members.filter(|(_, machine)| !machine.is_impostor());
+    let members = nemesis
+        .machines
+        .iter()
+        .filter(|(_, machine)| !machine.is_impostor());
     raft.check(members.map(|(node, machine)| (*node, &machine.host)))?;
-    if let Some(wrong) = progress.observations.wrong() {
-        return Err(anyhow!(wrong));
+    if let Some(violation) = progress.observations.violation() {
+        return Err(anyhow!(violation));
     }
+
     if progress.settled.load(Ordering::SeqCst) > 0 {
         let members = progress.membership.members();
-        let machines = nemesis.machines.iter();
-        let members = machines.filter(|(node, _)| members.contains(node));
-        let disks = members.map(|(node, machine)| (*node, &machine.disk));
-        *lock(&progress.compared) = Some(agreement::compare(disks));
+        let disks = nemesis
+            .machines
+            .iter()
+            .filter(|(node, _)| members.contains(node))
+            .map(|(node, machine)| (*node, &machine.disk));
+        *progress.compared.lock() = Some(agreement::compare(disks));
     }
     Ok(())
 }
@@ -374,12 +379,30 @@ struct World {
     swarm: Swarm,
     clock: Clock,
     /// The proxy for calls, if the run has request-level faults.
-    calls: Option<Arc<Calls>>,
+    calls: Option<Arc<CallProxy>>,
     archive: Arc<MemoryObjects>,
     keys: SigningKeys,
 }
 
 impl World {
+    fn new(swarm: &Swarm, clock: &Clock, archive: &Archive) -> anyhow::Result<Self> {
+        let calls = if swarm.faults.contains(&Kind::Calls) {
+            Some(Arc::new(CallProxy::new(stream(swarm.seed, "calls"))))
+        } else {
+            None
+        };
+
+        let mut rng = stream(swarm.seed, "log keys");
+        let fill = &mut |bytes: &mut [u8]| rng.fill_bytes(bytes);
+        Ok(Self {
+            swarm: swarm.clone(),
+            clock: clock.clone(),
+            calls,
+            archive: Arc::clone(&archive.objects),
+            keys: SigningKeys::generate(ORIGIN, fill)?,
+        })
+    }
+
     /// Creates a machine whose node starts on the next tick.
     fn machine(&self, sim: &mut Sim<'_>, node: u64) -> anyhow::Result<Machine> {
         let disk = SimDisk::new();
@@ -392,16 +415,15 @@ impl World {
         let machine = Machine::new(node, host.clone(), disk);
         machine.put_keys(self.keys.to_secret_text().as_bytes())?;
 
-        let world = host;
         sim.host(name(node), move || {
-            let host = world.clone();
+            let host = host.clone();
             let config = config.clone();
             let tokens = tokens.clone();
             async move {
                 let inspected = host.clone();
-                let show = move |inspector| inspected.show(inspector);
+                let on_start = move |inspector| inspected.set_inspector(inspector);
                 let stop = std::future::pending();
-                let run = run_with_inspector(host.clone(), config, tokens, stop, show);
+                let run = run_with_inspector(host.clone(), config, tokens, stop, on_start);
                 let why = match run.await {
                     Ok(()) => "it stopped".to_owned(),
                     Err(error) => format!("{error:#}"),
@@ -417,10 +439,9 @@ impl World {
 }
 
 fn config(swarm: &Swarm, node: u64) -> anyhow::Result<Config> {
-    let at = |port| address(node, port);
-    let client = at(CLIENT_PORT);
-    let peer = at(PEER_PORT);
-    let http = at(HTTP_PORT);
+    let client = address(node, CLIENT_PORT);
+    let peer = address(node, PEER_PORT);
+    let http = address(node, HTTP_PORT);
     let Swarm {
         seal_every_ms,
         heartbeat_ms,
@@ -437,6 +458,7 @@ fn config(swarm: &Swarm, node: u64) -> anyhow::Result<Config> {
              [values]\nindex_pending_max = 4\n"
         )
     });
+
     let text = format!(
         "[node]\nid = {node}\nfolder = \"simulated\"\n\
          [listen]\nclient = \"{client}\"\npeer = \"{peer}\"\nhttp = \"{http}\"\n\
@@ -453,7 +475,7 @@ fn config(swarm: &Swarm, node: u64) -> anyhow::Result<Config> {
 }
 
 /// Stores the run and reads it back, as `candor-jepsen check` would.
-fn stored(
+fn store_run(
     swarm: &Swarm,
     progress: &Progress,
     nemesis: &Nemesis,
@@ -461,14 +483,14 @@ fn stored(
     folder: &std::path::Path,
 ) -> anyhow::Result<Run> {
     let members = progress.membership.members();
-    let policy = progress.policy.lock();
-    let policy = policy.map(|text| text.clone()).unwrap_or_default();
+    let policy = progress.policy.lock().clone();
 
     // Store a run that failed before settling without truncating it.
     let settled = match progress.settled.load(Ordering::SeqCst) {
         0 => usize::MAX,
         size => size,
     };
+
     let mut chains = BTreeMap::new();
     for node in &members {
         if let Some(machine) = nemesis.machines.get(node) {
@@ -503,14 +525,15 @@ fn plan(swarm: &Swarm, members: &BTreeSet<u64>) -> check::Plan {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let kinds = ["get", "set"].map(|kind| (kind.to_owned(), 1));
     let clocks = [Kind::Clock, Kind::ClockFar, Kind::ClockRate];
-    let is_off = clocks.iter().any(|kind| swarm.faults.contains(kind));
+    let has_clock_faults = clocks.iter().any(|kind| swarm.faults.contains(kind));
+
     check::Plan {
         seed: swarm.seed,
         nodes: members.iter().copied().collect(),
         left: Vec::new(),
         concurrency: swarm.clients,
         timeout_ms: millis(TIMEOUT),
-        clock_error_ms: if is_off { 4_000 } else { 10 },
+        clock_error_ms: if has_clock_faults { 4_000 } else { 10 },
         recovery_ms: millis(RECOVERY),
         states_max: swarm.states,
         actors: vec![ACTOR.to_owned()],
@@ -532,23 +555,19 @@ fn format_result(check_result: &CheckResult) -> String {
 }
 
 fn count_invocations(recording: &Recording) -> u64 {
-    count(recording, |kind| {
-        matches!(kind, candor_jepsen::history::EventKind::Invoke(_))
-    })
+    count(recording, |kind| matches!(kind, EventKind::Invoke(_)))
 }
 
 fn count_responses(recording: &Recording) -> u64 {
-    count(recording, |kind| {
-        matches!(kind, candor_jepsen::history::EventKind::Ok { .. })
-    })
+    count(recording, |kind| matches!(kind, EventKind::Ok { .. }))
 }
 
-fn count(recording: &Recording, of: impl Fn(&candor_jepsen::history::EventKind) -> bool) -> u64 {
+fn count(recording: &Recording, predicate: impl Fn(&EventKind) -> bool) -> u64 {
     let counted = recording
         .history
         .events
         .iter()
-        .filter(|event| of(&event.kind))
+        .filter(|event| predicate(&event.kind))
         .count();
     u64::try_from(counted).unwrap_or(u64::MAX)
 }

@@ -7,7 +7,7 @@ use clap::ValueEnum as _;
 use crate::swarm::{Kind, Overrides, Swarm};
 
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Arguments {
+pub(crate) struct ShrinkArguments {
     /// The failing seed.
     seed: u64,
     #[command(flatten)]
@@ -18,15 +18,15 @@ pub(crate) struct Arguments {
 ///
 /// # Errors
 /// Fails if a child process cannot be run.
-pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
+pub(crate) fn run(arguments: &ShrinkArguments) -> anyhow::Result<bool> {
     let seed = arguments.seed;
     let mut overrides = arguments.overrides.clone();
     if !fails(seed, &overrides)? {
-        println!("does not fail: {}", line(seed, &overrides));
+        println!("does not fail: {}", command_line(seed, &overrides));
         return Ok(true);
     }
 
-    let faults = Swarm::of(seed, &overrides).faults;
+    let faults = Swarm::from_seed(seed, &overrides).faults;
     for kind in Kind::value_variants()
         .iter()
         .filter(|kind| faults.contains(kind))
@@ -40,25 +40,26 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         }
     }
 
-    let mut good = 0;
-    let mut bad = overrides.seconds;
-    while bad - good > 1 {
-        let middle = good.midpoint(bad);
+    // Bisect the duration.
+    let mut passing_seconds = 0;
+    let mut failing_seconds = overrides.seconds;
+    while failing_seconds - passing_seconds > 1 {
+        let middle = passing_seconds.midpoint(failing_seconds);
         overrides.seconds = middle;
         if fails(seed, &overrides)? {
-            bad = middle;
+            failing_seconds = middle;
         } else {
-            good = middle;
+            passing_seconds = middle;
         }
     }
 
-    overrides.seconds = bad;
-    println!("{}", line(seed, &overrides));
+    overrides.seconds = failing_seconds;
+    println!("{}", command_line(seed, &overrides));
     Ok(false)
 }
 
 /// Returns the command that reproduces a run.
-pub(crate) fn line(seed: u64, overrides: &Overrides) -> String {
+pub(crate) fn command_line(seed: u64, overrides: &Overrides) -> String {
     format!("cargo sim {seed} {}", overrides.to_arguments().join(" "))
 }
 

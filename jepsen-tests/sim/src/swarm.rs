@@ -13,8 +13,21 @@ use serde::{Deserialize, Serialize};
 use crate::streams::stream;
 
 /// A kind of fault, named as in histories and on the command line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    ValueEnum,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub(crate) enum Kind {
     /// Requests or responses are lost, or requests are duplicated.
     Calls,
@@ -109,8 +122,9 @@ impl Overrides {
                 arguments.extend([flag.to_owned(), names.join(",")]);
             }
         }
-        let pace = self.pace.iter();
-        arguments.extend(pace.flat_map(|pace| ["--pace".to_owned(), pace.to_string()]));
+        if let Some(pace) = self.pace {
+            arguments.extend(["--pace".to_owned(), pace.to_string()]);
+        }
         arguments
     }
 }
@@ -127,44 +141,25 @@ impl Kind {
     }
 
     pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Calls => "calls",
-            Self::Clock => "clock",
-            Self::ClockFar => "clock-far",
-            Self::ClockRate => "clock-rate",
-            Self::Corrupt => "corrupt",
-            Self::Cut => "cut",
-            Self::Full => "full",
-            Self::HandOver => "hand-over",
-            Self::Member => "member",
-            Self::Hold => "hold",
-            Self::Key => "key",
-            Self::Kill => "kill",
-            Self::OneWay => "one-way",
-            Self::Power => "power",
-            Self::PowerAll => "power-all",
-            Self::Rot => "rot",
-            Self::Slow => "slow",
-            Self::Sync => "sync",
-            Self::Wipe => "wipe",
-        }
+        self.into()
     }
 }
 
 impl Swarm {
     /// Derives a run's parameters from a seed and overrides.
-    pub(crate) fn of(seed: u64, overrides: &Overrides) -> Self {
+    pub(crate) fn from_seed(seed: u64, overrides: &Overrides) -> Self {
         let mut rng = stream(seed, "swarm");
         let nodes = *[3, 3, 3, 3, 3, 3, 5, 5, 5, 7]
             .choose(&mut rng)
             .unwrap_or(&3);
+
         let mut faults: BTreeSet<Kind> = Kind::value_variants()
             .iter()
             .copied()
             .filter(|kind| rng.random_range(0..10) < kind.chance())
             .collect();
-        let one = Kind::value_variants().choose(&mut rng);
-        faults.extend(one);
+        // One more, so that no seed draws an empty set.
+        faults.extend(Kind::value_variants().choose(&mut rng));
         faults.retain(|kind| !overrides.without.contains(kind));
         faults.extend(&overrides.with);
 
@@ -185,6 +180,8 @@ impl Swarm {
             purge_bytes: 65_536 << rng.random_range(0..3),
             values_after_s: archives.then(|| archive_rng.random_range(1..=2)),
         };
+
+        // The pace is drawn even if it is overridden, so that the later draws stay the same.
         Self {
             pace: overrides.pace.unwrap_or(swarm.pace).max(1),
             ..swarm

@@ -4,19 +4,20 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock};
 
 use anyhow::Context as _;
 use candor_jepsen::check::Coverage;
 use clap::ValueEnum as _;
+use parking_lot::Mutex;
 
 use crate::run::Report;
 use crate::shrink;
 use crate::swarm::{Kind, Overrides};
 
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Arguments {
+pub(crate) struct SweepArguments {
     /// The first seed. Random by default, and printed.
     #[arg(long)]
     from: Option<u64>,
@@ -68,18 +69,20 @@ const SUMS: &[(&str, Count)] = &[
 ///
 /// # Errors
 /// Fails if a child process cannot be run.
-pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
+pub(crate) fn run(arguments: &SweepArguments) -> anyhow::Result<bool> {
     let from = arguments
         .from
         .unwrap_or_else(|| rand::random::<u64>() >> 16);
     println!("seeds from {from}");
+
     let started_at = uptime()?;
-    let known = KNOWN
-        .lines()
-        .filter(|line| !arguments.only_new && !line.starts_with('#'));
-    let known = known.map(|line| Ok(line.split_whitespace().next().context("a seed")?.parse()?));
-    let known: Vec<u64> = known.collect::<anyhow::Result<_>>()?;
-    let old = u64::try_from(known.len())?;
+    let known = if arguments.only_new {
+        Vec::new()
+    } else {
+        known_seeds()?
+    };
+    let known_count = u64::try_from(known.len())?;
+
     let next = AtomicU64::new(0);
     let first_new = OnceLock::new();
     let results: Mutex<BTreeMap<u64, Result<Report, String>>> = Mutex::default();
@@ -87,58 +90,69 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         let work = || -> anyhow::Result<()> {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
-                let again = usize::try_from(number).ok().and_then(|at| known.get(at));
-                if again.is_none() {
+                let known_seed = usize::try_from(number)
+                    .ok()
+                    .and_then(|index| known.get(index));
+                if known_seed.is_none() {
                     let now = uptime()?;
                     let since = now - *first_new.get_or_init(|| now);
-                    let late = arguments.within.is_some_and(|within| since > within);
-                    if number >= old + arguments.count || late {
+                    let is_late = arguments.within.is_some_and(|within| since > within);
+                    if number >= known_count + arguments.count || is_late {
                         return Ok(());
                     }
                 }
 
-                let seed = again.copied().unwrap_or_else(|| from + number - old);
-                let one = arguments.one(seed)?;
-                if let Err(error) = &one {
-                    let line = shrink::line(seed, &arguments.overrides);
+                let seed = known_seed
+                    .copied()
+                    .unwrap_or_else(|| from + number - known_count);
+                let result = arguments.run_seed(seed)?;
+                if let Err(error) = &result {
+                    let line = shrink::command_line(seed, &arguments.overrides);
                     println!("seed {seed} fails: {error}\n  {line}");
                 }
 
-                let mut results = results
-                    .lock()
-                    .map_err(|_| anyhow::anyhow!("a worker panicked"))?;
-                results.insert(seed, one);
+                results.lock().insert(seed, result);
             }
         };
+
         let workers: Vec<_> = (0..arguments.jobs).map(|_| scope.spawn(work)).collect();
-        let joined = workers.into_iter().map(|worker| {
+        for worker in workers {
             worker
                 .join()
-                .map_err(|_| anyhow::anyhow!("a worker panicked"))?
-        });
-        joined.collect::<anyhow::Result<()>>()
+                .map_err(|_| anyhow::anyhow!("a worker panicked"))??;
+        }
+        anyhow::Ok(())
     })?;
 
-    let results = results.into_inner().context("a worker panicked")?;
-    let good = summary(&results, uptime()? - started_at);
-    if let (true, Some(file)) = (good, &arguments.coverage) {
-        return arguments.covered(&results, from, file);
+    let results = results.into_inner();
+    let all_passed = print_summary(&results, uptime()? - started_at);
+    if all_passed && let Some(file) = &arguments.coverage {
+        return arguments.write_coverage(&results, from, file);
     }
-    Ok(good)
+    Ok(all_passed)
 }
 
-impl Arguments {
+fn known_seeds() -> anyhow::Result<Vec<u64>> {
+    let mut seeds = Vec::new();
+    for line in KNOWN.lines().filter(|line| !line.starts_with('#')) {
+        let seed = line.split_whitespace().next().context("a seed")?;
+        seeds.push(seed.parse()?);
+    }
+    Ok(seeds)
+}
+
+impl SweepArguments {
     /// Runs one seed in a child process.
-    fn one(&self, seed: u64) -> anyhow::Result<Result<Report, String>> {
-        let outcome = Command::new(std::env::current_exe()?)
+    fn run_seed(&self, seed: u64) -> anyhow::Result<Result<Report, String>> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command
             .arg(seed.to_string())
-            .args(self.overrides.to_arguments())
-            .args(self.store.iter().flat_map(|folder| {
-                let folder = folder.join(seed.to_string());
-                ["--store".into(), folder.into_os_string()]
-            }))
-            .stderr(Stdio::piped())
-            .output()?;
+            .args(self.overrides.to_arguments());
+        if let Some(folder) = &self.store {
+            command.arg("--store").arg(folder.join(seed.to_string()));
+        }
+        let outcome = command.stderr(Stdio::piped()).output()?;
+
         let output = String::from_utf8_lossy(&outcome.stdout);
         let report = output
             .lines()
@@ -148,33 +162,34 @@ impl Arguments {
             Some(report) => Err(report.wrong.join("; ")),
             None => {
                 let output = String::from_utf8_lossy(&outcome.stderr);
-                let panicked = panic_of(&output).unwrap_or_else(|| output.trim().to_owned());
+                let panicked = first_panic(&output).unwrap_or_else(|| output.trim().to_owned());
                 Err(format!("{}: {panicked}", outcome.status))
             }
         })
     }
 
     /// Writes the coverage of all runs. Returns whether it has no gaps.
-    fn covered(
+    fn write_coverage(
         &self,
         results: &BTreeMap<u64, Result<Report, String>>,
         from: u64,
         file: &Path,
     ) -> anyhow::Result<bool> {
-        let mut all = Coverage::default();
+        let mut coverage = Coverage::default();
         for report in results.values().flatten() {
-            all.add(&report.covered);
+            coverage.add(&report.covered);
         }
 
         let count = self.count;
         let flags = self.overrides.to_arguments().join(" ");
         let command = format!("cargo sim sweep --from {from} --count {count} {flags}");
-        all.write(file, "Simulation", &command)?;
+        coverage.write(file, "Simulation", &command)?;
+
         let kinds: Vec<&str> = Kind::value_variants()
             .iter()
             .map(|kind| kind.name())
             .collect();
-        let holes = all.holes(&kinds);
+        let holes = coverage.holes(&kinds);
         for hole in &holes {
             println!("not covered: {hole}");
         }
@@ -183,28 +198,29 @@ impl Arguments {
 }
 
 /// Prints the totals of all runs. Returns whether all passed.
-fn summary(results: &BTreeMap<u64, Result<Report, String>>, took: f64) -> bool {
-    let good: Vec<&Report> = results
+fn print_summary(results: &BTreeMap<u64, Result<Report, String>>, elapsed_s: f64) -> bool {
+    let passed: Vec<&Report> = results
         .values()
-        .filter_map(|item| item.as_ref().ok())
+        .filter_map(|result| result.as_ref().ok())
         .collect();
-    let sum = |of: Count| good.iter().map(|report| of(report)).sum::<u64>();
+    let sum = |count: Count| passed.iter().map(|report| count(report)).sum::<u64>();
     let minutes =
         std::time::Duration::from_millis(sum(|report| report.simulated_ms)).as_secs_f64() / 60.0;
+
     let mut faults: BTreeMap<&str, u64> = BTreeMap::new();
-    for report in &good {
+    for report in &passed {
         for (kind, times) in &report.tally.faults {
             *faults.entry(kind.name()).or_default() += times;
         }
     }
 
-    let failed = results.len() - good.len();
-    println!("{} seeds, {failed} failed, {took:.0} s", results.len());
+    let failed = results.len() - passed.len();
+    println!("{} seeds, {failed} failed, {elapsed_s:.0} s", results.len());
     println!("simulated hours        {:>10.2}", minutes / 60.0);
-    let a_minute = minutes * 60.0 / took.max(0.01);
-    println!("simulated min per min  {a_minute:>10.1}");
-    for (label, of) in SUMS {
-        println!("{label:<23}{:>10}", sum(*of));
+    let speedup = minutes * 60.0 / elapsed_s.max(0.01);
+    println!("simulated min per min  {speedup:>10.1}");
+    for (label, count) in SUMS {
+        println!("{label:<23}{:>10}", sum(*count));
     }
 
     for (kind, times) in faults {
@@ -215,19 +231,20 @@ fn summary(results: &BTreeMap<u64, Result<Report, String>>, took: f64) -> bool {
 
 /// Returns the machine's uptime in seconds, because this process's clocks are simulated.
 pub(crate) fn uptime() -> anyhow::Result<f64> {
-    let text = std::fs::read_to_string("/proc/uptime")?;
+    let text = std::fs::read_to_string("/proc/uptime")
+        .context("cannot read `/proc/uptime`: a sweep needs Linux")?;
     let first = text.split_whitespace().next().context("no uptime")?;
     Ok(first.parse()?)
 }
 
 /// Extracts the first panic from a process's standard error.
-fn panic_of(errors: &str) -> Option<String> {
+fn first_panic(errors: &str) -> Option<String> {
     let mut lines = errors
         .lines()
         .skip_while(|line| !line.contains("panicked at"));
-    let at = lines.next()?;
-    let why = lines.next().unwrap_or_default();
-    let (_, place) = at.split_once("panicked at ")?;
-    let place = place.rsplit('/').next().unwrap_or(place);
-    Some(format!("panic: {why} ({place})"))
+    let header = lines.next()?;
+    let message = lines.next().unwrap_or_default();
+    let (_, location) = header.split_once("panicked at ")?;
+    let location = location.rsplit('/').next().unwrap_or(location);
+    Some(format!("panic: {message} ({location})"))
 }

@@ -43,25 +43,27 @@ impl Links {
         sim: &Sim<'_>,
         faults: impl Iterator<Item = (Kind, &'a Effect)>,
     ) {
-        let mut want: BTreeMap<(u64, u64), Link> = BTreeMap::new();
+        let mut wanted: BTreeMap<(u64, u64), Link> = BTreeMap::new();
         let mut latency = self.latency;
         for (kind, effect) in faults {
             match effect {
                 Effect::Packets(max) => latency = latency.max(*max),
                 Effect::Nodes(_) => {}
-                Effect::Sides(one, other) => {
-                    for (from, to) in one.iter().flat_map(|a| other.iter().map(move |b| (*a, *b))) {
-                        let at = want.entry((from.min(to), from.max(to))).or_default();
-                        *at = at.and(Link::of(kind, from < to));
+                Effect::Sides(senders, receivers) => {
+                    for &from in senders {
+                        for &to in receivers {
+                            let link = wanted.entry((from.min(to), from.max(to))).or_default();
+                            *link = link.combine(Link::from_fault(kind, from < to));
+                        }
                     }
                 }
             }
         }
 
         sim.set_max_message_latency(latency);
-        let pairs: BTreeSet<(u64, u64)> = want.keys().chain(self.pairs.keys()).copied().collect();
+        let pairs: BTreeSet<(u64, u64)> = wanted.keys().chain(self.pairs.keys()).copied().collect();
         for pair in pairs {
-            let link = want.get(&pair).copied().unwrap_or_default();
+            let link = wanted.get(&pair).copied().unwrap_or_default();
             if self.pairs.get(&pair).copied().unwrap_or_default() != link {
                 link.apply(sim, &host_name(pair.0), &host_name(pair.1));
                 self.pairs.insert(pair, link);
@@ -71,7 +73,7 @@ impl Links {
 }
 
 impl Link {
-    fn of(kind: Kind, forward: bool) -> Self {
+    fn from_fault(kind: Kind, forward: bool) -> Self {
         match kind {
             Kind::OneWay => Self::OneWay(forward),
             Kind::Hold => Self::Held,
@@ -79,7 +81,7 @@ impl Link {
         }
     }
 
-    fn and(self, other: Self) -> Self {
+    fn combine(self, other: Self) -> Self {
         match (self, other) {
             (Self::OneWay(a), Self::OneWay(b)) if a != b => Self::Cut,
             (a, b) => a.max(b),

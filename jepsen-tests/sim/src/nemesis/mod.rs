@@ -21,7 +21,7 @@ use turmoil::Sim;
 use self::links::Links;
 use self::schedule::{Action, schedule};
 use self::target::Effect;
-use crate::calls::Calls;
+use crate::calls::CallProxy;
 use crate::cluster::Progress;
 use crate::machine::Machine;
 use crate::streams::stream;
@@ -36,6 +36,8 @@ const CLOCK_OFF_MAX: i64 = 900_000;
 const CLOCK_FAR: Range<i64> = 5_000_000..3_600_000_000;
 /// The maximum clock drift in microseconds per second.
 const CLOCK_RATE_MAX: i64 = 200_000;
+/// The drift of a clock that has stopped.
+const CLOCK_RATE_STOPPED: i64 = -1_000_000;
 /// After this long without process or network faults, every node knows of every other's latest
 /// start.
 const INFORMED_AFTER: Duration = Duration::from_secs(5);
@@ -49,9 +51,9 @@ const FULL_ERROR: &str = "no storage space";
 /// A node's messages for corruption at startup that it cannot repair.
 const DAMAGE_ERRORS: [&str; 2] = ["is damaged", "no marker can be read"];
 /// The number of disk operations before a node's power is cut. Each command takes several.
-const STEPS: Range<u64> = 0..40;
+const STEPS_BEFORE_POWER_CUT: Range<u64> = 0..40;
 /// The free bytes on a full disk. The node's reserve is in the middle of this range.
-const ROOM: Range<usize> = 0..400_000;
+const FULL_DISK_FREE_BYTES: Range<usize> = 0..400_000;
 pub(crate) const RESERVE: u64 = 200_000;
 
 /// Fault counts for the report.
@@ -79,20 +81,33 @@ pub(crate) struct Nemesis {
     next: usize,
     now: Duration,
     /// The last time that a process exited or started, or a link changed.
-    moved_at: Duration,
+    changed_at: Duration,
     healing: bool,
     initial_nodes: usize,
-    /// The active faults, each with the nodes recorded at its start.
-    active: BTreeMap<(Kind, u32), (Effect, Vec<u64>)>,
-    /// The pending power cuts: the node whose disk operations trigger it, and all nodes that lose
-    /// power with it.
-    cuts: BTreeMap<(Kind, u32), (u64, Vec<u64>)>,
+    active: BTreeMap<FaultId, ActiveFault>,
+    cuts: BTreeMap<FaultId, PendingPowerCut>,
     links: Links,
     rng: Rng,
     recorder: Arc<Recorder>,
     progress: Arc<Progress>,
-    calls: Option<Arc<Calls>>,
-    make: MachineFactory,
+    calls: Option<Arc<CallProxy>>,
+    create_machine: MachineFactory,
+}
+
+/// A fault's kind, and its number among the faults of that kind.
+type FaultId = (Kind, u32);
+
+struct ActiveFault {
+    effect: Effect,
+    /// The nodes recorded at its start.
+    nodes: Vec<u64>,
+}
+
+struct PendingPowerCut {
+    /// The node whose disk operations trigger the cut.
+    trigger_node: u64,
+    /// All nodes that lose power with it.
+    nodes: Vec<u64>,
 }
 
 /// Creates the machine for a joining node.
@@ -102,9 +117,10 @@ impl Nemesis {
     pub(crate) fn new(
         swarm: &Swarm,
         machines: BTreeMap<u64, Machine>,
-        (recorder, progress): (Arc<Recorder>, Arc<Progress>),
-        calls: Option<Arc<Calls>>,
-        make: MachineFactory,
+        recorder: Arc<Recorder>,
+        progress: Arc<Progress>,
+        calls: Option<Arc<CallProxy>>,
+        create_machine: MachineFactory,
     ) -> Self {
         let mut rng = stream(swarm.seed, "nemesis");
         Self {
@@ -114,7 +130,7 @@ impl Nemesis {
             actions: schedule(swarm, &mut rng),
             next: 0,
             now: Duration::ZERO,
-            moved_at: Duration::ZERO,
+            changed_at: Duration::ZERO,
             healing: false,
             active: BTreeMap::new(),
             cuts: BTreeMap::new(),
@@ -123,7 +139,7 @@ impl Nemesis {
             recorder,
             progress,
             calls,
-            make,
+            create_machine,
         }
     }
 
@@ -138,6 +154,7 @@ impl Nemesis {
             if due > at {
                 return Ok(false);
             }
+
             self.next += 1;
             match action {
                 Action::Begin(kind, number) => self.begin(sim, kind, number)?,
@@ -154,6 +171,7 @@ impl Nemesis {
     pub(crate) fn supervise(&mut self, sim: &mut Sim<'_>, at: Duration) -> anyhow::Result<()> {
         self.now = at;
         self.finish_cuts(sim);
+
         let nodes: Vec<u64> = self.machines.keys().copied().collect();
         for node in nodes {
             let Some(machine) = self.machines.get_mut(&node) else {
@@ -168,22 +186,23 @@ impl Nemesis {
             let Some(machine) = self.machines.get_mut(&node) else {
                 continue;
             };
-            if let Some(why) = machine.host.take_end() {
-                let again = machine.explains_exit(&why, at);
-                let is_damage = DAMAGE_ERRORS.iter().any(|it| why.contains(it));
+            if let Some(why) = machine.host.take_exit_reason() {
+                let may_restart = machine.explains_exit(&why, at);
+                let is_damage = DAMAGE_ERRORS.iter().any(|message| why.contains(message));
                 let lost = machine.is_impostor() || machine.damaged && is_damage;
                 anyhow::ensure!(
-                    again || lost,
+                    may_restart || lost,
                     "node {node} exited, and no fault explains it: {why}"
                 );
-                tracing::info!(node, why, again, "exited unprompted");
-                if again {
+
+                tracing::info!(node, why, again = may_restart, "exited unprompted");
+                if may_restart {
                     let after = self.rng.random_range(RESTART_AFTER_MS);
                     machine.restart_at = Some(at + Duration::from_millis(after));
                 }
 
                 self.stop(sim, node, None);
-                if !again {
+                if !may_restart {
                     self.lose(node);
                     self.end_damage(sim, node)?;
                 }
@@ -196,11 +215,11 @@ impl Nemesis {
 
     /// Returns the members with unrepaired corruption.
     pub(crate) fn damaged(&self) -> Vec<u64> {
-        let damaged = self
-            .machines
+        self.machines
             .iter()
-            .filter(|(_, machine)| machine.damaged && machine.stays());
-        damaged.map(|(node, _)| *node).collect()
+            .filter(|(_, machine)| machine.damaged && machine.is_member())
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     /// Heals all remaining faults.
@@ -213,8 +232,9 @@ impl Nemesis {
         for (kind, number) in active {
             self.end(sim, kind, number)?;
         }
-        let down: Vec<u64> = self.machines.keys().copied().collect();
-        for node in down {
+
+        let nodes: Vec<u64> = self.machines.keys().copied().collect();
+        for node in nodes {
             self.start(sim, node);
         }
         Ok(())
@@ -222,8 +242,12 @@ impl Nemesis {
 
     /// Cuts and restores the power of all members at once, so that only durable data survives.
     pub(crate) fn cut_all(&mut self, sim: &mut Sim<'_>) {
-        let staying = self.machines.iter().filter(|(_, machine)| machine.stays());
+        let staying = self
+            .machines
+            .iter()
+            .filter(|(_, machine)| machine.is_member());
         let nodes: Vec<u64> = staying.map(|(node, _)| *node).collect();
+
         let kind = Kind::PowerAll.name();
         self.recorder.fault(kind, Step::Start, &nodes);
         for node in &nodes {
@@ -242,6 +266,7 @@ impl Nemesis {
         let nodes = effect.nodes(&self.machines);
         self.recorder.fault(kind.name(), Step::Start, &nodes);
         *self.tally.faults.entry(kind).or_default() += 1;
+
         if let Effect::Nodes(nodes) = &effect {
             for node in nodes {
                 self.inject(sim, kind, *node)?;
@@ -254,24 +279,25 @@ impl Nemesis {
                 .progress
                 .membership
                 .request(MembershipChange::TransferLeadership),
-            Kind::Calls => self.disturb_calls(true),
+            Kind::Calls => self.set_call_faults(true),
             _ => {}
         }
 
-        self.active.insert((kind, number), (effect, nodes));
-        self.disturb(sim);
+        self.active
+            .insert((kind, number), ActiveFault { effect, nodes });
+        self.update_links(sim);
         Ok(())
     }
 
     fn end(&mut self, sim: &mut Sim<'_>, kind: Kind, number: u32) -> anyhow::Result<()> {
-        let Some((effect, nodes)) = self.active.remove(&(kind, number)) else {
+        let Some(ActiveFault { effect, nodes }) = self.active.remove(&(kind, number)) else {
             return Ok(());
         };
 
         tracing::info!(kind = kind.name(), strike = ?effect, "ends");
-        if let Some((_, nodes)) = self.cuts.remove(&(kind, number)) {
+        if let Some(cut) = self.cuts.remove(&(kind, number)) {
             // The node did not write enough to trigger the cut, so cut now.
-            self.cut_power(sim, &nodes);
+            self.cut_power(sim, &cut.nodes);
         }
         if let Effect::Nodes(nodes) = &effect {
             for node in nodes {
@@ -280,48 +306,51 @@ impl Nemesis {
         }
 
         if kind == Kind::Calls {
-            self.disturb_calls(false);
+            self.set_call_faults(false);
         }
+
         let damaged = self.damaged();
-        if matches!(kind, Kind::Corrupt | Kind::Rot) && nodes.iter().any(|it| damaged.contains(it))
+        if matches!(kind, Kind::Corrupt | Kind::Rot)
+            && nodes.iter().any(|node| damaged.contains(node))
         {
             // The fault lasts until the node has repaired its files.
-            self.active.insert((kind, number), (effect, nodes));
+            self.active
+                .insert((kind, number), ActiveFault { effect, nodes });
             return Ok(());
         }
 
-        self.disturb(sim);
+        self.update_links(sim);
         self.recorder.fault(kind.name(), Step::Stop, &nodes);
         Ok(())
     }
 
     /// Ends the corruption faults of a node that is repaired or no longer a member.
     fn end_damage(&mut self, sim: &mut Sim<'_>, node: u64) -> anyhow::Result<()> {
-        let of_node = |((kind, _), (_, nodes)): &(&(Kind, u32), &(Effect, Vec<u64>))| {
-            matches!(kind, Kind::Corrupt | Kind::Rot) && nodes.contains(&node)
-        };
-        let over: Vec<_> = self
+        let finished: Vec<FaultId> = self
             .active
             .iter()
-            .filter(of_node)
-            .map(|(at, _)| *at)
+            .filter(|((kind, _), fault)| {
+                matches!(kind, Kind::Corrupt | Kind::Rot) && fault.nodes.contains(&node)
+            })
+            .map(|(id, _)| *id)
             .collect();
-        for (kind, number) in over {
+
+        for (kind, number) in finished {
             self.end(sim, kind, number)?;
         }
         Ok(())
     }
 
-    fn disturb_calls(&self, disturbed: bool) {
+    fn set_call_faults(&self, faults_enabled: bool) {
         if let Some(calls) = &self.calls {
-            calls.disturb(disturbed);
+            calls.set_faults_enabled(faults_enabled);
         }
     }
 
     fn inject(&mut self, sim: &mut Sim<'_>, kind: Kind, node: u64) -> anyhow::Result<()> {
         match kind {
             Kind::Member => {
-                let machine = (self.make)(sim, node)?;
+                let machine = (self.create_machine)(sim, node)?;
                 self.machines.insert(node, machine);
                 let votes = self.rng.random_range(0..4) > 0;
                 let role = if votes {
@@ -335,25 +364,27 @@ impl Nemesis {
             }
             Kind::Kill => self.stop(sim, node, None),
             Kind::Clock => {
-                let off = self.rng.random_range(-CLOCK_OFF_MAX..=CLOCK_OFF_MAX);
+                let offset = self.rng.random_range(-CLOCK_OFF_MAX..=CLOCK_OFF_MAX);
                 if let Some(machine) = self.machines.get(&node) {
-                    machine.host.set_offset(off);
+                    machine.host.set_offset(offset);
                 }
             }
             Kind::ClockFar => {
                 let far = self.rng.random_range(CLOCK_FAR);
-                let off = if self.rng.random() { far } else { -far };
+                let offset = if self.rng.random() { far } else { -far };
                 if let Some(machine) = self.machines.get(&node) {
-                    machine.host.set_offset(off);
+                    machine.host.set_offset(offset);
                 }
             }
             Kind::ClockRate => {
-                let stands = self.rng.random_range(0..3) == 0;
-                let gained = self.rng.random_range(-CLOCK_RATE_MAX..=CLOCK_RATE_MAX);
+                let is_stopped = self.rng.random_range(0..3) == 0;
+                let drift = self.rng.random_range(-CLOCK_RATE_MAX..=CLOCK_RATE_MAX);
                 if let Some(machine) = self.machines.get(&node) {
-                    machine
-                        .host
-                        .set_rate(if stands { -1_000_000 } else { gained });
+                    machine.host.set_rate(if is_stopped {
+                        CLOCK_RATE_STOPPED
+                    } else {
+                        drift
+                    });
                 }
             }
             Kind::Corrupt => self.corrupt(node),
@@ -364,10 +395,10 @@ impl Nemesis {
             }
             Kind::Wipe => self.wipe(sim, node)?,
             Kind::Full => {
-                let room = self.rng.random_range(ROOM);
+                let free_bytes = self.rng.random_range(FULL_DISK_FREE_BYTES);
                 if let Some(machine) = self.machines.get_mut(&node) {
                     machine.allow_exit(FULL_ERROR, Duration::MAX);
-                    machine.disk.limit_space(Some(room));
+                    machine.disk.limit_space(Some(free_bytes));
                 }
             }
             Kind::Sync => {
@@ -392,40 +423,47 @@ impl Nemesis {
 
     /// Cuts the power of these nodes, either now or after a few more disk operations by one of
     /// them, so that the cut can fall between a write and its sync.
-    fn begin_cut(&mut self, sim: &mut Sim<'_>, fault: (Kind, u32), nodes: &[u64]) {
-        let steps = self.rng.random_range(STEPS);
-        let trigger_node = nodes.choose(&mut self.rng).copied();
-        match trigger_node.and_then(|node| self.machines.get(&node)) {
-            Some(machine) if steps > 0 && machine.runs() => {
-                machine.disk.cut_power_after(steps);
-                let cut = (trigger_node.unwrap_or_default(), nodes.to_vec());
-                self.cuts.insert(fault, cut);
-            }
-            _ => self.cut_power(sim, nodes),
+    fn begin_cut(&mut self, sim: &mut Sim<'_>, fault: FaultId, nodes: &[u64]) {
+        let steps = self.rng.random_range(STEPS_BEFORE_POWER_CUT);
+        if let Some(&trigger_node) = nodes.choose(&mut self.rng)
+            && let Some(machine) = self.machines.get(&trigger_node)
+            && steps > 0
+            && machine.is_running()
+        {
+            machine.disk.cut_power_after(steps);
+            let cut = PendingPowerCut {
+                trigger_node,
+                nodes: nodes.to_vec(),
+            };
+            self.cuts.insert(fault, cut);
+        } else {
+            self.cut_power(sim, nodes);
         }
     }
 
     /// Stops the machines whose disks have lost power, together with those that share the cut.
     fn finish_cuts(&mut self, sim: &mut Sim<'_>) {
         let machines = &self.machines;
-        let is_gone = |trigger_node: u64| {
+        let has_lost_power = |trigger_node: u64| {
             let machine = machines.get(&trigger_node);
             machine.is_some_and(|machine| machine.disk.is_without_power())
         };
-        let gone = self
+        let triggered: Vec<_> = self
             .cuts
-            .extract_if(.., |_, (trigger_node, _)| is_gone(*trigger_node));
-        let gone: Vec<Vec<u64>> = gone.map(|(_, (_, nodes))| nodes).collect();
-        for nodes in gone {
-            self.cut_power(sim, &nodes);
+            .extract_if(.., |_, cut| has_lost_power(cut.trigger_node))
+            .collect();
+
+        for (_, cut) in triggered {
+            self.cut_power(sim, &cut.nodes);
         }
     }
 
     fn cut_power(&mut self, sim: &mut Sim<'_>, nodes: &[u64]) {
         for node in nodes {
             let machine = self.machines.get(node);
-            let last = machine.and_then(|it| it.disk.pending().len().checked_sub(1));
-            let crash = match (self.rng.random_range(0..5), last) {
+            let last_pending =
+                machine.and_then(|machine| machine.disk.pending().len().checked_sub(1));
+            let crash = match (self.rng.random_range(0..5), last_pending) {
                 (0, _) => Crash::DropAll,
                 (1, _) => Crash::Prefix(self.rng.random_range(0..50)),
                 (2, Some(kept)) => {
@@ -457,7 +495,7 @@ impl Nemesis {
                     machine.disk.limit_space(None);
                 }
             }
-            Kind::Key => self.give_keys(sim, node)?,
+            Kind::Key => self.restore_keys(sim, node)?,
             // If the sync did fail, the process has exited and is restarted automatically.
             Kind::Sync => {
                 if let Some(machine) = self.machines.get_mut(&node) {
@@ -492,14 +530,15 @@ impl Nemesis {
         Ok(())
     }
 
-    fn give_keys(&mut self, sim: &mut Sim<'_>, node: u64) -> anyhow::Result<()> {
+    fn restore_keys(&mut self, sim: &mut Sim<'_>, node: u64) -> anyhow::Result<()> {
         if !self.machines.get(&node).is_some_and(Machine::lacks_keys) {
             return Ok(());
         }
+
         // Stop first, so that a pending disk fault does not hit the write that restores the keys.
         self.stop(sim, node, None);
         if let Some(machine) = self.machines.get_mut(&node) {
-            machine.give_keys()?;
+            machine.restore_keys()?;
         }
         self.start(sim, node);
         Ok(())
@@ -509,7 +548,7 @@ impl Nemesis {
     /// copy by a start that it does not remember, so one is only used if all have heard of that
     /// start.
     fn wipe(&mut self, sim: &mut Sim<'_>, node: u64) -> anyhow::Result<()> {
-        let peers_informed = self.now > self.moved_at + INFORMED_AFTER;
+        let peers_informed = self.now > self.changed_at + INFORMED_AFTER;
         self.stop(sim, node, None);
         if let Some(machine) = self.machines.get_mut(&node) {
             let older = machine.lose_folder(peers_informed)?;
@@ -545,6 +584,7 @@ impl Nemesis {
         let Some(machine) = self.machines.get_mut(&node) else {
             return;
         };
+
         let changed = machine.corrupt(&mut self.rng);
         self.tally.corruptions += changed;
         if changed > 0 {
@@ -554,20 +594,25 @@ impl Nemesis {
 
     /// Kills a process and, with `crash`, cuts its machine's power.
     fn stop(&mut self, sim: &mut Sim<'_>, node: u64, crash: Option<&Crash>) {
-        self.moved_at = self.now;
+        self.changed_at = self.now;
         let Some(machine) = self.machines.get_mut(&node) else {
             return;
         };
-        self.tally.crashes += u64::from(machine.stop(sim, crash));
-        self.tally.power_cuts += u64::from(crash.is_some());
-        self.progress.observations.gone(node);
+
+        if machine.stop(sim, crash) {
+            self.tally.crashes += 1;
+        }
+        if crash.is_some() {
+            self.tally.power_cuts += 1;
+        }
+        self.progress.observations.record_exit(node);
     }
 
     /// Starts a stopped node, unless a fault still keeps it down.
     fn start(&mut self, sim: &mut Sim<'_>, node: u64) {
-        let held_down = self.active.iter().any(|((kind, _), (effect, _))| {
-            let kind_keeps = matches!(kind, Kind::Kill | Kind::Power | Kind::PowerAll);
-            kind_keeps && matches!(effect, Effect::Nodes(nodes) if nodes.contains(&node))
+        let held_down = self.active.iter().any(|((kind, _), fault)| {
+            matches!(kind, Kind::Kill | Kind::Power | Kind::PowerAll)
+                && matches!(&fault.effect, Effect::Nodes(nodes) if nodes.contains(&node))
         });
         let Some(machine) = self.machines.get_mut(&node) else {
             return;
@@ -575,15 +620,17 @@ impl Nemesis {
 
         machine.restart_at = None;
         if !held_down && machine.start(sim) {
-            self.moved_at = self.now;
+            self.changed_at = self.now;
         }
     }
 
     /// Applies all active network faults to the links.
-    fn disturb(&mut self, sim: &Sim<'_>) {
-        self.moved_at = self.now;
-        let active = self.active.iter();
-        let faults = active.map(|((kind, _), (effect, _))| (*kind, effect));
+    fn update_links(&mut self, sim: &Sim<'_>) {
+        self.changed_at = self.now;
+        let faults = self
+            .active
+            .iter()
+            .map(|((kind, _), fault)| (*kind, &fault.effect));
         self.links.apply(sim, faults);
     }
 }

@@ -23,22 +23,27 @@ pub(super) fn schedule(swarm: &Swarm, rng: &mut Rng) -> Vec<(Duration, Action)> 
     let end = u64::try_from(swarm.length.as_millis()).unwrap_or(u64::MAX);
     let mut actions = Vec::new();
     for kind in &swarm.faults {
-        let (every, lasts) = recurrence(*kind);
-        let mut at = WARM_UP_MS;
+        let (interval_ms, duration_ms) = recurrence(*kind);
+        let mut start_ms = WARM_UP_MS;
         let mut number = 0;
         loop {
-            at += rng.random_range(every.clone()) / swarm.pace;
-            let until = at + 1 + rng.random_range(lasts.clone()) / swarm.pace;
-            if until > end {
+            start_ms += rng.random_range(interval_ms.clone()) / swarm.pace;
+            let stop_ms = start_ms + 1 + rng.random_range(duration_ms.clone()) / swarm.pace;
+            if stop_ms > end {
                 break;
             }
-            actions.push((Duration::from_millis(at), Action::Begin(*kind, number)));
-            actions.push((Duration::from_millis(until), Action::End(*kind, number)));
+
+            actions.push((
+                Duration::from_millis(start_ms),
+                Action::Begin(*kind, number),
+            ));
+            actions.push((Duration::from_millis(stop_ms), Action::End(*kind, number)));
             number += 1;
             // Faults of one kind never overlap each other.
-            at = until;
+            start_ms = stop_ms;
         }
     }
+
     actions.sort_unstable();
     actions
 }

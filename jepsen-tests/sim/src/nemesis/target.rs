@@ -24,14 +24,15 @@ pub(super) enum Effect {
 }
 
 impl Effect {
-    pub(super) fn nodes(&self, all: &BTreeMap<u64, Machine>) -> Vec<u64> {
+    pub(super) fn nodes(&self, machines: &BTreeMap<u64, Machine>) -> Vec<u64> {
         match self {
             Self::Nodes(nodes) => nodes.clone(),
-            Self::Sides(one, other) => {
-                let both = one.union(other).copied();
-                both.filter(|host| *host != CLIENTS).collect()
-            }
-            Self::Packets(_) => all.keys().copied().collect(),
+            Self::Sides(first, second) => first
+                .union(second)
+                .copied()
+                .filter(|host| *host != CLIENTS)
+                .collect(),
+            Self::Packets(_) => machines.keys().copied().collect(),
         }
     }
 }
@@ -39,9 +40,14 @@ impl Effect {
 impl Nemesis {
     /// Chooses a target, or `None` if the cluster could not survive the fault now.
     pub(super) fn choose(&mut self, kind: Kind) -> Option<Effect> {
-        let stay = self.machines.iter().filter(|(_, machine)| machine.stays());
-        let all: Vec<u64> = stay.map(|(node, _)| *node).collect();
-        let hosts: BTreeSet<u64> = all.iter().copied().chain([CLIENTS]).collect();
+        let members: Vec<u64> = self
+            .machines
+            .iter()
+            .filter(|(_, machine)| machine.is_member())
+            .map(|(node, _)| *node)
+            .collect();
+        let hosts: BTreeSet<u64> = members.iter().copied().chain([CLIENTS]).collect();
+
         Some(match kind {
             // A node with corrupted files may fail to restart, so enough others must still have its
             // data.
@@ -55,17 +61,17 @@ impl Nemesis {
             Kind::Corrupt | Kind::Member | Kind::Rot | Kind::Wipe if self.tally.nodes_lost > 0 => {
                 return None;
             }
-            Kind::Corrupt | Kind::Rot | Kind::Wipe if all.len() > self.initial_nodes => {
+            Kind::Corrupt | Kind::Rot | Kind::Wipe if members.len() > self.initial_nodes => {
                 return None;
             }
             // Do not corrupt a node that is about to lose power.
             Kind::Corrupt | Kind::Rot | Kind::Wipe if !self.cuts.is_empty() => return None,
             Kind::Member if !self.damaged().is_empty() => return None,
-            Kind::PowerAll => Effect::Nodes(all),
+            Kind::PowerAll => Effect::Nodes(members),
             Kind::Calls | Kind::HandOver => Effect::Nodes(Vec::new()),
             Kind::Member => Effect::Nodes(vec![self.machines.keys().last()? + 1]),
             Kind::Clock | Kind::ClockFar | Kind::ClockRate => {
-                Effect::Nodes(vec![*all.choose(&mut self.rng)?])
+                Effect::Nodes(vec![*members.choose(&mut self.rng)?])
             }
             Kind::Corrupt
             | Kind::Full
@@ -75,35 +81,40 @@ impl Nemesis {
             | Kind::Rot
             | Kind::Sync
             | Kind::Wipe => {
-                let stay = self.machines.iter().filter(|(_, machine)| machine.stays());
-                let healthy = stay.filter(|(_, machine)| machine.is_healthy());
-                let healthy: Vec<u64> = healthy.map(|(node, _)| *node).collect();
+                let healthy: Vec<u64> = self
+                    .machines
+                    .iter()
+                    .filter(|(_, machine)| machine.is_member() && machine.is_healthy())
+                    .map(|(node, _)| *node)
+                    .collect();
+
                 // Usually keep a majority healthy.
-                let spare = healthy.len() > all.len() / 2 + 1;
-                if !spare && self.rng.random_range(0..4) != 0 {
+                let has_spare = healthy.len() > members.len() / 2 + 1;
+                if !has_spare && self.rng.random_range(0..4) != 0 {
                     return None;
                 }
                 Effect::Nodes(vec![*healthy.choose(&mut self.rng)?])
             }
             Kind::Cut | Kind::Hold => {
-                let many = self.rng.random_range(1..all.len());
-                let one: BTreeSet<u64> = all
+                let side_len = self.rng.random_range(1..members.len());
+                let first_side: BTreeSet<u64> = members
                     .iter()
                     .copied()
-                    .sample(&mut self.rng, many)
+                    .sample(&mut self.rng, side_len)
                     .into_iter()
                     .collect();
-                let mut other: BTreeSet<u64> = hosts.difference(&one).copied().collect();
+                let mut second_side: BTreeSet<u64> =
+                    hosts.difference(&first_side).copied().collect();
                 if self.rng.random() {
                     // Clients can reach both sides.
-                    other.remove(&CLIENTS);
+                    second_side.remove(&CLIENTS);
                 }
-                Effect::Sides(one, other)
+                Effect::Sides(first_side, second_side)
             }
             Kind::OneWay => {
-                let two: Vec<u64> = hosts.into_iter().sample(&mut self.rng, 2);
-                let from = *two.first()?;
-                let to = *two.last()?;
+                let pair: Vec<u64> = hosts.into_iter().sample(&mut self.rng, 2);
+                let from = *pair.first()?;
+                let to = *pair.last()?;
                 let (from, to) = if self.rng.random() {
                     (from, to)
                 } else {
