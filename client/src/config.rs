@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use candor_ledger::text;
 use candor_proto::tls::{TlsError, TlsFiles};
-use candor_records::privacy::PrivacyPolicy;
+use candor_records::privacy::{PrivacyPolicy, is_added_to_any_kind};
 use candor_runtime::locked;
 use candor_storage::file::parent;
 use candor_storage::wrapping::{self, KeyCommand};
@@ -151,6 +151,9 @@ struct ConfigFile {
     /// list, even an empty one, every other field outside the schema is erasable. Without it, a short
     /// custom field that a caller names explicitly is permanent, unless it looks personal.
     permanent_fields: Option<Vec<String>>,
+    /// Fields that became part of a schema in 0.2.0 and are to stay erasable, such as `["score"]`.
+    /// Such a field is otherwise permanent, with a warning unless it is in `permanent_fields`.
+    erasable_fields: Option<Vec<String>>,
     /// A file with the trust policy: the public keys that responses are verified against. Get it
     /// from someone you trust, not from the cluster.
     policy_file: PathBuf,
@@ -260,16 +263,29 @@ impl Connection {
     }
 }
 
-/// Reads the privacy policy of a `client.toml`, which its `permanent_fields` defines.
+/// Reads the privacy policy of a `client.toml`, which its `permanent_fields` and `erasable_fields`
+/// define.
 ///
 /// # Errors
 /// See [`Config::read`].
 pub fn read_privacy_policy(path: &Path) -> Result<PrivacyPolicy, ConfigError> {
-    let fields = ConfigFile::read(path)?.permanent_fields;
-    Ok(fields
-        .as_deref()
-        .map(PrivacyPolicy::strict)
-        .unwrap_or_default())
+    let file = ConfigFile::read(path)?;
+    let erasable = file.erasable_fields.unwrap_or_default();
+    if let Some(name) = erasable.iter().find(|name| !is_added_to_any_kind(name)) {
+        return Err(ConfigError::Malformed {
+            path: path.to_owned(),
+            problem: format!(
+                "invalid field `{name}` in `erasable_fields`: expected one that became part of a \
+                 schema in 0.2.0, such as `score`; `permanent_fields` decides about custom fields"
+            ),
+        });
+    }
+
+    let policy = match &file.permanent_fields {
+        Some(fields) => PrivacyPolicy::strict(fields),
+        None => PrivacyPolicy::default(),
+    };
+    Ok(policy.with_erasable(&erasable))
 }
 
 impl ConfigFile {

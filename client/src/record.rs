@@ -43,6 +43,7 @@ mod erasure_request;
 pub(crate) mod hold;
 pub(crate) mod import;
 mod newer;
+mod permanence;
 pub(crate) mod person;
 mod register;
 mod reserved;
@@ -305,6 +306,7 @@ impl Client {
         record: &NewRecord,
         state: &TenantState,
     ) -> Result<PreparedRecord, FieldError> {
+        permanence::warn_once(&self.privacy, record);
         schema::check_subject(record)?;
         let original_fields = &record.record;
         let mut record = record.with_policy(&self.privacy);

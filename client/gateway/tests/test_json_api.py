@@ -201,6 +201,12 @@ class JsonApi(unittest.TestCase):
         self.call("persons/erasures", status=405)
         self.assertEqual(self.upstream.requests, [])
 
+    def test_ingestion_says_what_becomes_of_a_score(self):
+        for score, expected in [(0.9, "also stored as `confidence`"), (587, "stored permanently")]:
+            line = {"decision": new_id(), "model": "m", "score": score}
+            (warning,) = self.call("/v1/ingest/records", [line])["warnings"]
+            self.assertIn(expected, warning)
+
     def test_ingestion_names_the_records_that_become_dead_letters(self):
         ids = [new_id() for _ in range(3)]
         extra = [{"model": "m"}, {"model": "m", "timestamp": "once"}, {"prediction": "no"}]

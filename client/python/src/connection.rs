@@ -69,7 +69,8 @@ impl Connection {
 
         let connection = Self {
             settings,
-            privacy,
+            // The package raises the warnings as `CandorWarning`.
+            privacy: privacy.quiet(),
             tls,
             is_async,
             client: PerProcess::new(),
@@ -109,6 +110,15 @@ impl Connection {
             .get("input_hash")
             .and_then(|value| value.as_str())
             .map(str::to_owned))
+    }
+
+    /// Returns a warning for each permanent field that an earlier release kept erasable.
+    fn permanence_warnings(&self, record: RawRecord) -> Vec<String> {
+        match records::to_new_record(record) {
+            Ok(record) => self.privacy.warnings(&record.kind, &record.record),
+            // Adding the record reports the error.
+            Err(_) => Vec::new(),
+        }
     }
 
     /// Returns the reason why a record is invalid, if it is.

@@ -28,7 +28,7 @@ mod _candor {
     #[pymodule_export]
     use crate::results::{AuditTrail, Recorded, SearchPage};
     #[pymodule_export]
-    use crate::schema::{field_of, field_warnings, subject_warning};
+    use crate::schema::{field_of, field_warnings, is_added_field, subject_warning};
     #[pymodule_export]
     use crate::termination::after_fork;
 

@@ -21,3 +21,9 @@ pub(crate) fn field_warnings(kind: &str, schema: &str, names: Vec<String>) -> Ve
 pub(crate) fn field_of(name: &str) -> String {
     typed::field_of(name).to_owned()
 }
+
+/// Returns whether a name is that of a field which the kind's schema gained in 0.2.0.
+#[pyfunction]
+pub(crate) fn is_added_field(kind: &str, name: &str) -> bool {
+    candor_records::privacy::is_added_field(kind, name)
+}

@@ -202,6 +202,10 @@ class Warnings(ClusterTest):
             self.assertEqual(caught.filename, __file__)
             self.assertRegex(self.command(line), f"warning: .*{message}")
 
+    def test_a_field_that_was_erasable_becomes_permanent_with_a_warning(self) -> None:
+        with self.assertWarnsRegex(candor.CandorWarning, "`mcp_client` is stored permanently"):
+            self.client.add(self.name, {"tool": "t", "mcpClient": "Ann Lee"}, kind="tool")
+
     def test_lifting_a_hold_names_the_erasures_that_waited_until_they_are_repeated(self) -> None:
         client, case = self.client, self.name
         client.add(case, {"model": "m", "person": case}, contents={"prompt": "text"})

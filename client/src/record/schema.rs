@@ -49,6 +49,7 @@ impl NewRecord {
         &self,
         policy: &candor_records::privacy::PrivacyPolicy,
     ) -> Result<(), FieldError> {
+        super::permanence::warn_once(policy, self);
         check_subject(self)?;
         let fields =
             super::conceal::normalize_fields(&self.kind, self.with_policy(policy).record, false);

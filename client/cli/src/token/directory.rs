@@ -54,7 +54,7 @@ impl ClientDirectory {
 
         let is_same_tenant = holder.tenant == config.tenant;
         if is_same_tenant {
-            directory.copy(&source, &["permanent_fields"]);
+            directory.copy(&source, &["permanent_fields", "erasable_fields"]);
         }
         let needs_key = KEYED_RIGHTS.iter().any(|right| holder.may(right));
         let own_key = Connection::read(&source_path)?.tenant_key_file;

@@ -3,6 +3,7 @@
 //! The calls have already happened, so they cannot be blocked or served from the cache. Senders
 //! retry unacknowledged requests, and duplicates are recorded once.
 
+use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::sync::Arc;
 
@@ -96,21 +97,29 @@ async fn export(
 /// Handles `POST /v1/ingest/litellm`.
 pub(crate) async fn litellm(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
     let parse = |body: &[u8]| litellm::parse(body, gateway.config.store_ingested_content);
-    reply(ingest(&gateway, "litellm", request, Transport::Http, parse).await)
+    reply(
+        ingest(&gateway, "litellm", request, Transport::Http, parse).await,
+        &BTreeSet::new(),
+    )
 }
 
 /// Handles `POST /v1/ingest/records`.
 pub(crate) async fn records(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
-    reply(
-        ingest(
-            &gateway,
-            "records",
-            request,
-            Transport::Http,
-            records::parse,
-        )
-        .await,
-    )
+    let policy = gateway.client.privacy_policy();
+    let mut warnings = BTreeSet::new();
+    let parse = |body: &[u8]| {
+        let ingested = records::parse(body)?;
+        for record in &ingested.records {
+            if let Ok(fields) = serde_json::from_str(&record.record) {
+                let fields = candor_records::json::to_canonical(&fields);
+                warnings.extend(policy.warnings(&record.kind, &fields));
+            }
+        }
+        Ok(ingested)
+    };
+
+    let result = ingest(&gateway, "records", request, Transport::Http, parse).await;
+    reply(result, &warnings)
 }
 
 /// Parses a request and writes its records to the journal.
@@ -206,10 +215,15 @@ async fn read_decompressed(
     Err(ApiError::new(Api::Other, code, message))
 }
 
-fn reply(result: Result<ParsedBatch, ApiError>) -> Response {
+fn reply(result: Result<ParsedBatch, ApiError>, warnings: &BTreeSet<String>) -> Response {
     match result {
         Ok(ingested) => {
-            let body = json!({ "refused": shortened(&ingested.rejected) }).to_string();
+            let refused = shortened(&ingested.rejected);
+            let body = if warnings.is_empty() {
+                json!({ "refused": refused }).to_string()
+            } else {
+                json!({ "refused": refused, "warnings": warnings }).to_string()
+            };
             ([(header::CONTENT_TYPE, "application/json")], body).into_response()
         }
         Err(api_error) => api_error.into_response(),

@@ -225,7 +225,7 @@ fn build_all(
             Ok(record) => {
                 let with_position = |warning| format!("records[{position}]: {warning}");
                 all_warnings.extend(
-                    warnings_about(&record, &names)
+                    warnings_about(client, &record, &names)
                         .into_iter()
                         .map(with_position),
                 );
@@ -312,10 +312,15 @@ fn decode(role: String, content: ContentInput) -> Result<DecodedContent, Vec<Vio
     })
 }
 
-fn warnings_about(record: &NewRecord, names: &[String]) -> Vec<String> {
+fn warnings_about(client: &Client, record: &NewRecord, names: &[String]) -> Vec<String> {
     let names: Vec<_> = names.iter().map(String::as_str).collect();
     let mut messages = warnings::about_fields(&record.kind, &record.schema, &names);
     messages.extend(warnings::about_subject(&record.subject));
+    messages.extend(
+        client
+            .privacy_policy()
+            .warnings(&record.kind, &record.record),
+    );
     if !candor_records::is_known_kind(&record.kind) {
         messages.push(candor_records::unknown_kind_warning(&record.kind));
     }

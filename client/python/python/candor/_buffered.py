@@ -123,7 +123,8 @@ class BufferedClient:
             SpoolError: The write failed, or the client is closed.
         """
         self._check_open()
-        converted = [to_record(record, deduplicate, unique=True) for record in records]
+        connection = self.client._connection
+        converted = [to_record(connection, record, deduplicate, unique=True) for record in records]
         if self._exit_hooks:
             _hooks.install()
         self._has_given_up = False

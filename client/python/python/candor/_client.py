@@ -324,7 +324,7 @@ class Client(_Base):
     def _send(
         self, records: Sequence[Record], sealed: bool, deduplicate: bool
     ) -> list[Recorded | CandorError]:
-        converted = [to_record(record, deduplicate) for record in records]
+        converted = [to_record(self._connection, record, deduplicate) for record in records]
         attempts = self._unconfirmed.attempts(converted)
         outcomes = self._connection.add(converted, attempts, sealed, deduplicate)
         self._unconfirmed.update(converted, attempts, outcomes)
@@ -491,7 +491,7 @@ class AsyncClient(_Base):
     async def _send(
         self, records: Sequence[Record], sealed: bool, deduplicate: bool
     ) -> list[Recorded | CandorError]:
-        converted = [to_record(record, deduplicate) for record in records]
+        converted = [to_record(self._connection, record, deduplicate) for record in records]
         attempts = self._unconfirmed.attempts(converted)
         outcomes = await self._connection.add(converted, attempts, sealed, deduplicate)
         self._unconfirmed.update(converted, attempts, outcomes)

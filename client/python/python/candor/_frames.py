@@ -53,7 +53,8 @@ def to_records(
                 contents["input"] = text = encode_plain(rest) or encode(rest, "row")
                 values.setdefault("input_hash", hashlib.sha256(text.encode()).hexdigest())
             subject = _to_subject(row[id_column], id_column, id_prefix)
-            records.append(to_record(Record(subject, values, kind, contents=contents), False))
+            record = Record(subject, values, kind, contents=contents)
+            records.append(to_record(connection, record, False))
             if (problem := connection.find_problem(records[-1])) is not None:
                 raise FieldError(problem, "INVALID_FIELD")
         except FieldError as error:

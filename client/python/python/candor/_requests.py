@@ -13,9 +13,9 @@ from typing import Any, TypeAlias
 from uuid import UUID
 
 from candor._aliases import keyword_alias
-from candor._candor import Fields
+from candor._candor import Connection, Fields
 from candor._values import as_mapping, encode, encode_plain, invalid, simplify, to_identifier
-from candor._warnings import check_names, check_subject, warn
+from candor._warnings import check_names, check_subject, has_added_field, warn
 from candor.errors import FieldError
 
 FieldsLike: TypeAlias = Fields | Mapping[str, Any]
@@ -102,7 +102,9 @@ def to_bytes(value: str | bytes) -> bytes:
     )
 
 
-def to_record(record: Record, deduplicate: bool, *, unique: bool = False) -> RawRecord:
+def to_record(
+    connection: Connection, record: Record, deduplicate: bool, *, unique: bool = False
+) -> RawRecord:
     """Converts a record.
 
     Unless it has a `source_id`, it gets one: its own digest if `deduplicate` is set, because the
@@ -122,7 +124,12 @@ def to_record(record: Record, deduplicate: bool, *, unique: bool = False) -> Raw
             fields["source_id"] = hashlib.sha256(repr(identity).encode()).hexdigest()
         else:
             fields["source_id"] = os.urandom(16).hex()
-    return subject, record.kind, schema, encode_plain(fields) or encode(fields, "fields"), contents
+
+    text = encode_plain(fields) or encode(fields, "fields")
+    if has_added_field(record.kind, tuple(fields)):
+        for message in connection.permanence_warnings((subject, record.kind, schema, text, [])):
+            warn(message)
+    return subject, record.kind, schema, text, contents
 
 
 def _to_record_fields(record: Record) -> dict[Any, Any]:

@@ -142,6 +142,16 @@ impl Checker {
             return false;
         };
 
+        if let Ok(columns) = row.columns.clone()
+            && let Some(mapped) = input
+                .mapper
+                .map_without_former_aliases(columns, row.as_typed.as_ref())
+            && let Ok(earlier) = NewRecord::imported(&mapped)
+            && let (true, _) = self.ledger.find(&earlier, file)
+        {
+            return true;
+        }
+
         let separator = input.layout.separator;
         let released = self.as_released(origin);
         let mut spellings = [record].into_iter().chain(&released);

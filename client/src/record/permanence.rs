@@ -1,0 +1,32 @@
+//! Warns of fields that are permanent now, and that an earlier release kept erasable.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
+
+use candor_records::privacy::PrivacyPolicy;
+use parking_lot::Mutex;
+
+use crate::request::record::NewRecord;
+
+/// The warnings that this process has logged. Each names a field of a schema, so they are few.
+static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+/// Logs each warning about a record, unless this process has logged it before.
+pub(super) fn warn_once(policy: &PrivacyPolicy, record: &NewRecord) {
+    if policy.is_quiet() {
+        return;
+    }
+
+    for warning in policy.warnings(&record.kind, &record.record) {
+        if !LOGGED.lock().insert(warning.clone()) {
+            continue;
+        }
+
+        // The ledger never forgets the field, so a program without logging must be told too.
+        if tracing::enabled!(tracing::Level::WARN) {
+            tracing::warn!("{warning}");
+        } else {
+            let _ = writeln!(io::stderr(), "warning: {warning}");
+        }
+    }
+}
